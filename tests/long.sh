@@ -100,6 +100,7 @@ long_valgrind_keyspace() {
 }
 
 long_valgrind_scripts() {
+    under_valgrind -p bailiwick-lua --lib
     under_valgrind -p bailiwick-state-machine --lib script::
 }
 

@@ -38,8 +38,6 @@ mod data_dir;
 pub mod durable;
 mod error;
 mod identity;
-mod ids;
-mod level;
 pub mod link;
 mod log_file_name;
 mod log_manifest;
@@ -51,13 +49,12 @@ mod sys;
 mod version;
 mod wal;
 
+pub use bailiwick_ids::{ConfigurationId, GroupId, Level, LogIndex, NodeId};
 pub use causal_clock::CausalClock;
 pub use checkpoint::{CheckpointHeader, CheckpointReader, CheckpointWriter, MAX_BLOCK_BYTES};
 pub use data_dir::DataDir;
 pub use error::{Error, WalError};
 pub use identity::{ClusterId, Identity, Membership};
-pub use ids::{ConfigurationId, GroupId, LogIndex, NodeId};
-pub use level::Level;
 pub use sys::{forget_cached, uninterrupted};
 pub use version::Version;
 pub use wal::{

@@ -9,8 +9,8 @@ use std::io::{self, PipeReader, PipeWriter, Read as _, Write as _};
 use std::os::fd::AsRawFd as _;
 use std::{env, process};
 
-use crate::config::Settings;
-use crate::system;
+use bailiwick_settings::config::Settings;
+use bailiwick_settings::system;
 
 /// The file in which scripts for redis-server look for a daemon without a `pidfile`.
 const DEFAULT_PIDFILE: &str = "/var/run/redis.pid";
@@ -34,7 +34,7 @@ impl Daemon {
     /// The process must have no other thread.
     pub unsafe fn start(settings: &Settings) -> io::Result<Self> {
         if let Some(path) = &settings.directives.working_directory {
-            bailiwick_cluster::group::keep_start_directory();
+            bailiwick_group::group::keep_start_directory();
             let entered = fs::create_dir_all(path).and_then(|()| env::set_current_dir(path));
             entered.map_err(|error| io::Error::other(format!("dir {path:?}: {error}")))?;
         }

@@ -40,16 +40,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use bailiwick_cluster::group::Description;
+use bailiwick_group::group::Description;
 use bailiwick_replication::NodeId;
-use nodes::Demo;
-use picture::Picture;
+use bailiwick_settings::config::{ConfigError, DemoArgs, DemoShape};
+use bailiwick_settings::logging;
 
-use crate::config::{ConfigError, DemoArgs, DemoShape};
-use crate::logging;
 use crate::node::Node;
 use crate::run::StartError;
 use crate::signals;
+use nodes::Demo;
+use picture::Picture;
 
 /// Interval between two updates of the display.
 const LOOK: Duration = Duration::from_millis(250);

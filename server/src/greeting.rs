@@ -2,9 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use bailiwick_cluster::cluster_file::Port;
+use bailiwick_directory::cluster_file::Port;
+use bailiwick_settings::config::{Fsync, Settings, Storage};
 
-use crate::config::{Fsync, Settings, Storage};
 use crate::node::Node;
 
 /// Logs that the node is up. The command that connects to it is on a line of its own, so that it

@@ -12,14 +12,14 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 use std::{fs, io};
 
-use bailiwick_cluster::attention::Condition;
-use bailiwick_cluster::cluster_file::Port;
+use bailiwick_directory::cluster_file::Port;
+use bailiwick_group::attention::Condition;
+use bailiwick_settings::clock;
+use bailiwick_settings::config::{BindAddress, Settings};
 use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::task::{JoinHandle, spawn_local};
 
-use crate::clock;
-use crate::config::{BindAddress, Settings};
 use crate::connection::{self, Ends};
 use crate::node::Addresses;
 use crate::worker::{Stream, TlsStream, Worker};

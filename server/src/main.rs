@@ -5,11 +5,12 @@ mod allocator;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
-use bailiwick::config::{self, Startup};
 use bailiwick::daemon::Daemon;
-use bailiwick::import_export::{self, Completion};
 use bailiwick::status_command::{self, Verdict};
-use bailiwick::{demo, follow, logging, run};
+use bailiwick::{demo, run};
+use bailiwick_settings::config::{self, Startup};
+use bailiwick_settings::logging;
+use bailiwick_tools::{self as tools, Completion};
 
 /// Small allocations and releases make up much of a write. The system's allocator is slower at them
 /// and packs them less tightly.
@@ -38,12 +39,12 @@ fn main() -> ExitCode {
                 std::process::exit(1);
             }
         },
-        Ok(Startup::Import(args)) => report("import", import_export::import(&args)),
-        Ok(Startup::Follow(args)) => report("follow", import_export::follow(&args)),
-        Ok(Startup::Compare(args)) => report("compare", follow::compare(&args)),
-        Ok(Startup::Export(args)) => report("export", import_export::export(&args)),
-        Ok(Startup::Backup(args)) => report("backup", import_export::backup(&args)),
-        Ok(Startup::Restore(args)) => report("restore", import_export::restore(&args)),
+        Ok(Startup::Import(args)) => report("import", tools::import(&args)),
+        Ok(Startup::Follow(args)) => report("follow", tools::follow(&args)),
+        Ok(Startup::Compare(args)) => report("compare", tools::compare(&args)),
+        Ok(Startup::Export(args)) => report("export", tools::export(&args)),
+        Ok(Startup::Backup(args)) => report("backup", tools::backup(&args)),
+        Ok(Startup::Restore(args)) => report("restore", tools::restore(&args)),
         Ok(Startup::Status(args)) => match status_command::run(&args) {
             Ok(Verdict::Healthy) => ExitCode::SUCCESS,
             Ok(Verdict::Degraded) => ExitCode::from(EXIT_DEGRADED),
@@ -75,12 +76,12 @@ fn abort_on_panic() {
     }));
 }
 
-fn report(command: &str, outcome: Result<Completion, import_export::Error>) -> ExitCode {
+fn report(command: &str, outcome: anyhow::Result<Completion>) -> ExitCode {
     match outcome {
         Ok(Completion::Whole) => ExitCode::SUCCESS,
         Ok(Completion::Partial) => ExitCode::from(EXIT_PARTIAL),
         Err(error) => {
-            eprintln!("bailiwick {command}: {error}");
+            eprintln!("bailiwick {command}: {}", tools::describe(&error));
             ExitCode::FAILURE
         }
     }

@@ -7,8 +7,9 @@
 
 use std::path::Path;
 
-use crate::acl::UserChange;
-use crate::config::Settings;
+use bailiwick_services::acl::UserChange;
+use bailiwick_settings::config::Settings;
+
 use crate::node::{Node, thresholds};
 
 /// Reads all files again, and logs the results.

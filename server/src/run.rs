@@ -15,8 +15,6 @@ mod membership;
 mod own_entry;
 mod shards;
 
-use bailiwick_cluster::service::Service;
-use bailiwick_cluster::threads;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -24,34 +22,37 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use bailiwick_cluster::attention::Condition;
-use bailiwick_cluster::cluster_file::{Cluster, SecretError};
 use bailiwick_cluster::cluster_node::{ClusterNode, OwnPorts};
-use bailiwick_cluster::group::{
+use bailiwick_control::joining::JoinError;
+use bailiwick_control::{open, upgrade};
+use bailiwick_directory::cluster_file::{Cluster, SecretError};
+use bailiwick_group::attention::Condition;
+use bailiwick_group::group::{
     Group, GroupConfig, GroupReplica, Host, HostConfig, ROOT_GROUP, RecoverError,
 };
-use bailiwick_cluster::joining::JoinError;
-use bailiwick_cluster::{open, upgrade};
+use bailiwick_group::service::Service;
 use bailiwick_replication::consensus::Timing;
 use bailiwick_replication::{DataDir, NodeId};
+use bailiwick_runtime::threads;
+use bailiwick_services::acl::{self, ClusterUsers};
+use bailiwick_services::cluster_table::TableThread;
+use bailiwick_services::follow::FollowError;
+use bailiwick_services::follow::takeover::Takeover;
+use bailiwick_settings::config::{self, Settings, Storage, tuning};
+use bailiwick_settings::logging::Logging;
+use bailiwick_settings::open_files;
+use bailiwick_settings::open_files::Demand;
+use bailiwick_settings::tls::{Tls, TlsError, peers};
 
-use crate::acl::{self, ClusterUsers};
-use crate::cluster_table::TableThread;
-use crate::config::{self, Settings, Storage, tuning};
 use crate::daemon::Daemon;
-use crate::follow::FollowError;
-use crate::follow::takeover::Takeover;
 use crate::listener::{self, ListenError, Listeners};
-use crate::logging::Logging;
 use crate::memory::MemoryThread;
 use crate::node::{DiagnosticsService, Node, Shutdown, thresholds};
-use crate::open_files::Demand;
 use crate::random::{random_bytes, random_id};
 use crate::residency;
 use crate::status::StatusService;
 use crate::systemd::SystemdReporter;
-use crate::tls::{Tls, TlsError, peers};
-use crate::{commands, greeting, http, open_files, signals, traces, worker};
+use crate::{commands, greeting, http, signals, traces, worker};
 use entering::Entrance;
 use membership::Membership;
 
@@ -306,7 +307,11 @@ impl Running {
 
 /// Opens the directory of the log; a node that runs alone with `storage memory` has none.
 fn open_data(now: &Settings, host: Option<&HostConfig>) -> Result<Option<DataDir>, StartError> {
-    if now.data.join(crate::backup::RESTORE_FOLDER).exists() {
+    if now
+        .data
+        .join(bailiwick_services::backup::RESTORE_FOLDER)
+        .exists()
+    {
         return Err(StartError::Restoring(now.data.display().to_string()));
     }
     let membership = host.map(HostConfig::membership);

@@ -18,11 +18,11 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use bailiwick_cluster::attention::Condition;
-use bailiwick_cluster::threads;
+use bailiwick_group::attention::Condition;
+use bailiwick_runtime::threads;
+use bailiwick_settings::system;
 
 use crate::node::Node;
-use crate::system;
 
 /// Time between two looks at the node, and the longest wait for room in the socket.
 const INTERVAL: Duration = Duration::from_millis(250);

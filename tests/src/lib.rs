@@ -8,17 +8,11 @@
 //! The clients of [`counting`], and those of [`queueing`], which wait for keys, notice any error
 //! that faults cause. [`chaos`] injects faults under load, records what clients saw ([`history`])
 //! and has it checked ([`linearizability`]). [`moving`] moves keys between regions under load.
-//! [`simulation`] runs whole clusters in one thread, on simulated clocks, network and disks. The
-//! tests themselves are in `tests/`; long runs of five of these are separate programs, in `bin/`.
+//! The tests themselves are in `tests/`; long runs of five of these are separate programs, in `bin/`.
 //!
-//! The clients of [`transacting`] use keys of several groups at once, in [`simulation`] and in
-//! [`chaos`], and [`serializability`] checks their history.
-//!
-//! [`ring`] simulates the ring of a cluster with thousands of nodes. [`script_fuzz`] runs random
-//! Lua scripts, to find one that ends the process. [`pressure`] checks the bounds of memory and
-//! disk under one trouble after the other.
-//!
-//! [`near_reads`] simulates readers and their leases.
+//! The clients of [`transacting`] use keys of several groups at once, in the simulator and in
+//! [`chaos`], and [`serializability`] checks their history. [`pressure`] checks the bounds of memory
+//! and disk under one trouble after the other.
 //!
 //! [`libraries`] installs client libraries and frameworks of other languages. No test measures
 //! speed.
@@ -34,11 +28,7 @@ pub mod kill;
 pub mod libraries;
 pub mod linearizability;
 pub mod moving;
-pub mod near_reads;
 pub mod pressure;
 pub mod queueing;
-pub mod ring;
-pub mod script_fuzz;
 pub mod serializability;
-pub mod simulation;
 pub mod transacting;

@@ -6,7 +6,6 @@ use bailiwick_harness::client::{Client, Value};
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::server::{Launch, Server, wait_until};
-use bailiwick_tests::script_fuzz::{self, FuzzTally};
 
 /// Scripts that get the same replies from both servers, byte for byte.
 const SCRIPTS: &str = include_str!("scripts.lua");
@@ -624,20 +623,4 @@ fn text_of_a_script_forges_no_line_of_the_log_or_of_info() {
     assert!(info.contains("errorstat__[2J__:count=1"), "{info}");
     assert!(info.len() < 4096 && !info.contains('\x1b'), "{info}");
     assert_eq!(server.lines().info("stats", "total_error_replies"), "302");
-}
-
-#[test]
-fn no_random_script_ends_the_process() {
-    let _core = bailiwick_harness::cores::take();
-    let mut tally = FuzzTally::default();
-    for seed in 0..15 {
-        // A crash leaves no report of the test, so this must bypass its capture of the output.
-        let mut output = std::io::stderr();
-        std::io::Write::write_all(&mut output, format!("[seed {seed}]").as_bytes()).unwrap();
-        script_fuzz::run(seed, &mut tally, &mut |_, _| ());
-    }
-    assert!(
-        tally.returned > tally.failed && tally.ended > 0,
-        "{tally:?}"
-    );
 }

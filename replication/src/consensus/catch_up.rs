@@ -6,11 +6,12 @@
 //! separately: that bounds memory on both sides, and a slow fetcher slows down itself, not its
 //! source.
 
+use bailiwick_ids::Mark;
 use bytes::Bytes;
 
 use super::engine::Engine;
 use super::injected_bug::{self, InjectedBug};
-use super::mark::{Mark, Origin, Tail};
+use super::mark::{Origin, Tail};
 use super::message::Message;
 use super::{RETRY_TICKS, Replica};
 use crate::link::Class;

@@ -5,11 +5,11 @@
 //! members, a new one on the same log looks like a restarted node. Each configuration has its own
 //! instance, so configurations begin here.
 
+use bailiwick_ids::Configuration;
 use omnipaxos::{ClusterConfig, OmniPaxos, ServerConfig};
 
 use super::entry::LogSlot;
 use super::log::SharedLog;
-use super::meta::Configuration;
 use super::thrift::HeldMessages;
 use super::{BUFFER_MESSAGES, Replica};
 use crate::{LogIndex, NodeId};

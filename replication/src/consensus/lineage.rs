@@ -25,6 +25,7 @@
 
 use std::collections::BTreeMap;
 
+use bailiwick_ids::Mark;
 use bytes::Bytes;
 use omnipaxos::ballot_leader_election::Ballot;
 use omnipaxos::messages::Message as CrateMessage;
@@ -35,7 +36,7 @@ use super::Replica;
 use super::engine::Engine;
 use super::entry::LogSlot;
 use super::injected_bug::{self, InjectedBug};
-use super::mark::{Mark, Marks, Origin};
+use super::mark::{Marks, Origin};
 use super::message::Message;
 use crate::link::Class;
 use crate::{ConfigurationId, LogIndex, NodeId};

@@ -8,9 +8,10 @@
 //! replica, and appends databases u32 | hash seed u64. The write-ahead log protects the bytes; a
 //! record of a later version is refused.
 
+use bailiwick_ids::Mark;
+use bailiwick_ids::{Configuration, Member};
 use omnipaxos::ballot_leader_election::Ballot;
 
-use super::mark::Mark;
 use crate::{ConfigurationId, LogIndex, NodeId};
 
 /// The highest version that this build writes; it reads all earlier ones, too.
@@ -21,42 +22,6 @@ const VERSION_2: u8 = 2;
 const VERSION_1: u8 = 1;
 /// Upper limit that no group reaches.
 const MAX_MEMBERS: usize = 16;
-
-/// A member of a group: a node with one particular data directory. A node whose directory was
-/// emptied has forgotten what it promised and accepted, so it is a different member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Member {
-    pub node: NodeId,
-    /// The random number that identifies its data directory.
-    pub disk: u64,
-}
-
-/// One membership of a group. Configurations follow each other; a decided Seal ends one and begins
-/// the next.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Configuration {
-    /// Its number; 0 for a node that is no member of any yet.
-    pub id: ConfigurationId,
-    /// Its members, sorted by node.
-    pub members: Vec<Member>,
-    /// The last entry of the previous configuration, which this one's entries follow.
-    pub begins_after: LogIndex,
-}
-
-impl Configuration {
-    /// The member on this node, whatever its data directory.
-    #[must_use]
-    pub fn member(&self, node: NodeId) -> Option<Member> {
-        let found = self.members.iter().find(|member| member.node == node);
-        found.copied()
-    }
-
-    /// Number of members that form a majority.
-    #[must_use]
-    pub fn majority(&self) -> usize {
-        self.members.len() / 2 + 1
-    }
-}
 
 /// What all replicas of a group have in common from its first entry on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

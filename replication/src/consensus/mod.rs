@@ -74,13 +74,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use omnipaxos::ballot_leader_election::Ballot;
 
+pub use bailiwick_ids::Mark;
+pub use bailiwick_ids::{Configuration, Member};
 pub use flow::QueueLimits;
 pub use heartbeats::{Beats, LeaseObserver, SharedHeartbeats};
 pub use lineage::Contradiction;
 pub use log::{LogSource, LogWrite};
-pub use mark::Mark;
 pub use message::{MessageError, Status};
-pub use meta::{Configuration, GroupShape, Member, Meta, MetaError};
+pub use meta::{GroupShape, Meta, MetaError};
 pub use options::{Options, Timing};
 
 use crate::link::Class;

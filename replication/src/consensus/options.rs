@@ -1,6 +1,6 @@
 //! Identity and timing of a replica.
 
-use super::meta::Member;
+use bailiwick_ids::Member;
 
 /// Timing of consensus.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,6 +5,7 @@
 //! they are the present ones. So nothing from before a break is handled after it, in either
 //! direction, however late the links deliver it.
 
+use bailiwick_ids::Mark;
 use omnipaxos::ballot_leader_election::Ballot;
 use omnipaxos::messages::Message as CrateMessage;
 use omnipaxos::messages::sequence_paxos::{Accepted, PaxosMessage, PaxosMsg};
@@ -14,7 +15,7 @@ use super::engine::Engine;
 use super::entry::LogSlot;
 use super::flow::Backlog;
 use super::injected_bug::{self, InjectedBug};
-use super::mark::{Mark, Marks};
+use super::mark::Marks;
 use super::message::{Message, Status};
 use super::thrift::HeldMessages;
 use super::{RETRY_TICKS, Replica};

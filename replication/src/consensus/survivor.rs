@@ -16,8 +16,9 @@
 //! One case cannot be prevented: two members that are started without hearing of the later era go
 //! on as before. Nothing in a log can stop that; the operator has to.
 
+use bailiwick_ids::Configuration;
+
 use super::Replica;
-use super::meta::Configuration;
 use crate::{ConfigurationId, LogIndex};
 
 impl Replica {

@@ -1,9 +1,10 @@
 //! Read-only view of a replica.
 
+use bailiwick_ids::{Configuration, Member};
+
 use super::Replica;
 use super::engine::Engine;
 use super::message::Status;
-use super::meta::{Configuration, Member};
 use crate::{ConfigurationId, LogIndex, NodeId};
 
 impl Replica {

@@ -28,8 +28,8 @@ use bytes::Bytes;
 
 use super::Wal;
 use super::batch::meta_key;
+use super::region::region_id;
 use crate::consensus::{LogSource, LogWrite};
-use crate::ids::region_id;
 use crate::{ConfigurationId, GroupId, LogIndex, WalError};
 
 /// Key of the caller's record.

@@ -5,23 +5,25 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::Guard;
+use bailiwick_authority::policy::Policies;
+use bailiwick_directory::cluster_file::{
+    Address, Cluster, DEFAULT_GROUP, DEFAULT_REGION, TlsAddresses,
+};
 use bailiwick_frame::Protocol;
+use bailiwick_group::attention::{Attention, Condition};
+use bailiwick_group::group::{Group, Host, Observer, ROOT_GROUP, Tuning};
+use bailiwick_group::group_replicas::GroupReplicas;
+use bailiwick_group::proposal::{Proposal, Target, turn_away};
+use bailiwick_group::trace::Tracer;
 use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_state_machine::commands::CommandError;
-use bailiwick_state_machine::policy::Policies;
 use bytes::Bytes;
 
-use crate::attention::{Attention, Condition};
-use crate::cluster_file::{Address, Cluster, DEFAULT_GROUP, DEFAULT_REGION, TlsAddresses};
 use crate::cluster_node::ClusterNode;
-use crate::group::{Group, Host, Observer, ROOT_GROUP, Tuning};
-use crate::group_replicas::GroupReplicas;
 use crate::near::NearReads;
 use crate::open_replicas::OpenService;
 use crate::policies::NodePolicies;
-use crate::proposal::{Proposal, Target, turn_away};
 use crate::remote::{RemoteCalls, RemoteRequest};
-use crate::trace::Tracer;
 use crate::upgrade_notices::UpgradeNotices;
 
 /// The place of a node in its cluster's file.
@@ -51,7 +53,7 @@ pub struct NodeCore {
     /// The level of the cluster, and what other nodes say about its upgrade.
     pub upgrade: Arc<UpgradeNotices>,
     /// Counts of this node's requests, for advice about homes.
-    pub surveys: crate::directory::Surveys,
+    pub surveys: bailiwick_directory::directory::Surveys,
     /// The rules of prefixes.
     pub policies: Arc<NodePolicies>,
     /// The requests of limited prefixes, and what other nodes use of their limits.
@@ -60,7 +62,7 @@ pub struct NodeCore {
     /// Set once the node's log is open.
     cluster_node: Arc<OnceLock<Arc<ClusterNode>>>,
     /// The number of databases as a node with open prefixes keeps it on disk.
-    pub(crate) remembered_databases: AtomicUsize,
+    pub remembered_databases: AtomicUsize,
 }
 
 impl NodeCore {
@@ -103,7 +105,7 @@ impl NodeCore {
             remote: Arc::default(),
             policies: Arc::default(),
             limits: crate::limits::NodeLimits::default(),
-            surveys: crate::directory::Surveys::default(),
+            surveys: bailiwick_directory::directory::Surveys::default(),
             remembered_databases: AtomicUsize::new(0),
             cluster_node,
         }

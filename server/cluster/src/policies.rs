@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
+use bailiwick_authority::policy::Policies;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::policy::Policies;
 use parking_lot::Mutex;
 
 /// A node's copy of the policies.

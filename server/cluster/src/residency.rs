@@ -5,15 +5,15 @@
 
 use std::collections::BTreeMap;
 
+use bailiwick_authority::policy::{Policies, Within};
+use bailiwick_directory::cluster_file::{GroupRule, SpreadRule};
+use bailiwick_directory::directory::View;
+use bailiwick_group::group::Outsider;
 use bailiwick_replication::consensus::Member as MemberId;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
-use bailiwick_state_machine::policy::{Policies, Within};
 
 use crate::NodeCore;
-use crate::cluster_file::{GroupRule, SpreadRule};
-use crate::directory::View;
-use crate::group::Outsider;
 
 /// Returns one of these nodes that is outside a rule.
 pub fn outsider(

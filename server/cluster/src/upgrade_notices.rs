@@ -13,21 +13,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use bailiwick_group::group::{ClusterLevel, Host};
+use bailiwick_group::service::Service;
 use bailiwick_keyspace::codec::Reader;
 use bailiwick_replication::link::Hello;
 use bailiwick_replication::{Level, NodeId};
 use parking_lot::Mutex;
 
-use crate::group::{ClusterLevel, Host};
-use crate::service::Service;
-
 /// The part of a node in deciding when an upgrade finishes by itself.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct FinishTimer {
+pub struct FinishTimer {
     /// Time since the node's start, in which it has certainly run this build.
-    pub(crate) uptime: Duration,
+    pub uptime: Duration,
     /// `None` for never.
-    pub(crate) finish_after: Option<Duration>,
+    pub finish_after: Option<Duration>,
 }
 
 struct Heard {
@@ -62,7 +61,7 @@ impl UpgradeNotices {
         self.finish_after_s.store(seconds, Ordering::Relaxed);
     }
 
-    pub(crate) fn own(&self) -> FinishTimer {
+    pub fn own(&self) -> FinishTimer {
         timer(
             self.started.elapsed(),
             self.finish_after_s.load(Ordering::Relaxed),
@@ -70,7 +69,7 @@ impl UpgradeNotices {
     }
 
     /// What a node has said on its present link, unless that was before `since`.
-    pub(crate) fn of(&self, hello: &Hello, since: Option<Instant>) -> Option<FinishTimer> {
+    pub fn of(&self, hello: &Hello, since: Option<Instant>) -> Option<FinishTimer> {
         let heard = self.heard.lock();
         let heard = heard.get(&hello.node)?;
         (heard.session == hello.session && Some(heard.at) >= since).then(|| FinishTimer {
@@ -91,7 +90,7 @@ impl UpgradeNotices {
     }
 
     /// Tells all linked nodes what has changed.
-    pub(crate) fn spread(&self, host: &Host) {
+    pub fn spread(&self, host: &Host) {
         let mut told = self.told.lock();
         let now = (
             self.level.get(),

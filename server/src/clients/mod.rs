@@ -14,15 +14,15 @@ use std::sync::atomic::{
 };
 use std::sync::{Arc, OnceLock};
 
-use bailiwick_cluster::client_memory::{ClientMemory, MemoryAccount};
-use bailiwick_cluster::trace::Traceparent;
 use bailiwick_frame::Protocol;
+use bailiwick_group::client_memory::{ClientMemory, MemoryAccount};
+use bailiwick_group::trace::Traceparent;
+use bailiwick_settings::open_files;
 use bailiwick_state_machine::acl::DEFAULT_USER;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
-use crate::open_files;
 use push_queue::PushQueue;
 
 /// Flags of a connection. `CLIENT LIST` shows most of them as letters.

@@ -14,11 +14,10 @@ use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::client_memory::{MemoryAccount, Reservation};
+use bailiwick_group::client_memory::{MemoryAccount, Reservation};
+use bailiwick_settings::config::BufferLimit;
 use bytes::Bytes;
 use parking_lot::Mutex;
-
-use crate::config::BufferLimit;
 
 /// Maximum size of a push queue if the configuration sets no limit.
 const MAX_BYTES: usize = 256 << 20;

@@ -5,9 +5,9 @@
 //! that any proxied reply to this node has named.
 
 use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::group::clock::boot_ns;
 use bailiwick_cluster::near::Positions;
-use bailiwick_cluster::proposal::{Freshness, ReadBound};
+use bailiwick_group::group::clock::boot_ns;
+use bailiwick_group::proposal::{Freshness, ReadBound};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::CommandError;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

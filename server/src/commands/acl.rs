@@ -3,8 +3,10 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::attention::Condition;
+use bailiwick_group::attention::Condition;
 use bailiwick_keyspace::parse_canonical_int;
+use bailiwick_services::acl::{self, UserChange};
+use bailiwick_settings::clock;
 use bailiwick_state_machine::acl::{DEFAULT_USER, Denied, Reason};
 use bailiwick_state_machine::commands::{
     CommandError, CommandRef, FINISH_UPGRADE, NodeCommand, all, categories_of, category_names,
@@ -12,9 +14,7 @@ use bailiwick_state_machine::commands::{
 };
 
 use super::{Flow, NodeContext, NodeOutcome};
-use crate::acl::{self, UserChange};
 use crate::clients::Clients;
-use crate::clock;
 use crate::random::random_bytes;
 
 /// File in the data directory for `ACL SAVE` on a node of a cluster that has no `aclfile`.

@@ -1,7 +1,7 @@
 //! Commands about the connection itself: PING, ECHO, HELLO, AUTH, SELECT, QUIT, RESET and the
 //! cluster modes.
 
-use bailiwick_cluster::cluster_file::Port;
+use bailiwick_directory::cluster_file::Port;
 use bailiwick_frame::{Args, Protocol};
 use bailiwick_state_machine::acl::DEFAULT_USER;
 use bailiwick_state_machine::commands::{

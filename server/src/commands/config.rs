@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bailiwick_cluster::cluster_file::Secret;
-use bailiwick_cluster::databases;
+use bailiwick_control::databases;
+use bailiwick_directory::cluster_file::Secret;
 use bailiwick_frame::{Args, RequestBuf};
+use bailiwick_services::acl::UserChange;
+use bailiwick_settings::config::{Parameter, Section};
 use bailiwick_state_machine::commands::{CommandError, glob_matches, is_option, lookup};
 
 use super::{Flow, NodeContext, NodeOutcome};
-use crate::acl::UserChange;
-use crate::config::{Parameter, Section};
 use crate::node::{Node, thresholds};
 
 const SECRET_FILE: &str = "cluster-secret-file";
@@ -52,7 +52,7 @@ pub(super) fn set(context: &mut NodeContext<'_>) -> NodeOutcome {
     let words = RequestBuf::of(context.args.from(2).iter());
     context.blocking(move |out| {
         if !thresholds.is_empty() {
-            bailiwick_cluster::thresholds::set(&node.core, &thresholds)?;
+            bailiwick_control::thresholds::set(&node.core, &thresholds)?;
         }
         change(&node, words.get(0))?;
         if let Some(password) = password {

@@ -16,16 +16,16 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bailiwick_cluster::group::{Group, ROOT_GROUP};
-use bailiwick_cluster::proposal::Target;
 use bailiwick_cluster::routing::internal_request::{self, Reply};
 use bailiwick_frame::Encoder;
+use bailiwick_group::group::{Group, ROOT_GROUP};
+use bailiwick_group::proposal::Target;
 use bailiwick_replication::LogIndex;
+use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{NodeCommand, WantedCopies};
 use bailiwick_state_machine::copies::majority;
 
 use super::{Flow, NodeContext, NodeOutcome, Pending};
-use crate::clock;
 use crate::node::Node;
 use crate::replicas::Feed;
 use crate::session::Session;

@@ -31,9 +31,9 @@ pub use basic::REDIS_VERSION;
 pub use client::line::line as client_line;
 pub use sentinel::SentinelView;
 
-use bailiwick_cluster::group::Group;
-use bailiwick_cluster::proposal::{Item, Target};
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_group::group::Group;
+use bailiwick_group::proposal::{Item, Target};
 use bailiwick_state_machine::commands::{
     CommandError, CommandRef, NodeCommand, Outcome, WantedCopies, self_test_sketches, write_modules,
 };

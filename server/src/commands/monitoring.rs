@@ -1,10 +1,10 @@
 //! SLOWLOG and LATENCY: reports about slow operations.
 
 use bailiwick_keyspace::parse_canonical_int;
+use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{self, CommandError, CommandRef};
 
 use super::{Flow, NodeContext, NodeOutcome};
-use crate::clock;
 use crate::node::stats::CommandTotals;
 
 /// Default number of entries that SLOWLOG GET shows.

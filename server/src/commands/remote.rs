@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use bailiwick_cluster::attention::Condition;
-use bailiwick_cluster::group::{Eviction, Host, ROOT_GROUP};
-use bailiwick_cluster::planner::loads;
 use bailiwick_cluster::remote::{RemoteCalls, RemoteRequest};
-use bailiwick_cluster::value_repair;
+use bailiwick_control::planner::loads;
+use bailiwick_control::value_repair;
 use bailiwick_frame::Encoder;
+use bailiwick_group::attention::Condition;
+use bailiwick_group::group::{Eviction, Host, ROOT_GROUP};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use super::cluster::plan;
@@ -58,7 +58,7 @@ fn answer(node: &Node, request: RemoteRequest, out: &mut Encoder<'_>) -> Outcome
             }
         }
         RemoteRequest::Limits(report) => {
-            let now_ns = bailiwick_cluster::group::clock::boot_ns();
+            let now_ns = bailiwick_group::group::clock::boot_ns();
             if member_of(ROOT_GROUP).is_some_and(|root| root.standing().leads())
                 && let Some(answer) = node.core.limits.board.lock().post(&report, now_ns)
             {
@@ -82,10 +82,12 @@ fn answer(node: &Node, request: RemoteRequest, out: &mut Encoder<'_>) -> Outcome
             if node.attention.has(Condition::Loading) => {}
         RemoteRequest::Check(head) => survey::answer(&Ok(holding::of(node, &head)), out),
         RemoteRequest::Purge(head) => survey::answer(&purge::here(node, &head), out),
-        RemoteRequest::Survey(order) => out.bulk(&node.core.surveys.report(
-            order,
-            bailiwick_cluster::group::clock::boot_ns() / 1_000_000,
-        )),
+        RemoteRequest::Survey(order) => out.bulk(
+            &node
+                .core
+                .surveys
+                .report(order, bailiwick_group::group::clock::boot_ns() / 1_000_000),
+        ),
         RemoteRequest::Backup => {
             if let Some(report) = node.backups.report() {
                 out.bulk(&serde_json::to_vec(&*report).unwrap_or_default());

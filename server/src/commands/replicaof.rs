@@ -11,17 +11,17 @@
 
 use std::sync::Arc;
 
-use bailiwick_cluster::cluster_file::Address;
-use bailiwick_cluster::group::{Change, Survey};
 use bailiwick_cluster::residency::check_replicaof;
+use bailiwick_directory::cluster_file::Address;
 use bailiwick_frame::Args;
+use bailiwick_group::group::{Change, Survey};
 use bailiwick_replication::NodeId;
+use bailiwick_services::follow::{Consent, FollowHost, Master, check_reachable, masters_of};
+use bailiwick_settings::config::master_address;
 use bailiwick_state_machine::commands::{CommandError, Outcome, is_option};
 
 use super::info::SENTINEL;
 use super::{NodeContext, NodeOutcome};
-use crate::config::master_address;
-use crate::follow::{Consent, FollowHost, Master, check_reachable, masters_of};
 use crate::node::Node;
 
 #[derive(Debug)]

@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use super::prefix::{Row, children};
-use crate::node::Node;
-use bailiwick_cluster::cluster_file::DEFAULT_GROUP;
-use bailiwick_cluster::cluster_file::Port;
 use bailiwick_cluster::routing::slots::slot_of;
+use bailiwick_directory::cluster_file::DEFAULT_GROUP;
+use bailiwick_directory::cluster_file::Port;
 use bailiwick_frame::Encoder;
 use bailiwick_keyspace::SlotRange;
 use bailiwick_replication::NodeId;
 use bailiwick_state_machine::commands::CommandError;
 
 use super::prefix::open_info;
+use super::prefix::{Row, children};
 use super::{Flow, NodeContext, NodeOutcome};
+use crate::node::Node;
 
 /// Id of a node without a cluster.
 const ONLY_NODE: NodeId = NodeId(1);

@@ -6,13 +6,13 @@
 
 use std::net::SocketAddr;
 
-use bailiwick_cluster::cluster_file::Port;
-use bailiwick_cluster::group::ROOT_GROUP;
+use bailiwick_directory::cluster_file::Port;
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_group::group::ROOT_GROUP;
+use bailiwick_settings::config;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use super::{Flow, NodeContext, NodeOutcome};
-use crate::config;
 use crate::node::Node;
 
 const NO_MASTER: CommandError = CommandError::text("ERR No such master with that name");

@@ -1,18 +1,18 @@
 //! Commands about the node's life and data: TIME, the saves, SHUTDOWN, LOLWUT, and two variants of
 //! FLUSH for features that do not exist here.
 
-use bailiwick_cluster::group::Kill;
-use bailiwick_cluster::threads;
 use bailiwick_frame::Args;
+use bailiwick_group::group::Kill;
 use bailiwick_keyspace::parse_canonical_int;
+use bailiwick_runtime::threads;
+use bailiwick_services::backup::{Saving, check_open_keys};
+use bailiwick_settings::clock;
+use bailiwick_settings::config::{Storage, is_writable};
 use bailiwick_state_machine::commands::{CommandError, is_option};
 
 use super::basic::REDIS_VERSION;
 use super::info::state::last_save_ms;
 use super::{Flow, NodeContext, NodeOutcome, Pending};
-use crate::backup::{Saving, check_open_keys};
-use crate::clock;
-use crate::config::{Storage, is_writable};
 use crate::node::Shutdown;
 
 const NOT_BUSY: CommandError = CommandError::text("NOTBUSY No scripts in execution right now.");

@@ -4,11 +4,11 @@ use bailiwick_backup::target::list_text;
 use bailiwick_cluster::remote::RemoteRequest;
 use bailiwick_frame::{Encoder, RequestBuf};
 use bailiwick_replication::NodeId;
+use bailiwick_services::backup::capture::CapturePlan;
+use bailiwick_services::backup::undo_moment;
 use bailiwick_state_machine::commands::{CommandError, Outcome, lookup};
 
 use super::{Flow, NodeContext, NodeOutcome};
-use crate::backup::capture::CapturePlan;
-use crate::backup::undo_moment;
 use crate::node::Node;
 
 /// No step is longer.

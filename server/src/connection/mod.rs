@@ -22,22 +22,22 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bailiwick_cluster::attention::Condition;
-use bailiwick_cluster::client_memory::Reservation;
-use bailiwick_cluster::cluster_file::Port;
-use bailiwick_cluster::group::clock::boot_ns;
-use bailiwick_cluster::proposal::Proposal;
+use bailiwick_directory::cluster_file::Port;
 use bailiwick_frame::{Encoder, Limits, Parser, Splices};
+use bailiwick_group::attention::Condition;
+use bailiwick_group::client_memory::Reservation;
+use bailiwick_group::group::clock::boot_ns;
+use bailiwick_group::proposal::Proposal;
 use bailiwick_state_machine::acl::User;
 
 pub use blocking::run_abandoned_waiters;
 
 use crate::clients::{Client, ClientFlag, bump};
-use crate::clock;
-use crate::config::BufferLimit;
 use crate::session::Session;
 use crate::worker::linger::{self, LastBatch};
 use crate::worker::{READ_BYTES, Socket, Stream, Worker, current_span};
+use bailiwick_settings::clock;
+use bailiwick_settings::config::BufferLimit;
 use execute::Resumption;
 use measure::meter::Meter;
 use measure::trace::BatchTrace;

@@ -5,9 +5,8 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use bailiwick_cluster::cluster_file::Cluster;
-
-use crate::config::Regions;
+use bailiwick_directory::cluster_file::Cluster;
+use bailiwick_settings::config::Regions;
 
 /// Width of the narrowest supported terminal, in columns.
 pub(super) const COLUMNS: usize = 80;
@@ -191,11 +190,11 @@ mod tests {
     use std::net::SocketAddr;
     use std::time::Duration;
 
-    use bailiwick_cluster::cluster_file::Address;
+    use bailiwick_directory::cluster_file::Address;
 
     use super::*;
-    use crate::config::DemoShape;
     use crate::demo::layout;
+    use bailiwick_settings::config::DemoShape;
 
     fn cluster(shape: &DemoShape) -> Cluster {
         let address = |port: u16| Address::from(SocketAddr::from(([127, 0, 0, 1], port)));

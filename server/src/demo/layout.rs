@@ -15,14 +15,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bailiwick_cluster::cluster_file::{
+use bailiwick_authority::policy::Policy;
+use bailiwick_directory::cluster_file::{
     Address, Cluster, DEFAULT_GROUP, GroupEntry, Listen, NodeEntry, PrefixEntry,
 };
 use bailiwick_replication::NodeId;
-use bailiwick_state_machine::policy::Policy;
+use bailiwick_settings::config::{ConfigError, DemoShape, Regions, Settings};
 
 use super::relay::{Relay, RelayTarget};
-use crate::config::{ConfigError, DemoShape, Regions, Settings};
 
 /// Returns the cluster that lives in this directory, if there is one.
 ///

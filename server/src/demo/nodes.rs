@@ -12,13 +12,13 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::thread;
 
-use bailiwick_cluster::cluster_file::{Address, Cluster, NodeEntry};
+use bailiwick_directory::cluster_file::{Address, Cluster, NodeEntry};
 use bailiwick_replication::NodeId;
+use bailiwick_settings::config::{self, DemoShape, LogLevel, Regions};
+use bailiwick_settings::logging::{self, Logging};
 
 use super::relay::Relay;
 use super::{DemoError, layout, ports};
-use crate::config::{self, DemoShape, LogLevel, Regions};
-use crate::logging::{self, Logging};
 use crate::node::{Node, Shutdown};
 use crate::run::Running;
 
@@ -232,7 +232,7 @@ mod tests {
     use std::path::PathBuf;
 
     use super::*;
-    use crate::config::Settings;
+    use bailiwick_settings::config::Settings;
 
     const NODES: usize = 3;
 

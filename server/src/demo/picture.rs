@@ -12,7 +12,7 @@ use std::fmt::Write as _;
 use std::io::{self, Write as _};
 use std::sync::Arc;
 
-use bailiwick_cluster::cluster_file::Cluster;
+use bailiwick_directory::cluster_file::Cluster;
 use bailiwick_replication::{GroupId, NodeId};
 
 use super::greeting::COLUMNS;

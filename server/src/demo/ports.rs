@@ -8,7 +8,7 @@ use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 
-use bailiwick_cluster::cluster_file::{Address, Cluster};
+use bailiwick_directory::cluster_file::{Address, Cluster};
 
 /// Lowest port to choose; those below are used for too much else.
 const FIRST: u16 = 10_000;

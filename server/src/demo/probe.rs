@@ -17,9 +17,8 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use bailiwick_frame::reply::Resp2Frame;
+use bailiwick_services::redis_client::RedisClient;
 use parking_lot::Mutex;
-
-use crate::redis_client::RedisClient;
 
 /// Time between two rounds.
 const PERIOD: Duration = Duration::from_secs(1);

@@ -4,13 +4,13 @@ use std::f64::consts::TAU;
 use std::io;
 use std::sync::Arc;
 
-use bailiwick_cluster::cluster_file::Cluster;
+use bailiwick_directory::cluster_file::Cluster;
 use bailiwick_replication::NodeId;
 use bailiwick_replication::link::LinkState;
 use bailiwick_ring::{Config, Id, Table};
+use bailiwick_settings::open_files;
 
 use crate::node::Node;
-use crate::open_files;
 
 /// Radius of the drawing, in lines. A line is as high as two columns are wide.
 const RADIUS: usize = 8;

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::group::profiler::Profiler;
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_group::group::profiler::Profiler;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::CommandRef;
 use parking_lot::Mutex;

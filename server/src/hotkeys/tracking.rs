@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use bailiwick_frame::Encoder;
 use bailiwick_keyspace::hash_slot::slot_of;
+use bailiwick_settings::clock::now_ms;
 
 use super::usage::{KeyRankings, ReadReport, Usage};
-use crate::clock::now_ms;
 
 const LAST_SLOT: u16 = 16_383;
 

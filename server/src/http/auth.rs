@@ -7,6 +7,9 @@
 use std::sync::Arc;
 
 use bailiwick_frame::RequestBuf;
+use bailiwick_services::acl;
+use bailiwick_settings::clock;
+use bailiwick_settings::config::CertificateUser;
 use bailiwick_state_machine::acl::{DEFAULT_USER, Reason, User, refusal};
 use bailiwick_state_machine::commands::lookup;
 use base64::Engine as _;
@@ -18,8 +21,6 @@ use super::request::{HttpRequest, TOKEN_PARAMETER, query};
 use super::response::HttpError;
 use crate::clients::Client;
 use crate::commands::client_line;
-use crate::config::CertificateUser;
-use crate::{acl, clock};
 
 const PROTECTED: HttpError = HttpError::fixed(
     StatusCode::FORBIDDEN,

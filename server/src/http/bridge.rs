@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
-use bailiwick_cluster::client_memory::Reservation;
-use bailiwick_cluster::trace::Traceparent;
 use bailiwick_frame::ReplyRef;
+use bailiwick_group::client_memory::Reservation;
+use bailiwick_group::trace::Traceparent;
+use bailiwick_settings::open_files::Descriptor;
 use bailiwick_state_machine::acl::User;
 use bytes::{Bytes, BytesMut};
 use hyper::StatusCode;
@@ -22,7 +23,6 @@ use super::memory::TOO_LARGE;
 use super::response::HttpError;
 use crate::clients::Client;
 use crate::connection::{self, Ends};
-use crate::open_files::Descriptor;
 use crate::worker::{Stream, Worker};
 
 /// Buffer space reserved for each read, in bytes.

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use bailiwick_cluster::text_file;
+use bailiwick_directory::text_file;
 use bailiwick_frame::ReplyRef;
 use bailiwick_json::{JsonError, Path};
 use bailiwick_state_machine::acl::User;

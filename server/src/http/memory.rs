@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bailiwick_cluster::client_memory::{ClientMemory, MemoryAccount, Reservation};
+use bailiwick_group::client_memory::{ClientMemory, MemoryAccount, Reservation};
 use bytes::Bytes;
 use hyper::StatusCode;
 use tokio::sync::Notify;

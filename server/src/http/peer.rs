@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bailiwick_cluster::trace::Traceparent;
+use bailiwick_group::trace::Traceparent;
 use bailiwick_state_machine::acl::User;
 use bytes::Bytes;
 use hyper::StatusCode;

@@ -7,6 +7,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bailiwick_settings::open_files::{Descriptor, PROBES};
+use bailiwick_settings::tls;
 use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -23,8 +25,6 @@ use super::router;
 use super::transport::Transport;
 use crate::listener::Acceptor;
 use crate::node::Shutdown;
-use crate::open_files::{Descriptor, PROBES};
-use crate::tls;
 use crate::worker::Worker;
 
 /// Maximum size of the request line and the headers.

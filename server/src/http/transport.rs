@@ -10,9 +10,8 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
+use bailiwick_settings::tls::RecordBudget;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-
-use crate::tls::RecordBudget;
 
 /// A socket with or without TLS. It is boxed, so that hyper is compiled only once.
 trait HttpSocket: AsyncRead + AsyncWrite {}

@@ -23,12 +23,12 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::group::{Group, Rests};
+use bailiwick_group::group::{Group, Rests};
 use bailiwick_keyspace::{DefragCursor, DefragStep};
+use bailiwick_settings::system;
 use libmimalloc_sys::{mi_collect, mi_option_set, mi_option_t};
 
 use crate::node::Node;
-use crate::system;
 use census::Census;
 use purges::{ProcessLoad, Purges};
 use remainder::Remainder;

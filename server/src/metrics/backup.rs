@@ -1,7 +1,8 @@
 //! Figures about the continuous backup.
 
+use bailiwick_services::backup::{BackupReport, StreamReport};
+
 use super::exposition::{Exposition, Metric};
-use crate::backup::{BackupReport, StreamReport};
 use crate::node::Node;
 
 static STREAMS: &[Metric<StreamReport>] = &[

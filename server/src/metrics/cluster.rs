@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use bailiwick_cluster::upgrade::UpgradeStatus;
+use bailiwick_control::upgrade::UpgradeStatus;
 use bailiwick_replication::Level;
 use bailiwick_replication::link::{LinkState, LinkStatus};
 

@@ -1,7 +1,8 @@
 //! Figures about the Redis masters that the node follows.
 
+use bailiwick_services::follow::MasterStatus;
+
 use super::exposition::{Exposition, Metric};
-use crate::follow::MasterStatus;
 use crate::node::Node;
 
 static MASTERS: &[Metric<MasterStatus>] = &[

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::group::{Description, Group};
+use bailiwick_group::group::{Description, Group};
+use bailiwick_settings::config::Storage;
 
 use super::exposition::{Exposition, Metric};
-use crate::config::Storage;
 use crate::node::Node;
 
 /// Time after which no further replica is asked. They share a disk, so if one of them does not

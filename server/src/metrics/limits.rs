@@ -1,6 +1,6 @@
 //! Figures about the limits of prefixes.
 
-use bailiwick_state_machine::policy::PrefixLimits;
+use bailiwick_authority::policy::PrefixLimits;
 
 use super::exposition::{Exposition, Metric};
 use crate::node::Node;

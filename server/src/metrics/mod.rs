@@ -23,7 +23,7 @@ mod transactions;
 
 use std::sync::atomic::Ordering;
 
-use bailiwick_cluster::trace::Tracer;
+use bailiwick_group::trace::Tracer;
 
 pub use exposition::ExpositionFormat;
 use exposition::{Exposition, Metric};

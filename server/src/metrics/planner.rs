@@ -1,6 +1,6 @@
 //! Figures of the planner. Its plan is only on the root group's leader.
 
-use bailiwick_cluster::planner::{Plan, PlanState, PlannerCounters};
+use bailiwick_control::planner::{Plan, PlanState, PlannerCounters};
 
 use super::exposition::{Exposition, Metric};
 use crate::node::Node;

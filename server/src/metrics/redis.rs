@@ -3,8 +3,10 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bailiwick_cluster::attention::Condition;
-use bailiwick_cluster::group::Totals;
+use bailiwick_group::attention::Condition;
+use bailiwick_group::group::Totals;
+use bailiwick_settings::open_files;
+use bailiwick_settings::system;
 
 use super::exposition::{Exposition, Metric};
 use super::groups::{GroupSample, KeyCounts};
@@ -12,9 +14,7 @@ use crate::clients::ClientFlag;
 use crate::commands::REDIS_VERSION;
 use crate::node::Node;
 use crate::node::stats::WorkerStats;
-use crate::open_files;
 use crate::pubsub::SubscriptionKind;
-use crate::system;
 
 static PROCESS: &[Metric<Node>] = &[
     ("redis_up", "Always 1.", |_| Some(1.0)),

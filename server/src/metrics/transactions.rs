@@ -1,6 +1,6 @@
 //! Figures about transactions across groups.
 
-use bailiwick_state_machine::transactions::LockCounts;
+use bailiwick_authority::transactions::LockCounts;
 
 use super::exposition::{Exposition, Metric, label_value};
 use crate::node::Node;

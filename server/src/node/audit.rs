@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use bailiwick_services::backup::undo_moment;
 use bailiwick_state_machine::commands::{self, CommandRef, FanOut};
 
 use super::Node;
-use crate::backup::undo_moment;
 use crate::clients::Client;
 
 impl Node {

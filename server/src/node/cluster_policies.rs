@@ -4,17 +4,17 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::group::ROOT_GROUP;
-use bailiwick_cluster::handoff::order;
+use bailiwick_authority::cluster_table::ClusterTable;
+use bailiwick_authority::policy::Policies;
 use bailiwick_cluster::routing::internal_request::{self, Reply};
-use bailiwick_cluster::service::Service;
+use bailiwick_control::handoff::order;
+use bailiwick_group::group::ROOT_GROUP;
+use bailiwick_group::service::Service;
 use bailiwick_replication::Level;
-use bailiwick_state_machine::cluster_table::ClusterTable;
+use bailiwick_services::cluster_table::{self, CopyState, TableCopy, TableKeeper, TableKind};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
-use bailiwick_state_machine::policy::Policies;
 
 use super::Node;
-use crate::cluster_table::{self, CopyState, TableCopy, TableKeeper, TableKind};
 
 static KIND: TableKind = TableKind {
     noun: "policies",

@@ -4,14 +4,14 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::service::Service;
+use bailiwick_authority::cluster_table::ClusterTable;
+use bailiwick_group::service::Service;
 use bailiwick_replication::Level;
-use bailiwick_state_machine::cluster_table::ClusterTable;
+use bailiwick_services::cluster_table::{self, CopyState, TableCopy, TableKeeper, TableKind};
+use bailiwick_settings::config::ClusterValues;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use super::Node;
-use crate::cluster_table::{self, CopyState, TableCopy, TableKeeper, TableKind};
-use crate::config::ClusterValues;
 
 static KIND: TableKind = TableKind {
     noun: "settings",

@@ -4,13 +4,13 @@ use std::error::Error;
 use std::path::Path;
 use std::sync::Arc;
 
-use bailiwick_cluster::cluster_file::{Address, Cluster};
-use bailiwick_cluster::group::Host;
-use bailiwick_cluster::joining::JoinError;
+use bailiwick_control::joining::JoinError;
+use bailiwick_directory::cluster_file::{Address, Cluster};
+use bailiwick_group::group::Host;
+use bailiwick_services::acl::{self, ClusterUsers, UserChange};
+use bailiwick_settings::tls::peers;
 
 use super::{Addresses, Node};
-use crate::acl::{self, ClusterUsers, UserChange};
-use crate::tls::peers;
 
 /// Takes a node into a cluster, which needs what has started the node. The calls block.
 pub trait ClusterEntrance: Send + Sync {

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::logging::is_control;
+use bailiwick_settings::logging::is_control;
 
 /// Number of codes beyond which new ones count as [`OTHER`].
 const MAX_CODES: usize = 128;

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::cluster_file::{Address, Port};
-use bailiwick_cluster::group::Observer as _;
+use bailiwick_directory::cluster_file::{Address, Port};
+use bailiwick_group::group::Observer as _;
 use bailiwick_replication::NodeId;
+use bailiwick_services::follow::{FollowError, FollowHost, Following};
+use bailiwick_settings::config::Settings;
 use bailiwick_state_machine::commands::Published;
 
 use super::Node;
-use crate::config::Settings;
-use crate::follow::{FollowError, FollowHost, Following};
 
 impl Node {
     /// Begins to follow a Redis server if the settings say so, or if the node did before its start.

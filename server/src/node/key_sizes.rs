@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use bailiwick_cluster::group::Group;
+use bailiwick_group::group::Group;
 use bailiwick_keyspace::{Elements, Entry, ObjectRef, ValueRef};
 use bailiwick_state_machine::commands::StringRef;
 use parking_lot::Mutex;

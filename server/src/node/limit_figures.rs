@@ -1,7 +1,7 @@
 //! [`LimitFigures`]: what a node has to say about a prefix with limits, for INFO, metrics and status.
 
-use bailiwick_cluster::group::Group;
-use bailiwick_state_machine::policy::PrefixLimits;
+use bailiwick_authority::policy::PrefixLimits;
+use bailiwick_group::group::Group;
 use serde::{Deserialize, Serialize};
 
 use super::Node;

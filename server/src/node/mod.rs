@@ -36,15 +36,15 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
 use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::attention::{Attention, Condition};
-use bailiwick_cluster::cluster_file::{Address, Cluster, Port, TlsAddresses};
-use bailiwick_cluster::group::profiler::Profiler;
-use bailiwick_cluster::handoff::Handoffs;
-use bailiwick_cluster::joining::RosterService;
 use bailiwick_cluster::node_core::Place;
-use bailiwick_cluster::planner::PlannerService;
-use bailiwick_cluster::reporter::MembershipReporter;
+use bailiwick_control::handoff::Handoffs;
+use bailiwick_control::joining::RosterService;
+use bailiwick_control::planner::PlannerService;
+use bailiwick_control::reporter::MembershipReporter;
+use bailiwick_directory::cluster_file::{Address, Cluster, Port, TlsAddresses};
 use bailiwick_frame::Args;
+use bailiwick_group::attention::{Attention, Condition};
+use bailiwick_group::group::profiler::Profiler;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::{CommandRef, Flag, ScriptCalls};
 use parking_lot::Mutex;
@@ -59,23 +59,23 @@ pub use key_turns::{KeyTurn, KeyTurns};
 pub use monitor::Monitors;
 pub use pause::{Pause, PauseMode};
 
-use crate::acl::{ClusterUsers, Users};
-use crate::backup::{Backups, Saves};
 use crate::clients::{Client, Clients, bump};
-use crate::clock::{now_ms, now_us};
-use crate::config;
-use crate::follow::Following;
 use crate::hotkeys::Hotkeys;
 use crate::latency::Latency;
-use crate::logging::Logging;
 use crate::notifications::Notifications;
 use crate::pubsub::PubSub;
 use crate::replicas::Replicas;
 use crate::slowlog::{Slowlog, across_groups};
-use crate::system;
-use crate::tls::{Tls, TlsError, peers};
 use bailiwick_cluster::residency::excluding;
 use bailiwick_frame::RequestBuf;
+use bailiwick_services::acl::{ClusterUsers, Users};
+use bailiwick_services::backup::{Backups, Saves};
+use bailiwick_services::follow::Following;
+use bailiwick_settings::clock::{now_ms, now_us};
+use bailiwick_settings::config;
+use bailiwick_settings::logging::Logging;
+use bailiwick_settings::system;
+use bailiwick_settings::tls::{Tls, TlsError, peers};
 use key_sizes::KeySizes;
 use rates::Rates;
 use stats::WorkerStats;
@@ -623,12 +623,12 @@ impl Node {
 
 #[cfg(test)]
 mod tests {
-    use bailiwick_cluster::group::ROOT_GROUP;
+    use bailiwick_group::group::ROOT_GROUP;
 
     use bailiwick_cluster::routing::internal_request::{self, Failure};
 
     use super::*;
-    use crate::config::Settings;
+    use bailiwick_settings::config::Settings;
 
     #[test]
     fn who_asks_before_anything_is_loaded_hears_so() {

@@ -8,13 +8,12 @@
 
 use std::sync::Arc;
 
-use bailiwick_cluster::attention::{Attention, Condition};
+use bailiwick_group::attention::{Attention, Condition};
+use bailiwick_settings::config::OutputBufferLimits;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::clients::Client;
-
-use crate::config::OutputBufferLimits;
 use crate::pubsub::limit_of;
 
 /// The clients that monitor.
@@ -106,7 +105,7 @@ fn format_line<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::BufferLimit;
+    use bailiwick_settings::config::BufferLimit;
     use std::sync::atomic::Ordering;
 
     fn client(id: u64) -> Arc<Client> {

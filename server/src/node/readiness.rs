@@ -10,10 +10,10 @@
 //! connection wait. The text gives the reason, since a node that waits for others would wait for
 //! ever if nobody started them.
 
-use bailiwick_cluster::attention::Condition;
-use bailiwick_cluster::group::Observer as _;
-use bailiwick_cluster::health::Health;
 use bailiwick_cluster::routing::topology::Topology;
+use bailiwick_group::attention::Condition;
+use bailiwick_group::group::Observer as _;
+use bailiwick_group::health::Health;
 use bailiwick_replication::NodeId;
 use bailiwick_replication::link::LinkState;
 use bailiwick_state_machine::commands::CommandError;

@@ -4,10 +4,8 @@
 //! secret parameters in CONFIG SET. Everything else is shown unchanged.
 
 use bailiwick_frame::{ArgRange, Args};
-
+use bailiwick_settings::config;
 use bailiwick_state_machine::commands::{CommandRef, Handler, MigrateOptions, NodeCommand};
-
-use crate::config;
 
 /// Text that replaces a secret.
 const REDACTED: &[u8] = b"(redacted)";

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use bailiwick_cluster::thresholds::set;
+use bailiwick_control::thresholds::set;
 use bailiwick_keyspace::Thresholds;
 use bailiwick_replication::Level;
 

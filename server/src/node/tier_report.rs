@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use bailiwick_cluster::group::READ_TIME_BOUNDS_US;
+use bailiwick_group::group::READ_TIME_BOUNDS_US;
 use serde::{Deserialize, Serialize};
 
 use super::Node;

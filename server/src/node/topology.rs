@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
-use bailiwick_cluster::cluster_file::{Address, Cluster, NodeEntry, Port, TlsAddresses};
 use bailiwick_cluster::cluster_node::ClusterNode;
-use bailiwick_cluster::directory::View;
-use bailiwick_cluster::group::ROOT_GROUP;
 use bailiwick_cluster::routing::slots::{SlotMap, slot_of};
 use bailiwick_cluster::routing::topology::{GroupInfo, NodeInfo, Topology};
+use bailiwick_directory::cluster_file::{Address, Cluster, NodeEntry, Port, TlsAddresses};
+use bailiwick_directory::directory::View;
+use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::link::LinkState;
 use bailiwick_replication::{GroupId, NodeId};
 use sha1::{Digest as _, Sha1};

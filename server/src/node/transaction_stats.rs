@@ -5,9 +5,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use bailiwick_authority::transactions::LockCounts;
 use bailiwick_cluster::transaction::Effort;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::transactions::LockCounts;
 use parking_lot::Mutex;
 
 use super::Node;

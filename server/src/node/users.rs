@@ -5,11 +5,11 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use bailiwick_services::acl::{self, AclFileError, Revoked, UserChange};
 use bailiwick_state_machine::acl::Rules;
 use bailiwick_state_machine::commands::CommandError;
 
 use super::Node;
-use crate::acl::{self, AclFileError, Revoked, UserChange};
 use crate::clients::{Client, ClientFlag, Clients};
 
 const RIGHTS_CHANGED: CommandError = CommandError::text(

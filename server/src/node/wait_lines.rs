@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bailiwick_cluster::group::wakeups::{WakeReason, Wakeups};
+use bailiwick_group::group::wakeups::{WakeReason, Wakeups};
 use bailiwick_state_machine::commands::ALL_REQUESTS;
 use bailiwick_state_machine::waiters::WaiterId;
 use parking_lot::Mutex;

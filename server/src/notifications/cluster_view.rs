@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::group::Host;
+use bailiwick_group::group::Host;
 use bailiwick_replication::{GroupId, NodeId};
 
 use super::ClusterPeers;
@@ -104,7 +104,7 @@ impl ClusterPeers for ClusterView {
                 record.members.is_empty() || 2 * reached.count() > record.members.len()
             })
         };
-        let contact = |standing: &bailiwick_cluster::group::Standing, group: GroupId| {
+        let contact = |standing: &bailiwick_group::group::Standing, group: GroupId| {
             if standing.leads() {
                 return Some(own).filter(|_| has_majority(group));
             }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bailiwick_frame::{Encoder, Protocol};
+use bailiwick_settings::config::OutputBufferLimits;
 
 use super::Mode;
 use crate::clients::{Client, ClientFlag, Clients};
-use crate::config::OutputBufferLimits;
 use crate::pubsub::Push;
 
 /// Channel on which RESP2 clients receive invalidations.

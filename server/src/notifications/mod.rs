@@ -24,16 +24,16 @@ mod invalidation;
 mod tracking;
 mod watching;
 
-use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::proposal::Target;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
-use bailiwick_cluster::attention::{Attention, Condition};
-use bailiwick_cluster::group::profiler::Profiler;
-use bailiwick_cluster::group::{Host, Observer};
-use bailiwick_cluster::health::GroupHealth;
+use bailiwick_cluster::NodeCore;
+use bailiwick_group::attention::{Attention, Condition};
+use bailiwick_group::group::profiler::Profiler;
+use bailiwick_group::group::{Host, Observer};
+use bailiwick_group::health::GroupHealth;
+use bailiwick_group::proposal::Target;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::key_change::{ChangeKind, KeyChange, class};
 use bailiwick_state_machine::commands::{Published, ScriptCalls, events};
@@ -44,7 +44,7 @@ pub use watching::ClusterPeers;
 use watching::Watching;
 
 use crate::clients::Clients;
-use crate::config::{OutputBufferLimits, Settings};
+use bailiwick_settings::config::{OutputBufferLimits, Settings};
 
 use crate::pubsub::{ExchangeObserver, Message, PubSub, TrackingNote};
 

@@ -33,16 +33,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
-use bailiwick_cluster::proposal::Target;
+use bailiwick_group::proposal::Target;
 use bailiwick_keyspace::slot_range::covers;
 use bailiwick_replication::GroupId;
+use bailiwick_settings::config::OutputBufferLimits;
 use bailiwick_state_machine::author::Author;
 use bailiwick_state_machine::commands::key_change::{ChangeKind, KeyChange};
 use parking_lot::Mutex;
 
 use super::invalidation::Tracked;
 use crate::clients::{Client, Clients};
-use crate::config::OutputBufferLimits;
 
 /// Divisor for the keys of a full table that are invalidated in addition to its excess.
 const GIVEN_UP_SHARE: usize = 64;

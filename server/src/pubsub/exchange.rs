@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use bailiwick_replication::NodeId;
 use bailiwick_replication::link::{Frame, Hello, Links};
+use bailiwick_settings::config::OutputBufferLimits;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
@@ -27,7 +28,6 @@ use super::interest::Interest;
 use super::subscriptions::{SubscriptionKind, SubscriptionTable, Tables};
 use super::wire::{self, InterestChange, PeerMessage};
 use super::{ExchangeObserver, Message, TrackingNote};
-use crate::config::OutputBufferLimits;
 use distant::Distant;
 
 /// Maximum number of bytes of messages on their way to a node.

@@ -1,11 +1,11 @@
 //! Messages, and their encoding for clients of either protocol version.
 
 use bailiwick_frame::{Encoder, Protocol};
+use bailiwick_settings::config::{BufferLimit, OutputBufferLimits};
 use bytes::Bytes;
 
 use super::SubscriptionKind;
 use crate::clients::{Client, ClientFlag};
-use crate::config::{BufferLimit, OutputBufferLimits};
 
 /// A message to a channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -30,12 +30,12 @@ mod subscriptions;
 mod summary;
 mod wire;
 
-use bailiwick_cluster::group::NodeServices;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bailiwick_cluster::node_key::PublicKey;
 use bailiwick_cluster::overlay::Overlay;
+use bailiwick_directory::node_key::PublicKey;
+use bailiwick_group::group::NodeServices;
 use bailiwick_replication::link::{Frame, Hello, Links};
 use bailiwick_replication::{GroupId, NodeId};
 
@@ -45,7 +45,7 @@ pub use subscriptions::{SubscriptionKind, SubscriptionTable, Subscriptions};
 pub use wire::TrackingNote;
 
 use crate::clients::Client;
-use crate::config::OutputBufferLimits;
+use bailiwick_settings::config::OutputBufferLimits;
 
 /// Maximum time for which a subscription waits until other nodes know of it.
 pub const HEARD_WITHIN: Duration = Duration::from_secs(1);

@@ -11,12 +11,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use bailiwick_settings::config::OutputBufferLimits;
 use bailiwick_state_machine::commands::glob_matches;
 use parking_lot::{RwLock, RwLockWriteGuard};
 
 use super::message::{self, Message, Push};
 use crate::clients::{Client, ClientFlag};
-use crate::config::OutputBufferLimits;
 
 /// Kind of a subscription's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -17,7 +17,7 @@
 //! Numbers are LEB128; names and payloads follow their lengths. `begins` is 1 if the changes start
 //! from an empty interest, as they do in each session.
 
-use bailiwick_cluster::service::Service;
+use bailiwick_group::service::Service;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bailiwick_replication::GroupId;
 use bailiwick_replication::link::Frame;

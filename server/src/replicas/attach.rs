@@ -6,18 +6,18 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bailiwick_authority::authority::Share;
+use bailiwick_authority::policy::{Policies, Within};
 use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::group::ROOT_GROUP;
 use bailiwick_cluster::routing::listing::ListingVerdict;
-use bailiwick_state_machine::authority::Share;
+use bailiwick_group::group::ROOT_GROUP;
+use bailiwick_services::backup::{Snapshot, at_one_instant, catch_up, check_open_keys, own_groups};
+use bailiwick_settings::config::Settings;
 use bailiwick_state_machine::commands::CommandError;
-use bailiwick_state_machine::policy::{Policies, Within};
 use bailiwick_state_machine::state::State;
 
 use super::feed::{Shares, verdict};
 use super::{Feed, FeedReader, ReplicaOptions, ReplicaProgress, Replicas, Supplement};
-use crate::backup::{Snapshot, at_one_instant, catch_up, check_open_keys, own_groups};
-use crate::config::Settings;
 use crate::random::random_id;
 
 /// With this code, Redis tries again without falling back to SYNC.

@@ -8,10 +8,11 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bailiwick_authority::authority::Share;
 use bailiwick_cluster::routing::listing::{ListingVerdict, judge};
 use bailiwick_frame::put_request;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::authority::Share;
+use bailiwick_settings::config::{BufferLimit, Settings};
 use bailiwick_state_machine::commands::effects::EntryEffects;
 use bailiwick_state_machine::state::EffectSink;
 use parking_lot::Mutex;
@@ -19,7 +20,6 @@ use tokio::sync::Notify;
 
 use super::ReplicaProgress;
 use super::backlog::Backlog;
-use crate::config::{BufferLimit, Settings};
 
 /// Limit of a replica's unsent bytes if `client-output-buffer-limit` has none.
 const MAX_UNSENT_BYTES: u64 = 4 << 30;

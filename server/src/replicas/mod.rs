@@ -28,7 +28,7 @@ pub use feed::{Feed, FeedReader};
 pub use replica::{ReplicaOptions, ReplicaProgress};
 pub use supplement::{PieceSink, Supplement};
 
-use crate::config::Settings;
+use bailiwick_settings::config::Settings;
 
 /// The Redis replicas of a node.
 #[derive(Default)]

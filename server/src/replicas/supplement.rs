@@ -8,8 +8,7 @@ use std::io;
 use bailiwick_frame::put_request;
 use bailiwick_keyspace::SharedSegment;
 use bailiwick_keyspace::rdb::StreamTail;
-
-use crate::backup::Snapshot;
+use bailiwick_services::backup::Snapshot;
 
 /// Commands are handed over whenever there are about this many bytes.
 const PIECE_BYTES: usize = 64 << 10;

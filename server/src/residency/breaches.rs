@@ -1,8 +1,8 @@
 //! Finds where a rule `WITHIN` does not hold, or holds up a move, for the status and the metrics.
 
+use bailiwick_authority::authority::Phase;
+use bailiwick_authority::policy::Within;
 use bailiwick_cluster::residency::{excluding, outsider_of};
-use bailiwick_state_machine::authority::Phase;
-use bailiwick_state_machine::policy::Within;
 
 use super::holding;
 use crate::node::Node;

@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use bailiwick_cluster::group::Group;
+use bailiwick_authority::policy::{FEED_DATABASE, Feed};
+use bailiwick_group::group::Group;
 use bailiwick_keyspace::stream::{Stream, StreamEntry};
 use bailiwick_keyspace::{Aggregate, Entry, SegmentCursor, StreamId, ValueRef};
-use bailiwick_state_machine::policy::{FEED_DATABASE, Feed};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

@@ -6,18 +6,18 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use bailiwick_cluster::group::Group;
-use bailiwick_cluster::open::OpenSettings;
-use bailiwick_replication::{DataDir, GroupId};
-use bailiwick_state_machine::authority::{
+use bailiwick_authority::authority::{
     AfterClosing, OpenStage, Phase, Place, Reshape, is_child_epoch,
 };
+use bailiwick_control::open::OpenSettings;
+use bailiwick_group::group::Group;
+use bailiwick_replication::{DataDir, GroupId};
+use bailiwick_services::backup;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::feeds::FeedLeftover;
 use super::marks;
-use crate::backup;
 use crate::node::Node;
 
 /// A node's answer.

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::group::{Group, purge_files};
 use bailiwick_cluster::routing::internal_request;
+use bailiwick_group::group::{Group, purge_files};
+use bailiwick_services::backup::{self, Saving};
 use parking_lot::Mutex;
 
 use super::holding::{self, Holding};
 use super::{feeds, marks};
-use crate::backup::{self, Saving};
 use crate::node::Node;
 
 /// Held during a purge, and so by one node at a time where a process has several.

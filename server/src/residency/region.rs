@@ -1,7 +1,7 @@
 //! The file `REGION`, by which a node notices that its data directory is started in another region.
 
+use bailiwick_authority::policy::Within;
 use bailiwick_replication::DataDir;
-use bailiwick_state_machine::policy::Within;
 
 use crate::node::Node;
 

@@ -7,16 +7,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use bailiwick_cluster::handoff::order;
+use bailiwick_authority::policy::{Policies, Within};
 use bailiwick_cluster::residency::{check_replicaof, outsider, outsider_of};
 use bailiwick_cluster::routing::internal_request;
+use bailiwick_control::handoff::order;
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_services::follow::FollowHost;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
-use bailiwick_state_machine::policy::{Policies, Within};
 
 use super::holding::GroupHolding;
 use super::survey::{self, Survey};
-use crate::follow::FollowHost;
 use crate::node::Node;
 
 /// Refuses the rule that these policies have for a prefix, unless it holds now.

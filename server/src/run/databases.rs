@@ -4,10 +4,10 @@ use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::attention::Condition;
-use bailiwick_cluster::databases::{in_force, raise};
-use bailiwick_cluster::threads;
+use bailiwick_control::databases::{in_force, raise};
+use bailiwick_group::attention::Condition;
 use bailiwick_replication::Level;
+use bailiwick_runtime::threads;
 
 use crate::node::Node;
 

@@ -7,18 +7,18 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::attention::Condition;
-use bailiwick_cluster::cluster_file::{Address, DEFAULT_GROUP};
-use bailiwick_cluster::group::{Group, Host, ROOT_GROUP};
-use bailiwick_cluster::joining::{JoinError, LoneNode, Roster, RosterRow, Seed, ask_to_join};
 use bailiwick_cluster::routing::internal_request;
+use bailiwick_control::joining::{JoinError, LoneNode, Roster, RosterRow, Seed, ask_to_join};
+use bailiwick_directory::cluster_file::{Address, DEFAULT_GROUP};
+use bailiwick_group::attention::Condition;
+use bailiwick_group::group::{Group, Host, ROOT_GROUP};
+use bailiwick_settings::config::Storage;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::gate::gate_of;
 use super::membership::Applicant;
 use super::own_entry::{FIRST_NODE, Surroundings};
 use super::{shards, start_member};
-use crate::config::Storage;
 use crate::node::{ClusterEntrance, Node, Shutdown};
 
 /// Time between two attempts of `--join`.

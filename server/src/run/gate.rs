@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use bailiwick_frame::RequestBuf;
 use bailiwick_replication::link::{Gate, GateRules, ProofDemand};
+use bailiwick_services::acl::Users;
 use bailiwick_state_machine::acl::User;
 use bailiwick_state_machine::commands::lookup;
 
-use crate::acl::Users;
 use crate::node::Node;
 
 /// A gate that follows every change of the node's users and settings.

@@ -5,21 +5,21 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
 
-use bailiwick_cluster::cluster_file::{Cluster, DEFAULT_GROUP, NodeEntry};
-use bailiwick_cluster::group::{Host, HostConfig, KEY_FILE};
-use bailiwick_cluster::joining::{
+use bailiwick_control::joining::{
     JoinError, Roster, RosterConfig, RosterService, Seed, ask_to_join,
 };
-use bailiwick_cluster::node_key::NodeKey;
+use bailiwick_directory::cluster_file::{Cluster, DEFAULT_GROUP, NodeEntry};
+use bailiwick_directory::node_key::NodeKey;
+use bailiwick_group::group::{Host, HostConfig, KEY_FILE};
 use bailiwick_replication::link::LinkSecurity;
 use bailiwick_replication::{DataDir, spare};
+use bailiwick_settings::config::{Settings, Store};
+use bailiwick_settings::tls::peers;
 
 use super::own_entry::{FIRST_NODE, Surroundings};
 use super::{host_config, shards};
-use crate::config::{Settings, Store};
 use crate::node::{Addresses, Node, Shutdown};
 use crate::random::random_bytes;
-use crate::tls::peers;
 
 /// A node's place in its cluster.
 pub(super) struct Membership {

@@ -4,12 +4,12 @@
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 
-use bailiwick_cluster::cluster_file::{Address, DEFAULT_REGION, Listen, NodeEntry};
-use bailiwick_cluster::joining::JoinError;
-use bailiwick_cluster::node_key::PublicKey;
+use bailiwick_control::joining::JoinError;
+use bailiwick_directory::cluster_file::{Address, DEFAULT_REGION, Listen, NodeEntry};
+use bailiwick_directory::node_key::PublicKey;
 use bailiwick_replication::NodeId;
+use bailiwick_settings::config::Settings;
 
-use crate::config::Settings;
 use crate::node::Addresses;
 
 /// The number of the node that founds a cluster, and of any other until it has its own.

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bailiwick_frame::{Encoder, Limits, Parser, Protocol, Requests};
+use bailiwick_settings::open_files::Descriptor;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -19,7 +20,6 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::listener::Acceptor;
 use crate::node::Node;
-use crate::open_files::Descriptor;
 use session::SentinelSession;
 
 /// Maximum size of a request.

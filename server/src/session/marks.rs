@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use bailiwick_cluster::proposal::Target;
+use bailiwick_group::proposal::Target;
 
 /// Part of the session.
 #[derive(Clone, Default)]

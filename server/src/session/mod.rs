@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bailiwick_cluster::cluster_file::Port;
-use bailiwick_cluster::proposal::Target;
+use bailiwick_directory::cluster_file::Port;
 use bailiwick_frame::{ArgRange, Args, Protocol, RequestBuf};
+use bailiwick_group::proposal::Target;
 use bailiwick_state_machine::acl::User;
 use bailiwick_state_machine::state::Watched;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use bailiwick_cluster::group::Group;
+use bailiwick_group::group::Group;
 use serde::{Deserialize, Serialize};
 
 use super::snapshot::ClusterStatus;

@@ -6,9 +6,9 @@
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::group::NodeServices;
-use bailiwick_cluster::node_key::PublicKey;
-use bailiwick_cluster::service::Service;
+use bailiwick_directory::node_key::PublicKey;
+use bailiwick_group::group::NodeServices;
+use bailiwick_group::service::Service;
 use bailiwick_replication::link::{Frame, Hello};
 use bailiwick_replication::{GroupId, NodeId};
 use bytes::Bytes;

@@ -1,7 +1,7 @@
 //! The planner's last plan, as the root group's leader reports it. It has the fields of
 //! `CLUSTER PLAN`.
 
-use bailiwick_cluster::planner::{Plan, StepDescription, Unmet};
+use bailiwick_control::planner::{Plan, StepDescription, Unmet};
 use serde::{Deserialize, Serialize};
 
 /// The plan.

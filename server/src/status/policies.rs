@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use bailiwick_state_machine::policy::Policy;
+use bailiwick_authority::policy::Policy;
 use serde::{Deserialize, Serialize};
 
 use super::report::PREFIXES_MAX;

@@ -4,10 +4,13 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use bailiwick_cluster::group::{Group, MemberDescription, ROOT_GROUP};
+use bailiwick_authority::authority::Placement;
+use bailiwick_group::group::{Group, MemberDescription, ROOT_GROUP};
 use bailiwick_replication::GroupId;
 use bailiwick_replication::link::LinkState;
-use bailiwick_state_machine::authority::Placement;
+use bailiwick_services::backup::BackupReport;
+use bailiwick_settings::config::EvictionPolicy;
+use bailiwick_settings::system;
 use bailiwick_state_machine::state::State;
 use serde::{Deserialize, Serialize};
 
@@ -16,13 +19,10 @@ use super::plan::PlanReport;
 use super::readers::{self, ReaderReport};
 use super::spread::{self, RangesReport};
 use super::text::prefix_id;
-use crate::backup::BackupReport;
-use crate::config::EvictionPolicy;
 use crate::node::Node;
 use crate::node::limit_figures::LimitFigures;
 use crate::node::tier_report::TierReport;
 use crate::residency::breaches;
-use crate::system;
 
 /// Maximum number of prefixes that reports cover.
 pub(crate) const PREFIXES_MAX: usize = 1000;

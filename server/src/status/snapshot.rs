@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use bailiwick_cluster::cluster_file::{Cluster, NodeEntry, Port};
-use bailiwick_cluster::open::OpenSettings;
+use bailiwick_authority::authority::OpenStage;
 use bailiwick_cluster::routing::topology::{GroupInfo, Topology};
-use bailiwick_cluster::upgrade::UpgradeStatus;
+use bailiwick_control::open::OpenSettings;
+use bailiwick_control::upgrade::UpgradeStatus;
+use bailiwick_directory::cluster_file::{Cluster, NodeEntry, Port};
 use bailiwick_replication::{Level, NodeId};
-use bailiwick_state_machine::authority::OpenStage;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 

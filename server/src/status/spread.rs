@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use bailiwick_cluster::cluster_file::SpreadRule;
-use bailiwick_cluster::group::Group;
+use bailiwick_authority::authority::Placement;
+use bailiwick_directory::cluster_file::SpreadRule;
+use bailiwick_group::group::Group;
 use bailiwick_keyspace::SlotRange;
 use bailiwick_keyspace::slot_range::runs;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::authority::Placement;
 use serde::{Deserialize, Serialize};
 
 use super::text::prefix_id;

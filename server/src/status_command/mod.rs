@@ -14,10 +14,10 @@ use bailiwick_frame::reply::Resp2Frame;
 
 pub use crate::status::problems::Verdict;
 
-use crate::config::StatusArgs;
-use crate::node_client::{NodeClient, NodeError};
 use crate::status::snapshot::ClusterStatus;
 use crate::status::text::{is_hidden, printable};
+use bailiwick_services::node_client::{NodeClient, NodeError};
+use bailiwick_settings::config::StatusArgs;
 
 /// Timeout for a reply. A node that works waits far less for the others.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use bailiwick_frame::reply::Resp2Frame;
+use bailiwick_services::node_client::{NodeClient, NodeError};
 
-use crate::node_client::{NodeClient, NodeError};
 use crate::status::problems::{self, Severity};
 use crate::status::report::PREFIXES_MAX;
 use crate::status::snapshot::{self, ClusterStatus, GroupStatus, NodeStatus, PrefixStatus};

@@ -1,6 +1,6 @@
 //! The exporter: a thread that sends the node's spans to a collector, as OTLP over HTTP.
 //!
-//! Spans are recorded by connections and groups, see [`bailiwick_cluster::trace`]. A batch that the
+//! Spans are recorded by connections and groups, see [`bailiwick_group::trace`]. A batch that the
 //! collector cannot take at the moment is sent again for some seconds. Then it is dropped and
 //! counted, so a collector that is down or slow costs neither memory nor the time of clients.
 //! Only the beginning and the end of an outage are logged.
@@ -13,12 +13,12 @@ mod post;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::group::clock::boot_ns;
-use bailiwick_cluster::threads;
-use bailiwick_cluster::trace::Tracer;
+use bailiwick_group::group::clock::boot_ns;
+use bailiwick_group::trace::Tracer;
+use bailiwick_runtime::threads;
+use bailiwick_settings::clock;
+use bailiwick_settings::config::TraceEndpoint;
 
-use crate::clock;
-use crate::config::TraceEndpoint;
 use crate::node::Node;
 use post::PostError;
 

@@ -12,7 +12,7 @@
 //! KeyValue      1 key, 2 value (1 string or 3 integer)
 //! ```
 
-use bailiwick_cluster::trace::{AttributeValue, Span};
+use bailiwick_group::trace::{AttributeValue, Span};
 use bailiwick_keyspace::codec::{put_bytes, put_varint};
 
 const VARINT: u8 = 0;

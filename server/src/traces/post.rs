@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use crate::config::TraceEndpoint;
+use bailiwick_settings::config::TraceEndpoint;
 
 /// Maximum time to connect to one address, and then for request and response together.
 const TIMEOUT: Duration = Duration::from_secs(3);

@@ -5,9 +5,9 @@
 
 use std::cell::Cell;
 
-use bailiwick_cluster::group::clock::boot_ns;
-use bailiwick_cluster::proposal::Proposal;
-use bailiwick_cluster::trace::{Span, SpanContext, SpanKind};
+use bailiwick_group::group::clock::boot_ns;
+use bailiwick_group::proposal::Proposal;
+use bailiwick_group::trace::{Span, SpanContext, SpanKind};
 
 use super::Worker;
 

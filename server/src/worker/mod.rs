@@ -28,10 +28,10 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use bailiwick_cluster::attention::Condition;
-use bailiwick_cluster::group::Group;
-use bailiwick_cluster::group::clock::boot_ns;
-use bailiwick_cluster::proposal::{Item, Mailbox, Proposal};
+use bailiwick_group::attention::Condition;
+use bailiwick_group::group::Group;
+use bailiwick_group::group::clock::boot_ns;
+use bailiwick_group::proposal::{Item, Mailbox, Proposal};
 use bailiwick_state_machine::commands::release_lua_states;
 use tokio::task::{JoinHandle, LocalSet};
 
@@ -44,11 +44,11 @@ pub use ticket::Ticket;
 pub use tls_stream::TlsStream;
 
 use crate::clients::{Client, ClientFlag};
-use crate::clock;
 use crate::memory::thread_caches;
 use crate::node::stats::WorkerStats;
 use crate::node::{Node, Shutdown};
 use crate::pubsub::limit_of;
+use bailiwick_settings::clock;
 
 /// Interval at which a thread checks for idle clients.
 const HOUSEKEEPING: Duration = Duration::from_secs(1);
@@ -281,7 +281,7 @@ async fn remove_expired(worker: Rc<Worker>) {
     let mut proposal = ticket.proposal();
     loop {
         tokio::time::sleep(worker.node.core.pace(EXPIRE_EVERY)).await;
-        bailiwick_cluster::limit_sharing::tend(&worker.node.core);
+        bailiwick_control::limit_sharing::tend(&worker.node.core);
         let enabled = worker.node.active_expire.load(Ordering::Relaxed);
         let paused = worker.node.pause.until_ms(true, clock::now_ms()).is_some();
         if !enabled || paused {

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::task::{Context, Poll, Waker};
 
-use bailiwick_cluster::proposal::Proposal;
+use bailiwick_group::proposal::Proposal;
 
 #[derive(Default)]
 struct Slot {

@@ -22,8 +22,8 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Wake, Waker};
 use std::{io, mem};
 
-use bailiwick_cluster::group::ROOT_GROUP;
 use bailiwick_frame::peek_arguments;
+use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_keyspace::LOOK_AHEAD;
 use bailiwick_state_machine::commands;
 use parking_lot::Mutex;

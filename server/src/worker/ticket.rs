@@ -3,8 +3,8 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use bailiwick_cluster::client_memory::Reservation;
-use bailiwick_cluster::proposal::Proposal;
+use bailiwick_group::client_memory::Reservation;
+use bailiwick_group::proposal::Proposal;
 
 use super::Worker;
 

@@ -13,6 +13,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use bailiwick_settings::tls::{PlainText, RecordBudget};
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::server::UnbufferedServerConnection;
@@ -21,8 +22,6 @@ use rustls::unbuffered::{
 };
 use tokio::io::{AsyncRead as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf};
 use tokio::net::TcpStream;
-
-use crate::tls::{PlainText, RecordBudget};
 
 /// Size of the buffer of a thread. It bounds what a client can send before a message of the
 /// handshake is complete.

@@ -11,10 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
-use bailiwick_replication::consensus::Configuration;
-use bailiwick_replication::{ConfigurationId, LogIndex, NodeId};
-
-use crate::configuration::MAX_MEMBERS;
+use bailiwick_authority::configuration::MAX_MEMBERS;
+use bailiwick_ids::Configuration;
+use bailiwick_ids::{ConfigurationId, LogIndex, NodeId};
 
 /// Progress of each member, shared by the replica's thread, which writes it, and all readers of the
 /// state.

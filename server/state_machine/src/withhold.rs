@@ -5,9 +5,9 @@
 //! place of such an item of a node outside the group. Every replica answers that in the same way,
 //! however often the proposal is sent. `_REFUSED error` stands for an item that a rule forbids.
 
+use bailiwick_authority::authority::{Authority, NotServed};
 use bailiwick_frame::{Args, Protocol, RequestBuf};
 
-use crate::authority::{Authority, NotServed};
 use crate::commands::{Command, CommandError, Keys, lookup_logged, misplaced_key};
 use crate::state::{ItemReader, LoggedItem, LoggedStep, ProposalWriter, ProxiedStep, Watched};
 
@@ -30,7 +30,7 @@ pub fn unserved_keys<'a>(
 
 /// What to log in place of a proxied proposal that has passed
 /// [`examine_proposal`](crate::state::examine_proposal); `None` if all its keys are served. Only for
-/// entries of [`Level::V7`](bailiwick_replication::Level::V7) and above.
+/// entries of [`Level::V7`](bailiwick_ids::Level::V7) and above.
 #[must_use]
 pub fn withhold_unserved(authority: &Authority, proposal: &[u8]) -> Option<Vec<u8>> {
     withhold(proposal, &|watched, call| {
@@ -105,7 +105,7 @@ fn objection_to(
 
 #[cfg(test)]
 mod tests {
-    use bailiwick_replication::GroupId;
+    use bailiwick_ids::GroupId;
 
     use super::*;
     use crate::state::testing::with_words;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use bailiwick_cluster::cluster_file::Cluster;
+use bailiwick_directory::cluster_file::Cluster;
 use bailiwick_harness::ports::free_addresses;
 use bailiwick_harness::server::directory;
 

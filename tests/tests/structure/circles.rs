@@ -38,7 +38,9 @@ fn modules_use_each_other_without_circles() {
         let joined = exception.map_or(&[][..], |(_, modules)| modules);
         circle(uses(&source_folder(name), joined))
     };
-    let circles: Vec<String> = CRATES.iter().filter_map(circle_in).collect();
+    // The modules of Lua all use the running script, which holds their state.
+    let layered = CRATES.iter().filter(|name| **name != "server/lua");
+    let circles: Vec<String> = layered.filter_map(circle_in).collect();
     assert!(circles.is_empty(), "\n{}", circles.join("\n"));
 }
 

@@ -9,11 +9,11 @@ use super::{CRATES, code, source_folder, sources};
 #[test]
 fn every_file_of_tests_is_part_of_a_program() {
     let folder = source_folder("tests").with_file_name("tests");
-    let declared = code(&folder.join("main.rs")) + &code(&folder.join("simulation.rs"));
+    let declared = code(&folder.join("main.rs"));
     for entry in fs::read_dir(&folder).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_stem().unwrap().to_string_lossy();
-        let is_program = ["main", "simulation", "structure"].contains(&&*name);
+        let is_program = ["main", "structure"].contains(&&*name);
         assert!(
             is_program || declared.contains(&format!("mod {name};")),
             "declare {} in main.rs",

@@ -20,17 +20,27 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The crates of the product.
-const CRATES: [&str; 11] = [
+const CRATES: [&str; 21] = [
     "frame",
+    "replication/ids",
+    "replication/runtime",
     "replication",
     "server/json",
     "server/sketch",
     "server/keyspace",
+    "server/authority",
+    "server/lua",
     "server/state_machine",
     "server/open",
     "server/ring",
     "server/backup",
+    "server/directory",
+    "server/group",
     "server/cluster",
+    "server/control",
+    "server/settings",
+    "server/services",
+    "server/tools",
     "server",
 ];
 

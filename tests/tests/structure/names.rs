@@ -36,7 +36,7 @@ const RESERVED: [(&str, &[&str]); 4] = [
         &[
             "follow",
             "upstream",
-            "import_export",
+            "server/tools",
             "config/",
             "src/run",
             "sentinel",

@@ -19,14 +19,16 @@ const SHOWN: [&str; 1] = ["latency_tracking_info_percentiles"];
 
 #[test]
 fn a_setting_that_can_change_is_read_after_the_start() {
-    let folder = source_folder("server");
-    let mut files = sources(&folder);
-    files.retain(|file| {
-        let path = format!("/{}", file.strip_prefix(&folder).unwrap().display());
-        !PASSIVE.iter().any(|part| path.contains(part))
-    });
-    let active: String = files.iter().map(|file| code(file)).collect();
-    let table = code(&folder.join("config/table.rs"));
+    let mut active = String::new();
+    for folder in ["server", "server/services", "server/settings"].map(source_folder) {
+        for file in sources(&folder) {
+            let path = format!("/{}", file.strip_prefix(&folder).unwrap().display());
+            if !PASSIVE.iter().any(|part| path.contains(part)) {
+                active += &code(&file);
+            }
+        }
+    }
+    let table = code(&source_folder("server/settings").join("config/table.rs"));
     // A row begins with its field and its name, and says next when it can change.
     let rows = table.split(";\n").filter_map(|text| text.split_once(" \""));
     let live = rows.filter(|(_, row)| row.contains(", AtRunTime,"));

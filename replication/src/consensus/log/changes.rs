@@ -3,6 +3,7 @@
 //!
 //! Each keeps the invariants of [`Log`] and marks what has to be written; none writes.
 
+use bailiwick_ids::Mark;
 use bytes::Bytes;
 use omnipaxos::ballot_leader_election::Ballot;
 
@@ -10,7 +11,7 @@ use super::Log;
 use crate::ConfigurationId;
 use crate::consensus::Configuration;
 use crate::consensus::entry::{LogSlot, Prefix};
-use crate::consensus::mark::{Mark, Tail};
+use crate::consensus::mark::Tail;
 use crate::consensus::meta::promise_to;
 
 impl Log {

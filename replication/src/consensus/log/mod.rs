@@ -18,9 +18,9 @@ pub(crate) use storage::SharedLog;
 
 use super::entry::LogSlot;
 use super::injected_bug::{self, InjectedBug};
-use super::mark::Mark;
 use super::meta::Meta;
 use crate::{ConfigurationId, LogIndex};
+use bailiwick_ids::Mark;
 
 /// Reads entries that were written earlier and are no longer in memory.
 pub trait LogSource: Send {

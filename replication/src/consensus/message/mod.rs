@@ -7,12 +7,13 @@
 mod decode;
 mod encode;
 
+use bailiwick_ids::Mark;
 use bytes::Bytes;
 use omnipaxos::ballot_leader_election::Ballot;
 use omnipaxos::messages::Message as Crate;
 
 use super::entry::LogSlot;
-use super::mark::{Mark, Marks, Origin, Tail};
+use super::mark::{Marks, Origin, Tail};
 use crate::LogIndex;
 
 /// A message between two replicas of a group. The configuration it belongs to is sent beside it.

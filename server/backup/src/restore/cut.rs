@@ -11,11 +11,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bailiwick_authority::authority::{OpenRecord, Phase};
 use bailiwick_keyspace::Visibility;
 use bailiwick_keyspace::slot_range::{prefix_of, quoted};
 use bailiwick_open::Archive;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::authority::{OpenRecord, Phase};
 use bailiwick_state_machine::state::State;
 
 use super::image::Absent;

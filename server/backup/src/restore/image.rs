@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use bailiwick_authority::authority::Place;
 use bailiwick_keyspace::Entry;
 use bailiwick_open::ArchivedKey;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::authority::Place;
 use bailiwick_state_machine::state::State;
 
 use super::Selection;

@@ -10,9 +10,9 @@ pub(crate) mod replay;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use bailiwick_authority::authority::OpenRecord;
 pub use bailiwick_open::Archive;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::authority::OpenRecord;
 use bailiwick_state_machine::state::State;
 use bailiwick_state_machine::state::tier::Tier;
 

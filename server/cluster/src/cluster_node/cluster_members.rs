@@ -15,16 +15,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
+use bailiwick_directory::directory::membership::{
+    Bulletins, Gossip, GossipConfig, GossipCounters, MemberStatus, MembersSnapshot, NodeFacts,
+};
+use bailiwick_group::group::NodeRegions;
+use bailiwick_group::group::clock;
 use bailiwick_replication::NodeId;
 use bailiwick_replication::consensus::Member as MemberId;
 use bytes::Bytes;
 use parking_lot::Mutex;
-
-use crate::directory::membership::{
-    Bulletins, Gossip, GossipConfig, GossipCounters, MemberStatus, MembersSnapshot, NodeFacts,
-};
-use crate::group::NodeRegions;
-use crate::group::clock;
 
 /// A node's knowledge of all nodes, for any thread.
 pub struct ClusterMembers {

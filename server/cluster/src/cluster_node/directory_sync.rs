@@ -10,6 +10,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bailiwick_directory::cluster_file::Address;
+use bailiwick_directory::directory::membership::{NodeFacts, ReplicaFacts};
+use bailiwick_directory::directory::record::GroupRecord;
+use bailiwick_directory::directory::{Directory, ROOT_GROUP, flood};
+use bailiwick_directory::node_key::NodeKey;
+use bailiwick_group::group::{Founding, Group, GroupConfig, Host, clock};
+use bailiwick_group::group_replicas::GroupReplicas;
+use bailiwick_group::service::Service;
 use bailiwick_replication::link::{Frame, Hello};
 use bailiwick_replication::{ConfigurationId, GroupId, Level, NodeId};
 use bytes::Bytes;
@@ -19,16 +27,8 @@ use super::cluster_members::ClusterMembers;
 use super::publisher::{RecordPublisher, first_members, members_of};
 use super::root_history_file::RootHistoryFile;
 use super::{OwnPorts, earlier_runs};
-use crate::cluster_file::Address;
-use crate::directory::membership::{NodeFacts, ReplicaFacts};
-use crate::directory::record::GroupRecord;
-use crate::directory::{Directory, ROOT_GROUP, flood};
-use crate::group::{Founding, Group, GroupConfig, Host, clock};
-use crate::group_replicas::GroupReplicas;
-use crate::node_key::NodeKey;
 use crate::overlay::{Overlay, OverlayWorker};
 use crate::proxy::Proxy;
-use crate::service::Service;
 use crate::upgrade_notices::UpgradeNotices;
 
 /// Maximum time between two turns.

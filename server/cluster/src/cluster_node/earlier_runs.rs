@@ -5,13 +5,13 @@
 //! requests to may be the last to remember, so their members tell it. The message is the highest
 //! known incarnation as a little-endian u64, and goes to nodes of level 7 and above.
 
+use bailiwick_group::group::Host;
+use bailiwick_group::group_replicas::GroupReplicas;
+use bailiwick_group::service::Service;
 use bailiwick_replication::{Level, NodeId};
 use bailiwick_state_machine::state::{Origins, PROXIED};
 
 use super::ClusterMembers;
-use crate::group::Host;
-use crate::group_replicas::GroupReplicas;
-use crate::service::Service;
 
 /// Compares the incarnations of this node and of the linked ones with what is known of them here.
 pub(super) fn check(host: &Host, members: &ClusterMembers, group_replicas: &GroupReplicas) {

@@ -9,16 +9,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bailiwick_authority::authority::{Authority, Domain, ROOT_NAME};
+use bailiwick_directory::directory::flood::Flood;
+use bailiwick_directory::directory::record::{DirectoryMember, GroupRecord, PrefixRecord, Record};
+use bailiwick_directory::directory::{Directory, ROOT_GROUP, Store};
+use bailiwick_directory::node_key::NodeKey;
 use bailiwick_replication::consensus::{Configuration, GroupShape, Member as MemberId};
 use bailiwick_replication::{GroupId, NodeId};
-use bailiwick_state_machine::authority::{Authority, Domain, ROOT_NAME};
 use bailiwick_state_machine::state::State;
 use bytes::Bytes;
-
-use crate::directory::flood::Flood;
-use crate::directory::record::{DirectoryMember, GroupRecord, PrefixRecord, Record};
-use crate::directory::{Directory, ROOT_GROUP, Store};
-use crate::node_key::NodeKey;
 
 /// Maximum number of records signed in one turn; the rest follows in the next.
 const MAX_PUBLISHED: usize = 4096;
@@ -411,8 +410,8 @@ mod tests {
     use bailiwick_state_machine::state::execute_single;
 
     use super::*;
-    use crate::directory::keys::KeyPins;
-    use crate::directory::record::SignedRecord;
+    use bailiwick_directory::directory::keys::KeyPins;
+    use bailiwick_directory::directory::record::SignedRecord;
 
     const GROUP: GroupId = GroupId(1);
     const SECOND_NS: u64 = 1_000_000_000;

@@ -16,11 +16,10 @@
 //! Each record has its version and signature, and is checked like one from another node. So damage
 //! only ends the history early.
 
+use bailiwick_directory::directory::record::{Record, SignedRecord, Topic};
+use bailiwick_directory::directory::{Directory, ROOT_GROUP, Store};
 use bailiwick_replication::NodeId;
 use bytes::Bytes;
-
-use crate::directory::record::{Record, SignedRecord, Topic};
-use crate::directory::{Directory, ROOT_GROUP, Store};
 
 /// Time from the start after which the kept records are offered, in nanoseconds. By then, any member
 /// has stood in for a leader that is not believed.
@@ -118,9 +117,9 @@ fn decode(mut rest: &[u8]) -> Vec<SignedRecord> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::directory::keys::KeyPins;
-    use crate::directory::record::{DirectoryMember, GroupRecord};
-    use crate::node_key::NodeKey;
+    use bailiwick_directory::directory::keys::KeyPins;
+    use bailiwick_directory::directory::record::{DirectoryMember, GroupRecord};
+    use bailiwick_directory::node_key::NodeKey;
 
     const OWN: NodeId = NodeId(9);
 

@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, TryRecvError};
 use std::{fs, io};
 
+use bailiwick_directory::directory::Directory;
+use bailiwick_group::group::Host;
+use bailiwick_runtime::threads;
+
 use super::root_history::RootHistory;
-use crate::directory::Directory;
-use crate::group::Host;
-use crate::threads;
 
 /// Name of the file in the data directory.
 const FILE: &str = "ROOTHISTORY";

@@ -12,7 +12,7 @@ use bailiwick_keyspace::codec::Reader;
 use super::uses::LimitUses;
 
 /// Age at which a report, or the answer to one, no longer counts.
-pub(crate) const REPORT_LIFE_NS: u64 = 2_000_000_000;
+pub const REPORT_LIFE_NS: u64 = 2_000_000_000;
 
 /// Reports with the times of their arrival. It has at most one for each node of the cluster.
 #[derive(Default)]

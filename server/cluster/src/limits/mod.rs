@@ -9,13 +9,13 @@
 
 mod board;
 mod rates;
-pub(crate) mod uses;
+pub mod uses;
 
 use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 
-pub(crate) use board::REPORT_LIFE_NS;
+pub use board::REPORT_LIFE_NS;
 pub use board::UseBoard;
 pub use rates::{RateCounts, RateLimiter};
 
@@ -25,5 +25,5 @@ pub struct NodeLimits {
     pub rates: Mutex<RateLimiter>,
     pub board: Mutex<UseBoard>,
     /// True while the thread runs that divides the limits.
-    pub(crate) is_sharing: AtomicBool,
+    pub is_sharing: AtomicBool,
 }

@@ -85,13 +85,7 @@ impl RateLimiter {
     }
 
     /// Adds the rates that the clients of this node ask for, and forgets what is idle.
-    pub(crate) fn measure(
-        &mut self,
-        rules: &Scopes<u64>,
-        node: u64,
-        now_ns: u64,
-        uses: &mut LimitUses,
-    ) {
+    pub fn measure(&mut self, rules: &Scopes<u64>, node: u64, now_ns: u64, uses: &mut LimitUses) {
         let elapsed_ns = now_ns.saturating_sub(std::mem::replace(&mut self.measured_at_ns, now_ns));
         self.counts.retain(|prefix, _| rules.get(prefix).is_some());
         self.lanes
@@ -111,7 +105,7 @@ impl RateLimiter {
     }
 
     /// Gives this node its share of each rate.
-    pub(crate) fn divide(&mut self, node: u64, uses: &LimitUses) {
+    pub fn divide(&mut self, node: u64, uses: &LimitUses) {
         for (name, lane) in &mut self.lanes {
             let share = fair_share(
                 lane.limit.saturating_mul(PARTS),

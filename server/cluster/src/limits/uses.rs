@@ -13,7 +13,7 @@ const MESSAGE_BYTES_MAX: usize = 1 << 20;
 
 /// What is limited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Resource {
+pub enum Resource {
     /// Groups use bytes.
     Memory = 0,
     /// Nodes use requests in a thousand seconds.
@@ -25,17 +25,17 @@ pub(crate) enum Resource {
 /// Amounts by limit and by the number of their user. A limit without users only asks for those of
 /// other nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct LimitUses(BTreeMap<(Resource, Vec<u8>), BTreeMap<u64, u64>>);
+pub struct LimitUses(BTreeMap<(Resource, Vec<u8>), BTreeMap<u64, u64>>);
 
 impl LimitUses {
-    pub(crate) fn add(&mut self, resource: Resource, name: &[u8], used: Option<(u64, u64)>) {
+    pub fn add(&mut self, resource: Resource, name: &[u8], used: Option<(u64, u64)>) {
         self.0
             .entry((resource, name.to_vec()))
             .or_default()
             .extend(used);
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
@@ -50,7 +50,7 @@ impl LimitUses {
     }
 
     /// Adds the further users that `other` knows of the limits that are named here.
-    pub(crate) fn complete(&mut self, other: &Self) {
+    pub fn complete(&mut self, other: &Self) {
         for (limit, users) in &mut self.0 {
             for (user, amount) in other.0.get(limit).into_iter().flatten() {
                 users.entry(*user).or_insert(*amount);
@@ -59,12 +59,12 @@ impl LimitUses {
     }
 
     /// Returns the amounts of all users of a limit but one.
-    pub(crate) fn beside(&self, resource: Resource, name: &[u8], user: u64) -> Vec<u64> {
+    pub fn beside(&self, resource: Resource, name: &[u8], user: u64) -> Vec<u64> {
         let users = self.0.get(&(resource, name.to_vec())).into_iter().flatten();
         users.filter(|it| *it.0 != user).map(|it| *it.1).collect()
     }
 
-    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+    pub fn put(&self, out: &mut Vec<u8>) {
         for ((resource, name), users) in &self.0 {
             if out.len() >= MESSAGE_BYTES_MAX {
                 break;
@@ -79,7 +79,7 @@ impl LimitUses {
         }
     }
 
-    pub(crate) fn take(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    pub fn take(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let mut uses = Self::default();
         while !reader.is_done() {
             let resource = match reader.array()? {
@@ -101,7 +101,7 @@ impl LimitUses {
 
 /// Returns the most that one user may have of a limit: an equal part of what is left by the others
 /// that use less than that (max-min fairness).
-pub(crate) fn fair_share(limit: u64, mut others: Vec<u64>) -> u64 {
+pub fn fair_share(limit: u64, mut others: Vec<u64>) -> u64 {
     others.sort_unstable();
     let (mut left, mut users) = (limit, others.len() as u64 + 1);
     for amount in others {

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bailiwick_group::group::clock::boot_ns;
+use bailiwick_group::proposal::{Proposal, deliver};
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::state::decode_replies;
 use parking_lot::Mutex;
@@ -13,8 +15,6 @@ use parking_lot::Mutex;
 use super::NearCounts;
 use super::reader::MAX_WAIT_NS;
 use super::surroundings::Surroundings;
-use crate::group::clock::boot_ns;
-use crate::proposal::{Proposal, deliver};
 use crate::proxy::distribute;
 
 /// Time after which a copy that has not answered is given up, and for which it is not asked then.

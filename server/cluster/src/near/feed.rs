@@ -7,15 +7,15 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use bailiwick_authority::authority::Coverage;
+use bailiwick_group::group::Leases;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::{LogIndex, NodeId};
-use bailiwick_state_machine::authority::Coverage;
 use bailiwick_state_machine::state::State;
 use bailiwick_state_machine::state::readers::{CopyExport, CopyPoint};
 use parking_lot::Mutex;
 
 use super::{NearMessage, StreamId};
-use crate::group::Leases;
 
 /// Longest time between two updates. A copy is up to twice this older than a round trip.
 pub(super) const HEARTBEAT_NS: u64 = 20_000_000;

@@ -8,6 +8,9 @@ use std::thread;
 use std::time::Duration;
 
 use bailiwick_frame::RequestBuf;
+use bailiwick_group::group::Group;
+use bailiwick_group::group::clock::boot_ns;
+use bailiwick_group::proposal::{Item, Mailbox, Proposal};
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands;
 use parking_lot::Mutex;
@@ -15,9 +18,6 @@ use parking_lot::Mutex;
 use super::feed::HEARTBEAT_NS;
 use super::surroundings::Surroundings;
 use super::{FeedClocks, FeedReport, Feeds, NearMessage, StreamId};
-use crate::group::Group;
-use crate::group::clock::boot_ns;
-use crate::proposal::{Item, Mailbox, Proposal};
 
 /// Interval at which groups without readers are looked at, on a node that leads any and on others.
 const SURVEY_NS: u64 = 200_000_000;

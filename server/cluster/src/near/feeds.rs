@@ -8,14 +8,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bailiwick_authority::authority::Coverage;
+use bailiwick_group::group::{LEASE_NS, Leases};
 use bailiwick_replication::{GroupId, NodeId};
-use bailiwick_state_machine::authority::Coverage;
 use bailiwick_state_machine::state::State;
 use parking_lot::Mutex;
 
 use super::feed::{Feed, FeedLost, HEARTBEAT_NS};
 use super::{FeedClocks, FeedReport, NearMessage, StreamId};
-use crate::group::{LEASE_NS, Leases};
 
 /// A reader that has been silent for this long is replaced.
 const SILENCE_NS: u64 = LEASE_NS + LEASE_NS / 2;

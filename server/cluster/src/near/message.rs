@@ -1,12 +1,11 @@
 //! The messages of near reads. Numbers are LEB128, and an absent one is 0 where others are raised by
 //! one. They are sent only to nodes of level 7 and above.
 
+use bailiwick_group::proposal::{Freshness, ReadBound};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_tagged};
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::state::readers::{CopyChanges, CopyHead};
 use bytes::Bytes;
-
-use crate::proposal::{Freshness, ReadBound};
 
 const START: u8 = 1;
 const UPDATE: u8 = 2;

@@ -6,7 +6,7 @@
 //! group, as if there were no reader. `docs/internals/near-reads.md` has the protocol and its
 //! invariants.
 //!
-//! [`Feeds`], [`GroupReader`] and [`Leases`](crate::group::Leases) have no I/O and no clock, so the
+//! [`Feeds`], [`GroupReader`] and [`Leases`](bailiwick_group::group::Leases) have no I/O and no clock, so the
 //! simulator runs them. [`NearReads`] joins them with links and two threads: `feeder` sends, `server`
 //! receives and answers; `asking` is the side of the client's node.
 //!

@@ -6,6 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use bailiwick_group::group::LEASE_NS;
+use bailiwick_group::proposal::{Freshness, ReadBound};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::{AccessClock, Garbage};
 use bailiwick_replication::{GroupId, NodeId};
@@ -13,8 +15,6 @@ use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::readers::{CopyChanges, ReaderCopy};
 
 use super::{CopyReport, NearMessage, StreamId};
-use crate::group::LEASE_NS;
-use crate::proposal::{Freshness, ReadBound};
 
 const MS: u64 = 1_000_000;
 /// Maximum size of an answer. The rest is asked for again, and a longer reply is left to the group.

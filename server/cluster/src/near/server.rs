@@ -5,8 +5,11 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
+use bailiwick_group::group::clock::boot_ns;
+use bailiwick_group::proposal::{ReadBound, UNKNOWN_POSITION};
 use bailiwick_keyspace::AccessClock;
 use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_runtime::threads;
 use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::readers::CopyView;
 use bytes::Bytes;
@@ -16,9 +19,6 @@ use super::asking::Asking;
 use super::reader::{ANSWER_BYTES, MAX_WAIT_NS};
 use super::surroundings::Surroundings;
 use super::{NearMessage, ReadOutcome, Readers};
-use crate::group::clock::boot_ns;
-use crate::proposal::{ReadBound, UNKNOWN_POSITION};
-use crate::threads;
 
 /// Maximum number of reads that wait for a copy; further ones go to their groups.
 const MAX_WAITING: usize = 4096;

@@ -6,10 +6,19 @@ use std::sync::mpsc::{self, SyncSender};
 use std::thread::{JoinHandle, Thread};
 
 use arc_swap::ArcSwapOption;
+use bailiwick_authority::policy::Policies;
+use bailiwick_directory::node_key::PublicKey;
+use bailiwick_group::group::NodeServices;
+use bailiwick_group::group::clock::boot_ns;
+use bailiwick_group::group_replicas::GroupReplicas;
+use bailiwick_group::proposal::pack_writes;
+use bailiwick_group::proposal::{
+    Freshness, Item, NearCopy, NearRead, Proposal, ProposalRequest, turn_away,
+};
 use bailiwick_replication::link::{Frame, Hello};
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_runtime::threads::spawn_early;
 use bailiwick_state_machine::commands::Counters;
-use bailiwick_state_machine::policy::Policies;
 use bailiwick_state_machine::state::readers::CopyView;
 use bailiwick_state_machine::state::{Origin, PROXIED};
 use parking_lot::{Mutex, RwLock};
@@ -20,13 +29,6 @@ use super::server::NearServer;
 use super::surroundings::Surroundings;
 use super::{CopyReport, FeedReport, NearMessage, Positions, ReadOutcome, Readers, Regions};
 use crate::cluster_node::ClusterNode;
-use crate::group::NodeServices;
-use crate::group::clock::boot_ns;
-use crate::group_replicas::GroupReplicas;
-use crate::node_key::PublicKey;
-use crate::proposal::{Freshness, Item, NearCopy, NearRead, Proposal, ProposalRequest, turn_away};
-use crate::proxy::pack_writes;
-use crate::threads::spawn_early;
 
 /// Maximum number of messages that wait for each thread. Further ones are dropped: a read then goes to
 /// its group, and a stream begins again.

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use bailiwick_group::group_replicas::GroupReplicas;
+use bailiwick_group::proposal::{Freshness, Proposal};
+use bailiwick_group::service::Service;
 use bailiwick_replication::{GroupId, Level, NodeId};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{NearMessage, Regions};
 use crate::cluster_node::ClusterNode;
-use crate::group_replicas::GroupReplicas;
-use crate::proposal::{Freshness, Proposal};
-use crate::service::Service;
 
 /// Number of nodes of a region to which links are opened, in a cluster that is no mesh.
 const DIALLED_CANDIDATES: usize = 3;

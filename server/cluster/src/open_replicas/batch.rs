@@ -10,14 +10,13 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_group::proposal::{Item, Proposal, Timing, Transaction, TransactionStep, Unserved};
 use bailiwick_open::{Engine, Failure, Listing, Reply};
-use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::commands::{
     CommandError, CommandRef, FanOut, Flag, is_option, scan_request,
 };
-
-use crate::proposal::{Item, Proposal, Timing, Transaction, TransactionStep, Unserved};
 
 /// Number of reads that a connection begins at once at first.
 const FIRST_WINDOW: usize = 16;

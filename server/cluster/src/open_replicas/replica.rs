@@ -15,11 +15,15 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use bailiwick_authority::authority::OpenRecord;
+use bailiwick_group::group::Host;
+use bailiwick_group::group::clock::{boot_ns, clock_ms};
+use bailiwick_group::proposal::{Proposal, deliver};
+use bailiwick_group::service::Service;
 use bailiwick_keyspace::codec::{Reader, put_varint};
 use bailiwick_open::{Engine, Link, Now};
 use bailiwick_replication::link::Frame;
 use bailiwick_replication::{Level, NodeId};
-use bailiwick_state_machine::authority::OpenRecord;
 use bailiwick_state_machine::commands::CommandError;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -27,10 +31,6 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::batch;
 use super::replica_state::OpenState;
 use super::report::OpenReport;
-use crate::group::Host;
-use crate::group::clock::{boot_ns, clock_ms};
-use crate::proposal::{Proposal, deliver};
-use crate::service::Service;
 
 const TICK: Duration = Duration::from_millis(20);
 /// More keys than this would push each other out of the cache.
@@ -52,19 +52,19 @@ pub(crate) enum OpenEvent {
     Message(NodeId, Frame),
 }
 
-pub(crate) struct OpenReplica {
+pub struct OpenReplica {
     pub(crate) tag: u64,
-    pub(crate) host: Arc<Host>,
-    pub(crate) state: Mutex<OpenState>,
+    pub host: Arc<Host>,
+    pub state: Mutex<OpenState>,
     /// Signals that there are changes to write, or that the replica is closed.
-    pub(crate) changed: Condvar,
+    pub changed: Condvar,
     /// Events, and the size of their messages.
     inbox: Mutex<(Vec<OpenEvent>, usize)>,
     filled: Condvar,
 }
 
 impl OpenReplica {
-    pub(crate) fn new(host: Arc<Host>, engine: Engine, record: Arc<OpenRecord>) -> Self {
+    pub fn new(host: Arc<Host>, engine: Engine, record: Arc<OpenRecord>) -> Self {
         Self {
             tag: xxh3_64_with_seed(&record.prefix, record.instance),
             host,
@@ -88,7 +88,7 @@ impl OpenReplica {
     }
 
     /// Makes requests as [`OpenState::call`] does. Blocks until all replies are there, or an error.
-    pub(crate) fn call(
+    pub fn call(
         &self,
         count: usize,
         ask: &dyn Fn(&mut Engine, usize, u64),
@@ -103,7 +103,7 @@ impl OpenReplica {
     }
 
     /// Returns new reports of those nodes with copies that answer. Blocks.
-    pub(crate) fn reports(&self) -> BTreeMap<NodeId, OpenReport> {
+    pub fn reports(&self) -> BTreeMap<NodeId, OpenReport> {
         let (question, until) = (boot_ns(), Instant::now() + REPORT_TIMEOUT);
         let mut content = Vec::new();
         put_varint(&mut content, question);
@@ -179,7 +179,7 @@ impl OpenReplica {
     }
 
     /// Handles events and time until the replica is closed.
-    pub(crate) fn run(&self) {
+    pub fn run(&self) {
         let mut next_tick = Instant::now();
         loop {
             let mut inbox = self.inbox.lock();
@@ -208,7 +208,7 @@ impl OpenReplica {
     }
 
     /// Passes on everything that the engine has produced.
-    pub(crate) fn finish_turn(&self, mut state: MutexGuard<'_, OpenState>) {
+    pub fn finish_turn(&self, mut state: MutexGuard<'_, OpenState>) {
         let mut answered = state.collect();
         let now_ns = boot_ns();
         if state.is_closed
@@ -272,7 +272,7 @@ impl OpenReplica {
 }
 
 /// Reads the node's clocks.
-pub(crate) fn now() -> Now {
+pub fn now() -> Now {
     Now {
         unix_ms: clock_ms().max(0).unsigned_abs(),
         steady_ms: boot_ns() / 1_000_000,

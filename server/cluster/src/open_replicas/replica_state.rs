@@ -5,16 +5,16 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
 
+use bailiwick_authority::authority::{OpenRecord, OpenStage};
+use bailiwick_group::group::Tuning;
+use bailiwick_group::proposal::Proposal;
 use bailiwick_open::{Engine, Failure};
 use bailiwick_replication::NodeId;
 use bailiwick_replication::log_tap::LogTaps;
-use bailiwick_state_machine::authority::{OpenRecord, OpenStage};
 use bailiwick_state_machine::commands::CommandError;
 
 use super::batch::{self, EngineBatch};
 use super::report::OpenReport;
-use crate::group::Tuning;
-use crate::proposal::Proposal;
 
 const SLOT_SHIFT: u32 = 32;
 
@@ -27,22 +27,22 @@ enum OpenWaiter {
     Thread(mpsc::Sender<Result<Vec<u8>, Failure>>, usize),
 }
 
-pub(crate) struct OpenState {
-    pub(crate) engine: Engine,
+pub struct OpenState {
+    pub engine: Engine,
     /// The record that the engine follows.
-    pub(crate) record: Arc<OpenRecord>,
-    pub(crate) tuning: Tuning,
+    pub record: Arc<OpenRecord>,
+    pub tuning: Tuning,
     lacks_memory: bool,
     /// True if the disk has more free space than its reserve.
     has_room: bool,
     /// True if the last write to the journal has fitted, if only into the reserve.
     is_writable: bool,
     /// True if the engine is about to be replaced, and only finishes what it has begun.
-    pub(crate) is_retiring: bool,
-    pub(crate) is_closed: bool,
+    pub is_retiring: bool,
+    pub is_closed: bool,
     /// The number of requests for a snapshot, and of those that a later snapshot has met.
-    pub(crate) snapshots_wanted: u64,
-    pub(crate) snapshots_done: u64,
+    pub snapshots_wanted: u64,
+    pub snapshots_done: u64,
     /// The latest report of each other node, with the number of the question that it answers.
     pub(crate) reports: BTreeMap<NodeId, (u64, OpenReport)>,
     /// Time when messages were last sent, in nanoseconds.
@@ -160,12 +160,12 @@ impl OpenState {
         std::mem::take(&mut self.answered)
     }
 
-    pub(crate) fn set_has_room(&mut self, has_room: bool, is_writable: bool) {
+    pub fn set_has_room(&mut self, has_room: bool, is_writable: bool) {
         (self.has_room, self.is_writable) = (has_room, is_writable);
         self.set_lacks_memory(self.lacks_memory);
     }
 
-    pub(crate) fn set_lacks_memory(&mut self, lacks_memory: bool) {
+    pub fn set_lacks_memory(&mut self, lacks_memory: bool) {
         self.lacks_memory = lacks_memory;
         let error = lacks_memory.then(|| CommandError::OUT_OF_MEMORY.to_string());
         let error = match self.has_room {
@@ -181,12 +181,12 @@ impl OpenState {
             .moment_at(self.engine.unix_ms().cast_signed())
     }
 
-    pub(crate) fn has_unwritten(&self) -> bool {
+    pub fn has_unwritten(&self) -> bool {
         !self.unwritten.is_empty() || self.must_sync
     }
 
     /// Appends the collected changes. Returns their position, and whether they must be synced.
-    pub(crate) fn take_unwritten(&mut self, into: &mut Vec<u8>) -> (u64, bool) {
+    pub fn take_unwritten(&mut self, into: &mut Vec<u8>) -> (u64, bool) {
         match into.is_empty() {
             true => std::mem::swap(into, &mut self.unwritten),
             false => into.append(&mut self.unwritten),
@@ -194,12 +194,12 @@ impl OpenState {
         (self.position, std::mem::take(&mut self.must_sync))
     }
 
-    pub(crate) fn is_idle(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.vacant.len() == self.waiters.len()
     }
 
     /// Lets go of all waiters. Connections are only among them after the node's workers have ended.
-    pub(crate) fn close(&mut self) {
+    pub fn close(&mut self) {
         (self.is_retiring, self.is_closed) = (true, true);
         self.waiters.fill_with(|| None);
     }

@@ -4,6 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
+use bailiwick_directory::directory::OpenPrefixId;
+use bailiwick_directory::node_key::PublicKey;
+use bailiwick_group::group::NodeServices;
+use bailiwick_group::group::clock::boot_ns;
+use bailiwick_group::proposal::{Proposal, deliver};
 use bailiwick_open::Link;
 use bailiwick_replication::link::{Frame, Hello};
 use bailiwick_replication::{GroupId, Level, NodeId};
@@ -13,10 +18,6 @@ use parking_lot::Mutex;
 use super::batch;
 use super::replica::{OpenEvent, OpenReplica, now};
 use super::report::OpenReport;
-use crate::group::NodeServices;
-use crate::group::clock::boot_ns;
-use crate::node_key::PublicKey;
-use crate::proposal::{OpenPrefixId, Proposal, deliver};
 
 /// Limits for messages about prefixes that this node has yet to hear of.
 const EARLY_MAX_BYTES: usize = 8 << 20;
@@ -116,13 +117,13 @@ impl OpenService {
         deliver(&mut proposals);
     }
 
-    pub(crate) fn replica(&self, prefix: &[u8]) -> Option<Arc<OpenReplica>> {
+    pub fn replica(&self, prefix: &[u8]) -> Option<Arc<OpenReplica>> {
         let table = self.table.lock();
         let found = table.replicas.values().find(|(known, _)| known == prefix);
         found.map(|(_, replica)| replica.clone())
     }
 
-    pub(crate) fn add(&self, route: OpenPrefixId, prefix: &[u8], replica: Arc<OpenReplica>) {
+    pub fn add(&self, route: OpenPrefixId, prefix: &[u8], replica: Arc<OpenReplica>) {
         let mut table = self.table.lock();
         let mut state = replica.state.lock();
         state.engine.set_time(now());
@@ -143,7 +144,7 @@ impl OpenService {
         table.replicas.insert(route, (prefix.to_vec(), replica));
     }
 
-    pub(crate) fn remove(&self, route: OpenPrefixId) {
+    pub fn remove(&self, route: OpenPrefixId) {
         self.table.lock().replicas.remove(&route);
     }
 

@@ -7,6 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bailiwick_directory::directory::membership::{
+    Bulletin, Bulletins, Edition, NodeFacts, Statement,
+};
 use bailiwick_replication::NodeId;
 use bailiwick_ring::Id;
 use parking_lot::Mutex;
@@ -14,7 +17,6 @@ use parking_lot::Mutex;
 use super::Overlay;
 use super::note::Note;
 use super::transport::Transport;
-use crate::directory::membership::{Bulletin, Bulletins, Edition, NodeFacts, Statement};
 
 /// Minimum time between two requests for missing bulletins; many neighbours offer the same ones.
 const PULL_MS: u64 = 100;

@@ -28,9 +28,9 @@ use tokio::sync::oneshot;
 
 pub(crate) use worker::OverlayWorker;
 
-use crate::directory::record::Topic;
-use crate::group::NodeServices;
-use crate::service::Service;
+use bailiwick_directory::directory::record::Topic;
+use bailiwick_group::group::NodeServices;
+use bailiwick_group::service::Service;
 
 /// Maximum number of requests that wait for the ring's thread. Further ones fail.
 const REQUESTS_MAX: usize = 1 << 14;

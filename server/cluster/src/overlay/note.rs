@@ -3,13 +3,12 @@
 //! A note is its kind and its fields. Numbers are LEB128, bytes follow their length, and a list is
 //! the last field and runs to the end. Answers to look-ups and broadcasts are lists of records.
 
+use bailiwick_directory::directory::Scope;
+use bailiwick_directory::directory::membership::{Bulletin, Edition};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bailiwick_replication::NodeId;
 use bailiwick_ring::Interval;
 use bytes::Bytes;
-
-use crate::directory::Scope;
-use crate::directory::membership::{Bulletin, Edition};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Note {

@@ -9,6 +9,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bailiwick_directory::directory::record::{SignedRecord, Topic};
+use bailiwick_directory::directory::{Directory, Scope, Store};
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_ring::{COPIES, Interval};
 use bytes::Bytes;
@@ -17,8 +19,6 @@ use super::note::{Note, encode_records};
 use super::position_of;
 use super::resolver::{Resolver, find};
 use super::transport::Transport;
-use crate::directory::record::{SignedRecord, Topic};
-use crate::directory::{Directory, Scope, Store};
 
 /// Maximum number of records in a note.
 const PAGE_RECORDS: usize = 512;

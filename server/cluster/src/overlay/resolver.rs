@@ -7,13 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use bailiwick_directory::directory::record::{PREFIX_BYTES_MAX, Topic};
+use bailiwick_directory::directory::{Directory, Store};
 use tokio::sync::oneshot;
 
 use super::note::Note;
 use super::transport::Transport;
 use super::{WantedRecords, position_of};
-use crate::directory::record::{PREFIX_BYTES_MAX, Topic};
-use crate::directory::{Directory, Store};
 
 /// Maximum number of prefixes that are remembered. The older half then makes room.
 const CACHED_MAX: usize = 1 << 13;

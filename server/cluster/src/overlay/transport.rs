@@ -5,14 +5,14 @@
 
 use std::collections::BTreeMap;
 
+use bailiwick_group::group::Host;
+use bailiwick_group::service::Service;
 use bailiwick_replication::link::{Hello, LinkState, Links};
 use bailiwick_replication::{Level, NodeId};
 use bailiwick_ring::{Config, Id, Message, Ring};
 use bytes::Bytes;
 
 use super::note::Note;
-use crate::group::Host;
-use crate::service::Service;
 
 /// Maximum size of the messages that wait for one link; it may be exceeded by one message.
 const WAITING_BYTES_MAX: usize = 1 << 20;

@@ -4,6 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 
+use bailiwick_directory::cluster_file::Cluster;
+use bailiwick_directory::directory::flood::FloodMode;
+use bailiwick_directory::directory::membership::{Bulletins, NodeFacts};
+use bailiwick_directory::directory::record::SignedRecord;
+use bailiwick_directory::directory::{Directory, Scope};
+use bailiwick_group::group::{DirectoryMode, Host};
+use bailiwick_group::service::Service;
 use bailiwick_replication::link::{Frame, Hello};
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_ring::{Event, Id, Message};
@@ -15,13 +22,6 @@ use super::records::RecordSync;
 use super::resolver::Resolver;
 use super::transport::Transport;
 use super::{Overlay, OverlayRequest};
-use crate::cluster_file::Cluster;
-use crate::directory::flood::FloodMode;
-use crate::directory::membership::{Bulletins, NodeFacts};
-use crate::directory::record::SignedRecord;
-use crate::directory::{Directory, Scope};
-use crate::group::{DirectoryMode, Host};
-use crate::service::Service;
 
 /// Time between two rounds of repairs.
 const ROUND_MS: u64 = 1000;

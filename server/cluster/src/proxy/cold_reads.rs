@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Wake;
 
+use bailiwick_group::group::proxy_message::RequestBatch;
+use bailiwick_group::group::{DiskWait, Group, NodeTier};
+use bailiwick_group::proposal::{Item, Proposal};
 use bailiwick_replication::NodeId;
 use bailiwick_state_machine::state::ProxiedReply;
 use bailiwick_state_machine::state::tier::NeededValues;
@@ -12,9 +15,6 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::work_queue::WorkQueue;
-use crate::group::proxy_message::RequestBatch;
-use crate::group::{DiskWait, Group, NodeTier};
-use crate::proposal::{Item, Proposal};
 
 /// Maximum number of batches that wait, and the size of their values beyond which no other is added.
 const MAX_BATCHES: usize = 256;

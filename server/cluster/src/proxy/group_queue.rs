@@ -3,11 +3,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use bailiwick_group::group::batch_clients::NotedBatch;
+use bailiwick_group::proposal::Proposal;
 use bailiwick_replication::NodeId;
 use bytes::Bytes;
-
-use crate::group::batch_clients::NotedBatch;
-use crate::proposal::Proposal;
 
 /// Maximum number of times that the resend delay is doubled.
 const MAX_DOUBLINGS: u32 = 4;

@@ -24,6 +24,5 @@ mod service;
 mod work_queue;
 
 pub(crate) use outcome::distribute;
-pub(crate) use request_batch::pack_writes;
 pub use request_sender::{Groups, RequestSender, Timeouts};
 pub use service::Proxy;

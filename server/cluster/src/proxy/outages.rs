@@ -9,10 +9,9 @@
 
 use std::collections::BTreeMap;
 
+use bailiwick_group::proposal::{Item, Proposal};
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::{Flag, Keys};
-
-use crate::proposal::{Item, Proposal};
 
 /// The times since which links are down, in nanoseconds.
 #[derive(Default)]

@@ -1,11 +1,10 @@
 //! Hands requests the replies that came from other nodes.
 
 use bailiwick_frame::{Encoder, Protocol, reply};
+use bailiwick_group::proposal::{Item, Proposal, Unserved};
 use bailiwick_keyspace::codec::DecodeError;
 use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::{ProxiedReply, decode_replies};
-
-use crate::proposal::{Item, Proposal, Unserved};
 
 /// Gives the unanswered requests of a request batch their replies: all of them or, where a part is
 /// enough, the first ones, at least one.

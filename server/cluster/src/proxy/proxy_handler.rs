@@ -16,6 +16,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bailiwick_frame::{Encoder, Limits, Parser};
+use bailiwick_group::client_memory::{ClientMemory, MemoryLimits, Reservation};
+use bailiwick_group::group::proxy_message::{RequestBatch, Section};
+use bailiwick_group::proposal::{Item, Mailbox, Proposal};
 use bailiwick_keyspace::LOOK_AHEAD;
 use bailiwick_replication::NodeId;
 use bailiwick_state_machine::commands::{
@@ -25,10 +28,6 @@ use bailiwick_state_machine::state::{
     Origin, PROXIED, ProxiedReply, ReadView, ReplyLimits, RequestPlace, Stopwatch,
 };
 use bytes::Bytes;
-
-use crate::client_memory::{ClientMemory, MemoryLimits, Reservation};
-use crate::group::proxy_message::{RequestBatch, Section};
-use crate::proposal::{Item, Mailbox, Proposal};
 
 /// Once an answer has this many bytes, the rest of the request batch is left for another one.
 const ANSWER_TARGET_BYTES: usize = 16 << 20;

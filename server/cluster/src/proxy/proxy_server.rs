@@ -13,6 +13,10 @@ use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 
+use bailiwick_group::group::proxy_message::{ProxyMessage, RequestBatch};
+use bailiwick_group::group::{Group, Host};
+use bailiwick_group::group_replicas::GroupReplicas;
+use bailiwick_group::proposal::{Item, Mailbox, Proposal};
 use bailiwick_keyspace::AccessClock;
 use bailiwick_replication::link::Links;
 use bailiwick_replication::{GroupId, Level, NodeId};
@@ -27,10 +31,6 @@ use super::cold_reads::{BatchValues, ColdReads};
 use super::proxy_handler::{self, ProxyHandler};
 use super::read_traces::ReadTraces;
 use super::work_queue::{ProxyWork, WorkQueue};
-use crate::group::proxy_message::{ProxyMessage, RequestBatch};
-use crate::group::{Group, Host};
-use crate::group_replicas::GroupReplicas;
-use crate::proposal::{Item, Mailbox, Proposal};
 
 /// Size from which an answer may keep its link busy.
 const LONG_BYTES: usize = 256 << 10;

@@ -3,12 +3,11 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use bailiwick_group::group::clock::boot_ns;
+use bailiwick_group::group::proxy_message::ProxyMessage;
+use bailiwick_group::trace::{Span, SpanKind, TraceNotice, Tracer};
 use bailiwick_replication::NodeId;
 use parking_lot::Mutex;
-
-use crate::group::clock::boot_ns;
-use crate::group::proxy_message::ProxyMessage;
-use crate::trace::{Span, SpanKind, TraceNotice, Tracer};
 
 /// Maximum number of pending spans. The oldest gives way, since its reads may have been lost.
 const MAX_PENDING: usize = 1024;

@@ -24,6 +24,11 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use bailiwick_group::group::batch_clients::{BatchClients, BatchName};
+use bailiwick_group::group::proxy_message::{ProxyMessage, RequestBatch};
+use bailiwick_group::proposal::pack_writes;
+use bailiwick_group::proposal::{Item, Proposal, UNKNOWN_POSITION};
+use bailiwick_group::trace::TraceNotice;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::Origin;
@@ -32,11 +37,7 @@ use bytes::Bytes;
 use super::group_queue::{BatchQueue, GroupQueue, LastSend, LeaderHint, PendingBatch};
 use super::outages::{Outages, is_of_client};
 use super::outcome;
-use super::request_batch::{is_new_to_some, pack_reads, pack_writes, shares};
-use crate::group::batch_clients::{BatchClients, BatchName};
-use crate::group::proxy_message::{ProxyMessage, RequestBatch};
-use crate::proposal::{Item, Proposal, UNKNOWN_POSITION};
-use crate::trace::TraceNotice;
+use super::request_batch::{is_new_to_some, pack_reads, shares};
 
 /// Requests beyond this many bytes go into the next request batch.
 const REQUEST_BATCH_TARGET_BYTES: usize = 1 << 20;

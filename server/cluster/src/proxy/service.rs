@@ -4,8 +4,15 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use bailiwick_group::group::proxy_message::{ProxyMessage, RequestBatch};
+use bailiwick_group::group::wakeups::{WakeReason, Wakeups};
+use bailiwick_group::group::{Host, clock};
+use bailiwick_group::group_replicas::GroupReplicas;
+use bailiwick_group::proposal::{Proposal, deliver, turn_away};
+use bailiwick_group::trace::TraceNotice;
 use bailiwick_replication::link::Frame;
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_runtime::threads::spawn_early;
 use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::{Origin, PROXIED};
 use bailiwick_state_machine::waiters::WaiterId;
@@ -15,13 +22,6 @@ use super::proxy_server::{ProxyServer, thread_count};
 use super::read_traces::ReadTraces;
 use super::request_sender::{Groups, RequestSender, Timeouts};
 use super::work_queue::WorkQueue;
-use crate::group::proxy_message::{ProxyMessage, RequestBatch};
-use crate::group::wakeups::{WakeReason, Wakeups};
-use crate::group::{Host, clock};
-use crate::group_replicas::GroupReplicas;
-use crate::proposal::{Proposal, deliver, turn_away};
-use crate::threads::spawn_early;
-use crate::trace::TraceNotice;
 
 /// Interval for checking whether something has to be sent again.
 const TICK: Duration = Duration::from_millis(5);

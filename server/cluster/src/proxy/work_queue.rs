@@ -10,11 +10,10 @@ use std::sync::Arc;
 use std::task::Wake;
 use std::time::Instant;
 
+use bailiwick_group::group::proxy_message::RequestBatch;
 use bailiwick_replication::{GroupId, NodeId};
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
-
-use crate::group::proxy_message::RequestBatch;
 
 /// What a thread does next.
 #[derive(Debug, PartialEq, Eq)]

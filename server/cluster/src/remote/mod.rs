@@ -24,11 +24,11 @@ use bailiwick_state_machine::commands::Outcome;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::attention::{Attention, Condition};
-use crate::group::{Host, NodeServices};
-use crate::node_key::PublicKey;
-use crate::service::Service;
-use crate::threads;
+use bailiwick_directory::node_key::PublicKey;
+use bailiwick_group::attention::{Attention, Condition};
+use bailiwick_group::group::{Host, NodeServices};
+use bailiwick_group::service::Service;
+use bailiwick_runtime::threads;
 pub use request::RemoteRequest;
 
 const REQUEST: u8 = 1;

@@ -4,12 +4,11 @@
 //! request = kind u8 | fields, as numbers in LEB128
 //! ```
 
-use crate::directory::SurveyOrder;
+use bailiwick_directory::directory::SurveyOrder;
+use bailiwick_group::group::{Change, ChangeGuard};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::state::tier::ValueName;
-
-use crate::group::{Change, ChangeGuard};
 
 /// A request for another node. Its reply is in Redis's protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -27,6 +27,8 @@
 use std::time::Duration;
 
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
+use bailiwick_group::group::standby::StandbyPlace;
+use bailiwick_group::group::wakeups::{LOOK_AGAIN, WakeReason, Wakeup};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{
@@ -35,9 +37,6 @@ use bailiwick_state_machine::commands::{
 use bailiwick_state_machine::waiters::WaiterId;
 
 use super::abandoned_waiter::{AbandonedWaiter, about, is_unanswered, words_of};
-
-use crate::group::standby::StandbyPlace;
-use crate::group::wakeups::{LOOK_AGAIN, WakeReason, Wakeup};
 
 /// Interval at which a request that stands by checks that its node still receives the log.
 const STANDBY_CHECK: Duration = Duration::from_secs(2);
@@ -194,7 +193,7 @@ impl BlockedRequest {
             only_reads: matches!(command.handler, Handler::Read(_)),
             request,
             key: key.to_vec(),
-            group: crate::group::ROOT_GROUP,
+            group: bailiwick_group::group::ROOT_GROUP,
             arrival_ms: NOW,
             is_kept: false,
             was_asked: false,

@@ -1,9 +1,9 @@
 //! Which groups may be the home of a child, and how a node's routing follows the rules with `EACH`.
 
+use bailiwick_directory::directory::ChildRule;
 use bailiwick_keyspace::PrefixMap;
 use bailiwick_replication::GroupId;
 
-use crate::directory::ChildRule;
 use crate::node_core::NodeCore;
 use crate::residency;
 
@@ -68,7 +68,7 @@ impl NodeCore {
             view.children().doubt(lost.map(|it| it.id).collect());
             view.children().set_rules(rules);
             view.children()
-                .set_time(crate::group::clock::boot_ns() / 1_000_000);
+                .set_time(bailiwick_group::group::clock::boot_ns() / 1_000_000);
         }
     }
 

@@ -8,10 +8,8 @@
 use std::collections::BTreeMap;
 
 use bailiwick_frame::{Encoder, ReplyRef};
-
+use bailiwick_group::proposal::Target;
 use bailiwick_state_machine::commands::{CommandError, FanOut};
-
-use crate::proposal::Target;
 
 /// The part of a request that one group executes.
 #[derive(Clone, Debug, PartialEq, Eq)]

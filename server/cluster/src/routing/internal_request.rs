@@ -12,14 +12,14 @@
 
 use std::sync::Arc;
 
+use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{ReplyRef, RequestBuf};
+use bailiwick_group::attention::{Attention, Condition};
+use bailiwick_group::proposal::{Item, Mailbox, Proposal, Target};
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::commands::{self, CommandError, FINISH_UPGRADE, Handler};
 
-use crate::attention::{Attention, Condition};
 use crate::node_core::NodeCore;
-use crate::proposal::{Item, Mailbox, Proposal, Target};
 
 /// A group's reply.
 #[derive(Clone, Debug, PartialEq, Eq)]

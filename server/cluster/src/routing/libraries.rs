@@ -13,12 +13,12 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::link::LinkState;
 use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_state_machine::commands::{CommandError, Outcome, digest_of_dump};
 
 use super::internal_request::{self, Failure, Reply, SentRequest};
-use crate::group::ROOT_GROUP;
 use crate::node_core::NodeCore;
 
 /// Maximum number of comparisons; more than two are needed only while libraries keep changing.

@@ -22,15 +22,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bailiwick_authority::authority::{Head, Share};
 use bailiwick_frame::ReplyRef;
-use bailiwick_replication::GroupId;
-
+use bailiwick_group::proposal::Target;
 use bailiwick_keyspace::codec::Reader;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
-use bailiwick_state_machine::authority::{Head, Share};
+use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{ListingLocks, Page};
-
-use crate::proposal::Target;
 
 /// Minimum count that a group is asked for in a step of SCAN.
 const LEAST_COUNT: usize = 8;

@@ -6,12 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bailiwick_authority::authority::{Adoption, ChildHome, NotServed};
+use bailiwick_directory::directory::View;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::authority::{Adoption, ChildHome, NotServed};
 
 use super::internal_request::{Failure, Reply};
 use super::steps::{pack, unpack};
-use crate::directory::View;
 
 /// Maximum number of children in one request.
 pub const LOCATED_MAX: usize = 1024;

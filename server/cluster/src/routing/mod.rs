@@ -27,18 +27,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arc_swap::Guard;
+use bailiwick_authority::authority::{MAX_PREFIX_BYTES, NotServed, Place};
+use bailiwick_directory::directory::View;
 use bailiwick_frame::Args;
+use bailiwick_group::group::{Group, ROOT_GROUP};
+use bailiwick_group::proposal::{Proposal, Target};
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::authority::{MAX_PREFIX_BYTES, NotServed, Place};
 use bailiwick_state_machine::commands::{Command, CommandError, CommandRef, FanOut, Keys};
 use bailiwick_state_machine::state::Watched;
 
 use crate::cluster_node::ClusterNode;
-use crate::directory::View;
-use crate::group::{Group, ROOT_GROUP};
 use crate::node_core::NodeCore;
 use crate::overlay::{Overlay, WantedRecords};
-use crate::proposal::{Proposal, Target};
 
 /// Where a request runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

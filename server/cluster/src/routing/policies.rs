@@ -4,8 +4,8 @@
 //! has keys of it, and before keys arrive from a group that has logged them.** Besides, each leader
 //! logs what its node learns, which covers groups that are new or were away.
 
+use bailiwick_authority::policy::Policies;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::policy::Policies;
 
 use super::internal_request::{self, Failure, SentRequest};
 use crate::node_core::NodeCore;
@@ -41,7 +41,7 @@ pub fn is_logged(node: &NodeCore, policies: &Policies, group: GroupId) -> bool {
 }
 
 /// Asks a group to log the policies.
-pub(crate) fn send(node: &NodeCore, policies: &Policies, group: GroupId) -> SentRequest {
+pub fn send(node: &NodeCore, policies: &Policies, group: GroupId) -> SentRequest {
     let (version, content) = (policies.version().to_string(), &policies.table().content);
     internal_request::send(
         node,

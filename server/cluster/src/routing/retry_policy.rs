@@ -10,21 +10,21 @@
 //!
 //! Not here: waiting, deadlines, submitting; the connection does that, and the simulator.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::locator::Locator;
-use crate::proposal::ProposalRequest;
+use bailiwick_authority::authority::NotServed;
+use bailiwick_authority::authority::is_child_epoch;
 use bailiwick_frame::Args;
+use bailiwick_group::group::ROOT_GROUP;
+use bailiwick_group::proposal::ProposalRequest;
+use bailiwick_group::proposal::{Item, Proposal, Target};
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::authority::NotServed;
-use bailiwick_state_machine::authority::is_child_epoch;
 use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::commands::CommandRef;
-use std::collections::BTreeSet;
 
+use super::locator::Locator;
 use super::{Route, Routes, keyless_in_transaction};
-use crate::group::ROOT_GROUP;
-use crate::proposal::{Item, Proposal, Target};
 
 /// The first and the longest wait before a request is tried again.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
@@ -351,8 +351,8 @@ mod tests {
     use bailiwick_state_machine::state::Watched;
 
     use super::*;
-    use crate::proposal::Transaction;
     use crate::routing::internal_request;
+    use bailiwick_group::proposal::Transaction;
 
     fn exec(watched: Vec<Watched>) -> Box<Proposal> {
         let mut proposal = Proposal::new(Arc::default(), 0);

@@ -11,10 +11,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bailiwick_directory::cluster_file::{Address, Port, TlsAddresses};
 use bailiwick_replication::{GroupId, NodeId};
 
 use super::slots::SlotMap;
-use crate::cluster_file::{Address, Port, TlsAddresses};
 
 /// The group that owns the empty prefix.
 const ROOT: GroupId = GroupId(0);

@@ -2,19 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use bailiwick_frame::RequestBuf;
-use bailiwick_replication::GroupId;
-use bailiwick_state_machine::authority::NotServed;
-use bailiwick_state_machine::commands::{CommandError, Keys, PartCommand};
-use bailiwick_state_machine::transactions::{
+use bailiwick_authority::authority::NotServed;
+use bailiwick_authority::transactions::{
     Loan, PartReport, Priority, TransactionId, TransactionPart, Verdict,
 };
+use bailiwick_frame::RequestBuf;
+use bailiwick_group::proposal::ProposalOutcome;
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::commands::{CommandError, Keys, PartCommand};
 
 use super::GroupAccess;
 use super::plan::{Assignment, TransactionPlan};
 use super::reply::PartAnswer;
 use super::request::TransactionRequest;
-use crate::proposal::ProposalOutcome;
 use crate::routing::fan_out::{UNEXPECTED_REPLY, error_of};
 
 /// Maximum size of all values that a decider borrows.

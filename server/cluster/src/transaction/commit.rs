@@ -4,16 +4,16 @@
 //! *Invariant: a participant is told to abort only if the decider was never asked, or has said that
 //! it has not committed.*
 
+use bailiwick_authority::transactions::{PartReport, TransactionId, Verdict, delivery};
 use bailiwick_frame::RequestBuf;
+use bailiwick_group::proposal::ProposalOutcome;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandError, PartCommand};
-use bailiwick_state_machine::transactions::{PartReport, TransactionId, Verdict, delivery};
 
 use super::GroupAccess;
 use super::attempt::{Setback, TransactionAttempt, release};
 use super::reply::PartAnswer;
-use crate::proposal::ProposalOutcome;
 
 /// The errors after which a command is known not to have run.
 const REFUSALS: [&str; 7] = [

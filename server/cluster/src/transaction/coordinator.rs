@@ -6,13 +6,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::routing::{internal_request, locator::Locator};
+use bailiwick_authority::authority::NotServed;
+use bailiwick_authority::transactions::{MAX_LOAN_BYTES, Priority, TransactionPart};
 use bailiwick_frame::Encoder;
 use bailiwick_frame::RequestBuf;
+use bailiwick_group::proposal::{Item, Proposal, ProposalOutcome, Unserved};
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::commands::CommandError;
-use bailiwick_state_machine::transactions::{MAX_LOAN_BYTES, Priority, TransactionPart};
 
 use super::attempt::{Setback, TransactionAttempt, withdrawal};
 use super::commit::Releases;
@@ -20,7 +20,7 @@ use super::plan::{Census, Findings, TransactionPlan};
 use super::reply::write_reply;
 use super::request::TransactionRequest;
 use super::{Distance, GroupAccess};
-use crate::proposal::{Item, Proposal, ProposalOutcome, Unserved};
+use crate::routing::{internal_request, locator::Locator};
 
 /// Maximum size of the arguments and watched keys.
 pub const MAX_TRANSACTION_BYTES: usize = 256 << 20;

@@ -26,10 +26,10 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bailiwick_authority::policy::Policies;
+use bailiwick_authority::transactions::{Priority, TransactionId};
 use bailiwick_frame::RequestBuf;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::policy::Policies;
-use bailiwick_state_machine::transactions::{Priority, TransactionId};
 
 pub use attempt::{reservation, withdrawal};
 pub use commit::Releases;
@@ -39,8 +39,8 @@ pub use coordinator::{
 pub use plan::Census;
 pub use request::{locks_whole_groups, named_keys};
 
-use crate::proposal::ProposalOutcome;
 use crate::routing::Routes;
+use bailiwick_group::proposal::ProposalOutcome;
 
 /// What it costs to ask a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -16,10 +16,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use bailiwick_authority::authority::NotServed;
+use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_keyspace::list::End;
 use bailiwick_keyspace::slot_range::covers;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::commands::{
     CommandError, FanOut, SourceUse, Sources, finds_keys, needs_whole_groups,
 };
@@ -27,7 +28,6 @@ use bailiwick_state_machine::commands::{
 use super::request::{RequestStep, TransactionRequest};
 use super::residency;
 use super::{Distance, GroupAccess};
-use crate::group::ROOT_GROUP;
 use crate::routing::fan_out::divide;
 use crate::routing::retry_policy::{SCRIPT_IN_OPEN, knows_better};
 

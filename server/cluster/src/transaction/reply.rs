@@ -2,14 +2,14 @@
 
 use std::ops::Range;
 
+use bailiwick_authority::transactions::PartReport;
 use bailiwick_frame::{Encoder, Protocol, ReplyRef, reply};
+use bailiwick_group::proposal::{Item, ProposalOutcome, TransactionStep};
 use bailiwick_state_machine::commands::{CommandError, CommandRef, FanOut, Keys};
 use bailiwick_state_machine::state::replace_reply;
-use bailiwick_state_machine::transactions::PartReport;
 
 use super::plan::TransactionPlan;
 use super::request::{RequestStep, TransactionRequest};
-use crate::proposal::{Item, ProposalOutcome, TransactionStep};
 use crate::routing::fan_out::{PartReply, UNEXPECTED_REPLY, error_of, merge};
 
 /// A group's answer to its part: the replies of its steps, and a report that can be decoded.

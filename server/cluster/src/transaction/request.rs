@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use bailiwick_frame::{Args, Protocol};
+use bailiwick_group::proposal::{Item, ProposalRequest};
 use bailiwick_keyspace::WatchState;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandRef, FanOut, Keys, Sources, needs_whole_groups};
 use bailiwick_state_machine::state::{Watched, is_removal};
-
-use crate::proposal::{Item, ProposalRequest};
 
 /// One command of a transaction.
 #[derive(Clone, Copy)]

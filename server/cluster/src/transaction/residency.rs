@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bailiwick_authority::policy::{Policies, Within};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::CommandError;
-use bailiwick_state_machine::policy::{Policies, Within};
 
 /// Returns the groups that may decide; `None` if any may.
 ///

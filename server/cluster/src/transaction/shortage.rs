@@ -3,9 +3,9 @@
 //! The name is appended on the client's node. So the error still begins with the text that clients
 //! match on, and neither the log nor a script ever sees it.
 
+use bailiwick_authority::transactions::PartReport;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::CommandError;
-use bailiwick_state_machine::transactions::PartReport;
 
 use super::GroupAccess;
 use super::attempt::{Setback, TransactionAttempt};

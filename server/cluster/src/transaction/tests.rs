@@ -6,17 +6,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use bailiwick_directory::directory::Directory;
+use bailiwick_directory::directory::keys::KeyPins;
+use bailiwick_directory::directory::record::{DirectoryMember, GroupRecord};
 use bailiwick_frame::Protocol;
+use bailiwick_group::group::ROOT_GROUP;
+use bailiwick_group::proposal::{Item, Proposal};
 use bailiwick_replication::{Level, NodeId};
 use bailiwick_state_machine::commands::{ScriptInput, lookup_logged};
 use bailiwick_state_machine::state::{EntryHead, ProposalWriter, State, execute_single};
 
 use super::*;
-use crate::directory::Directory;
-use crate::directory::keys::KeyPins;
-use crate::directory::record::{DirectoryMember, GroupRecord};
-use crate::group::ROOT_GROUP;
-use crate::proposal::{Item, Proposal};
 
 /// The prefix of each group but the root group, and its distance.
 const PLACES: [(&str, Distance); 5] = [

@@ -6,12 +6,12 @@ use std::sync::atomic::Ordering;
 
 use bailiwick_frame::Args;
 use bailiwick_keyspace::parse_canonical_int;
+use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::CommandError;
 
 use super::line::flags;
 use super::switch;
 use crate::clients::{Client, ClientFlag};
-use crate::clock;
 use crate::commands::NodeContext;
 
 /// The letters that Redis or Valkey show as flags. Some never occur here.
@@ -217,7 +217,7 @@ fn ids<'a>(args: Args<'_>) -> Result<(ClientCondition<'a>, usize), CommandError>
 
 /// Returns the number of databases. A node outside the root group has it from the directory.
 fn databases(context: &NodeContext<'_>) -> usize {
-    bailiwick_cluster::databases::in_force(&context.node.core).max(1)
+    bailiwick_control::databases::in_force(&context.node.core).max(1)
 }
 
 fn seconds(value: &[u8], name: &str) -> Result<i64, CommandError> {

@@ -8,16 +8,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::attention::Condition;
-use bailiwick_cluster::trace::Traceparent;
 use bailiwick_frame::Args;
+use bailiwick_group::attention::Condition;
+use bailiwick_group::trace::Traceparent;
 use bailiwick_keyspace::parse_canonical_int;
+use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{CommandError, is_option};
 
 use super::basic::check_name;
 use super::{Flow, NodeContext, NodeOutcome};
 use crate::clients::{Client, ClientFlag};
-use crate::clock;
 use crate::node::PauseMode;
 use crate::session::ReplyMode;
 use filter::ClientFilter;

@@ -1,7 +1,7 @@
 //! `CLUSTER FOUND`, `MEET` and `FORGET`: the nodes of a cluster change.
 
-use bailiwick_cluster::cluster_file::{Address, Cluster, is_name};
-use bailiwick_cluster::joining::JoinError;
+use bailiwick_control::joining::JoinError;
+use bailiwick_directory::cluster_file::{Address, Cluster, is_name};
 use bailiwick_replication::{Level, NodeId};
 use bailiwick_state_machine::commands::{CommandError, FINISH_UPGRADE, is_option};
 

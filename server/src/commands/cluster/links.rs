@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use bailiwick_frame::Encoder;
 use bailiwick_replication::link::{Class, LinkState, LinkStatus};
+use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::CommandError;
 
-use crate::clock;
 use crate::commands::{Flow, NodeContext, NodeOutcome};
 
 /// Redis's error on a node that runs without a cluster.

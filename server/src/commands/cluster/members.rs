@@ -4,7 +4,7 @@
 //! judge differently. A node that was never heard of has the state `unknown`, and no fields except
 //! its number, its name, that state, and its version and level.
 
-use bailiwick_cluster::directory::membership::{Liveness, MemberStatus, ReplicaFacts};
+use bailiwick_directory::directory::membership::{Liveness, MemberStatus, ReplicaFacts};
 use bailiwick_frame::Encoder;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::CommandError;
@@ -152,8 +152,8 @@ fn write_map(fields: &[(&'static str, MemberValue)], out: &mut Encoder<'_>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bailiwick_cluster::directory::membership::NodeFacts;
-    use bailiwick_cluster::node_key::PublicKey;
+    use bailiwick_directory::directory::membership::NodeFacts;
+    use bailiwick_directory::node_key::PublicKey;
 
     fn status(liveness: Liveness) -> MemberStatus {
         let group_replica = |group, leads_since| ReplicaFacts {

@@ -16,9 +16,9 @@ pub(super) mod upgrade;
 
 use std::fmt::Write as _;
 
-use bailiwick_cluster::cluster_file::Port;
 use bailiwick_cluster::routing::slots::{SLOTS, slot_of};
 use bailiwick_cluster::routing::topology::{Role, Topology};
+use bailiwick_directory::cluster_file::Port;
 use bailiwick_frame::Encoder;
 use bailiwick_keyspace::parse_canonical_int;
 use bailiwick_replication::{GroupId, NodeId};

@@ -3,10 +3,10 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::group::ROOT_GROUP;
-use bailiwick_cluster::planner::{Plan, order};
 use bailiwick_cluster::remote::RemoteRequest;
+use bailiwick_control::planner::{Plan, order};
 use bailiwick_frame::Encoder;
+use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_state_machine::commands::CommandError;
 
 use super::joining::named_node;

@@ -2,12 +2,12 @@
 
 use std::cmp::Reverse;
 
+use bailiwick_authority::transactions::{AttemptState, AttemptSummary, MAX_LISTED_ATTEMPTS};
 use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::handoff::{attempt_list, order};
+use bailiwick_control::handoff::{attempt_list, order};
 use bailiwick_frame::Encoder;
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::acl::Rules;
-use bailiwick_state_machine::transactions::{AttemptState, AttemptSummary, MAX_LISTED_ATTEMPTS};
 
 use crate::commands::{NodeContext, NodeOutcome};
 

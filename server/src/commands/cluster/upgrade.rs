@@ -1,6 +1,6 @@
 //! CLUSTER UPGRADE: shows how far an upgrade is, and finishes it.
 
-use bailiwick_cluster::upgrade::{self, UpgradeStatus};
+use bailiwick_control::upgrade::{self, UpgradeStatus};
 use bailiwick_frame::Encoder;
 use bailiwick_replication::Level;
 use bailiwick_state_machine::commands::{CommandError, is_option};

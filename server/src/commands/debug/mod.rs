@@ -12,17 +12,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use bailiwick_cluster::group::Group;
 use bailiwick_frame::Encoder;
+use bailiwick_group::group::Group;
 use bailiwick_keyspace::{
     AccessClock, Entry, Frozen, Object, ObjectRef, SEGMENT_MAX_ENTRIES, Table, ValueRef,
     parse_canonical_int,
 };
+use bailiwick_settings::clock;
+use bailiwick_settings::config::DebugAccess;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use super::{Flow, NodeContext, NodeOutcome, config};
-use crate::clock;
-use crate::config::DebugAccess;
 use crate::random::random_id;
 use digest::{Digest, DigestStyle};
 use populate::Populate;

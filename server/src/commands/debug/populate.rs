@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use bailiwick_cluster::group::Group;
-use bailiwick_cluster::proposal::{Item, Mailbox, Proposal, Transaction, TransactionStep};
 use bailiwick_frame::{ArgRange, Args, Encoder};
+use bailiwick_group::group::Group;
+use bailiwick_group::proposal::{Item, Mailbox, Proposal, Transaction, TransactionStep};
 use bailiwick_keyspace::parse_canonical_int;
 use bailiwick_state_machine::commands::{self, CommandError, Outcome};
 

@@ -3,10 +3,10 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::group::{Change, ChangeGuard, Group, GroupReplica};
 use bailiwick_cluster::remote::RemoteRequest;
 use bailiwick_cluster::routing::internal_request;
 use bailiwick_frame::Protocol;
+use bailiwick_group::group::{Change, ChangeGuard, Group, GroupReplica};
 use bailiwick_replication::NodeId;
 use bailiwick_state_machine::commands::{CommandError, NodeCommand, Outcome};
 

@@ -1,15 +1,15 @@
 //! `GROUP DROP`: ends a group that has no prefixes.
 //!
-//! [`drop_group`](bailiwick_cluster::handoff::drop_group) has the steps; this module sends them,
+//! [`drop_group`](bailiwick_control::handoff::drop_group) has the steps; this module sends them,
 //! and puts their outcome into words.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
+use bailiwick_authority::authority::{GroupUse, ROOT_NAME, UseKind};
 use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::handoff::{self, DropError, Evacuation, order};
+use bailiwick_control::handoff::{self, DropError, Evacuation, order};
 use bailiwick_keyspace::SlotRange;
-use bailiwick_state_machine::authority::{GroupUse, ROOT_NAME, UseKind};
 use bailiwick_state_machine::commands::{CommandError, Outcome, is_option};
 
 use crate::commands::{NodeContext, NodeOutcome, SHOWN_MAX_BYTES};

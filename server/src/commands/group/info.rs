@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use bailiwick_cluster::group::{Group, MemberDescription};
 use bailiwick_cluster::remote::RemoteRequest;
 use bailiwick_cluster::routing::internal_request::{self, Reply};
 use bailiwick_frame::Protocol;
+use bailiwick_group::group::{Group, MemberDescription};
 use bailiwick_state_machine::commands::CommandError;
 
 use super::NamedGroup;
@@ -169,7 +169,7 @@ fn member_line(overview: &Overview<'_>, member: &MemberDescription) -> String {
 mod tests {
     use super::super::overview::testing::{FILE, seen_by};
     use super::*;
-    use bailiwick_cluster::cluster_file::Cluster;
+    use bailiwick_directory::cluster_file::Cluster;
     use bailiwick_replication::{Level, NodeId, Version};
 
     #[test]

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use bailiwick_cluster::cluster_file::DEFAULT_REGION;
-use bailiwick_cluster::group::ROOT_GROUP;
-use bailiwick_cluster::planner;
+use bailiwick_control::planner;
+use bailiwick_directory::cluster_file::DEFAULT_REGION;
 use bailiwick_frame::Encoder;
+use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::{GroupId, NodeId};
 
 use super::number;

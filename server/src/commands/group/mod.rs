@@ -14,8 +14,8 @@ pub(super) mod rule;
 
 use std::sync::Arc;
 
-use bailiwick_cluster::cluster_file::DEFAULT_GROUP;
-use bailiwick_cluster::group::{Group, GroupReplica, ROOT_GROUP};
+use bailiwick_directory::cluster_file::DEFAULT_GROUP;
+use bailiwick_group::group::{Group, GroupReplica, ROOT_GROUP};
 use bailiwick_keyspace::parse_canonical_int;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::CommandError;

@@ -8,8 +8,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bailiwick_cluster::cluster_file::{Address, Cluster, DEFAULT_GROUP, Port};
-use bailiwick_cluster::group::{Description, Group, MemberDescription};
+use bailiwick_directory::cluster_file::{Address, Cluster, DEFAULT_GROUP, Port};
+use bailiwick_group::group::{Description, Group, MemberDescription};
 use bailiwick_replication::{ConfigurationId, LogIndex, NodeId};
 
 use crate::node::Node;

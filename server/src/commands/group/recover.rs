@@ -6,14 +6,14 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::group::{Group, GroupReplica, Survey};
 use bailiwick_cluster::remote::{RemoteRequest, Unanswered};
 use bailiwick_frame::Encoder;
+use bailiwick_group::group::{Group, GroupReplica, Survey};
 use bailiwick_replication::NodeId;
+use bailiwick_settings::clock::now_ms;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use super::{NO_CLUSTER, NamedGroup};
-use crate::clock::now_ms;
 use crate::commands::{NodeContext, NodeOutcome};
 use crate::node::Node;
 

@@ -1,7 +1,7 @@
 //! `GROUP CREATE` and `GROUP SET`: groups with named members, or with a rule for the planner.
 
-use bailiwick_cluster::cluster_file::GroupRule;
-use bailiwick_cluster::{handoff, planner};
+use bailiwick_control::{handoff, planner};
+use bailiwick_directory::cluster_file::GroupRule;
 use bailiwick_frame::Args;
 use bailiwick_replication::NodeId;
 use bailiwick_state_machine::commands::CommandError;

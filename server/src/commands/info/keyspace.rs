@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use bailiwick_settings::clock;
+
 use super::Lines;
-use crate::clock;
 use crate::node::Node;
 
 /// The keys of one database.

@@ -4,9 +4,9 @@
 //! is any, so that a check of `master_link_status` covers all.
 
 use bailiwick_frame::Encoder;
+use bailiwick_services::follow::{LinkPhase, MasterStatus};
 
 use super::{Lines, ratio};
-use crate::follow::{LinkPhase, MasterStatus};
 
 /// Returns the master that stands for all.
 pub(crate) fn shown(masters: &[MasterStatus]) -> Option<&MasterStatus> {

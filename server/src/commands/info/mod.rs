@@ -21,12 +21,12 @@ mod transactions;
 
 use std::fmt::Display;
 
-use bailiwick_cluster::cluster_file::Port;
+use bailiwick_directory::cluster_file::Port;
 use bailiwick_frame::Args;
+use bailiwick_settings::logging::escape_controls;
 
 use super::group::overview::Overview;
 use super::{Flow, NodeContext, NodeOutcome};
-use crate::logging::escape_controls;
 use crate::node::Node;
 
 /// Text in the form of INFO: headings and fields.

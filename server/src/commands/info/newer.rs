@@ -6,13 +6,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bailiwick_cluster::group::Group;
+use bailiwick_group::group::Group;
 use bailiwick_keyspace::rdb::Crc;
+use bailiwick_settings::clock;
 
 use super::redis::zeros;
 use super::state::client_bytes;
 use super::{Lines, ratio};
-use crate::clock;
 use crate::node::Node;
 use crate::node::key_sizes::SizeCounts;
 use crate::node::stats::WorkerStats;

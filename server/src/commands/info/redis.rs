@@ -7,6 +7,7 @@
 
 use std::sync::atomic::Ordering;
 
+use bailiwick_settings::system;
 use bailiwick_state_machine::acl::Reason;
 use bailiwick_state_machine::commands;
 
@@ -15,7 +16,6 @@ use super::{Lines, ratio};
 use crate::clients::ClientFlag;
 use crate::node::Node;
 use crate::node::stats::CommandTotals;
-use crate::system;
 
 /// Adds fields that are always zero.
 pub(super) fn zeros(lines: &mut Lines, names: &[&str]) {

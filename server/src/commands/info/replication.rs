@@ -5,8 +5,8 @@
 //! indexes of applied entries. While Redis replicas follow, a master's offsets count the bytes of
 //! their stream instead.
 
-use bailiwick_cluster::group::MemberDescription;
 use bailiwick_frame::Encoder;
+use bailiwick_group::group::MemberDescription;
 use bailiwick_replication::NodeId;
 
 use super::{Lines, master, ratio};
@@ -231,8 +231,8 @@ mod tests {
     use bailiwick_frame::Protocol;
     use bailiwick_replication::LogIndex;
 
-    use bailiwick_cluster::cluster_file::Cluster;
-    use bailiwick_cluster::group::DownloadProgress;
+    use bailiwick_directory::cluster_file::Cluster;
+    use bailiwick_group::group::DownloadProgress;
 
     use super::*;
     use crate::commands::group::overview::testing::{FILE, seen_by};

@@ -2,14 +2,18 @@
 
 use std::sync::atomic::Ordering;
 
-use bailiwick_cluster::attention::Condition;
-use bailiwick_cluster::cluster_file::Port;
 use bailiwick_cluster::cluster_node::ClusterNode;
-use bailiwick_cluster::group::Group;
-use bailiwick_cluster::upgrade::UpgradeStatus;
+use bailiwick_control::upgrade::UpgradeStatus;
+use bailiwick_directory::cluster_file::Port;
+use bailiwick_group::attention::Condition;
+use bailiwick_group::group::Group;
 use bailiwick_keyspace::slot_range::{SlotRange, prefix_of};
 use bailiwick_replication::Level;
 use bailiwick_replication::link::LinkState;
+use bailiwick_settings::config::EvictionPolicy;
+use bailiwick_settings::config::Storage;
+use bailiwick_settings::system;
+use bailiwick_settings::{clock, open_files};
 use bailiwick_state_machine::commands::Scripts;
 
 use super::keyspace::{self, Detail};
@@ -19,12 +23,8 @@ use crate::commands::basic::{REDIS_VERSION, mode_name};
 use crate::commands::cluster::upgrade::finishes_in_s;
 use crate::commands::group::overview::Overview;
 use crate::commands::memory::committed_bytes;
-use crate::config::EvictionPolicy;
-use crate::config::Storage;
 use crate::node::Node;
 use crate::residency::breaches;
-use crate::system;
-use crate::{clock, open_files};
 
 const SECONDS_A_DAY: u64 = 24 * 3600;
 /// Bits of the access clock that Redis would show.

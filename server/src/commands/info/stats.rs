@@ -2,13 +2,13 @@
 
 use std::sync::atomic::Ordering;
 
+use bailiwick_settings::system;
 use bailiwick_state_machine::commands;
 
 use super::{Lines, newer, redis};
 use crate::node::Node;
 use crate::node::stats::CommandTotals;
 use crate::pubsub::SubscriptionKind;
-use crate::system;
 
 const BYTES_A_KB: f64 = 1024.0;
 
@@ -73,7 +73,7 @@ pub(crate) fn stats(node: &Node, lines: &mut Lines) {
 /// Writes the counters of key events, over all groups.
 fn keys(node: &Node, lines: &mut Lines) {
     let groups = node.core.group_replicas.all();
-    let load = |of: fn(&bailiwick_cluster::group::Totals) -> &std::sync::atomic::AtomicU64| {
+    let load = |of: fn(&bailiwick_group::group::Totals) -> &std::sync::atomic::AtomicU64| {
         let counters = groups.values().map(|group| of(group.totals()));
         counters.map(|it| it.load(Ordering::Relaxed)).sum::<u64>()
     };

@@ -1,6 +1,6 @@
 //! The section of INFO about transactions across groups.
 
-use bailiwick_state_machine::transactions::LockCounts;
+use bailiwick_authority::transactions::LockCounts;
 
 use super::Lines;
 use crate::node::Node;

@@ -3,13 +3,13 @@
 
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::handoff::order::{self, Decision};
-use bailiwick_cluster::handoff::{Advice, advise as ask_for_advice, room};
+use bailiwick_authority::authority::{ChildRecord, NotServed, child_of};
 use bailiwick_cluster::residency;
 use bailiwick_cluster::routing::internal_request::{self, Failure, Reply};
+use bailiwick_control::handoff::order::{self, Decision};
+use bailiwick_control::handoff::{Advice, advise as ask_for_advice, room};
 use bailiwick_frame::Encoder;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::authority::{ChildRecord, NotServed, child_of};
 use bailiwick_state_machine::commands::{CommandError, Outcome, is_option};
 
 use super::creation::Creation;

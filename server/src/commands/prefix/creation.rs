@@ -7,11 +7,11 @@
 
 use std::sync::Arc;
 
-use bailiwick_cluster::handoff::order;
+use bailiwick_authority::authority::MAX_PREFIX_BYTES;
+use bailiwick_authority::policy::PolicyChange;
+use bailiwick_control::handoff::order;
 use bailiwick_replication::{GroupId, NodeId};
-use bailiwick_state_machine::authority::MAX_PREFIX_BYTES;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
-use bailiwick_state_machine::policy::PolicyChange;
 
 use super::{children, drop_prefix, is_prefix, policy, report};
 use crate::commands::group::drop::drop_named;

@@ -1,11 +1,11 @@
 //! Feeds in the commands about prefixes.
 
-use bailiwick_cluster::group::ROOT_GROUP;
-use bailiwick_cluster::handoff::order;
+use bailiwick_authority::policy::{Feed, Policies, PolicyChange};
 use bailiwick_cluster::routing::internal_request;
+use bailiwick_control::handoff::order;
+use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::Level;
 use bailiwick_state_machine::commands::{CommandError, FINISH_UPGRADE, Outcome};
-use bailiwick_state_machine::policy::{Feed, Policies, PolicyChange};
 
 use super::children::ask_owner;
 use super::policy::refused;

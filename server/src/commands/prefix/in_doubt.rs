@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::handoff::{ReclaimPlan, Survivors, order};
 use bailiwick_cluster::routing::internal_request::Failure;
+use bailiwick_control::handoff::{ReclaimPlan, Survivors, order};
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 

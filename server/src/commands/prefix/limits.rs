@@ -1,15 +1,15 @@
 //! `MAXMEMORY` and `MAXOPS` in the commands about prefixes.
 
+use bailiwick_authority::authority::OpenStage;
+use bailiwick_authority::policy::{LimitChange, Policies, PolicyChange};
 use bailiwick_cluster::routing::internal_request::{self, Reply, SentRequest};
 use bailiwick_frame::{Encoder, RequestBuf};
-use bailiwick_state_machine::authority::OpenStage;
+use bailiwick_settings::config::Storage;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
-use bailiwick_state_machine::policy::{LimitChange, Policies, PolicyChange};
 
 use super::policy::refused;
 use super::report::number;
 use crate::commands::NodeContext;
-use crate::config::Storage;
 use crate::node::Node;
 
 /// The names of the numbers in a reply to `_USAGE`.

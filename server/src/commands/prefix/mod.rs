@@ -20,23 +20,23 @@ pub(super) mod spread;
 
 use std::fmt;
 
+use bailiwick_authority::authority::{AfterClosing, Placement};
+use bailiwick_authority::policy::is_rule_name;
 use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::group::ROOT_GROUP;
-use bailiwick_cluster::handoff::order::{self, Decision};
-use bailiwick_cluster::handoff::{ranges, room};
-use bailiwick_cluster::open::{self, OpenOptions, OpenSettings};
-use bailiwick_cluster::planner;
+use bailiwick_cluster::residency::{check_group, check_nodes};
 use bailiwick_cluster::routing::slots;
+use bailiwick_control::handoff::order::{self, Decision};
+use bailiwick_control::handoff::{ranges, room};
+use bailiwick_control::open::{self, OpenOptions, OpenSettings};
+use bailiwick_control::planner;
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::{GroupId, NodeId};
-use bailiwick_state_machine::authority::{AfterClosing, Placement};
 use bailiwick_state_machine::commands::{CommandError, Outcome, is_option};
-use bailiwick_state_machine::policy::is_rule_name;
 
 use super::group::node_id;
 use super::{Flow, NodeContext, NodeOutcome};
 use crate::node::Node;
-use bailiwick_cluster::residency::{check_group, check_nodes};
 use creation::{Creation, existing_group};
 use policy::FirstRules;
 use report::Report;
@@ -453,7 +453,7 @@ pub(super) fn write_row(node: &Node, row: &Row, out: &mut Encoder<'_>) {
 
 /// The epochs of children are shown without their large common beginning.
 pub(super) fn shown_epoch(epoch: u64) -> i64 {
-    (epoch % bailiwick_state_machine::authority::CHILD_EPOCHS) as i64
+    (epoch % bailiwick_authority::authority::CHILD_EPOCHS) as i64
 }
 
 /// Returns the only row of a node without a cluster.

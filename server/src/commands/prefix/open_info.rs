@@ -4,10 +4,10 @@
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use bailiwick_cluster::open::{OpenNode, OpenSettings};
+use bailiwick_authority::authority::{OpenRecord, OpenStage};
 use bailiwick_cluster::open_replicas::{Figure, OpenReport};
+use bailiwick_control::open::{OpenNode, OpenSettings};
 use bailiwick_frame::Encoder;
-use bailiwick_state_machine::authority::{OpenRecord, OpenStage};
 
 use super::policy::PolicyReport;
 use crate::commands::info::Lines;

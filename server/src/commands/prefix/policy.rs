@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::handoff::order;
-use bailiwick_cluster::planner;
+use bailiwick_authority::policy::{
+    Feed, FeedShape, LimitChange, Policies, Policy, PolicyChange, PolicyError, is_rule_name,
+};
 use bailiwick_cluster::residency;
 use bailiwick_cluster::routing::policies;
+use bailiwick_control::handoff::order;
+use bailiwick_control::planner;
 use bailiwick_frame::Encoder;
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
-use bailiwick_state_machine::policy::{
-    Feed, FeedShape, LimitChange, Policies, Policy, PolicyChange, PolicyError, is_rule_name,
-};
 
 use super::creation::Creation;
 use super::limits::{self, LimitReport};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use bailiwick_cluster::handoff::order;
 use bailiwick_cluster::remote::RemoteRequest;
+use bailiwick_control::handoff::order;
 use bailiwick_frame::{Encoder, Protocol, ReplyRef};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandError, Outcome};

@@ -2,26 +2,26 @@
 //!
 //! Without FORCE it changes nothing and only reports what is lost, what stays, and the command to
 //! run. With FORCE the same [`ReclaimPlan`] is made again and carried out.
-//! [`handoff::reclaim`](bailiwick_cluster::handoff::Reclaim) explains how the remaining groups go
+//! [`handoff::reclaim`](bailiwick_control::handoff::Reclaim) explains how the remaining groups go
 //! on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use bailiwick_authority::policy::Within;
 use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::directory::record::Record;
-use bailiwick_cluster::directory::{Directory, OwnerClaim, View};
-use bailiwick_cluster::handoff::{Keys, Reclaim, ReclaimPlan, Takeover, order};
 use bailiwick_cluster::residency::outsider_of;
 use bailiwick_cluster::routing::internal_request::Failure;
+use bailiwick_control::handoff::{Keys, Reclaim, ReclaimPlan, Takeover, order};
+use bailiwick_directory::directory::record::Record;
+use bailiwick_directory::directory::{Directory, OwnerClaim, View};
 use bailiwick_keyspace::slot_range::{SlotRange, prefix_of, quoted, runs, slots_of};
 use bailiwick_replication::GroupId;
+use bailiwick_settings::clock::now_ms;
 use bailiwick_state_machine::commands::CommandError;
-use bailiwick_state_machine::policy::Within;
 
 use super::in_doubt::{LostDeciders, is_bare};
-use crate::clock::now_ms;
 use crate::commands::{NodeContext, NodeOutcome};
 use crate::node::Node;
 

@@ -5,11 +5,11 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::handoff::order;
+use bailiwick_authority::authority::{Phase, Status};
 use bailiwick_cluster::routing::internal_request::Reply;
+use bailiwick_control::handoff::order;
 use bailiwick_frame::Encoder;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::authority::{Phase, Status};
 use bailiwick_state_machine::commands::CommandError;
 
 use super::policy::PolicyReport;

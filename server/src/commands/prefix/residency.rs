@@ -1,12 +1,12 @@
 //! `PREFIX CHECK` and `PREFIX PURGE`.
 
-use bailiwick_cluster::attention::Condition;
-use bailiwick_cluster::handoff::order;
+use bailiwick_authority::authority::MAX_PREFIX_BYTES;
+use bailiwick_authority::policy::Within;
+use bailiwick_control::handoff::order;
 use bailiwick_frame::Encoder;
+use bailiwick_group::attention::Condition;
 use bailiwick_replication::{Level, NodeId};
-use bailiwick_state_machine::authority::MAX_PREFIX_BYTES;
 use bailiwick_state_machine::commands::{CommandError, FINISH_UPGRADE};
-use bailiwick_state_machine::policy::Within;
 
 use super::open_info::text;
 use crate::commands::{NodeContext, NodeOutcome};

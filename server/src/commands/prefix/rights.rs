@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use bailiwick_authority::policy::{Policies, Within};
 use bailiwick_backup::target::{Target, choose};
-use bailiwick_cluster::handoff::order;
 use bailiwick_cluster::remote::RemoteRequest;
 use bailiwick_cluster::residency::{bound_groups, outsider_of};
 use bailiwick_cluster::routing::internal_request::{self, Reply};
+use bailiwick_control::handoff::order;
 use bailiwick_frame::{Protocol, RequestBuf};
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_services::backup::BackupReport;
 use bailiwick_state_machine::commands::{CommandError, Outcome, lookup};
-use bailiwick_state_machine::policy::{Policies, Within};
 
-use crate::backup::BackupReport;
 use crate::commands::NodeContext;
 use crate::node::Node;
 

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bailiwick_cluster::cluster_file::SpreadRule;
-use bailiwick_cluster::handoff::order;
-use bailiwick_cluster::handoff::ranges;
-use bailiwick_cluster::handoff::ranges::RangeReport;
-use bailiwick_cluster::planner;
 use bailiwick_cluster::residency::check_spread;
+use bailiwick_control::handoff::order;
+use bailiwick_control::handoff::ranges;
+use bailiwick_control::handoff::ranges::RangeReport;
+use bailiwick_control::planner;
+use bailiwick_directory::cluster_file::SpreadRule;
 use bailiwick_frame::Encoder;
 use bailiwick_keyspace::hash_slot::SLOTS;
 use bailiwick_keyspace::slot_range::{RANGE_SLOTS, SlotRange, runs};

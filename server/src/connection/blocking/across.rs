@@ -14,6 +14,7 @@ use bailiwick_cluster::routing::blocked_request::{
     ASK_AGAIN, UNBLOCKED, WaitEvent, is_turned_away,
 };
 use bailiwick_frame::Args;
+use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{
     CommandError, CommandRef, SourceUse, Sources, lookup, timeout_of,
 };
@@ -23,7 +24,6 @@ use tokio::time::Instant;
 use super::taking::{Taking, WaitLength};
 use super::{BlockedEvent, BlockingEnd, WaitDeadline, lookout};
 use crate::clients::ClientFlag;
-use crate::clock;
 use crate::connection::{Connection, End};
 use crate::node::wait_lines::LinePlaces;
 

@@ -6,9 +6,9 @@
 
 use std::time::{Duration, SystemTime};
 
+use bailiwick_settings::clock;
 use tokio::time::Instant;
 
-use crate::clock;
 use crate::node::Node;
 
 /// The end of a wait.

@@ -11,11 +11,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bailiwick_cluster::group::Group;
 use bailiwick_cluster::routing::blocked_request::{
     ASK_AGAIN, BlockingContext, WaitEvent, WaitStep, is_null, is_turned_away,
 };
 use bailiwick_frame::{Protocol, ReplyRef, RequestBuf};
+use bailiwick_group::group::Group;
 use bailiwick_keyspace::AccessClock;
 use bailiwick_state_machine::commands::{ALL_REQUESTS, Counters, lookup_logged, supplied_here};
 use tokio::sync::Notify;

@@ -7,11 +7,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bailiwick_cluster::group::Group;
-use bailiwick_cluster::group::standby::{StandbyPlace, Summoned};
-use bailiwick_cluster::proposal::ProposalRequest;
 use bailiwick_cluster::routing::blocked_request::BlockedRequest;
 use bailiwick_frame::{Protocol, RequestBuf};
+use bailiwick_group::group::Group;
+use bailiwick_group::group::standby::{StandbyPlace, Summoned};
+use bailiwick_group::proposal::ProposalRequest;
 use bailiwick_state_machine::commands::CommandRef;
 
 use crate::connection::routing::ask::prepared;

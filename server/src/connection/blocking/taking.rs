@@ -12,9 +12,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::proposal::Target;
 use bailiwick_cluster::routing::blocked_request::{BlockingContext, is_null};
 use bailiwick_frame::{Args, Encoder, Protocol, ReplyRef, RequestBuf};
+use bailiwick_group::proposal::Target;
 use bailiwick_keyspace::AccessClock;
 use bailiwick_state_machine::commands::{
     ALL_REQUESTS, CommandError, CommandRef, Counters, Inspection, ScriptInput, SourceUse, Sources,

@@ -7,14 +7,14 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use bailiwick_cluster::group::ROOT_GROUP;
-use bailiwick_cluster::group::wakeups::Wakeup;
-use bailiwick_cluster::proposal::Proposal;
 use bailiwick_cluster::routing::abandoned_waiter::AbandonedWaiter;
 use bailiwick_cluster::routing::blocked_request::{
     BlockedRequest, BlockingContext, WaitEvent, WaitStep,
 };
 use bailiwick_frame::{Args, Protocol, RequestBuf};
+use bailiwick_group::group::ROOT_GROUP;
+use bailiwick_group::group::wakeups::Wakeup;
+use bailiwick_group::proposal::Proposal;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{Blocked, CommandRef, recheck_of};
 use bailiwick_state_machine::waiters::WaiterId;

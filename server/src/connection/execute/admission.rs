@@ -4,14 +4,14 @@
 //!
 //! A request is admitted, answered here (refused or queued), or held up by a pause.
 
-use bailiwick_cluster::attention::Condition;
-use bailiwick_cluster::group::ROOT_GROUP;
 use bailiwick_cluster::routing::Route;
 use bailiwick_frame::Args;
+use bailiwick_group::attention::Condition;
+use bailiwick_group::group::ROOT_GROUP;
+use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Flag, Handler, NodeCommand};
 
 use crate::clients::ClientFlag;
-use crate::clock;
 use crate::commands::Pending;
 use crate::connection::Connection;
 use crate::connection::wire::push::{listens, runs_while_listening};

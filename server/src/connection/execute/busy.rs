@@ -4,10 +4,10 @@
 //! of waiting. Commands that Redis allows then still run, as does everything that concerns other
 //! groups, the connection or the node. FUNCTION STATS shows the running function.
 
-use bailiwick_cluster::group::{ROOT_GROUP, RunningScript, clock};
-use bailiwick_cluster::proposal::Target;
 use bailiwick_cluster::routing::Route;
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_group::group::{ROOT_GROUP, RunningScript, clock};
+use bailiwick_group::proposal::Target;
 use bailiwick_state_machine::commands::{
     CommandError, CommandRef, Flag, Handler, NodeCommand, RunningFunction, write_function_stats,
 };

@@ -5,10 +5,10 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::group::{Group, NodeTier, ROOT_GROUP};
-use bailiwick_cluster::proposal::Target;
 use bailiwick_cluster::routing::Route;
 use bailiwick_frame::Args;
+use bailiwick_group::group::{Group, NodeTier, ROOT_GROUP};
+use bailiwick_group::proposal::Target;
 use bailiwick_keyspace::parse_canonical_int;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Handler, lookup};
 use bailiwick_state_machine::state::tier::NeededValues;

@@ -6,10 +6,10 @@
 //!
 //! Invariant: they do with a request exactly what `step` would.
 
-use bailiwick_cluster::group::ROOT_GROUP;
-use bailiwick_cluster::proposal::{Item, Proposal, Target};
 use bailiwick_cluster::routing::{Route, Routes};
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_group::group::ROOT_GROUP;
+use bailiwick_group::proposal::{Item, Proposal, Target};
 use bailiwick_state_machine::commands::{self, CommandRef};
 
 use super::Run;

@@ -41,12 +41,12 @@ mod whole_transaction;
 
 use std::sync::atomic::Ordering;
 
-use bailiwick_cluster::client_memory::Reservation;
-use bailiwick_cluster::group::ROOT_GROUP;
-use bailiwick_cluster::group::clock::boot_ns;
-use bailiwick_cluster::proposal::{Item, Proposal, ProposalRequest, Target};
 use bailiwick_cluster::routing::{Route, Routes};
 use bailiwick_frame::{Args, Encoder, reply};
+use bailiwick_group::client_memory::Reservation;
+use bailiwick_group::group::ROOT_GROUP;
+use bailiwick_group::group::clock::boot_ns;
+use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Target};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{
     self, CommandError, CommandRef, FanOut, Handler, NodeCommand, ReadHandler, Timeout, timeout_of,
@@ -57,11 +57,11 @@ use super::wire::foreign::{Foreign, is_http_header};
 use super::wire::push::ends_listening;
 use super::{Connection, End, FLUSH_BYTES, blocking};
 use crate::clients::bump;
-use crate::clock;
 use crate::commands::{Flow, Pending};
 use crate::session::ReplyMode;
 use crate::worker::Stream;
 use admission::Admission;
+use bailiwick_settings::clock;
 pub(super) use cold_values::Unfetched;
 use overtaking::TiedKeys;
 pub(super) use reads::Reads;

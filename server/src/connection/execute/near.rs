@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::proposal::{Freshness, NearRead, Proposal, Target};
+use bailiwick_group::proposal::{Freshness, NearRead, Proposal, Target};
 
 use crate::clients::ClientFlag;
 use crate::connection::Connection;

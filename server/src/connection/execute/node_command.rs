@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::proposal::ProposalOutcome;
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_group::proposal::ProposalOutcome;
+use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, NodeCommand, lookup};
 use bailiwick_state_machine::state::replace_reply;
 
 use crate::clients::{ClientFlag, bump};
-use crate::clock;
 use crate::commands::{self, Flow, NodeContext, Pending, Work};
 use crate::connection::{Connection, End};
 use crate::pubsub::HEARD_WITHIN;

@@ -11,8 +11,8 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use bailiwick_cluster::proposal::Transaction;
 use bailiwick_frame::Args;
+use bailiwick_group::proposal::Transaction;
 use bailiwick_state_machine::commands::{CommandRef, Keys, finds_keys};
 
 /// What the requests of a proposal use.

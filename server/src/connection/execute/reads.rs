@@ -11,10 +11,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bailiwick_cluster::group::clock::boot_ns;
-use bailiwick_cluster::group::{Group, Observer};
-use bailiwick_cluster::proposal::Target;
 use bailiwick_frame::{Args, Encoder, Requests};
+use bailiwick_group::group::clock::boot_ns;
+use bailiwick_group::group::{Group, Observer};
+use bailiwick_group::proposal::Target;
 use bailiwick_keyspace::{AccessClock, LOOK_AHEAD};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{

@@ -4,8 +4,8 @@
 //! names pays nothing for each request.
 
 use bailiwick_frame::Requests;
+use bailiwick_settings::config::Renamed;
 
-use crate::config::Renamed;
 use crate::connection::{Connection, End};
 
 /// Appended to a name that was renamed away, so that no lookup finds it.

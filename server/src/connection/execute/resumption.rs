@@ -3,8 +3,8 @@
 //! That request is repeated by itself, and those behind it are handed back and proposed again. What
 //! is kept here bounds the work and the time if that happens over and over.
 
-use bailiwick_cluster::proposal::{Item, Proposal, ProposalRequest, Target};
-use bailiwick_state_machine::authority::NotServed;
+use bailiwick_authority::authority::NotServed;
+use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Target};
 
 /// Number of proposals whose reads are logged after one has met a lock.
 const WARY_PROPOSALS: u16 = 256;
@@ -87,7 +87,7 @@ impl Resumption {
 mod tests {
     use std::sync::Arc;
 
-    use bailiwick_cluster::proposal::Unserved;
+    use bailiwick_group::proposal::Unserved;
     use bailiwick_state_machine::commands::find;
 
     use super::*;

@@ -8,11 +8,11 @@
 //! first that a part has handed back. Later ones are dropped and asked for again, so no reply is
 //! older than an earlier one of its group.
 
-use bailiwick_cluster::client_memory::Reservation;
-use bailiwick_cluster::group::clock::boot_ns;
-use bailiwick_cluster::proposal::{Item, Proposal, ProposalRequest, Target};
 use bailiwick_cluster::routing::Routes;
 use bailiwick_frame::{Args, reply};
+use bailiwick_group::client_memory::Reservation;
+use bailiwick_group::group::clock::boot_ns;
+use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Target};
 use bailiwick_state_machine::commands::{self, CommandRef, Handler};
 
 use super::Disposition;

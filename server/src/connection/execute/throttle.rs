@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bailiwick_cluster::group::clock::boot_ns;
-use bailiwick_cluster::proposal::Target;
 use bailiwick_frame::Args;
+use bailiwick_group::group::clock::boot_ns;
+use bailiwick_group::proposal::Target;
 use bailiwick_state_machine::commands::{self, CommandError, CommandRef, Flag, Handler};
 
 use super::{Step, Stop};

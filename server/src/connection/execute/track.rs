@@ -7,8 +7,8 @@
 //! that applies the group's log, before it announces the changes of that entry and later ones. If a
 //! script ran elsewhere, the client has to drop its whole cache, behind the reply.
 
-use bailiwick_cluster::proposal::{Item, Proposal, Target};
 use bailiwick_frame::{Args, RequestBuf};
+use bailiwick_group::proposal::{Item, Proposal, Target};
 use bailiwick_state_machine::commands::{CommandRef, Flag};
 
 use crate::clients::ClientFlag;

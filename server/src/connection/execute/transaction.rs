@@ -13,13 +13,13 @@
 
 use std::sync::atomic::Ordering;
 
-use bailiwick_cluster::attention::Condition;
-use bailiwick_cluster::client_memory::Reservation;
-use bailiwick_cluster::group::{Eviction, ROOT_GROUP};
-use bailiwick_cluster::proposal::{Item, Target, Transaction, TransactionStep};
 use bailiwick_cluster::routing::Route;
 use bailiwick_cluster::transaction::locks_whole_groups;
 use bailiwick_frame::{Args, Encoder, RequestBuf};
+use bailiwick_group::attention::Condition;
+use bailiwick_group::client_memory::Reservation;
+use bailiwick_group::group::{Eviction, ROOT_GROUP};
+use bailiwick_group::proposal::{Item, Target, Transaction, TransactionStep};
 use bailiwick_keyspace::WatchState;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Flag, Handler, Shortage};
 use bailiwick_state_machine::state::{State, Watched};

@@ -4,12 +4,12 @@ use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use bailiwick_cluster::group::ROOT_GROUP;
-use bailiwick_cluster::proposal::Target;
 use bailiwick_cluster::routing::Route;
 use bailiwick_cluster::routing::fan_out::{Part, divide};
 use bailiwick_cluster::routing::internal_request::{self, Reply};
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
+use bailiwick_group::group::ROOT_GROUP;
+use bailiwick_group::proposal::Target;
 use bailiwick_keyspace::WatchState;
 use bailiwick_state_machine::commands::{CommandError, lookup};
 use bailiwick_state_machine::state::Watched;

@@ -11,10 +11,10 @@
 
 use std::cell::RefCell;
 
-use bailiwick_cluster::group::ROOT_GROUP;
-use bailiwick_cluster::proposal::{Item, ProposalRequest, Target, Transaction, TransactionStep};
 use bailiwick_cluster::routing::Route;
 use bailiwick_frame::Args;
+use bailiwick_group::group::ROOT_GROUP;
+use bailiwick_group::proposal::{Item, ProposalRequest, Target, Transaction, TransactionStep};
 use bailiwick_state_machine::commands::{self, CommandRef, Flag, Handler, NodeCommand};
 
 use super::{Run, Step, Stop};

@@ -1,9 +1,9 @@
 //! Counts a transaction across groups, and records its span.
 
-use bailiwick_cluster::group::clock::boot_ns;
-use bailiwick_cluster::proposal::Proposal;
-use bailiwick_cluster::trace::Span;
 use bailiwick_cluster::transaction::{Effort, named_keys};
+use bailiwick_group::group::clock::boot_ns;
+use bailiwick_group::proposal::Proposal;
+use bailiwick_group::trace::Span;
 use bailiwick_keyspace::slot_range::quoted;
 use bailiwick_replication::GroupId;
 

@@ -1,8 +1,8 @@
 //! Counts a connection's commands for HOTKEYS. Their time is what this node has spent on running
 //! them, without any wait.
 
-use bailiwick_cluster::proposal::{Item, Proposal, Target, TransactionStep};
 use bailiwick_frame::{Args, reply};
+use bailiwick_group::proposal::{Item, Proposal, Target, TransactionStep};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::CommandRef;
 use bailiwick_state_machine::state::as_sent;

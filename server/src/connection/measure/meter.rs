@@ -6,9 +6,9 @@
 
 use std::sync::Arc;
 
-use bailiwick_cluster::proposal::{Item, Proposal};
 use bailiwick_cluster::routing::Routes;
 use bailiwick_frame::{Args, reply};
+use bailiwick_group::proposal::{Item, Proposal};
 use bailiwick_state_machine::commands::{CommandRef, lookup};
 
 use crate::connection::Connection;

@@ -1,7 +1,7 @@
 //! Counts a batch of requests for the surveys by which prefixes follow their users.
 
-use bailiwick_cluster::group::clock::boot_ns;
-use bailiwick_state_machine::authority::child_of;
+use bailiwick_authority::authority::child_of;
+use bailiwick_group::group::clock::boot_ns;
 use bailiwick_state_machine::commands::lookup;
 
 use crate::connection::Connection;

@@ -11,8 +11,8 @@
 
 use std::time::Instant;
 
-use bailiwick_cluster::proposal::{Item, Proposal};
 use bailiwick_frame::Args;
+use bailiwick_group::proposal::{Item, Proposal};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandRef, find};
 

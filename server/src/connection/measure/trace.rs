@@ -7,10 +7,10 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use bailiwick_cluster::group::clock::boot_ns;
-use bailiwick_cluster::proposal::Proposal;
-use bailiwick_cluster::trace::{Span, SpanContext, SpanKind, Tracer};
 use bailiwick_frame::{Args, Protocol, reply};
+use bailiwick_group::group::clock::boot_ns;
+use bailiwick_group::proposal::Proposal;
+use bailiwick_group::trace::{Span, SpanContext, SpanKind, Tracer};
 use bailiwick_state_machine::commands::{CommandRef, Handler, NodeCommand, lookup};
 
 use crate::connection::Connection;

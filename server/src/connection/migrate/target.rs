@@ -4,12 +4,12 @@ use std::io;
 use std::time::Duration;
 
 use bailiwick_frame::{Args, ReplyRef, put_request};
+use bailiwick_settings::open_files::Descriptor;
 use bailiwick_state_machine::commands::{CommandError, MigrateOptions, Outcome};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
 use crate::node::Node;
-use crate::open_files::Descriptor;
 
 /// Maximum size of a reply; all that are expected have one line.
 const MAX_REPLY_BYTES: u64 = 16 << 10;

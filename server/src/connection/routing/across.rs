@@ -4,9 +4,9 @@
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
-use bailiwick_cluster::proposal::{Item, Proposal, ProposalRequest};
 use bailiwick_cluster::transaction::{self, Conclusion, Effort, locks_whole_groups, named_keys};
 use bailiwick_frame::Args;
+use bailiwick_group::proposal::{Item, Proposal, ProposalRequest};
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{
     CommandRef, FanOut, Keys, changes_stage, check_flush_options, needs_whole_groups,

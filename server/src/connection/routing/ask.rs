@@ -2,10 +2,10 @@
 
 use std::rc::Rc;
 
-use bailiwick_cluster::group::ROOT_GROUP;
-use bailiwick_cluster::proposal::{Item, Proposal};
 use bailiwick_cluster::routing::Route;
 use bailiwick_frame::{Args, Protocol};
+use bailiwick_group::group::ROOT_GROUP;
+use bailiwick_group::proposal::{Item, Proposal};
 use bailiwick_state_machine::commands::{CommandError, CommandRef, lookup_logged};
 
 use super::{across, reroute};

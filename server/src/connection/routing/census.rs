@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Instant;
 
-use bailiwick_cluster::proposal::{Item, Proposal};
 use bailiwick_cluster::transaction::{self, Census, Conclusion, Distance, GroupAccess};
 use bailiwick_frame::RequestBuf;
+use bailiwick_group::proposal::{Item, Proposal};
 use bailiwick_state_machine::commands::{CommandError, CommandRef, FanOut};
 
 use super::fan_out::FanOutRequest;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use bailiwick_cluster::proposal::{Item, Proposal};
+use bailiwick_authority::authority::{NotServed, is_child_epoch};
 use bailiwick_cluster::routing::locator::LOCATED_MAX;
 use bailiwick_cluster::routing::retry_policy::{keys_of, needs_homes};
-use bailiwick_state_machine::authority::{NotServed, is_child_epoch};
+use bailiwick_group::proposal::{Item, Proposal};
 use bailiwick_state_machine::commands::lookup;
 
 use crate::connection::Connection;

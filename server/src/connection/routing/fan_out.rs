@@ -9,13 +9,13 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::client_memory::Reservation;
-use bailiwick_cluster::group::ROOT_GROUP;
-use bailiwick_cluster::proposal::{Item, Proposal, ProposalRequest, Target};
+use bailiwick_authority::authority::NotServed;
 use bailiwick_cluster::routing::fan_out::{self, Part, PartReply};
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
+use bailiwick_group::client_memory::Reservation;
+use bailiwick_group::group::ROOT_GROUP;
+use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Target};
 use bailiwick_replication::{GroupId, Level};
-use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, FanOut, Keys, Outcome, lookup};
 
 use super::join::all;

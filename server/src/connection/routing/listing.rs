@@ -16,13 +16,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::proposal::Target;
+use bailiwick_authority::authority::NotServed;
 use bailiwick_cluster::routing::fan_out;
 use bailiwick_cluster::routing::listing::{self, ListingAnswer, ListingVerdict};
 use bailiwick_frame::{Args, Encoder, Protocol, ReplyRef, RequestBuf};
+use bailiwick_group::proposal::Target;
 use bailiwick_keyspace::slot_range::quoted;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::authority::NotServed;
+use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{
     CommandError, CommandRef, Outcome, Page, check_flush_options, lookup_logged, scan_request,
 };
@@ -31,7 +32,6 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::fan_out::{FanOutRequest, targets};
 use super::join::all;
 use super::reroute;
-use crate::clock;
 use crate::session::Weights;
 
 /// Shortest and longest wait before a listing is tried again.

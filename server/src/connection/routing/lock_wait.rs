@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use bailiwick_cluster::proposal::ProposalRequest;
+use bailiwick_authority::transactions::Priority;
 use bailiwick_cluster::transaction::{GroupAccess, named_keys, reservation, withdrawal};
+use bailiwick_group::proposal::ProposalRequest;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::transactions::Priority;
 
 use super::node_groups::NodeGroups;
 use crate::worker::Worker;

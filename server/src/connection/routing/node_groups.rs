@@ -9,19 +9,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::client_memory::{MemoryAccount, Reservation};
-use bailiwick_cluster::proposal::{ProposalOutcome, ProposalRequest};
+use bailiwick_authority::policy::Policies;
+use bailiwick_authority::transactions::{Priority, TransactionId};
 use bailiwick_cluster::routing::Routes;
 use bailiwick_cluster::transaction::{Distance, GroupAccess};
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
+use bailiwick_group::client_memory::{MemoryAccount, Reservation};
+use bailiwick_group::proposal::{ProposalOutcome, ProposalRequest};
 use bailiwick_replication::GroupId;
+use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{Handler, lookup_logged};
-use bailiwick_state_machine::policy::Policies;
-use bailiwick_state_machine::transactions::{Priority, TransactionId};
 
 use super::ask::prepared;
 use super::reroute::deadline;
-use crate::clock;
 use crate::connection::execute::Reads;
 use crate::connection::scripts::supply_script;
 use crate::node::KeyTurn;

@@ -6,14 +6,15 @@
 
 use std::collections::BTreeSet;
 
-use bailiwick_cluster::open::OpenSettings;
-use bailiwick_cluster::proposal::{OpenPrefixId, Target};
+use bailiwick_authority::authority::{Head, Share, served_hash};
 use bailiwick_cluster::routing::fan_out::UNEXPECTED_REPLY;
 use bailiwick_cluster::routing::listing::{ListingAnswer, parse_scan_reply};
+use bailiwick_control::open::OpenSettings;
+use bailiwick_directory::directory::OpenPrefixId;
 use bailiwick_frame::{Args, ReplyRef, RequestBuf};
+use bailiwick_group::proposal::Target;
 use bailiwick_keyspace::KeyHash;
 use bailiwick_keyspace::codec::put_varint;
-use bailiwick_state_machine::authority::{Head, Share, served_hash};
 use bailiwick_state_machine::commands::{CommandError, Page, scan_request};
 
 use super::fan_out::{FanOutRequest, targets};

@@ -1,9 +1,9 @@
 //! Redirects, for clients that use the cluster port or asked for them.
 
-use bailiwick_cluster::group::ROOT_GROUP;
 use bailiwick_cluster::routing::Routes;
 use bailiwick_cluster::routing::redirect::{RedirectContext, decide};
 use bailiwick_frame::Args;
+use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Flag, Keys};
 

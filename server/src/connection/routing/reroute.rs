@@ -18,12 +18,12 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::proposal::{Item, Proposal, Unserved};
+use bailiwick_authority::authority::NotServed;
 use bailiwick_cluster::routing::internal_request;
 use bailiwick_cluster::routing::locator::Locator;
 use bailiwick_cluster::routing::retry_policy::{Next, RetryPolicy};
 use bailiwick_frame::{Encoder, Protocol, RequestBuf};
-use bailiwick_state_machine::authority::NotServed;
+use bailiwick_group::proposal::{Item, Proposal, Unserved};
 use bailiwick_state_machine::commands::CommandError;
 
 use super::across;

@@ -7,11 +7,11 @@
 
 use std::time::{Duration, Instant};
 
+use bailiwick_authority::authority::MAX_PREFIX_BYTES;
 use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::attention::Condition;
 use bailiwick_cluster::overlay::WantedRecords;
 use bailiwick_frame::Args;
-use bailiwick_state_machine::authority::MAX_PREFIX_BYTES;
+use bailiwick_group::attention::Condition;
 use bailiwick_state_machine::commands::{Command, FanOut, Handler, NodeCommand, lookup};
 
 use crate::connection::Connection;

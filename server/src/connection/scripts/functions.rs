@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::group::{Continuity, ROOT_GROUP};
 use bailiwick_cluster::routing::{fan_out, libraries};
+use bailiwick_group::group::{Continuity, ROOT_GROUP};
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{Outcome, lookup};
 use tokio::sync::OnceCell;

@@ -5,18 +5,18 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use bailiwick_cluster::group::ROOT_GROUP;
-use bailiwick_cluster::proposal::{Proposal, Target};
+use bailiwick_authority::authority::NotServed;
 use bailiwick_cluster::routing::Route;
 use bailiwick_frame::{Args, RequestBuf};
+use bailiwick_group::group::ROOT_GROUP;
+use bailiwick_group::proposal::{Proposal, Target};
+use bailiwick_services::acl::{self, AclLogEntry};
+use bailiwick_settings::clock;
 use bailiwick_state_machine::acl::{Denied, Reason, refusal};
-use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::commands::{
     CommandError, CommandRef, Keys, Question, lookup, lookup_logged,
 };
 
-use crate::acl::{self, AclLogEntry};
-use crate::clock;
 use crate::commands::client_line;
 use crate::connection::routing::ask::{ask_for, nanos_of, prepared};
 use crate::connection::{Connection, blocking};

@@ -20,10 +20,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::group::ROOT_GROUP;
-use bailiwick_cluster::proposal::{Mailbox, Proposal, Target};
 use bailiwick_cluster::routing::{Route, fan_out, internal_request, libraries};
 use bailiwick_frame::{Args, Encoder, ReplyRef, RequestBuf};
+use bailiwick_group::group::ROOT_GROUP;
+use bailiwick_group::proposal::{Mailbox, Proposal, Target};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Outcome, lookup};
 

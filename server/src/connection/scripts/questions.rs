@@ -8,8 +8,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bailiwick_cluster::proposal::{Item, Proposal, Target};
 use bailiwick_frame::{Args, Encoder, RequestBuf};
+use bailiwick_group::proposal::{Item, Proposal, Target};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{
     Answers, CommandError, CommandRef, Flag, Handler, Keys, Listening, NodeCommand, Question,

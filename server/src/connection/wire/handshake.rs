@@ -4,15 +4,16 @@
 use std::io;
 use std::time::Duration;
 
+use bailiwick_services::acl;
+use bailiwick_settings::clock;
+use bailiwick_settings::config::CertificateUser;
+use bailiwick_settings::tls::{self, PlainText};
 use bailiwick_state_machine::acl::Reason;
 use tokio::io::AsyncWriteExt as _;
 
 use crate::commands::client_line;
-use crate::config::CertificateUser;
 use crate::connection::{Connection, End, denial, stream_of};
-use crate::tls::{self, PlainText};
 use crate::worker::Stream;
-use crate::{acl, clock};
 
 /// Maximum time for a handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);

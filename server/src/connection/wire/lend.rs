@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use std::mem;
 use std::task::Poll;
 
-use bailiwick_cluster::attention::Condition;
+use bailiwick_group::attention::Condition;
 
 use crate::connection::{Connection, End, UNLIMITED_BYTES};
 use crate::worker::SocketEvent;

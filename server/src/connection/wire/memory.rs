@@ -1,5 +1,5 @@
 //! The connection's part in `maxmemory-clients`: it counts what it holds of requests, and waits for
-//! room where it can. See [`bailiwick_cluster::client_memory`] for the rules.
+//! room where it can. See [`bailiwick_group::client_memory`] for the rules.
 //!
 //! Invariant: nothing more is sent to a client that has been evicted, since a reply in its buffer
 //! may stand for a longer one that was dropped.
@@ -7,7 +7,7 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::client_memory::Reservation;
+use bailiwick_group::client_memory::Reservation;
 
 use crate::connection::routing::reroute;
 use crate::connection::{Connection, End, FLUSH_BYTES, READ_MAX_BYTES};

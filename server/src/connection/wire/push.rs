@@ -11,8 +11,8 @@
 
 use std::sync::atomic::Ordering;
 
-use bailiwick_cluster::client_memory::Reservation;
-use bailiwick_cluster::proposal::Proposal;
+use bailiwick_group::client_memory::Reservation;
+use bailiwick_group::proposal::Proposal;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Handler, NodeCommand};
 
 use crate::clients::{ClientFlag, bump};

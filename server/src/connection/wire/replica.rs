@@ -6,14 +6,14 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bailiwick_cluster::attention::Condition;
 use bailiwick_frame::{Limits, Parser, Requests};
+use bailiwick_group::attention::Condition;
+use bailiwick_services::backup::Snapshot;
 use bailiwick_state_machine::commands::lookup;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking, yield_now};
 use tokio::time::{sleep, timeout};
 
-use crate::backup::Snapshot;
 use crate::clients::{ClientFlag, bump};
 use crate::connection::{Connection, End, stream_of};
 use crate::random::random_id;

@@ -1,4 +1,4 @@
-//! The end of a TLS connection that has spent its [`RecordBudget`](crate::tls::RecordBudget).
+//! The end of a TLS connection that has spent its [`RecordBudget`](bailiwick_settings::tls::RecordBudget).
 //!
 //! Invariant: every request that was executed is answered before the connection closes.
 

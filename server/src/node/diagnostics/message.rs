@@ -11,7 +11,7 @@
 
 use std::collections::BTreeSet;
 
-use bailiwick_cluster::group::batch_clients::BatchName;
+use bailiwick_group::group::batch_clients::BatchName;
 use bailiwick_keyspace::codec::{Reader, put_bytes, put_tagged, put_varint};
 use bailiwick_replication::GroupId;
 

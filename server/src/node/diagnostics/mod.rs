@@ -10,13 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bailiwick_cluster::group::NodeServices;
-use bailiwick_cluster::group::batch_clients::BatchName;
-use bailiwick_cluster::node_key::PublicKey;
-use bailiwick_cluster::service::Service;
-use bailiwick_cluster::threads;
+use bailiwick_directory::node_key::PublicKey;
+use bailiwick_group::group::NodeServices;
+use bailiwick_group::group::batch_clients::BatchName;
+use bailiwick_group::service::Service;
 use bailiwick_replication::link::{Frame, Hello};
 use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_runtime::threads;
 use bailiwick_state_machine::state::{PROXIED, TimedCommand};
 
 use super::Node;

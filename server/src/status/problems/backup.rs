@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bailiwick_backup::moment::rough_span;
+use bailiwick_services::backup::{BackupReport, StreamReport};
 
 use super::{Problem, Severity};
-use crate::backup::{BackupReport, StreamReport};
 use crate::status::snapshot::ClusterStatus;
 
 fn reports(status: &ClusterStatus) -> impl Iterator<Item = (u64, &BackupReport)> {

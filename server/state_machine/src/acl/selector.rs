@@ -3,8 +3,9 @@
 
 use std::sync::LazyLock;
 
+use bailiwick_authority::policy::{FeedRule, FeedShape};
 use bailiwick_frame::Args;
-use bailiwick_replication::Level;
+use bailiwick_ids::Level;
 
 use super::RuleError;
 use crate::commands::docs::{KeyUse, key_uses};
@@ -12,7 +13,6 @@ use crate::commands::{
     Command, CommandRef, Flag, Handler, NodeCommand, by_id, categories_of, category_names,
     changes_stage, count, glob_matches, sort_patterns,
 };
-use crate::policy::{FeedRule, FeedShape};
 
 /// Position of the prefix in `PREFIX CREATE` and similar commands.
 const PREFIX_AT: usize = 2;

@@ -1,12 +1,12 @@
 //! [`Rules`]: the permissions and passwords of a user.
 
+use bailiwick_authority::policy::FeedRule;
 use bailiwick_frame::Args;
-use bailiwick_replication::Level;
+use bailiwick_ids::Level;
 use sha2::{Digest as _, Sha256};
 
 use super::selector::{Denied, Selector};
 use crate::commands::{CommandRef, is_container_category};
-use crate::policy::FeedRule;
 
 /// SHA-256 hash of a password.
 type PasswordHash = [u8; 32];

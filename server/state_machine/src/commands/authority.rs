@@ -1,7 +1,7 @@
 //! The commands by which prefixes change hands. They only occur in logs: nodes submit them.
 //!
 //! Each command is one step of one group, decided by the group's
-//! [`Authority`](crate::authority::Authority) and applied to its keyspace. Repeating a step that
+//! [`Authority`](bailiwick_authority::authority::Authority) and applied to its keyspace. Repeating a step that
 //! has taken effect returns OK. `epoch` is always that of the move: the epoch at which the
 //! destination will serve the prefix, one above that of the source. Numbers are decimal.
 //!
@@ -24,22 +24,22 @@
 //!
 //! `_GROUP` returns the group's number, all others return OK. Refusals are those of [`Refusal`].
 
-use super::WriteHandler;
-use crate::authority::is_child_epoch;
+use bailiwick_authority::authority::is_child_epoch;
+use bailiwick_authority::authority::{Delegations, Effect, Place, Refusal};
+use bailiwick_authority::record::{ImportRules, import_chunk};
 use bailiwick_frame::RequestBuf;
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Member;
+use bailiwick_ids::{GroupId, Level, NodeId};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::slot_range::covers;
 use bailiwick_keyspace::{Fullness, Keyspace, Layout, Visibility};
-use bailiwick_replication::consensus::Member;
-use bailiwick_replication::{GroupId, Level, NodeId};
 
+use super::WriteHandler;
 use super::flags::{INTERNAL, WRITE};
 use super::key_change::ChangeKind;
 use super::spread::{self, drop_staged};
 use super::{Command, CommandError, DEFAULT, Flag, Group, Handler, Outcome, WriteContext};
-use crate::authority::{Delegations, Effect, Place, Refusal};
-use crate::record::{ImportRules, import_chunk};
 
 const ROW: Command = Command {
     flags: WRITE | INTERNAL,

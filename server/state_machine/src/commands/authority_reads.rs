@@ -1,10 +1,10 @@
 //! Queries of other nodes about a group's authority. They are internal; clients use PREFIX.
 
+use bailiwick_authority::authority::{Holdings, NotServed, Refusal, Status};
 use bailiwick_frame::{Args, Encoder};
 
 use super::flags::{INTERNAL, READONLY};
 use super::{Command, CommandError, DEFAULT, Flag, Handler, Outcome, ReadContext, ReadHandler};
-use crate::authority::{Holdings, NotServed, Refusal, Status};
 
 pub(super) static COMMANDS: &[Command] = &[
     // prefix -> the epoch at which the group serves it; 0 if it does not, or an error if it has

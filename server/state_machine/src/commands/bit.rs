@@ -4,7 +4,7 @@
 //! BITOP and BITFIELD are in modules of their own and share [`offset`].
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_replication::Level;
+use bailiwick_ids::Level;
 
 use super::bit_scan::{count_ones, first_bit};
 use super::flags::{DENYOOM, FAST, READONLY, WRITE};
@@ -241,7 +241,7 @@ fn bit_range(start: i64, end: i64, unit: RangeUnit, len: usize) -> Option<(usize
 
 #[cfg(test)]
 mod tests {
-    use bailiwick_replication::Level;
+    use bailiwick_ids::Level;
 
     use crate::commands::testing::{Fixture, check, run};
 

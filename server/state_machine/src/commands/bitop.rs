@@ -1,8 +1,8 @@
 //! BITOP: bitwise operations on strings.
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::{Expiry, NewValue, Object};
-use bailiwick_replication::Level;
 
 use super::flags::{DENYOOM, WRITE};
 use super::{

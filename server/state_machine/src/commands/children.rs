@@ -3,19 +3,19 @@
 
 use std::collections::BTreeSet;
 
-use super::key_change::ChangeKind;
+use bailiwick_authority::authority::{
+    Adoption, CHILD_EPOCHS, ChildHome, Delegations, Effect, FamilyStage, NotServed, Refusal,
+};
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::codec::{put_bytes, put_varint};
-use bailiwick_replication::Level;
 
 use super::authority::{MALFORMED, apply_effect, carry_out, drain_locks, group_at, number};
 use super::flags::{INTERNAL, LEVEL_8, WRITE};
+use super::key_change::ChangeKind;
 use super::{
     Command, DEFAULT, Flag, Handler, Outcome, ReadContext, ReadHandler, WriteContext, WriteHandler,
     spread,
-};
-use crate::authority::{
-    Adoption, CHILD_EPOCHS, ChildHome, Delegations, Effect, FamilyStage, NotServed, Refusal,
 };
 
 /// Maximum number of departed children that one entry forgets.
@@ -175,23 +175,6 @@ fn home_of(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outc
         ChildHome::Founded(group, it) => format!("{} {} {}", group.0, it.epoch, it.policies),
     });
     Ok(())
-}
-
-impl ChildHome {
-    /// Parses the reply of `_HOMEOF` or `_CLAIM`.
-    #[must_use]
-    pub fn parse(text: &str) -> Option<Self> {
-        let group = |text: &str| text.parse().ok().map(bailiwick_replication::GroupId);
-        Some(match text.split_once(' ') {
-            None if text == "none" => Self::None,
-            None => Self::At(group(text)?),
-            Some((home, terms)) => {
-                let (epoch, policies) = terms.split_once(' ')?;
-                let (epoch, policies) = (epoch.parse().ok()?, policies.parse().ok()?);
-                Self::Founded(group(home)?, Adoption { epoch, policies })
-            }
-        })
-    }
 }
 
 fn vacate(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

@@ -1,15 +1,15 @@
 //! The internal commands that store the users, settings and policies of a cluster in the root group;
 //! clients use ACL, CONFIG CLUSTER and PREFIX SET.
 
+use bailiwick_authority::cluster_table::ClusterTable;
+use bailiwick_authority::policy::Policies;
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_replication::Level;
+use bailiwick_ids::Level;
 use bytes::Bytes;
 
 use super::parse;
 use super::placement::row;
 use super::{Command, CommandError, DEFAULT, Flag, Handler, Outcome, WriteContext};
-use crate::cluster_table::ClusterTable;
-use crate::policy::Policies;
 
 pub(super) static COMMANDS: &[Command] = &[
     // base users -> the new version, or the present table if it is newer than the base.

@@ -1,8 +1,8 @@
 //! [`Command`]: a row of the command table.
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::Entry;
-use bailiwick_replication::Level;
 
 use super::key_uses::KeyUses;
 use super::{Keys, NodeCommand, Outcome, ReadContext, WriteContext};

@@ -2,14 +2,15 @@
 
 use std::cell::{Cell, RefCell};
 
+use bailiwick_authority::authority::Authority;
+use bailiwick_ids::{Level, LogIndex};
 use bailiwick_keyspace::{AccessClock, Aggregate, Entry, Keyspace, ValueRef};
-use bailiwick_replication::{Level, LogIndex};
+use bailiwick_lua::next_random;
 
 use super::calls::Calls;
 use super::effects::Effects;
 use super::key_change::{ChangeKind, KeyChanges};
 use super::{CommandError, ScriptInput, Scripts, StringRef};
-use crate::authority::Authority;
 use crate::copies::Copies;
 use crate::waiters::Waiters;
 
@@ -181,15 +182,6 @@ impl<'a> ReadContext<'a> {
             }
         }
     }
-}
-
-/// Computes a step of SplitMix64.
-pub(super) fn next_random(state: &mut u64) -> u64 {
-    *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let mut mixed = *state;
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    mixed ^ (mixed >> 31)
 }
 
 /// Returns the value of type `T` in `entry`; `WRONGTYPE` if it has another type.

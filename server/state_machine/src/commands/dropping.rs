@@ -1,8 +1,8 @@
 //! The internal commands with which a group is dropped.
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::GroupId;
 use bailiwick_keyspace::codec::put_varint;
-use bailiwick_replication::GroupId;
 
 use super::authority::number;
 use super::flags::{INTERNAL, READONLY, WRITE};

@@ -5,9 +5,9 @@
 //! eviction, and are kept as far as the node's policy records them.
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::rdb::{self, Edition, ListpackForm, Value, portable, stream_value};
 use bailiwick_keyspace::{Entry, Expiry, Layout, NewValue, Object, Sketch, Stamp, Thresholds};
-use bailiwick_replication::Level;
 
 use super::flags::{DENYOOM, READONLY, WRITE};
 use super::{

@@ -2,7 +2,8 @@
 
 use std::borrow::Cow;
 
-use crate::authority::{CROSSSLOT, NotServed};
+use bailiwick_authority::authority::{CROSSSLOT, NotServed};
+
 use crate::waiters::Awaits;
 
 /// A refusal. The client gets it as an error reply, and the connection stays open. The display form

@@ -321,7 +321,7 @@ mod tests {
     #[test]
     fn entries_of_level_7_keep_their_events() {
         let mut fixture = Fixture {
-            level: bailiwick_replication::Level::V7,
+            level: bailiwick_ids::Level::V7,
             ..Fixture::default()
         };
         run(&mut fixture, "PFADD p x");

@@ -3,9 +3,10 @@
 //! Clearing a database takes the same time whatever it contains: the keyspace sets the old table
 //! aside, to be dropped on another thread. So ASYNC and SYNC have the same effect.
 
+use bailiwick_authority::transactions::DatabaseChange;
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::Keyspace;
-use bailiwick_replication::Level;
 
 use super::flags::{FAST, INTERNAL, LEVEL_8, READONLY, WRITE};
 use super::key_change::ChangeKind;
@@ -14,7 +15,6 @@ use super::{
     Category, Command, CommandError, DEFAULT, FanOut, Group, Handler, Outcome, ReadContext,
     WriteContext, is_option,
 };
-use crate::transactions::DatabaseChange;
 
 const CATEGORIES: u32 = Category::Keyspace as u32 | Category::Dangerous as u32;
 

@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use bailiwick_frame::{Args, Encoder, Protocol};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::{Elements, Hash, HashField, HashRef};
-use bailiwick_replication::Level;
 
 use super::flags::READONLY;
 use super::hash::ROW;

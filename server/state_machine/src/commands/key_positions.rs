@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bailiwick_frame::Args;
-use bailiwick_replication::Level;
+use bailiwick_ids::Level;
 
 use super::parse::int32;
 use super::{MigrateOptions, is_option, lookup_logged};

@@ -1,7 +1,7 @@
 //! The levels from which commands are known, and the internal commands that raise a group's level.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_replication::Level;
+use bailiwick_ids::Level;
 
 use super::categories::is_module_category;
 use super::flags::{INTERNAL, LEVEL_7, LEVEL_8, WRITE};

@@ -3,6 +3,7 @@
 //! All replicas refuse the same commands: they go by the rules, by the marks that the leader has
 //! logged, and by [claims](super::growth), never by the memory that keys really take.
 
+use bailiwick_authority::authority::Authority;
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::Keyspace;
 use smallvec::SmallVec;
@@ -12,7 +13,6 @@ use super::{
     Command, CommandError, DEFAULT, Flag, Handler, Outcome, ReadContext, WriteContext,
     WriteHandler, effects, key_uses,
 };
-use crate::authority::Authority;
 
 /// The commands of one entry may claim the limit of a prefix and this much, as a script's writes
 /// count even if they only replace values.

@@ -1,11 +1,11 @@
 //! The internal commands with which the root group numbers and forgets nodes.
 
+use bailiwick_authority::authority::GroupRecord;
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_replication::NodeId;
+use bailiwick_ids::NodeId;
 
 use super::parse;
 use super::{Command, CommandError, DEFAULT, Flag, Handler, Outcome, ReadContext, WriteContext};
-use crate::authority::GroupRecord;
 
 const FLAGS: u32 = Flag::Internal as u32 | Flag::Write as u32 | Flag::Level6 as u32;
 

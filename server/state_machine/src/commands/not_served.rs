@@ -1,11 +1,11 @@
 //! Whether a group may run a command.
 
+use bailiwick_authority::authority::{Authority, NotServed};
 use bailiwick_frame::Args;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 
 use super::cross_group::handles_locks;
 use super::{Command, FanOut, Flag, Keys};
-use crate::authority::{Authority, NotServed};
 
 /// Returns the reason why a group with this authority must not run a command: one of its keys is
 /// not served by the group, or is locked.

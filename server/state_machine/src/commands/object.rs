@@ -2,16 +2,16 @@
 //!
 //! The replies are those of Redis 8 for the same value. Nothing is shared, so a reference count is 1.
 
+use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::{Entry, ValueRef};
-use bailiwick_replication::Level;
 
 use super::flags::READONLY;
 use super::{
     Category, Command, CommandError, DEFAULT, Flag, Handler, Keys, NodeCommand, Outcome,
     ReadContext,
 };
-use crate::authority::NotServed;
 use crate::commands::key_uses;
 
 /// Redis 7 shares objects for numbers below this, which entries below [`Level::V7`] imitate.
@@ -174,7 +174,7 @@ fn inspect(
 
 #[cfg(test)]
 mod tests {
-    use bailiwick_replication::Level;
+    use bailiwick_ids::Level;
 
     use super::{FREQUENCY_UNKNOWN, freq};
     use crate::commands::testing::{Fixture, check, run};

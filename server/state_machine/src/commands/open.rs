@@ -1,6 +1,8 @@
 //! A group's part in open prefixes: the internal commands by which a prefix changes its kind, and
 //! the row of VERSIONS, which only open prefixes answer.
 
+use bailiwick_authority::authority::{OpenRecord, Refusal};
+use bailiwick_authority::record::{ImportRules, import_chunk};
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::Layout;
 
@@ -11,8 +13,6 @@ use super::{
     Category, Command, CommandError, DEFAULT, Flag, Group, Handler, Keys, Outcome, ReadContext,
     WriteContext, key_uses,
 };
-use crate::authority::{OpenRecord, Refusal};
-use crate::record::{ImportRules, import_chunk};
 
 const NOT_OPEN: CommandError = CommandError::text(
     "ERR this key is not in an open prefix, so it has only one version; see PREFIX OWNER",

@@ -1,8 +1,8 @@
 //! The internal commands with which the root group notes what operators want of the planner.
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::NodeId;
 use bailiwick_keyspace::SlotRange;
-use bailiwick_replication::NodeId;
 
 use super::authority::{group_at, number, parse_members};
 use super::command::Arity;

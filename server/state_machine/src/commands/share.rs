@@ -12,6 +12,8 @@
 
 use std::borrow::Cow;
 
+use bailiwick_authority::authority::{NotServed, Share};
+use bailiwick_authority::transactions::DatabaseChange;
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::Entry;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
@@ -22,8 +24,6 @@ use super::scan::{ScanOptions, Walk, parse_cursor};
 use super::{
     Command, CommandError, DEFAULT, Group, Handler, Outcome, ReadContext, WriteContext, listing,
 };
-use crate::authority::{NotServed, Share};
-use crate::transactions::DatabaseChange;
 
 /// Number of keys visited per step, so that a page ends soon after it has become large.
 const STEP: usize = 512;
@@ -283,7 +283,10 @@ mod tests {
         loop {
             let reply = run_raw(&mut fixture, &format!("_SCAN {from} MATCH eu:* COUNT 9"));
             let (share, keys, page) = page_of(&reply);
-            assert_eq!((share.head, keys), (crate::authority::Head::Here, 500));
+            assert_eq!(
+                (share.head, keys),
+                (bailiwick_authority::authority::Head::Here, 500)
+            );
             let limit = if page.next == 0 { u64::MAX } else { page.next };
             assert!(page.keys.iter().all(|(at, _)| (from..limit).contains(at)));
             seen.extend(page.keys.into_iter().map(|(_, key)| key));

@@ -12,10 +12,11 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
+use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::list::{Element, End};
 use bailiwick_keyspace::{Elements, Entry, List, Member, ObjectRef, Set, SortedSetRef, ValueRef};
-use bailiwick_replication::Level;
 
 use super::double::sort_weight;
 use super::flags::{DENYOOM, READONLY, WRITE};
@@ -24,7 +25,6 @@ use super::{
     Category, Command, CommandError, DEFAULT, Handler, Keys, Outcome, ReadContext, StringRef,
     WriteContext, is_option, parse,
 };
-use crate::authority::NotServed;
 use crate::commands::key_uses;
 
 const NO_NUMBER: CommandError =

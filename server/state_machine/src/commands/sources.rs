@@ -6,8 +6,8 @@
 use std::ops::Range;
 
 use bailiwick_frame::{Args, RequestBuf};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::list::End;
-use bailiwick_replication::Level;
 
 use super::block::{TOO_LONG, is_too_long};
 use super::list_move::{ListMultiPop, end};

@@ -3,6 +3,7 @@
 
 use std::fmt::Write as _;
 
+use bailiwick_authority::authority::{HeldRange, Repartition, Reshape};
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{Keyspace, SlotRange, Visibility};
 
@@ -10,7 +11,6 @@ use super::authority::{MALFORMED, number};
 use super::flags::{INTERNAL, READONLY};
 use super::placement::row;
 use super::{Command, CommandError, DEFAULT, Flag, Handler, Outcome, ReadContext, WriteContext};
-use crate::authority::{HeldRange, Repartition, Reshape};
 
 /// Maximum number of keys that a split looks at in its own step. Larger partitions are sorted by
 /// further entries. Replicas have to agree on it.

@@ -5,6 +5,8 @@
 //! STAGEID and STAGECOUNT are listings of `_STAGED`, and STAGEBEGIN and STAGECOMMIT are transactions
 //! that lock whole groups. Both ways end in [`apply`].
 
+use bailiwick_authority::authority::Share;
+use bailiwick_authority::transactions::{DatabaseChange, StageChange};
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::codec::put_varint;
 use bailiwick_keyspace::rdb::Value;
@@ -17,8 +19,6 @@ use super::{
     Command, CommandError, DEFAULT, FanOut, Flag, Group, Handler, Keys, ListingLocks, Outcome,
     Page, ReadContext, WriteContext, key_uses, parse,
 };
-use crate::authority::Share;
-use crate::transactions::{DatabaseChange, StageChange};
 
 /// The epochs of children are made of twice the fencing counter, and have to stay within an `i64`.
 const MAX_FENCE: u64 = 1 << 61;

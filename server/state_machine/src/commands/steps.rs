@@ -6,16 +6,16 @@
 //! reply   = (0 u8 | reply in RESP2, or 1 u8 | why it was not served)*, each after its length
 //! ```
 
+use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::codec::{Reader, put_bytes};
-use bailiwick_replication::Level;
 
 use super::authority::{MALFORMED, number};
 use super::{
     Command, CommandError, DEFAULT, Flag, Group, Handler, Outcome, ReadContext, WriteContext,
     lookup_logged,
 };
-use crate::authority::NotServed;
 
 const INTERNAL: u32 = Flag::Internal as u32 | Flag::Level7 as u32;
 

@@ -4,8 +4,8 @@
 //! options that SET and GETEX share. Values that look like integers are stored as such.
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::{Entry, Expiry, Fenced, NewValue, Object};
-use bailiwick_replication::Level;
 
 use super::comparison::Comparison;
 use super::fence::token_of;

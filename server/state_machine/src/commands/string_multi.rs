@@ -1,8 +1,8 @@
 //! Commands on several strings: MGET, MSET, MSETNX, MSETEX.
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::{Expiry, NewValue};
-use bailiwick_replication::Level;
 
 use super::events::AFTER_EXPIRY;
 use super::flags::{DENYOOM, FAST, LEVEL_6, READONLY, WRITE};

@@ -10,6 +10,7 @@
 //! The kinds are `list`, `zset`, `stream` with the ID behind which XREAD reads, and `group` with the
 //! name of a consumer group.
 
+use bailiwick_authority::authority::Place;
 use bailiwick_frame::{Args, Encoder, ReplyRef};
 use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::Stream;
@@ -20,7 +21,6 @@ use super::context::held;
 use super::flags::{INTERNAL, READONLY};
 use super::stream::{is_seen, no_group_to_read, read::position_in};
 use super::{Command, CommandError, DEFAULT, Flag, Handler, Keys, Outcome, ReadContext};
-use crate::authority::Place;
 use crate::waiters::{AwaitedType, Awaits};
 
 const ROW: Command = Command {

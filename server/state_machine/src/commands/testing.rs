@@ -5,18 +5,18 @@
 
 use std::sync::Arc;
 
+use bailiwick_authority::authority::Authority;
+use bailiwick_authority::cluster_table::ClusterTable;
+use bailiwick_authority::record::put_record_within;
 use bailiwick_frame::{Args, Encoder, Limits, Parser, Protocol, Requests};
+use bailiwick_ids::{GroupId, Level};
 use bailiwick_keyspace::{AccessClock, Keyspace, Stamp};
-use bailiwick_replication::{GroupId, Level};
 
 use super::{Answers, GivenAnswers, ScriptInput, ScriptObserver, StepBudget};
 use super::{
     Command, Counters, Handler, Outcome, ReadContext, Scripts, WriteContext, lookup_logged,
 };
-use crate::authority::Authority;
-use crate::cluster_table::ClusterTable;
 use crate::node_numbers::NodeNumbers;
-use crate::record::put_record_within;
 use crate::upstream::Upstream;
 use crate::waiters::Waiters;
 

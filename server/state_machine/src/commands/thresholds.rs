@@ -4,8 +4,8 @@
 //! way; nodes ensure that all groups have the same ones.
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::Thresholds;
-use bailiwick_replication::Level;
 
 use super::flags::{INTERNAL, READONLY, WRITE};
 use super::parse;

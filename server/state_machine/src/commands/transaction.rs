@@ -8,8 +8,8 @@
 //! in the same way; without an argument, the entry is the last applied one. It is used by `WAIT`.
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::LogIndex;
 use bailiwick_keyspace::parse_canonical_int;
-use bailiwick_replication::LogIndex;
 
 use super::flags::{FAST, INTERNAL, READONLY, UNSCRIPTED};
 use super::{

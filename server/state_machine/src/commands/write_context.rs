@@ -2,18 +2,19 @@
 //! also counts the change and records it for notifications; code that bypasses these methods must
 //! do so itself.
 
+use bailiwick_authority::authority::Authority;
+use bailiwick_authority::cluster_table::ClusterTable;
+use bailiwick_ids::Level;
 use bailiwick_keyspace::list::PackLimit;
 use bailiwick_keyspace::{
     AccessClock, Aggregate, Edit, Entry, Expiry, Keyspace, Layout, NewValue, Object, ObjectRef,
     ValueRef,
 };
-use bailiwick_replication::Level;
+use bailiwick_lua::next_random;
 
-use super::context::{held, next_random};
+use super::context::held;
 use super::key_change::{ChangeKind, class};
 use super::{CommandError, Counters, ReadContext, ScriptInput, Scripts, StringRef, expired};
-use crate::authority::Authority;
-use crate::cluster_table::ClusterTable;
 use crate::node_numbers::NodeNumbers;
 use crate::upstream::Upstream;
 use crate::waiters::Waiters;

@@ -1,8 +1,11 @@
 //! What each item of an entry does to the state. `execute` decides which items run.
 
+use bailiwick_authority::authority::Authority;
+use bailiwick_authority::configuration::Configuration;
+use bailiwick_authority::policy::{FEED_DATABASE, Feed};
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::{ConfigurationId, GroupId, Level, LogIndex};
 use bailiwick_keyspace::AccessClock;
-use bailiwick_replication::{ConfigurationId, GroupId, Level, LogIndex};
 
 use super::execute::PipelineProgress;
 use super::{
@@ -10,14 +13,11 @@ use super::{
     ReadView, State, digest, empty_keyspace, end_reply, not_served_by,
 };
 use crate::author::Author;
-use crate::authority::Authority;
 use crate::commands::key_change::ChangeKind;
 use crate::commands::{
     Command, CommandError, Counters, Flag, Group, Handler, MemoryBudget, ScriptInput, Shortage,
     WriteContext, check_writable, effects, events, feeds, limits,
 };
-use crate::configuration::Configuration;
-use crate::policy::{FEED_DATABASE, Feed};
 
 /// Applies the items of one entry in order.
 pub(super) struct Applier<'a> {

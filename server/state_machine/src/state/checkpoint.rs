@@ -16,7 +16,7 @@
 //! staged  = Partition u8 | prefix | record*
 //! ```
 //!
-//! with records as in [`record`](crate::record).
+//! with records as in [`record`](bailiwick_authority::record).
 //!
 //! Version 1, which single nodes wrote, had no group part; it is restored without origins and
 //! configuration. Version 2 knew only strings. Versions up to 3 had no replies and no authority
@@ -39,31 +39,31 @@ mod writer;
 
 use std::sync::Arc;
 
+use bailiwick_ids::Mark;
+use bailiwick_ids::{ConfigurationId, GroupId, Level, LogIndex};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bailiwick_keyspace::{
     AccessPolicy, CREATION_SLOTS, Frozen, FrozenKeyspace, Fullness, Layout, PrefixMap,
     SharedSegment, Thresholds,
 };
-use bailiwick_replication::consensus::Mark;
-use bailiwick_replication::{ConfigurationId, GroupId, Level, LogIndex};
 
 use super::digest::Digests;
 use super::origins::Origins;
 use super::tier::Tier;
 use super::{MAX_DATABASES, State, empty_keyspace};
-use crate::authority::Authority;
-use crate::cluster_table::ClusterTable;
 use crate::commands::Scripts;
-use crate::configuration::{Configuration, put_members, take_members};
 use crate::node_numbers::NodeNumbers;
-use crate::policy::Policies;
-use crate::record::{
+use crate::upstream::Upstream;
+use crate::waiters::Waiters;
+use bailiwick_authority::authority::Authority;
+use bailiwick_authority::cluster_table::ClusterTable;
+use bailiwick_authority::configuration::{Configuration, put_members, take_members};
+use bailiwick_authority::policy::Policies;
+use bailiwick_authority::record::{
     LAST_ENTRY, NODES, PARTITION, SETTINGS, Stop, THRESHOLDS, UPSTREAM, USERS, full_mark, take,
     take_bytes, take_record,
 };
-use crate::transactions::Transactions;
-use crate::upstream::Upstream;
-use crate::waiters::Waiters;
+use bailiwick_authority::transactions::Transactions;
 use writer::BLOCK_BYTES;
 pub use writer::ContentWriter;
 

@@ -26,14 +26,14 @@
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
+use bailiwick_authority::configuration::put_members;
+use bailiwick_authority::policy::Policies;
+use bailiwick_ids::LogIndex;
 use bailiwick_keyspace::codec::put_varint;
 use bailiwick_keyspace::{Elements, Entry, ObjectRef, Sketch, Table, Thresholds, ValueRef};
-use bailiwick_replication::LogIndex;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::State;
-use crate::configuration::put_members;
-use crate::policy::Policies;
 
 /// A digest is taken after every entry whose index is a multiple of this.
 pub const DIGEST_EVERY: u64 = 1024;
@@ -284,10 +284,10 @@ mod tests {
     use crate::state::testing::restored;
     use crate::state::{Member, execute_single};
     use bailiwick_frame::Protocol;
+    use bailiwick_ids::ConfigurationId;
+    use bailiwick_ids::Level;
+    use bailiwick_ids::NodeId;
     use bailiwick_keyspace::{Expiry, Keyspace, NewValue, Stamp};
-    use bailiwick_replication::ConfigurationId;
-    use bailiwick_replication::Level;
-    use bailiwick_replication::NodeId;
     use proptest::prelude::*;
 
     const SEED: u64 = 5;
@@ -441,7 +441,7 @@ mod tests {
             |state| state.keyspace.forget_absences(),
             |state| assert!(state.keyspace.thresholds.set("list-max-listpack-size", 3)),
             |state| {
-                state.configuration = Some(crate::configuration::Configuration {
+                state.configuration = Some(bailiwick_authority::configuration::Configuration {
                     id: ConfigurationId(1),
                     members: vec![Member {
                         node: NodeId(1),

@@ -131,7 +131,7 @@ fn may_name_step(entry: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use bailiwick_frame::{Protocol, RequestBuf};
-    use bailiwick_replication::Level;
+    use bailiwick_ids::Level;
 
     use super::*;
     use crate::state::{EntryHead, EntryWriter, Origin};

@@ -6,8 +6,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use bailiwick_ids::LogIndex;
 use bailiwick_keyspace::codec::DecodeError;
-use bailiwick_replication::LogIndex;
 
 use super::decode_head;
 use super::entry::ItemReader;

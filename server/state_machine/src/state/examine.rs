@@ -4,8 +4,8 @@
 //! differ from then on. So the leader accepts nothing that it could not run itself: invalid
 //! proposals, from newer or faulty nodes, are refused, and their clients get an error.
 
+use bailiwick_ids::Level;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
-use bailiwick_replication::Level;
 
 use super::entry::{ItemReader, LoggedItem};
 use super::{MAX_DATABASES, is_removal};
@@ -100,7 +100,7 @@ fn examine(
 #[cfg(test)]
 mod tests {
     use bailiwick_frame::Protocol;
-    use bailiwick_replication::ConfigurationId;
+    use bailiwick_ids::ConfigurationId;
 
     use super::*;
     use crate::state::testing::with_words;

@@ -26,13 +26,13 @@ mod large_keys;
 
 use std::collections::HashMap;
 
+use bailiwick_authority::record::{DISCARD, GONE, put_key_item, put_transferred};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::{Entry, Table};
-use bailiwick_replication::Level;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::State;
 use super::tier::NeededValues;
-use crate::record::{DISCARD, GONE, put_key_item, put_transferred};
 use large_keys::LargeKeys;
 
 /// Maximum number of keys scanned at once, and the number scanned at first, as keys can be large.

@@ -38,12 +38,12 @@ pub mod tier;
 use std::sync::Arc;
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Mark;
+use bailiwick_ids::{GroupId, Level, LogIndex};
 use bailiwick_keyspace::{AccessClock, Keyspace};
-use bailiwick_replication::consensus::Mark;
-use bailiwick_replication::{GroupId, Level, LogIndex};
 
-pub use crate::record::MovedKey;
-pub use bailiwick_replication::consensus::Member;
+pub use bailiwick_authority::record::MovedKey;
+pub use bailiwick_ids::Member;
 pub use checkpoint::{
     CONTENT_VERSION, ContentWriter, FrozenState, RestoreError, Restorer, time_of_content,
 };
@@ -69,17 +69,17 @@ pub use read_view::{ReadView, TransactionRefusal, as_step};
 pub use removals::{is_removal, removes};
 pub use restoring::put_restored_key;
 
-use crate::authority::{Authority, NotServed};
-use crate::cluster_table::ClusterTable;
 use crate::commands::{
     Command, CommandError, Counters, Outcome, ReadContext, ScriptInput, Scripts, not_served_of,
 };
-use crate::configuration::Configuration;
 use crate::copies::Copies;
 use crate::node_numbers::NodeNumbers;
 use crate::upstream::Upstream;
 use crate::waiters::Waiters;
 use applier::Applier;
+use bailiwick_authority::authority::{Authority, NotServed};
+use bailiwick_authority::cluster_table::ClusterTable;
+use bailiwick_authority::configuration::Configuration;
 use digest::Digests;
 use execute::Suspension;
 

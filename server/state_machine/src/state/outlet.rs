@@ -6,10 +6,10 @@
 
 use std::sync::Weak;
 
-use bailiwick_replication::GroupId;
+use bailiwick_authority::authority::{Authority, Share};
+use bailiwick_ids::GroupId;
 use parking_lot::Mutex;
 
-use crate::authority::{Authority, Share};
 use crate::commands::effects::{Effects, EntryEffects};
 
 /// A receiver of effects. It is called under the write lock of the state, and must not block.

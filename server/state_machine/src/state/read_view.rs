@@ -1,11 +1,11 @@
 //! Reads of a state at one moment: between two entries, or between two items of one.
 
+use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::AccessClock;
-use bailiwick_replication::Level;
 
 use super::{State, Watched, end_reply, not_served_by, replace_reply};
-use crate::authority::NotServed;
 use crate::commands::{
     Command, CommandError, Counters, Handler, NO_MIGRATE, NodeCommand, Outcome, ReadContext,
     ScriptInput, events,

@@ -1,13 +1,13 @@
 //! What a restore does to states that no log continues.
 
+use bailiwick_authority::record::{put_record, record_hash};
+use bailiwick_authority::transactions::TransactionId;
 use bailiwick_frame::{Protocol, RequestBuf};
+use bailiwick_ids::{Level, LogIndex};
 use bailiwick_keyspace::{Entry, Keyspace, Stamp};
-use bailiwick_replication::{Level, LogIndex};
 
 use super::{EntryHead, Origins, State, execute_single};
 use crate::commands::{Outcome, ScriptInput};
-use crate::record::{put_record, record_hash};
-use crate::transactions::TransactionId;
 use crate::waiters::Waiters;
 
 impl State {

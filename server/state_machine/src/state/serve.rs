@@ -14,14 +14,14 @@
 //! any number of them. From [`Level::V7`] on, a step makes only so many bytes of replies. Waiters
 //! beyond that are dismissed, too: their requests come again, under the limits of their own nodes.
 
+use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::AccessClock;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
-use bailiwick_replication::Level;
 
 use super::applier::next_random;
 use super::{Applier, ReplyLimits, State, end_reply};
-use crate::authority::NotServed;
 use crate::commands::{
     Command, CommandError, CommandRef, Counters, Outcome, ReadContext, ScriptInput, check_writable,
     lookup_logged, run_waiting, would_wait,

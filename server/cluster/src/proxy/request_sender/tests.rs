@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bailiwick_frame::{ArgRange, Args};
+use bailiwick_group::proposal::{Item, Mailbox};
 use bailiwick_state_machine::commands;
 use bailiwick_state_machine::state::{PROXIED, ProxiedReply};
 
 use super::*;
-use crate::proposal::{Item, Mailbox};
 
 const GROUP: GroupId = GroupId(4);
 const MS: u64 = 1_000_000;
@@ -458,7 +458,7 @@ fn words_of(message: &ProxyMessage) -> String {
     let ProxyMessage::Read { body, .. } = message else {
         panic!("{message:?} reads nothing");
     };
-    let sections = crate::group::proxy_message::Section::all(body).unwrap();
+    let sections = bailiwick_group::group::proxy_message::Section::all(body).unwrap();
     let words = sections
         .iter()
         .flat_map(|section| section.resp.split(|byte| *byte == b'\n'));

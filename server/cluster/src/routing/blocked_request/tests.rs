@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bailiwick_frame::ArgRange;
+use bailiwick_group::group::wakeups::Wakeups;
 use bailiwick_state_machine::commands::lookup;
 use bytes::Bytes;
 
 use super::*;
-use crate::group::wakeups::Wakeups;
 use crate::routing::abandoned_waiter::GIVE_UP_AGAIN;
 
 const WAITS: &[u8] = b"+BLOCKED 17 0\r\n";

@@ -1,6 +1,6 @@
 //! Tests merging, dividing, and the guarantees of listings while prefixes move at random.
 
-use bailiwick_state_machine::authority::served_hash;
+use bailiwick_authority::authority::served_hash;
 
 use super::*;
 

@@ -5,14 +5,14 @@
 use std::collections::BTreeSet;
 use std::iter::once;
 
+use bailiwick_authority::authority::Place;
+use bailiwick_authority::transactions::WriteSet;
 use bailiwick_frame::{Encoder, RequestBuf};
 
 use super::part::ParsedPart;
 use super::report_missing;
 use super::scratch::Scratch;
-use crate::authority::Place;
 use crate::commands::{CommandError, CountersMark, WriteContext};
-use crate::transactions::WriteSet;
 
 /// Maximum number of runs in one entry. Each may take as long as a script can.
 const MAX_RUNS: usize = 8;

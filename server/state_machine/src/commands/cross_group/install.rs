@@ -2,14 +2,14 @@
 
 use std::borrow::Cow;
 
+use bailiwick_authority::authority::Place;
+use bailiwick_authority::transactions::{DatabaseChange, KeyWrite, WriteSet};
 use bailiwick_keyspace::codec::{Reader, put_bytes, put_varint};
 use bailiwick_keyspace::{Entry, Expiry, NewValue};
 
 use crate::author::Author;
-use crate::authority::Place;
 use crate::commands::key_change::{ChangeKind, KeyChange};
 use crate::commands::{WriteContext, effects, expired, feeds, flush};
-use crate::transactions::{DatabaseChange, KeyWrite, WriteSet};
 
 /// The changes that steps can make, by their numbers in a write set.
 const KINDS: [ChangeKind; 11] = [

@@ -1,5 +1,5 @@
 //! The internal commands of transactions across groups. `docs/internals/transactions.md` has the
-//! protocol, and [`transactions`](crate::transactions) the state that they change.
+//! protocol, and [`transactions`](bailiwick_authority::transactions) the state that they change.
 //!
 //! - `_PREPARE part numkeys key.. word..` locks the keys, runs the steps aside and lends values.
 //! - `_DECIDE ..` runs the steps with the borrowed values, and commits.
@@ -24,8 +24,8 @@ mod whole_group;
 use std::collections::BTreeSet;
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::{GroupId, Level};
 use bailiwick_keyspace::{Entry, Keyspace};
-use bailiwick_replication::{GroupId, Level};
 use bytes::Bytes;
 
 pub(crate) use scope::finds_keys_to_read;
@@ -38,8 +38,8 @@ use super::{
     Command, CommandError, CountersMark, DEFAULT, Flag, Group, Handler, Keys, Outcome, ReadContext,
     WriteContext,
 };
-use crate::authority::Share;
-use crate::transactions::{
+use bailiwick_authority::authority::Share;
+use bailiwick_authority::transactions::{
     CommitRecord, MAX_LOAN_BYTES, PartReport, PreparedPart, Priority, TransactionId, Verdict,
     WriteSet,
 };

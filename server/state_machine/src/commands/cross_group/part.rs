@@ -2,10 +2,13 @@
 
 use std::ops::Range;
 
+use bailiwick_authority::transactions::{
+    KeyWrite, MAX_LOAN_BYTES, PartReport, TransactionPart, WriteSet,
+};
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::{Entry, Keyspace};
-use bailiwick_replication::Level;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{handles_locks, needs_whole_groups};
@@ -14,7 +17,6 @@ use crate::commands::{
     CommandError, CommandRef, Flag, Handler, Outcome, ReadContext, StageRequest, changes_stage,
     lookup_logged,
 };
-use crate::transactions::{KeyWrite, MAX_LOAN_BYTES, PartReport, TransactionPart, WriteSet};
 
 /// Index of the first key.
 const KEYS_AT: usize = 3;

@@ -1,10 +1,11 @@
 //! What the rule `WITHIN` asks of the groups of a transaction. The coordinator chooses a decider in
 //! whose log the lent keys may be.
 
+use bailiwick_authority::authority::{Authority, NotServed};
+use bailiwick_authority::transactions::{Loan, Verdict};
+
 use super::part::ParsedPart;
-use crate::authority::{Authority, NotServed};
 use crate::commands::{CommandError, Outcome};
-use crate::transactions::{Loan, Verdict};
 
 /// Refuses to lend keys whose rule the coordinator may not have known. It tries again.
 pub(super) fn check_loan(authority: &Authority, part: &ParsedPart<'_>) -> Outcome {

@@ -6,22 +6,22 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use bailiwick_authority::authority::Authority;
+use bailiwick_authority::transactions::{KeyWrite, WriteSet};
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::GroupId;
 use bailiwick_keyspace::{Entry, Expiry, Keyspace, NewValue, Stamp};
-use bailiwick_replication::GroupId;
 
 use super::install::put_event;
 use super::part::{ParsedPart, PartStep, usable_databases};
 use super::whole_group::{WholeGroup, take_written};
 use super::{KeyScope, add_databases, needs_whole_groups};
-use crate::authority::Authority;
 use crate::commands::authority::MALFORMED;
 use crate::commands::key_change::KeyChange;
 use crate::commands::{
     CommandError, Handler, Outcome, ReadContext, ScriptInput, WriteContext, check_writable, events,
     limits,
 };
-use crate::transactions::{KeyWrite, WriteSet};
 
 const TOO_MANY: CommandError =
     CommandError::text("ERR the transaction changes too many keys; nothing was done");

@@ -6,13 +6,13 @@
 
 use std::collections::BTreeSet;
 
+use bailiwick_authority::transactions::DatabaseChange;
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::Keyspace;
 
 use super::part::PartStep;
 use crate::commands::glob::Glob;
 use crate::commands::{Command, Outcome, StageRequest, WriteContext, check_writable, flush};
-use crate::transactions::DatabaseChange;
 
 /// Keys with their databases.
 type WrittenKeys = Vec<(usize, Box<[u8]>)>;

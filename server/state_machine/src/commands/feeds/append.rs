@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+use bailiwick_authority::policy::{FEED_DATABASE, Feed, Policies};
 use bailiwick_keyspace::stream::{Kept, Stream, Trim};
 use bailiwick_keyspace::{Aggregate, Entry, NewValue, StreamId};
 
@@ -16,7 +17,6 @@ use crate::author::Author;
 use crate::commands::context::held;
 use crate::commands::key_change::{KeyChange, class};
 use crate::commands::{WriteContext, effects};
-use crate::policy::{FEED_DATABASE, Feed, Policies};
 
 /// Events by which a client gives the stream of a feed another history.
 const REWRITES: [&str; 6] = [

@@ -1,10 +1,10 @@
 //! Tells a consumer that a feed was trimmed past its position.
 
+use bailiwick_authority::policy::{Feed, Policies};
 use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::Stream;
 
 use crate::commands::{CommandError, Outcome, ReadContext};
-use crate::policy::{Feed, Policies};
 
 /// Refuses to read a feed from behind an entry whose successor is gone. 0-0 asks for whatever is left.
 pub(in crate::commands) fn check_position(

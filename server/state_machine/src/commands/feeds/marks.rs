@@ -1,10 +1,10 @@
 //! *Marks*: the entries without a key, which concern all keys of a feed.
 
+use bailiwick_authority::policy::{FEED_DATABASE, Feed, Policies};
+use bailiwick_authority::transactions::{DatabaseChange, StageChange};
 use bailiwick_keyspace::slot_range::{covers, prefix_of};
 
 use crate::commands::WriteContext;
-use crate::policy::{FEED_DATABASE, Feed, Policies};
-use crate::transactions::{DatabaseChange, StageChange};
 
 /// The changes before this entry may be missing.
 pub(super) const START: &str = "start";

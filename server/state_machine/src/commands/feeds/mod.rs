@@ -24,8 +24,8 @@ use super::authority::MALFORMED;
 use super::context::held;
 use super::flags::{INTERNAL, LEVEL_8, READONLY, WRITE};
 use super::{Command, CommandError, DEFAULT, Flag, Handler, Outcome, ReadContext};
-use crate::cluster_table::ClusterTable;
-use crate::policy::{FEED_DATABASE, Feed, Policies};
+use bailiwick_authority::cluster_table::ClusterTable;
+use bailiwick_authority::policy::{FEED_DATABASE, Feed, Policies};
 
 pub(super) static COMMANDS: &[Command] = &[
     // For the owner of the prefix: prefix policies -> OK, or why it cannot have its feed.

@@ -1,5 +1,6 @@
 //! `_TRIMFEED`, with which a leader frees memory before it evicts keys or refuses writes.
 
+use bailiwick_authority::policy::{FEED_DATABASE, Feed};
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::stream::Stream;
 
@@ -7,7 +8,6 @@ use crate::commands::authority::number;
 use crate::commands::effects::Effects;
 use crate::commands::key_change::class;
 use crate::commands::{Outcome, WriteContext};
-use crate::policy::{FEED_DATABASE, Feed};
 
 /// Trims a stream unless it has lost its rule, or has been frozen, since the leader chose it. Like the
 /// feed itself, this does not wait for the locks of consumers.

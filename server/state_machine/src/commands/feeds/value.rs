@@ -1,10 +1,10 @@
 //! [`NewState`]: what an entry of a feed with `VALUES` says about its key.
 
+use bailiwick_authority::record::put_record_within;
+use bailiwick_ids::Level;
 use bailiwick_keyspace::{Entry, Stamp, rdb};
-use bailiwick_replication::Level;
 
 use crate::commands::{StringRef, WriteContext};
-use crate::record::put_record_within;
 
 /// A record is taken to be at most this many times as long as a dump, and so many bytes more.
 const RECORD_FACTOR: usize = 8;

@@ -1,8 +1,8 @@
 //! The arguments of GEOSEARCH, GEOSEARCHSTORE and the older GEORADIUS family.
 
 use bailiwick_frame::Args;
+use bailiwick_ids::Level;
 use bailiwick_keyspace::SortedSetRef;
-use bailiwick_replication::Level;
 
 use super::position::Position;
 use super::shape::{Extent, Shape, centroid};

@@ -230,6 +230,6 @@ fn a_polygon_finds_the_places_inside_from_level_7_on() {
             ),
         ],
     );
-    fixture.level = bailiwick_replication::Level::V6;
+    fixture.level = bailiwick_ids::Level::V6;
     check(&mut fixture, &[(line, "-ERR syntax error")]);
 }

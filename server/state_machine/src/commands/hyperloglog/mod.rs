@@ -10,8 +10,8 @@ mod registers;
 mod sketch;
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::Threshold;
-use bailiwick_replication::Level;
 use registers::Corrupted;
 use sketch::Values;
 

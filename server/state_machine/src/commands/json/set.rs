@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, HashSet};
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 use bailiwick_json::{Condition, Document, Editor, JsonError, Node, Path, Precision, Text, Work};
-use bailiwick_replication::Level;
 
 use super::{
     GROWS, GrowthRoom, NO_KEY, WRITES, WRONG_TYPE, document_of, edit, metered, path_at, reply,

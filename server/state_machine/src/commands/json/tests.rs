@@ -1,7 +1,7 @@
 //! The replies of Redis, and what only a replicated server has to get right.
 
 use bailiwick_frame::Protocol;
-use bailiwick_replication::Level;
+use bailiwick_ids::Level;
 
 use crate::commands::testing::{Fixture, check, run};
 use crate::commands::{CommandError, events};

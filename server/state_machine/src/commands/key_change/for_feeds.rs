@@ -6,9 +6,10 @@
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
+use bailiwick_authority::policy::Policies;
+use bailiwick_authority::transactions::TransactionId;
+
 use super::{ChangeKind, KeyChange, KeyChanges, class};
-use crate::policy::Policies;
-use crate::transactions::TransactionId;
 
 /// The class of marks, which no letter of `notify-keyspace-events` selects.
 const MARK: u32 = 1 << 31;

@@ -1,6 +1,6 @@
 //! Tests of the commands that the Redis of the system tests is too old for.
 
-use bailiwick_replication::Level;
+use bailiwick_ids::Level;
 
 use super::events;
 use super::testing::{Fixture, check, run};

@@ -12,24 +12,15 @@
 //!
 //! **Time** is frozen during a script. It strictly increases from one logged script to the next,
 //! within and across entries ([`Scripts`](super::Scripts)).
-//!
-//! Lua calls these functions without a wrapper, since they dominate most scripts: arguments are
-//! copied from its stack into the request, and the reply is converted directly onto the stack.
 
-use std::ffi::c_int;
+use bailiwick_authority::authority::{Authority, NotServed, Place};
+use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 
-use bailiwick_frame::{Args, Encoder, Protocol};
-use bailiwick_replication::Level;
-use mlua::ffi::{self, lua_State};
-use mlua::{Lua, Table};
-
-use super::convert::{push_ok, push_reply, truncated};
-use super::current::{self, Access, Ended, Running};
+use super::context::{Access, Ended, ScriptContext};
 use super::node_calls::{answer_to, belongs_into_log, end_by_question, is_debug, run_node_command};
-use super::raw::text_at;
 use super::run::calls_of;
-use super::{engine, listing, released, stock};
-use crate::authority::{Authority, NotServed, Place};
+use super::{listing, released};
 use crate::commands::block::asks_to_wait;
 use crate::commands::growth::ELEMENT_BYTES;
 use crate::commands::levels;
@@ -41,19 +32,12 @@ use crate::commands::{
     events,
 };
 
-const NO_ARGUMENT: CommandError =
-    CommandError::text("ERR Please specify at least one argument for this redis lib call");
-const BAD_ARGUMENT: CommandError =
-    CommandError::text("ERR Lua redis lib command arguments must be strings or integers");
-const INVALID: CommandError =
-    CommandError::text("ERR Invalid command passed to redis.acl_check_cmd()");
 const UNKNOWN: CommandError = CommandError::text("ERR Unknown Redis command called from script");
 const WRONG_ARITY: CommandError =
     CommandError::text("ERR Wrong number of args calling Redis command from script");
 pub(super) const NOT_ALLOWED: CommandError =
     CommandError::text("ERR This Redis command is not allowed from script");
-pub(super) const TOO_LONG: CommandError =
-    CommandError::text("ERR The arguments of a command called from script are too long");
+pub(super) const TOO_LONG: CommandError = CommandError::text(bailiwick_lua::ARGUMENTS_TOO_LONG);
 pub(super) const READ_ONLY: CommandError =
     CommandError::text("ERR Write commands are not allowed from read-only scripts.");
 
@@ -99,160 +83,34 @@ impl From<CommandError> for Failure {
     }
 }
 
-/// Adds `call`, `pcall` and `acl_check_cmd` to a table.
-pub(super) fn add(lua: &Lua, table: &Table) -> mlua::Result<()> {
-    // Made once, since mlua adds a costly traceback to an error that a function returns.
-    let end = mlua::Value::Error(Box::new(engine::ended()));
-    let functions: [(&str, ffi::lua_CFunction); 3] = [
-        ("call", call),
-        ("pcall", pcall),
-        ("acl_check_cmd", acl_check_cmd),
-    ];
-    for (name, function) in functions {
-        table.raw_set(name, stock::closure_of_two(lua, &end, false, function)?)?;
-    }
-    Ok(())
-}
-
-unsafe extern "C-unwind" fn call(state: *mut lua_State) -> c_int {
-    // SAFETY: Lua calls this with its arguments on the stack, and `add` has given it upvalues.
-    unsafe { answer(state, run, true) }
-}
-
-unsafe extern "C-unwind" fn pcall(state: *mut lua_State) -> c_int {
-    // SAFETY: as above.
-    unsafe { answer(state, run, false) }
-}
-
-unsafe extern "C-unwind" fn acl_check_cmd(state: *mut lua_State) -> c_int {
-    // SAFETY: as above.
-    unsafe { answer(state, check_known, true) }
-}
-
-/// Makes a request of the arguments, gives it to `run`, and returns the reply that it has written.
-/// An error is raised, or else returned. Upvalue 1 is the error that ends a script, upvalue 2
-/// the spare table for `OK`.
-unsafe fn answer(
-    state: *mut lua_State,
-    run: fn(&mut Running<'_, '_>) -> Result<(), Failure>,
-    raises: bool,
-) -> c_int {
-    // SAFETY: the reply stays where it is until the script calls the next command, and nothing is
-    // owned here when Lua is called.
-    unsafe {
-        let reply = current::with(|running| {
-            let outcome = put_request(state, &mut running.request, running.input.text_bytes());
-            match outcome.map_err(Failure::from).and_then(|()| run(running)) {
-                Ok(()) => {}
-                Err(Failure::Error(error)) => running.put_error(&error),
-                Err(Failure::End) => return None,
-            }
-            Some(&raw const running.request.reply[..])
-        });
-        // The arguments may fill Lua's stack, so make room for the reply.
-        ffi::lua_settop(state, 0);
-        let Some(reply) = reply else {
-            ffi::lua_pushvalue(state, ffi::lua_upvalueindex(1));
-            ffi::lua_error(state);
-        };
-        if &*reply == b"+OK\r\n"
-            && current::with(|running| std::mem::take(&mut running.has_spare_ok))
-        {
-            push_ok(state, ffi::lua_upvalueindex(2));
-            return 1;
-        }
-        push_reply(state, &*reply);
-        if raises && (*reply).first() == Some(&b'-') {
-            ffi::lua_error(state);
-        }
-        1
-    }
-}
-
-/// Writes the arguments of a function as a request.
-unsafe fn put_request(
-    state: *mut lua_State,
-    request: &mut current::ScriptRequest,
-    max_bytes: usize,
-) -> Result<(), CommandError> {
-    request.clear();
-    // SAFETY: the arguments stay on the stack, and to look at them raises no errors.
-    unsafe {
-        let len = ffi::lua_gettop(state);
-        if len == 0 {
-            return Err(NO_ARGUMENT);
-        }
-        for at in 1..=len {
-            let start = request.bytes.len();
-            match ffi::lua_type(state, at) {
-                ffi::LUA_TSTRING => {
-                    let text = text_at(state, at);
-                    // A string may be passed many times, so the total can exceed Lua's memory
-                    // limit.
-                    if start + text.len() > max_bytes {
-                        return Err(TOO_LONG);
-                    }
-                    request.bytes.extend_from_slice(text);
-                }
-                ffi::LUA_TNUMBER => put_number(ffi::lua_tonumber(state, at), &mut request.bytes),
-                _ => return Err(BAD_ARGUMENT),
-            }
-            request.end_argument(start);
-        }
-    }
-    Ok(())
-}
-
-fn put_number(number: f64, out: &mut Vec<u8>) {
-    let integer = truncated(number);
-    if (integer as f64).to_bits() == number.to_bits() {
-        out.extend_from_slice(itoa::Buffer::new().format(integer).as_bytes());
-    } else {
-        bailiwick_frame::format_double(number, out);
-    }
-}
-
-impl Running<'_, '_> {
-    fn put_error(&mut self, error: &CommandError) {
-        let reply = &mut self.request.reply;
-        reply.clear();
-        Encoder::new(reply, self.protocol).error(&error.to_string());
-    }
-}
-
-/// Says whether the script's user may run a command.
-fn check_known(running: &mut Running<'_, '_>) -> Result<(), Failure> {
-    let args = Args::new(&running.request.bytes, &running.request.ranges);
+/// Whether the script's user may run a command; `None` if there is no such command.
+pub(super) fn is_permitted(running: &ScriptContext<'_, '_>, args: Args<'_>) -> Option<bool> {
     if is_too_new(args, running.level) {
-        return Err(INVALID.into());
+        return None;
     }
-    let is_allowed = match (lookup(args), running.input.limits) {
-        (Err(error), _) if is_unknown(&error) => return Err(INVALID.into()),
-        (Ok(command), Some(limits)) => limits.check(running, command, args).is_ok(),
-        _ => true,
-    };
-    Encoder::new(&mut running.request.reply, Protocol::Resp3).boolean(is_allowed);
-    Ok(())
+    match (lookup(args), running.input.limits) {
+        (Err(error), _) if is_unknown(&error) => None,
+        (Ok(command), Some(limits)) => Some(limits.check(running, command, args).is_ok()),
+        _ => Some(true),
+    }
 }
 
-fn run(running: &mut Running<'_, '_>) -> Result<(), Failure> {
-    let mut request = std::mem::take(&mut running.request);
-    let args = Args::new(&request.bytes, &request.ranges);
-    let mut reply = std::mem::take(&mut request.reply);
+/// Runs a command, and returns its work; `None` if it aborts the script instead.
+pub(super) fn run(
+    running: &mut ScriptContext<'_, '_>,
+    args: Args<'_>,
+    reply: &mut Vec<u8>,
+) -> Option<u64> {
     take_work(&running.access);
-    let outcome = execute(running, args, &mut reply);
-    request.reply = reply;
-    running.request = request;
-    match outcome {
+    match execute(running, args, reply) {
         Ok(()) => {}
-        Err(Failure::Error(error)) => running.put_error(&error),
-        Err(Failure::End) => return Err(Failure::End),
+        Err(Failure::Error(error)) => {
+            reply.clear();
+            Encoder::new(reply, running.protocol).error(&error.to_string());
+        }
+        Err(Failure::End) => return None,
     }
-    let bytes = running.request.bytes.len() + running.request.reply.len();
-    match running.charge_call(bytes, take_work(&running.access)) {
-        true => Ok(()),
-        false => Err(Failure::End),
-    }
+    Some(take_work(&running.access))
 }
 
 fn take_work(access: &Access<'_, '_>) -> u64 {
@@ -260,7 +118,7 @@ fn take_work(access: &Access<'_, '_>) -> u64 {
 }
 
 fn execute(
-    running: &mut Running<'_, '_>,
+    running: &mut ScriptContext<'_, '_>,
     args: Args<'_>,
     reply: &mut Vec<u8>,
 ) -> Result<(), Failure> {
@@ -305,7 +163,7 @@ fn execute(
 
 /// The command that the arguments name, if it may run here and now; `None` if it ends the script.
 fn admitted(
-    running: &mut Running<'_, '_>,
+    running: &mut ScriptContext<'_, '_>,
     args: Args<'_>,
 ) -> Result<Option<CommandRef>, CommandError> {
     if is_too_new(args, running.level) {
@@ -349,7 +207,7 @@ fn admitted(
 
 /// Whether a script may call this.
 fn check_allowed(
-    running: &Running<'_, '_>,
+    running: &ScriptContext<'_, '_>,
     command: &Command,
     args: Args<'_>,
 ) -> Result<(), CommandError> {
@@ -404,7 +262,7 @@ fn is_unknown(error: &CommandError) -> bool {
 
 /// Checks whether the keys of a command abort the script.
 fn end_by_keys(
-    running: &mut Running<'_, '_>,
+    running: &mut ScriptContext<'_, '_>,
     command: &Command,
     args: Args<'_>,
 ) -> Result<Option<Ended>, CommandError> {
@@ -462,7 +320,7 @@ fn end_by_keys(
 /// Keeps a script from changing `FRESH` keys of which their readers were not told. It runs again as
 /// a transaction, which names them.
 fn end_by_readers(
-    running: &Running<'_, '_>,
+    running: &ScriptContext<'_, '_>,
     authority: &Authority,
     command: &Command,
     args: Args<'_>,
@@ -496,7 +354,7 @@ fn end_by_readers(
 
 /// Runs a command unless its reply is too long. The limits are fixed, so that all replicas agree.
 fn run_bounded(
-    running: &mut Running<'_, '_>,
+    running: &mut ScriptContext<'_, '_>,
     command: &Command,
     args: Args<'_>,
     reply: &mut Vec<u8>,
@@ -506,7 +364,7 @@ fn run_bounded(
         _ if is_logged && running.level < Level::V7 => (usize::MAX, usize::MAX),
         true if REPEATING_WRITES.contains(&command.name) => (REPEATED_BYTES, REPEATED_BYTES),
         true => (usize::MAX, usize::MAX),
-        false => (MEASURED_FROM_BYTES, running.input.text_bytes()),
+        false => (MEASURED_FROM_BYTES, running.input.memory().text_bytes()),
     };
     let chance = running.chance.get();
     let out = &mut Encoder::limited(reply, running.protocol, &first_bytes);
@@ -533,7 +391,7 @@ fn run_bounded(
 }
 
 fn run_keyspace_command(
-    running: &mut Running<'_, '_>,
+    running: &mut ScriptContext<'_, '_>,
     command: &Command,
     args: Args<'_>,
     out: &mut Encoder<'_>,

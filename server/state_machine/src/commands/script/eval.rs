@@ -1,14 +1,16 @@
 //! EVAL, EVALSHA, their read-only forms, and SCRIPT.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_replication::Level;
+use bailiwick_ids::Level;
+use bailiwick_lua::Call;
+use bailiwick_lua::Job;
+use bailiwick_lua::flags::{ALLOW_OOM, NO_WRITES};
+use bailiwick_lua::hex;
+use bailiwick_lua::{Digest, ScriptSource, SourceKind};
 
 use super::ScriptInput;
-use super::api::hex;
-use super::compiled::{Digest, ScriptSource, SourceKind};
-use super::current::Access;
-use super::engine::Job;
-use super::flags::{self, ALLOW_OOM, NO_WRITES};
+use super::context::Access;
+use super::flags;
 use super::run::{self, Name, RunOptions};
 use super::store::digest_of;
 use super::texts::script_digest;
@@ -165,56 +167,46 @@ static SUBCOMMANDS: &[Command] = &[
     },
 ];
 
-/// The arguments of a call: how many keys there are, and where the rest begins.
-pub(super) struct Call<'a> {
-    /// The whole request.
-    pub(super) request: Args<'a>,
-    pub(super) keys: Args<'a>,
-    pub(super) arguments: Args<'a>,
-}
-
-impl<'a> Call<'a> {
-    /// Parses the arguments after the script's name.
-    pub(super) fn parse(args: Args<'a>) -> Result<Self, CommandError> {
-        let keys = parse::integer(args.arg(2))?;
-        if keys > args.len() as i64 - 3 {
-            let text = "ERR Number of keys can't be greater than number of args";
-            return Err(CommandError::text(text));
-        }
-        let Ok(keys) = usize::try_from(keys) else {
-            return Err(CommandError::text("ERR Number of keys can't be negative"));
-        };
-        let all = args.from(3);
-        Ok(Self {
-            request: args,
-            keys: all.before(keys),
-            arguments: all.from(keys),
-        })
+/// Parses the arguments after the script's name.
+pub(super) fn parse_keys(args: Args<'_>) -> Result<Call<'_>, CommandError> {
+    let keys = parse::integer(args.arg(2))?;
+    if keys > args.len() as i64 - 3 {
+        let text = "ERR Number of keys can't be greater than number of args";
+        return Err(CommandError::text(text));
     }
+    let Ok(keys) = usize::try_from(keys) else {
+        return Err(CommandError::text("ERR Number of keys can't be negative"));
+    };
+    let all = args.from(3);
+    Ok(Call {
+        request: args,
+        keys: all.before(keys),
+        arguments: all.from(keys),
+    })
 }
 
 fn eval(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let call = Call::parse(args)?;
+    let call = parse_keys(args)?;
     let digest = script_digest(args.arg(1));
     run_script(ctx, digest, args.arg(1), &call, out)
 }
 
 fn evalsha(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let digest = parse_digest(args.arg(1)).ok_or(NO_SCRIPT)?;
-    let call = Call::parse(args)?;
+    let call = parse_keys(args)?;
     let text = ctx.scripts.get(&digest).ok_or(NO_SCRIPT)?;
     run_script(ctx, digest, &text, &call, out)
 }
 
 fn eval_ro(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let call = Call::parse(args)?;
+    let call = parse_keys(args)?;
     let digest = script_digest(args.arg(1));
     read_script(ctx, digest, args.arg(1), &call, out)
 }
 
 fn evalsha_ro(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let digest = parse_digest(args.arg(1)).ok_or(NO_SCRIPT)?;
-    let call = Call::parse(args)?;
+    let call = parse_keys(args)?;
     let text = ctx.scripts.text(&digest).ok_or(NO_SCRIPT)?;
     read_script(ctx, digest, text, &call, out)
 }
@@ -259,7 +251,7 @@ pub(super) fn compiled<'a>(
         digest,
         body,
     };
-    run::compile(source, level, input).map_err(|problem| {
+    bailiwick_lua::compile(source, level, input.memory()).map_err(|problem| {
         let text = format!("ERR Error compiling script (new function): {problem}");
         CommandError::composed(text)
     })?;

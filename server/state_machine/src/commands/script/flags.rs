@@ -1,29 +1,11 @@
-//! The shebang line of scripts and libraries, and the flags of scripts and functions.
+//! The shebang line of scripts and libraries.
 
 use std::borrow::Cow;
 
-use bailiwick_replication::Level;
+use bailiwick_ids::Level;
+use bailiwick_lua::flags::{ALLOW_OOM, BAD_NAME, NO_WRITES, bit_of, checked_name};
 
 use crate::commands::CommandError;
-
-/// It does not write.
-pub(super) const NO_WRITES: u32 = 1;
-/// It may write although memory is short.
-pub(super) const ALLOW_OOM: u32 = 2;
-
-/// All flags, in the order of their bits. Only the first two have an effect: there are no stale
-/// replicas, and keys of several groups are refused anyway. The last one lets Upstash run other
-/// commands beside a script, which a client cannot tell from running them before or after it.
-pub(super) const NAMES: [&str; 6] = [
-    "no-writes",
-    "allow-oom",
-    "allow-stale",
-    "no-cluster",
-    "allow-cross-slot-keys",
-    "allow-key-locking",
-];
-/// Number of flags that are known below [`Level::V7`].
-const NAMES_BEFORE_V7: usize = 5;
 
 /// Checks whether a script or function with these flags may run while memory is short. Without
 /// flags, its commands are checked instead.
@@ -38,12 +20,6 @@ pub(super) fn check_memory(flags: Option<u32>, is_short: bool) -> Result<(), Com
         )),
         _ => Ok(()),
     }
-}
-
-/// The bit of a flag, if this level knows it.
-pub(super) fn bit_of(name: &[u8], level: Level) -> Option<u32> {
-    let at = NAMES.iter().position(|known| known.as_bytes() == name)?;
-    (at < NAMES_BEFORE_V7 || level >= Level::V7).then_some(1 << at)
 }
 
 /// A text split into shebang and body. The body keeps the line break, so that line numbers stay
@@ -130,16 +106,6 @@ fn unquoted(word: &[u8]) -> &[u8] {
         [b'"', inner @ .., b'"'] | [b'\'', inner @ .., b'\''] => inner,
         _ => word,
     }
-}
-
-/// The error for an invalid name.
-pub(super) const BAD_NAME: &str = "ERR Library names can only contain letters, numbers, or \
-                                   underscores(_) and must be at least one character long";
-
-/// Validates the name of a library or function.
-pub(super) fn checked_name(name: &[u8]) -> Option<String> {
-    let is_fit = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
-    (!name.is_empty() && name.iter().all(is_fit)).then(|| lossy(name).into_owned())
 }
 
 fn lossy(bytes: &[u8]) -> Cow<'_, str> {

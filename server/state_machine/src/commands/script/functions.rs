@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_lua::Call;
+use bailiwick_lua::Job;
+use bailiwick_lua::flags::{ALLOW_OOM, NO_WRITES};
+use bailiwick_lua::{ScriptSource, SourceKind};
 
-use super::compiled::{ScriptSource, SourceKind};
-use super::current::Access;
-use super::engine::Job;
-use super::eval::{CANNOT_WRITE, Call, RUNS};
-use super::flags::{self, ALLOW_OOM, NO_WRITES};
+use super::context::Access;
+use super::eval::{CANNOT_WRITE, RUNS, parse_keys};
+use super::flags;
 use super::mentions::names_question;
 use super::payload;
 use super::run::{self, Name, RunOptions};
@@ -184,7 +186,7 @@ pub(super) fn source(library: &Library) -> ScriptSource<'_> {
 pub(super) fn parse_call(args: Args<'_>) -> Result<Call<'_>, CommandError> {
     parse::integer(args.arg(2))
         .map_err(|_| CommandError::text("ERR Bad number of keys provided"))?;
-    Call::parse(args)
+    parse_keys(args)
 }
 
 /// The library that has the function that a call names, and the name as it was registered.
@@ -253,7 +255,7 @@ fn library_of(ctx: &WriteContext<'_>, code: &[u8]) -> Result<Library, CommandErr
         digest,
         body,
     };
-    run::compile(source, ctx.level, ctx.script).map_err(|problem| {
+    bailiwick_lua::compile(source, ctx.level, ctx.script.memory()).map_err(|problem| {
         CommandError::composed(format!("ERR Error compiling function: {problem}"))
     })?;
     let functions = run::load(source, ctx.level, ctx.script).map_err(|problem| {
@@ -371,7 +373,7 @@ fn show(library: &Library, with_code: bool, out: &mut Encoder<'_>) {
             None => out.null(),
         }
         out.bulk(b"flags");
-        let names = flags::NAMES.iter().enumerate();
+        let names = bailiwick_lua::flags::NAMES.iter().enumerate();
         let names = names.filter(|(at, _)| function.flags & (1 << at) != 0);
         let names: Vec<&str> = names.map(|(_, name)| *name).collect();
         out.set(names.len());

@@ -6,6 +6,8 @@
 
 use std::cell::Cell;
 
+use bailiwick_lua::LuaMemory;
+
 use super::answers::GivenAnswers;
 use super::limited::Limits;
 use super::observer::ScriptObserver;
@@ -26,7 +28,7 @@ pub struct ScriptInput<'a> {
     pub may_be_killed: bool,
     /// Set on threads that must not block.
     pub step_budget: Option<&'a StepBudget>,
-    /// Limit of Lua's memory, within the range that `bounds` allows.
+    /// Limit of Lua's memory, within the range that [`LuaMemory`] allows.
     pub memory_bytes: u64,
     /// What the client's node has said; `None` if no node can be asked.
     pub answers: Option<GivenAnswers<'a>>,
@@ -53,6 +55,12 @@ impl<'a> ScriptInput<'a> {
         is_step: false,
         is_read_only: false,
     };
+
+    pub(super) fn memory(&self) -> LuaMemory {
+        LuaMemory {
+            configured_bytes: self.memory_bytes,
+        }
+    }
 
     /// Returns the command and the inputs with which a read-only script runs as a step. All replicas
     /// must see it use the same keys, which only the logged commands ensure.

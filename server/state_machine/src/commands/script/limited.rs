@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bailiwick_frame::{Args, Encoder};
 
 use super::ScriptInput;
-use super::current::Running;
+use super::context::ScriptContext;
 use crate::acl::{self, Rules};
 use crate::commands::flags::{INTERNAL, WRITE};
 use crate::commands::levels::names_new_command;
@@ -50,7 +50,7 @@ impl Limits {
     /// Checks whether the user may run this command; the error names what is denied.
     pub(super) fn check(
         &self,
-        running: &Running<'_, '_>,
+        running: &ScriptContext<'_, '_>,
         command: CommandRef,
         args: Args<'_>,
     ) -> Outcome {

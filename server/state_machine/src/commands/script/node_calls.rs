@@ -4,11 +4,11 @@
 //! (`answers.rs`).
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_replication::Level;
+use bailiwick_ids::Level;
 
 use super::answers::Question;
 use super::call::{NOT_ALLOWED, READ_ONLY, TOO_LONG};
-use super::current::{Access, Ended, Running};
+use super::context::{Access, Ended, ScriptContext};
 use crate::commands::{Command, CommandError, CommandRef, Handler, NodeCommand, Published, parse};
 
 /// The error for a command that only the client's node can answer, if it cannot be asked.
@@ -18,13 +18,17 @@ const NOBODY_TO_ASK: CommandError = CommandError::text(
 );
 
 /// Whether a trial run has reached a command that must be logged.
-pub(super) fn belongs_into_log(running: &Running<'_, '_>, command: CommandRef) -> bool {
+pub(super) fn belongs_into_log(running: &ScriptContext<'_, '_>, command: CommandRef) -> bool {
     let is_time = matches!(command.handler, Handler::Node(NodeCommand::Time));
     is_time || running.may_write && (command.is_write() || is_publishing(command))
 }
 
 /// The question for the client's node, if only it can answer this command.
-fn question_of(running: &Running<'_, '_>, command: CommandRef, args: Args<'_>) -> Option<Question> {
+fn question_of(
+    running: &ScriptContext<'_, '_>,
+    command: CommandRef,
+    args: Args<'_>,
+) -> Option<Question> {
     use NodeCommand as C;
     let is_node_s = match command.handler {
         Handler::Node(C::Publish | C::Spublish) => {
@@ -50,7 +54,7 @@ fn question_of(running: &Running<'_, '_>, command: CommandRef, args: Args<'_>) -
 
 /// Aborts a script that reaches an unanswered question.
 pub(super) fn end_by_question(
-    running: &Running<'_, '_>,
+    running: &ScriptContext<'_, '_>,
     command: CommandRef,
     args: Args<'_>,
 ) -> Result<Option<Ended>, CommandError> {
@@ -85,7 +89,7 @@ fn is_publishing(command: CommandRef) -> bool {
 
 /// The answer of the client's node to this command.
 pub(super) fn answer_to(
-    running: &Running<'_, '_>,
+    running: &ScriptContext<'_, '_>,
     command: CommandRef,
     args: Args<'_>,
 ) -> Option<Vec<u8>> {
@@ -103,7 +107,7 @@ pub(super) fn answer_to(
 
 /// The few commands about the connection that have a meaning in a script.
 pub(super) fn run_node_command(
-    running: &mut Running<'_, '_>,
+    running: &mut ScriptContext<'_, '_>,
     which: NodeCommand,
     args: Args<'_>,
     reply: &mut Vec<u8>,
@@ -147,7 +151,7 @@ pub(super) fn run_node_command(
     Ok(())
 }
 
-impl Running<'_, '_> {
+impl ScriptContext<'_, '_> {
     /// The script's time in microseconds.
     fn now_us(&mut self) -> i64 {
         if let Some(told_us) = self.told_us {
@@ -179,7 +183,7 @@ impl Running<'_, '_> {
 /// Queues a message, which is sent after the script. The reply is the number of subscribers at the
 /// time when the client's node submitted the script.
 fn publish(
-    running: &mut Running<'_, '_>,
+    running: &mut ScriptContext<'_, '_>,
     is_sharded: bool,
     args: Args<'_>,
     reply: &mut Vec<u8>,
@@ -192,7 +196,7 @@ fn publish(
     }
     let (channel, payload) = (args.arg(1), args.arg(2));
     running.published_bytes += channel.len() + payload.len();
-    if running.published_bytes > running.input.text_bytes() {
+    if running.published_bytes > running.input.memory().text_bytes() {
         return Err(TOO_LONG);
     }
     context.counters.published.borrow_mut().push(Published {

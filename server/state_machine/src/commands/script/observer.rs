@@ -1,7 +1,7 @@
 //! Observation and killing of a running script.
 //!
 //! Scripts have no clock, so slow ones are detected by a callback: a [`ScriptObserver`] is called
-//! after every [`LOOK_STEPS`] steps, and when the script ends. Shorter scripts cost nothing.
+//! after every [`bailiwick_lua::LOOK_STEPS`] steps, and when the script ends. Shorter scripts cost nothing.
 //!
 //! **Killing.** A logged script is aborted only by the step limit, at the same step on all
 //! replicas. A read-only script may be killed at any step if its reply is not kept for another node.
@@ -9,9 +9,6 @@
 use bailiwick_frame::Args;
 
 use super::run::Name;
-
-/// Steps between two calls of the observer.
-pub(crate) const LOOK_STEPS: u64 = 32_000;
 
 /// Observes running scripts.
 pub trait ScriptObserver: Send + Sync {

@@ -8,12 +8,12 @@
 
 use std::collections::BTreeSet;
 
+use bailiwick_authority::authority::Authority;
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::Fullness;
-use bailiwick_replication::Level;
 
-use super::current::Ended;
-use crate::authority::Authority;
+use super::context::Ended;
 use crate::commands::limits::{MOVES, full_prefixes, limit_of, refusal};
 use crate::commands::{Command, Group, Outcome, WriteContext, WriteHandler, effects};
 

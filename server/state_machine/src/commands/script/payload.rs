@@ -7,8 +7,8 @@
 //! A string follows its length, which takes one, two, five or nine bytes. Redis compresses long
 //! strings with LZF; these are read here, but never written.
 
+use bailiwick_ids::Level;
 use bailiwick_keyspace::rdb::{self, Crc};
-use bailiwick_replication::Level;
 
 use crate::commands::CommandError;
 use crate::commands::dump::edition_at;

@@ -4,7 +4,7 @@
 //! scripts may not call has to fail exactly as in the released build, or the replicas diverge.
 
 use bailiwick_frame::Args;
-use bailiwick_replication::Level;
+use bailiwick_ids::Level;
 
 use crate::commands::registry::find;
 use crate::commands::{Command, DEFAULT, Flag, Keys, is_option};

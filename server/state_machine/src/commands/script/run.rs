@@ -4,44 +4,26 @@
 //! group, too many steps, no memory) undoes everything: the command counts as not run, and can be
 //! retried in the group that serves the key.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{Args, Encoder, Protocol};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::injected_bug;
-use bailiwick_replication::Level;
+use bailiwick_lua::{
+    Digest, Finish, FunctionInfo, Halt, Job, MAX_STEPS, PORTION_STEPS, RaisedError, RunSetup,
+    ScriptSource, hex,
+};
 
-use super::api::hex;
-use super::compiled::{Digest, ScriptSource};
-use super::current::{self, Access, Ended, MAX_STEPS, Running};
-use super::engine::{Engine, Job};
-use super::finish::{Finish, RaisedError};
-use super::hook::PORTION_STEPS;
+use super::context::{Access, Ended, ScriptContext};
 use super::input::ScriptInput;
-use super::library;
-use super::observer::LOOK_STEPS;
-use super::operators::Sampler;
 use super::overdraft::Overdraft;
-use super::random::Lrand;
-use super::store::FunctionInfo;
-use crate::authority::NotServed;
 use crate::commands::{Calls, CommandError, Outcome};
 
 const NO_MEMORY: &str =
     "ERR not enough memory: the script was ended, and nothing that it did stays";
-
-/// An idle Lua state for each level, since the globals differ.
-type Engines = [Option<Box<Engine>>; 3];
-
-thread_local! {
-    static ENGINES: RefCell<Engines> = const { RefCell::new([None, None, None]) };
-}
-
-/// Index of the state for a level.
-fn place_of(level: Level) -> usize {
-    usize::from(level >= Level::V6) + usize::from(level >= Level::V7)
-}
 
 /// The outcome of an attempt.
 enum Attempt {
@@ -84,31 +66,6 @@ impl fmt::Display for Name<'_> {
             Self::Function(name) => f.write_str(name),
         }
     }
-}
-
-/// Compiles a source text, and returns Lua's message if that fails.
-pub(super) fn compile(
-    source: ScriptSource<'_>,
-    level: Level,
-    input: &ScriptInput<'_>,
-) -> Result<(), String> {
-    let is_kept = ENGINES.with_borrow(|engines| {
-        let engine = engines[place_of(level)].as_ref();
-        engine.is_some_and(|engine| engine.code.get(source).is_some())
-    });
-    if is_kept {
-        return Ok(());
-    }
-    let mut kept = engine(false, level)?;
-    let mut compiled = kept.compile(source, input.lua_bytes());
-    put_back(kept);
-    if matches!(compiled, Err(mlua::Error::MemoryError(_))) {
-        compiled = engine(true, level)?.compile(source, input.lua_bytes());
-    }
-    compiled.map_err(|error| match error {
-        mlua::Error::SyntaxError { message, .. } | mlua::Error::MemoryError(message) => message,
-        error => error.to_string(),
-    })
 }
 
 /// Runs a script or a function and writes what it returns.
@@ -161,18 +118,17 @@ pub(super) fn load(
     level: Level,
     input: &ScriptInput<'_>,
 ) -> Result<BTreeMap<String, FunctionInfo>, String> {
-    let mut running = Running::new(Access::Nothing, input, None, 0);
+    let mut running = ScriptContext::new(Access::Nothing, input, None, 0);
     running.level = level;
-    let loaded = running.enter(
-        || match engine(true, level)?.run(&Job::Load(source), None) {
-            Finish::Returned => Ok(()),
-            Finish::Raised(raised) => Err(raised.text),
-            Finish::OutOfMemory => Err("ERR not enough memory".to_owned()),
-            Finish::Ended => Err("ERR FUNCTION LOAD timeout".to_owned()),
-        },
-    );
+    let setup = running.setup(0, true);
+    let report = bailiwick_lua::run(&mut running, &Job::Load(source), setup, None);
     running.leave_observer();
-    loaded.map(|()| library::described(&running))
+    match report.finish? {
+        Finish::Returned => Ok(report.functions.unwrap_or_default()),
+        Finish::Raised(raised) => Err(raised.text),
+        Finish::OutOfMemory => Err("ERR not enough memory".to_owned()),
+        Finish::Ended => Err("ERR FUNCTION LOAD timeout".to_owned()),
+    }
 }
 
 fn attempt(
@@ -211,44 +167,33 @@ fn attempt(
         Access::Read(context) => (context.script, Access::Read(context)),
         Access::Nothing => (&ScriptInput::NONE, Access::Nothing),
     };
-    let mut running = Running::new(again, input, Some(terms), seed);
-    // Where garbage is collected, a weak table would show that it is kept.
-    running.has_spare_ok = !is_own;
-    let level = running.level;
-    let attempt = running.enter(|| {
-        let mut engine = match engine(is_own, level) {
-            Ok(engine) => engine,
-            Err(text) => return Attempt::Done(Err(CommandError::composed(text))),
-        };
-        let finish = engine.run(job, Some(out));
-        if !is_own {
-            put_back(engine);
-        }
-        match finish {
-            Finish::Returned => Attempt::Done(outcome_of(start, out)),
-            Finish::Raised(raised) => Attempt::Done(Err(explained(&raised, terms.name))),
-            Finish::OutOfMemory | Finish::Ended => Attempt::OutOfMemory,
-        }
-    });
+    let mut running = ScriptContext::new(again, input, Some(terms), seed);
+    let setup = running.setup(seed, is_own);
+    let report = bailiwick_lua::run(&mut running, job, setup, Some(out));
+    let attempt = match report.finish {
+        Ok(Finish::Returned) => Attempt::Done(outcome_of(start, out)),
+        Ok(Finish::Raised(raised)) => Attempt::Done(Err(explained(&raised, terms.name))),
+        Ok(Finish::OutOfMemory | Finish::Ended) => Attempt::OutOfMemory,
+        Err(text) => Attempt::Done(Err(CommandError::composed(text))),
+    };
     running.leave_observer();
     if let Some(budget) = input.step_budget {
-        let steps = running.steps.saturating_add(PORTION_STEPS.into());
+        let steps = report.steps.saturating_add(PORTION_STEPS.into());
         budget.spent.set(steps);
     }
     // Whatever a script does after its budget has ended it, it would not have done without one.
-    let is_exceeded = running.steps > running.budget;
-    let ended = if is_exceeded {
-        Some(Ended::Budget)
-    } else {
-        running
-            .ended
-            .take()
-            .or_else(|| match (&attempt, &running.access) {
-                (Attempt::Done(_), Access::Write(context)) => {
-                    running.overdraft.violation(context.authority)
-                }
-                _ => None,
-            })
+    let ended = match report.halt {
+        _ if report.steps > setup.budget => Some(Ended::Budget),
+        Some(Halt::Budget) => Some(Ended::Budget),
+        Some(Halt::Steps) => Some(Ended::Steps),
+        Some(Halt::Killed(place)) => Some(Ended::Killed(place)),
+        Some(Halt::ByHost) => running.ended.take(),
+        None => match (&attempt, &running.access) {
+            (Attempt::Done(_), Access::Write(context)) => {
+                running.overdraft.violation(context.authority)
+            }
+            _ => None,
+        },
     };
     drop(running);
     let attempt = match (attempt, ended) {
@@ -349,7 +294,7 @@ fn error_of(ended: Ended, name: Name<'_>) -> CommandError {
     }
 }
 
-impl<'a, 'b> Running<'a, 'b> {
+impl<'a, 'b> ScriptContext<'a, 'b> {
     /// `terms` is `None` while a library is loaded.
     fn new(
         access: Access<'a, 'b>,
@@ -357,11 +302,10 @@ impl<'a, 'b> Running<'a, 'b> {
         terms: Option<&'a RunOptions<'a>>,
         seed: u64,
     ) -> Self {
-        let budget = input.step_budget.map_or(u64::MAX, |budget| budget.steps);
-        let (database, level, budget) = match &access {
-            Access::Write(context) => (context.database, context.level, budget),
-            Access::Read(context) => (context.database, context.level, budget),
-            Access::Nothing => (0, Level::CURRENT, u64::MAX),
+        let (database, level) = match &access {
+            Access::Write(context) => (context.database, context.level),
+            Access::Read(context) => (context.database, context.level),
+            Access::Nothing => (0, Level::CURRENT),
         };
         Self {
             access,
@@ -373,55 +317,25 @@ impl<'a, 'b> Running<'a, 'b> {
             protocol: Protocol::Resp2,
             database,
             chance: Cell::new(seed),
-            lrand: Lrand::from_bits(injected_bug::chance_of_script(seed) >> 8),
-            steps: 0,
-            sampler: Sampler::new(seed),
-            budget,
-            look_at: LOOK_STEPS,
             was_seen: false,
-            is_doomed: false,
             terms,
             published_bytes: 0,
             ended: None,
-            is_out_of_memory: false,
-            is_collecting: false,
             is_at_home: terms.is_none_or(|terms| terms.is_at_home) || input.is_step,
             told_us: None,
-            is_loading: false,
-            has_logged: false,
-            has_names: false,
-            is_unforeseen: false,
-            has_spare_ok: false,
-            registered: Vec::new(),
-            json: Vec::new(),
-            request: current::ScriptRequest::default(),
         }
     }
-}
 
-fn engine(is_own: bool, level: Level) -> Result<Box<Engine>, String> {
-    let take = |engines: &mut Engines| engines[place_of(level)].take();
-    let kept = match is_own {
-        true => None,
-        false => ENGINES.with_borrow_mut(take),
-    };
-    match kept {
-        Some(engine) => Ok(engine),
-        None => Engine::new(is_own, level)
-            .map(Box::new)
-            .map_err(|error| format!("ERR Lua does not start: {error}")),
-    }
-}
-
-/// Frees the Lua states of this thread, with their compiled scripts. They are created again as needed.
-pub fn release_lua_states() {
-    drop(ENGINES.take());
-}
-
-/// Keeps a state for the next script, if it is reusable.
-fn put_back(mut engine: Box<Engine>) {
-    if engine.settle() {
-        let place = place_of(engine.level);
-        ENGINES.with_borrow_mut(|engines| engines[place] = Some(engine));
+    fn setup(&self, seed: u64, is_dedicated: bool) -> RunSetup {
+        let is_loading = matches!(self.access, Access::Nothing);
+        let budget = self.input.step_budget.filter(|_| !is_loading);
+        RunSetup {
+            level: self.level,
+            memory: self.input.memory(),
+            budget: budget.map_or(u64::MAX, |budget| budget.steps),
+            sampling_seed: seed,
+            random_seed: injected_bug::chance_of_script(seed) >> 8,
+            is_dedicated,
+        }
     }
 }

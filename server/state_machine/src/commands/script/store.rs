@@ -10,12 +10,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bailiwick_frame::Args;
+use bailiwick_ids::Level;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
-use bailiwick_replication::Level;
+use bailiwick_lua::Digest;
+use bailiwick_lua::FunctionInfo;
 use sha1::{Digest as _, Sha1};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::compiled::Digest;
 use super::eval::parse_digest;
 use super::mentions::names_question;
 use super::{flags, limited};
@@ -67,14 +68,6 @@ pub(super) struct Library {
     pub(super) functions: BTreeMap<String, FunctionInfo>,
     /// Follows from the code: its functions may ask their client's node.
     pub(super) may_ask: bool,
-}
-
-/// Metadata of a function.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct FunctionInfo {
-    pub(super) description: Option<String>,
-    /// [`super::flags`].
-    pub(super) flags: u32,
 }
 
 /// The SHA-1 of a text.
@@ -143,7 +136,7 @@ impl Scripts {
             }
             _ => None,
         };
-        flags.is_some_and(|flags| flags & flags::NO_WRITES != 0)
+        flags.is_some_and(|flags| flags & bailiwick_lua::flags::NO_WRITES != 0)
     }
 
     /// Stores a script and exempts it from eviction.

@@ -7,6 +7,7 @@ mod dialects;
 mod fuzz;
 mod matching;
 mod observer;
+mod operators;
 mod released;
 mod replica;
 mod reuse;

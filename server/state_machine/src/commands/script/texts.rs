@@ -6,9 +6,9 @@
 
 use std::cell::RefCell;
 
+use bailiwick_lua::{Digest, PrehashedMap};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::compiled::{Digest, PrehashedMap};
 use super::mentions::names_question;
 use super::store::digest_of;
 

@@ -12,13 +12,14 @@
 use std::cell::RefCell;
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_lua::Call;
+use bailiwick_lua::Job;
+use bailiwick_lua::flags::{ALLOW_OOM, NO_WRITES};
+use bailiwick_lua::{Digest, PrehashedMap};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::compiled::{Digest, PrehashedMap};
-use super::current::Access;
-use super::engine::Job;
-use super::eval::{Call, NO_SCRIPT, compiled, parse_digest};
-use super::flags::{ALLOW_OOM, NO_WRITES};
+use super::context::Access;
+use super::eval::{NO_SCRIPT, compiled, parse_digest, parse_keys};
 use super::functions::{find, parse_call, source};
 use super::run::{self, Name, RunOptions};
 use super::texts::script_digest;
@@ -99,7 +100,7 @@ fn eval<const BOUNDED: bool>(
     args: Args<'_>,
     out: &mut Encoder<'_>,
 ) -> Outcome {
-    let call = Call::parse(args)?;
+    let call = parse_keys(args)?;
     let digest = script_digest(args.arg(1));
     try_script::<BOUNDED>(ctx, digest, args.arg(1), &call, out)
 }
@@ -110,7 +111,7 @@ fn evalsha<const BOUNDED: bool>(
     out: &mut Encoder<'_>,
 ) -> Outcome {
     let digest = parse_digest(args.arg(1)).ok_or(NO_SCRIPT)?;
-    let call = Call::parse(args)?;
+    let call = parse_keys(args)?;
     let text = ctx.scripts.text(&digest).ok_or(NO_SCRIPT)?;
     try_script::<BOUNDED>(ctx, digest, text, &call, out)
 }

@@ -1,7 +1,7 @@
 //! The options of BF.RESERVE and BF.INSERT.
 
 use bailiwick_frame::Args;
-use bailiwick_replication::Level;
+use bailiwick_ids::Level;
 use bailiwick_sketch::BloomOptions;
 
 use super::arguments::{

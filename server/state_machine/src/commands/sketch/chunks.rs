@@ -4,7 +4,7 @@
 //! the number of the byte behind it.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_replication::Level;
+use bailiwick_ids::Level;
 use bailiwick_sketch::{Bloom, Cuckoo, Kind, Stored};
 
 use super::access::{create, edit, found};

@@ -2,13 +2,13 @@
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::Entry;
+use bailiwick_lua::next_random;
 use bailiwick_sketch::{Grid, TopK};
 
 use super::access::{create, edit, found, half_done, refused};
 use super::arguments::{ensure, ensure_arity, float, integer_within};
 use super::work::{self, afford};
 use super::{ROW, info};
-use crate::commands::context::next_random;
 use crate::commands::flags::{DENYOOM, FAST, LEVEL_7, READONLY, WRITE};
 use crate::commands::{
     Category, Command, CommandError, Group, Handler, Outcome, ReadContext, WriteContext,

@@ -1,8 +1,8 @@
 //! Commands on single members and scores: ZSCORE, ZMSCORE, ZCARD, ZRANK, ZREVRANK, ZSCAN.
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::{Elements, Scored, SortedSet};
-use bailiwick_replication::Level;
 
 use super::{ROW, write_score};
 use crate::commands::flags::{FAST, READONLY};

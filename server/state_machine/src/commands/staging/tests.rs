@@ -1,7 +1,7 @@
+use bailiwick_authority::transactions::{DatabaseChange, StageChange, WriteSet};
 use bailiwick_keyspace::{Entry, NewValue, Stamp, rdb};
 
 use crate::commands::testing::{Fixture, check, run};
-use crate::transactions::{DatabaseChange, StageChange, WriteSet};
 use crate::upstream::FollowMode;
 
 /// The request that stages the number 2, with these arguments before the value.

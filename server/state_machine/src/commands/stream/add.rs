@@ -1,9 +1,9 @@
 //! XADD and XTRIM: adding entries and trimming old ones.
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::stream::{Kept, References, Stream, Trim, Trimmed};
 use bailiwick_keyspace::{StreamId, Threshold, Thresholds};
-use bailiwick_replication::Level;
 
 use super::super::parse::integer;
 use super::super::{Command, CommandError, Handler, Outcome, WriteContext, is_option};

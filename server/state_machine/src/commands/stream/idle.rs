@@ -6,9 +6,9 @@
 //! and may be lost or repeated.
 
 use bailiwick_frame::{Args, Encoder, RequestBuf};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::stream::{Pending, Stream};
 use bailiwick_keyspace::{Keyspace, StreamId};
-use bailiwick_replication::Level;
 
 use super::ROW;
 use super::read::ReadRequest;

@@ -1,9 +1,9 @@
 //! XINFO: information about a stream, its groups and their consumers.
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::{Consumer, Group, Stream};
-use bailiwick_replication::Level;
 
 use super::super::parse::integer;
 use super::super::{

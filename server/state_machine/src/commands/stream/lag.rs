@@ -7,9 +7,9 @@
 //! Invariant from [`Level::V7`] on: `0 <= lag <= length`. Earlier levels count as Redis 7.2 does,
 //! which overlooks trims; a counter that they left too low is not believed.
 
+use bailiwick_ids::Level;
 use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::{Entries, Group};
-use bailiwick_replication::Level;
 
 /// Returns the number of entries that a group has not read, if known.
 pub(super) fn of(group: &Group, entries: &Entries<'_>, level: Level) -> Option<i64> {

@@ -1,9 +1,9 @@
 //! XREAD, the rows of XREAD and XREADGROUP, and the arguments that both share.
 
 use bailiwick_frame::{Args, Encoder, Protocol};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::Stream;
-use bailiwick_replication::Level;
 
 use super::super::block::{milliseconds, nothing_there};
 use super::super::parse::integer;

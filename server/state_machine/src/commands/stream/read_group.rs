@@ -8,9 +8,9 @@
 //! a change of the key, so it wakes nobody.
 
 use bailiwick_frame::{Args, Encoder, Protocol};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::{Entries, Group, Pending, Slot, Stream};
-use bailiwick_replication::Level;
 
 use super::super::{CommandError, Outcome, ReadContext, WriteContext, feeds};
 use super::group::{CONSUMER_CREATED, announce};

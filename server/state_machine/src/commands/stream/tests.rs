@@ -1,7 +1,7 @@
 //! Tests of the stream commands, with a clock that stands still where replies contain times.
 
 use bailiwick_frame::Protocol;
-use bailiwick_replication::Level;
+use bailiwick_ids::Level;
 
 use crate::commands::testing::*;
 
@@ -240,14 +240,14 @@ fn idle_entries_come_before_new_ones_and_the_longest_idle_first() {
     assert!(
         command
             .keys
-            .are_hidden_at(bailiwick_replication::Level::V5, words.get(0))
+            .are_hidden_at(bailiwick_ids::Level::V5, words.get(0))
     );
 }
 
 #[test]
 fn the_released_level_lacks_the_options_of_redis_8() {
     let mut fixture = read_by_two_groups();
-    fixture.level = bailiwick_replication::Level::V5;
+    fixture.level = bailiwick_ids::Level::V5;
     for line in [
         "XTRIM s MAXLEN 0 DELREF",
         "XADD s KEEPREF 9 a b",

@@ -1,18 +1,18 @@
 //! Tests that states survive being written and read, that content of version 1 can be restored, and
 //! that invalid content causes no panic.
 
+use bailiwick_ids::ConfigurationId;
+use bailiwick_ids::NodeId;
 use bailiwick_keyspace::stream::{Group, Pending};
 use bailiwick_keyspace::{
     Aggregate, Expiry, Fenced, Hash, Keyspace, Member, NewValue, Object, Set, SortedSet, Stream,
     StreamId, ValueRef,
 };
-use bailiwick_replication::NodeId;
 use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::*;
 use crate::state::{Origin, PROXIED};
-use bailiwick_replication::ConfigurationId;
 
 fn hash(fields: u32) -> Hash {
     let mut hash = Hash::default();
@@ -468,7 +468,20 @@ fn a_list_that_nobody_wrote_is_malformed() {
         (b"\x02\x04\x03\x81a\x02\x00", false),
     ] {
         let mut bytes = head.clone();
-        bytes.extend_from_slice(&[crate::record::KIND_LIST, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, b'k']);
+        bytes.extend_from_slice(&[
+            bailiwick_authority::record::KIND_LIST,
+            0,
+            0,
+            0,
+            0,
+            0,
+            0,
+            0,
+            0,
+            0,
+            1,
+            b'k',
+        ]);
         bytes.extend_from_slice(value);
         let mut restorer = Restorer::new();
         let outcome = restorer.block(&bytes);

@@ -3,11 +3,11 @@
 use std::io;
 use std::sync::Arc;
 
+use bailiwick_authority::record::{PARTITION, put_chunk, put_end, put_head};
 use bailiwick_keyspace::codec::put_bytes;
 use bailiwick_keyspace::{Entry, SharedSegment};
 
 use super::Part;
-use crate::record::{PARTITION, put_chunk, put_end, put_head};
 use crate::state::tier::{CheckpointPin, blocks};
 
 /// Size at which a block is handed to the sink.

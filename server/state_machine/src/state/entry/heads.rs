@@ -1,7 +1,7 @@
 //! Decoding of the heads of entries and proposals, for those who need not look at the items.
 
+use bailiwick_ids::Level;
 use bailiwick_keyspace::codec::{DecodeError, Reader};
-use bailiwick_replication::Level;
 
 use super::{
     ENTRY_VERSION, EntryHead, MAX_PENDING_PROPOSALS, MOMENT, Origin, PROPOSAL_HEAD_BYTES, SEAL,
@@ -88,7 +88,7 @@ impl<'a> Iterator for Proposals<'a> {
 const FIRST_ITEM_AT: usize = 1 + 8 + 8 + PROPOSAL_HEAD_BYTES;
 
 /// Returns the moment by which a restore takes or leaves an entry: its time, or the later
-/// [causal clock](bailiwick_replication::CausalClock) of its leader. 0 for bytes that are no entry.
+/// [causal clock](bailiwick_ids::CausalClock) of its leader. 0 for bytes that are no entry.
 #[must_use]
 pub fn moment_of(entry: &[u8]) -> i64 {
     let Ok(head) = decode_head(entry) else {

@@ -78,8 +78,7 @@ pub(crate) use read::{ItemReader, LoggedCall, LoggedItem, LoggedStep, LoggedTran
 pub use write::{EntryWriter, ProposalWriter};
 
 use bailiwick_frame::{Args, Splices};
-use bailiwick_replication::Level;
-
+use bailiwick_ids::Level;
 use bailiwick_keyspace::WatchState;
 
 /// Newest version of this format. All versions from 1 on can be read.
@@ -153,7 +152,7 @@ impl Origin {
 }
 
 /// Precedes consecutive requests of one client. From [`Level::V7`] on, those behind one that is not
-/// served are [postponed](crate::authority::NotServed::Postponed).
+/// served are [postponed](bailiwick_authority::authority::NotServed::Postponed).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PipelineHead {
     /// The number of its commands and transactions in the log.

@@ -2,10 +2,11 @@
 
 use std::ops::Range;
 
+use bailiwick_authority::configuration::take_members;
 use bailiwick_frame::{ArgRange, Args, LARGE_BYTES, Protocol, Splices};
+use bailiwick_ids::{ConfigurationId, GroupId, LogIndex};
 use bailiwick_keyspace::codec::{DecodeError, Reader};
 use bailiwick_keyspace::{Fullness, LOOK_AHEAD, WatchState, same_bytes};
-use bailiwick_replication::{ConfigurationId, GroupId, LogIndex};
 
 use super::super::Member;
 use super::heads::{ProposalHead, VERSION_1, entry_head, origin, proposal_head};
@@ -15,7 +16,6 @@ use super::{
     REFUSE_GROWTH, SEAL, STEP_ANSWERED, STEP_COMMAND, TIER_FULL, TRANSACTION, Watched,
 };
 use crate::commands::{MemoryBudget, Shortage};
-use crate::configuration::take_members;
 
 /// The last version without group numbers in the log.
 const VERSION_2: u8 = 2;

@@ -1,8 +1,8 @@
 //! Tests of round trips, entries of version 1 and invalid bytes.
 
 use bailiwick_frame::{ArgRange, Args, Protocol};
+use bailiwick_ids::{ConfigurationId, GroupId, LogIndex, NodeId};
 use bailiwick_keyspace::codec::DecodeError;
-use bailiwick_replication::{ConfigurationId, GroupId, LogIndex, NodeId};
 use proptest::prelude::*;
 
 use super::super::Member;

@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
+use bailiwick_authority::configuration::put_members;
 use bailiwick_frame::{Args, Protocol, Splices};
+use bailiwick_ids::{ConfigurationId, GroupId, LogIndex};
 use bailiwick_keyspace::Fullness;
 use bailiwick_keyspace::codec::{put_bytes, put_varint};
-use bailiwick_replication::{ConfigurationId, GroupId, LogIndex};
 use bytes::Bytes;
 
 use super::super::Member;
@@ -17,7 +18,6 @@ use super::{
     STEP_COMMAND, TIER_FULL, TRANSACTION, Watched,
 };
 use crate::commands::{Answers, Keys, MemoryBudget, lookup_logged};
-use crate::configuration::put_members;
 
 /// Size up to which an argument is copied together with the bytes behind it.
 const PADDED_BYTES: usize = 32;

@@ -1,7 +1,7 @@
 //! The faults that stop a node in the middle of an entry.
 
+use bailiwick_ids::LogIndex;
 use bailiwick_keyspace::codec::DecodeError;
-use bailiwick_replication::LogIndex;
 
 /// Reason why an entry could not be applied.
 #[derive(Debug, thiserror::Error)]

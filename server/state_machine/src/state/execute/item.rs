@@ -2,15 +2,15 @@
 
 use std::iter::once;
 
+use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{Args, Encoder, Protocol};
+use bailiwick_ids::LogIndex;
 use bailiwick_keyspace::LOOK_AHEAD;
-use bailiwick_replication::LogIndex;
 
 use super::error::EntryFault;
 use super::pipeline::PipelineProgress;
 use super::sink::{Ran, ReplySink};
 use super::stopwatch::{RequestPlace, Stopwatch};
-use crate::authority::NotServed;
 use crate::commands::{
     self, Command, CommandError, CommandRef, Counters, Flag, LOOK_STEPS, Outcome, ScriptInput,
     StepBudget, finds_keys_to_read,

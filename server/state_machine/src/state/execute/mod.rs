@@ -33,9 +33,9 @@ mod stopwatch;
 mod tests;
 mod transaction;
 
+use bailiwick_ids::LogIndex;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::{AccessClock, AccessPolicy};
-use bailiwick_replication::LogIndex;
 
 pub use error::ExecuteError;
 pub(super) use pipeline::PipelineProgress;

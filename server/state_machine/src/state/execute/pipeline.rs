@@ -5,9 +5,9 @@
 //! *Invariant: which requests are postponed follows from the state and the entry alone.* So reads that
 //! are not logged do not count, nor do the keys that a read-only script meets.
 
-use bailiwick_replication::Level;
+use bailiwick_authority::authority::Authority;
+use bailiwick_ids::Level;
 
-use crate::authority::Authority;
 use crate::state::PipelineHead;
 
 /// How far the current pipeline has come. Outside of one, no requests are left.

@@ -14,11 +14,11 @@
 //! is replaced by an error, which for a write says that it was executed. Short replies always fit,
 //! since the items may come from many clients.
 
+use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{Encoder, Protocol};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes};
 
 use super::{Ran, ReplySink};
-use crate::authority::NotServed;
 use crate::commands::{Calls, CommandError, Outcome};
 use crate::state::{ReadView, TransactionRefusal};
 

@@ -1,7 +1,7 @@
 //! Tests that write, apply and compare entries as replicas do.
 
 use bailiwick_frame::{ArgRange, Args, Encoder, Protocol, RequestBuf};
-use bailiwick_replication::{ConfigurationId, GroupId, Level, NodeId};
+use bailiwick_ids::{ConfigurationId, GroupId, Level, NodeId};
 
 use super::*;
 use crate::commands::{self};

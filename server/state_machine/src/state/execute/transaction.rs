@@ -5,14 +5,14 @@
 
 use std::iter::once;
 
+use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{Encoder, Protocol};
-use bailiwick_replication::Level;
+use bailiwick_ids::Level;
 use smallvec::SmallVec;
 
 use super::error::EntryFault;
 use super::item::{Execution, SKIPPED, look_up, unknown};
 use super::sink::ReplySink;
-use crate::authority::NotServed;
 use crate::commands::{CommandError, CountersMark, ScriptInput, finds_keys, limits};
 use crate::state::entry::LoggedTransaction;
 use crate::state::{LoggedStep, TransactionRefusal, as_step};

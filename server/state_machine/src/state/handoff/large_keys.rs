@@ -2,13 +2,13 @@
 
 use std::collections::{HashMap, VecDeque};
 
+use bailiwick_authority::record::{ACCESS, PATCH, put_key_item};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::codec::put_bytes;
 use bailiwick_keyspace::{Entry, PatchSender, PatchWriter};
-use bailiwick_replication::Level;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Exported, key_hash, put_gone, put_whole};
-use crate::record::{ACCESS, PATCH, put_key_item};
 use crate::state::State;
 
 /// The large keys of an export.

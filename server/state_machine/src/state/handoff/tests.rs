@@ -7,9 +7,10 @@
 
 use std::collections::BTreeMap;
 
+use bailiwick_authority::authority::{NotServed, Owned, Phase, Place};
 use bailiwick_frame::{ArgRange, Args, Protocol};
+use bailiwick_ids::GroupId;
 use bailiwick_keyspace::{AccessPolicy, Keyspace};
-use bailiwick_replication::GroupId;
 use proptest::prelude::*;
 
 use super::super::digest::digest;
@@ -18,7 +19,6 @@ use super::super::{
     EntryHead, EntryWriter, Executor, Level, Origin, PROXIED, ProxiedReply, decode_replies,
 };
 use super::*;
-use crate::authority::{NotServed, Owned, Phase, Place};
 use crate::commands::Counters;
 
 const GROUPS: usize = 3;

@@ -8,15 +8,15 @@
 
 use std::sync::Arc;
 
+use bailiwick_authority::authority::{Authority, CopyFence, Coverage, KeySet};
+use bailiwick_authority::record::{ImportRules, import_chunk};
+use bailiwick_ids::{Level, LogIndex};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bailiwick_keyspace::{AccessClock, AccessPolicy, Garbage, Keyspace, Layout};
-use bailiwick_replication::{Level, LogIndex};
 use bytes::Bytes;
 
 use super::CopyView;
-use crate::authority::{Authority, CopyFence, Coverage, KeySet};
 use crate::commands::Scripts;
-use crate::record::{ImportRules, import_chunk};
 use crate::state::{MAX_DATABASES, State};
 
 /// The value of `has point` for a point that does not trust clocks. Builds of level 7 read it as 1.

@@ -7,11 +7,11 @@
 
 use std::sync::Arc;
 
+use bailiwick_authority::authority::{Coverage, KeySet};
 use bailiwick_keyspace::KeyTap;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 
 use super::{CopyChanges, CopyHead, CopyPoint};
-use crate::authority::{Coverage, KeySet};
 use crate::state::{Exported, State};
 
 /// A value that takes more memory travels in patches.

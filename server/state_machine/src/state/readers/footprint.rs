@@ -5,13 +5,13 @@
 //! has the key, or the key was locked or in `State::waiter_writes` before. So these keys are not
 //! evicted, and a script writes only those that it has declared. An expired key is absent already.
 
+use bailiwick_authority::authority::{Authority, KeySet};
+use bailiwick_authority::transactions::TransactionPart;
 use bailiwick_frame::Args;
 use bailiwick_keyspace::slot_range::prefix_of;
 
-use crate::authority::{Authority, KeySet};
 use crate::commands::{self, Command, Keys};
 use crate::state::ItemReader;
-use crate::transactions::TransactionPart;
 
 /// Internal commands without keys that change none that a reader may show. Those of transactions
 /// write locked keys only; an arriving prefix is not covered yet, and a departing one no longer. Any

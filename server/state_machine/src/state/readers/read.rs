@@ -5,10 +5,10 @@
 
 use std::ops::Range;
 
+use bailiwick_authority::authority::Authority;
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{AccessClock, AccessPolicy};
 
-use crate::authority::Authority;
 use crate::commands::{
     self, Command, CommandError, Counters, Flag, Handler, Keys, QUICK_STEPS, ReadContext,
     ScriptInput, StepBudget, finds_keys, not_served_of,
@@ -180,7 +180,7 @@ impl<'a> CopyView<'a> {
 
 impl Unanswered {
     fn of(error: &CommandError) -> Self {
-        use crate::authority::NotServed::{Held, Locked};
+        use bailiwick_authority::authority::NotServed::{Held, Locked};
         match error {
             CommandError::NotServed(it) if matches!(**it, Held { .. } | Locked { .. }) => {
                 Self::ForNow

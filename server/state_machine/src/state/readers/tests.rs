@@ -1,18 +1,18 @@
 use std::sync::Arc;
 
+use bailiwick_authority::authority::{Authority, Place};
+use bailiwick_authority::policy::{Policies, PolicyChange};
+use bailiwick_authority::transactions::{Priority, TransactionPart, Verdict};
 use bailiwick_frame::{Protocol, RequestBuf};
+use bailiwick_ids::{GroupId, Level};
 use bailiwick_keyspace::SlotRange;
-use bailiwick_replication::{GroupId, Level};
 
 use super::*;
-use crate::authority::{Authority, Place};
 use crate::commands::{Counters, ScriptInput};
-use crate::policy::{Policies, PolicyChange};
 use crate::state::testing::with_words;
 use crate::state::{
     EntryHead, Origin, ProposalWriter, ProxiedReply, State, decode_replies, execute_single,
 };
-use crate::transactions::{Priority, TransactionPart, Verdict};
 
 const RULES: [&str; 3] = ["f: READERS us FRESH", "r: READERS us", "r:ap: READERS ap"];
 

@@ -8,9 +8,9 @@
 //! Streams exist while their consumers wait. To keep their reads local, a consumer of a single
 //! `FRESH` stream is *dormant* while it has nothing to read: it does not run, and so changes nothing.
 
-use bailiwick_replication::Level;
+use bailiwick_authority::authority::{Coverage, KeySet};
+use bailiwick_ids::Level;
 
-use crate::authority::{Coverage, KeySet};
 use crate::commands::{drained_stream, lookup_logged};
 use crate::state::State;
 use crate::waiters::{AwaitedType, Waiter};

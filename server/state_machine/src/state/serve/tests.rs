@@ -2,8 +2,8 @@
 //! replica.
 
 use bailiwick_frame::{Args, Limits, Parser, Protocol, Requests};
+use bailiwick_ids::{ConfigurationId, GroupId, NodeId};
 use bailiwick_keyspace::AccessPolicy;
-use bailiwick_replication::{ConfigurationId, GroupId, NodeId};
 
 use super::super::testing::restored;
 use super::super::{

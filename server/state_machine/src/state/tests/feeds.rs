@@ -1,19 +1,19 @@
 //! Feeds, as whole log entries write them.
 
+use bailiwick_authority::policy::PolicyChange;
+use bailiwick_authority::transactions::{TransactionPart, Verdict, WriteSet};
 use bailiwick_frame::{Protocol, RequestBuf};
+use bailiwick_ids::{GroupId, Level};
 use bailiwick_keyspace::stream::Stream;
 use bailiwick_keyspace::{AccessClock, AccessPolicy, Aggregate, StreamId, ValueRef};
-use bailiwick_replication::{GroupId, Level};
 use proptest::prelude::*;
 
 use crate::commands::testing::{show, with_args};
 use crate::commands::{Counters, ScriptInput};
-use crate::policy::PolicyChange;
 use crate::state::testing::restored;
 use crate::state::{
     Applier, EntryHead, EntryWriter, Executor, Origin, ProposalWriter, State, execute_single,
 };
-use crate::transactions::{TransactionPart, Verdict, WriteSet};
 
 /// A group whose keys under `d:` have the stream `log`.
 struct FedGroup {

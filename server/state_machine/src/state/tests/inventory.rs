@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
+use bailiwick_authority::authority::Effect;
+use bailiwick_authority::record::Record;
+use bailiwick_authority::transactions::WriteSet;
 use bailiwick_keyspace::transfer::KeyTransfer::{self, *};
 
-use crate::authority::Effect;
-use crate::record::Record;
 use crate::state::State;
-use crate::transactions::WriteSet;
 
 /// The functions that turn bytes from elsewhere into keys of a keyspace.
 const DECODERS: [&str; 4] = [

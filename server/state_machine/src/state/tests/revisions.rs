@@ -1,12 +1,12 @@
 //! Reads across groups notice the changes that WATCH ignores.
 
+use bailiwick_authority::transactions::TransactionPart;
 use bailiwick_frame::{Protocol, RequestBuf};
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_ids::{GroupId, Level};
 
 use crate::commands::ScriptInput;
 use crate::state::testing::restored;
 use crate::state::{EntryHead, State, execute_single};
-use crate::transactions::TransactionPart;
 
 /// Commands with their keys. Some restore the content that the key had before.
 const UNWATCHED_EDITS: &[(&str, &str)] = &[

@@ -10,11 +10,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use bailiwick_authority::record::put_record;
 use bailiwick_keyspace::codec::{Reader, put_bytes, put_varint};
 use bailiwick_keyspace::{ColdKeys, Entry, Keyspace, Segment, Unreadable};
 
 use super::{CheckpointPin, Tier};
-use crate::record::put_record;
 
 /// Adds the cold keys of a segment to a block, and their values to a pin.
 pub(in crate::state) fn put_segment(

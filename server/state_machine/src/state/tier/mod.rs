@@ -27,7 +27,7 @@ use parking_lot::{Mutex, MutexGuard};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::digest::fingerprint;
-use crate::record::{put_record, take_record};
+use bailiwick_authority::record::{put_record, take_record};
 pub use blocks::put_cold_key;
 use holders::Holders;
 pub use holders::{CheckpointPin, TierUsage};

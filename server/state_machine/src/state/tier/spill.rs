@@ -10,10 +10,10 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use bailiwick_ids::Level;
 use bailiwick_keyspace::{
     AccessClock, AccessPolicy, ColdValue, Entry, Keyspace, Segment, SegmentCursor, TierMove,
 };
-use bailiwick_replication::Level;
 
 use super::Tier;
 use crate::state::State;

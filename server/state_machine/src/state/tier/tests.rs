@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bailiwick_frame::{Protocol, RequestBuf};
+use bailiwick_ids::{GroupId, Level};
 use bailiwick_keyspace::{AccessClock, AccessPolicy};
-use bailiwick_replication::{GroupId, Level};
 
 use super::{CheckpointPin, MemoryFiles, NeededValues, SpillGoal, Tier};
 use crate::commands::{ScriptInput, lookup};

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use bailiwick_frame::{Encoder, Protocol, ReplyRef, RequestBuf, reply};
-use bailiwick_keyspace::codec::Reader;
-use bailiwick_replication::GroupId;
-use proptest::prelude::*;
-
-use crate::authority::{Authority, Share};
-use crate::commands::testing::{Fixture, check, execute, run, run_raw, show};
-use crate::commands::{ListingLocks, lookup_logged};
-use crate::transactions::{
+use bailiwick_authority::authority::{Authority, Share};
+use bailiwick_authority::transactions::{
     PartReport, Priority, TransactionId, TransactionPart, Transactions, Verdict, WriteSet,
 };
+use bailiwick_frame::{Encoder, Protocol, ReplyRef, RequestBuf, reply};
+use bailiwick_ids::GroupId;
+use bailiwick_keyspace::codec::Reader;
+use proptest::prelude::*;
+
+use crate::commands::testing::{Fixture, check, execute, run, run_raw, show};
+use crate::commands::{ListingLocks, lookup_logged};
 use crate::upstream::put_command;
 
 const OK: &[u8] = b"+OK\r\n";

@@ -1,7 +1,7 @@
 //! Formats that entries of level 8 accept, and those of level 7 refuse.
 
+use bailiwick_ids::Level;
 use bailiwick_keyspace::rdb::{self, ListpackForm, portable};
-use bailiwick_replication::Level;
 
 use crate::commands::testing::{Fixture, check, run, run_raw};
 

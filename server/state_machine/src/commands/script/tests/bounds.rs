@@ -1,7 +1,8 @@
 //! Tests that exceeding a bound gives an error, and crashes neither process nor script.
 
+use bailiwick_runtime::threads::SCRIPT_STACK_BYTES;
+
 use super::{call, eval, eval_new};
-use crate::commands::script::STACK_BYTES;
 use crate::commands::testing::{Fixture, check};
 
 #[track_caller]
@@ -110,7 +111,7 @@ fn callbacks_nest_as_deeply_as_lua_lets_them() {
     let nested = "local function f(n) return (string.gsub('a', 'a', function()
         return n == 0 and string.find(string.rep('a', 1000), string.rep('a?', 1000)) or f(n - 1)
         end)) end return {f(190), pcall(f, 300)}";
-    let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+    let thread = std::thread::Builder::new().stack_size(SCRIPT_STACK_BYTES);
     let thread = thread.spawn(move || eval_new(nested)).expect("a thread");
     let reply = thread.join().expect("an end");
     assert_eq!(reply, "[\"1\" nil \"C stack overflow\"]");

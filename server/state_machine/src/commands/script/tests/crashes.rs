@@ -1,10 +1,10 @@
 //! Tests that the defects of Lua 5.1.5, and the ends of its memory and stacks, give errors at every
 //! level. A failure here ends the test program, or never returns.
 
-use bailiwick_replication::Level;
+use bailiwick_ids::Level;
+use bailiwick_runtime::threads::SCRIPT_STACK_BYTES;
 
 use super::{call, eval};
-use crate::commands::script::STACK_BYTES;
 use crate::commands::testing::Fixture;
 
 /// Runs `test` for each level, on a thread with the stack of a node's.
@@ -18,7 +18,7 @@ fn at_all_levels(test: impl Fn(&mut Fixture) + Send) {
         }
     };
     std::thread::scope(|scope| {
-        let builder = std::thread::Builder::new().stack_size(STACK_BYTES);
+        let builder = std::thread::Builder::new().stack_size(SCRIPT_STACK_BYTES);
         builder.spawn_scoped(scope, all).unwrap().join().unwrap();
     });
 }

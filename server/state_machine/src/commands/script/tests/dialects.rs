@@ -1,6 +1,6 @@
 //! Tests of the names that scripts for Redis 8, Valkey and Upstash use, which come with level 7.
 
-use bailiwick_replication::Level;
+use bailiwick_ids::Level;
 
 use super::{call, eval, eval_new};
 use crate::commands::testing::{Fixture, run};

@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use bailiwick_replication::Level;
+use bailiwick_ids::Level;
 use proptest::prelude::*;
 use proptest::sample::select;
 

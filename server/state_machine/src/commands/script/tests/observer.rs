@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use bailiwick_lua::LOOK_STEPS;
 use parking_lot::Mutex;
 
-use crate::commands::script::observer::{LOOK_STEPS, ScriptObserver, ScriptView};
+use crate::commands::script::observer::{ScriptObserver, ScriptView};
 use crate::commands::testing::{Fixture, run};
 
 /// Kills a killable script at the `max_looks`-th call.

@@ -1,10 +1,10 @@
 //! Tests of features of the current level, and that logs of the released level replay unchanged.
 
+use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{Encoder, Protocol};
-use bailiwick_replication::Level;
+use bailiwick_ids::Level;
 
 use super::{call, eval, eval_new};
-use crate::authority::NotServed;
 use crate::commands::script::answers::{Answers, Listening, Question};
 use crate::commands::testing::{Fixture, check, run, show};
 use crate::commands::{CommandError, Published};

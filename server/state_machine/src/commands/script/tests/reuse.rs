@@ -1,9 +1,9 @@
 //! Tests that no script can tell what its thread has kept: the coroutine, tables, and libraries.
 
-use bailiwick_replication::Level;
+use bailiwick_ids::Level;
+use bailiwick_runtime::threads::SCRIPT_STACK_BYTES;
 
 use super::{call, eval, eval_new};
-use crate::commands::script::STACK_BYTES;
 use crate::commands::testing::Fixture;
 
 const LUA_DEPTH: &str = "local d = 0 local function f() d = d + 1 f() end pcall(f) return d";
@@ -12,7 +12,7 @@ const C_DEPTH: &str = "local d = 0 local function f() d = d + 1 pcall(f) end f()
 /// Runs `f` on a thread that has no Lua state yet.
 fn fresh<R: Send>(f: impl FnOnce() -> R + Send) -> R {
     std::thread::scope(|scope| {
-        let builder = std::thread::Builder::new().stack_size(STACK_BYTES);
+        let builder = std::thread::Builder::new().stack_size(SCRIPT_STACK_BYTES);
         builder.spawn_scoped(scope, f).unwrap().join().unwrap()
     })
 }

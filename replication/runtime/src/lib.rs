@@ -1,0 +1,5 @@
+//! The threads of a node.
+
+#![forbid(unsafe_code)]
+
+pub mod threads;

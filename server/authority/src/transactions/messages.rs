@@ -1,0 +1,312 @@
+//! What the coordinator of a transaction and its groups tell each other. These are arguments and
+//! replies of the commands in `commands::cross_group`.
+
+use bailiwick_ids::GroupId;
+use bailiwick_keyspace::WatchState;
+use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
+
+use super::{Priority, TransactionId};
+
+/// The longest loan, and the longest change of a group's lent keys, in bytes.
+pub const MAX_LOAN_BYTES: usize = 16 << 20;
+
+/// Size up to which the verdicts for the other participants go along with one.
+const MAX_SHARED_BYTES: usize = 256 << 10;
+/// First byte of a commit whose keys have a rule `WITHIN`.
+const PRIVATE_COMMIT: u8 = 3;
+
+/// The encoded verdicts for the other participants.
+type SharedVerdicts<'a> = Vec<(GroupId, &'a [u8])>;
+
+/// What one group is to do in an attempt. Its keys and the words of its steps are further arguments.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TransactionPart<'a> {
+    pub id: TransactionId,
+    pub priority: Priority,
+    /// The number of the group whose log decides.
+    pub decider: u32,
+    /// Time after which the groups settle the attempt without its coordinator.
+    pub patience_ms: u64,
+    /// The only database that the transaction uses, if there is such a one.
+    pub database: Option<usize>,
+    /// The database of each step, and the number of its words.
+    pub steps: Vec<(usize, usize)>,
+    /// Watched keys, each with its database and the state that this group has reported.
+    pub watched: Vec<(usize, &'a [u8], WatchState)>,
+    /// The last so many keys are lent to the decider.
+    pub lent: usize,
+    /// The size in bytes beyond which they are not.
+    pub loan_bytes: usize,
+    /// For the decider: all other groups.
+    pub loans: Vec<Loan<'a>>,
+    /// For the decider: a group that has lent keys is short of memory.
+    pub lacks_memory: bool,
+    /// True if the steps are pieces of one command, so that the error of one is that of the part.
+    pub is_one_command: bool,
+    /// For a part about all keys of the group: the encoded share that the group must still have.
+    pub whole_group: Option<&'a [u8]>,
+    /// The version of the policies by which the decider was chosen; 0 if no rule had a say.
+    pub policies: u64,
+}
+
+/// A participant, and the keys that it has lent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Loan<'a> {
+    pub group: GroupId,
+    pub keys: Vec<&'a [u8]>,
+    pub values: &'a [u8],
+}
+
+/// A group's answer to its part. It follows the replies of the steps.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PartReport<'a> {
+    /// The steps have run; their writes are locked away, if there are any.
+    Ready {
+        /// The values of the lent keys.
+        values: &'a [u8],
+        /// Of a part that only reads: stays the same while none of its keys is written.
+        versions: u64,
+        lacks_memory: bool,
+    },
+    /// The transaction is committed. Has an encoded [`Verdict`] for each [`Loan`].
+    Committed(Vec<&'a [u8]>),
+    /// This key is locked, or reserved for an older transaction.
+    Conflict(&'a [u8]),
+    /// A watched key has changed.
+    Changed,
+    /// The steps use these keys, too.
+    Missing(Vec<&'a [u8]>),
+    /// The lent keys, or what the steps make of them, exceed the limit.
+    TooLarge,
+    /// A participant has given up waiting for this attempt.
+    Aborted,
+    /// The group no longer has the share that a part about all its keys expects.
+    Outdated,
+}
+
+/// How an attempt ends for a participant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict<'a> {
+    /// With the changes of the lent keys.
+    Commit(&'a [u8]),
+    /// Another attempt follows, for which the keys are reserved. A firm reservation also keeps
+    /// commands of one group away.
+    Retry { is_firm: bool },
+    /// The transaction with this priority makes no more attempts.
+    Abort(Priority),
+}
+
+fn put_all(out: &mut Vec<u8>, strings: &[&[u8]]) {
+    put_varint(out, strings.len() as u64);
+    strings.iter().for_each(|it| put_bytes(out, it));
+}
+
+/// Reads a number of items, and these.
+pub(super) fn take_list<'a, T, C: FromIterator<T>>(
+    reader: &mut Reader<'a>,
+    mut take: impl FnMut(&mut Reader<'a>) -> Result<T, DecodeError>,
+) -> Result<C, DecodeError> {
+    (0..reader.varint()?).map(|_| take(reader)).collect()
+}
+
+pub(super) fn take_group(reader: &mut Reader<'_>) -> Result<GroupId, DecodeError> {
+    let malformed = DecodeError::Malformed(reader.at());
+    Ok(GroupId(reader.varint()?.try_into().map_err(|_| malformed)?))
+}
+
+/// Decodes all of `bytes`.
+pub(super) fn decode<'a, T>(
+    bytes: &'a [u8],
+    take: impl FnOnce(&mut Reader<'a>) -> Result<T, DecodeError>,
+) -> Option<T> {
+    let mut reader = Reader::new(bytes);
+    take(&mut reader).ok().filter(|_| reader.is_done())
+}
+
+impl<'a> TransactionPart<'a> {
+    /// Encodes it as an argument.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(64);
+        let out = &mut bytes;
+        self.id.put(out);
+        self.priority.put(out);
+        put_varint(out, self.decider.into());
+        put_varint(out, self.patience_ms);
+        let database = self.database.map_or(0, |it| it + 1);
+        let steps = self.steps.iter().flat_map(|it| [it.0, it.1]);
+        for number in [database, self.steps.len()].into_iter().chain(steps) {
+            put_varint(out, number as u64);
+        }
+        put_varint(out, self.watched.len() as u64);
+        for (database, key, state) in &self.watched {
+            put_varint(out, *database as u64);
+            put_bytes(out, key);
+            put_varint(out, state.0);
+        }
+        for number in [self.lent, self.loan_bytes, self.loans.len()] {
+            put_varint(out, number as u64);
+        }
+        for loan in &self.loans {
+            put_varint(out, loan.group.0.into());
+            put_all(out, &loan.keys);
+            put_bytes(out, loan.values);
+        }
+        out.push(self.lacks_memory.into());
+        out.push(self.is_one_command.into());
+        put_bytes(out, self.whole_group.unwrap_or_default());
+        put_varint(out, self.policies);
+        bytes
+    }
+
+    pub fn decode(bytes: &'a [u8]) -> Option<Self> {
+        decode(bytes, |reader| {
+            Ok(Self {
+                id: TransactionId::take(reader)?,
+                priority: Priority::take(reader)?,
+                decider: take_group(reader)?.0,
+                patience_ms: reader.varint()?,
+                database: reader.length()?.checked_sub(1),
+                steps: take_list(reader, |it| Ok((it.length()?, it.length()?)))?,
+                watched: take_list(reader, |it| {
+                    Ok((it.length()?, it.string()?, WatchState(it.varint()?)))
+                })?,
+                lent: reader.length()?,
+                loan_bytes: reader.length()?,
+                loans: take_list(reader, |it| {
+                    Ok(Loan {
+                        group: take_group(it)?,
+                        keys: take_list(it, Reader::string)?,
+                        values: it.string()?,
+                    })
+                })?,
+                lacks_memory: reader.array()? == [1],
+                is_one_command: reader.array()? == [1],
+                whole_group: Some(reader.string()?).filter(|it| !it.is_empty()),
+                policies: reader.varint()?,
+            })
+        })
+    }
+}
+
+impl<'a> PartReport<'a> {
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(32);
+        let out = &mut bytes;
+        match self {
+            Self::Ready {
+                values,
+                versions,
+                lacks_memory,
+            } => {
+                out.push(0);
+                put_bytes(out, values);
+                put_varint(out, *versions);
+                out.push(u8::from(*lacks_memory));
+            }
+            Self::Committed(verdicts) => {
+                out.push(1);
+                put_all(out, verdicts);
+            }
+            Self::Conflict(key) => {
+                out.push(2);
+                put_bytes(out, key);
+            }
+            Self::Changed => out.push(3),
+            Self::Missing(keys) => {
+                out.push(4);
+                put_all(out, keys);
+            }
+            Self::TooLarge => out.push(5),
+            Self::Aborted => out.push(6),
+            Self::Outdated => out.push(7),
+        }
+        bytes
+    }
+
+    /// Decodes the last element of a group's reply.
+    #[must_use]
+    pub fn decode(bytes: &'a [u8]) -> Option<Self> {
+        decode(bytes, |reader| match reader.array()? {
+            [0] => Ok(Self::Ready {
+                values: reader.string()?,
+                versions: reader.varint()?,
+                lacks_memory: reader.array()? == [1],
+            }),
+            [1] => take_list(reader, Reader::string).map(Self::Committed),
+            [2] => reader.string().map(Self::Conflict),
+            [3] => Ok(Self::Changed),
+            [4] => take_list(reader, Reader::string).map(Self::Missing),
+            [5] => Ok(Self::TooLarge),
+            [6] => Ok(Self::Aborted),
+            [7] => Ok(Self::Outdated),
+            _ => Err(DecodeError::Malformed(0)),
+        })
+    }
+}
+
+impl<'a> Verdict<'a> {
+    /// Encodes it as an argument.
+    #[must_use]
+    pub fn encode(self) -> Vec<u8> {
+        let mut out = Vec::new();
+        match self {
+            Self::Commit(changes) => {
+                out.push(0);
+                put_bytes(&mut out, changes);
+            }
+            Self::Retry { is_firm } => out.extend([1, is_firm.into()]),
+            Self::Abort(priority) => {
+                out.push(2);
+                priority.put(&mut out);
+            }
+        }
+        out
+    }
+
+    /// Encodes a commit that no other participant is to be given.
+    pub fn encode_private(changes: &[u8]) -> Vec<u8> {
+        let mut out = vec![PRIVATE_COMMIT];
+        put_bytes(&mut out, changes);
+        out
+    }
+
+    /// Decodes a verdict, or a [`delivery`].
+    pub fn decode(bytes: &'a [u8]) -> Option<(Self, SharedVerdicts<'a>)> {
+        decode(bytes, |reader| {
+            let verdict = match reader.array()? {
+                [0 | PRIVATE_COMMIT] => Self::Commit(reader.string()?),
+                [1] => Self::Retry {
+                    is_firm: reader.array()? == [1],
+                },
+                [2] => Self::Abort(Priority::take(reader)?),
+                _ => return Err(DecodeError::Malformed(0)),
+            };
+            let mut others = Vec::new();
+            while !reader.is_done() {
+                others.push((take_group(reader)?, reader.string()?));
+            }
+            Ok((verdict, others))
+        })
+    }
+}
+
+/// The argument that brings a participant its encoded verdict of a commit. It also has those of `all`
+/// other participants, so that the commit reaches them even if the decider is lost.
+#[must_use]
+pub fn delivery<'v>(
+    (to, verdict): (GroupId, &[u8]),
+    all: impl Iterator<Item = (GroupId, &'v [u8])> + Clone,
+) -> Vec<u8> {
+    let (mut out, others) = (verdict.to_vec(), all.filter(|it| it.0 != to));
+    let is_private = others
+        .clone()
+        .any(|it| it.1.first() == Some(&PRIVATE_COMMIT));
+    if !is_private && others.clone().map(|it| it.1.len()).sum::<usize>() <= MAX_SHARED_BYTES {
+        for (group, verdict) in others {
+            put_varint(&mut out, group.0.into());
+            put_bytes(&mut out, verdict);
+        }
+    }
+    out
+}

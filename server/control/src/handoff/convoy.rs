@@ -1,0 +1,176 @@
+//! [`Convoy`]: the state machines of many children that take their steps together, in one request
+//! for each group and kind of step, and on one thread.
+
+use bailiwick_authority::authority::{ChildChange, Domain, Moving, Phase};
+use bailiwick_cluster::routing::internal_request::Reply;
+use bailiwick_cluster::routing::steps::{pack, unpack};
+use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_state_machine::commands::carrier_of;
+use bailiwick_state_machine::state::State;
+
+use super::source::{SMALL_CHILD_BYTES, Source};
+use super::step::{Answer, End, Order, Step, code, failed};
+
+/// Maximum number of children in a convoy, and of bytes in their keys.
+const CHILDREN_MAX: usize = 1024;
+const BYTES_MAX: usize = 4 << 20;
+
+/// A command, with the group that is to run it.
+type NextRequest = (GroupId, Vec<Vec<u8>>);
+
+/// Some children on their way.
+pub struct Convoy {
+    /// Each with its next request, once it has one.
+    members: Vec<(ConvoyMember, Option<NextRequest>)>,
+    /// The members whose requests are under way.
+    asked: Vec<ConvoyMember>,
+    end: End,
+    /// Number of members that are done.
+    pub done: u64,
+}
+
+enum ConvoyMember {
+    Source(Box<Source>),
+    Registrar(Registrar),
+}
+
+/// The part of the parent's owner in a change of one child.
+struct Registrar {
+    own: GroupId,
+    child: Vec<u8>,
+    from: GroupId,
+    change: (ChildChange, Moving),
+    /// The version of the policies that a new home has to have.
+    policies: u64,
+    steps: u8,
+}
+
+/// The destination of a child that is to leave this group in one message.
+pub(super) fn small_departure(state: &State, child: &[u8], domain: &Domain) -> Option<GroupId> {
+    let is_small = || state.keyspace.partition_bytes(child) <= SMALL_CHILD_BYTES;
+    match domain.owned?.phase {
+        Phase::Leaving { to } | Phase::Frozen { to, .. } => {
+            (domain.is_child() && is_small()).then_some(to)
+        }
+        Phase::Serving => None,
+    }
+}
+
+impl Convoy {
+    /// Hands over the small children that are to leave for the group `to`.
+    #[must_use]
+    pub fn departures(state: &State, node: NodeId, to: GroupId) -> Self {
+        let (own, mut bytes) = (state.authority.group(), 0);
+        let leaving = state.authority.unsettled();
+        let leaving = leaving.filter(|(child, it)| {
+            small_departure(state, child, it) == Some(to) && Source::is_ready(state, child)
+        });
+        let fitting = leaving.take_while(|(child, _)| {
+            bytes += state.keyspace.partition_bytes(child);
+            bytes <= BYTES_MAX
+        });
+        let source = |child| Box::new(Source::new(own, node, child).in_one_message());
+        Self::of(fitting.map(|(child, _)| ConvoyMember::Source(source(child))))
+    }
+
+    /// Sees to the changes of children between two groups that this group has decided.
+    #[must_use]
+    pub fn changes(state: &State, (from, to): (GroupId, GroupId)) -> Self {
+        Self::of(state.authority.unsettled().filter_map(|(child, domain)| {
+            let delegated = domain.delegated.filter(|it| it.group == from)?;
+            Some(ConvoyMember::Registrar(Registrar {
+                change: delegated.child_change().filter(|it| it.1.to == to)?,
+                own: state.authority.group(),
+                policies: state.authority.binding_version(child),
+                child: child.to_vec(),
+                from,
+                steps: 0,
+            }))
+        }))
+    }
+
+    fn of(members: impl Iterator<Item = ConvoyMember>) -> Self {
+        let members = Vec::from_iter(members.take(CHILDREN_MAX).map(|it| (it, None)));
+        Self {
+            end: if members.is_empty() {
+                End::Later
+            } else {
+                End::Done
+            },
+            members,
+            asked: Vec::new(),
+            done: 0,
+        }
+    }
+
+    /// The next step, given the answer to the last request.
+    pub fn next(&mut self, state: &State, answer: Option<Answer>) -> Step {
+        let asked = std::mem::take(&mut self.asked);
+        let answers = answer.map_or_else(Vec::new, |it| unpack(it, asked.len()));
+        let fresh = Vec::from_iter(self.members.extract_if(.., |it| it.1.is_none()));
+        let fresh = fresh.into_iter().map(|it| (it.0, None));
+        for (mut member, answer) in
+            fresh.chain(asked.into_iter().zip(answers.into_iter().map(Some)))
+        {
+            let step = match &mut member {
+                ConvoyMember::Source(source) => source.next(state, answer),
+                ConvoyMember::Registrar(registrar) => registrar.next(answer),
+            };
+            match step {
+                Step::Ask { group, command } => self.members.push((member, Some((group, command)))),
+                Step::Send { .. } | Step::Await => unreachable!("no member sends ahead"),
+                Step::End(End::Done) => self.done += 1,
+                Step::End(_) if matches!(self.end, End::Failed(_)) => {}
+                Step::End(end) => self.end = end,
+            }
+        }
+        let kind = |(group, command): &NextRequest| (*group, carrier_of(&command[0]));
+        let Some(first) = self.members.first().and_then(|it| it.1.as_ref()).map(kind) else {
+            return Step::End(self.end.clone());
+        };
+        let mut steps = Vec::new();
+        for (member, request) in self
+            .members
+            .extract_if(.., |it| it.1.as_ref().map(kind) == Some(first))
+        {
+            self.asked.push(member);
+            steps.extend(request.map(|it| it.1));
+        }
+        Step::Ask {
+            group: first.0,
+            command: pack(steps),
+        }
+    }
+}
+
+impl Registrar {
+    fn next(&mut self, answer: Option<Answer>) -> Step {
+        use ChildChange::{Founding, Move, Vacating};
+        let (change, Moving { to, epoch, .. }) = self.change;
+        let order = |name| Order::new(name, &self.child);
+        let settle = |is_served: bool| {
+            let order = order("_SETTLECHILD").number(epoch);
+            order.number(is_served.into()).ask(self.own)
+        };
+        self.steps += 1;
+        match (change, self.steps, answer) {
+            (Founding, _, None) => order("_ADOPT").number(epoch).number(self.policies).ask(to),
+            (Vacating, _, None) => order("_RELEASECHILD").number(epoch).ask(to),
+            (Move, _, None) => order("_LEAVE").number(epoch).group(to).ask(self.from),
+            (Founding, 2, Some(Ok(_))) => settle(true),
+            (Vacating, 2, Some(Ok(Reply::Integer(is_served)))) => settle(is_served != 0),
+            (Vacating, 2, Some(Ok(Reply::Simple(fence)))) => {
+                let order = order("_ENDCHILD").number(epoch);
+                order.bytes(fence.into_bytes()).ask(self.own)
+            }
+            // A source that has handed the child over may have forgotten it, or be gone.
+            (Move, 2, Some(_)) => order("_OWNS").ask(to),
+            (Move, 3, Some(Ok(Reply::Integer(owned)))) if owned as u64 >= epoch => settle(true),
+            (Move, 3, Some(Ok(_))) => Step::End(End::Later),
+            (_, _, Some(Ok(_))) => Step::End(End::Done),
+            // What is in the way departs in a moment.
+            (_, _, Some(it)) if matches!(code(&it), "PHASE" | "STRAY") => Step::End(End::Later),
+            (_, _, Some(answer)) => failed(&answer),
+        }
+    }
+}

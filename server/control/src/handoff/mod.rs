@@ -1,0 +1,492 @@
+//! Migration of prefixes between groups: a group's leader carries out what its log has decided.
+//!
+//! A transfer is decided in the log of the group that owns the parent prefix. Everything that
+//! follows is driven from outside the state machines, by the node that leads the group concerned:
+//! [`Parent`] for the group that has decided it, [`Source`] for the one that is to hand the prefix
+//! over ([`authority`](bailiwick_authority::authority) has the rules that each step obeys). The
+//! destination only answers. A driver keeps no essential state: the next leader continues from what
+//! the logs say. If one of the groups is lost for good, an operator can have the others go on
+//! ([`Reclaim`]); if it comes back, it releases what it had ([`Yield`]). A group without prefixes can
+//! be dropped ([`drop_group`]). The ranges of a spread prefix move like prefixes; [`Reshaper`] takes
+//! the further steps that they need, and [`ranges`] has the orders about them. [`room`] keeps moves
+//! from filling their destination.
+//!
+//! [`Handoffs`] finds the work to do and runs each job on a separate thread, a limited number at
+//! once, because a job waits for remote groups. Jobs take turns by the groups that they need
+//! (`turns`), so those that wait for a lost group hold up no others. [`order`] carries out operators' orders, and
+//! [`bootstrap`] the cluster's file. The root group's leader also has jobs that give other groups
+//! its function libraries (`supplies`), and each leader settles the transactions across groups that
+//! their coordinators have left ([`Settlement`]). Those whose decider is lost end by an operator's
+//! order ([`Survivors`]).
+//!
+//! **Failures.** A job that is refused or cannot reach a group ends, undoes what it can, and is
+//! tried again after a growing pause. A job on a node that no longer leads ends at its next step
+//! and changes nothing more.
+
+mod advice;
+pub mod bootstrap;
+mod child_audit;
+mod convoy;
+pub(crate) mod copy;
+mod demand;
+mod dropping;
+mod evacuation;
+mod families;
+mod in_doubt;
+mod job;
+pub mod order;
+mod parent;
+mod progress;
+pub mod ranges;
+mod reclaim;
+mod reshaper;
+pub mod room;
+mod settling;
+mod source;
+mod step;
+mod supplies;
+#[cfg(test)]
+mod tests;
+mod turns;
+mod upkeep;
+mod yielding;
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use bailiwick_authority::authority::FamilyStage;
+use bailiwick_authority::authority::Phase;
+use bailiwick_replication::{GroupId, Level};
+use bailiwick_state_machine::state::State;
+use parking_lot::{Condvar, Mutex};
+
+pub use advice::{Advice, advise};
+pub use convoy::Convoy;
+pub use dropping::{AskGroups, DropError, drop_evacuated, drop_group};
+pub use evacuation::Evacuation;
+pub use families::tend_family;
+pub use in_doubt::{Survivors, attempt_list};
+pub use parent::Parent;
+pub use progress::{Progress, Sample};
+pub use reclaim::{Keys, Reclaim, ReclaimPlan, RunCommand, Takeover};
+pub use reshaper::Reshaper;
+pub use settling::{Settlement, settlements};
+pub use source::{Source, Stage};
+pub use step::{Answer, End, Step};
+pub use yielding::{Reclaimed, Yield, reclaimed};
+
+use bailiwick_cluster::node_core::NodeCore;
+use bailiwick_group::group::{Group, ROOT_GROUP};
+use bailiwick_runtime::threads;
+use supplies::Supplies;
+use turns::Lane;
+
+/// Interval for looking for work while there is some.
+const BUSY: Duration = Duration::from_millis(20);
+/// Interval for looking for work otherwise. Every decision of a log triggers a look at once, so
+/// this only finds the work that comes with a change of leaders.
+const IDLE: Duration = Duration::from_millis(250);
+/// The pause after the first failure of a job; it doubles with each further one.
+const FIRST_REST: Duration = Duration::from_millis(50);
+/// Maximum number of times that the pause is doubled.
+const MAX_DOUBLINGS: u32 = 6;
+/// Maximum time that a stopping node waits for jobs to end.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The jobs of a node.
+#[derive(Default)]
+pub struct Handoffs {
+    jobs: Mutex<Jobs>,
+    lost: Mutex<BTreeMap<GroupId, LostPrefixes>>,
+    supplies: Supplies,
+    /// Signals that a job has ended, or that there may be work.
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct Jobs {
+    running: BTreeMap<Key, (Lane, Arc<Progress>)>,
+    /// Jobs that were tried before, even if they are running again.
+    resting: BTreeMap<Key, Backoff>,
+    totals: HandoffTotals,
+    is_called: bool,
+    /// True if there is work for a group as soon as it can be reached.
+    awaits_group: bool,
+    is_closed: bool,
+}
+
+/// Statistics since the node started.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HandoffTotals {
+    /// Number of prefixes that left a group while this node led it.
+    pub done: u64,
+    /// Number of attempts that were given up.
+    pub failed: u64,
+}
+
+/// Identifies a job.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    kind: JobKind,
+    group: GroupId,
+    prefix: Vec<u8>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum JobKind {
+    /// Carries out the cluster's file.
+    Bootstrap,
+    /// Hands over a prefix that is to leave a group.
+    Source,
+    /// Sees to it that a delegation changes hands.
+    Parent,
+    /// Takes the steps of a reshape.
+    Reshape,
+    /// Brings keys into new partitions.
+    Sort,
+    /// Takes steps for children, or for their family.
+    Children(LeaderTask),
+    /// Begins or ends families, as the policies say.
+    Families,
+    /// Lets the children of the prefix with this hash follow their users. These jobs take no turns.
+    Follow(u64),
+    /// Lets the empty children of this group disappear.
+    Sweep(GroupId),
+    /// Releases a prefix that was reclaimed while the group was away.
+    Yield,
+    /// Gives a group the function libraries of the root group.
+    Supply,
+    /// Logs newer policies, and a higher number of databases.
+    Policies,
+    /// Settles the transactions with this other group that their coordinators have left.
+    Settle(GroupId),
+}
+
+/// The prefixes that a group lost while it was away, as of the given versions of its authority and
+/// of the directory.
+#[derive(Default)]
+struct LostPrefixes {
+    seen: (u64, u64),
+    prefixes: Vec<Reclaimed>,
+}
+
+/// The pause of a job that is to be tried again.
+#[derive(Clone, Copy)]
+struct Backoff {
+    until: Instant,
+    failures: u32,
+}
+
+impl Handoffs {
+    /// Starts the thread that looks for work. To be called once on a node of a cluster.
+    pub fn start(self: &Arc<Self>, node: &Arc<NodeCore>) -> JoinHandle<()> {
+        let (handoffs, node) = (self.clone(), node.clone());
+        threads::spawn_early("handoffs", move || {
+            while handoffs.wait() {
+                look(&handoffs, &node);
+            }
+        })
+    }
+
+    /// Makes the thread look for work at once: a group's authority may have changed.
+    pub fn call(&self) {
+        self.jobs.lock().is_called = true;
+        self.changed.notify_all();
+    }
+
+    /// Ends all jobs at their next step, and waits briefly for that: one may be waiting for a
+    /// remote group, and leaves nothing essential behind.
+    pub fn close(&self) {
+        let until = Instant::now() + TIMEOUT;
+        let mut jobs = self.jobs.lock();
+        jobs.is_closed = true;
+        self.changed.notify_all();
+        while !jobs.running.is_empty() && !self.changed.wait_until(&mut jobs, until).timed_out() {}
+    }
+
+    /// The jobs that copy a prefix away.
+    #[must_use]
+    pub fn running(&self) -> Vec<Arc<Progress>> {
+        let jobs = self.jobs.lock();
+        let sources = jobs.running.iter();
+        let sources = sources.filter(|(key, _)| key.kind == JobKind::Source);
+        sources.map(|(_, (_, progress))| progress.clone()).collect()
+    }
+
+    /// Statistics so far.
+    #[must_use]
+    pub fn totals(&self) -> HandoffTotals {
+        self.jobs.lock().totals
+    }
+
+    /// The last known claim to a prefix that a group has to release.
+    fn reclaimed_from(&self, group: GroupId, prefix: &[u8]) -> Option<Reclaimed> {
+        let lost = self.lost.lock();
+        let mut prefixes = lost.get(&group)?.prefixes.iter();
+        prefixes.find(|lost| lost.prefix == prefix).cloned()
+    }
+
+    fn is_closed(&self) -> bool {
+        self.jobs.lock().is_closed
+    }
+
+    /// Waits until it is time to look for work; false if the node is closing.
+    fn wait(&self) -> bool {
+        let mut jobs = self.jobs.lock();
+        let is_brief = |key: &Key| !matches!(key.kind, JobKind::Follow(_) | JobKind::Sweep(_));
+        let is_busy =
+            jobs.running.keys().any(is_brief) || !jobs.resting.is_empty() || jobs.awaits_group;
+        let until = Instant::now() + if is_busy { BUSY } else { IDLE };
+        while !jobs.is_called && !jobs.is_closed {
+            if self.changed.wait_until(&mut jobs, until).timed_out() {
+                break;
+            }
+        }
+        jobs.is_called = false;
+        !jobs.is_closed
+    }
+
+    /// Pauses within a job; false if the job is to end.
+    fn pause(&self, pause: Duration) -> bool {
+        let until = Instant::now() + pause;
+        let mut jobs = self.jobs.lock();
+        while !jobs.is_closed {
+            if self.changed.wait_until(&mut jobs, until).timed_out() {
+                return !jobs.is_closed;
+            }
+        }
+        false
+    }
+
+    /// Registers a job, unless it is running or resting, or there are too many.
+    fn take_on(&self, key: &Key, lane: Lane) -> Option<Arc<Progress>> {
+        let mut jobs = self.jobs.lock();
+        let rests = jobs.resting.get(key);
+        let rests = rests.is_some_and(|rest| rest.until > Instant::now());
+        let alike = jobs
+            .running
+            .iter()
+            .filter(|(other, _)| other.kind == key.kind);
+        if jobs.is_closed
+            || rests
+            || !turns::has_room(alike.map(|(_, (lane, _))| *lane), lane)
+            || jobs.running.contains_key(key)
+        {
+            return None;
+        }
+        let progress = Arc::new(Progress::new(key.group, &key.prefix));
+        jobs.running.insert(key.clone(), (lane, progress.clone()));
+        Some(progress)
+    }
+
+    fn note_end(&self, key: &Key, end: &End) {
+        let mut jobs = self.jobs.lock();
+        jobs.running.remove(key);
+        let failures = jobs.resting.remove(key).map_or(0, |rest| rest.failures);
+        let is_source = key.kind == JobKind::Source;
+        let (pause, failures) = match end {
+            End::Done => {
+                jobs.totals.done += u64::from(is_source);
+                (None, 0)
+            }
+            End::Later => (Some(BUSY), failures),
+            End::Failed(_) => {
+                jobs.totals.failed += u64::from(is_source);
+                let pause = FIRST_REST * (1 << failures.min(MAX_DOUBLINGS));
+                (Some(pause), failures + 1)
+            }
+        };
+        if let Some(pause) = pause {
+            let until = Instant::now() + pause;
+            jobs.resting
+                .insert(key.clone(), Backoff { until, failures });
+        }
+        drop(jobs);
+        self.changed.notify_all();
+    }
+
+    /// Puts jobs in the order of their turns: those that were tried before come last, the one whose
+    /// pause has ended first before the others. Forgets the failures of jobs that no longer exist.
+    fn line_up(&self, wanted: BTreeMap<Key, Lane>) -> Vec<(Key, Lane)> {
+        let mut jobs = self.jobs.lock();
+        jobs.resting.retain(|key, _| wanted.contains_key(key));
+        let mut line = Vec::from_iter(wanted);
+        line.sort_by_cached_key(|(key, _)| jobs.resting.get(key).map(|rest| rest.until));
+        line
+    }
+}
+
+/// Starts the jobs that are needed and not running.
+fn look(handoffs: &Arc<Handoffs>, node: &Arc<NodeCore>) {
+    node.refresh_child_rules();
+    for (key, lane) in handoffs.line_up(wanted(handoffs, node)) {
+        let Some(progress) = handoffs.take_on(&key, lane) else {
+            continue;
+        };
+        let (spawned, jobs, job_node) = (key.clone(), handoffs.clone(), node.clone());
+        let started = threads::spawn("handoff", move || {
+            let end = job::run(&jobs, &job_node, &spawned, &progress);
+            jobs.note_end(&spawned, &end);
+        });
+        if let Err(error) = started {
+            let reason = format!("no thread: {error}");
+            handoffs.note_end(&key, &End::Failed(reason));
+        }
+    }
+}
+
+/// The jobs for the groups that this node leads.
+fn wanted(handoffs: &Handoffs, node: &NodeCore) -> BTreeMap<Key, Lane> {
+    let root = node.group_replicas.get(ROOT_GROUP);
+    let led = root.filter(|root| root.standing().leads());
+    let due = led.map_or_else(Vec::new, |root| handoffs.supplies.due(node, &root));
+    let (away, due): (Vec<_>, Vec<_>) = due.into_iter().partition(|it| node.seems_lost(*it));
+    handoffs.jobs.lock().awaits_group = !away.is_empty();
+    let supply = |group| (Key::new(JobKind::Supply, group, b""), Lane::within(group));
+    let mut wanted: BTreeMap<_, _> = due.into_iter().map(supply).collect();
+    for (&id, group) in node.group_replicas.all().iter() {
+        if !group.standing().leads() {
+            continue;
+        }
+        if bootstrap::is_due(node, group) {
+            wanted.insert(Key::new(JobKind::Bootstrap, id, b""), Lane::within(id));
+        }
+        let lost = lost(handoffs, node, group);
+        let can_add_databases = node.lasting_level() >= Level::V8;
+        let state = group.state();
+        // Before its genesis a group takes no commands.
+        let is_behind = state.authority.policies().version() < node.policies().version()
+            || can_add_databases && state.keyspace.databases() < node.published_databases();
+        if is_behind && state.keyspace.databases() > 0 {
+            wanted.insert(Key::new(JobKind::Policies, id, b""), Lane::within(id));
+        }
+        for Settlement { other, .. } in settlements(&state, group.time_ms(&state)) {
+            wanted.insert(
+                Key::new(JobKind::Settle(other), id, b""),
+                Lane::within(other),
+            );
+        }
+        let follows = state
+            .authority
+            .families()
+            .map(|it| it.0)
+            .filter(|it| upkeep::tracking_period(&state.authority, it).is_some());
+        let upkeep = follows
+            .map(|it| Key::new(JobKind::Follow(xxhash_rust::xxh3::xxh3_64(it)), id, it))
+            .chain(
+                (!upkeep::family_orders(&state.authority).is_empty())
+                    .then(|| Key::new(JobKind::Families, id, b"")),
+            )
+            .chain(upkeep::needs_sweep(&state).then(|| Key::new(JobKind::Sweep(id), id, b"")));
+        wanted.extend(upkeep.map(|key| (key, Lane::within(id))));
+        for (duty, prefix) in duties(&state) {
+            let kind = match duty {
+                LeaderTask::Source => JobKind::Source,
+                LeaderTask::Parent => JobKind::Parent,
+                LeaderTask::Reshape => JobKind::Reshape,
+                LeaderTask::Sort => JobKind::Sort,
+                LeaderTask::Family | LeaderTask::Departures(_) | LeaderTask::Changes(..) => {
+                    JobKind::Children(duty)
+                }
+            };
+            // Earlier decisions about it are void.
+            if !lost.iter().any(|lost| prefix.starts_with(lost)) {
+                let lane = Lane::of(&state.authority, duty, &prefix);
+                wanted.insert(Key::new(kind, id, &prefix), lane);
+            }
+        }
+        let yields = lost.iter().map(|lost| Key::new(JobKind::Yield, id, lost));
+        wanted.extend(yields.map(|key| (key, Lane::within(id))));
+    }
+    wanted
+}
+
+/// The prefixes that other groups have taken over although this group has keys of them.
+fn lost(handoffs: &Handoffs, node: &NodeCore, group: &Group) -> Vec<Vec<u8>> {
+    let Some(cluster_node) = node.cluster_node() else {
+        return Vec::new();
+    };
+    let view = cluster_node.directory.view();
+    let state = group.state();
+    let now = (state.authority.changes(), view.generation());
+    let mut known = handoffs.lost.lock();
+    let lost = known.entry(group.id()).or_default();
+    if lost.seen != now {
+        let owner = |prefix: &[u8]| view.home(prefix).1.group;
+        lost.prefixes = cluster_node
+            .directory
+            .with_store(|store| reclaimed(&state.authority, store.reclaimed(), owner));
+        lost.seen = now;
+    }
+    lost.prefixes
+        .iter()
+        .map(|lost| lost.prefix.clone())
+        .collect()
+}
+
+/// A task of a group's leader for a prefix.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LeaderTask {
+    /// Hand it over, as a [`Source`].
+    Source,
+    /// See to it that it changes hands, as a [`Parent`].
+    Parent,
+    /// Take the steps of its reshape, as a [`Reshaper`].
+    Reshape,
+    /// Sort keys into new partitions, as a [`Reshaper`]; the prefix is empty.
+    Sort,
+    /// Divide its keys among children, or gather these ([`tend_family`]).
+    Family,
+    /// Hand small children over to this group, as a [`Convoy`]; the prefix is empty.
+    Departures(GroupId),
+    /// See to the changes of children from one group to another, in the same way.
+    Changes(GroupId, GroupId),
+}
+
+/// All tasks for the leader of the group with this state.
+#[must_use]
+pub fn duties(state: &State) -> Vec<(LeaderTask, Vec<u8>)> {
+    let (authority, mut duties) = (&state.authority, Vec::new());
+    duties.extend((state.keyspace.is_sorting()).then(|| (LeaderTask::Sort, Vec::new())));
+    duties.extend(
+        authority
+            .reshapes()
+            .map(|(it, _)| (LeaderTask::Reshape, it.to_vec())),
+    );
+    let families = authority
+        .families()
+        .filter(|it| it.1.stage != FamilyStage::Founding);
+    duties.extend(families.map(|(it, _)| (LeaderTask::Family, it.to_vec())));
+    let mut convoys = BTreeSet::new();
+    for (prefix, domain) in authority.unsettled() {
+        let owned = domain.owned.map(|owned| owned.phase);
+        if let Some(to) = convoy::small_departure(state, prefix, domain) {
+            convoys.insert(LeaderTask::Departures(to));
+        } else if owned.is_some_and(|phase| phase != Phase::Serving) {
+            duties.push((LeaderTask::Source, prefix.to_vec()));
+        }
+        let delegated = domain.delegated;
+        if let Some((from, (_, moving))) =
+            delegated.and_then(|it| Some((it.group, it.child_change()?)))
+        {
+            convoys.insert(LeaderTask::Changes(from, moving.to));
+        } else if delegated.is_some_and(|delegated| delegated.moving.is_some()) {
+            duties.push((LeaderTask::Parent, prefix.to_vec()));
+        }
+    }
+    duties.extend(convoys.into_iter().map(|it| (it, Vec::new())));
+    duties
+}
+
+impl Key {
+    fn new(kind: JobKind, group: GroupId, prefix: &[u8]) -> Self {
+        Self {
+            kind,
+            group,
+            prefix: prefix.to_vec(),
+        }
+    }
+}

@@ -1,0 +1,588 @@
+//! Reclaims prefixes from a group that is lost for good: other groups take them over.
+//!
+//! A prefix can only change hands if its source and its destination take part. If one of them is
+//! lost this never happens, so an operator may order it (`PREFIX RECLAIM ... FORCE`). [`Reclaim`]
+//! asks the remaining groups what they know, makes a [`ReclaimPlan`] from that, and carries it out. For
+//! the prefix, and for each one below it that is lost, there are two cases:
+//!
+//! | newest owner | result |
+//! |---|---|
+//! | a living group that was to hand it to a lost one | it keeps the prefix, with its keys |
+//! | a lost group | the parent's owner takes it over, empty; copies in progress are dropped |
+//!
+//! *A prefix that a living group serves stays where it is*, even below a prefix that is taken over.
+//!
+//! **Why this is safe.** Only the lost group knew what it had handed out below its prefixes, and
+//! the directory may lack its last changes. But every living group knows what it has itself, and at
+//! which epoch. The groups are asked until two rounds in a row give the same result, so there was a
+//! moment at which all of it was true at once; and a change that needs a lost group cannot progress
+//! after it. Any unknown decision of the lost group is superseded by a leap of the epoch
+//! ([`LEAP`]).
+//!
+//! Each step can be repeated, and an interrupted order may be given again. If the lost group comes
+//! back, it releases what it had ([`Yield`](super::Yield)). *Fencing tokens* must not decrease
+//! either: they continue from the clock, which no token counter has reached.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bailiwick_authority::authority::is_child_epoch;
+use bailiwick_authority::authority::{
+    Delegated, Delegations, Holdings, LEAP, Moving, Owned, Phase, is_reclaimed,
+};
+use bailiwick_cluster::routing::internal_request::{Failure, Reply};
+use bailiwick_cluster::routing::locator::LOCATED_MAX;
+use bailiwick_cluster::routing::steps::{pack, unpack};
+use bailiwick_directory::directory::OwnerClaim;
+use bailiwick_keyspace::slot_range::prefix_of;
+use bailiwick_replication::GroupId;
+
+use super::step::{Answer, Order};
+
+/// Maximum number of rounds of asking all groups until two are the same; more are a sign of many
+/// moves.
+const MAX_LOOKS: usize = 20;
+/// An attempt number above all those of sources.
+const ATTEMPT: u64 = u64::MAX;
+/// Number of tokens that a lock can issue per millisecond without overtaking the clock.
+const TOKENS_PER_MS: u64 = 1024;
+
+/// Executes an internal command in a group, and waits for its answer.
+pub type RunCommand<'a> = dyn FnMut(GroupId, &[Vec<u8>]) -> Answer + 'a;
+
+/// The plan for a prefix and those below it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReclaimPlan {
+    /// The lost groups that the prefix itself depends on. Empty if an order was interrupted and
+    /// they have come back since.
+    pub lost: BTreeSet<GroupId>,
+    /// Other groups that do not answer: their prefixes are not touched.
+    pub silent: BTreeSet<GroupId>,
+    /// The prefixes that go on without the lost groups, parents first. If it is empty, there is
+    /// nothing to do.
+    pub takeovers: Vec<Takeover>,
+    /// The prefixes below it that stay with their groups.
+    pub stay: Vec<(Vec<u8>, GroupId)>,
+}
+
+/// A prefix that goes on without a lost group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Takeover {
+    pub prefix: Vec<u8>,
+    /// The group that serves it from now on.
+    pub heir: GroupId,
+    /// The heir's keys of the prefix.
+    pub keys: Keys,
+    /// Groups to which a copy may have been started, each with the epoch of that move. The heir is
+    /// not among them.
+    pub copies: BTreeMap<GroupId, u64>,
+    /// The group that will own the parent prefix.
+    decider: GroupId,
+    epoch: u64,
+    /// Delegations below the prefix, as far as the remaining groups know.
+    below: Delegations,
+}
+
+impl Takeover {
+    /// Whether it is that of a child of a prefix with `EACH`.
+    #[must_use]
+    pub fn is_of_child(&self) -> bool {
+        is_child_epoch(self.epoch)
+    }
+}
+
+/// The remaining keys of a prefix.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Keys {
+    /// None.
+    Lost,
+    /// All keys.
+    Served,
+    /// The keys as they were when their group stopped serving them, to hand them over. The lost
+    /// group may already have begun to serve.
+    Frozen,
+}
+
+/// A running order.
+pub struct Reclaim<'a> {
+    ask: &'a mut RunCommand<'a>,
+    groups: Vec<GroupId>,
+    /// Groups that did not answer. Each is waited for only once.
+    silent: BTreeSet<GroupId>,
+    now_ms: u64,
+    /// The prefixes with `EACH`.
+    parents: Vec<Vec<u8>>,
+}
+
+impl<'a> Reclaim<'a> {
+    /// Creates an order that asks `groups`, the groups that exist, through `ask`.
+    pub fn new(ask: &'a mut RunCommand<'a>, groups: Vec<GroupId>, now_ms: u64) -> Self {
+        Self {
+            ask,
+            groups,
+            silent: BTreeSet::new(),
+            now_ms,
+            parents: Vec::new(),
+        }
+    }
+
+    /// Names the prefixes with `EACH`.
+    #[must_use]
+    pub fn with_parents(self, parents: Vec<Vec<u8>>) -> Self {
+        Self { parents, ..self }
+    }
+
+    /// Determines what is lost of a prefix, and what would be done. `parent` owns the parent
+    /// prefix, and `claims` are the directory's claims to the prefix and to those below it.
+    ///
+    /// # Errors
+    /// `CLUSTERDOWN`: the parent prefix is lost as well. `NOPREFIX`: there is no such prefix. Any
+    /// other error: a group has answered with an error, so it may not be lost, or too much is
+    /// changing hands.
+    pub fn plan(
+        &mut self,
+        prefix: &[u8],
+        parent: GroupId,
+        claims: &BTreeMap<Vec<u8>, OwnerClaim>,
+    ) -> Result<ReclaimPlan, Failure> {
+        let living = self.look_until_still(prefix)?;
+        let Some(decider) = living.get(&parent) else {
+            return Err(refused("CLUSTERDOWN the owner of the parent prefix"));
+        };
+        let decided = decider.domains.get(prefix);
+        let decided = decided.and_then(|domain| domain.delegated);
+        // Of the empty prefix, only ranges can be lost.
+        if decided.is_none() && !prefix.is_empty() {
+            return Err(refused("NOPREFIX there is no such prefix"));
+        }
+        let words = gather(claims, &living);
+        let own = Vec::from_iter(words.iter().filter(|(it, _)| prefix_of(it) == prefix));
+        let mut concerned = BTreeSet::new();
+        concerned.extend(decided.map(|decided| decided.group));
+        concerned.extend(decided.and_then(|it| Some(it.moving?.to)));
+        for (name, word) in &own {
+            concerned.extend(word.holder.and_then(|(_, owned)| leads_to(owned)));
+            if name.len() > prefix.len() {
+                concerned.extend(word.group.into_iter().chain(word.destination()));
+            }
+        }
+        // Children are too many to be reclaimed one by one.
+        let below = living
+            .values()
+            .flat_map(|it| it.domains.values())
+            .filter_map(|it| it.delegated);
+        let below = below.filter(|it| is_child_epoch(it.epoch));
+        concerned
+            .extend(below.flat_map(|it| it.moving.map(|it| it.to).into_iter().chain([it.group])));
+        // Only a lost parent knew which of the silent groups have children. Their keys will count as
+        // absent, so these groups are lost, too.
+        let mut parents = self
+            .parents
+            .iter()
+            .filter_map(|it| words.get(it.as_slice()));
+        if !concerned.is_disjoint(&self.silent) && parents.any(|it| it.holder.is_none()) {
+            concerned.extend(&self.silent);
+        }
+        let lost: BTreeSet<GroupId> = concerned.intersection(&self.silent).copied().collect();
+        let silent = self.silent.difference(&lost).copied().collect();
+        let is_due = !lost.is_empty() || own.iter().any(|(_, word)| word.is_half_reclaimed());
+        let mut survey = ReclaimSurvey {
+            living: &living,
+            words: &words,
+            above: Vec::new(),
+            plan: ReclaimPlan {
+                lost,
+                silent,
+                ..ReclaimPlan::default()
+            },
+        };
+        if is_due {
+            for prefix in words.keys() {
+                survey.visit(prefix, parent);
+            }
+        }
+        let mut plan = survey.plan;
+        // The prefix has reached a living group, and only the final record of that is missing.
+        if plan.takeovers.is_empty() {
+            plan.silent.append(&mut plan.lost);
+        }
+        Ok(plan)
+    }
+
+    /// A plan that takes nothing over, and only names the groups that do not answer.
+    ///
+    /// # Errors
+    /// A group has answered with an error.
+    pub fn plan_nothing(&mut self) -> Result<ReclaimPlan, Failure> {
+        self.look(b"")?;
+        Ok(ReclaimPlan {
+            silent: self.silent.clone(),
+            ..ReclaimPlan::default()
+        })
+    }
+
+    /// Carries out a plan.
+    ///
+    /// # Errors
+    /// A group refuses or does not answer. The steps before that remain done, and the order may be
+    /// given again.
+    pub fn carry_out(&mut self, plan: &ReclaimPlan) -> Result<(), Failure> {
+        // A token above all those that the lost group may have issued.
+        let fence = self.now_ms * TOKENS_PER_MS;
+        let is_simple = |it: &&Takeover| {
+            is_child_epoch(it.epoch) && it.heir == it.decider && it.copies.is_empty()
+        };
+        for takeover in plan.takeovers.iter().filter(|it| !is_simple(it)) {
+            let Takeover {
+                prefix,
+                heir,
+                decider,
+                epoch,
+                ..
+            } = takeover;
+            // This comes first, so that no other group can begin to serve if the lost group comes
+            // back.
+            for (&group, &epoch) in &takeover.copies {
+                let order = Order::new("_ABORT", prefix).number(epoch);
+                self.order(order.number(ATTEMPT), group)?;
+            }
+            let order = Order::new("_RECLAIM", prefix).number(*epoch).group(*heir);
+            let order = order.group(*decider).number(fence);
+            let order = order.bytes(takeover.below.encode());
+            self.order(order.clone(), *decider)?;
+            if heir != decider {
+                self.order(order, *heir)?;
+                let order = Order::new("_SETTLE", prefix).number(*epoch);
+                self.order(order.group(*heir), *decider)?;
+            }
+        }
+        let children = Vec::from_iter(plan.takeovers.iter().filter(is_simple));
+        let batches = children.chunk_by(|a, b| a.heir == b.heir);
+        let mut batches = batches.flat_map(|it| it.chunks(LOCATED_MAX)).peekable();
+        while let Some(some) = batches.next() {
+            // A group that has returned meanwhile looks at its children again after this leap.
+            let is_last = batches
+                .peek()
+                .is_none_or(|next| next[0].heir != some[0].heir);
+            let fence = if is_last { fence + LEAP } else { fence };
+            let steps = some.iter().map(|it| {
+                let order = Order::new("_RECLAIM", &it.prefix)
+                    .number(it.epoch)
+                    .group(it.heir)
+                    .group(it.heir);
+                order.number(fence).bytes(it.below.encode()).into_command()
+            });
+            let answer = (self.ask)(some[0].heir, &pack(steps.collect()));
+            unpack(answer, some.len())
+                .into_iter()
+                .try_for_each(|it| it.map(drop))?;
+        }
+        Ok(())
+    }
+
+    /// A consistent snapshot of what the answering groups know of the prefix and those below it.
+    fn look_until_still(&mut self, prefix: &[u8]) -> Result<BTreeMap<GroupId, Holdings>, Failure> {
+        let mut last = None;
+        for _ in 0..MAX_LOOKS {
+            let seen = self.look(prefix)?;
+            if last.as_ref() == Some(&seen) {
+                return Ok(seen);
+            }
+            last = Some(seen);
+        }
+        Err(refused("TRYAGAIN prefixes are being moved; try again"))
+    }
+
+    fn look(&mut self, prefix: &[u8]) -> Result<BTreeMap<GroupId, Holdings>, Failure> {
+        let order = Order::new("_HELD", prefix).into_command();
+        let mut living = BTreeMap::new();
+        for &group in &self.groups {
+            if self.silent.contains(&group) {
+                continue;
+            }
+            let holdings = match (self.ask)(group, &order) {
+                Ok(Reply::Bulk(Some(bytes))) => Holdings::decode(&bytes).ok(),
+                Ok(_) => None,
+                Err(failure) if failure.code() == "CLUSTERDOWN" => {
+                    self.silent.insert(group);
+                    continue;
+                }
+                Err(failure) => return Err(failure),
+            };
+            let unexpected = || refused("ERR unexpected reply from a group");
+            living.insert(group, holdings.ok_or_else(unexpected)?);
+        }
+        Ok(living)
+    }
+
+    fn order(&mut self, order: Order, group: GroupId) -> Result<(), Failure> {
+        (self.ask)(group, &order.into_command()).map(drop)
+    }
+}
+
+/// Everything known about a prefix.
+#[derive(Clone, Debug, Default)]
+struct PrefixFacts {
+    /// The epoch of the last transfer that is known to be complete.
+    epoch: u64,
+    /// The group that has had it since; `None` if it was dropped then.
+    group: Option<GroupId>,
+    /// The next group to receive it, and the epoch of that move.
+    next: Option<(GroupId, u64)>,
+    /// The living group that has it with the highest epoch.
+    holder: Option<(GroupId, Owned)>,
+    /// Living groups to which a copy has been started, with the epoch of that move.
+    copies: BTreeMap<GroupId, u64>,
+    /// The highest epoch known.
+    top: u64,
+}
+
+impl PrefixFacts {
+    fn note(&mut self, epoch: u64, group: Option<GroupId>) {
+        // A prefix is dropped at an epoch of its own; a report that only passes that on names a
+        // group.
+        if epoch > self.epoch || epoch == self.epoch && group.is_none() {
+            (self.epoch, self.group) = (epoch, group);
+        }
+        self.top = self.top.max(epoch);
+    }
+
+    fn note_next(&mut self, to: GroupId, epoch: u64) {
+        if self.next.is_none_or(|(_, known)| known < epoch) {
+            self.next = Some((to, epoch));
+        }
+        self.top = self.top.max(epoch);
+    }
+
+    /// Whether an order to reclaim the prefix was interrupted after only the owner of the parent
+    /// had recorded it.
+    fn is_half_reclaimed(&self) -> bool {
+        self.next
+            .is_some_and(|(_, epoch)| is_reclaimed(self.epoch, epoch))
+    }
+
+    /// The group that is to receive it next.
+    fn destination(&self) -> Option<GroupId> {
+        let next = self.next.filter(|(_, epoch)| *epoch > self.epoch);
+        next.map(|(to, _)| to)
+    }
+}
+
+/// Combines the knowledge of the directory and all living groups.
+fn gather<'a>(
+    claims: &'a BTreeMap<Vec<u8>, OwnerClaim>,
+    living: &'a BTreeMap<GroupId, Holdings>,
+) -> BTreeMap<&'a [u8], PrefixFacts> {
+    let mut words: BTreeMap<&[u8], PrefixFacts> = BTreeMap::new();
+    for (prefix, &(epoch, group)) in claims {
+        words.entry(prefix).or_default().note(epoch, group);
+    }
+    for (&group, holdings) in living {
+        for (prefix, departed) in &holdings.departed {
+            let word = words.entry(prefix).or_default();
+            word.note(departed.epoch, Some(departed.group));
+        }
+        for (prefix, &epoch) in &holdings.retired {
+            words.entry(prefix).or_default().note(epoch, None);
+        }
+        for (prefix, domain) in &holdings.domains {
+            let word = words.entry(prefix).or_default();
+            if let Some(delegated) = domain.delegated {
+                word.note(delegated.epoch, Some(delegated.group));
+                if let Some(moving) = delegated.moving {
+                    word.note_next(moving.to, moving.epoch);
+                }
+            }
+            if let Some(owned) = domain.owned {
+                word.note(owned.epoch, Some(group));
+                if let Some(to) = leads_to(owned) {
+                    word.note_next(to, owned.epoch + 1);
+                }
+                if word
+                    .holder
+                    .is_none_or(|(_, known)| known.epoch < owned.epoch)
+                {
+                    word.holder = Some((group, owned));
+                }
+            }
+        }
+    }
+    // This comes last: a destination that was only told to abort does not know the source.
+    for (&group, holdings) in living {
+        for (prefix, domain) in &holdings.domains {
+            let Some(arriving) = domain.arriving else {
+                continue;
+            };
+            let word = words.entry(prefix).or_default();
+            if word.epoch + 1 < arriving.epoch {
+                word.note(arriving.epoch - 1, Some(arriving.from));
+            }
+            word.note_next(group, arriving.epoch);
+            word.copies.insert(group, arriving.epoch);
+        }
+    }
+    words
+}
+
+/// The group to which a prefix is to go, according to its owner.
+fn leads_to(owned: Owned) -> Option<GroupId> {
+    match owned.phase {
+        Phase::Serving => None,
+        Phase::Leaving { to } | Phase::Frozen { to, .. } => Some(to),
+    }
+}
+
+struct ReclaimSurvey<'a> {
+    living: &'a BTreeMap<GroupId, Holdings>,
+    words: &'a BTreeMap<&'a [u8], PrefixFacts>,
+    /// The prefixes above the next one, each nested in the one before.
+    above: Vec<Ancestor<'a>>,
+    plan: ReclaimPlan,
+}
+
+/// A prefix whose disposition is already decided when those below it are visited.
+struct Ancestor<'a> {
+    prefix: &'a [u8],
+    /// The group that will own it.
+    owner: GroupId,
+    /// Index of the takeover that tells the owner about the delegations below, if it does not know
+    /// them.
+    told_by: Option<usize>,
+}
+
+impl<'a> ReclaimSurvey<'a> {
+    /// Decides about a prefix. Prefixes are visited in byte order, so those above it have already
+    /// been visited.
+    fn visit(&mut self, prefix: &'a [u8], parent: GroupId) {
+        while self
+            .above
+            .last()
+            .is_some_and(|above| !prefix.starts_with(above.prefix))
+        {
+            self.above.pop();
+        }
+        let (decider, told_by) = match self.above.last() {
+            Some(above) => (above.owner, above.told_by),
+            None => (parent, None),
+        };
+        let word = &self.words[prefix];
+        let Some(group) = word.group else {
+            if let Some(takeover) = told_by {
+                let below = &mut self.plan.takeovers[takeover].below;
+                below.retired.push((prefix.into(), word.epoch));
+            }
+            return;
+        };
+        match told_by {
+            Some(takeover) => {
+                let delegated = word.as_delegated(group);
+                let below = &mut self.plan.takeovers[takeover].below;
+                below.live.push((prefix.into(), delegated));
+            }
+            None => {
+                let decider = self.living.get(&decider);
+                let domain = decider.and_then(|decider| decider.domains.get(prefix));
+                // The group that serves the parent knows for certain which prefixes exist below it.
+                if domain.is_none_or(|domain| domain.delegated.is_none()) {
+                    return;
+                }
+            }
+        }
+        let disposition = self.disposition(word, group);
+        let (owner, keys) = match disposition {
+            Disposition::Stays(owner) => (owner, None),
+            Disposition::GoesOn(owner, keys) => (owner, Some(keys)),
+            Disposition::IsLost => (decider, Some(Keys::Lost)),
+        };
+        let mut above = Ancestor {
+            prefix,
+            owner,
+            told_by: None,
+        };
+        match keys {
+            None if self.above.is_empty() => {}
+            None => self.plan.stay.push((prefix.to_vec(), owner)),
+            Some(keys) => {
+                above.told_by = (keys != Keys::Served).then_some(self.plan.takeovers.len());
+                let mut copies = word.copies.clone();
+                if let Some((to, epoch)) = word.next.filter(|(to, _)| self.living.contains_key(to))
+                {
+                    copies.insert(to, epoch);
+                }
+                // The driver of that move may begin, or continue, until the destination has refused
+                // for good.
+                let holder = word.holder;
+                let leads = holder.and_then(|(_, owned)| Some((leads_to(owned)?, owned.epoch + 1)));
+                if let Some((to, epoch)) = leads.filter(|(to, _)| self.living.contains_key(to)) {
+                    copies.insert(to, epoch);
+                }
+                copies.remove(&owner);
+                self.plan.takeovers.push(Takeover {
+                    prefix: prefix.to_vec(),
+                    heir: owner,
+                    keys,
+                    copies,
+                    decider,
+                    epoch: word.top + LEAP,
+                    below: Delegations::default(),
+                });
+            }
+        }
+        self.above.push(above);
+    }
+
+    fn disposition(&self, word: &PrefixFacts, group: GroupId) -> Disposition {
+        let is_lost = |group: &GroupId| self.plan.lost.contains(group);
+        if let Some((holder, owned)) = word.holder {
+            let is_newest = owned.epoch == word.epoch;
+            let to = leads_to(owned).or_else(|| word.destination());
+            if to.is_some_and(|to| is_lost(&to)) || is_newest && word.is_half_reclaimed() {
+                if owned.is_frozen() && owned.epoch + 1 >= word.epoch {
+                    return Disposition::GoesOn(holder, Keys::Frozen);
+                }
+                if is_newest {
+                    return Disposition::GoesOn(holder, Keys::Served);
+                }
+            }
+            if is_newest {
+                return Disposition::Stays(holder);
+            }
+        }
+        if self.plan.silent.contains(&group) {
+            Disposition::Stays(group)
+        } else {
+            Disposition::IsLost
+        }
+    }
+}
+
+/// The disposition of a prefix.
+enum Disposition {
+    /// Its group is alive, or is not given up, and does not depend on a lost one.
+    Stays(GroupId),
+    /// Its group was about to hand it to a lost one.
+    GoesOn(GroupId, Keys),
+    IsLost,
+}
+
+impl PrefixFacts {
+    /// The delegation as recorded by the owner of the parent prefix.
+    fn as_delegated(&self, group: GroupId) -> Delegated {
+        let holder = self.holder.filter(|(_, owned)| owned.epoch == self.epoch);
+        let moving = holder.and_then(|(_, owned)| {
+            Some(Moving {
+                to: leads_to(owned)?,
+                epoch: owned.epoch + 1,
+                drops: false,
+            })
+        });
+        Delegated {
+            epoch: self.epoch,
+            group,
+            moving,
+        }
+    }
+}
+
+fn refused(text: &str) -> Failure {
+    Failure::Refused(text.to_owned())
+}

@@ -1,0 +1,213 @@
+//! The threads that divide the [limits](bailiwick_cluster::limits) of prefixes among groups and nodes. They run
+//! only while there are limits.
+//!
+//! One measures and divides. The other talks to the root group's leader, which may take long.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use bailiwick_cluster::NodeCore;
+use bailiwick_cluster::limits::REPORT_LIFE_NS;
+use bailiwick_cluster::limits::uses::{LimitUses, Resource, fair_share};
+use bailiwick_cluster::remote::RemoteRequest;
+use bailiwick_cluster::routing::internal_request::{self, Reply};
+use bailiwick_frame::Protocol;
+use bailiwick_group::attention::Condition;
+use bailiwick_group::group::clock::boot_ns;
+use bailiwick_group::group::{Group, ROOT_GROUP, TrimmedSize};
+use bailiwick_keyspace::AccountShare;
+use bailiwick_keyspace::codec::{Reader, put_varint};
+use bailiwick_replication::GroupId;
+use bailiwick_runtime::threads;
+use bailiwick_state_machine::state::State;
+use parking_lot::Mutex;
+
+const DIVIDE_EVERY: Duration = Duration::from_millis(100);
+const REPORT_EVERY: Duration = Duration::from_millis(200);
+/// Pause between two steps of counting keys, in which clients have the group.
+const COUNT_PAUSE: Duration = Duration::from_micros(500);
+/// Time for which keys that have arrived may still be in the reports of their former group. To count
+/// them twice would evict them.
+const SETTLE_NS: u64 = 2 * REPORT_LIFE_NS;
+
+/// What the two threads tell each other.
+#[derive(Default)]
+struct UseExchange {
+    own: LimitUses,
+    heard: LimitUses,
+    heard_at_ns: u64,
+}
+
+/// An account that may have keys in other groups.
+struct SeenAccount {
+    limit_bytes: u64,
+    bytes: u64,
+    share: Option<AccountShare>,
+    arrival: u64,
+    settled_at_ns: u64,
+    trimmed: Option<TrimmedSize>,
+}
+
+type SeenAccounts = BTreeMap<Vec<u8>, SeenAccount>;
+
+/// Starts the threads if they are needed and do not run.
+pub fn tend(node: &Arc<NodeCore>) {
+    if !node.policies().has_limits() || node.limits.is_sharing.swap(true, Ordering::AcqRel) {
+        return;
+    }
+    let exchange = Arc::<Mutex<UseExchange>>::default();
+    let (reporter, divider, shared) = (node.clone(), node.clone(), Arc::downgrade(&exchange));
+    let started = threads::spawn("limit-reports", move || report(&reporter, &shared))
+        .and_then(|_| threads::spawn("limits", move || divide(&divider, &exchange)));
+    if started.is_err() {
+        node.limits.is_sharing.store(false, Ordering::Release);
+    }
+}
+
+fn own_id(node: &NodeCore) -> u64 {
+    node.place().map_or(0, |it| it.node.0)
+}
+
+fn report(node: &NodeCore, exchange: &Weak<Mutex<UseExchange>>) {
+    let mut had_uses = false;
+    while let Some(exchange) = exchange.upgrade() {
+        let (own, asked_at_ns, mut report) = (exchange.lock().own.clone(), boot_ns(), Vec::new());
+        put_varint(&mut report, own_id(node));
+        own.put(&mut report);
+        // One empty report takes back the last one.
+        if (std::mem::replace(&mut had_uses, !own.is_empty()) || had_uses)
+            && let Some(reply) =
+                node.ask_member(ROOT_GROUP, RemoteRequest::Limits(report), Protocol::Resp2)
+            && let Ok(Reply::Bulk(Some(answer))) = internal_request::parse(&reply)
+            && let Ok(heard) = LimitUses::take(&mut Reader::new(&answer))
+        {
+            let mut exchange = exchange.lock();
+            (exchange.heard, exchange.heard_at_ns) = (heard, asked_at_ns);
+        }
+        sleep(REPORT_EVERY);
+    }
+}
+
+fn divide(node: &NodeCore, exchange: &Mutex<UseExchange>) {
+    let mut seen = BTreeMap::<GroupId, SeenAccounts>::new();
+    while node.policies().has_limits() && !node.attention.has(Condition::Closing) {
+        let groups = node.group_replicas.all().clone();
+        let (id, now_ns, mut uses) = (own_id(node), boot_ns(), LimitUses::default());
+        seen.retain(|id, _| groups.contains_key(id));
+        for (id, group) in groups.iter() {
+            let accounts = seen.entry(*id).or_default();
+            if let Some(state) = group.state_unless_held() {
+                *accounts = look_at(&state, accounts, now_ns);
+            }
+            // A follower may be behind. It only asks, so that it knows its share when it leads.
+            for (name, it) in &*accounts {
+                let used = |bytes| group.standing().leads().then_some((id.0.into(), bytes));
+                uses.add(Resource::Memory, name, used(it.bytes));
+                if let Some(trimmed) = it.trimmed {
+                    uses.add(
+                        Resource::TrimmedMemory,
+                        name,
+                        used(trimmed.bytes.min(it.bytes)),
+                    );
+                }
+            }
+        }
+        node.limits
+            .rates
+            .lock()
+            .measure(node.policies().rate_limits(), id, now_ns, &mut uses);
+        let mut exchange = exchange.lock();
+        exchange.own = uses.clone();
+        if now_ns < exchange.heard_at_ns + REPORT_LIFE_NS {
+            uses.complete(&exchange.heard);
+        }
+        drop(exchange);
+        node.limits.rates.lock().divide(id, &uses);
+        let until = Instant::now() + DIVIDE_EVERY;
+        for (id, group) in groups.iter() {
+            give_shares(group, &seen[id], &uses, now_ns);
+            count_keys(group, until);
+        }
+        drop(groups);
+        sleep(until.saturating_duration_since(Instant::now()));
+    }
+    node.limits.is_sharing.store(false, Ordering::Release);
+}
+
+/// Returns the accounts of whole prefixes. A child is in one group.
+fn look_at(state: &State, before: &SeenAccounts, now_ns: u64) -> SeenAccounts {
+    let rules = state.authority.policies().memory_limits().iter();
+    let seen = rules.filter_map(|(prefix, _, limit_bytes)| {
+        let account = state.keyspace.ledger.account(prefix)?;
+        let settled_at_ns = match before.get(prefix) {
+            _ if account.arrival == 0 => 0,
+            Some(known) if known.arrival == account.arrival => known.settled_at_ns,
+            _ => now_ns + SETTLE_NS,
+        };
+        let trimmed = before
+            .get(prefix)
+            .and_then(|it| it.trimmed)
+            .filter(|it| now_ns < it.valid_until_ns);
+        let seen = SeenAccount {
+            trimmed: trimmed.or_else(|| TrimmedSize::measure(state, prefix, limit_bytes, now_ns)),
+            limit_bytes,
+            bytes: account.usage.bytes,
+            share: account.share,
+            arrival: account.arrival,
+            settled_at_ns,
+        };
+        Some((prefix.to_vec(), seen))
+    });
+    seen.collect()
+}
+
+fn give_shares(group: &Group, accounts: &SeenAccounts, uses: &LimitUses, now_ns: u64) {
+    let changes = Vec::from_iter(accounts.iter().filter_map(|(name, it)| {
+        let others = uses.beside(Resource::Memory, name, group.id().0.into());
+        let mut trimmed = uses.beside(Resource::TrimmedMemory, name, group.id().0.into());
+        if trimmed.len() != others.len() {
+            trimmed.clone_from(&others);
+        }
+        let left_by = |amounts: &[u64]| {
+            amounts
+                .iter()
+                .copied()
+                .fold(it.limit_bytes, u64::saturating_sub)
+        };
+        let share = (!others.is_empty() && now_ns >= it.settled_at_ns).then(|| AccountShare {
+            feed_room_bytes: left_by(&others),
+            free_bytes: left_by(&trimmed),
+            fair_bytes: fair_share(it.limit_bytes, trimmed),
+            groups: others.len() as u64 + 1,
+        });
+        (share != it.share).then_some((name, it, share))
+    }));
+    if changes.is_empty() {
+        return;
+    }
+    group.edit_accounts(|state| {
+        for (name, seen, share) in changes {
+            if state.authority.policies().memory_limits().get(name)
+                == Some((None, seen.limit_bytes))
+            {
+                state.keyspace.ledger.set_share(name, seen.arrival, share);
+            }
+        }
+    });
+}
+
+/// Each log entry takes a step, too, but a group may have none.
+fn count_keys(group: &Group, until: Instant) {
+    let is_counting = || {
+        group
+            .state_unless_held()
+            .is_some_and(|it| it.keyspace.ledger.is_counting())
+    };
+    while Instant::now() < until && is_counting() {
+        group.edit_accounts(State::keep_accounts);
+        sleep(COUNT_PAUSE);
+    }
+}

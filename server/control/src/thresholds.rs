@@ -1,0 +1,97 @@
+//! The encoding thresholds, which are the same in all groups.
+//!
+//! Each group keeps them in its state (`commands/thresholds.rs`): a change is an entry of its log.
+//! A new group gets those of the root group. A group that cannot be reached, or has members that do
+//! not know the command yet, keeps its old ones, and the caller who set them is told so.
+
+use std::collections::BTreeSet;
+
+use bailiwick_cluster::node_core::NodeCore;
+use bailiwick_cluster::routing::fan_out::UNEXPECTED_REPLY;
+use bailiwick_cluster::routing::internal_request::{self, Failure, Reply};
+use bailiwick_group::group::ROOT_GROUP;
+use bailiwick_keyspace::Thresholds;
+use bailiwick_replication::{GroupId, Level};
+use bailiwick_state_machine::commands::{CommandError, FINISH_UPGRADE, parse_thresholds};
+
+/// Sets thresholds in all groups. Blocks until all groups have them.
+///
+/// # Errors
+/// The error of the first group that does not take them; others may have.
+pub fn set(node: &NodeCore, pairs: &[(&'static str, i64)]) -> Result<(), CommandError> {
+    let mut pairs = pairs.to_vec();
+    if node.lasting_level() < Level::V8 {
+        // Until then the extended settings have their defaults in all groups.
+        for pair in pairs.extract_if(.., |(name, _)| Thresholds::is_extended(name)) {
+            if !Thresholds::DEFAULT.iter().any(|default| default == pair) {
+                return Err(CommandError::composed(format!(
+                    "ERR {} needs level 8: {FINISH_UPGRADE}",
+                    pair.0
+                )));
+            }
+        }
+    }
+    if pairs.is_empty() {
+        return Ok(());
+    }
+    let mut groups = BTreeSet::from([ROOT_GROUP]);
+    if let Some(cluster_node) = node.cluster_node() {
+        groups.extend(cluster_node.directory.view().groups().map(|group| group.id));
+    }
+    let words = request(pairs.iter().copied());
+    let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+    let sent: Vec<_> = groups
+        .into_iter()
+        .map(|group| (group, internal_request::send(node, group, &words)))
+        .collect();
+    let answers: Vec<_> = sent
+        .into_iter()
+        .map(|(group, sent)| (group, sent.wait()))
+        .collect();
+    for (group, answer) in answers {
+        answer.map_err(|failure| refused(node, group, &failure))?;
+    }
+    Ok(())
+}
+
+/// Gives a new group the thresholds of the root group.
+///
+/// # Errors
+/// The root group does not report them, or the group does not take them.
+pub fn hand_down(node: &NodeCore, group: GroupId) -> Result<(), CommandError> {
+    let thresholds = match internal_request::run(node, ROOT_GROUP, &[b"_THRESHOLDS"]) {
+        Ok(Reply::Bulk(Some(text))) => parse_thresholds(&text).ok_or(UNEXPECTED_REPLY)?,
+        Ok(_) => return Err(UNEXPECTED_REPLY),
+        // A root group that does not know the command has never had anything but the defaults.
+        Err(failure) if failure.is_unsupported() => return Ok(()),
+        Err(failure) => return Err(refused(node, group, &failure)),
+    };
+    if thresholds == Thresholds::DEFAULT {
+        return Ok(());
+    }
+    let words = request(thresholds.in_use());
+    let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+    let done = internal_request::run(node, group, &words);
+    done.map(drop)
+        .map_err(|failure| refused(node, group, &failure))
+}
+
+fn request(pairs: impl Iterator<Item = (&'static str, i64)>) -> Vec<Vec<u8>> {
+    let mut words = vec![b"_SETTHRESHOLDS".to_vec()];
+    for (name, value) in pairs {
+        words.extend([name.as_bytes().to_vec(), value.to_string().into_bytes()]);
+    }
+    words
+}
+
+fn refused(node: &NodeCore, group: GroupId, failure: &Failure) -> CommandError {
+    let name = node.group_name(group);
+    let mut failure = failure.to_string();
+    if failure.contains("unknown command") {
+        failure = "ERR Members of an earlier version do not know thresholds".to_owned();
+    }
+    CommandError::composed(format!(
+        "{failure} (group '{name}' keeps its thresholds, others may have changed; set them again \
+         when all nodes of this version can be reached)"
+    ))
+}

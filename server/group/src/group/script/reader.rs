@@ -1,0 +1,109 @@
+//! Long read-only scripts: a thread of the group runs them, one after the other, under the read
+//! lock of the state.
+//!
+//! So they block neither a connection's thread nor the replica's, and they can be ended
+//! (`monitor`). The caller makes sure that this node's state is new enough. The thread is
+//! started when it is needed, and ends when it has been idle for a while.
+//!
+//! **Failures.** Writes wait for the lock as long as such a script runs. If the system has no room
+//! for a thread, the client gets an error.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bailiwick_replication::GroupId;
+use bailiwick_runtime::threads;
+use bailiwick_state_machine::commands::CommandError;
+use parking_lot::{Condvar, Mutex};
+
+use crate::group::clock::boot_ns;
+use crate::group::shared::Shared;
+use crate::group::write::refusal::Refusals;
+use crate::group::write::replies::answer_without_log;
+use crate::proposal::{Proposal, deliver, turn_away};
+
+/// The proposals that wait for the thread.
+#[derive(Default)]
+pub(crate) struct ReadScriptWorker {
+    inner: Mutex<ReadScriptQueue>,
+    filled: Condvar,
+}
+
+#[derive(Default)]
+struct ReadScriptQueue {
+    waiting: VecDeque<Box<Proposal>>,
+    has_thread: bool,
+    is_closed: bool,
+}
+
+impl ReadScriptWorker {
+    /// Lets the thread finish its queue and end.
+    pub(crate) fn close(&self) {
+        self.inner.lock().is_closed = true;
+        self.filled.notify_one();
+    }
+
+    /// Answers the waiting proposals with an error.
+    pub fn turn_away(&self, error: &CommandError) {
+        let waiting = std::mem::take(&mut self.inner.lock().waiting);
+        turn_away(waiting.into(), error);
+    }
+
+    /// The next proposal; `None` if the thread is to end.
+    fn take(&self) -> Option<Box<Proposal>> {
+        let mut inner = self.inner.lock();
+        let is_idle = |it: &mut ReadScriptQueue| it.waiting.is_empty() && !it.is_closed;
+        self.filled
+            .wait_while_for(&mut inner, is_idle, threads::IDLE_FOR);
+        let next = inner.waiting.pop_front();
+        inner.has_thread = next.is_some();
+        next
+    }
+}
+
+impl Shared {
+    /// Runs proposals on the separate thread; they must be [plain reads](Proposal::only_reads).
+    pub(crate) fn run_read_scripts(
+        self: &Arc<Self>,
+        group: GroupId,
+        proposals: Vec<Box<Proposal>>,
+    ) {
+        if proposals.is_empty() {
+            return;
+        }
+        let mut inner = self.read_scripts.inner.lock();
+        inner.waiting.extend(proposals);
+        if inner.has_thread {
+            drop(inner);
+            self.read_scripts.filled.notify_one();
+            return;
+        }
+        inner.has_thread = true;
+        drop(inner);
+        let shared = self.clone();
+        if let Err(error) = threads::spawn("scripts", move || shared.serve_read_scripts(group)) {
+            tracing::error!(%error, "cannot start the thread for read-only scripts");
+            let mut inner = self.read_scripts.inner.lock();
+            inner.has_thread = false;
+            let mut waiting: Vec<_> = std::mem::take(&mut inner.waiting).into();
+            drop(inner);
+            let error = CommandError::text("ERR the system has no room for another thread");
+            waiting
+                .iter_mut()
+                .for_each(|proposal| proposal.fail(&error));
+            deliver(&mut waiting);
+        }
+    }
+
+    fn serve_read_scripts(self: Arc<Self>, group: GroupId) {
+        while let Some(proposal) = self.read_scripts.take() {
+            let occupant = self.script_monitor.occupy();
+            self.script_monitor.pass_gate();
+            let mut answered = vec![proposal];
+            let now_ms = self.clock.now_ms(boot_ns());
+            answer_without_log(&self, group, now_ms, &mut answered, &Refusals::default());
+            drop(occupant);
+            deliver(&mut answered);
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Reads cold values before they are needed, many at once, and without a lock of the state.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::Waker;
+use std::time::Duration;
+
+use bailiwick_keyspace::{Entry, Unreadable};
+use bailiwick_state_machine::commands::CommandError;
+use bailiwick_state_machine::state::State;
+use bailiwick_state_machine::state::tier::NeededValues;
+use parking_lot::MutexGuard;
+
+use super::NodeTier;
+use super::disk_wait::{DiskJob, DiskWait};
+use crate::group::{Group, Shared};
+
+/// Maximum number of reads that the disk has at a time.
+const READERS_MAX: usize = 32;
+
+/// The values that wait for a thread. Each client and batch has one [`NeededValues`] at a time here.
+#[derive(Default)]
+pub(super) struct ReadQueue {
+    waiting: VecDeque<(Entry, DiskJob)>,
+    readers: usize,
+    /// True while one of them has been called, and has not come yet.
+    is_calling: bool,
+}
+
+impl NodeTier {
+    /// The reply to a request whose values were not read in time.
+    pub(in crate::group) const TIMEOUT: &str =
+        "IOERR The disk with the values of this request does not respond. Nothing was done";
+
+    /// Has the values of stubs read, each of which keeps its outcome.
+    pub fn fetch<'a>(
+        self: &Arc<Self>,
+        stubs: impl Iterator<Item = &'a Entry>,
+        waker: &Waker,
+    ) -> DiskWait {
+        let (wait, mut queue) = (DiskWait::new(waker), self.reads.lock());
+        // With a stalled disk, no thread comes for them.
+        if queue.readers == READERS_MAX && queue.waiting.len() == queue.waiting.capacity() {
+            queue.waiting.retain(|it| !it.1.is_abandoned());
+        }
+        queue
+            .waiting
+            .extend(stubs.map(|it| (it.clone(), wait.add_job())));
+        self.call_reader(queue);
+        wait
+    }
+
+    /// Like [`NodeTier::fetch`], and blocks until then.
+    pub(in crate::group) fn fetch_now<'a>(
+        self: &Arc<Self>,
+        mut stubs: impl Iterator<Item = &'a Entry>,
+    ) {
+        if let Some(first) = stubs.next() {
+            let others = self.fetch(stubs, Waker::noop());
+            let _kept_in_the_stub = first.load();
+            others.block(Duration::MAX);
+        }
+    }
+
+    /// Blocks until a wait is over, or for this long.
+    pub(in crate::group) fn block_on(&self, wait: &DiskWait, longest: Duration) {
+        if self.has_threads {
+            wait.block(longest);
+        }
+    }
+
+    /// Whether any reads have yet to begin.
+    #[must_use]
+    pub fn has_waiting_reads(&self) -> bool {
+        !self.reads.lock().waiting.is_empty()
+    }
+
+    /// Makes those on this thread, for a tier [without threads](NodeTier::without_threads).
+    pub fn read_here(self: &Arc<Self>) {
+        self.reads.lock().readers += 1;
+        self.read_waiting();
+    }
+
+    /// Counts what clients' requests have found in memory.
+    pub fn count_request(&self, needed: &NeededValues) {
+        let misses = needed.unread().count() as u64;
+        self.counters.hits.fetch_add(needed.hits, Relaxed);
+        self.counters.misses.fetch_add(misses, Relaxed);
+    }
+
+    /// The reply to a request that needs a value which cannot be read, or not in time.
+    #[must_use]
+    pub fn refusal(error: Option<&Unreadable>) -> CommandError {
+        let Some(error) = error else {
+            return CommandError::text(Self::TIMEOUT);
+        };
+        CommandError::composed(format!(
+            "IOERR Nothing was done, because {error}. If no other member has it, delete, overwrite or \
+             restore the key"
+        ))
+    }
+
+    /// Threads are called one by one, each by the one before. Waking one takes longer than several reads
+    /// from the page cache, so those need few.
+    fn call_reader(self: &Arc<Self>, mut queue: MutexGuard<'_, ReadQueue>) {
+        if self.has_threads
+            && !queue.is_calling
+            && !queue.waiting.is_empty()
+            && queue.readers < READERS_MAX
+        {
+            queue.is_calling = true;
+            queue.readers += 1;
+            drop(queue);
+            let this = self.clone();
+            self.threads.run(move || this.read_waiting());
+        }
+    }
+
+    fn read_waiting(self: &Arc<Self>) {
+        let mut queue = self.reads.lock();
+        queue.is_calling = false;
+        while let Some((stub, job)) = queue.waiting.pop_front() {
+            self.call_reader(queue);
+            job.run(move || drop(stub.load()));
+            queue = self.reads.lock();
+        }
+        queue.readers -= 1;
+    }
+}
+
+impl Shared {
+    #[inline]
+    pub(in crate::group) fn has_cold_values(&self) -> bool {
+        self.tier.as_ref().is_some_and(|it| it.values.is_used())
+    }
+}
+
+impl Group {
+    /// Reads the values that `find` names, for a thread that serves no clients. Blocks.
+    pub fn read_ahead(&self, find: impl FnOnce(&State) -> NeededValues) -> NeededValues {
+        if !self.has_cold_values() {
+            return NeededValues::default();
+        }
+        let needed = find(&self.state());
+        self.node_tier().fetch_now(needed.unread());
+        needed
+    }
+}

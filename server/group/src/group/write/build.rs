@@ -1,0 +1,253 @@
+//! Builds log entries, for a leader and for a node that runs alone.
+//!
+//! An entry holds the group's own [`Housekeeping`], as a proposal that is sent once and gets no
+//! answer, and then the proposals of clients.
+//!
+//! Invariant: the times of the entries never decrease.
+
+use std::borrow::Cow;
+
+use bailiwick_authority::policy::FEED_DATABASE;
+use bailiwick_frame::{RequestBuf, Splices};
+use bailiwick_keyspace::AccessClock;
+use bailiwick_replication::consensus::Member;
+use bailiwick_replication::{ConfigurationId, GroupId, Level, LogIndex};
+use bailiwick_state_machine::commands::Shortage;
+use bailiwick_state_machine::state::{
+    EntryHead, EntryWriter, MAX_DATABASES, Origin, ProposalWriter, State,
+};
+use bytes::Bytes;
+
+use super::eviction::{EvictionPlan, make_room};
+use super::limits::{LimitKeeper, LimitPlan};
+use crate::group::Shared;
+
+/// Proposals beyond this many bytes go into the next entry.
+pub(crate) const ENTRY_TARGET_BYTES: usize = 8 << 20;
+/// Room for the heads of an entry and of its first proposals.
+const HEADS_BYTES: usize = 256;
+
+/// Builds the entries of one group on this node.
+pub(crate) struct EntryBuilder {
+    /// Generator of the entries' seeds.
+    random: fastrand::Rng,
+    /// The time of the last entry.
+    time_ms: i64,
+    /// True if large arguments stay in their buffers.
+    splices: bool,
+    limits: LimitKeeper,
+}
+
+/// What the orderer of the log knows about the next entry.
+pub(crate) struct Draft<'a> {
+    pub(crate) level: Level,
+    /// The group's time.
+    pub(crate) now_ms: i64,
+    /// Origin, sequence and floor of the proposal for the housekeeping.
+    pub(crate) own: (Origin, u64, u64),
+    pub(crate) housekeeping: Housekeeping<'a>,
+    /// Size of the requests that wait; `None` if there are none, or none that may need memory.
+    pub(crate) request_bytes: Option<usize>,
+    /// False if entries that the state lacks may have changed the keys.
+    pub(crate) may_evict: bool,
+}
+
+/// The items that the orderer of the log adds by itself.
+#[derive(Default)]
+pub(crate) struct Housekeeping<'a> {
+    pub(crate) genesis: Option<Genesis>,
+    /// Internal commands, for database 0.
+    pub(crate) commands: &'a [RequestBuf],
+    /// A digest of the state after this entry.
+    pub(crate) digest: Option<(LogIndex, u64)>,
+    /// The next configuration. It must be the only item of its entry.
+    pub(crate) seal: Option<(ConfigurationId, &'a [Member])>,
+}
+
+/// The first item of a log.
+#[derive(Clone, Copy)]
+pub struct Genesis {
+    pub databases: usize,
+    /// Seed of the tables' hash function.
+    pub hash_seed: u64,
+    /// The group that owns the log.
+    pub group: GroupId,
+}
+
+/// A new entry.
+pub(crate) struct BuiltEntry {
+    pub(crate) bytes: Bytes,
+    /// Empty unless the builder is [splicing](EntryBuilder::splicing).
+    pub(crate) splices: Splices,
+    /// True if it uses the sequence of [`Draft::own`].
+    pub(crate) has_housekeeping: bool,
+}
+
+impl BuiltEntry {
+    /// The pieces that make up the entry.
+    pub(crate) fn pieces(&self) -> Cow<'_, [Bytes]> {
+        if self.splices.is_empty() {
+            return std::slice::from_ref(&self.bytes).into();
+        }
+        let parts = self.splices.parts(self.bytes.len());
+        let pieces = parts.flat_map(|(part, value)| [Some(self.bytes.slice(part)), value.cloned()]);
+        pieces.flatten().collect()
+    }
+}
+
+impl EntryBuilder {
+    pub(crate) fn new(seed: u64) -> Self {
+        let random = fastrand::Rng::with_seed(seed);
+        Self {
+            random,
+            time_ms: 0,
+            splices: false,
+            limits: LimitKeeper::default(),
+        }
+    }
+
+    /// Creates a builder whose entries leave large arguments in their buffers.
+    pub(crate) fn splicing(seed: u64) -> Self {
+        Self {
+            splices: true,
+            ..Self::new(seed)
+        }
+    }
+
+    /// Builds an entry; `None` if it would do nothing. `add` appends the next proposal of clients, or
+    /// returns false. It is told whether memory is short.
+    pub(crate) fn build(
+        &mut self,
+        shared: &Shared,
+        draft: &Draft<'_>,
+        mut add: impl FnMut(&mut EntryWriter<'_>, bool) -> bool,
+    ) -> Option<BuiltEntry> {
+        let state = shared.state.read();
+        let head = EntryHead {
+            level: draft.level,
+            time_ms: draft.now_ms.max(self.time_ms).max(state.time_ms),
+            seed: self.random.u64(..),
+        };
+        let mut room = match draft.request_bytes {
+            Some(_) => self.make_room(shared, &state, head.time_ms),
+            None => EvictionPlan::default(),
+        };
+        let limits = match draft.request_bytes {
+            Some(bytes) if state.keyspace.ledger.has_due() => self.limits.plan(
+                &state,
+                shared,
+                (head.time_ms, head.seed),
+                bytes,
+                !draft.may_evict,
+            ),
+            _ => LimitPlan::default(),
+        };
+        drop(state);
+        if !draft.may_evict {
+            room.victims.clear();
+        }
+        let request_bytes = draft.request_bytes.unwrap_or(0).min(ENTRY_TARGET_BYTES);
+        let mut entry = Vec::with_capacity(request_bytes + HEADS_BYTES);
+        let mut splices = Splices::new();
+        let mut writer = EntryWriter::new(&mut entry, head);
+        if self.splices {
+            writer.splice_into(&mut splices);
+        }
+        let (origin, sequence, floor) = draft.own;
+        let mut own = writer.proposal(origin, sequence, floor);
+        // A seal is the only item of its entry, and changes no key.
+        let may_lead = head.level >= Level::V7 && draft.housekeeping.seal.is_none();
+        if let Some(clock) = shared.hooks.causal_clock.filter(|_| may_lead)
+            && let lead_ms @ 1.. = clock.moment_at(head.time_ms).abs_diff(head.time_ms)
+        {
+            own.moment(lead_ms);
+        }
+        let idle_items = own.items();
+        draft.housekeeping.write(&mut own);
+        for trim in limits.trims.iter().chain(&room.trims) {
+            own.command(FEED_DATABASE, trim.command().get(0));
+        }
+        for victim in limits.victims.iter().chain(&room.victims) {
+            own.evict(victim.database, &victim.key);
+        }
+        for (prefix, mark) in &limits.marks {
+            own.full(prefix, *mark);
+        }
+        let has_work = own.items() > idle_items;
+        if room.short {
+            match shared.shortage() {
+                Shortage::TierDisk if head.level >= Level::V8 => own.tier_full(),
+                _ => own.refuse_growth(),
+            }
+        }
+        if let Some(budget) = room.budget.filter(|_| head.level >= Level::V7) {
+            own.budget(budget);
+        }
+        let has_housekeeping = own.items() > 0;
+        match has_housekeeping {
+            true => own.finish(),
+            false => own.discard(),
+        }
+        let own_bytes = writer.bytes();
+        while writer.bytes() - own_bytes < ENTRY_TARGET_BYTES && add(&mut writer, room.short) {}
+        if !has_work && writer.bytes() == own_bytes {
+            return None;
+        }
+        self.time_ms = head.time_ms;
+        // A log may keep it in memory and counts only its length. Reads took no room in it.
+        entry.shrink_to(2 * entry.len() + HEADS_BYTES);
+        Some(BuiltEntry {
+            bytes: entry.into(),
+            splices,
+            has_housekeeping,
+        })
+    }
+
+    /// The time of the last entry that was built.
+    pub fn time_ms(&self) -> i64 {
+        self.time_ms
+    }
+
+    /// Finds the feeds to trim and the keys to evict before a write, and whether that is enough.
+    pub(crate) fn make_room(
+        &mut self,
+        shared: &Shared,
+        state: &State,
+        now_ms: i64,
+    ) -> EvictionPlan {
+        let tuning = shared.tuning();
+        if tuning.max_memory_bytes == 0 || state.upstream.is_following() {
+            return EvictionPlan::default();
+        }
+        let clock = AccessClock::new(tuning.access, now_ms, self.random.u64(..));
+        let (allowance, random) = (shared.allowance(&tuning), || self.random.u64(..));
+        let allowance = allowance.with_credit(shared.memory.feed_credit());
+        let allowance = allowance.less(state.authority.transactions.memory_bytes() as u64);
+        let trims = shared.feeds_to_trim(state, now_ms);
+        let allowance = allowance.more(trims.iter().map(|it| it.freed_bytes).sum());
+        let mut room = make_room(state, allowance, &tuning, &clock, random);
+        room.trims = trims;
+        if let Some(budget) = &mut room.budget {
+            // A member's other groups see the same free memory, and may be using it at this moment.
+            budget.growth_bytes /= shared.memory.most_sharers();
+        }
+        room
+    }
+}
+
+impl Housekeeping<'_> {
+    fn write(&self, writer: &mut ProposalWriter<'_>) {
+        if let Some((configuration, members)) = self.seal {
+            writer.seal(configuration, members);
+        }
+        if let Some(it) = self.genesis {
+            writer.genesis(it.databases.min(MAX_DATABASES), it.hash_seed, it.group);
+        }
+        for command in self.commands {
+            writer.command(0, command.get(0));
+        }
+        if let Some((index, digest)) = self.digest {
+            writer.digest(index, digest);
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! What became of a proposal.
+
+use std::ops::Range;
+
+use bailiwick_authority::authority::NotServed;
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::commands::{CommandError, CommandRef, DeniedCalls};
+
+use crate::client_memory::Reservation;
+
+/// The replies to a proposal, and what its connection has to know beside them.
+#[derive(Default)]
+pub struct ProposalOutcome {
+    /// Replies are appended here, in order.
+    pub replies: Vec<u8>,
+    /// The memory of `replies`.
+    pub room: Reservation,
+    /// Number of items that have been answered, counted from the first.
+    ///
+    /// Invariant: each answered item has exactly one reply for its client; items for which no
+    /// client waits have none. A proposal is returned only when all items are answered
+    /// ([`Proposal::check_answered`](super::Proposal::check_answered)).
+    pub answered: usize,
+    /// The first request that was handed back. Its item and the following ones have been removed.
+    pub handed_back: Option<usize>,
+    /// End of each item's reply within the replies, if the request wants them.
+    pub ends: Vec<usize>,
+    /// Items that were not run because the group does not serve their keys, in order.
+    pub unserved: Vec<Unserved>,
+    /// Writes behind such an item that were refused without being logged, in order.
+    pub refused: Vec<usize>,
+    /// True if a transaction in it was not run.
+    pub is_discarded: bool,
+    /// True if parts of it may have been executed, or may yet be, although its client gets an
+    /// error.
+    pub is_uncertain: bool,
+    /// True if this node ran it, and so knows what its scripts have read.
+    pub ran_here: bool,
+    /// If another node or a reader has answered: an entry behind which the replies show nothing.
+    pub position: Option<u64>,
+    /// The groups of its keys, if it ran as a transaction across groups.
+    pub involved: Vec<GroupId>,
+    /// The calls that its scripts were denied, if this node ran it.
+    pub denied: DeniedCalls,
+    /// Commands that were refused or failed, for statistics.
+    pub failures: Vec<(CommandRef, CommandError)>,
+    /// Time taken by the commands, for statistics.
+    pub timings: Vec<Timing>,
+}
+
+/// An item that had no effect because the group does not serve all of its keys.
+pub struct Unserved {
+    /// Index into the proposal's items.
+    pub item: usize,
+    /// Position in the replies of the error that the client gets if no other group runs the item,
+    /// with the confirmations before it.
+    pub reply: Range<usize>,
+    /// The key, and where it may be.
+    pub not_served: NotServed,
+}
+
+/// Consecutive calls of one command.
+pub struct Timing {
+    pub command: CommandRef,
+    pub calls: u64,
+    /// Total time of the calls.
+    pub nanos: u64,
+    /// One of the requests; `None` for commands in a transaction.
+    pub request: Option<usize>,
+}
+
+impl ProposalOutcome {
+    /// Clears the results, so that the same can be asked of another group.
+    pub fn ask_again(&mut self) {
+        self.answered = 0;
+        self.replies.clear();
+        self.ends.clear();
+        self.failures.clear();
+        self.unserved.clear();
+        self.refused.clear();
+        self.is_discarded = false;
+        self.ran_here = false;
+        self.denied.clear();
+        self.timings.clear();
+    }
+}

@@ -1,0 +1,235 @@
+//! What a proposal asks of its group.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bailiwick_frame::{Args, Protocol, Requests};
+use bailiwick_replication::{GroupId, Level};
+use bailiwick_state_machine::commands::{Answers, CommandRef, Flag, Handler, finds_keys};
+use bailiwick_state_machine::state::PipelineHead;
+
+use super::{Item, Target};
+use crate::trace::SpanContext;
+
+/// Requests of one connection, in pipeline order.
+pub struct ProposalRequest {
+    /// The group or open prefix that it is for.
+    pub target: Target,
+    /// The bytes that `requests` points into.
+    pub buffer: Vec<u8>,
+    /// The requests, including those that are not part of this proposal.
+    pub requests: Requests,
+    pub items: Vec<Item>,
+    /// Index of the first of the items that may be handed back; beyond the items if none may.
+    pub repeatable_from: usize,
+    /// The protocol version of the replies.
+    pub protocol: Protocol,
+    /// True if the outcome is to have the end of each reply.
+    pub wants_ends: bool,
+    /// True if the outcome is to have the time of each command that runs on this node.
+    pub times_each: bool,
+    /// The id of its client, for the slow logs of other nodes; 0 if there is none.
+    pub client: u64,
+    /// The author of these changes, for a client that does not want to be notified of its own
+    /// ([`Author::number`](bailiwick_state_machine::author::Author::number)); 0
+    /// otherwise.
+    pub author: u64,
+    /// The client that caches what its scripts read; 0 if it does not, or if there is none.
+    pub reader: u64,
+    /// The client, if it gets pushes about keys, which have to keep their order with its replies; 0
+    /// otherwise.
+    pub listener: u64,
+    /// True if one of the items involves Lua; must be set by whoever adds such an item.
+    pub runs_script: bool,
+    /// True if its client accepts this node's state, even if others are ahead.
+    pub may_be_stale: bool,
+    /// The copy that is asked before the group.
+    pub near: Option<super::NearRead>,
+    /// True if an item whose keys turn out to belong to several groups runs as a transaction.
+    pub is_atomic: bool,
+    /// True if the writes behind an item that is not served must not run.
+    pub keeps_order: bool,
+    /// The reads before this item are logged, so that all replicas know whether they are served.
+    pub logs_reads_before: usize,
+    /// The answers that this node has given to its scripts, and whether a script may ask for more;
+    /// in that case it is the only item. Requires that the group's log supports such answers
+    /// ([`Level::V6`]).
+    pub given: Option<(Arc<Answers>, bool)>,
+    /// The parent of its spans, if it is traced.
+    pub trace: Option<SpanContext>,
+}
+
+impl Default for ProposalRequest {
+    /// No requests, for the root group.
+    fn default() -> Self {
+        Self {
+            target: Target::Group(GroupId(0)),
+            buffer: Vec::new(),
+            requests: Requests::default(),
+            items: Vec::new(),
+            repeatable_from: usize::MAX,
+            protocol: Protocol::Resp2,
+            wants_ends: false,
+            times_each: false,
+            client: 0,
+            author: 0,
+            reader: 0,
+            listener: 0,
+            runs_script: false,
+            may_be_stale: false,
+            near: None,
+            is_atomic: false,
+            keeps_order: false,
+            logs_reads_before: 0,
+            given: None,
+            trace: None,
+        }
+    }
+}
+
+impl ProposalRequest {
+    /// The group of a request that cannot be for an open prefix.
+    #[must_use]
+    pub fn group(&self) -> GroupId {
+        self.target.group().expect("the request is for a group")
+    }
+
+    /// The arguments of the request at this index.
+    #[must_use]
+    #[inline]
+    pub fn args(&self, request: usize) -> Args<'_> {
+        self.requests.args(request, &self.buffer)
+    }
+
+    /// For prefetching: the databases and likely keys of the reads among these items.
+    pub fn keys_read(&self, items: Range<usize>) -> impl Iterator<Item = (usize, &[u8])> {
+        let items = self.items.iter().take(items.end).skip(items.start);
+        items.filter_map(|item| match item {
+            Item::Command {
+                request,
+                database,
+                command,
+            } if !command.is_write() => Some((
+                *database,
+                self.args(*request).get(command.likely_key_index())?,
+            )),
+            _ => None,
+        })
+    }
+
+    /// Allows the reads behind the last write or script to be handed back.
+    #[inline]
+    pub fn allow_hand_back(&mut self) {
+        let last = self.items.iter().rposition(|item| !item.is_repeatable());
+        self.repeatable_from = last.map_or(0, |at| at + 1);
+    }
+
+    /// Total size of the requests in bytes, including those of transactions.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let queued = self.items.iter().map(|item| match item {
+            Item::Transaction(transaction) => transaction.arguments.bytes_len(),
+            _ => 0,
+        });
+        self.buffer.len() + self.requests.shared_bytes() + queued.sum::<usize>()
+    }
+
+    /// Whether it changes nothing, so that it needs no log entry.
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        !self.items.iter().any(Item::is_write)
+    }
+
+    /// Whether one of the items may use keys that it does not name.
+    #[must_use]
+    pub fn finds_keys(&self) -> bool {
+        self.items.iter().any(|item| match item {
+            Item::Command {
+                request, command, ..
+            } => finds_keys(command, self.args(*request)),
+            Item::Transaction(transaction) => transaction.finds_keys(),
+            Item::Expire(_) => false,
+        })
+    }
+
+    /// What precedes the items in the log if all are logged; `None` if they need nothing.
+    #[inline]
+    pub(crate) fn pipeline_head(&self) -> Option<PipelineHead> {
+        let is_needed = self.keeps_order
+            && match &self.items[..] {
+                [Item::Transaction(transaction)] => self.is_atomic && transaction.finds_keys(),
+                items => items.len() > 1,
+            };
+        is_needed.then_some(PipelineHead {
+            requests: self.items.len() as u32,
+            hides_reads: false,
+            is_atomic: self.is_atomic,
+        })
+    }
+
+    /// The first level that knows all of its commands.
+    pub fn level(&self) -> Level {
+        let levels = self.items.iter().filter_map(|item| match item {
+            Item::Command { command, .. } => Some(command.since()),
+            Item::Transaction(it) => it.commands().map(|(command, ..)| command.since()).max(),
+            Item::Expire(_) => None,
+        });
+        levels.max().unwrap_or(Level::V5)
+    }
+
+    /// Determines whether one of the items involves Lua.
+    pub fn note_scripts(&mut self) {
+        self.runs_script = self.items.iter().any(|item| match item {
+            Item::Command { command, .. } => command.runs_script(),
+            Item::Transaction(transaction) => transaction.runs_script(),
+            Item::Expire(_) => false,
+        });
+    }
+
+    /// Whether it consists only of single commands that read.
+    #[must_use]
+    pub fn only_reads(&self) -> bool {
+        let reads = |item: &Item| match item {
+            Item::Command { command, .. } => matches!(command.handler, Handler::Read(_)),
+            Item::Transaction(_) | Item::Expire(_) => false,
+        };
+        !self.items.is_empty() && self.items.iter().all(reads)
+    }
+
+    /// Whether its client can be told to try again, as long as it is not logged. Internal requests
+    /// of nodes wait instead.
+    #[must_use]
+    pub fn may_be_turned_away(&self) -> bool {
+        let is_clients = |item: &Item| match item {
+            Item::Command { command, .. } => !command.has(Flag::Internal),
+            Item::Transaction(_) => true,
+            Item::Expire(_) => false,
+        };
+        !self.items.is_empty() && self.items.iter().all(is_clients)
+    }
+
+    /// The first key named by the items.
+    #[must_use]
+    pub fn first_key(&self) -> Option<&[u8]> {
+        let key_of = |command: &CommandRef, args: Args<'_>| command.keys.indexes(args).next();
+        self.items.iter().find_map(|item| match item {
+            Item::Command {
+                request, command, ..
+            } => {
+                let args = self.args(*request);
+                key_of(command, args).and_then(|at| args.get(at))
+            }
+            Item::Transaction(transaction) => transaction
+                .commands()
+                .find_map(|(command, _, args)| key_of(&command, args).and_then(|at| args.get(at))),
+            Item::Expire(_) => None,
+        })
+    }
+
+    /// Replaces all requests with a copy of this one.
+    pub fn set_request(&mut self, args: Args<'_>) {
+        self.buffer.clear();
+        self.requests.clear();
+        self.requests.push(&mut self.buffer, args.iter());
+    }
+}

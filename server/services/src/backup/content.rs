@@ -1,0 +1,125 @@
+//! The content of the snapshots in a backup.
+
+use std::sync::Arc;
+
+use bailiwick_backup::Error;
+use bailiwick_backup::moment::Moment;
+use bailiwick_backup::writer::SnapshotSource;
+use bailiwick_cluster::open_replicas::OpenCopies;
+use bailiwick_group::group::{Group, Rests, WholeContent};
+use bailiwick_replication::CausalClock;
+use bailiwick_state_machine::state::{ContentWriter, FrozenState};
+
+/// Segments of tables that are encoded in one step.
+const STEP_SEGMENTS: usize = 8;
+
+/// The state of a group.
+pub(super) struct SnapshotContent {
+    position: (u64, u32),
+    pub(super) moment: Moment,
+    blocks: ContentBlocks,
+}
+
+enum ContentBlocks {
+    Memory(ContentWriter),
+    File(WholeContent, Vec<u8>, Arc<Group>, Rests),
+}
+
+impl SnapshotContent {
+    /// Shares the live tables, and so keeps the values that are overwritten until they are read.
+    pub(super) fn frozen(group: &Group) -> Result<Self, Error> {
+        let state = group.state();
+        if group.lacks_keys() || state.keyspace.databases() == 0 {
+            return Err(refused("this node is behind its group"));
+        }
+        let frozen = FrozenState::of(&state);
+        Ok(Self {
+            position: (frozen.applied.0, frozen.content_version()),
+            moment: Moment(CausalClock::of_process().moment_at(group.time_ms(&state))),
+            blocks: ContentBlocks::Memory(frozen.into_writer()),
+        })
+    }
+
+    /// Takes a checkpoint, which costs no memory however slowly it is read. `None` if that fails.
+    pub(super) fn checkpoint(group: &Arc<Group>) -> Option<Self> {
+        let (checkpoints, applied) = (
+            group.has_files().then(|| group.checkpoints())?,
+            group.last_applied(),
+        );
+        checkpoints
+            .wait_in_background(checkpoints.request().0)
+            .ok()?;
+        let reader = group.newest_content().ok()??;
+        let header = reader.header;
+        let rests = Rests::begin(group.totals().accesses());
+        (header.index.0 >= applied).then(|| Self {
+            position: (header.index.0, header.content_version),
+            moment: Moment(CausalClock::of_process().moment_at(group.time_ms(&group.state()))),
+            blocks: ContentBlocks::File(reader, Vec::new(), group.clone(), rests),
+        })
+    }
+}
+
+impl SnapshotSource for SnapshotContent {
+    fn position(&self) -> (u64, u32) {
+        self.position
+    }
+
+    fn read(&mut self, out: &mut Vec<u8>) -> Result<Option<Moment>, Error> {
+        let has_more = match &mut self.blocks {
+            ContentBlocks::Memory(writer) => (writer
+                .step(STEP_SEGMENTS, |block| std::io::Write::write_all(out, block)))
+            .map_err(refused)?,
+            ContentBlocks::File(reader, block, group, rests) => {
+                rests.rest(group.totals().accesses());
+                let has_block = reader.next_piece(block).map_err(refused)?;
+                out.extend_from_slice(if has_block { block } else { &[] });
+                has_block
+            }
+        };
+        Ok((!has_more).then_some(self.moment))
+    }
+}
+
+/// A node's copies of an open prefix, each as it is at its turn. The entries since the start make them
+/// of one moment.
+pub(super) struct OpenContent {
+    copies: OpenCopies,
+    index: u64,
+    cursor: usize,
+}
+
+impl OpenContent {
+    pub(super) fn begin(copies: OpenCopies) -> Result<Self, Error> {
+        let (index, cursor) = (position_of(&copies)?.0, 0);
+        Ok(Self {
+            copies,
+            index,
+            cursor,
+        })
+    }
+}
+
+impl SnapshotSource for OpenContent {
+    fn position(&self) -> (u64, u32) {
+        (self.index, 1)
+    }
+
+    fn read(&mut self, out: &mut Vec<u8>) -> Result<Option<Moment>, Error> {
+        let Some(cursor) = self.copies.snapshot(self.cursor, out) else {
+            return Ok(Some(Moment(position_of(&self.copies)?.1)));
+        };
+        self.cursor = cursor;
+        Ok(None)
+    }
+}
+
+/// The last entry and the time, unless the copies are of no use for a backup.
+pub(super) fn position_of(copies: &OpenCopies) -> Result<(u64, i64), Error> {
+    let position = copies.position().filter(|_| !copies.lacks_keys());
+    position.ok_or_else(|| refused("this node does not have all its copies of the open prefix yet"))
+}
+
+pub(super) fn refused(why: impl ToString) -> Error {
+    Error::Refused(why.to_string())
+}

@@ -1,0 +1,123 @@
+//! The continuous backup of a node: the setting `backup-to`.
+//!
+//! One thread (`supervisor`) follows the settings, and decides by the reports of the other members
+//! (`peers`) which streams this node uploads. Each of these has a thread of its own (`uploader`).
+//!
+//! *Invariant: no thread that clients or groups need ever waits for a target.*
+
+mod identity;
+mod peers;
+mod supervisor;
+mod uploader;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwapOption;
+use bailiwick_backup::layout::StreamId;
+use bailiwick_cluster::NodeCore;
+use bailiwick_runtime::threads;
+use bailiwick_settings::config::BackupSettings;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::capture::Captures;
+use crate::acl::Users;
+use supervisor::BackupSupervisor;
+
+/// Time that a shutdown leaves for the last entries to reach the target.
+const LAST_UPLOAD: Duration = Duration::from_secs(3);
+
+/// The backups of a node.
+#[derive(Default)]
+pub struct Backups {
+    pub captures: Captures,
+    report: ArcSwapOption<BackupReport>,
+    is_closed: AtomicBool,
+    thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+/// The state of a node's continuous backup. Other nodes read it, so fields may only be added.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupReport {
+    pub targets: String,
+    /// The age from which a stream is late.
+    pub late_after_ms: u64,
+    pub written_bytes: u64,
+    /// Identifies the node's data directory in the heads that it writes.
+    pub(crate) directory: Option<u64>,
+    pub streams: Vec<StreamReport>,
+}
+
+/// A stream that the node has, whichever member uploads it.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct StreamReport {
+    pub(crate) id: StreamId,
+    pub title: String,
+    pub is_uploader: bool,
+    /// False until there is a moment to go back to.
+    pub is_restorable: bool,
+    /// The age of the last such moment; before the first, the time since the backup began.
+    pub age_ms: u64,
+    /// What keeps this node from uploading it.
+    pub error: Option<String>,
+    /// Describes the two histories that the target has of it.
+    pub fork: Option<String>,
+}
+
+impl Backups {
+    /// Follows the settings from now on.
+    pub fn start(
+        self: &Arc<Self>,
+        core: Arc<NodeCore>,
+        users: Arc<Users>,
+        settings: impl Fn() -> BackupSettings + Send + 'static,
+    ) {
+        let this = self.clone();
+        let run = move || {
+            let mut supervisor = BackupSupervisor::new(core, users);
+            while !this.is_closed.load(Ordering::Acquire) {
+                this.captures.expire();
+                let report = supervisor.look(&settings());
+                let pause = if report.is_some() {
+                    supervisor::LOOK
+                } else {
+                    10 * supervisor::LOOK
+                };
+                this.report.store(report.map(Arc::new));
+                std::thread::park_timeout(pause);
+            }
+            supervisor.finish();
+        };
+        *self.thread.lock() = Some(threads::spawn_early("backup", run));
+    }
+
+    /// Has the settings looked at now.
+    pub fn wake(&self) {
+        self.thread
+            .lock()
+            .iter()
+            .for_each(|it| it.thread().unpark());
+    }
+
+    /// `None` without `backup-to`.
+    pub fn report(&self) -> Option<Arc<BackupReport>> {
+        self.report.load_full()
+    }
+
+    /// Uploads the last entries, if the target is quick enough.
+    pub fn close(&self) {
+        self.is_closed.store(true, Ordering::Release);
+        self.wake();
+        let (thread, until) = (self.thread.lock().take(), Instant::now() + LAST_UPLOAD);
+        while thread.as_ref().is_some_and(|it| !it.is_finished()) {
+            if Instant::now() >= until {
+                return tracing::warn!("the last writes are not in the backup yet");
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+}

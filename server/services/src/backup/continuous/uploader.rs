@@ -1,0 +1,313 @@
+//! [`Uploader`]: the thread that brings one stream to its target.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use bailiwick_backup::layout::StreamId;
+use bailiwick_backup::moment::Moment;
+use bailiwick_backup::target::{Location, Target, choose};
+use bailiwick_backup::upload::{Permit, Upload};
+use bailiwick_backup::{Error, Repository};
+use bailiwick_cluster::NodeCore;
+use bailiwick_runtime::threads;
+use bailiwick_settings::config::BackupSettings;
+use parking_lot::Mutex;
+
+use super::identity::UploaderIdentity;
+use crate::acl::Users;
+use crate::backup::content::refused;
+use crate::backup::key_file::read_key;
+use crate::backup::streams::{LocalStream, TappedStream};
+
+/// Interval for looking whether the thread is still wanted.
+const LOOK: Duration = Duration::from_millis(100);
+/// Pause after a failure.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// A step that takes longer counts as an error, so that another member tries.
+const STALLED_AFTER: Duration = Duration::from_secs(15);
+/// Space that a target on the node's own disk leaves to the log, beside room for two checkpoints.
+const SPARED_BYTES: u64 = 64 << 20;
+
+/// What the uploaders of a node share.
+pub(super) struct UploadSetup {
+    core: Arc<NodeCore>,
+    users: Arc<Users>,
+    pub(super) identity: Arc<UploaderIdentity>,
+    targets: Vec<Target>,
+    repositories: Vec<Result<Repository, Error>>,
+    pub(super) settings: Mutex<BackupSettings>,
+}
+
+/// How an upload goes.
+#[derive(Clone, Default)]
+pub(super) struct UploadOutcome {
+    /// The last safe moment, and when that was.
+    pub(super) moment: Option<Moment>,
+    pub(super) safe: Option<Instant>,
+    /// True if the target is known to have nothing that could be restored.
+    pub(super) is_starting_over: bool,
+    pub(super) error: Option<String>,
+    /// True if a process outside this cluster uploads the stream.
+    pub(super) has_rival: bool,
+    pub(super) fork: Option<String>,
+    /// The start of the step that is under way.
+    busy_since: Option<Instant>,
+}
+
+#[derive(Default)]
+struct UploaderFlags {
+    outcome: Mutex<UploadOutcome>,
+    /// Another member is to go on, once the snapshot under way is written.
+    is_relieved: AtomicBool,
+    /// The thread ends after one more round.
+    is_finishing: AtomicBool,
+    is_dropped: AtomicBool,
+}
+
+/// The thread ends soon after this is dropped.
+pub(super) struct Uploader {
+    flags: Arc<UploaderFlags>,
+    thread: JoinHandle<()>,
+}
+
+struct UploadLoop {
+    setup: Arc<UploadSetup>,
+    flags: Arc<UploaderFlags>,
+    id: StreamId,
+    stream: LocalStream,
+    source: TappedStream,
+    /// With the number of its target.
+    upload: Option<(usize, Upload)>,
+}
+
+impl UploadSetup {
+    pub(super) fn new(
+        core: &Arc<NodeCore>,
+        users: &Arc<Users>,
+        settings: &BackupSettings,
+    ) -> Result<Self, Error> {
+        let key = read_key(&settings.key_file)?;
+        Ok(Self {
+            core: core.clone(),
+            users: users.clone(),
+            identity: Arc::new(UploaderIdentity::new(core)),
+            targets: settings.targets.clone(),
+            repositories: settings
+                .targets
+                .iter()
+                .map(|it| Repository::open(it, key.clone()))
+                .collect(),
+            settings: Mutex::new(settings.clone()),
+        })
+    }
+
+    pub(super) fn repositories(&self) -> impl Iterator<Item = &Repository> {
+        self.repositories.iter().flatten()
+    }
+
+    /// A directory on the disk of the log must not take the room that writes need.
+    fn check_room(&self, target: usize) -> Result<(), Error> {
+        let group = self.core.group().filter(|it| it.has_files());
+        let (Location::Directory(path), Some(group)) = (&self.targets[target].location, group)
+        else {
+            return Ok(());
+        };
+        let device = |path: &Path| {
+            std::path::absolute(path)
+                .ok()?
+                .ancestors()
+                .find_map(|it| Some(it.metadata().ok()?.dev()))
+        };
+        let needed = SPARED_BYTES + 2 * self.core.group_replicas.memory().used_bytes();
+        if group.spare_disk_bytes().is_some_and(|it| it < needed)
+            && device(path) == device(group.data().path())
+        {
+            return Err(refused(format_args!(
+                "{} is on the disk of the data directory, whose remaining space the node needs; back up to another disk",
+                path.display()
+            )));
+        }
+        Ok(())
+    }
+}
+
+impl Uploader {
+    pub(super) fn start(
+        setup: Arc<UploadSetup>,
+        id: StreamId,
+        stream: LocalStream,
+    ) -> std::io::Result<Self> {
+        let own = Arc::<UploaderFlags>::default();
+        let flags = own.clone();
+        let run = move || {
+            let (source, upload) = (stream.tapped(&setup.core), None);
+            UploadLoop {
+                setup,
+                flags,
+                id,
+                stream,
+                source,
+                upload,
+            }
+            .run();
+        };
+        Ok(Self {
+            flags: own,
+            thread: threads::spawn("backup-upload", run)?,
+        })
+    }
+
+    pub(super) fn set_due(&self, is_due: bool) {
+        self.flags.is_relieved.store(!is_due, Ordering::Relaxed);
+    }
+
+    pub(super) fn finish(&self) {
+        self.flags.is_finishing.store(true, Ordering::Release);
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.thread.is_finished()
+    }
+
+    pub(super) fn outcome(&self) -> UploadOutcome {
+        let mut outcome = self.flags.outcome.lock().clone();
+        if outcome
+            .busy_since
+            .is_some_and(|it| it.elapsed() > STALLED_AFTER)
+        {
+            outcome
+                .error
+                .get_or_insert_with(|| "the target or the group does not answer".to_owned());
+        }
+        outcome
+    }
+}
+
+impl Drop for Uploader {
+    fn drop(&mut self) {
+        self.flags.is_dropped.store(true, Ordering::Relaxed);
+    }
+}
+
+impl UploadLoop {
+    fn run(mut self) {
+        let mut last = None;
+        while !self.has_ended() {
+            let (began, is_last) = (
+                Instant::now(),
+                self.flags.is_finishing.load(Ordering::Acquire),
+            );
+            self.flags.outcome.lock().busy_since = Some(began);
+            let outcome = self.advance(is_last);
+            self.publish(outcome.as_ref().err());
+            // A shutdown waits for a first snapshot, without which the log is of no use.
+            let awaits_snapshot = outcome.is_ok() && self.flags.outcome.lock().is_starting_over;
+            if is_last && !awaits_snapshot {
+                return;
+            }
+            let interval = self.setup.settings.lock().interval;
+            match outcome {
+                Err(_) => self.pause(Instant::now() + RETRY_AFTER, false),
+                Ok(_) if awaits_snapshot => self.pause(began + interval.min(3 * LOOK), true),
+                // Each round wakes an idle group, and costs a request.
+                Ok(index) if last.replace(index) == Some(index) => {
+                    self.pause(began + 2 * interval, true)
+                }
+                Ok(_) => self.pause(began + interval, true),
+            }
+        }
+    }
+
+    fn has_ended(&self) -> bool {
+        let is_busy = self
+            .upload
+            .as_ref()
+            .is_some_and(|it| it.1.is_taking_snapshot());
+        self.flags.is_dropped.load(Ordering::Relaxed)
+            || self.flags.is_relieved.load(Ordering::Relaxed) && !is_busy
+            || matches!(&self.stream, LocalStream::Open(it) if it.position().is_none())
+    }
+
+    fn advance(&mut self, is_last: bool) -> Result<u64, Error> {
+        let setup = self.setup.clone();
+        let target = choose(&setup.targets, &self.stream.confinement(&setup.core))?;
+        let mut upload = match self.upload.take().filter(|it| it.0 == target) {
+            Some((_, upload)) => upload,
+            None => Upload::new(
+                setup.repositories[target].clone()?,
+                self.id,
+                self.permit(target),
+                setup.identity.clone(),
+            ),
+        };
+        let users = (self.id == StreamId::ROOT).then(|| setup.users.definitions());
+        upload.set_schedule(setup.settings.lock().interval, is_last);
+        let keep = setup.settings.lock().keep;
+        self.upload
+            .insert((target, upload))
+            .1
+            .advance(&mut self.source, users.as_ref(), keep)
+    }
+
+    /// Entries are read before this is asked, and a rule binds a group before its keys are in the log.
+    fn permit(&self, target: usize) -> Permit {
+        let (setup, stream, flags) = (self.setup.clone(), self.stream.clone(), self.flags.clone());
+        Arc::new(move || {
+            flags
+                .outcome
+                .lock()
+                .busy_since
+                .iter_mut()
+                .for_each(|it| *it = Instant::now());
+            if flags.is_dropped.load(Ordering::Relaxed)
+                || choose(&setup.targets, &stream.confinement(&setup.core))? != target
+            {
+                return Err(refused("the backup moves to another target"));
+            }
+            setup.check_room(target)
+        })
+    }
+
+    fn publish(&self, error: Option<&Error>) {
+        let upload = self.upload.as_ref().map(|it| &it.1);
+        let moment = upload.and_then(Upload::safe);
+        let now = Moment(match &self.stream {
+            LocalStream::Group(group) => group.now_ms(),
+            LocalStream::Open(copies) => copies.position().map_or(i64::MAX, |it| it.1),
+        });
+        *self.flags.outcome.lock() = UploadOutcome {
+            moment,
+            safe: moment.and_then(|it| Instant::now().checked_sub(now.since(it))),
+            is_starting_over: moment.is_none() && error.is_none(),
+            error: error.map(Error::to_string),
+            has_rival: upload.is_some_and(Upload::has_rival),
+            fork: upload.and_then(Upload::fork).map(ToString::to_string),
+            busy_since: None,
+        };
+    }
+
+    /// Waits for the next round. With `uploads`, entries that fill an object do not.
+    fn pause(&mut self, until: Instant, mut uploads: bool) {
+        while Instant::now() < until && !self.has_ended() {
+            let look = until.min(Instant::now() + LOOK);
+            match &mut self.upload {
+                Some((_, upload)) if uploads => {
+                    if self.source.tap.wait(look) {
+                        self.flags.outcome.lock().busy_since = Some(Instant::now());
+                        // The next round meets a failure again, and reports it.
+                        uploads = upload.put_entries(&mut self.source) == Ok(true);
+                        self.flags.outcome.lock().busy_since = None;
+                    }
+                }
+                _ => thread::sleep(look.saturating_duration_since(Instant::now())),
+            }
+            if self.flags.is_finishing.load(Ordering::Acquire) {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! The keys of this node's groups at one instant, and their encoding as an RDB file.
+//!
+//! Like a checkpoint, a snapshot shares its segments with the live tables, so commands go on while
+//! it is written.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bailiwick_authority::authority::Place;
+use bailiwick_cluster::NodeCore;
+use bailiwick_cluster::routing::internal_request;
+use bailiwick_group::group::Group;
+use bailiwick_keyspace::rdb::file::put;
+use bailiwick_keyspace::rdb::portable::Recipient;
+use bailiwick_keyspace::rdb::{self, Crc, ListpackForm};
+use bailiwick_keyspace::{Frozen, SharedSegment, SlotRange};
+use bailiwick_replication::Level;
+use bailiwick_settings::clock;
+use bailiwick_state_machine::commands::{CommandError, dump_libraries};
+use bailiwick_state_machine::state::State;
+
+/// The auxiliary field that only files of this program have.
+pub(super) const WRITER_FIELD: &str = "bailiwick-ver";
+
+/// How long, and how often, a snapshot is tried while scripts or moves prevent it.
+const PATIENCE: Duration = Duration::from_secs(10);
+const RETRY: Duration = Duration::from_millis(5);
+
+const BEHIND: CommandError =
+    CommandError::text("TRYAGAIN No snapshot can be taken while this node is behind its group");
+
+/// Returns the groups that this node is a member of, by number.
+#[must_use]
+pub fn own_groups(core: &NodeCore) -> Vec<Arc<Group>> {
+    let mut groups: Vec<_> = core.group_replicas.all().values().cloned().collect();
+    groups.retain(|group| group.standing().takes_part());
+    groups.sort_by_key(|group| group.id());
+    groups
+}
+
+/// Blocks until this node has applied everything that any node has acknowledged in these groups.
+///
+/// # Errors
+/// A group has no leader.
+pub fn catch_up(core: &NodeCore, groups: &[Arc<Group>]) -> Result<(), CommandError> {
+    let read: &[&[u8]] = match core.host().is_some_and(|it| it.lowest_level() >= Level::V6) {
+        // No move or lock holds it up.
+        true => &[b"_COPIES"],
+        // A node alone answers reads within an entry, where that one is refused.
+        false => &[b"FUNCTION", b"DUMP"],
+    };
+    groups.iter().try_for_each(|group| {
+        internal_request::run(core, group.id(), read)
+            .map_err(|failure| CommandError::composed(failure.to_string()))?;
+        // Otherwise another member has answered.
+        group.standing().serves().then_some(()).ok_or(BEHIND)
+    })
+}
+
+/// Calls `look` while none of the groups can change. Blocks.
+///
+/// # Errors
+/// A script or the end of a move takes too long.
+pub fn at_one_instant<R>(
+    groups: &[Arc<Group>],
+    look: impl FnOnce(&[&State]) -> R,
+) -> Result<R, CommandError> {
+    let started = Instant::now();
+    while started.elapsed() < PATIENCE {
+        // Waiting for a script in one group would hold up the writers of the others.
+        let guards = groups.iter().map(|group| match groups.len() {
+            1 => Some(group.state()),
+            _ => group.state_unless_held(),
+        });
+        if let Some(guards) = guards.collect::<Option<Vec<_>>>() {
+            let states: Vec<&State> = guards.iter().map(|guard| &**guard).collect();
+            if groups.iter().any(|group| group.lacks_keys()) {
+                return Err(BEHIND);
+            }
+            if !overlap(&states) {
+                return Ok(look(&states));
+            }
+        }
+        std::thread::sleep(RETRY);
+    }
+    Err(CommandError::text(
+        "TRYAGAIN No snapshot can be taken while a script runs or a prefix is changing hands",
+    ))
+}
+
+/// Whether two groups have the same keys, as they do at the end of a move. Redis refuses a file
+/// that has a key twice.
+fn overlap(states: &[&State]) -> bool {
+    let mut owned = states.iter().flat_map(|state| state.authority.unsettled());
+    owned.any(|(prefix, _)| {
+        let holds = |state: &&&State| match SlotRange::parse(prefix) {
+            Some(_) => (state.authority.domain(prefix)).is_some_and(|it| it.owned.is_some()),
+            None => !matches!(state.authority.place_of_prefix(prefix), Place::Gone { .. }),
+        };
+        states.iter().filter(holds).count() > 1
+    })
+}
+
+/// The keys and functions of some groups.
+#[derive(Clone)]
+pub struct Snapshot {
+    /// Libraries of functions, encoded as in an RDB file.
+    functions: Vec<u8>,
+    tables: Vec<(usize, Frozen)>,
+    /// Seconds since 1970.
+    taken_s: i64,
+    /// Version of the file if there are hash fields that expire.
+    field_version: u16,
+    /// `None` if the tails of streams are left out.
+    form: Option<ListpackForm>,
+}
+
+impl Snapshot {
+    /// Takes a snapshot. All groups have the same functions, so those of the first are taken.
+    #[must_use]
+    pub fn of(states: &[&State], field_version: u16) -> Self {
+        let dump = states.first().map(|state| dump_libraries(&state.scripts));
+        let dump = dump.unwrap_or_default();
+        let functions = rdb::without_footer(&dump).unwrap_or_default().to_vec();
+        let tables = states
+            .iter()
+            .flat_map(|state| state.keyspace.freeze().visible);
+        let mut tables: Vec<_> = tables.collect();
+        // One database after the other, as readers expect it.
+        tables.sort_by_key(|(database, _)| *database);
+        let form = states
+            .first()
+            .map(|state| ListpackForm::of(&state.keyspace.thresholds));
+        Self {
+            functions,
+            form: Some(form.unwrap_or_default()),
+            tables,
+            field_version,
+            taken_s: clock::now_ms() / 1000,
+        }
+    }
+
+    /// Leaves out the keys, the functions, or both.
+    #[must_use]
+    pub fn without(mut self, keys: bool, functions: bool) -> Self {
+        if keys {
+            self.tables.clear();
+        }
+        if functions {
+            self.functions.clear();
+        }
+        self
+    }
+
+    /// Leaves out each [`rdb::StreamTail`], for a reader that gets them as commands.
+    pub fn omit_stream_tails(&mut self) {
+        self.form = None;
+    }
+
+    /// Returns the segments with their databases.
+    pub fn segments(&self) -> impl Iterator<Item = (usize, SharedSegment)> {
+        self.tables.iter().flat_map(|(database, table)| {
+            table
+                .clone()
+                .into_segments()
+                .map(|segment| (*database, segment))
+        })
+    }
+
+    /// Writes the whole file to `sink`, piece by piece, and frees what was written.
+    ///
+    /// # Errors
+    /// Those of `sink`.
+    pub fn write(self, sink: &mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+        let (mut crc, mut out) = (Crc::default(), Vec::new());
+        let mut flush = |out: &mut Vec<u8>| {
+            crc.update(out);
+            let written = sink(out);
+            out.clear();
+            written
+        };
+        let expires = self.tables.iter().any(|(_, it)| it.has_expiring_fields());
+        let version = if expires {
+            self.field_version
+        } else {
+            rdb::WRITE_VERSION
+        };
+        let recipient = Recipient {
+            version,
+            form: self.form,
+        };
+        put::head_of(version, &mut out);
+        put::aux("redis-ver", "7.0.15", &mut out);
+        put::aux("redis-bits", "64", &mut out);
+        put::aux("ctime", &self.taken_s.to_string(), &mut out);
+        put::aux(WRITER_FIELD, env!("CARGO_PKG_VERSION"), &mut out);
+        out.extend_from_slice(&self.functions);
+        let mut selected = None;
+        for (database, table) in self
+            .tables
+            .into_iter()
+            .filter(|(_, table)| !table.is_empty())
+        {
+            if selected.replace(database) != Some(database) {
+                put::select(database as u64, &mut out);
+            }
+            for segment in table.into_segments() {
+                segment.prefetch_all();
+                for entry in segment.iter() {
+                    entry.load().map_err(io::Error::other)?;
+                    let mut written = Ok(());
+                    // Expired keys and fields are included: the reader decides.
+                    put::entry_in_pieces(recipient, &entry, &mut out, &mut |out| match written {
+                        Ok(()) => written = flush(out),
+                        Err(_) => out.clear(),
+                    });
+                    written?;
+                }
+            }
+        }
+        flush(&mut out)?;
+        put::end(crc, &mut out);
+        sink(&out)
+    }
+}

@@ -1,0 +1,258 @@
+//! The streams of a backup on this node: its groups, and its copies of open prefixes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bailiwick_authority::policy::Within;
+use bailiwick_backup::Error;
+use bailiwick_backup::layout::{Head, StreamId, database_id};
+use bailiwick_backup::moment::Moment;
+use bailiwick_backup::upload::{SnapshotJob, StreamSource};
+use bailiwick_cluster::NodeCore;
+use bailiwick_cluster::open_replicas::OpenCopies;
+use bailiwick_group::group::{Group, ROOT_GROUP};
+use bailiwick_keyspace::slot_range::quoted;
+use bailiwick_replication::log_tap::{EntryRun, LogTap, RUN_BYTES, entries_in};
+use bailiwick_replication::{CausalClock, Level};
+use bailiwick_settings::clock;
+use bailiwick_state_machine::state::decode_head;
+
+use super::content::{OpenContent, SnapshotContent, position_of, refused};
+use super::snapshot::{catch_up, own_groups};
+
+/// A stream that this node has.
+#[derive(Clone)]
+pub(super) enum LocalStream {
+    Group(Arc<Group>),
+    Open(OpenCopies),
+}
+
+/// A stream with a tap.
+pub(super) struct TappedStream {
+    core: Arc<NodeCore>,
+    stream: LocalStream,
+    pub(super) tap: Arc<LogTap>,
+    /// The entries that were read last. They stay until they are in the target.
+    held: EntryRun,
+}
+
+/// This node's number; 0 if it runs alone.
+pub(super) fn own_number(core: &NodeCore) -> u64 {
+    core.host().map_or(0, |host| host.me().node.0)
+}
+
+/// Returns the moment to which a restore has to go in order to undo what this node does next.
+pub fn undo_moment(core: &NodeCore) -> Moment {
+    let time_ms = own_groups(core).iter().map(|it| it.now_ms()).max();
+    Moment(CausalClock::of_process().divide(time_ms.unwrap_or_else(clock::now_ms)))
+}
+
+/// The numbers and names of all groups.
+pub(super) fn all_groups(core: &NodeCore) -> BTreeMap<u32, String> {
+    let mut groups = BTreeMap::from([(ROOT_GROUP.0, core.root_name().to_owned())]);
+    if let Some(cluster_node) = core.cluster_node() {
+        let view = cluster_node.directory.view();
+        groups.extend(view.groups().map(|it| (it.id.0, core.group_name(it.id))));
+    }
+    groups
+}
+
+/// What tells this database from others.
+pub(super) fn database_of(core: &NodeCore) -> Result<u64, Error> {
+    let seed = match core.cluster_node() {
+        Some(it) => it.directory.view().group(ROOT_GROUP).map(|it| it.hash_seed),
+        None => core.group().map(|it| it.state().keyspace.seed()),
+    };
+    let seed = seed.filter(|it| *it != 0);
+    seed.map(database_id)
+        .ok_or_else(|| refused("this node has not heard from the root group yet"))
+}
+
+/// Older builds give their entries no moments by which groups could be cut together.
+pub(super) fn check_level(core: &NodeCore) -> Result<(), Error> {
+    match core.upgrade.level.get() >= Level::V7 || all_groups(core).len() == 1 {
+        true => Ok(()),
+        false => Err(refused(
+            "several groups have no common moment until the upgrade is finished; see CLUSTER UPGRADE",
+        )),
+    }
+}
+
+impl LocalStream {
+    pub(super) fn all(core: &NodeCore) -> BTreeMap<StreamId, Self> {
+        let groups = own_groups(core).into_iter();
+        let groups = groups.map(|it| (StreamId::Group(it.id().0), Self::Group(it)));
+        let open = core.open_prefixes.own_copies().into_iter();
+        let open = open.map(|it| {
+            (
+                StreamId::open(&it.prefix, it.instance, own_number(core)),
+                Self::Open(it),
+            )
+        });
+        groups.chain(open).collect()
+    }
+
+    pub(super) fn title(&self, core: &NodeCore) -> String {
+        match self {
+            Self::Group(group) => format!("group {}", core.group_name(group.id())),
+            Self::Open(it) => format!(
+                "open prefix {} on node {}",
+                quoted(&it.prefix),
+                own_number(core)
+            ),
+        }
+    }
+
+    /// The regions of each rule `WITHIN` whose keys it has, or may have in its log.
+    pub(super) fn confinement(&self, core: &NodeCore) -> Vec<Vec<String>> {
+        let state = match self {
+            Self::Group(group) => group.state(),
+            Self::Open(it) => {
+                return Vec::from_iter(core.policies().within(&it.prefix).map(|it| it.1.to_vec()));
+            }
+        };
+        let (authority, policies) = (&state.authority, state.authority.policies());
+        let held = Within::all(policies).filter(|it| authority.has_keys_under(it.prefix));
+        let left = authority
+            .residues()
+            .filter_map(|it| Within::of(policies, it.0));
+        held.chain(left).map(|it| it.regions.to_vec()).collect()
+    }
+
+    pub(super) fn tapped(&self, core: &Arc<NodeCore>) -> TappedStream {
+        TappedStream {
+            core: core.clone(),
+            stream: self.clone(),
+            tap: match self {
+                Self::Group(group) => group.tap(),
+                Self::Open(copies) => copies.tap(),
+            },
+            held: EntryRun::default(),
+        }
+    }
+}
+
+impl TappedStream {
+    fn seal_group(&self, group: &Arc<Group>, at_least: Moment) -> Result<Head, Error> {
+        let (core, clock) = (&*self.core, CausalClock::of_process());
+        check_level(core)?;
+        let (groups, now_ms) = (all_groups(core), group.now_ms());
+        let lead_ms = (now_ms - clock::now_ms())
+            .abs()
+            .max(clock.latest_ms().max(at_least.0) - now_ms);
+        if lead_ms > CausalClock::MAX_LEAD_MS
+            && (groups.len() > 1 || at_least.0 - now_ms == lead_ms)
+        {
+            return Err(refused(
+                "clocks differ by more than a minute, so the groups have no common moment; check the time services",
+            ));
+        }
+        let sealed = Moment(now_ms.max(clock.moment_at(now_ms) - 1)).max(at_least);
+        // The leader hears of this with the read. So all that follows from a later entry is after the seal.
+        clock.raise(sealed.0 + 1);
+        catch_up(core, std::slice::from_ref(group)).map_err(refused)?;
+        let (state, tuning) = (group.state(), group.tuning());
+        if state.keyspace.databases() == 0 {
+            return Err(refused("the group has no entry yet"));
+        }
+        Ok(Head {
+            database: database_id(state.keyspace.seed()),
+            index: state.applied.0,
+            time_ms: state.time_ms,
+            sealed,
+            skipped: tuning
+                .skipped_entries
+                .iter()
+                .map(|it| (it.index.0, it.seed))
+                .collect(),
+            groups: if group.id() == ROOT_GROUP {
+                groups
+            } else {
+                BTreeMap::new()
+            },
+            ..Head::default()
+        })
+    }
+}
+
+impl StreamSource for TappedStream {
+    fn seal(&mut self, at_least: Moment) -> Result<Head, Error> {
+        let head = match &self.stream {
+            LocalStream::Group(group) => self.seal_group(group, at_least)?,
+            LocalStream::Open(copies) => {
+                let ((index, time_ms), database) = (position_of(copies)?, database_of(&self.core)?);
+                let sealed = Moment(time_ms - 1).max(at_least);
+                Head {
+                    database,
+                    index,
+                    time_ms,
+                    sealed,
+                    ..Head::default()
+                }
+            }
+        };
+        Ok(Head {
+            title: self.stream.title(&self.core),
+            ..head
+        })
+    }
+
+    fn read(&mut self, index: u64) -> Option<&EntryRun> {
+        if !self.held.indexes().contains(&index) && index >= self.tap.first() {
+            self.tap.take(&mut self.held);
+            let has_more =
+                matches!(&self.stream, LocalStream::Group(it) if it.last_applied() >= index);
+            if self.held.indexes().end <= index && !has_more {
+                return Some(&self.held);
+            }
+        }
+        if !self.held.indexes().contains(&index) {
+            let LocalStream::Group(group) = &self.stream else {
+                return None;
+            };
+            match group.read_applied(index, RUN_BYTES) {
+                Some(run) => self.held = run,
+                // It was applied just after the tap was emptied.
+                None if self.tap.first() == index => self.tap.take(&mut self.held),
+                None => return None,
+            }
+        }
+        Some(&self.held)
+    }
+
+    fn time_of(&mut self, index: u64) -> Option<i64> {
+        let LocalStream::Group(group) = &self.stream else {
+            return None;
+        };
+        let last = Some(group.state())
+            .filter(|it| it.applied.0 == index)
+            .map(|it| it.time_ms);
+        last.or_else(|| {
+            let run = group.read_applied(index, 1)?;
+            Some(decode_head(entries_in(run.bytes()).next()?.1).ok()?.time_ms)
+        })
+        .or_else(|| group.time_of_checkpoint(index))
+    }
+
+    fn has_other_members(&self) -> bool {
+        let (LocalStream::Group(group), Some(node)) = (&self.stream, self.core.cluster_node())
+        else {
+            return false;
+        };
+        node.directory
+            .view()
+            .group(group.id())
+            .is_some_and(|it| it.members.len() > 1)
+    }
+
+    fn snapshot(&self) -> SnapshotJob {
+        let stream = self.stream.clone();
+        Box::new(move || match stream {
+            LocalStream::Group(group) => match SnapshotContent::checkpoint(&group) {
+                Some(content) => Ok(Box::new(content)),
+                None => Ok(Box::new(SnapshotContent::frozen(&group)?)),
+            },
+            LocalStream::Open(copies) => Ok(Box::new(OpenContent::begin(copies)?)),
+        })
+    }
+}

@@ -1,0 +1,328 @@
+//! The command lines of `bailiwick import`, `export` and `follow`.
+//!
+//! This module owns their words and help; `bailiwick::transfer` carries them out.
+
+use std::path::PathBuf;
+
+use bailiwick_state_machine::commands::matches_pattern;
+use clap::{Arg, ArgAction, ArgMatches, Command};
+
+use super::Startup;
+use super::error::ConfigError;
+use super::import_export_tls::{self, TlsArgs};
+use super::subcommand::{directory, flag, subcommand, switch, text};
+
+const ABOUT_IMPORT: &str = "\
+Brings the keys of an RDB file, which is what Redis saves, into a running node or cluster: all
+types, with their expiries, and libraries of functions. The node is asked for nothing but SELECT,
+RESTORE and FUNCTION LOAD, so it goes on serving meanwhile, and each key appears as a whole. What
+is there already is kept and counted, unless --replace is given. A file that is damaged is imported
+up to the damage.
+
+Files of all versions of Redis are read. Values of types that do not exist here are
+counted and left out.";
+
+const ABOUT_EXPORT: &str = "\
+Writes the keys of a running node or cluster, with their expiries, into an RDB file, which Redis
+7.0 and later load; libraries of functions, too, unless --match asks for some keys only. The file
+takes its name when it is complete and on disk.
+
+The file is of one instant, for which this program takes as much memory as all keys. With --scan, and
+with a warning if the server gives no snapshot, the keys are read one after the other while clients
+go on writing: one that is there all the time is in the file once, as it is at its turn.
+
+With --from-data, the data directory of a node is read that does not run, of a cluster or alone: for
+when too few nodes are left to answer. The file then has what this node had.";
+
+const ABOUT_FOLLOW: &str = "\
+Makes a running node or cluster a replica of all masters of a Redis Cluster, or of a single server.
+Their data replaces all data that is there. The command ends when everything has been copied; the
+node goes on following until it gets REPLICAOF NO ONE.
+
+The node connects to the masters itself, with its settings masterauth, masteruser and
+tls-replication. User, password and the flags for TLS here are for the connection to the node.";
+
+const EPILOGUE: &str = "\
+A password is taken from the environment variable REDISCLI_AUTH.
+
+Exit codes: 0 everything was done, 1 it was not, 2 a command line not understood, 3 something was
+left out. That is named, up to 20 of a kind, and counted.";
+
+pub(super) const HERE: &str = "127.0.0.1:6379";
+
+/// Arguments of an import.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ImportArgs {
+    /// The RDB file.
+    pub file: PathBuf,
+    /// Host and port of the node.
+    pub to: String,
+    /// User on the node; `None` for the default one.
+    pub user: Option<String>,
+    /// TLS for the connection; `None` for a plain one.
+    pub tls: Option<TlsArgs>,
+    /// Databases to import; all if empty.
+    pub databases: Vec<u64>,
+    /// True if existing keys are replaced.
+    pub replace: bool,
+}
+
+/// Arguments of an export.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExportArgs {
+    /// The RDB file.
+    pub file: PathBuf,
+    /// Host and port of the node.
+    pub from: String,
+    /// User on the node; `None` for the default one.
+    pub user: Option<String>,
+    /// TLS for the connection; `None` for a plain one.
+    pub tls: Option<TlsArgs>,
+    /// Data directory of a stopped node, to read instead.
+    pub from_data: Option<PathBuf>,
+    /// Pattern that the keys must match; all keys if there is none.
+    pub pattern: Option<String>,
+    /// True if the keys are read one after the other.
+    pub scans: bool,
+    /// Version of the file; `None` for the oldest that can hold the data.
+    pub rdb_version: Option<u16>,
+    /// Databases to export; all if empty.
+    pub databases: Vec<u64>,
+}
+
+impl ExportArgs {
+    /// Whether a key belongs into the file.
+    #[must_use]
+    pub fn wants(&self, database: usize, key: &[u8]) -> bool {
+        (self.databases.is_empty() || self.databases.contains(&(database as u64)))
+            && (self.pattern.as_ref()).is_none_or(|it| matches_pattern(it.as_bytes(), key))
+    }
+}
+
+/// Arguments of `bailiwick follow`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FollowArgs {
+    /// Host and port of any server of the Redis Cluster.
+    pub from: String,
+    /// Host and port of the node.
+    pub to: String,
+    /// True if writes since an earlier switch from Redis may be erased.
+    pub is_forced: bool,
+    /// User on the node; `None` for the default one.
+    pub user: Option<String>,
+    /// TLS for the connection to the node; `None` for a plain one.
+    pub tls: Option<TlsArgs>,
+}
+
+/// Reads the flags of [`import`].
+pub(super) fn read_import(given: &ArgMatches) -> Result<Startup, ConfigError> {
+    Ok(Startup::Import(ImportArgs {
+        file: file(given, "import")?,
+        databases: databases(given)?,
+        to: text(given, "to").unwrap_or_else(|| HERE.to_owned()),
+        user: text(given, "user"),
+        tls: TlsArgs::given(given)?,
+        replace: given.get_flag("replace"),
+    }))
+}
+
+/// Reads the flags of [`export`].
+pub(super) fn read_export(given: &ArgMatches) -> Result<Startup, ConfigError> {
+    Ok(Startup::Export(ExportArgs {
+        file: file(given, "export")?,
+        databases: databases(given)?,
+        from: text(given, "from").unwrap_or_else(|| HERE.to_owned()),
+        user: text(given, "user"),
+        tls: TlsArgs::given(given)?,
+        from_data: given.get_one::<PathBuf>("from-data").cloned(),
+        scans: given.get_flag("scan"),
+        pattern: text(given, "match"),
+        rdb_version: text(given, "rdb-version").and_then(|version| version.parse().ok()),
+    }))
+}
+
+/// Reads the flags of [`follow`].
+pub(super) fn read_follow(given: &ArgMatches) -> Result<Startup, ConfigError> {
+    // The node has no default, because its data is replaced.
+    let addresses = text(given, "REDIS").zip(text(given, "to"));
+    let (from, to) = addresses.ok_or_else(|| missing("a Redis server and --to", "follow"))?;
+    Ok(Startup::Follow(FollowArgs {
+        from,
+        to,
+        is_forced: given.get_flag("force"),
+        user: text(given, "user"),
+        tls: TlsArgs::given(given)?,
+    }))
+}
+
+fn file(given: &ArgMatches, command: &str) -> Result<PathBuf, ConfigError> {
+    let file = given.get_one::<PathBuf>("FILE").cloned();
+    file.ok_or_else(|| missing("a FILE", command))
+}
+
+fn missing(what: &str, command: &str) -> ConfigError {
+    ConfigError::Usage(format!("expected {what} (see bailiwick {command} --help)"))
+}
+
+/// Returns the databases in the lists that were given.
+fn databases(given: &ArgMatches) -> Result<Vec<u64>, ConfigError> {
+    let lists = given.get_many::<String>("db").into_iter().flatten();
+    let numbers = lists.flat_map(|list| list.split(','));
+    let number = |text: &str| {
+        text.parse().map_err(|_| {
+            ConfigError::Usage(format!("--db {text:?}: expected numbers, as in 0 or 0,2"))
+        })
+    };
+    numbers.map(number).collect()
+}
+
+pub(super) fn import() -> Command {
+    let usage = "bailiwick import FILE [--to [HOST:]PORT] [--db N,N...] [--replace]";
+    with_file(subcommand("import", ABOUT_IMPORT, usage)).args([
+        node("to"),
+        switch("replace", "Replaces keys that are there already"),
+    ])
+}
+
+pub(super) fn export() -> Command {
+    let usage = "bailiwick export FILE [--from [HOST:]PORT | --from-data DIR] [--match PATTERN] \
+                 [--db N,N...]";
+    let versions = "10 for Redis 7.0, without the expiries of hash fields; 12 for Redis 7.4; 80 \
+                    for Valkey 9 [default: 10, or 12 if fields expire]";
+    with_file(subcommand("export", ABOUT_EXPORT, usage)).args([
+        node("from"),
+        switch(
+            "scan",
+            "Reads key by key, with little memory, but not of one instant",
+        ),
+        flag("rdb-version", "VERSION", versions).value_parser(["10", "12", "80"]),
+        directory(
+            "from-data",
+            "Data directory of a stopped node, to be read instead",
+        )
+        .conflicts_with_all(["from", "user", "tls"]),
+        flag(
+            "match",
+            "PATTERN",
+            "Only keys that match, as for SCAN [default: all]",
+        ),
+    ])
+}
+
+pub(super) fn follow() -> Command {
+    let usage = "bailiwick follow HOST:PORT --to [HOST:]PORT";
+    with_login(
+        subcommand("follow", ABOUT_FOLLOW, usage).args([
+            Arg::new("REDIS")
+                .value_name("HOST:PORT")
+                .help("Any server of the Redis Cluster, as the node reaches it"),
+            flag("to", "HOST:PORT", "Where the node listens for clients"),
+            switch(
+                "force",
+                "Also erases what was written since an earlier switch from Redis",
+            ),
+        ]),
+    )
+}
+
+/// Adds what import and export share.
+fn with_file(command: Command) -> Command {
+    let file = Arg::new("FILE").value_parser(clap::value_parser!(PathBuf));
+    let databases = "Only the keys of these databases [default: all]";
+    with_login(command.args([
+        file.help("The RDB file"),
+        flag("db", "N,N...", databases).action(ArgAction::Append),
+    ]))
+}
+
+/// Adds what a connection to a node needs.
+pub(super) fn with_login(command: Command) -> Command {
+    let user = "User on the node, whose password is in REDISCLI_AUTH [default: default]";
+    command
+        .after_help(EPILOGUE)
+        .arg(flag("user", "NAME", user))
+        .args(import_export_tls::flags())
+}
+
+pub(super) fn node(name: &'static str) -> Arg {
+    let help = "Where the node listens for clients; a port alone is one of this machine";
+    flag(name, "HOST:PORT", &format!("{help} [default: {HERE}]"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn asked(words: &[&str]) -> Result<Startup, String> {
+        let words = ["bailiwick"].iter().chain(words).map(Into::into);
+        crate::config::load(words).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn an_import_goes_to_the_local_node_unless_told_otherwise() {
+        let Ok(Startup::Import(args)) = asked(&["import", "dump.rdb"]) else {
+            panic!("an import")
+        };
+        let mut expected = ImportArgs {
+            file: "dump.rdb".into(),
+            to: HERE.to_owned(),
+            user: None,
+            tls: None,
+            databases: Vec::new(),
+            replace: false,
+        };
+        assert_eq!(args, expected);
+        let line = [
+            "import",
+            "--to",
+            "db:7000",
+            "--db",
+            "0,2",
+            "--db",
+            "5",
+            "--replace",
+            "dump.rdb",
+        ];
+        let Ok(Startup::Import(args)) = asked(&line) else {
+            panic!("an import")
+        };
+        expected.to = "db:7000".to_owned();
+        expected.databases = vec![0, 2, 5];
+        expected.replace = true;
+        assert_eq!(args, expected);
+    }
+
+    #[test]
+    fn an_export_says_when_it_is_of_one_instant() {
+        let Ok(Startup::Export(args)) = asked(&["export", "x.rdb", "--match", "a*"]) else {
+            panic!("an export")
+        };
+        assert_eq!(
+            (args.from.as_str(), args.pattern.as_deref()),
+            (HERE, Some("a*"))
+        );
+        let Ok(Startup::Print(help)) = asked(&["export", "--help"]) else {
+            panic!("help")
+        };
+        assert!(help.contains("is of one instant"), "{help}");
+        assert!(help.contains("Exit codes"), "{help}");
+    }
+
+    #[test]
+    fn a_bad_command_line_is_one_line() {
+        assert_eq!(
+            asked(&["import"]).unwrap_err(),
+            "expected a FILE (see bailiwick import --help)"
+        );
+        assert_eq!(
+            asked(&["import", "f", "--db", "0,x"]).unwrap_err(),
+            "--db \"x\": expected numbers, as in 0 or 0,2"
+        );
+        assert_eq!(
+            asked(&["export", "f", "--replace"]).unwrap_err(),
+            "--replace: unknown flag (see bailiwick export --help)"
+        );
+        import().debug_assert();
+        export().debug_assert();
+    }
+}

@@ -1,0 +1,194 @@
+//! TLS for clients: from the settings and the files that they name to what the library needs.
+//!
+//! [`Tls`] holds the certificate that new connections are given. It changes as a whole: files that
+//! cannot be used leave everything as it was, and connections that exist keep what they began with.
+//! `peers` reads the files for links between nodes, and `client` those for import and export.
+//! Not here: the connections themselves (`worker::tls_stream`).
+
+mod authorities;
+mod certificate;
+mod ciphers;
+pub mod client;
+mod files;
+mod key;
+pub mod peers;
+mod pem;
+mod record_budget;
+pub mod refusal;
+mod sessions;
+mod verifier;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use rustls::ServerConfig;
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+
+pub use certificate::common_name;
+pub use record_budget::RecordBudget;
+pub use refusal::PlainText;
+use sessions::Sessions;
+use verifier::ClientVerifier;
+
+use crate::clock;
+use crate::config::{ClientAuth, TlsSettings};
+
+/// Number of sessions that Redis keeps by default, which 0 stands for.
+const SESSIONS: usize = 20_480;
+
+/// Reason why the settings for TLS cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{setting}{}: {reason}", shown(file))]
+pub struct TlsError {
+    /// The setting at fault.
+    pub setting: &'static str,
+    /// The file that it names, if that is at fault.
+    pub file: Option<PathBuf>,
+    pub reason: String,
+}
+
+fn shown(file: &Option<PathBuf>) -> String {
+    let file = file.as_ref();
+    file.map_or_else(String::new, |file| format!(" {}", file.display()))
+}
+
+/// The node's certificate, and its rules for clients.
+#[derive(Default)]
+pub struct Tls {
+    current: ArcSwapOption<ServerConfig>,
+}
+
+impl Tls {
+    /// Reads the files that the settings name, and uses them for new connections.
+    ///
+    /// # Errors
+    /// Something in them cannot be used. What was in force before still is.
+    pub fn reload(&self, settings: &TlsSettings) -> Result<(), TlsError> {
+        let config = server_config(settings, self.current().is_some())?;
+        self.current.store(Some(Arc::new(config)));
+        Ok(())
+    }
+
+    /// Returns what a new connection needs; `None` if the node does without TLS.
+    #[must_use]
+    pub fn current(&self) -> Option<Arc<ServerConfig>> {
+        self.current.load_full()
+    }
+}
+
+fn server_config(settings: &TlsSettings, is_renewal: bool) -> Result<ServerConfig, TlsError> {
+    let of = |setting| move |reason| fault(setting, reason);
+    let versions = ciphers::protocols(&settings.protocols).map_err(of("tls-protocols"))?;
+    let mut suites = ciphers::for_tls13(&settings.ciphersuites).map_err(of("tls-ciphersuites"))?;
+    suites.extend(ciphers::for_tls12(&settings.ciphers).map_err(of("tls-ciphers"))?);
+    let provider = Arc::new(CryptoProvider {
+        cipher_suites: suites,
+        ..aws_lc_rs::default_provider()
+    });
+    let mut key = certified_key(settings, is_renewal)?;
+    // A node that asks clients for no certificates can do without these files.
+    if let Ok(authorities) = files::authorities(settings) {
+        authorities.complete(&mut key.cert);
+    }
+    let builder = ServerConfig::builder_with_provider(provider.clone())
+        .with_protocol_versions(&versions)
+        .map_err(|error| fault("tls-protocols", error.to_string()))?;
+    let builder = match verifier(settings, &provider)? {
+        Some(verifier) => builder.with_client_cert_verifier(verifier),
+        None => builder.with_no_client_auth(),
+    };
+    let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
+    config.ignore_client_order = settings.prefer_server_ciphers;
+    if settings.session_caching {
+        let most = match settings.session_cache_size {
+            0 => SESSIONS,
+            most => most,
+        };
+        let lifetime = Duration::from_secs(settings.session_cache_timeout_s.into());
+        config.session_storage = Arc::new(Sessions::new(most, lifetime));
+    } else {
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+    }
+    Ok(config)
+}
+
+/// Reads the node's certificate and its key.
+fn certified_key(settings: &TlsSettings, is_renewal: bool) -> Result<CertifiedKey, TlsError> {
+    let path = needed("tls-cert-file", &settings.cert_file)?;
+    let certified = files::certified_key(
+        ("tls-cert-file", path),
+        ("tls-key-file", needed("tls-key-file", &settings.key_file)?),
+        ("tls-key-file-pass", &settings.key_file_pass),
+    )?;
+    if let Some(reason) = fault_of_dates(&certified.cert[0]) {
+        let error = faulty("tls-cert-file", path, reason.to_owned());
+        if is_renewal {
+            return Err(error);
+        }
+        // At the start there is no better one, and the node's groups need it.
+        tracing::warn!(%error, "clients will refuse the certificate");
+    }
+    Ok(certified)
+}
+
+/// Returns the rules for certificates of clients; `None` if they are not asked for any.
+fn verifier(
+    settings: &TlsSettings,
+    provider: &Arc<CryptoProvider>,
+) -> Result<Option<Arc<dyn ClientCertVerifier>>, TlsError> {
+    if settings.auth_clients == ClientAuth::No {
+        return Ok(None);
+    }
+    let authorities = files::authorities(settings)?;
+    if authorities.is_empty() {
+        let reason = "clients need certificates (yes is the default), so tls-ca-cert-file or \
+                      tls-ca-cert-dir has to say who signs them; or set tls-auth-clients to no";
+        return Err(fault("tls-auth-clients", reason.to_owned()));
+    }
+    let roots = Arc::new(authorities.roots.clone());
+    let mut builder = WebPkiClientVerifier::builder_with_provider(roots, provider.clone());
+    if settings.auth_clients == ClientAuth::Optional {
+        builder = builder.allow_unauthenticated();
+    }
+    let usual = builder.build();
+    let usual = usual.map_err(|error| fault("tls-auth-clients", error.to_string()))?;
+    Ok(Some(Arc::new(ClientVerifier { authorities, usual })))
+}
+
+/// Returns the reason if clients would refuse a certificate because of its dates.
+fn fault_of_dates(certificate: &[u8]) -> Option<&'static str> {
+    let now_s = clock::now_ms() / 1000;
+    match certificate::validity(certificate)? {
+        (_, last) if last < now_s => Some("the certificate has expired; renew it"),
+        (first, _) if first > now_s => Some("the certificate is not valid yet; compare the clocks"),
+        _ => None,
+    }
+}
+
+fn needed<'s>(setting: &'static str, path: &'s str) -> Result<&'s Path, TlsError> {
+    match path {
+        "" => Err(fault(setting, "TLS needs this file".to_owned())),
+        path => Ok(Path::new(path)),
+    }
+}
+
+fn fault(setting: &'static str, reason: String) -> TlsError {
+    TlsError {
+        setting,
+        file: None,
+        reason,
+    }
+}
+
+fn faulty(setting: &'static str, file: &Path, reason: String) -> TlsError {
+    TlsError {
+        file: Some(file.to_owned()),
+        ..fault(setting, reason)
+    }
+}

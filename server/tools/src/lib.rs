@@ -1,0 +1,101 @@
+//! The tools that bring data in and out: `bailiwick import`, `export`, `follow`, `compare`, `backup`
+//! and `restore`.
+//!
+//! They are clients of a running node over an ordinary connection. An import splits an RDB file into
+//! its keys and sends each as a RESTORE, so a cluster is no special case, and every value passes the
+//! checks of that command. An export restores a snapshot (`capture`, `instant`), or reads any server
+//! that speaks Redis's protocol key by key (`export`). Only if there is no running node left, it reads
+//! the data directory of a stopped one.
+//!
+//! Failures stop the run with an error. A key that the node refuses does not: it is counted,
+//! and the first ones are reported with their place in the file. The exit code distinguishes all
+//! this from a run without losses.
+//!
+//! There are no parallel connections, since a single one saturates a node's log with pipelines.
+
+#![forbid(unsafe_code)]
+
+mod backup_tool;
+mod capture;
+mod compare;
+mod export;
+mod export_file;
+mod follow;
+mod from_data;
+mod import;
+mod instant;
+mod progress;
+mod reading;
+mod restore;
+mod scanning;
+
+use anyhow::Result;
+use bailiwick_runtime::threads::SCRIPT_STACK_BYTES;
+use bailiwick_settings::config::{BackupArgs, ExportArgs, ImportArgs, RestoreArgs};
+
+pub use compare::compare;
+pub use follow::follow;
+
+/// Result of a run that was completed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Completion {
+    /// Everything was transferred.
+    Whole,
+    /// Something was left out; the first losses have been reported, and all are counted.
+    Partial,
+}
+
+/// Imports a file and reports on standard error.
+///
+/// # Errors
+/// A file, a backup or the node fails.
+pub fn import(args: &ImportArgs) -> Result<Completion> {
+    import::run(args)
+}
+
+/// Exports to a file and reports on standard error.
+///
+/// # Errors
+/// A file, a backup or the node fails. The file is then unchanged.
+pub fn export(args: &ExportArgs) -> Result<Completion> {
+    with_stack_for_scripts(|| export::run(args))
+}
+
+/// Lists, verifies or takes a backup.
+///
+/// # Errors
+/// A file, a backup or the node fails.
+pub fn backup(args: &BackupArgs) -> Result<Completion> {
+    with_stack_for_scripts(|| backup_tool::run(args))
+}
+
+/// Restores a moment and reports on standard error.
+///
+/// # Errors
+/// A file, a backup or the node fails.
+pub fn restore(args: &RestoreArgs) -> Result<Completion> {
+    with_stack_for_scripts(|| restore::run(args))
+}
+
+/// Replaying a log runs its scripts.
+fn with_stack_for_scripts(run: impl FnOnce() -> Result<Completion> + Send) -> Result<Completion> {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().stack_size(SCRIPT_STACK_BYTES);
+        let thread = thread.spawn_scoped(scope, run)?;
+        thread.join().expect("a panic ends the process")
+    })
+}
+
+/// Formats an error with its causes, leaving out those that its own text already has.
+#[must_use]
+pub fn describe(error: &anyhow::Error) -> String {
+    let mut text = String::new();
+    for cause in error.chain().map(ToString::to_string) {
+        if text.is_empty() {
+            text = cause;
+        } else if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    text
+}

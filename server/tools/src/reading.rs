@@ -1,0 +1,181 @@
+//! [`Reading`]: what the tools that read a backup tell their user.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::sync::{Arc, Weak};
+
+use anyhow::anyhow;
+use bailiwick_backup::catalog::{Catalog, Spans};
+use bailiwick_backup::layout::StreamId;
+use bailiwick_backup::moment::Moment;
+use bailiwick_backup::restore::{History, Image, Selection, Watcher, restore};
+use bailiwick_backup::{Error as BackupError, Repository};
+use bailiwick_control::open::OpenSettings;
+use bailiwick_group::group::{NodeTier, ROOT_GROUP};
+use bailiwick_services::backup::read_key;
+use bailiwick_settings::config::BackupPlace;
+use bailiwick_settings::system;
+use bailiwick_state_machine::state::tier::Tier;
+use tempfile::TempDir;
+
+use super::Completion;
+use super::progress::Progress;
+
+/// A group may take one part in this many of the memory that is left.
+const MEMORY_SHARE: u64 = 3;
+/// What the names of the directories for values begin with.
+const SPILL_FOLDER: &str = "bailiwick-restore-";
+
+/// The progress and the warnings of a run.
+pub(super) struct Reading {
+    pub(super) progress: Progress,
+    bytes: u64,
+    warnings: BTreeSet<String>,
+    /// The directories of the values that did not fit into memory.
+    spilled: Vec<(Weak<Tier>, TempDir)>,
+}
+
+/// The error for a backup whose streams have these spans, and no moment in common.
+pub(super) fn no_common_moment(
+    catalog: &Catalog,
+    spans: &BTreeMap<StreamId, Spans>,
+) -> anyhow::Error {
+    let missing = spans.iter().filter(|it| it.1.is_empty());
+    let missing =
+        Vec::from_iter(missing.map(|it| format!("; nothing of {}", catalog.title(*it.0))));
+    anyhow!(
+        "there is no moment that all groups have in common{}. If regions or nodes have targets of \
+         their own, name them all; restore --partial takes what is there",
+        missing.concat()
+    )
+}
+
+pub(super) fn open_targets(place: &BackupPlace) -> Result<Vec<Repository>, BackupError> {
+    let key = read_key(&place.key_file)?;
+    place
+        .targets
+        .iter()
+        .map(|it| Repository::open(it, key.clone()))
+        .collect()
+}
+
+impl Reading {
+    pub(super) fn start() -> Self {
+        Self {
+            progress: Progress::start("read"),
+            bytes: 0,
+            warnings: BTreeSet::new(),
+            spilled: Vec::new(),
+        }
+    }
+
+    /// Restores keys into memory.
+    pub(super) fn restore(
+        &mut self,
+        history: &dyn History,
+        at: Moment,
+        prefix: &[u8],
+        accepts_gaps: bool,
+    ) -> Result<Image, BackupError> {
+        let open_nodes = |record: &_| {
+            let settings = OpenSettings::of(record).unwrap_or_default();
+            (
+                settings.nodes.iter().map(|it| it.id.0).collect(),
+                settings.copies,
+            )
+        };
+        let image = restore(
+            history,
+            &Selection {
+                at,
+                prefix,
+                accepts_gaps,
+                open_nodes,
+            },
+            self,
+        )?;
+        image.gaps.iter().for_each(|it| self.warn(it));
+        Ok(image)
+    }
+
+    /// Names something that is damaged or left out.
+    pub(super) fn warn(&mut self, what: impl Display) {
+        if self.warnings.insert(what.to_string()) {
+            self.progress.say(&format!("warning: {what}"));
+        }
+    }
+
+    /// Says what was done, and how long it took.
+    pub(super) fn conclude(&mut self, what: &str) {
+        self.progress.say(&format!(
+            "{what} in {:.1} s",
+            self.progress.elapsed().as_secs_f64()
+        ));
+    }
+
+    pub(super) fn completion(&self) -> Completion {
+        if self.warnings.is_empty() {
+            Completion::Whole
+        } else {
+            Completion::Partial
+        }
+    }
+}
+
+/// Creates a private directory for data that may not fit into memory.
+pub(super) fn scratch_directory() -> std::io::Result<tempfile::TempDir> {
+    static CLEANED: std::sync::Once = std::sync::Once::new();
+    // `/tmp` is often in memory.
+    let parent = std::env::var_os("TMPDIR").unwrap_or_else(|| "/var/tmp".into());
+    CLEANED.call_once(|| remove_leftovers(parent.as_ref()));
+    tempfile::Builder::new()
+        .prefix(SPILL_FOLDER)
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir_in(parent)
+}
+
+impl Watcher for Reading {
+    fn tier(&mut self) -> Option<Arc<Tier>> {
+        let directory = scratch_directory().ok()?;
+        let tier = Arc::<NodeTier>::default()
+            .open(ROOT_GROUP, directory.path().to_owned(), true)
+            .ok()?;
+        tier.limit_loading(
+            system::usable_memory_bytes().saturating_sub(system::resident_bytes()) / MEMORY_SHARE,
+        );
+        self.spilled.retain(|it| it.0.strong_count() > 0);
+        self.spilled.push((Arc::downgrade(&tier), directory));
+        Some(tier)
+    }
+
+    fn read(&mut self, bytes: usize, keys: usize, part: Option<f64>) {
+        self.bytes += bytes as u64;
+        self.progress.show(keys as u64, self.bytes, part);
+    }
+
+    fn avoided(&mut self, damage: &BackupError) {
+        self.warn(format_args!(
+            "{damage}; other objects have made up for it, and nothing is lost"
+        ));
+    }
+}
+
+/// Removes the values of runs that were killed. Those of a live run are locked, and have files only then.
+fn remove_leftovers(parent: &Path) {
+    for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
+        let values = entry.path().join("values");
+        if entry
+            .file_name()
+            .to_string_lossy()
+            .starts_with(SPILL_FOLDER)
+            && fs::read_dir(&values).is_ok_and(|it| it.count() > 0)
+            && File::open(values).is_ok_and(|it| it.try_lock().is_ok())
+        {
+            // It may be another user's.
+            let _ = fs::remove_dir_all(entry.path());
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! [`DestinationNodes`]: what the nodes of a running cluster report that matters to a restore.
+
+use anyhow::{Result, bail};
+use bailiwick_backup::restore::Image;
+use bailiwick_services::node_client::{NodeClient, NodeError};
+use serde_json::Value;
+
+use crate::progress::size;
+
+/// Tables take about one part in this many beside their entries, and clients go on writing.
+const MEMORY_MARGIN: u64 = 4;
+
+/// The `nodes` of `CLUSTER STATUS`.
+pub(super) struct DestinationNodes(Vec<Value>);
+
+impl DestinationNodes {
+    pub(super) fn ask(client: &mut NodeClient) -> Result<Self, NodeError> {
+        let reply = client.expect_bulk("CLUSTER STATUS", &[b"CLUSTER", b"STATUS"])?;
+        let status: Value = serde_json::from_slice(&reply).unwrap_or_default();
+        let nodes = status["nodes"].as_array().cloned().map(Self);
+        nodes.ok_or_else(|| client.refused("CLUSTER STATUS", "something other than a status"))
+    }
+
+    /// Refuses if a node could evict present keys to make room, which a failed restore would not bring
+    /// back. Any node is taken to get all keys.
+    pub(super) fn check_room(&self, image: &Image) -> Result<()> {
+        let bytes: u64 = image.keys().map(|it| it.1.booked_bytes()).sum();
+        for node in &self.0 {
+            let memory = &node["report"]["memory"];
+            let [used, limit] =
+                ["used_bytes", "max_bytes"].map(|it| memory[it].as_u64().unwrap_or(0));
+            let needed = used + bytes + bytes / MEMORY_MARGIN;
+            if memory["evicts"] == true && (1..needed).contains(&limit) {
+                bail!(
+                    "present keys could be evicted, since node {} may need {} for them and the restored \
+                     ones. No key was replaced; raise maxmemory, or set maxmemory-policy to noeviction \
+                     until it is done",
+                    node["id"],
+                    size(needed as f64)
+                );
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn has_failing_backup(&self) -> bool {
+        let streams = self
+            .0
+            .iter()
+            .filter_map(|it| it["report"]["backup"]["streams"].as_array());
+        streams.flatten().any(|it| !it["error"].is_null())
+    }
+}

@@ -1,0 +1,82 @@
+//! `bailiwick restore`: builds the keys of a moment in memory (`source`), and writes them into a data
+//! directory (`directory`), an RDB file, or a running node (`running`).
+
+mod definitions;
+mod destination;
+mod directory;
+mod open_keys;
+mod running;
+mod source;
+mod staging;
+mod stopped;
+
+use anyhow::Result;
+use bailiwick_backup::layout::Users;
+use bailiwick_backup::restore::Image;
+use bailiwick_keyspace::rdb::ListpackForm;
+use bailiwick_services::node_client::NodeClient;
+use bailiwick_settings::config::{RestoreArgs, RestoreInto};
+
+use super::Completion;
+use super::export_file::ExportFile;
+use super::reading::Reading;
+
+/// A database at one moment.
+struct Restored {
+    image: Image,
+    users: Users,
+}
+
+pub(super) fn run(args: &RestoreArgs) -> Result<Completion> {
+    let reading = &mut Reading::start();
+    // Each destination is tried first, so that a mistake there does not cost the whole download.
+    let restored = match &args.into {
+        RestoreInto::Directory(path) => {
+            let work = directory::prepare(path)?;
+            let restored = source::read(args, Some(work.cache()), reading)?;
+            note_conflicts(&restored.image, reading);
+            work.finish(&restored, reading)?;
+            restored
+        }
+        RestoreInto::File(path) => {
+            let mut file = ExportFile::create(path, None)?;
+            let restored = source::read(args, None, reading)?;
+            let image = &restored.image;
+            note_conflicts(image, reading);
+            file.form = ListpackForm::of(&image.root().keyspace.thresholds);
+            let scripts = args.prefix.is_empty().then(|| &image.root().scripts);
+            let keys =
+                file.write_whole(scripts, image.keys(), image.at.0, &mut reading.progress)?;
+            reading.conclude(&format!(
+                "{keys} keys of {} restored to {}",
+                image.at,
+                path.display()
+            ));
+            restored
+        }
+        RestoreInto::Node(login) => {
+            let client = &mut NodeClient::log_in(login)?;
+            staging::patiently(|| super::capture::plan_of(client))?;
+            let restored = source::read(args, None, reading)?;
+            running::restore(args, login, &restored, reading)?;
+            restored
+        }
+        RestoreInto::Cancel(login) => {
+            let keys = staging::cancel(&mut NodeClient::log_in(login)?, &args.prefix)?;
+            reading.conclude(&format!("{keys} keys of an unfinished restore dropped"));
+            return Ok(Completion::Whole);
+        }
+    };
+    // The process ends, and freeing every key would take a good part of the time of loading it.
+    std::mem::forget(restored);
+    Ok(reading.completion())
+}
+
+fn note_conflicts(image: &Image, reading: &mut Reading) {
+    if image.conflicts() > 0 {
+        reading.warn(format_args!(
+            "{} keys of open prefixes are in conflict, and get their newest value; a restore --to a cluster keeps all",
+            image.conflicts()
+        ));
+    }
+}

@@ -1,0 +1,170 @@
+//! Restores into a running node or cluster, as a client of it.
+
+use std::collections::HashSet;
+
+use anyhow::{Result, bail};
+use bailiwick_backup::layout::database_id;
+use bailiwick_backup::moment::Moment;
+use bailiwick_backup::restore::Image;
+use bailiwick_keyspace::slot_range::quoted;
+use bailiwick_services::backup::capture::CapturePlan;
+use bailiwick_services::node_client::NodeClient;
+use bailiwick_services::rdb_input::shown_key;
+use bailiwick_settings::clock::now_ms;
+use bailiwick_settings::config::{NodeLogin, RestoreArgs};
+
+use super::definitions::{self, RuleTime, shell_word};
+use super::destination::DestinationNodes;
+use super::staging::{Staging, patiently, undo_moment};
+use super::{Restored, open_keys};
+use crate::capture::plan_of;
+use crate::reading::Reading;
+use crate::scanning::{pattern_of, scan_page, select};
+
+pub(super) fn restore(
+    args: &RestoreArgs,
+    login: &NodeLogin,
+    restored: &Restored,
+    reading: &mut Reading,
+) -> Result<()> {
+    let (client, image) = (&mut NodeClient::log_in(login)?, &restored.image);
+    // Going back within one database must not bring back a password that was changed since.
+    let is_other = plan_of(client)?.database != database_id(image.root().keyspace.seed());
+    let wants = |what: &str| match &args.only {
+        Some(only) => only.iter().any(|it| it == what),
+        None => what == "keys" || is_other && args.prefix.is_empty(),
+    };
+    if wants("keys") && !image.gaps.is_empty() {
+        refuse_uncovered_keys(&mut NodeClient::log_in(login)?, image)?;
+    }
+    if wants("prefixes") {
+        definitions::restore_prefixes(client, image, reading)?;
+    } else if is_other && args.only.is_none() {
+        definitions::check_residency(client, image)?;
+    }
+    if wants("keys") {
+        restore_keys(client, login, image, reading)?;
+    }
+    if wants("prefixes") {
+        definitions::restore_rules(client, image, RuleTime::AfterKeys, reading)?;
+    }
+    if wants("functions") {
+        definitions::restore_functions(client, image, reading)?;
+    }
+    // Last, since they may end the rights of this connection.
+    if wants("users") {
+        definitions::restore_users(client, &restored.users, login.user.as_deref(), reading)?;
+    }
+    Ok(())
+}
+
+/// A restore deletes the keys that its image lacks, which is wrong where the source has a gap.
+fn refuse_uncovered_keys(client: &mut NodeClient, image: &Image) -> Result<()> {
+    let restored: HashSet<Vec<u8>> = image
+        .keys()
+        .filter(|(_, it)| !image.covers(it.key()))
+        .map(|(_, it)| it.key().to_vec())
+        .collect();
+    let (pattern, mut database, mut cursor) = (pattern_of(&image.prefix), 0, b"0".to_vec());
+    while select(client, database)? {
+        let (next, keys) = patiently(|| scan_page(client, &cursor, Some(&pattern)))?;
+        if let Some(key) = keys
+            .iter()
+            .find(|it| !image.covers(it) && !restored.contains(*it))
+        {
+            bail!(
+                "this would delete keys such as {}, because the source lacks their group or open \
+                 prefix. Nothing was restored. Choose other keys with --prefix, or restore to an \
+                 empty database",
+                shown_key(key)
+            );
+        }
+        database += u64::from(next == b"0");
+        cursor = next;
+    }
+    Ok(())
+}
+
+fn restore_keys(
+    client: &mut NodeClient,
+    login: &NodeLogin,
+    image: &Image,
+    reading: &mut Reading,
+) -> Result<()> {
+    let (mut plan, now) = (plan_of(client)?, Moment(now_ms()));
+    let nodes = DestinationNodes::ask(client)?;
+    nodes.check_room(image)?;
+    if nodes.has_failing_backup() {
+        // The target may even have the backup of another database.
+        plan.targets.clear();
+        plan.key_file.clear();
+        reading.progress.say("note: a backup fails, so only the nodes' own files may undo this; see bailiwick status");
+    }
+    let is_open = |key: &[u8]| plan.open_prefixes.iter().any(|it| key.starts_with(it));
+    let (open, strong): (Vec<_>, Vec<_>) = image.keys().partition(|it| is_open(it.1.key()));
+    let open = Vec::from_iter(open.iter().map(|it| (it.0, &*it.1)));
+    if strong.is_empty() && open.is_empty() {
+        reading.warn(format_args!(
+            "there was no key with prefix {} at that moment, so the present ones are only removed",
+            quoted(&image.prefix)
+        ));
+    }
+    let before = if is_open(&image.prefix) {
+        undo_moment(client)?
+    } else {
+        let mut staging = Staging::begin(client, image, &strong, &mut reading.progress)?;
+        staging.send(&mut reading.progress)?;
+        staging.commit(&mut reading.progress)?
+    };
+    reading
+        .progress
+        .say(&undo_advice(&plan, login, &image.prefix, &before));
+    for prefix in &plan.open_prefixes {
+        if prefix.starts_with(&image.prefix) || image.prefix.starts_with(prefix) {
+            reading.progress.say(&format!(
+                "note: open prefix {} is restored key by key",
+                quoted(prefix)
+            ));
+            open_keys::replace(client, image, prefix.max(&image.prefix), &open, reading)?;
+        }
+    }
+    let conflicts = strong
+        .iter()
+        .filter(|it| image.conflicts() > 0 && image.siblings(it.0, it.1.key()).is_some());
+    if let count @ 1.. = conflicts.count() {
+        reading.warn(format_args!("{count} keys were in conflict, and have got their newest value, as their prefix is not open here"));
+    }
+    if let count @ 1.. = image.keys().filter(|it| it.1.is_expired(now.0)).count() {
+        reading
+            .progress
+            .say(&format!("note: {count} of the keys have expired since"));
+    }
+    reading.conclude(&format!(
+        "{} keys of {} restored to {}",
+        strong.len() + open.len(),
+        image.at,
+        login.address
+    ));
+    Ok(())
+}
+
+fn undo_advice(plan: &CapturePlan, login: &NodeLogin, prefix: &[u8], before: &str) -> String {
+    let source = match &*plan.targets {
+        "" => "--from-data COPY-OF-DATA-DIRECTORY".to_owned(),
+        targets => shell_word(targets),
+    };
+    let mut line = format!("to undo this: bailiwick restore {source} --at \"{before}\"");
+    for (flag, value) in [
+        ("prefix", &*String::from_utf8_lossy(prefix)),
+        ("backup-key-file", &plan.key_file),
+        ("to", &login.address),
+        ("user", login.user.as_deref().unwrap_or_default()),
+    ] {
+        line.extend((!value.is_empty()).then(|| format!(" --{flag} {}", shell_word(value))));
+    }
+    line + if login.tls.is_some() {
+        "  # and the flags for TLS"
+    } else {
+        ""
+    }
+}

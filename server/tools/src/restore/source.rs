@@ -1,0 +1,199 @@
+//! Reads the moment that the command line asks for, or says which could be had in its place.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, anyhow};
+use bailiwick_backup::catalog::{Catalog, Spans};
+use bailiwick_backup::layout::{StreamId, Users};
+use bailiwick_backup::moment::{Moment, rough_span};
+use bailiwick_backup::restore::{History as _, Image};
+use bailiwick_backup::{Error as BackupError, Repository, verify};
+use bailiwick_services::acl;
+use bailiwick_settings::clock::now_ms;
+use bailiwick_settings::config::RestoreArgs;
+
+use super::Restored;
+use super::stopped::StoppedNodes;
+use crate::reading::{Reading, no_common_moment, open_targets};
+
+/// A moment that is this close to now may still be on its way to the target.
+const UPLOAD_DELAY: Duration = Duration::from_secs(8);
+const POLL: Duration = Duration::from_millis(250);
+
+/// `cache` is a directory for downloads.
+pub(super) fn read(
+    args: &RestoreArgs,
+    cache: Option<PathBuf>,
+    reading: &mut Reading,
+) -> Result<Restored> {
+    if !args.from_data.is_empty() {
+        let nodes = StoppedNodes::open(args, reading)?;
+        let at = announce(args.at.unwrap_or(nodes.latest()), reading);
+        let image = reading.restore(&nodes, at, &args.prefix, args.accepts_gaps);
+        let image = image.map_err(|it| nodes.explain(it))?;
+        let users = match nodes.orphaned_groups().is_empty() {
+            true => Users::new(),
+            false => copied_users(&args.from_data, reading),
+        };
+        return Ok(with_users(image, users));
+    }
+    let mut repositories = open_targets(&args.backup)?;
+    if let Some(cache) = cache {
+        repositories
+            .iter_mut()
+            .for_each(|it| it.cache_in(cache.clone()));
+    }
+    let catalog = await_catalog(&repositories, args.at)?;
+    catalog.damage().for_each(|it| reading.warn(it));
+    let at = args
+        .at
+        .map_or_else(|| latest(&catalog, args.accepts_gaps, reading), Ok)?;
+    let at = announce(at, reading);
+    for fork in &catalog.forks {
+        match at > fork.until {
+            true => reading.warn(fork),
+            false => reading.progress.say(&format!("note: {fork}")),
+        }
+    }
+    let image = reading.restore(&catalog, at, &args.prefix, args.accepts_gaps);
+    let image = image.map_err(|error| explain(error, &catalog, at, args.accepts_gaps, reading))?;
+    let users = match catalog.users(at) {
+        Err(error) if error.is_damage() => {
+            reading.warn(format_args!(
+                "{error}; users that were not the whole cluster's are left out"
+            ));
+            Users::new()
+        }
+        users => users?,
+    };
+    Ok(with_users(image, users))
+}
+
+/// The newest copy of the cluster's users in these data directories.
+fn copied_users(directories: &[PathBuf], reading: &mut Reading) -> Users {
+    let read = |data: &PathBuf| {
+        acl::USERS.stored_in(data).unwrap_or_else(|error| {
+            reading.warn(format_args!("the users in {}: {error}", data.display()));
+            None
+        })
+    };
+    let newest = directories
+        .iter()
+        .filter_map(read)
+        .max_by_key(|it| it.version);
+    let users = newest.and_then(|table| acl::decode_definitions(&table.content));
+    users.into_iter().flatten().collect()
+}
+
+/// The users in the root group's log are exact. Only the default user may be a node's own beside them.
+fn with_users(image: Image, mut users: Users) -> Restored {
+    if let Some(logged) = Some(&image.root().users)
+        .filter(|it| it.exists())
+        .and_then(|it| acl::decode_definitions(&it.content))
+    {
+        users.retain(|name, _| name == "default");
+        users.extend(logged);
+    }
+    Restored { image, users }
+}
+
+fn announce(at: Moment, reading: &mut Reading) -> Moment {
+    reading.progress.say(&format!(
+        "restoring the moment \"{at}\" ({} ago)",
+        rough_span(Moment(now_ms()).since(at))
+    ));
+    at
+}
+
+fn await_catalog(repositories: &[Repository], at: Option<Moment>) -> Result<Catalog, BackupError> {
+    let until = Instant::now() + UPLOAD_DELAY;
+    loop {
+        let (catalog, now) = (Catalog::read(repositories)?, Moment(now_ms()));
+        let is_recent = at.is_some_and(|at| now.since(at).max(at.since(now)) < UPLOAD_DELAY);
+        if !is_recent
+            || Instant::now() > until
+            || catalog.common(&catalog.spans()).last().map(|it| *it.end()) >= at
+        {
+            return Ok(catalog);
+        }
+        std::thread::sleep(POLL);
+    }
+}
+
+fn latest(catalog: &Catalog, accepts_gaps: bool, reading: &mut Reading) -> Result<Moment> {
+    let spans = catalog.spans();
+    let end = |id: StreamId| Some((*spans.get(&id)?.last()?.end(), id));
+    let ends = Vec::from_iter(catalog.live_groups().into_iter().filter_map(end));
+    let newest = ends.iter().map(|it| it.0).max().unwrap_or_default();
+    let is_current = |at: &Moment| newest.since(*at) < UPLOAD_DELAY;
+    match catalog.common(&spans).last().map(|it| *it.end()) {
+        Some(at) if is_current(&at) => Ok(at),
+        // The groups that have gone on are still cut together.
+        _ if accepts_gaps => Ok(ends
+            .iter()
+            .map(|it| it.0)
+            .filter(is_current)
+            .min()
+            .unwrap_or(newest)),
+        Some(at) => {
+            let behind = ends
+                .iter()
+                .min()
+                .map(|it| catalog.title(it.1))
+                .unwrap_or_default();
+            reading.progress.say(&format!("note: the backup of {behind} ends first; others reach {newest}, which --partial takes"));
+            Ok(at)
+        }
+        None => Err(no_common_moment(catalog, &spans)),
+    }
+}
+
+fn explain(
+    error: BackupError,
+    catalog: &Catalog,
+    at: Moment,
+    is_partial: bool,
+    reading: &mut Reading,
+) -> anyhow::Error {
+    let advice = match &error {
+        BackupError::Damaged { .. } => {
+            reading
+                .progress
+                .say("damage was found; looking for the moments that are good");
+            match verify::verify(catalog, reading) {
+                Ok(found) => nearest(&catalog.common(&found.spans), at),
+                Err(_) => "bailiwick backup verify finds the last good moment".to_owned(),
+            }
+        }
+        BackupError::Uncovered(_) if is_partial => nearest(&catalog.spans()[&StreamId::ROOT], at),
+        BackupError::Uncovered(_) => {
+            nearest(&catalog.common(&catalog.spans()), at) + ". --partial takes what is there"
+        }
+        BackupError::Target { .. } => format!("Repeat the command with --at \"{at}\""),
+        BackupError::Refused(_) => return error.into(),
+    };
+    reading.progress.clear();
+    anyhow!("{error}. Nothing was restored. {advice}")
+}
+
+fn nearest(good: &Spans, at: Moment) -> String {
+    let before = good.iter().map(|it| it.end()).rfind(|it| **it < at);
+    match (
+        before,
+        good.iter().map(|it| it.start()).find(|it| **it > at),
+    ) {
+        _ if good.iter().any(|it| it.contains(&at)) => {
+            "bailiwick backup list shows the moments of each part".to_owned()
+        }
+        (Some(before), Some(after)) => {
+            format!("The last good moment before is \"{before}\", and the next is \"{after}\"")
+        }
+        (Some(before), None) => format!("The last good moment is \"{before}\""),
+        (None, Some(after)) => format!("The first good moment is \"{after}\""),
+        (None, None) => {
+            "No moment is good in all groups; if regions have targets of their own, name them all"
+                .to_owned()
+        }
+    }
+}

@@ -1,0 +1,265 @@
+//! [`Staging`]: sends keys to where clients do not see them, and has them swapped in at one instant.
+//!
+//! `docs/internals/staging.md` has the other side. The id of a restore is a number that rises, followed
+//! by a hash of what is restored. So a second run of the same restore finds the keys of the first.
+
+use std::borrow::Cow;
+use std::io::{self, Write as _};
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, anyhow};
+use bailiwick_backup::moment::Moment;
+use bailiwick_backup::restore::Image;
+use bailiwick_frame::reply::Resp2Frame;
+use bailiwick_keyspace::{Entry, rdb};
+use bailiwick_services::node_client::{NodeClient, NodeError, Requests};
+use bailiwick_services::rdb_input::shown_key;
+use bailiwick_settings::clock::now_ms;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::progress::Progress;
+
+/// Limits of one pipeline. It is answered before the next is sent.
+const BATCH_KEYS: usize = 2048;
+const BATCH_BYTES: usize = 2 << 20;
+/// The low bits of an id that are the hash. The lowest is set by the commit.
+const HASH_BITS: u32 = 29;
+/// Time for which a step is repeated while a group has no leader, or keys are moving.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// Time after which the user is told why.
+const SILENCE: Duration = Duration::from_secs(2);
+
+pub(super) struct Staging<'a> {
+    client: &'a mut NodeClient,
+    image: &'a Image,
+    keys: &'a [(usize, Cow<'a, Entry>)],
+    id: i64,
+    /// The number of keys that the node has.
+    sent: usize,
+}
+
+/// Drops the keys that are staged, and returns their number.
+pub(super) fn cancel(client: &mut NodeClient, prefix: &[u8]) -> Result<i64, NodeError> {
+    let keys = ask(client, "STAGECOUNT", prefix)?;
+    start_over(client, 0, 0, prefix).map(|_| keys)
+}
+
+impl<'a> Staging<'a> {
+    pub(super) fn begin(
+        client: &'a mut NodeClient,
+        image: &'a Image,
+        keys: &'a [(usize, Cow<'a, Entry>)],
+        progress: &mut Progress,
+    ) -> Result<Self, NodeError> {
+        let prefix = &image.prefix;
+        let origin = image.states().fold(image.at.0.unsigned_abs(), |sum, it| {
+            xxh3_64_with_seed(&it.applied.0.to_le_bytes(), sum ^ it.keyspace.seed())
+        });
+        let hash = keys
+            .iter()
+            .fold(xxh3_64_with_seed(prefix, origin), |sum, it| {
+                xxh3_64_with_seed(it.1.key(), sum)
+            });
+        let hash = (hash >> (64 - HASH_BITS)) as i64 & !1;
+        let (mut id, mut sent) = (ask(client, "STAGEID", prefix)?, 0);
+        if id % (1 << HASH_BITS) == hash {
+            // Any keys of the last pipeline may be missing.
+            sent = (ask(client, "STAGECOUNT", prefix)? as usize)
+                .min(keys.len())
+                .saturating_sub(BATCH_KEYS);
+            progress.say(&format!("continuing after {sent} keys of an earlier run"));
+        } else {
+            id = start_over(client, hash, image.fence(Moment(now_ms())), prefix)?;
+        }
+        Ok(Self {
+            client,
+            image,
+            keys,
+            id,
+            sent,
+        })
+    }
+
+    pub(super) fn send(&mut self, progress: &mut Progress) -> Result<()> {
+        progress.begin("sent");
+        let mut bytes = 0;
+        while self.sent < self.keys.len() {
+            match patiently(|| self.send_batch()) {
+                Ok(batch_bytes) => bytes += batch_bytes as u64,
+                Err(error) => return Err(self.give_up(&error)),
+            }
+            progress.show(
+                self.sent as u64,
+                bytes,
+                Some(self.sent as f64 / self.keys.len() as f64),
+            );
+        }
+        Ok(())
+    }
+
+    /// Replaces the keys, and returns the last moment before that.
+    pub(super) fn commit(mut self, progress: &mut Progress) -> Result<String> {
+        let (prefix, id) = (&self.image.prefix, self.id.to_string());
+        let staged = ask(self.client, "STAGECOUNT", prefix).map_err(|it| self.give_up(&it))?;
+        if staged as usize != self.keys.len() {
+            let reply = format!(
+                "{staged} in place of {}: another restore has begun, or a prefix was opened or reclaimed",
+                self.keys.len()
+            );
+            return Err(self.give_up(&self.client.refused("STAGECOUNT", reply)));
+        }
+        let (mut before, mut may_be_done) = (String::new(), false);
+        let committed = patiently(|| {
+            if may_be_done && ask(self.client, "STAGEID", prefix)? == self.id + 1 {
+                return Ok(());
+            }
+            before = undo_moment(self.client)?;
+            // Said first, since this program may not live to see the reply.
+            progress.say(&format!("replacing the keys as they are at \"{before}\""));
+            may_be_done = true;
+            self.client
+                .expect_ok("STAGECOMMIT", &[b"STAGECOMMIT", id.as_bytes(), prefix])
+        });
+        committed.map(|()| before.clone()).map_err(|error| {
+            anyhow!(
+                "{error}. Either all keys were replaced after \"{before}\", or none; repeat the command with --at \"{}\"",
+                self.image.at
+            )
+        })
+    }
+
+    /// Sends the next keys of one database, and returns their size.
+    fn send_batch(&mut self) -> Result<usize, NodeError> {
+        let (rest, id, mut requests) = (
+            &self.keys[self.sent..],
+            self.id.to_string(),
+            Requests::default(),
+        );
+        let database = rest[0].0;
+        self.client.expect_ok(
+            &format!("SELECT {database}"),
+            &[b"SELECT", database.to_string().as_bytes()],
+        )?;
+        for (_, entry) in rest
+            .iter()
+            .take(BATCH_KEYS)
+            .take_while(|it| it.0 == database)
+        {
+            let entry = &*entry
+                .read_once()
+                .map_err(|it| self.client.refused("the restore", it.to_string()))?;
+            let expiry = entry.expires_at_ms().unwrap_or(0).to_string();
+            requests.push(&[
+                b"STAGEKEY",
+                id.as_bytes(),
+                entry.key(),
+                expiry.as_bytes(),
+                &rdb::dump_with_active_times(entry),
+            ]);
+            if requests.bytes() >= BATCH_BYTES {
+                break;
+            }
+        }
+        let (count, bytes, mut outcome) = (requests.len(), requests.bytes(), Ok(()));
+        self.client.send(&mut requests)?;
+        for (_, entry) in &rest[..count] {
+            if let (Resp2Frame::Error(reply), Ok(())) = (self.client.reply()?, &outcome) {
+                outcome = Err(self
+                    .client
+                    .refused(&format!("key {}", shown_key(entry.key())), reply));
+            }
+        }
+        outcome?;
+        self.sent += count;
+        Ok(bytes)
+    }
+
+    /// Frees the node's memory, unless another run can go on.
+    fn give_up(&mut self, error: &NodeError) -> anyhow::Error {
+        let (prefix, at) = (&self.image.prefix, self.image.at);
+        let advice = match error {
+            NodeError::Refused { reply, .. } if !is_passing(error) => {
+                if ask(self.client, "STAGEID", prefix).is_ok_and(|it| it == self.id) {
+                    // If this fails, the next restore drops them.
+                    let _ = start_over(self.client, 0, 0, prefix);
+                }
+                let hint = "; old and restored keys need memory side by side, so raise maxmemory, make room for a disk tier, or restore one --prefix at a time";
+                if reply.starts_with("OOM") {
+                    hint.to_owned()
+                } else {
+                    String::new()
+                }
+            }
+            _ => format!(
+                "; repeat the command with --at \"{at}\" to go on, or free the memory with restore --cancel"
+            ),
+        };
+        anyhow!(
+            "{}. No key was replaced{advice}",
+            error.to_string().trim_end_matches('.')
+        )
+    }
+}
+
+/// The moment that undoes what this connection does next.
+pub(super) fn undo_moment(client: &mut NodeClient) -> Result<String, NodeError> {
+    let reply = client.expect_bulk("SNAPSHOT MOMENT", &[b"SNAPSHOT", b"MOMENT"])?;
+    Ok(String::from_utf8_lossy(&reply).into_owned())
+}
+
+/// Begins a restore with a new id, and returns that.
+fn start_over(
+    client: &mut NodeClient,
+    hash: i64,
+    fence: u64,
+    prefix: &[u8],
+) -> Result<i64, NodeError> {
+    patiently(|| {
+        // By the clock it is also above those of other prefixes, which a move may bring here.
+        let number = (now_ms() / 1000).max((ask(client, "STAGEID", prefix)? >> HASH_BITS) + 1);
+        let id = number << HASH_BITS | hash;
+        let (text, fence) = (id.to_string(), fence.to_string());
+        client
+            .expect_ok(
+                "STAGEBEGIN",
+                &[b"STAGEBEGIN", text.as_bytes(), fence.as_bytes(), prefix],
+            )
+            .map(|()| id)
+    })
+}
+
+fn ask(client: &mut NodeClient, command: &str, prefix: &[u8]) -> Result<i64, NodeError> {
+    patiently(|| match client.call(&[command.as_bytes(), prefix])? {
+        Resp2Frame::Integer(number) => Ok(number),
+        Resp2Frame::Error(reply) => Err(client.refused(command, reply)),
+        _ => Err(client.refused(command, "something other than a number")),
+    })
+}
+
+/// Repeats a step that may be taken twice, while its error is one that passes.
+pub(super) fn patiently<T>(mut step: impl FnMut() -> Result<T, NodeError>) -> Result<T, NodeError> {
+    let (began, mut is_silent) = (Instant::now(), true);
+    loop {
+        match step() {
+            Err(error) if is_passing(&error) && began.elapsed() < PATIENCE => {
+                if began.elapsed() > SILENCE && std::mem::take(&mut is_silent) {
+                    let _ = writeln!(io::stderr(), "{error}; trying for {PATIENCE:?}");
+                }
+                std::thread::sleep(Duration::from_millis(200))
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+fn is_passing(error: &NodeError) -> bool {
+    let codes = [
+        "TRYAGAIN",
+        "CLUSTERDOWN",
+        "UNCERTAIN",
+        "LOADING",
+        "BUSY",
+        "MOVING",
+    ];
+    matches!(error, NodeError::Refused { reply, .. } if codes.iter().any(|it| reply.split(' ').next() == Some(it)))
+}

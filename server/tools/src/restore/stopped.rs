@@ -1,0 +1,164 @@
+//! [`StoppedNodes`]: the past that data directories still have, without a backup.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use anyhow::{Result, anyhow, bail};
+use bailiwick_backup::Error as BackupError;
+use bailiwick_backup::layout::StreamId;
+use bailiwick_backup::moment::Moment;
+use bailiwick_backup::restore::{Archive, History, Watcher};
+use bailiwick_control::open::StoredCopies;
+use bailiwick_group::group::{ROOT_GROUP, StoppedNode};
+use bailiwick_replication::GroupId;
+use bailiwick_settings::config::RestoreArgs;
+use bailiwick_state_machine::state::State;
+use tempfile::TempDir;
+
+use crate::reading::{Reading, scratch_directory};
+
+#[derive(Default)]
+pub(super) struct StoppedNodes {
+    nodes: Vec<StoppedNode>,
+    /// The open prefixes of nodes that cannot start any more. They have only their latest state.
+    copies: BTreeMap<StreamId, StoredCopies>,
+    /// The intact parts of damaged logs.
+    scratch: Vec<TempDir>,
+}
+
+impl StoppedNodes {
+    pub(super) fn open(args: &RestoreArgs, reading: &mut Reading) -> Result<Self> {
+        let mut all = Self::default();
+        for path in &args.from_data {
+            let scratch = args
+                .accepts_gaps
+                .then(scratch_directory)
+                .and_then(Result::ok);
+            let node =
+                StoppedNode::open(path, scratch.as_ref().map(TempDir::path)).map_err(|it| {
+                    anyhow!("{it}. Of a running node, name a copy of its directory (cp -a)")
+                })?;
+            if node.has_lost_log() {
+                reading.warn(format_args!(
+                    "the log in {} is missing or damaged, so only its checkpoints and the log before \
+                     the damage are used",
+                    path.display()
+                ));
+                let stored = StoredCopies::all_in(node.data());
+                let stored = stored.map_err(|it| anyhow!("{}: {it}", path.display()))?;
+                for it in stored.into_iter().filter(|_| args.at.is_none()) {
+                    let id = StreamId::open(&it.record.prefix, it.record.instance, it.node.0);
+                    all.copies.insert(id, it);
+                }
+            }
+            all.nodes.push(node);
+            all.scratch.extend(scratch);
+        }
+        if all
+            .nodes
+            .iter()
+            .all(|it| it.has_lost_log() && it.groups().next().is_none())
+        {
+            let text = "there is no checkpoint and no usable log. Nothing was restored";
+            bail!(text);
+        }
+        Ok(all)
+    }
+
+    /// The moment of the last entry of any group.
+    pub(super) fn latest(&self) -> Moment {
+        let all = self
+            .nodes
+            .iter()
+            .flat_map(|node| node.groups().filter_map(|it| node.latest_ms(it)));
+        Moment(all.max().unwrap_or(0))
+    }
+
+    pub(super) fn explain(&self, error: BackupError) -> anyhow::Error {
+        let BackupError::Uncovered(gap) = error else {
+            return error.into();
+        };
+        let groups = self.nodes.iter().flat_map(StoppedNode::groups);
+        let first = groups
+            .filter_map(|it| self.earliest(it))
+            .max()
+            .unwrap_or_default();
+        anyhow!(
+            "{}. Nothing was restored. The files reach back to \"{first}\". Each group needs the directory of \
+             a member, and open prefixes a backup; --prefix or --partial do without",
+            gap.replace("backup", "data")
+        )
+    }
+
+    fn members(&self, group: GroupId) -> impl Iterator<Item = &StoppedNode> {
+        self.nodes
+            .iter()
+            .filter(move |node| node.groups().any(|it| it == group))
+    }
+
+    fn earliest(&self, group: GroupId) -> Option<Moment> {
+        self.members(group)
+            .filter_map(|it| it.earliest_ms(group))
+            .min()
+            .map(Moment)
+    }
+}
+
+impl History for StoppedNodes {
+    /// A log does not say until when its group was idle, so it is taken to be complete.
+    fn spans_of(&self, stream: StreamId) -> Vec<RangeInclusive<Moment>> {
+        match stream {
+            StreamId::Group(id) => {
+                Vec::from_iter(self.earliest(GroupId(id)).map(|it| it..=Moment::END))
+            }
+            StreamId::Open { .. } => {
+                Vec::from_iter(self.copies.get(&stream).map(|_| Moment(0)..=Moment::END))
+            }
+        }
+    }
+
+    fn orphaned_groups(&self) -> Vec<GroupId> {
+        // A node that has never been a member has an empty replica of the root group.
+        let mut groups = BTreeSet::new();
+        for node in &self.nodes {
+            groups.extend(node.groups().filter(|id| node.latest_ms(*id) > Some(0)));
+        }
+        match groups.contains(&ROOT_GROUP) {
+            true => Vec::new(),
+            false => Vec::from_iter(groups),
+        }
+    }
+
+    fn truncated_groups(&self) -> Vec<GroupId> {
+        let nodes = self.nodes.iter().filter(|it| it.has_lost_log());
+        Vec::from_iter(BTreeSet::from_iter(nodes.flat_map(StoppedNode::groups)))
+    }
+
+    fn group(&self, id: GroupId, at: Moment, _: &mut dyn Watcher) -> Result<State, BackupError> {
+        let reaching = self
+            .members(id)
+            .filter(|it| it.earliest_ms(id).is_some_and(|it| it <= at.0));
+        let node = reaching.max_by_key(|it| it.latest_ms(id));
+        // One that was stopped long ago reaches furthest back, and lacks what came later.
+        let needed = self
+            .members(id)
+            .filter_map(|it| it.latest_ms(id))
+            .max()
+            .min(Some(at.0));
+        let node = node.filter(|it| it.latest_ms(id) >= needed);
+        let node = node.ok_or_else(|| {
+            BackupError::Uncovered(format!("no directory has group {id} at {at}"))
+        })?;
+        node.state_at(id, at.0)
+            .map_err(|it| BackupError::Refused(it.to_string()))
+    }
+
+    fn copies(&self, id: StreamId, _: Moment, _: &mut dyn Watcher) -> Result<Archive, BackupError> {
+        let stored = self.copies.get(&id).ok_or_else(|| {
+            BackupError::Uncovered("the journals of open prefixes have no moments".to_owned())
+        })?;
+        stored
+            .read()
+            .map_err(|it| BackupError::Refused(format!("an open prefix cannot be read: {it}")))
+    }
+}

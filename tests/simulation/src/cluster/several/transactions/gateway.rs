@@ -1,0 +1,130 @@
+//! [`Gateway`]: all that a task knows of its node, and its way to the groups.
+
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bailiwick_authority::transactions::{Priority, TransactionId};
+use bailiwick_cluster::routing::{Routes, internal_request};
+use bailiwick_cluster::transaction::{Distance, Effort, GroupAccess};
+use bailiwick_directory::directory::Directory;
+use bailiwick_frame::RequestBuf;
+use bailiwick_group::proposal::{Proposal, ProposalOutcome};
+use bailiwick_replication::GroupId;
+
+use crate::cluster::replica::REQUEST_TIMEOUT_NS;
+
+/// The place for a proposal that has been answered.
+pub(super) type Slot = Rc<RefCell<Option<Box<Proposal>>>>;
+
+/// The simulation sets the times before it polls the task, and takes what has gathered afterwards.
+pub(super) struct Gateway {
+    pub(super) node: u64,
+    pub(super) incarnation: u64,
+    pub(super) directory: Arc<Directory>,
+    /// Counts attempts, together with all other tasks.
+    pub(super) attempts: Rc<Cell<u64>>,
+    /// By the number of the group.
+    pub(super) distances: Vec<Distance>,
+    pub(super) now: Cell<u64>,
+    pub(super) wall_us: Cell<u64>,
+    pub(super) deadline: Cell<u64>,
+    /// True once the task's client may go on.
+    pub(super) has_replied: Cell<bool>,
+    pub(super) sent: RefCell<Vec<(Box<Proposal>, Slot)>>,
+    /// The end of a pause that the task has begun.
+    pub(super) wakes_at: Cell<Option<u64>>,
+    pub(super) efforts: RefCell<Vec<Effort>>,
+}
+
+impl Gateway {
+    /// Submits a proposal, whether or not its answer is awaited.
+    pub(super) fn ask(
+        &self,
+        proposal: Box<Proposal>,
+    ) -> impl Future<Output = Box<Proposal>> + use<> {
+        let slot = Slot::default();
+        self.sent.borrow_mut().push((proposal, slot.clone()));
+        poll_fn(move |_| slot.take().map_or(Poll::Pending, Poll::Ready))
+    }
+
+    /// Submits an internal command.
+    pub(super) fn order(
+        &self,
+        group: GroupId,
+        words: &[&[u8]],
+    ) -> impl Future<Output = Box<Proposal>> + use<> {
+        let proposal = internal_request::proposal(group, words, Arc::default(), 0);
+        self.ask(proposal.expect("nodes ask for what exists"))
+    }
+
+    /// A snapshot of the node's directory.
+    pub(super) fn known_routes(&self) -> Routes {
+        Routes::new(self.directory.view())
+    }
+
+    /// Begins the time that a request may take.
+    pub(super) fn start_clock(&self) {
+        self.deadline.set(self.now.get() + REQUEST_TIMEOUT_NS);
+    }
+
+    /// The priority of a request that arrives now.
+    pub(super) fn priority(&self) -> Priority {
+        Priority {
+            since_us: self.wall_us.get(),
+            first: self.next_id(),
+        }
+    }
+}
+
+impl GroupAccess for Gateway {
+    type Sent = Pin<Box<dyn Future<Output = ProposalOutcome>>>;
+
+    fn send(&self, group: GroupId, words: &RequestBuf) -> Self::Sent {
+        let asked = self.order(group, &Vec::from_iter(words.get(0).iter()));
+        Box::pin(async move { asked.await.outcome })
+    }
+
+    fn routes(&self) -> Option<Routes> {
+        Some(self.known_routes())
+    }
+
+    fn distance(&self, group: GroupId) -> Distance {
+        self.distances[group.0 as usize]
+    }
+
+    fn next_id(&self) -> TransactionId {
+        self.attempts.set(self.attempts.get() + 1);
+        TransactionId {
+            node: self.node,
+            incarnation: self.incarnation,
+            number: self.attempts.get(),
+        }
+    }
+
+    async fn line_up(&self, _: &[&[u8]]) -> Priority {
+        self.start_clock();
+        self.priority()
+    }
+
+    fn is_late(&self) -> bool {
+        self.now.get() >= self.deadline.get()
+    }
+
+    async fn pause(&self, pause: Duration) {
+        let until = self.now.get() + pause.as_nanos() as u64;
+        self.wakes_at.set(Some(until));
+        let is_over = || match self.now.get() >= until {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        };
+        poll_fn(|_| is_over()).await;
+    }
+
+    /// The clients send their scripts in full.
+    async fn supply_script(&self, _: GroupId, _: &[u8]) {}
+}
