@@ -134,12 +134,14 @@ impl NodeCore {
     /// The first of this node's groups, once its local data is loaded. It stands for the node
     /// wherever Redis's commands describe a server.
     #[must_use]
+    #[inline]
     pub fn group(&self) -> Option<&Arc<Group>> {
         self.group_replicas.first()
     }
 
     /// The part that this node's groups share; `None` for a node that runs without a cluster.
     #[must_use]
+    #[inline]
     pub fn host(&self) -> Option<&Arc<Host>> {
         self.cluster_node().map(|cluster_node| cluster_node.host())
     }
@@ -189,6 +191,7 @@ impl NodeCore {
     /// This node's view of the cluster; `None` for a node that runs without a cluster, and before
     /// the node's log is open.
     #[must_use]
+    #[inline]
     pub fn cluster_node(&self) -> Option<&Arc<ClusterNode>> {
         self.cluster_node.get()
     }

@@ -28,12 +28,14 @@ pub struct Attention(AtomicU32);
 impl Attention {
     /// Whether anything needs attention.
     #[must_use]
+    #[inline]
     pub fn any(&self) -> bool {
         self.0.load(Ordering::Acquire) != 0
     }
 
     /// Whether this condition holds.
     #[must_use]
+    #[inline]
     pub fn has(&self, condition: Condition) -> bool {
         self.0.load(Ordering::Acquire) & condition as u32 != 0
     }

@@ -22,10 +22,20 @@ impl Keyspace {
         if self.memory_bytes() <= CACHED_BYTES {
             return;
         }
-        let keys = keys.filter(|(_, key)| key.len() <= KEY_MAX_BYTES);
-        prefetch(
-            keys.filter_map(|(database, key)| Some(self.table_of(database, key)?.locate(key))),
-        );
+        // A plain loop, because the compiler does not reliably inline a chain of adapters.
+        let (mut located, mut count) = ([None; LOOK_AHEAD], 0);
+        for (database, key) in keys {
+            if key.len() <= KEY_MAX_BYTES
+                && let Some(table) = self.table_of(database, key)
+            {
+                located[count] = Some(table.locate(key));
+                count += 1;
+                if count == LOOK_AHEAD {
+                    break;
+                }
+            }
+        }
+        prefetch_located(&located);
     }
 }
 

@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Returns the node's time in nanoseconds since 1970.
 #[must_use]
+#[inline]
 pub fn now_ns() -> i64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     now.map_or(0, |since| since.as_nanos() as i64)
@@ -11,18 +12,21 @@ pub fn now_ns() -> i64 {
 
 /// Returns the node's time in microseconds since 1970.
 #[must_use]
+#[inline]
 pub fn now_us() -> i64 {
     now_ns() / 1000
 }
 
 /// Returns the node's time in milliseconds since 1970.
 #[must_use]
+#[inline]
 pub fn now_ms() -> i64 {
     now_us() / 1000
 }
 
 /// Like [`now_ms`], but up to a tick of the scheduler old, and several times cheaper.
 #[must_use]
+#[inline]
 pub fn coarse_ms() -> i64 {
     let time = read(libc::CLOCK_REALTIME_COARSE);
     time.tv_sec * 1000 + time.tv_nsec / 1_000_000
@@ -30,6 +34,7 @@ pub fn coarse_ms() -> i64 {
 
 /// Reads a monotonic clock whose speed no time service adjusts.
 #[must_use]
+#[inline]
 pub fn hardware_time() -> Duration {
     let time = read(libc::CLOCK_MONOTONIC_RAW);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)

@@ -389,6 +389,7 @@ impl Shared {
 impl Group {
     /// Returns the memory of the group's keys and values on this node.
     #[must_use]
+    #[inline]
     pub fn memory_bytes(&self) -> u64 {
         self.shared.memory.bytes.load(Ordering::Relaxed)
     }

@@ -329,6 +329,7 @@ impl Group {
     }
 
     /// The settings in force.
+    #[inline]
     pub fn tuning(&self) -> Guard<Arc<Tuning>> {
         self.shared.tuning()
     }

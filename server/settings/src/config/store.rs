@@ -159,6 +159,7 @@ impl Store {
     }
 
     /// Returns the current settings, for a short look.
+    #[inline]
     pub fn load(&self) -> Guard<Arc<Settings>> {
         self.current.load()
     }
