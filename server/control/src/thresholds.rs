@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::routing::fan_out::UNEXPECTED_REPLY;
 use bailiwick_cluster::routing::internal_request::{self, Failure, Reply};
+use bailiwick_frame::KnownError;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_keyspace::Thresholds;
 use bailiwick_replication::{GroupId, Level};
@@ -87,7 +88,7 @@ fn request(pairs: impl Iterator<Item = (&'static str, i64)>) -> Vec<Vec<u8>> {
 fn refused(node: &NodeCore, group: GroupId, failure: &Failure) -> CommandError {
     let name = node.group_name(group);
     let mut failure = failure.to_string();
-    if failure.contains("unknown command") {
+    if KnownError::UnknownCommand.matches(&failure) {
         failure = "ERR Members of an earlier version do not know thresholds".to_owned();
     }
     CommandError::composed(format!(

@@ -1,6 +1,6 @@
 //! [`Failure`]: why a request has no result, and whether to repeat it.
 
-use bailiwick_frame::ReplyRef;
+use bailiwick_frame::{ErrorCode, KnownError, ReplyRef};
 use bailiwick_state_machine::commands::CommandError;
 
 pub(crate) const NO_ROOM: &str = "TRYAGAIN the node has no room for more replies at the moment";
@@ -26,8 +26,10 @@ impl Failure {
             return Ok(reply);
         };
         Err(match text.into_owned() {
-            text if text == NO_ROOM => Self::NoRoom,
-            text if text.starts_with("TRYAGAIN") => Self::Transient(CommandError::composed(text)),
+            text if KnownError::NoRoomForReplies.matches(&text) => Self::NoRoom,
+            text if ErrorCode::of(&text) == ErrorCode::TryAgain => {
+                Self::Transient(CommandError::composed(text))
+            }
             text => Self::Final(CommandError::composed(text)),
         })
     }

@@ -6,8 +6,8 @@ use std::net::Ipv4Addr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::Duration;
 
-use bailiwick_frame::put_request;
 use bailiwick_frame::reply::Resp2Frame;
+use bailiwick_frame::{ErrorCode, put_request};
 use bailiwick_settings::config::{NodeLogin, TlsArgs};
 use bailiwick_settings::tls::{TlsError, client};
 use rustls::ClientConnection;
@@ -147,7 +147,7 @@ impl NodeClient {
 
     fn greet(&mut self, doing: &str, words: &[&[u8]]) -> Result<(), NodeError> {
         match self.call(words)? {
-            Resp2Frame::Error(reply) if !reply.starts_with("NOPERM") => {
+            Resp2Frame::Error(reply) if ErrorCode::of(&reply) != ErrorCode::NoPerm => {
                 Err(self.refused(doing, reply))
             }
             _ => Ok(()),
@@ -195,7 +195,10 @@ impl NodeClient {
     /// Returns the error for a request that the node refuses.
     pub fn refused(&self, doing: &str, reply: impl Into<String>) -> NodeError {
         let mut reply = reply.into();
-        if reply.starts_with("NOAUTH") || reply.starts_with("WRONGPASS") {
+        if matches!(
+            ErrorCode::of(&reply),
+            ErrorCode::NoAuth | ErrorCode::WrongPass
+        ) {
             let advice = "name the user with --user, and put its password into";
             reply = format!("{reply} ({advice} {PASSWORD_VARIABLE})");
         }

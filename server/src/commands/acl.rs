@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use bailiwick_frame::KnownError;
 use bailiwick_group::attention::Condition;
 use bailiwick_keyspace::parse_canonical_int;
 use bailiwick_services::acl::{self, UserChange};
@@ -190,7 +191,7 @@ fn dry_run(context: &mut NodeContext<'_>) -> NodeOutcome {
     })?;
     let request = args.from(3);
     let command: CommandRef = lookup(request).map_err(|error| match error.to_string() {
-        text if text.starts_with("ERR unknown") => {
+        text if KnownError::UnknownName.matches(&text) => {
             CommandError::composed(format!("ERR Command '{}' not found", shown(request.arg(0))))
         }
         _ => error,

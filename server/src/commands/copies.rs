@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bailiwick_cluster::routing::internal_request::{self, Reply};
-use bailiwick_frame::Encoder;
+use bailiwick_frame::{Encoder, ErrorCode};
 use bailiwick_group::group::{Group, ROOT_GROUP};
 use bailiwick_group::proposal::Target;
 use bailiwick_replication::LogIndex;
@@ -181,7 +181,9 @@ impl KnownCopies {
                 self.others = self.others.max(u64::from_le_bytes(others));
             }
             // The asked node has an older build: no more than the majority can be known.
-            _ if reply.starts_with(b"-ERR") => self.total = self.others,
+            _ if ErrorCode::of_reply(&reply) == Some(ErrorCode::Generic) => {
+                self.total = self.others
+            }
             _ => {}
         }
     }

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use bailiwick_frame::ReplyRef;
+use bailiwick_frame::{ErrorCode, ReplyRef};
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 use hyper::header::HeaderValue;
@@ -75,15 +75,19 @@ pub(super) fn check_reply(reply: &[u8]) -> Result<(), HttpError> {
         return Ok(());
     };
     let text = String::from_utf8_lossy(text).into_owned();
-    let status = match text.split(' ').next().unwrap_or_default() {
-        "NOPERM" => StatusCode::FORBIDDEN,
-        "LOADING" | "CLUSTERDOWN" | "TRYAGAIN" | "BUSY" | "IOERR" => {
-            StatusCode::SERVICE_UNAVAILABLE
+    let status = match ErrorCode::of(&text) {
+        ErrorCode::NoPerm => StatusCode::FORBIDDEN,
+        ErrorCode::Loading
+        | ErrorCode::ClusterDown
+        | ErrorCode::TryAgain
+        | ErrorCode::Busy
+        | ErrorCode::Io => StatusCode::SERVICE_UNAVAILABLE,
+        ErrorCode::Throttled => StatusCode::TOO_MANY_REQUESTS,
+        ErrorCode::OutOfMemory | ErrorCode::OutOfMemoryPartway | ErrorCode::Misconf => {
+            StatusCode::INSUFFICIENT_STORAGE
         }
-        "THROTTLED" => StatusCode::TOO_MANY_REQUESTS,
-        "OOM" | "MISCONF" => StatusCode::INSUFFICIENT_STORAGE,
         // Not 502 to 504, after which proxies repeat a request.
-        "UNCERTAIN" => StatusCode::INTERNAL_SERVER_ERROR,
+        ErrorCode::Uncertain | ErrorCode::ReplyDropped => StatusCode::INTERNAL_SERVER_ERROR,
         _ => StatusCode::BAD_REQUEST,
     };
     Err(HttpError::new(status, text))

@@ -11,6 +11,7 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 
 use bailiwick_frame::reply::Resp2Frame;
+use bailiwick_frame::{ErrorCode, KnownError};
 
 pub use crate::status::problems::Verdict;
 
@@ -66,10 +67,10 @@ pub fn run(args: &StatusArgs) -> Result<Verdict, StatusError> {
 fn ask(node: &mut NodeClient, address: &str) -> Result<String, NodeError> {
     match node.call(&[b"CLUSTER", b"STATUS"])? {
         Resp2Frame::BulkString(json) => Ok(String::from_utf8_lossy(&json).into_owned()),
-        Resp2Frame::Error(reply) if reply.starts_with("ERR unknown subcommand") => {
+        Resp2Frame::Error(reply) if KnownError::UnknownSubcommand.matches(&reply) => {
             Ok(released::ask(node, address)?.to_json())
         }
-        Resp2Frame::Error(reply) if reply.starts_with("NOPERM") => {
+        Resp2Frame::Error(reply) if ErrorCode::of(&reply) == ErrorCode::NoPerm => {
             let advice = "allow it with ACL SETUSER name +cluster|status, or choose another --user";
             Err(node.refused(COMMAND, format!("{reply} ({advice})")))
         }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use bailiwick_frame::KnownError;
 use bailiwick_frame::reply::Resp2Frame;
 use bailiwick_services::node_client::{NodeClient, NodeError};
 
@@ -19,7 +20,7 @@ pub(super) fn ask(node: &mut NodeClient, address: &str) -> Result<ClusterStatus,
     let own_groups = call(node, "GROUP LIST")?;
     let mut status = match call(node, "CLUSTER MEMBERS") {
         Ok(members) => of_cluster(elements(&members), &text(&call(node, "INFO")?)),
-        Err(NodeError::Refused { reply, .. }) if reply.contains("cluster support disabled") => {
+        Err(NodeError::Refused { reply, .. }) if KnownError::ClusterDisabled.matches(&reply) => {
             let group = elements(&own_groups).first();
             let name = group.map_or_else(String::new, |group| text(field(group, "group")));
             snapshot::alone(Some(address.to_owned()), name, true)

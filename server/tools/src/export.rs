@@ -11,6 +11,7 @@
 use std::collections::HashSet;
 
 use anyhow::Result;
+use bailiwick_frame::KnownError;
 use bailiwick_frame::reply::Resp2Frame;
 use bailiwick_keyspace::rdb::file::put;
 use bailiwick_keyspace::rdb::{self, Value, portable, stream};
@@ -92,7 +93,7 @@ impl Export<'_> {
                     .refused("FUNCTION DUMP", "something damaged")
                     .into()),
             },
-            Resp2Frame::Error(reply) if reply.starts_with("ERR unknown command") => Ok(()),
+            Resp2Frame::Error(reply) if KnownError::UnknownCommand.matches(&reply) => Ok(()),
             Resp2Frame::Error(reply) => {
                 self.functions_refused = true;
                 let line = format!("warning: libraries of functions are left out: {reply}");

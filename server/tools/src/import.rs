@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 
 use anyhow::Result;
 use bailiwick_frame::reply::Resp2Frame;
+use bailiwick_frame::{ErrorCode, KnownError};
 use bailiwick_keyspace::rdb::file::{FileError, Item};
 use bailiwick_keyspace::rdb::newer::{Converted, keep};
 use bailiwick_keyspace::rdb::{self, Malformed};
@@ -30,7 +31,7 @@ const BATCH_BYTES: usize = 1024 * 1024;
 const SHOWN_REFUSALS: u64 = 20;
 
 /// Codes of errors that concern a single key, not the node.
-const ABOUT_THE_KEY: [&str; 2] = ["BUSYKEY", "ERR"];
+const ABOUT_THE_KEY: [ErrorCode; 2] = [ErrorCode::BusyKey, ErrorCode::Generic];
 
 /// Imports a file.
 pub(super) fn run(args: &ImportArgs) -> Result<Completion> {
@@ -302,18 +303,18 @@ impl Import<'_> {
 
     /// Records that a key was refused; an error if the node would refuse all others as well.
     fn refusal(&mut self, key: &[u8], offset: u64, reply: String) -> Result<()> {
-        let code = reply.split(' ').next().unwrap_or_default();
+        let code = ErrorCode::of(&reply);
         let what = format!("RESTORE {} (at byte {offset})", shown_key(key));
         if !ABOUT_THE_KEY.contains(&code) {
             return Err(self.node.refused(&what, reply).into());
         }
-        let is_busy = code == "BUSYKEY";
+        let is_busy = code == ErrorCode::BusyKey;
         let count = if is_busy {
             &mut self.tally.busy
         } else {
             &mut self.tally.refused
         };
-        let hint = match reply.contains("Bad data format") {
+        let hint = match KnownError::BadDataFormat.matches(&reply) {
             true => " (JSON documents and sketches get this until CLUSTER UPGRADE FINISH)",
             false => "",
         };

@@ -3,6 +3,7 @@
 use anyhow::Result;
 use bailiwick_backup::Repository;
 use bailiwick_backup::catalog::Catalog;
+use bailiwick_frame::{ErrorCode, KnownError};
 use bailiwick_keyspace::rdb::ListpackForm;
 use bailiwick_services::node_client::{NodeClient, NodeError};
 
@@ -19,10 +20,10 @@ pub(super) fn export(
     file: &mut ExportFile,
 ) -> Result<Result<(), String>> {
     let plan = match plan_of(client) {
-        Err(NodeError::Refused { reply, .. }) if reply.starts_with("ERR unknown") => {
+        Err(NodeError::Refused { reply, .. }) if KnownError::UnknownName.matches(&reply) => {
             return Ok(Err("the server has no SNAPSHOT command".to_owned()));
         }
-        Err(NodeError::Refused { reply, .. }) if reply.starts_with("NOPERM") => {
+        Err(NodeError::Refused { reply, .. }) if ErrorCode::of(&reply) == ErrorCode::NoPerm => {
             return Ok(Err(reply));
         }
         plan => plan?,

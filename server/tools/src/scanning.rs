@@ -1,5 +1,6 @@
 //! Lists the databases and keys of a running server.
 
+use bailiwick_frame::ErrorCode;
 use bailiwick_frame::reply::Resp2Frame;
 use bailiwick_services::node_client::{NodeClient, NodeError};
 
@@ -12,7 +13,11 @@ pub(crate) fn select(node: &mut NodeClient, database: u64) -> Result<bool, NodeE
     match node.call(&[b"SELECT", number.as_bytes()])? {
         // Other errors, such as LOADING and BUSY, do not mean that the databases end here.
         Resp2Frame::Error(reply)
-            if database > 0 && (reply.starts_with("ERR") || reply.starts_with("NOPERM")) =>
+            if database > 0
+                && matches!(
+                    ErrorCode::of(&reply),
+                    ErrorCode::Generic | ErrorCode::NoPerm
+                ) =>
         {
             Ok(false)
         }

@@ -24,6 +24,7 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use bailiwick_frame::ErrorCode;
 use bailiwick_group::group::batch_clients::{BatchClients, BatchName};
 use bailiwick_group::group::proxy_message::{ProxyMessage, RequestBatch};
 use bailiwick_group::proposal::pack_writes;
@@ -48,8 +49,6 @@ const MAX_PENDING: usize = 16;
 const INCARNATION_SHIFT: u32 = 20;
 /// Delay before another member is asked after a request batch was not taken, in nanoseconds.
 const RETRY_NS: u64 = 10_000_000;
-/// Prefix of the reason of a temporary refusal.
-const BUSY: &str = "BUSY ";
 
 /// The members of groups, according to the directory, and their leaders, according to the nodes
 /// themselves.
@@ -180,7 +179,9 @@ impl RequestSender {
                 reason,
             } => {
                 // A busy member may have taken an earlier copy, and refuses each further one.
-                if reason.starts_with(BUSY) && self.is_to_be_answered_still(request_batch) {
+                if ErrorCode::of(&reason) == ErrorCode::Busy
+                    && self.is_to_be_answered_still(request_batch)
+                {
                     return;
                 }
                 let Some(pending) = self.take(request_batch) else {

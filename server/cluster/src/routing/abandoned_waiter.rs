@@ -4,7 +4,7 @@
 //! Not here: when the waiter is given up, and how requests reach the groups; threads do that, and
 //! the simulator.
 
-use bailiwick_frame::RequestBuf;
+use bailiwick_frame::{ErrorCode, ErrorRetry, RequestBuf};
 use std::time::Duration;
 
 use bailiwick_replication::GroupId;
@@ -76,15 +76,11 @@ impl AbandonedWaiter {
 
 /// Whether a group could not be asked.
 pub(super) fn is_unanswered(reply: &[u8]) -> bool {
-    let codes: [&[u8]; 6] = [
-        b"-BUSY",
-        b"-UNCERTAIN",
-        b"-CLUSTERDOWN",
-        b"-TRYAGAIN",
-        b"-MISCONF",
-        b"-CROSSSLOT",
-    ];
-    codes.iter().any(|code| reply.starts_with(code))
+    ErrorCode::of_reply(reply).is_some_and(|code| {
+        code.retry() == ErrorRetry::Soon
+            || code.is_uncertain()
+            || matches!(code, ErrorCode::Misconf | ErrorCode::CrossSlot)
+    })
 }
 
 /// A request about a waiter.

@@ -26,7 +26,7 @@
 
 use std::time::Duration;
 
-use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
+use bailiwick_frame::{Args, Encoder, ErrorCode, ErrorRetry, Protocol, RequestBuf};
 use bailiwick_group::group::standby::StandbyPlace;
 use bailiwick_group::group::wakeups::{LOOK_AGAIN, WakeReason, Wakeup};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
@@ -509,7 +509,7 @@ impl BlockedRequest {
         if reply.starts_with(b"+GONE") {
             return BlockOutcome::Gone;
         }
-        if reply.starts_with(b"-UNCERTAIN") {
+        if ErrorCode::of_reply(reply).is_some_and(ErrorCode::is_uncertain) {
             return BlockOutcome::Unknown(reply.to_vec());
         }
         if is_turned_away(reply) {
@@ -556,14 +556,8 @@ pub fn is_null(reply: &[u8]) -> bool {
 /// Whether a request has had no effect, for a reason that may pass.
 #[must_use]
 pub fn is_turned_away(reply: &[u8]) -> bool {
-    let refusals: [&[u8]; 5] = [
-        b"-BUSY",
-        b"-CLUSTERDOWN",
-        b"-TRYAGAIN",
-        b"-MISCONF",
-        b"-OOM",
-    ];
-    refusals.iter().any(|refusal| reply.starts_with(refusal))
+    ErrorCode::of_reply(reply)
+        .is_some_and(|code| code.retry() != ErrorRetry::Never && !code.is_uncertain())
 }
 
 #[cfg(test)]

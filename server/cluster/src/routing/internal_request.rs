@@ -13,7 +13,7 @@
 use std::sync::Arc;
 
 use bailiwick_authority::authority::NotServed;
-use bailiwick_frame::{ReplyRef, RequestBuf};
+use bailiwick_frame::{ErrorCode, KnownError, ReplyRef, RequestBuf};
 use bailiwick_group::attention::{Attention, Condition};
 use bailiwick_group::proposal::{Item, Mailbox, Proposal, Target};
 use bailiwick_replication::GroupId;
@@ -45,12 +45,12 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// The first word of the error.
+    /// The kind of the error.
     #[must_use]
-    pub fn code(&self) -> &str {
+    pub fn code(&self) -> ErrorCode {
         match self {
-            Self::Refused(text) => text.split(' ').next().unwrap_or_default(),
-            Self::NotServed(_) => "STRAY",
+            Self::Refused(text) => ErrorCode::of(text),
+            Self::NotServed(_) => ErrorCode::Stray,
         }
     }
 
@@ -59,12 +59,12 @@ impl Failure {
     #[must_use]
     pub fn is_unsupported(&self) -> bool {
         let text = self.to_string();
-        text.contains("unknown command") || text.contains("the leader of the group cannot run this")
+        KnownError::UnknownCommand.matches(&text) || KnownError::LeaderTooOld.matches(&text)
     }
 
     /// Adds what to do, which the refusals of older builds do not say.
     fn with_advice(self) -> Self {
-        match self.is_unsupported() && !self.to_string().contains("CLUSTER UPGRADE") {
+        match self.is_unsupported() && !KnownError::UpgradeAdvised.matches(&self.to_string()) {
             true => Self::Refused(format!("{self}; {FINISH_UPGRADE}")),
             false => self,
         }
@@ -195,7 +195,8 @@ mod tests {
         );
         assert_eq!(parse(b"$-1\r\n"), Ok(Reply::Bulk(None)));
         let refused = parse(b"-DIGEST differs\r\n").unwrap_err();
-        assert_eq!(refused.code(), "DIGEST");
+        assert_eq!(refused.code(), ErrorCode::Other);
+        assert!(refused.to_string().starts_with("DIGEST "));
         for nonsense in [&b""[..], b"+", b"$5\r\nab", b"%1\r\n"] {
             assert!(parse(nonsense).is_err());
         }

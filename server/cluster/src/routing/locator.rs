@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bailiwick_authority::authority::{Adoption, ChildHome, NotServed};
 use bailiwick_directory::directory::View;
+use bailiwick_frame::ErrorCode;
 use bailiwick_replication::GroupId;
 
 use super::internal_request::{Failure, Reply};
@@ -101,7 +102,7 @@ impl Locator {
                         .push((child, Adoption::default()));
                     continue;
                 }
-                Err(Failure::Refused(reason)) if !reason.starts_with("PHASE") => {
+                Err(Failure::Refused(reason)) if ErrorCode::of(&reason) != ErrorCode::Phase => {
                     self.failure = Some(reason);
                     None
                 }
@@ -130,8 +131,8 @@ impl Locator {
     #[must_use]
     pub fn error(&self) -> Option<String> {
         let reason = self.failure.as_ref()?;
-        Some(match reason.split(' ').next() {
-            Some("UNCERTAIN" | "CLUSTERDOWN") => {
+        Some(match ErrorCode::of(reason) {
+            ErrorCode::Uncertain | ErrorCode::ClusterDown => {
                 "CLUSTERDOWN The key belongs to a prefix with EACH, \
                 and the group of that prefix, which knows and assigns the homes, or the new home \
                 cannot be reached; see bailiwick status. Nothing was done"

@@ -5,7 +5,7 @@
 //! it has not committed.*
 
 use bailiwick_authority::transactions::{PartReport, TransactionId, Verdict, delivery};
-use bailiwick_frame::RequestBuf;
+use bailiwick_frame::{ErrorCode, ErrorEffect, RequestBuf};
 use bailiwick_group::proposal::ProposalOutcome;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::GroupId;
@@ -14,17 +14,6 @@ use bailiwick_state_machine::commands::{CommandError, PartCommand};
 use super::GroupAccess;
 use super::attempt::{Setback, TransactionAttempt, release};
 use super::reply::PartAnswer;
-
-/// The errors after which a command is known not to have run.
-const REFUSALS: [&str; 7] = [
-    "CLUSTERDOWN ",
-    "BUSY ",
-    "LOADING ",
-    "MISCONF ",
-    "OOM ",
-    "WRONGTYPE ",
-    "NOGROUP ",
-];
 
 const UNPREPARED: CommandError = CommandError::text(
     "CLUSTERDOWN A group of the keys has not answered in time; see CLUSTER STATUS. Nothing was done",
@@ -139,16 +128,16 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
 }
 
 fn may_have_committed(setback: &Setback) -> bool {
-    matches!(setback, Setback::Failed(error) if !REFUSALS.iter().any(|it| error.to_string().starts_with(it)))
+    matches!(setback, Setback::Failed(error) if error.code().effect() != ErrorEffect::None)
 }
 
 /// Whatever a participant has done, the transaction has not happened if the decider was not asked.
 fn undecided(setback: Setback) -> Setback {
     match setback {
-        Setback::Failed(error) if error.to_string() == CommandError::REPLY_DROPPED.to_string() => {
+        Setback::Failed(error) if error.code() == ErrorCode::ReplyDropped => {
             Setback::Failed(CommandError::REPLY_TOO_LONG)
         }
-        Setback::Failed(error) if error.to_string().starts_with("UNCERTAIN") => {
+        Setback::Failed(error) if error.code() == ErrorCode::Uncertain => {
             Setback::Failed(UNPREPARED)
         }
         other => other,

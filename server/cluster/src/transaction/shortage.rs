@@ -4,6 +4,7 @@
 //! match on, and neither the log nor a script ever sees it.
 
 use bailiwick_authority::transactions::PartReport;
+use bailiwick_frame::{ErrorCode, KnownError};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::CommandError;
 
@@ -24,7 +25,7 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
             return setback;
         };
         let text = error.to_string();
-        let group = if text.starts_with(&CommandError::OUT_OF_MEMORY.to_string()) {
+        let group = if error.is(KnownError::NodeFull) {
             let mut participants = self.plan.participants.iter().zip(answers);
             let lender = participants.find(|(it, answer)| {
                 !it.lent.is_empty()
@@ -37,7 +38,7 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
                     )
             });
             lender.map_or(from, |it| it.0.group)
-        } else if text.starts_with("MISCONF ") {
+        } else if error.code() == ErrorCode::Misconf {
             from
         } else {
             return setback;

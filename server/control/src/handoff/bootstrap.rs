@@ -7,6 +7,7 @@
 use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::residency;
 use bailiwick_directory::cluster_file::Cluster;
+use bailiwick_frame::ErrorCode;
 use bailiwick_group::group::{Group, ROOT_GROUP};
 use bailiwick_state_machine::commands::{CommandError, level_command};
 
@@ -144,5 +145,5 @@ fn spread(node: &NodeCore, root: &Group, cluster: &Cluster) -> Result<(), Comman
 }
 
 fn is_there(error: &CommandError) -> bool {
-    error.to_string().starts_with("EXISTS ")
+    error.code() == ErrorCode::Exists
 }

@@ -4,6 +4,7 @@
 use bailiwick_authority::authority::{ChildChange, Domain, Moving, Phase};
 use bailiwick_cluster::routing::internal_request::Reply;
 use bailiwick_cluster::routing::steps::{pack, unpack};
+use bailiwick_frame::ErrorCode;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::carrier_of;
 use bailiwick_state_machine::state::State;
@@ -169,7 +170,9 @@ impl Registrar {
             (Move, 3, Some(Ok(_))) => Step::End(End::Later),
             (_, _, Some(Ok(_))) => Step::End(End::Done),
             // What is in the way departs in a moment.
-            (_, _, Some(it)) if matches!(code(&it), "PHASE" | "STRAY") => Step::End(End::Later),
+            (_, _, Some(it)) if matches!(code(&it), Some(ErrorCode::Phase | ErrorCode::Stray)) => {
+                Step::End(End::Later)
+            }
             (_, _, Some(answer)) => failed(&answer),
         }
     }

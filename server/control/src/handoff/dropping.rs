@@ -18,6 +18,7 @@
 
 use bailiwick_authority::authority::{GroupUse, UseKind};
 use bailiwick_cluster::routing::internal_request::{Failure, Reply};
+use bailiwick_frame::ErrorCode;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_keyspace::codec::Reader;
 use bailiwick_replication::GroupId;
@@ -224,7 +225,10 @@ fn read_state(reply: &Reply) -> Option<(GroupId, u64, Vec<GroupId>)> {
 }
 
 fn is_silence(failure: &Failure) -> bool {
-    matches!(failure.code(), "CLUSTERDOWN" | "UNCERTAIN")
+    matches!(
+        failure.code(),
+        ErrorCode::ClusterDown | ErrorCode::Uncertain
+    )
 }
 
 fn unexpected(group: GroupId) -> DropError {

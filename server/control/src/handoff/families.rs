@@ -3,6 +3,7 @@
 
 use bailiwick_authority::authority::{Authority, FamilyStage};
 use bailiwick_cluster::routing::steps::pack;
+use bailiwick_frame::ErrorCode;
 
 use super::step::{Answer, End, Order, Step, code, failed};
 
@@ -19,7 +20,12 @@ pub fn tend_family(
 ) -> Step {
     let (own, has_asked) = (authority.group(), answer.is_some());
     match answer {
-        Some(it) if matches!(code(&it), "PHASE" | "LOCKED" | "STRAY") => {
+        Some(it)
+            if matches!(
+                code(&it),
+                Some(ErrorCode::Phase | ErrorCode::Locked | ErrorCode::Stray)
+            ) =>
+        {
             return Step::End(End::Later);
         }
         Some(answer @ Err(_)) => return failed(&answer),

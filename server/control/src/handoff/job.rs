@@ -8,6 +8,7 @@ use bailiwick_authority::policy::Within;
 use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::routing::internal_request::{self, Failure};
 use bailiwick_cluster::routing::{libraries, policies};
+use bailiwick_frame::ErrorCode;
 use bailiwick_group::group::{Group, ROOT_GROUP};
 use bailiwick_keyspace::slot_range::{prefix_of, slots_of};
 use bailiwick_keyspace::{SORT_STEP_KEYS, SlotRange};
@@ -16,7 +17,7 @@ use bailiwick_state_machine::state::State;
 
 use super::progress::{Progress, Sample};
 use super::room::{self, RoomScope};
-use super::source::{COMMITTED, LOCKED, Stage};
+use super::source::Stage;
 use super::step::{Answer, End, Step, code};
 use super::turns::Lane;
 use super::{Convoy, tend_family, upkeep};
@@ -258,7 +259,11 @@ fn hand_over(
         if !may_go_on(handoffs, group) {
             break End::Later;
         }
-        if answer.as_ref().is_some_and(|it| code(it) == LOCKED) && !handoffs.pause(LOCKS_POLL) {
+        if answer
+            .as_ref()
+            .is_some_and(|it| code(it) == Some(ErrorCode::Locked))
+            && !handoffs.pause(LOCKS_POLL)
+        {
             break End::Later;
         }
         _in_memory = group.read_ahead(|state| source.needed_values(state));
@@ -275,7 +280,7 @@ fn hand_over(
                 if matches!(source.stage(), Stage::Aborting { .. })
                     && has_passed_dropped(node, group, prefix, to) =>
             {
-                answer = Some(Err(Failure::Refused(COMMITTED.to_owned())));
+                answer = Some(Err(Failure::Refused("COMMITTED".to_owned())));
             }
             // Refused like this, the attempt is aborted, and what an earlier one has left behind no
             // longer takes room.

@@ -17,6 +17,7 @@ use bailiwick_cluster::residency;
 use bailiwick_cluster::routing::internal_request::{self, Failure, Reply};
 use bailiwick_directory::cluster_file::{GROUP_MEMBERS_MAX, GroupRule};
 use bailiwick_directory::directory::View;
+use bailiwick_frame::{ErrorCode, KnownError};
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::CommandError;
@@ -360,7 +361,7 @@ pub fn explain(node: &NodeCore, failure: &Failure) -> CommandError {
     let text = failure.to_string();
     let name = |id: &str| Some(node.group_name(GroupId(id.parse().ok()?)));
     let named = match failure.code() {
-        "EXISTS" | "MOVING" => with_last_group_named(&text, name),
+        ErrorCode::Exists | ErrorCode::Moving => with_last_group_named(&text, name),
         _ if is_cordon(failure) => with_last_group_named(&text, name),
         _ => None,
     };
@@ -369,7 +370,7 @@ pub fn explain(node: &NodeCore, failure: &Failure) -> CommandError {
 
 /// Whether a prefix was refused because its destination is being dropped.
 fn is_cordon(failure: &Failure) -> bool {
-    failure.to_string().starts_with("TRYAGAIN GROUP DROP ")
+    KnownError::GroupBeingDropped.matches(&failure.to_string())
 }
 
 /// Replaces the group number, as in `EXISTS Prefix 'a' belongs to group 3`, with the group's name.

@@ -7,6 +7,7 @@
 
 use bailiwick_authority::authority::{Delegated, Moving};
 use bailiwick_cluster::routing::internal_request::Reply;
+use bailiwick_frame::ErrorCode;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::state::State;
 
@@ -87,8 +88,10 @@ impl Parent {
             (ParentStage::Settle, Some(Ok(_))) => Step::End(End::Done),
             // The source has released it meanwhile; or the source is this group, and has not
             // released it yet.
-            (ParentStage::Leave, Some(answer)) if code(&answer) == "STRAY" => Step::End(End::Later),
-            (ParentStage::Settle, Some(answer)) if code(&answer) == "PHASE" => {
+            (ParentStage::Leave, Some(answer)) if code(&answer) == Some(ErrorCode::Stray) => {
+                Step::End(End::Later)
+            }
+            (ParentStage::Settle, Some(answer)) if code(&answer) == Some(ErrorCode::Phase) => {
                 Step::End(End::Later)
             }
             (_, Some(answer)) => failed(&answer),

@@ -10,6 +10,7 @@ use bailiwick_cluster::residency;
 use bailiwick_cluster::routing::internal_request::{self, Failure, Reply};
 use bailiwick_directory::cluster_file::SpreadRule;
 use bailiwick_directory::directory::{ROOT_GROUP, View};
+use bailiwick_frame::ErrorCode;
 use bailiwick_keyspace::SlotRange;
 use bailiwick_keyspace::slot_range::RANGES;
 use bailiwick_replication::{GroupId, Level};
@@ -131,7 +132,7 @@ pub fn spread(node: &NodeCore, prefix: &[u8]) -> Outcome {
     let home = |view: &View| view.home(prefix).1.group;
     let command = Order::new("_SPREAD", prefix).into_command();
     match ask_owner(node, &command, &home, &mut |_| Ok(())) {
-        Err(error) if error.to_string().starts_with("NOPREFIX") => {
+        Err(error) if error.code() == ErrorCode::NoPrefix => {
             let parent = home(&directory.view());
             order::log_decision(node, prefix, Decision::Create(parent))?;
             ask_owner(node, &command, &home, &mut |_| Ok(()))?;
@@ -215,7 +216,7 @@ pub fn relocate(node: &NodeCore, prefix: &[u8], ranges: &[SlotRange], to: GroupI
         .filter(|(_, is_refused)| *is_refused)
     {
         while let Err(error) = order::decide(node, name, Decision::Move(to)) {
-            if !error.to_string().starts_with("MOVING") || Instant::now() >= until {
+            if error.code() != ErrorCode::Moving || Instant::now() >= until {
                 return Err(error);
             }
             thread::sleep(LOOK_AGAIN);

@@ -33,6 +33,7 @@ use bailiwick_cluster::routing::internal_request::{Failure, Reply};
 use bailiwick_cluster::routing::locator::LOCATED_MAX;
 use bailiwick_cluster::routing::steps::{pack, unpack};
 use bailiwick_directory::directory::OwnerClaim;
+use bailiwick_frame::ErrorCode;
 use bailiwick_keyspace::slot_range::prefix_of;
 use bailiwick_replication::GroupId;
 
@@ -302,7 +303,7 @@ impl<'a> Reclaim<'a> {
             let holdings = match (self.ask)(group, &order) {
                 Ok(Reply::Bulk(Some(bytes))) => Holdings::decode(&bytes).ok(),
                 Ok(_) => None,
-                Err(failure) if failure.code() == "CLUSTERDOWN" => {
+                Err(failure) if failure.code() == ErrorCode::ClusterDown => {
                     self.silent.insert(group);
                     continue;
                 }

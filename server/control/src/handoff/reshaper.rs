@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use bailiwick_authority::authority::ReshapeStep;
+use bailiwick_frame::ErrorCode;
 use bailiwick_keyspace::SORT_STEP_KEYS;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::state::State;
@@ -48,7 +49,9 @@ impl Reshaper {
     pub fn next(&mut self, state: &State, answer: Option<Answer>) -> Step {
         match answer {
             // What is in the way departs in a moment.
-            Some(answer) if code(&answer) == "PHASE" => return Step::End(End::Later),
+            Some(answer) if code(&answer) == Some(ErrorCode::Phase) => {
+                return Step::End(End::Later);
+            }
             Some(answer @ Err(_)) => return failed(&answer),
             Some(Ok(_)) | None => {}
         }

@@ -29,6 +29,7 @@
 //! Not here: threads, waiting, and the choice of the prefixes to move (`super`).
 
 use bailiwick_authority::authority::Phase;
+use bailiwick_frame::ErrorCode;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::slot_range::prefix_of;
 use bailiwick_replication::{GroupId, Level, NodeId};
@@ -39,11 +40,6 @@ use bailiwick_state_machine::state::{ExportPosition, Exported};
 use super::copy::{CHUNK_BYTES, CopyPiece, Copying};
 use super::step::{Answer, End, Order, Step, code, failed};
 
-/// The error code when an attempt cannot be aborted because it was committed.
-pub(super) const COMMITTED: &str = "COMMITTED";
-
-/// The error code when a prefix cannot be frozen yet, because transactions have locked keys of it.
-pub(super) const LOCKED: &str = "LOCKED";
 /// Maximum number of chunks in flight, so that a remote destination is kept busy.
 const MAX_PENDING: usize = 4;
 /// Maximum number of full prefixes that a commit names. The destination finds the others by counting.
@@ -235,7 +231,7 @@ impl Source {
             {
                 self.thaw(phase, attempt)
             }
-            Stage::Aborting { .. } if code(answer) == COMMITTED => self.depart(),
+            Stage::Aborting { .. } if code(answer) == Some(ErrorCode::Committed) => self.depart(),
             Stage::Aborting { attempt } if answer.is_ok() => self.thaw(phase, attempt),
             Stage::Thawing if answer.is_ok() => self.thawed(phase),
             Stage::Departing if answer.is_ok() => Step::End(End::Done),
@@ -244,14 +240,16 @@ impl Source {
             {
                 failed(answer)
             }
-            Stage::Freezing if self.is_one_message && code(answer) == LOCKED => {
+            Stage::Freezing if self.is_one_message && code(answer) == Some(ErrorCode::Locked) => {
                 Step::End(End::Later)
             }
             Stage::Freezing if self.is_one_message && answer.is_ok() => {
                 self.send_whole(state, phase)
             }
             // The refusal keeps new locks away, so the present ones soon are the last.
-            Stage::Freezing if code(answer) == LOCKED && !is_in_doubt(state, &self.prefix) => {
+            Stage::Freezing
+                if code(answer) == Some(ErrorCode::Locked) && !is_in_doubt(state, &self.prefix) =>
+            {
                 self.stage = Stage::Copying;
                 self.copy(state)
             }

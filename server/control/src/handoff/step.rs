@@ -4,6 +4,7 @@
 //! reply to the last request, and returns what to do now.
 
 use bailiwick_cluster::routing::internal_request::{Failure, Reply};
+use bailiwick_frame::ErrorCode;
 use bailiwick_replication::GroupId;
 
 /// A group's answer to a request.
@@ -101,13 +102,10 @@ impl Order {
     }
 }
 
-/// The first word of a refusal.
+/// The code of a refusal.
 #[must_use]
-pub fn code(answer: &Answer) -> &str {
-    match answer {
-        Ok(_) => "",
-        Err(failure) => failure.code(),
-    }
+pub fn code(answer: &Answer) -> Option<ErrorCode> {
+    answer.as_ref().err().map(Failure::code)
 }
 
 /// The step that ends a job after this answer.

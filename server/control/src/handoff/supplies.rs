@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::routing::libraries;
+use bailiwick_frame::ErrorCode;
 use bailiwick_group::group::{Group, ROOT_GROUP};
 use bailiwick_replication::{GroupId, Level};
 use parking_lot::Mutex;
@@ -67,7 +68,7 @@ impl Supplies {
         if version.libraries.is_some()
             && let Err(failure) = libraries::copy_to(node, group)
         {
-            if failure.code() == "ERR" {
+            if failure.code() == ErrorCode::Generic {
                 let group = node.group_name(group);
                 tracing::warn!(group, %failure, "a group does not take the cluster's functions");
             }

@@ -19,6 +19,7 @@
 
 use bailiwick_authority::authority::{Authority, Domain, Phase, is_reclaimed};
 use bailiwick_directory::directory::OwnerClaim;
+use bailiwick_frame::ErrorCode;
 use bailiwick_replication::GroupId;
 
 use super::step::{Answer, End, Order, Step, code, failed};
@@ -103,7 +104,7 @@ impl Yield {
             (YieldStage::Leave, Some(Ok(_))) => self.go_on(authority, YieldStage::Freeze),
             (YieldStage::Freeze, Some(Ok(_))) => self.go_on(authority, YieldStage::Depart),
             (YieldStage::Depart | YieldStage::Abort, Some(Ok(_))) => self.look(authority),
-            (_, Some(answer)) if code(&answer) == "STRAY" => Step::End(End::Later),
+            (_, Some(answer)) if code(&answer) == Some(ErrorCode::Stray) => Step::End(End::Later),
             (_, Some(answer)) => failed(&answer),
         }
     }

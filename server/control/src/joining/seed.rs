@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bailiwick_cluster::routing::internal_request::{self, Failure, Reply};
 use bailiwick_directory::cluster_file::Address;
-use bailiwick_frame::{Encoder, Protocol, ReplyRef};
+use bailiwick_frame::{Encoder, ErrorCode, Protocol, ReplyRef};
 use bailiwick_replication::link::{self, CallError, LinkSecurity};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -53,11 +53,13 @@ impl From<Failure> for JoinError {
     fn from(failure: Failure) -> Self {
         let text = failure.to_string();
         match failure.code() {
-            "ERR" => Self::refused(text.trim_start_matches("ERR ")),
-            "NOAUTH" | "WRONGPASS" | "NOPERM" | "DENIED" => Self::Refused(format!(
-                "{text} (give both nodes the same requirepass; a peer port, if you name one, asks \
+            ErrorCode::Generic => Self::refused(text.trim_start_matches("ERR ")),
+            ErrorCode::NoAuth | ErrorCode::WrongPass | ErrorCode::NoPerm | ErrorCode::Denied => {
+                Self::Refused(format!(
+                    "{text} (give both nodes the same requirepass; a peer port, if you name one, asks \
                  for an administrator's password or the cluster's secret)"
-            )),
+                ))
+            }
             _ => Self::Unavailable(text),
         }
     }
@@ -88,9 +90,13 @@ impl Seed {
         }
         let mut node = LoneNode::connect(address)?;
         let greeting = node.ask(&[b"PING"])?;
-        if greeting.as_ref().is_err_and(|it| it.code() == "NOAUTH") && !password.is_empty() {
+        if greeting
+            .as_ref()
+            .is_err_and(|it| it.code() == ErrorCode::NoAuth)
+            && !password.is_empty()
+        {
             node.ask(&[b"AUTH", password])??;
-        } else if let Some(denied) = greeting.err().filter(|it| it.code() == "DENIED") {
+        } else if let Some(denied) = greeting.err().filter(|it| it.code() == ErrorCode::Denied) {
             return Err(denied.into());
         }
         if let Some(peer) = node.peer_address()? {

@@ -14,6 +14,7 @@ use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::open_replicas::OpenService;
 use bailiwick_cluster::residency;
 use bailiwick_cluster::routing::internal_request::Reply;
+use bailiwick_frame::ErrorCode;
 use bailiwick_group::group::{ChangeRefusal, ROOT_GROUP};
 use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
@@ -267,7 +268,7 @@ fn begin_opening(
     };
     // The group refuses this shortcut if it has keys.
     match log(node, home, &next) {
-        Err(error) if error.to_string().starts_with("PHASE") => {}
+        Err(error) if error.code() == ErrorCode::Phase => {}
         outcome => return outcome,
     }
     (next.stage, next.after) = (OpenStage::Filling, if_failed);
@@ -396,7 +397,7 @@ pub(super) fn log(node: &NodeCore, home: GroupId, next: &OpenRecord) -> Outcome 
     let command = [b"_OPEN".to_vec(), next.prefix.clone(), next.encode()];
     let until = Instant::now() + LOCKS_PATIENCE;
     while let Err(failure) = order::run(node, home, &command) {
-        if failure.code() != "LOCKED" {
+        if failure.code() != ErrorCode::Locked {
             return Err(explain(node, &failure));
         }
         if Instant::now() >= until {

@@ -7,7 +7,7 @@ use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::remote::RemoteRequest;
 use bailiwick_cluster::routing::internal_request;
 use bailiwick_directory::directory::ROOT_GROUP;
-use bailiwick_frame::Protocol;
+use bailiwick_frame::{ErrorCode, Protocol};
 use bailiwick_group::group::ChangeRefusal;
 use bailiwick_keyspace::SlotRange;
 use bailiwick_replication::GroupId;
@@ -109,7 +109,10 @@ fn move_ranges(node: &NodeCore, prefix: &[u8], all: &[SlotRange], to: GroupId) -
 }
 
 fn put_off_if_busy(error: String) -> String {
-    match error.starts_with("TRYAGAIN") || error.starts_with("MOVING") {
+    match matches!(
+        ErrorCode::of(&error),
+        ErrorCode::TryAgain | ErrorCode::Moving
+    ) {
         true => ChangeRefusal::Outdated.to_string(),
         false => error,
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use bailiwick_frame::{Encoder, ReplyRef};
+use bailiwick_frame::{Encoder, ErrorCode, ReplyRef};
 
 pub(crate) struct Split {
     pub name: &'static str,
@@ -46,7 +46,8 @@ impl Split {
 
     pub(crate) fn reply(&self, parts: &[Vec<u8>], out: &mut Encoder<'_>) {
         let is_failure = |part: &&Vec<u8>| {
-            part.starts_with(b"-") && !(self.name == "mget" && part.starts_with(b"-WRONGTYPE"))
+            part.starts_with(b"-")
+                && !(self.name == "mget" && ErrorCode::of_reply(part) == Some(ErrorCode::WrongType))
         };
         let Some(failure) = parts.iter().find(is_failure) else {
             return (self.combine)(parts, out);

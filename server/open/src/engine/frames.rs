@@ -1,5 +1,7 @@
 //! Frames in and out, and the merging of what they bring.
 
+use bailiwick_frame::ErrorCode;
+
 use super::Engine;
 use super::differences::Marks;
 use super::persistence::Held;
@@ -68,7 +70,7 @@ impl Engine {
     pub(super) fn is_out_of_memory(&self) -> bool {
         self.refusal
             .as_ref()
-            .is_some_and(|error| error.starts_with("OOM"))
+            .is_some_and(|error| ErrorCode::of(&error) == ErrorCode::OutOfMemory)
     }
 
     /// Handles a message of the current epoch.

@@ -1,6 +1,7 @@
 //! Questions to a server besides its stream: who it is, and which slots it has.
 
 use bailiwick_directory::cluster_file::Address;
+use bailiwick_frame::KnownError;
 use bailiwick_frame::reply::Resp2Frame;
 use bailiwick_keyspace::hash_slot::SLOTS;
 use bailiwick_settings::config::{Settings, master_address};
@@ -19,7 +20,7 @@ pub fn masters_of(seed: &Address, settings: &Settings) -> Result<Vec<Master>, Fo
     let mut link = MasterLink::open(seed, settings, &|| false)?;
     let ranges = match link.call(&[b"CLUSTER", b"SLOTS"])? {
         Resp2Frame::Array(ranges) => ranges,
-        Resp2Frame::Error(text) if text.contains("cluster support disabled") => {
+        Resp2Frame::Error(text) if KnownError::ClusterDisabled.matches(&text) => {
             return Ok(vec![Master::at(seed.clone())]);
         }
         Resp2Frame::Error(text) => return fail(format!("CLUSTER SLOTS: {text}")),

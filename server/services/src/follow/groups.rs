@@ -6,6 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::routing::internal_request::{self, Failure, Reply, SentRequest};
+use bailiwick_frame::ErrorCode;
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_keyspace::codec::Reader;
@@ -49,7 +50,9 @@ impl GroupClient {
         loop {
             match bulk(sent) {
                 Ok(reply) => return Ok(Some(reply)),
-                Err(failure) if failure.code() == "FENCED" => return fail(failure.to_string()),
+                Err(failure) if failure.code() == ErrorCode::Fenced => {
+                    return fail(failure.to_string());
+                }
                 Err(_) if Instant::now() >= patient_until && self.serves_nothing(group) => {
                     return Ok(None);
                 }

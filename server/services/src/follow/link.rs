@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use bailiwick_directory::cluster_file::Address;
+use bailiwick_frame::KnownError;
 use bailiwick_frame::reply::{self, Resp2Frame};
 use bailiwick_settings::config::Settings;
 use bailiwick_settings::tls::client;
@@ -65,7 +66,7 @@ impl<'a> MasterLink<'a> {
             (user, password) => link.call(&[b"AUTH", user, password]),
         };
         match greeting {
-            Ok(Resp2Frame::Error(text)) if text.contains("AUTH") || text.contains("password") => {
+            Ok(Resp2Frame::Error(text)) if KnownError::Authentication.matches(&text) => {
                 fail(format!("{text} (check masterauth and masteruser)"))
             }
             Ok(_) => Ok(link),

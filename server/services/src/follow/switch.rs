@@ -11,6 +11,7 @@
 
 use std::thread;
 
+use bailiwick_frame::KnownError;
 use bailiwick_settings::config::Settings;
 
 use super::discover::has_other_slots;
@@ -86,7 +87,7 @@ pub(super) fn missing_data(masters: &[Master]) -> Option<String> {
         ));
     }
     if let Some(loss) = masters.iter().find_map(Master::loss) {
-        let hint = match loss.ends_with("Bad data format") {
+        let hint = match KnownError::BadDataFormat.matches(&loss) {
             true => " (newer encodings get this until CLUSTER UPGRADE FINISH)",
             false => "",
         };

@@ -1,8 +1,8 @@
 //! [`ValueReader`]: reads values and expiry times from a master, as an ordinary client.
 
 use bailiwick_directory::cluster_file::Address;
-use bailiwick_frame::put_request;
 use bailiwick_frame::reply::Resp2Frame;
+use bailiwick_frame::{ErrorCode, ErrorRetry, KnownError, put_request};
 use bailiwick_settings::clock;
 use bailiwick_settings::config::Settings;
 
@@ -16,9 +16,6 @@ pub const PIPELINE_KEYS: usize = 64;
 
 /// Number of commands that are sent for each key.
 const COMMANDS_PER_KEY: usize = 6;
-
-/// Errors that a retry may not get.
-const TEMPORARY_ERRORS: [&str; 5] = ["BUSY", "LOADING", "MASTERDOWN", "CLUSTERDOWN", "OOM"];
 
 pub struct ValueReader<'a> {
     pub link: MasterLink<'a>,
@@ -50,7 +47,8 @@ impl<'a> ValueReader<'a> {
         // A replica in a Redis Cluster would redirect. Other servers refuse this, which is harmless.
         link.call(&[b"READONLY"])?;
         let probe = link.call(&[b"PEXPIRETIME", b""])?;
-        let is_old = matches!(probe, Resp2Frame::Error(it) if it.contains("unknown command"));
+        let is_old =
+            matches!(probe, Resp2Frame::Error(it) if KnownError::UnknownCommand.matches(&it));
         Ok(Self {
             link,
             has_absolute_expiry: !is_old,
@@ -93,7 +91,7 @@ impl<'a> ValueReader<'a> {
             }
         }
         match refusal {
-            Some(text) if TEMPORARY_ERRORS.iter().any(|it| text.starts_with(it)) => fail(text),
+            Some(text) if ErrorCode::of(&text).retry() != ErrorRetry::Never => fail(text),
             Some(text) => Ok(Err(text)),
             None => Ok(self
                 .parse(last)

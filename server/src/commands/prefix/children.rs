@@ -8,7 +8,7 @@ use bailiwick_cluster::residency;
 use bailiwick_cluster::routing::internal_request::{self, Failure, Reply};
 use bailiwick_control::handoff::order::{self, Decision};
 use bailiwick_control::handoff::{Advice, advise as ask_for_advice, room};
-use bailiwick_frame::Encoder;
+use bailiwick_frame::{Encoder, ErrorCode};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandError, Outcome, is_option};
 
@@ -123,7 +123,7 @@ pub(super) fn relocate(node: &Node, child: &[u8], to: GroupId) -> Outcome {
     }
     room::check_child(core, child, home(node, child)?.map(|it| it.group), to)?;
     order::log_decision(core, child, Decision::Move(to)).map_err(|error| {
-        match error.to_string().starts_with("NOPREFIX") {
+        match error.code() == ErrorCode::NoPrefix {
             true => CommandError::composed(format!(
                 "NOPREFIX The child '{}' does not exist; its first write creates it",
                 child.escape_ascii()

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bailiwick_authority::authority::MAX_PREFIX_BYTES;
 use bailiwick_authority::policy::PolicyChange;
 use bailiwick_control::handoff::order;
+use bailiwick_frame::{ErrorCode, KnownError};
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
@@ -43,11 +44,11 @@ impl<'a> Creation<'a> {
         };
         steps(&mut creation).map_err(|error| {
             let text = error.to_string();
-            if text.starts_with("UNCERTAIN") {
+            if error.code().is_uncertain() {
                 return error;
             }
             // Another client has created it first.
-            creation.is_new_prefix &= !text.starts_with("EXISTS");
+            creation.is_new_prefix &= error.code() != ErrorCode::Exists;
             match creation.revert() {
                 Ok(()) => error,
                 Err(left) => CommandError::composed(format!("{text} ({left})")),
@@ -167,7 +168,7 @@ impl<'a> Creation<'a> {
 /// Returns the group with this name, if there is one. Blocks.
 pub(super) fn existing_group(node: &Node, name: &str) -> Result<Option<GroupId>, CommandError> {
     match order::group_named(&node.core, name.as_bytes()) {
-        Err(error) if error.to_string().starts_with("ERR unknown group") => Ok(None),
+        Err(error) if error.is(KnownError::UnknownGroup) => Ok(None),
         found => found.map(Some),
     }
 }

@@ -16,6 +16,7 @@ use bailiwick_cluster::routing::internal_request::Failure;
 use bailiwick_control::handoff::{Keys, Reclaim, ReclaimPlan, Takeover, order};
 use bailiwick_directory::directory::record::Record;
 use bailiwick_directory::directory::{Directory, OwnerClaim, View};
+use bailiwick_frame::ErrorCode;
 use bailiwick_keyspace::slot_range::{SlotRange, prefix_of, quoted, runs, slots_of};
 use bailiwick_replication::GroupId;
 use bailiwick_settings::clock::now_ms;
@@ -134,12 +135,12 @@ fn plan(
     let shown = prefix.escape_ascii();
     let plan = reclaim.plan(prefix, parent, &claims(directory, &view, prefix));
     plan.map_err(|failure: Failure| match failure.code() {
-        "CLUSTERDOWN" => CommandError::composed(format!(
+        ErrorCode::ClusterDown => CommandError::composed(format!(
             "CLUSTERDOWN Group '{}', which decides about prefix '{shown}', cannot be reached; \
              reclaim its own prefix first, or see GROUP RECOVER",
             node.core.group_name(parent)
         )),
-        "NOPREFIX" => super::report::no_prefix(prefix),
+        ErrorCode::NoPrefix => super::report::no_prefix(prefix),
         _ => order::explain(&node.core, &failure),
     })
 }

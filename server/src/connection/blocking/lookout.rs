@@ -14,7 +14,7 @@ use std::time::Duration;
 use bailiwick_cluster::routing::blocked_request::{
     ASK_AGAIN, BlockingContext, WaitEvent, WaitStep, is_null, is_turned_away,
 };
-use bailiwick_frame::{Protocol, ReplyRef, RequestBuf};
+use bailiwick_frame::{ErrorCode, Protocol, ReplyRef, RequestBuf};
 use bailiwick_group::group::Group;
 use bailiwick_keyspace::AccessClock;
 use bailiwick_state_machine::commands::{ALL_REQUESTS, Counters, lookup_logged, supplied_here};
@@ -93,7 +93,10 @@ impl Lookout {
             }
             (reply, used) = (Box::pin(self.wait_in_log()).await?, 0);
         }
-        if reply.is_empty() || is_turned_away(&reply) || reply.starts_with(b"-UNCERTAIN") {
+        if reply.is_empty()
+            || is_turned_away(&reply)
+            || ErrorCode::of_reply(&reply).is_some_and(ErrorCode::is_uncertain)
+        {
             sleep(ASK_AGAIN).await;
             return Ok(());
         }

@@ -47,7 +47,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bailiwick_cluster::routing::blocked_request::{WaitEvent, WaitStep};
-use bailiwick_frame::Args;
+use bailiwick_frame::{Args, ErrorCode};
 use bailiwick_group::group::wakeups::{WakeReason, Wakeup};
 use bailiwick_replication::GroupId;
 use bailiwick_settings::clock;
@@ -208,7 +208,9 @@ impl Connection {
                 WaitStep::Reply(reply) => {
                     let (command, request) = (wait.command, wait.blocked_request());
                     let args = request.request();
-                    if reply.starts_with(b"-CROSSSLOT") && self.takes_across(command, args) {
+                    if ErrorCode::of_reply(&reply) == Some(ErrorCode::CrossSlot)
+                        && self.takes_across(command, args)
+                    {
                         // A move has divided its keys, and it is a waiter nowhere.
                         let taking = Taking::new(&self.guard.worker, &self.session, command, args);
                         drop(wait);

@@ -42,7 +42,7 @@ mod whole_transaction;
 use std::sync::atomic::Ordering;
 
 use bailiwick_cluster::routing::{Route, Routes};
-use bailiwick_frame::{Args, Encoder, reply};
+use bailiwick_frame::{Args, Encoder, ErrorCode, reply};
 use bailiwick_group::client_memory::Reservation;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::group::clock::boot_ns;
@@ -321,7 +321,7 @@ impl Connection {
         // A group that could not be reached has shown the client nothing.
         let failures = &proposal.outcome.failures;
         let is_unreached = failures.len() == proposal.request.items.len()
-            && (failures.iter()).all(|(_, error)| error.to_string().starts_with("CLUSTERDOWN"));
+            && (failures.iter()).all(|(_, error)| error.code() == ErrorCode::ClusterDown);
         if !is_unreached {
             (self.session.marks).note_answer(target, proposal.outcome.ran_here);
         }

@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 
 use bailiwick_cluster::routing::Route;
 use bailiwick_cluster::transaction::locks_whole_groups;
-use bailiwick_frame::{Args, Encoder, RequestBuf};
+use bailiwick_frame::{Args, Encoder, ErrorCode, RequestBuf};
 use bailiwick_group::attention::Condition;
 use bailiwick_group::client_memory::Reservation;
 use bailiwick_group::group::{Eviction, ROOT_GROUP};
@@ -338,7 +338,9 @@ impl Connection {
     /// `start`, and must not claim that nothing was done if users or settings may have changed.
     pub(super) fn note_discarded(&mut self, replies: &mut Vec<u8>, start: usize) {
         self.session.set_database(self.database_before_exec);
-        if self.exec_ran_admin && replies[start..].starts_with(b"-CLUSTERDOWN") {
+        if self.exec_ran_admin
+            && ErrorCode::of_reply(&replies[start..]) == Some(ErrorCode::ClusterDown)
+        {
             replies.truncate(start);
             Encoder::new(replies, self.session.protocol).error(
                 "UNCERTAIN The target cannot be reached. Commands about keys were not executed, but \

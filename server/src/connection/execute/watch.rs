@@ -7,7 +7,7 @@ use std::time::Instant;
 use bailiwick_cluster::routing::Route;
 use bailiwick_cluster::routing::fan_out::{Part, divide};
 use bailiwick_cluster::routing::internal_request::{self, Reply};
-use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
+use bailiwick_frame::{Args, Encoder, ErrorCode, Protocol, RequestBuf};
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::Target;
 use bailiwick_keyspace::WatchState;
@@ -186,9 +186,7 @@ fn conclude<T>(
     match answers.into_iter().collect::<Result<_, _>>() {
         // The keys of a part have been divided meanwhile, and the directory knows it. Clients would
         // take this error for good, and not repeat the request.
-        Err(error) if error.to_string().starts_with("CROSSSLOT") => {
-            is_late.then_some(Err(KEYS_MOVE))
-        }
+        Err(error) if error.code() == ErrorCode::CrossSlot => is_late.then_some(Err(KEYS_MOVE)),
         outcome => Some(outcome),
     }
 }

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use bailiwick_authority::authority::NotServed;
 use bailiwick_cluster::routing::fan_out;
 use bailiwick_cluster::routing::listing::{self, ListingAnswer, ListingVerdict};
-use bailiwick_frame::{Args, Encoder, Protocol, ReplyRef, RequestBuf};
+use bailiwick_frame::{Args, Encoder, ErrorCode, Protocol, ReplyRef, RequestBuf, error_reason};
 use bailiwick_group::proposal::Target;
 use bailiwick_keyspace::slot_range::quoted;
 use bailiwick_replication::GroupId;
@@ -175,7 +175,7 @@ impl FanOutRequest {
             Target::Group(group) => group,
             Target::Open(id) => {
                 return match self.random_open_key(id, draw()).await {
-                    Err(error) if error.to_string().starts_with("TRYAGAIN ") => Ok(None),
+                    Err(error) if error.code() == ErrorCode::TryAgain => Ok(None),
                     drawn => drawn,
                 };
             }
@@ -373,10 +373,11 @@ impl FanOutRequest {
         group: GroupId,
         head: &[u8],
     ) -> CommandError {
-        let text = error.to_string();
-        let Some(reason) = text.strip_prefix("CLUSTERDOWN ") else {
+        if error.code() != ErrorCode::ClusterDown {
             return error.clone();
-        };
+        }
+        let text = error.to_string();
+        let reason = error_reason(&text);
         let prefix = self.prefix_of(Some(group), head);
         let cluster_node = self.worker.node.core.cluster_node();
         let name =

@@ -11,7 +11,7 @@ use bailiwick_cluster::routing::fan_out::UNEXPECTED_REPLY;
 use bailiwick_cluster::routing::listing::{ListingAnswer, parse_scan_reply};
 use bailiwick_control::open::OpenSettings;
 use bailiwick_directory::directory::OpenPrefixId;
-use bailiwick_frame::{Args, ReplyRef, RequestBuf};
+use bailiwick_frame::{Args, ErrorCode, ReplyRef, RequestBuf, error_reason};
 use bailiwick_group::proposal::Target;
 use bailiwick_keyspace::KeyHash;
 use bailiwick_keyspace::codec::put_varint;
@@ -73,15 +73,16 @@ impl FanOutRequest {
                 Ok(rest)
             }),
         };
-        let rest = rest.or_else(|error| match error.to_string().split_once(' ') {
-            Some(("TRYAGAIN", _)) => {
+        let rest = rest.or_else(|error| match error.code() {
+            ErrorCode::TryAgain => {
                 share.frozen = Some(prefix);
                 Ok(Vec::new())
             }
-            Some(("CLUSTERDOWN", reason)) => Err(CommandError::composed(format!(
-                "CLUSTERDOWN Prefix '{}' has too few nodes within reach, so {}: {reason}",
+            ErrorCode::ClusterDown => Err(CommandError::composed(format!(
+                "CLUSTERDOWN Prefix '{}' has too few nodes within reach, so {}: {}",
                 prefix.escape_ascii(),
-                self.shortfall
+                self.shortfall,
+                error_reason(&error.to_string())
             ))),
             _ => Err(error),
         })?;

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::routing::{fan_out, libraries};
+use bailiwick_frame::ErrorCode;
 use bailiwick_group::group::{Continuity, ROOT_GROUP};
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{Outcome, lookup};
@@ -141,7 +142,7 @@ async fn supply(node: &Arc<Node>, group: GroupId, shape: BatchShape) -> Outcome 
         let would_wait_again = is_member || !core.seems_lost(group);
         let is_final = shape == BatchShape::SingleCall
             && would_wait_again
-            && reply.starts_with(b"-CLUSTERDOWN");
+            && ErrorCode::of_reply(&reply) == Some(ErrorCode::ClusterDown);
         return if is_final { Err(error) } else { Ok(()) };
     }
     comparison_of(core, group)

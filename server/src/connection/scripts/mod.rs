@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::routing::{Route, fan_out, internal_request, libraries};
-use bailiwick_frame::{Args, Encoder, ReplyRef, RequestBuf};
+use bailiwick_frame::{Args, Encoder, ErrorCode, ReplyRef, RequestBuf};
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Mailbox, Proposal, Target};
 use bailiwick_replication::GroupId;
@@ -114,7 +114,11 @@ impl FanOutRequest {
             let is_needed = awaited.remove(&group) && patience.is_none();
             match fan_out::error_of(&reply) {
                 // A fault of the request, which all groups will find.
-                Some(error) if reply.starts_with(b"-ERR") || is_needed => return Err(error),
+                Some(error)
+                    if ErrorCode::of_reply(&reply) == Some(ErrorCode::Generic) || is_needed =>
+                {
+                    return Err(error);
+                }
                 Some(error) => failure = failure.or(Some(error)),
                 None => {
                     until = patience.map_or(until, |it| until.min(Instant::now() + it));

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use bailiwick_authority::authority::{CROSSSLOT, NotServed};
+use bailiwick_frame::{ErrorCode, KnownError};
 
 use crate::waiters::Awaits;
 
@@ -99,6 +100,21 @@ impl CommandError {
          has for replies; see maxmemory-clients. Read the keys before repeating it",
     );
 
+    /// The kind of the error, as another node would see it.
+    #[must_use]
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::Text(text) => ErrorCode::of(text),
+            other => ErrorCode::of(&other.to_string()),
+        }
+    }
+
+    /// Whether this is a particular error.
+    #[must_use]
+    pub fn is(&self, known: KnownError) -> bool {
+        known.matches(&self.to_string())
+    }
+
     /// Returns the reply of EXEC if one of its commands is refused with this error just before it
     /// runs.
     #[must_use]
@@ -135,5 +151,29 @@ impl CommandError {
     #[must_use]
     pub fn invalid_expire(name: &str) -> Self {
         Self::composed(format!("ERR invalid expire time in '{name}' command"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bailiwick_frame::ErrorEffect;
+
+    use super::*;
+
+    #[test]
+    fn the_wording_of_an_error_tells_other_nodes_its_effect() {
+        for (error, effect) in [
+            (CommandError::OUT_OF_MEMORY, ErrorEffect::None),
+            (CommandError::NoRoom, ErrorEffect::None),
+            (CommandError::Full("a limit".into()), ErrorEffect::None),
+            (CommandError::REPLY_TOO_LONG, ErrorEffect::None),
+            (CommandError::UNCERTAIN, ErrorEffect::Unknown),
+            (CommandError::NoRoomForRest, ErrorEffect::Some),
+            (CommandError::REPLY_DROPPED, ErrorEffect::Some),
+        ] {
+            assert_eq!(error.code().effect(), effect, "{error}");
+        }
+        assert!(CommandError::OUT_OF_MEMORY.is(KnownError::NodeFull));
+        assert!(!CommandError::Full("a limit".into()).is(KnownError::NodeFull));
     }
 }

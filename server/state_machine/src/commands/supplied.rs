@@ -11,7 +11,7 @@
 //! name of a consumer group.
 
 use bailiwick_authority::authority::Place;
-use bailiwick_frame::{Args, Encoder, ReplyRef};
+use bailiwick_frame::{Args, Encoder, ErrorCode, ReplyRef};
 use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::Stream;
 
@@ -97,7 +97,10 @@ impl Inspection {
 /// Whether a reply is an error about what a key holds.
 #[must_use]
 pub fn is_rejection(reply: &[u8]) -> bool {
-    reply.starts_with(b"-WRONGTYPE ") || reply.starts_with(b"-NOGROUP ")
+    matches!(
+        ErrorCode::of_reply(reply),
+        Some(ErrorCode::WrongType | ErrorCode::NoGroup)
+    )
 }
 
 /// The number with which `_SUPPLIED` would reply if its key were not locked; `None` if the key is

@@ -11,8 +11,8 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
-use bailiwick_frame::put_request;
 use bailiwick_frame::reply::Resp2Frame;
+use bailiwick_frame::{ErrorCode, KnownError, put_request};
 use bailiwick_keyspace::rdb;
 use bailiwick_keyspace::rdb::file::{Item, take_item};
 use bailiwick_services::follow::stale_keys::DatabaseKey;
@@ -110,7 +110,11 @@ impl ComparedMaster {
             .link
             .call(&[b"SELECT", database.to_string().as_bytes()])?
         {
-            Resp2Frame::Error(text) if database > 0 && text.starts_with("ERR") => Ok(false),
+            Resp2Frame::Error(text)
+                if database > 0 && ErrorCode::of(&text) == ErrorCode::Generic =>
+            {
+                Ok(false)
+            }
             Resp2Frame::Error(text) => bail!("Redis answered SELECT with: {text}"),
             _ => Ok(true),
         }
@@ -289,7 +293,7 @@ fn libraries(reply: Resp2Frame) -> Result<BTreeSet<Vec<u8>>> {
     let mut all = BTreeSet::new();
     let dump = match reply {
         Resp2Frame::BulkString(dump) => dump,
-        Resp2Frame::Error(text) if text.contains("unknown command") => return Ok(all),
+        Resp2Frame::Error(text) if KnownError::UnknownCommand.matches(&text) => return Ok(all),
         Resp2Frame::Error(text) => bail!("FUNCTION DUMP: {text}"),
         _ => bail!(MALFORMED),
     };

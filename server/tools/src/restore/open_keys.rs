@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use bailiwick_backup::restore::Image;
+use bailiwick_frame::ErrorCode;
 use bailiwick_frame::reply::Resp2Frame;
 use bailiwick_keyspace::{Entry, rdb};
 use bailiwick_services::node_client::{NodeClient, NodeError, Requests};
@@ -99,7 +100,7 @@ fn write(client: &mut NodeClient, batch: &[&Entry]) -> Result<Vec<NodeError>, No
     for entry in batch {
         if let Resp2Frame::Error(reply) = client.reply()? {
             let error = client.refused(&format!("key {}", shown_key(entry.key())), &reply);
-            match reply.starts_with("ERR") {
+            match ErrorCode::of(&reply) == ErrorCode::Generic {
                 true => refused.push(error),
                 false => outcome = Err(error),
             }

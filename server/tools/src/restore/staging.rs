@@ -11,6 +11,7 @@ use anyhow::{Result, anyhow};
 use bailiwick_backup::moment::Moment;
 use bailiwick_backup::restore::Image;
 use bailiwick_frame::reply::Resp2Frame;
+use bailiwick_frame::{ErrorCode, ErrorRetry};
 use bailiwick_keyspace::{Entry, rdb};
 use bailiwick_services::node_client::{NodeClient, NodeError, Requests};
 use bailiwick_services::rdb_input::shown_key;
@@ -184,7 +185,7 @@ impl<'a> Staging<'a> {
                     let _ = start_over(self.client, 0, 0, prefix);
                 }
                 let hint = "; old and restored keys need memory side by side, so raise maxmemory, make room for a disk tier, or restore one --prefix at a time";
-                if reply.starts_with("OOM") {
+                if ErrorCode::of(&reply) == ErrorCode::OutOfMemory {
                     hint.to_owned()
                 } else {
                     String::new()
@@ -253,13 +254,5 @@ pub(super) fn patiently<T>(mut step: impl FnMut() -> Result<T, NodeError>) -> Re
 }
 
 fn is_passing(error: &NodeError) -> bool {
-    let codes = [
-        "TRYAGAIN",
-        "CLUSTERDOWN",
-        "UNCERTAIN",
-        "LOADING",
-        "BUSY",
-        "MOVING",
-    ];
-    matches!(error, NodeError::Refused { reply, .. } if codes.iter().any(|it| reply.split(' ').next() == Some(it)))
+    matches!(error, NodeError::Refused { reply, .. } if ErrorCode::of(reply).retry() == ErrorRetry::Soon)
 }

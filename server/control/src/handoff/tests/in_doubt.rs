@@ -6,7 +6,7 @@ use bailiwick_authority::transactions::{
     MAX_LISTED_ATTEMPTS, TransactionId, TransactionPart, Verdict, delivery,
 };
 use bailiwick_cluster::routing::internal_request::{Failure, Reply, parse};
-use bailiwick_frame::{Protocol, RequestBuf};
+use bailiwick_frame::{ErrorCode, Protocol, RequestBuf};
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::ScriptInput;
@@ -131,7 +131,10 @@ fn nothing_that_arrives_late_commits_a_disowned_attempt() {
     let mut groups = Participants::new();
     groups.prepare(&GROUPS[..2], 1, LOST);
     groups.settle("_CONCLUDE").unwrap_err();
-    assert_eq!(groups.release(GROUPS[0], 1).unwrap_err().code(), "TRYAGAIN");
+    assert_eq!(
+        groups.release(GROUPS[0], 1).unwrap_err().code(),
+        ErrorCode::TryAgain
+    );
     groups.prepare(&GROUPS[2..], 1, LOST);
     assert_eq!(groups.have(1), [None, None, Some(false)]);
     groups.settle("").unwrap();

@@ -13,6 +13,7 @@ use bailiwick_cluster::routing::internal_request::Failure;
 use bailiwick_directory::directory::keys::KeyPins;
 use bailiwick_directory::directory::record::{DirectoryMember, GroupRecord};
 use bailiwick_directory::directory::{Directory, OwnerClaim, ROOT_GROUP, View};
+use bailiwick_frame::ErrorCode;
 use bailiwick_replication::{GroupId, NodeId};
 
 use super::{Driver, GROUPS, Job, World, all_keys};
@@ -107,7 +108,11 @@ impl World {
             let done = match reclaim.plan(&prefix, parent.group, &below) {
                 Ok(plan) => reclaim.carry_out(&plan),
                 // The prefix was dropped meanwhile, or the parent prefix comes first.
-                Err(failure) if ["NOPREFIX", "CLUSTERDOWN"].contains(&failure.code()) => Ok(()),
+                Err(failure)
+                    if [ErrorCode::NoPrefix, ErrorCode::ClusterDown].contains(&failure.code()) =>
+                {
+                    Ok(())
+                }
                 Err(failure) => Err(failure),
             };
             failed = done.is_err().then_some(prefix);
