@@ -27,7 +27,7 @@ use super::flags::{DENYOOM, INTERNAL, WRITE};
 use super::parse::integer;
 use super::{
     Command, CommandError, CommandRef, DEFAULT, Group, Handler, Keys, Outcome, Timeout,
-    WriteContext, effects, events, is_option, lookup_logged,
+    WriteCaller, WriteContext, events, is_option, lookup_logged,
 };
 use crate::waiters::{AwaitedType, Awaits, Waiter, WaiterId};
 
@@ -127,11 +127,10 @@ pub fn run_waiting(
     request: Args<'_>,
     out: &mut Encoder<'_>,
 ) -> Outcome {
-    super::check_writable(ctx.upstream.mode, &command)?;
     ctx.may_wait = true;
     let first_change = ctx.counters.key_changes.len();
     let outcome = match command.handler {
-        Handler::Write(handler) => effects::run(ctx, &command, handler, request, out),
+        Handler::Write(handler) => WriteCaller::Waiter.run(ctx, &command, handler, request, out),
         Handler::Read(handler) => handler(&ctx.reader(), request, out),
         Handler::Node(_) | Handler::Container => Err(MALFORMED),
     };

@@ -11,8 +11,8 @@ use bytes::Bytes;
 
 use super::levels::known_at;
 use super::{
-    Command, CommandError, DEFAULT, Flag, Group, Handler, Keys, Outcome, ReadContext, WriteContext,
-    effects, events, is_option, lookup_logged, not_served_of, parse,
+    Command, CommandError, DEFAULT, Flag, Group, Handler, Keys, Outcome, ReadContext, WriteCaller,
+    WriteContext, events, is_option, lookup_logged, not_served_of, parse,
 };
 use crate::upstream::{BatchReader, FollowMode, Receipt, likely_keys, put_command};
 
@@ -210,7 +210,7 @@ fn run(
         ctx.now_ms = 0;
     }
     reply.clear();
-    let outcome = effects::run(
+    let outcome = WriteCaller::Master.run(
         ctx,
         command,
         handler,

@@ -10,8 +10,7 @@ use smallvec::SmallVec;
 
 use super::flags::{INTERNAL, READONLY};
 use super::{
-    Command, CommandError, DEFAULT, Flag, Handler, Outcome, ReadContext, WriteContext,
-    WriteHandler, effects, key_uses,
+    Command, CommandError, DEFAULT, Flag, Handler, Outcome, ReadContext, WriteContext, key_uses,
 };
 
 /// The commands of one entry may claim the limit of a prefix and this much, as a script's writes
@@ -106,15 +105,14 @@ pub(super) fn limit_of(authority: &Authority, prefix: &[u8]) -> String {
     format!("{rule} of prefix '{}'", prefix.escape_ascii())
 }
 
-/// Like [`effects::run`], but a short command cannot take far more than the limits of its keys before
+/// Runs a command so that it cannot take far more than the limits of its keys before
 /// the leader has a look at them.
 #[inline(never)]
-pub(crate) fn run_bounded(
+pub(super) fn run_bounded(
     ctx: &mut WriteContext<'_>,
     command: &Command,
-    handler: WriteHandler,
     args: Args<'_>,
-    out: &mut Encoder<'_>,
+    run: impl FnOnce(&mut WriteContext<'_>) -> Outcome,
 ) -> Outcome {
     let limits = ctx.authority.policies().memory_limits();
     if !command
@@ -123,7 +121,7 @@ pub(crate) fn run_bounded(
         .any(|at| limits.covers(args.arg(at)))
         || is_exempt(ctx.keyspace, command)
     {
-        return effects::run(ctx, command, handler, args, out);
+        return run(ctx);
     }
     let carried = args.iter().map(|it| it.len() as u64).sum::<u64>();
     let scopes = written_keys(command, args).flat_map(|key| limits.of(key));
@@ -148,7 +146,7 @@ pub(crate) fn run_bounded(
     let tightest = rooms.first().filter(|it| it.0 < of_entry);
     let allowed = tightest.map_or(of_entry, |it| it.0);
     *ctx.growth_left = allowed;
-    let outcome = effects::run(ctx, command, handler, args, out);
+    let outcome = run(ctx);
     let used = allowed - std::mem::replace(ctx.growth_left, of_entry);
     if ctx.is_growth_limited() {
         *ctx.growth_left -= used;

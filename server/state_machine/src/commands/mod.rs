@@ -117,6 +117,7 @@ mod thresholds;
 mod transaction;
 mod wait;
 mod would_wait;
+mod write_call;
 mod write_context;
 
 pub use block::{Blocked, Unblocked, run_waiting, timeout_of, wants_only_new};
@@ -171,6 +172,7 @@ pub use thresholds::parse_thresholds;
 pub use wait::WantedCopies;
 pub use would_wait::Supply;
 pub(crate) use would_wait::would_wait;
+pub(crate) use write_call::WriteCaller;
 pub use write_context::WriteContext;
 
 /// The parsers of arguments that the handlers of open prefixes use too.

@@ -13,8 +13,8 @@ use bailiwick_keyspace::codec::{Reader, put_bytes};
 
 use super::authority::{MALFORMED, number};
 use super::{
-    Command, CommandError, DEFAULT, Flag, Group, Handler, Outcome, ReadContext, WriteContext,
-    lookup_logged,
+    Command, CommandError, DEFAULT, Flag, Group, Handler, Outcome, ReadContext, WriteCaller,
+    WriteContext, lookup_logged,
 };
 
 const INTERNAL: u32 = Flag::Internal as u32 | Flag::Level7 as u32;
@@ -72,16 +72,20 @@ pub fn step_replies(bytes: &[u8]) -> Option<Vec<Result<&[u8], NotServed>>> {
 }
 
 fn write_steps(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    run_steps(ctx.level, args, out, |handler, step, out| match handler {
-        Handler::Write(handler) => handler(ctx, step, out),
-        _ => Err(MALFORMED),
+    run_steps(ctx.level, args, out, |command, step, out| {
+        match command.handler {
+            Handler::Write(handler) => WriteCaller::Handoff.run(ctx, command, handler, step, out),
+            _ => Err(MALFORMED),
+        }
     })
 }
 
 fn read_steps(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    run_steps(ctx.level, args, out, |handler, step, out| match handler {
-        Handler::Read(handler) => handler(ctx, step, out),
-        _ => Err(MALFORMED),
+    run_steps(ctx.level, args, out, |command, step, out| {
+        match command.handler {
+            Handler::Read(handler) => handler(ctx, step, out),
+            _ => Err(MALFORMED),
+        }
     })
 }
 
@@ -89,7 +93,7 @@ fn run_steps(
     level: Level,
     args: Args<'_>,
     out: &mut Encoder<'_>,
-    mut run: impl FnMut(Handler, Args<'_>, &mut Encoder<'_>) -> Outcome,
+    mut run: impl FnMut(&Command, Args<'_>, &mut Encoder<'_>) -> Outcome,
 ) -> Outcome {
     let (mut steps, mut at) = (Vec::new(), 1);
     while at < args.len() {
@@ -112,7 +116,7 @@ fn run_steps(
         reply.clear();
         let ran = lookup_logged(step.get(0)).and_then(|command| {
             let out = &mut Encoder::new(&mut reply, Protocol::Resp2);
-            run(command.handler, step.get(0), out)
+            run(&command, step.get(0), out)
         });
         replies.push(matches!(ran, Err(CommandError::NotServed(_))).into());
         if let Err(error) = ran {

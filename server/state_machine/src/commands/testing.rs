@@ -236,7 +236,8 @@ pub(super) fn execute(
                 lacks_memory: fixture.lacks_memory,
                 growth_left: &mut fixture.growth_left,
             };
-            let outcome = super::effects::run(&mut context, command, handler, args, out);
+            let outcome =
+                super::WriteCaller::Wrapper.run(&mut context, command, handler, args, out);
             fixture.random = context.random;
             outcome
         }

@@ -16,7 +16,7 @@ use crate::author::Author;
 use crate::commands::key_change::ChangeKind;
 use crate::commands::{
     Command, CommandError, Counters, Flag, Group, Handler, MemoryBudget, ScriptInput, Shortage,
-    WriteContext, check_writable, effects, events, feeds, limits,
+    WriteCaller, WriteContext, events, feeds,
 };
 
 /// Applies the items of one entry in order.
@@ -155,19 +155,15 @@ impl<'a> Applier<'a> {
         let (head, mut ordinal) = (self.head, self.progress.ordinal);
         let key_changes = &self.counters.key_changes;
         let (context, mut ran) = (&mut self.write_context(database, script), Ran::NOTHING);
-        let has_limits = !context.authority.policies().memory_limits().is_empty();
         for args in calls {
             (ran.calls, ran.last_start) = (ran.calls + 1, out.position());
             let first_change = key_changes.is_on().then(|| key_changes.len());
             let outcome = match not_served_by(context.authority, head.level, command, args) {
                 Some(not_served) => Err(CommandError::NotServed(Box::new(not_served))),
-                None => match check_writable(context.upstream.mode, command) {
-                    Ok(()) => {
+                None => match WriteCaller::Entry.admit(context, command, handler) {
+                    Ok(call) => {
                         context.random = next_random(head, &mut ordinal);
-                        match has_limits {
-                            true => limits::run_bounded(context, command, handler, args, out),
-                            false => effects::run(context, command, handler, args, out),
-                        }
+                        call.run(context, args, out)
                     }
                     Err(error) => Err(error),
                 },

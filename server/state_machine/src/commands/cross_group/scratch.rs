@@ -19,7 +19,7 @@ use super::{KeyScope, add_databases, needs_whole_groups};
 use crate::commands::authority::MALFORMED;
 use crate::commands::key_change::KeyChange;
 use crate::commands::{
-    CommandError, Handler, Outcome, ReadContext, ScriptInput, WriteContext, check_writable, events,
+    CommandError, Handler, Outcome, ReadContext, ScriptInput, WriteCaller, WriteContext, events,
     limits,
 };
 
@@ -252,8 +252,9 @@ fn write_step(
     let outcome = match logged.map_or(command.handler, |it| it.0.handler) {
         Handler::Write(handler) => {
             let script = logged.map_or(*ctx.script, |it| it.1);
-            check_writable(ctx.upstream.mode, command)
-                .and_then(|()| ctx.with_script(&script, |ctx| handler(ctx, args, out)))
+            ctx.with_script(&script, |ctx| {
+                WriteCaller::CrossGroup.run(ctx, command, handler, args, out)
+            })
         }
         _ => {
             let chance = Cell::new(ctx.next_random());

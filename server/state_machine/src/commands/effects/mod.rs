@@ -30,36 +30,9 @@ use rules::Executed;
 /// Number of keys up to which a flush of one group among several is sent key by key.
 const MAX_FLUSHED_KEYS: usize = 100_000;
 
-/// Runs a writing command unless its prefix is full, and records its effects if they are wanted.
-#[inline(always)]
-pub(crate) fn run(
-    ctx: &mut WriteContext<'_>,
-    command: &Command,
-    handler: WriteHandler,
-    args: Args<'_>,
-    out: &mut Encoder<'_>,
-) -> Outcome {
-    super::limits::check_room(ctx.keyspace, ctx.authority, command, args)?;
-    run_admitted(ctx, command, handler, args, out)
-}
-
-/// Like [`run`], for a command that has been checked against full prefixes.
-#[inline(always)]
-pub(crate) fn run_admitted(
-    ctx: &mut WriteContext<'_>,
-    command: &Command,
-    handler: WriteHandler,
-    args: Args<'_>,
-    out: &mut Encoder<'_>,
-) -> Outcome {
-    match ctx.counters.effects.is_on() {
-        true => run_recorded(ctx, command, handler, args, out),
-        false => handler(ctx, args, out),
-    }
-}
-
+/// Runs a writing command, and records its effects.
 #[cold]
-fn run_recorded(
+pub(super) fn run_recorded(
     ctx: &mut WriteContext<'_>,
     command: &Command,
     handler: WriteHandler,

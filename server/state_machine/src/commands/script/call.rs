@@ -14,7 +14,7 @@
 //! within and across entries ([`Scripts`](super::Scripts)).
 
 use bailiwick_authority::authority::{Authority, NotServed, Place};
-use bailiwick_frame::{Args, Encoder};
+use bailiwick_frame::{Args, Encoder, KnownError};
 use bailiwick_ids::Level;
 
 use super::context::{Access, Ended, ScriptContext};
@@ -29,7 +29,7 @@ use crate::commands::not_served_of;
 use crate::commands::registry::{find, lookup};
 use crate::commands::{
     Command, CommandError, CommandRef, Counters, Flag, Handler, Keys, NO_MIGRATE, ReadContext,
-    events,
+    WriteCaller, events,
 };
 
 const UNKNOWN: CommandError = CommandError::text("ERR Unknown Redis command called from script");
@@ -257,7 +257,7 @@ fn is_too_new(args: Args<'_>, level: Level) -> bool {
 }
 
 fn is_unknown(error: &CommandError) -> bool {
-    error.to_string().starts_with("ERR unknown")
+    error.is(KnownError::UnknownName)
 }
 
 /// Checks whether the keys of a command abort the script.
@@ -399,7 +399,7 @@ fn run_keyspace_command(
     let (database, chance) = (running.database, &running.chance);
     match (&mut running.access, command.handler) {
         (Access::Write(context), Handler::Write(handler)) => {
-            crate::commands::check_writable(context.upstream.mode, command)?;
+            let call = WriteCaller::Script.admit(context, command, handler)?;
             running.may_grow = true;
             // The entry does not carry these words.
             let words = args.iter().map(|word| word.len() + ELEMENT_BYTES);
@@ -410,7 +410,7 @@ fn run_keyspace_command(
             let before = (context.database, context.may_wait);
             (context.database, context.may_wait, context.is_scripted) = (database, false, true);
             let outcome = noted(context.counters, command, args, || {
-                claimed.and_then(|()| running.overdraft.run(context, command, handler, args, out))
+                claimed.and_then(|()| running.overdraft.run(context, call, args, out))
             });
             (context.database, context.may_wait) = before;
             context.is_scripted = false;

@@ -16,8 +16,8 @@ use crate::acl::{self, Rules};
 use crate::commands::flags::{INTERNAL, WRITE};
 use crate::commands::levels::names_new_command;
 use crate::commands::{
-    Command, CommandError, CommandRef, DEFAULT, Group, Handler, Keys, Outcome, WriteContext,
-    effects, lookup_logged,
+    Command, CommandError, CommandRef, DEFAULT, Group, Handler, Keys, Outcome, WriteCaller,
+    WriteContext, lookup_logged,
 };
 
 /// Index of the first argument of the wrapped request.
@@ -93,7 +93,7 @@ pub(super) fn run_wrapped(
     let command = lookup_logged(request)?;
     let (command, script) = script.logged_form(&command).unwrap_or((command, *script));
     ctx.with_script(&script, |ctx| match command.handler {
-        Handler::Write(handler) => effects::run(ctx, &command, handler, request, out),
+        Handler::Write(handler) => WriteCaller::Wrapper.run(ctx, &command, handler, request, out),
         Handler::Read(handler) => handler(&ctx.reader(), request, out),
         Handler::Node(_) | Handler::Container => Err(MALFORMED),
     })

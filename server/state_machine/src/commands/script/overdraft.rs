@@ -14,8 +14,9 @@ use bailiwick_ids::Level;
 use bailiwick_keyspace::Fullness;
 
 use super::context::Ended;
-use crate::commands::limits::{MOVES, full_prefixes, limit_of, refusal};
-use crate::commands::{Command, Group, Outcome, WriteContext, WriteHandler, effects};
+use crate::commands::limits::{MOVES, check_room, full_prefixes, limit_of, refusal};
+use crate::commands::write_call::WriteCall;
+use crate::commands::{Command, Group, Outcome, WriteContext};
 
 /// What one run of a script has done in full prefixes.
 #[derive(Default)]
@@ -38,13 +39,14 @@ impl Overdraft {
     pub(super) fn run(
         &mut self,
         ctx: &mut WriteContext<'_>,
-        command: &Command,
-        handler: WriteHandler,
+        call: WriteCall<'_>,
         args: Args<'_>,
         out: &mut Encoder<'_>,
     ) -> Outcome {
+        let command = call.command;
         if ctx.keyspace.ledger.full().is_empty() || ctx.level < Level::V8 {
-            return effects::run(ctx, command, handler, args, out);
+            check_room(ctx.keyspace, ctx.authority, command, args)?;
+            return call.run(ctx, args, out);
         }
         for prefix in full_prefixes(ctx.keyspace, command, args) {
             let mark = ctx.keyspace.ledger.full().get(prefix);
@@ -55,7 +57,7 @@ impl Overdraft {
         }
         self.may_add = true;
         let (changes, keys) = (ctx.counters.changes.get(), ctx.keyspace.len());
-        effects::run_admitted(ctx, command, handler, args, out)?;
+        call.run(ctx, args, out)?;
         if ctx.counters.changes.get() != changes {
             // An expiry in the past removes its key.
             let consumed = consumed_keys(command).max(usize::from(
