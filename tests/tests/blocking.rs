@@ -8,7 +8,7 @@ use bailiwick_harness::client::{Client, Value};
 use bailiwick_harness::cluster::field;
 use bailiwick_harness::server::{DEADLINE, Launch, POLL, Server, directory};
 use bailiwick_harness::wrong_clock::WrongClock;
-use bailiwick_tests::blocking::{BlockingPair, begin_to_idle, briefly};
+use bailiwick_workloads::blocking::{BlockingPair, begin_to_idle, briefly};
 
 const STEPS: usize = 120;
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 
 use bailiwick_harness::server::{Launch, Server};
-use bailiwick_tests::libraries::{self, SCRIPTS, run};
+use bailiwick_workloads::libraries::{self, SCRIPTS, run};
 
 /// Directory in which libraries are installed.
 const INSTALLED: &str = env!("CARGO_TARGET_TMPDIR");

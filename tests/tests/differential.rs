@@ -4,7 +4,7 @@ use std::thread;
 
 use bailiwick_frame::Protocol;
 use bailiwick_harness::seeds::seeds;
-use bailiwick_tests::differential::{Pair, WAYS, Way, run_seed};
+use bailiwick_workloads::differential::{Pair, WAYS, Way, run_seed};
 
 const STEPS: usize = 300;
 

@@ -15,7 +15,7 @@ use bailiwick_harness::client::{Client, Value, request};
 use bailiwick_harness::disk::Disk;
 use bailiwick_harness::server::{DEADLINE, Launch, Server, directory, wait_until};
 use bailiwick_harness::slow_disk::SlowDisk;
-use bailiwick_tests::kill::{Ending, KillPlan, run};
+use bailiwick_workloads::kill::{Ending, KillPlan, run};
 
 #[test]
 fn kill_under_load_loses_nothing_that_was_acknowledged() {

@@ -12,7 +12,7 @@ use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::server::Launch;
 use bailiwick_harness::slots::scattered;
-use bailiwick_tests::libraries::{self, SCRIPTS, run};
+use bailiwick_workloads::libraries::{self, SCRIPTS, run};
 
 /// Directory in which libraries are installed.
 const INSTALLED: &str = env!("CARGO_TARGET_TMPDIR");

@@ -4,7 +4,7 @@
 use bailiwick_frame::Protocol;
 use bailiwick_harness::client::{Value, request};
 use bailiwick_harness::server::{Launch, Server};
-use bailiwick_tests::audience::Audience;
+use bailiwick_workloads::audience::Audience;
 
 const CONNECTIONS: usize = 3;
 

@@ -5,7 +5,7 @@ use std::time::Instant;
 use bailiwick_frame::Protocol;
 use bailiwick_harness::client::{Value, request};
 use bailiwick_harness::server::{Launch, wait_until};
-use bailiwick_tests::audience::Audience;
+use bailiwick_workloads::audience::Audience;
 
 const CONNECTIONS: usize = 3;
 

@@ -12,7 +12,7 @@ use bailiwick_harness::client::{Client, Value};
 use bailiwick_harness::server::{DEADLINE, Launch, Server, bailiwick_program, wait_until};
 use bailiwick_keyspace::Layout;
 use bailiwick_keyspace::rdb::{self, Value as Restored, stream};
-use bailiwick_tests::differential::{DATABASES, sequence};
+use bailiwick_workloads::differential::{DATABASES, sequence};
 
 const DEBUG: [&str; 2] = ["--enable-debug-command", "yes"];
 

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 use bailiwick_harness::server::wait_until;
 use bailiwick_harness::{child, ports};
-use bailiwick_tests::libraries;
+use bailiwick_workloads::libraries;
 
 /// What a client of it needs.
 pub(super) const ENVIRONMENT: [&str; 3] = [

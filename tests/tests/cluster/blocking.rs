@@ -3,8 +3,8 @@
 use bailiwick_harness::client::{Client, Value};
 use bailiwick_harness::cluster::{Cluster, Options, field};
 use bailiwick_harness::server::{DEADLINE, POLL};
-use bailiwick_tests::blocking::{begin_to_idle, begin_to_wait, popped};
-use bailiwick_tests::queueing::Queueing;
+use bailiwick_workloads::blocking::{begin_to_idle, begin_to_wait, popped};
+use bailiwick_workloads::queueing::Queueing;
 
 use super::{connect, expect, leader_and_others};
 

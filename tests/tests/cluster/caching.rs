@@ -5,7 +5,7 @@ use std::thread;
 
 use bailiwick_harness::client::Value;
 use bailiwick_harness::cluster::{Cluster, Options};
-use bailiwick_tests::caching::{Cache, Place, check_no_loop};
+use bailiwick_workloads::caching::{Cache, Place, check_no_loop};
 
 use super::{connect, expect, leader_and_others};
 

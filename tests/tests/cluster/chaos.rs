@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use bailiwick_tests::chaos::{ChaosPlan, run};
+use bailiwick_workloads::chaos::{ChaosPlan, run};
 
 fn chaos(nodes: u32, seed: u64, seconds: u64) {
     match run(&ChaosPlan::new(nodes, seed, Duration::from_secs(seconds))) {

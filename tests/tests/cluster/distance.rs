@@ -4,7 +4,7 @@ use bailiwick_harness::client::Value;
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::relay::{Flow, Rule};
 use bailiwick_harness::server::wait_until;
-use bailiwick_tests::counting::Counting;
+use bailiwick_workloads::counting::Counting;
 
 use super::{expect, leader_and_others};
 

@@ -5,7 +5,7 @@ use std::fs;
 use bailiwick_harness::client::Value;
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::wait_until;
-use bailiwick_tests::counting::Counting;
+use bailiwick_workloads::counting::Counting;
 
 use super::{expect, expect_error};
 

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use bailiwick_harness::client::Value;
 use bailiwick_harness::cluster::{Cluster, Options};
-use bailiwick_tests::counting::{Counting, check};
+use bailiwick_workloads::counting::{Counting, check};
 
 use super::{connect, expect, leader_and_others};
 

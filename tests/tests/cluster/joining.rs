@@ -8,7 +8,7 @@ use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::ports::free_address;
 use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::{Launch, Server, directory, wait_until};
-use bailiwick_tests::counting::Counting;
+use bailiwick_workloads::counting::Counting;
 
 /// A node with a data directory of its own, on any free ports.
 fn node() -> Launch {

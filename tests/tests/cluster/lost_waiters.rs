@@ -7,7 +7,7 @@ use bailiwick_harness::client::{Client, Value};
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::wait_until;
-use bailiwick_tests::blocking::begin_to_wait;
+use bailiwick_workloads::blocking::begin_to_wait;
 
 use super::reach::cut_a_follower_off;
 use super::{NEVER_MS, connect, expect, leader_and_others};

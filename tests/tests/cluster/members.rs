@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use bailiwick_harness::client::{Value, request};
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::{DEADLINE, wait_until};
-use bailiwick_tests::counting::Counting;
+use bailiwick_workloads::counting::Counting;
 
 use super::{connect, expect, expect_error, leader_and_others};
 

@@ -7,7 +7,7 @@ use bailiwick_harness::client::{Value, request};
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::wait_until;
-use bailiwick_tests::counting::Counting;
+use bailiwick_workloads::counting::Counting;
 
 use super::{NEVER_MS, connect, expect, expect_error, leader_and_others};
 

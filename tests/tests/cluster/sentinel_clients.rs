@@ -7,7 +7,7 @@ use bailiwick_harness::client::{Address, Client};
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::ports::free_address;
 use bailiwick_harness::server::{Launch, wait_until};
-use bailiwick_tests::libraries::{self, SCRIPTS, run};
+use bailiwick_workloads::libraries::{self, SCRIPTS, run};
 
 fn master_port(client: &mut Client, name: &str) -> Option<u16> {
     let reply = client

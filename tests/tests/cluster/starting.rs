@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bailiwick_harness::client::Value;
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::wait_until;
-use bailiwick_tests::counting::Counting;
+use bailiwick_workloads::counting::Counting;
 
 use super::{connect, expect, expect_error, leader_and_others};
 

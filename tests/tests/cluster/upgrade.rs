@@ -8,8 +8,8 @@ use bailiwick_harness::client::Value;
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::ports::free_address;
 use bailiwick_harness::server::{Launch, directory, wait_until};
-use bailiwick_tests::counting::{Count, Counting, check};
-use bailiwick_tests::queueing::Queueing;
+use bailiwick_workloads::counting::{Count, Counting, check};
+use bailiwick_workloads::queueing::Queueing;
 
 use super::{connect, expect, expect_error, leader_and_others};
 

@@ -1,7 +1,7 @@
 //! A node without a cluster as the replica of one server.
 
 use bailiwick_harness::server::wait_until;
-use bailiwick_tests::differential::{DATABASES, sequence};
+use bailiwick_workloads::differential::{DATABASES, sequence};
 
 use super::{Redis, assert_same, node, run, settle, wait_for_info};
 

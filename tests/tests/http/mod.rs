@@ -16,7 +16,7 @@ use std::process::Command;
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::ports::free_address;
 use bailiwick_harness::server::{Launch, Server};
-use bailiwick_tests::libraries::{self, SCRIPTS};
+use bailiwick_workloads::libraries::{self, SCRIPTS};
 
 /// Directory for libraries and screenshots.
 const SCRATCH: &str = env!("CARGO_TARGET_TMPDIR");

@@ -1,7 +1,7 @@
 //! Upstash's REST protocol.
 
 use bailiwick_harness::server::wait_until;
-use bailiwick_tests::libraries::run;
+use bailiwick_workloads::libraries::run;
 
 use super::client::Http;
 use super::{script, start};

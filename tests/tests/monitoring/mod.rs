@@ -17,7 +17,7 @@ use std::process::Command;
 use bailiwick_harness::client::{Client, Value, request};
 use bailiwick_harness::ports::free_address;
 use bailiwick_harness::server::{Launch, Server};
-use bailiwick_tests::libraries::{self, SCRIPTS};
+use bailiwick_workloads::libraries::{self, SCRIPTS};
 
 /// Prepares to run a script of `clients/`.
 fn python(script: &str) -> Command {

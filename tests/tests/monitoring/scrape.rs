@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
 use bailiwick_harness::server::DEADLINE;
-use bailiwick_tests::libraries::run;
+use bailiwick_workloads::libraries::run;
 
 use super::python;
 

@@ -4,7 +4,7 @@ use bailiwick_harness::client::Value;
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::POLL;
-use bailiwick_tests::caching::{Cache, Place, check_no_loop};
+use bailiwick_workloads::caching::{Cache, Place, check_no_loop};
 
 use super::expect;
 

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Command;
 
 use bailiwick_harness::regions::{Layout, World};
-use bailiwick_tests::libraries::{self, SCRIPTS, run};
+use bailiwick_workloads::libraries::{self, SCRIPTS, run};
 use redis::cluster::ClusterClient;
 use redis::{Commands, RedisResult};
 

@@ -7,7 +7,7 @@ use anyhow::{bail, ensure};
 use bailiwick_harness::client::Value;
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::relay::Rule;
-use bailiwick_tests::counting::Counting;
+use bailiwick_workloads::counting::Counting;
 
 use super::{expect, expect_error, expect_on};
 

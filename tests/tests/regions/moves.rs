@@ -1,7 +1,7 @@
 //! Prefixes that move under load.
 
 use bailiwick_harness::regions::{Layout, World};
-use bailiwick_tests::moving::{self, MovePlan};
+use bailiwick_workloads::moving::{self, MovePlan};
 
 const KEYS: usize = 10_000;
 

@@ -6,7 +6,7 @@ use bailiwick_harness::client::{Client, Value};
 use bailiwick_harness::cluster::Options;
 use bailiwick_harness::server::{Launch, wait_until};
 use bailiwick_harness::slots::{holder_of, keys_by_group, slot_of};
-use bailiwick_tests::counting::{self, Counting};
+use bailiwick_workloads::counting::{self, Counting};
 
 use super::{
     PAUSE, assert_filled, await_owner, await_ranges, await_reply, await_shares, fill, move_range,

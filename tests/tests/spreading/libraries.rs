@@ -5,7 +5,7 @@ use std::process::Command;
 use std::thread;
 
 use bailiwick_harness::slots::keys_by_group;
-use bailiwick_tests::libraries::{self, SCRIPTS, run};
+use bailiwick_workloads::libraries::{self, SCRIPTS, run};
 
 use super::{await_ranges, await_reply, fill, four_nodes, has_no_steps, order};
 

@@ -12,9 +12,13 @@ const KEYWORDS: [&str; 10] = [
 
 #[test]
 fn modules_and_public_items_are_documented() {
-    let crates = CRATES
-        .into_iter()
-        .chain(["bench", "tests", "tests/harness", "tests/open"]);
+    let crates = CRATES.into_iter().chain([
+        "bench",
+        "tests/workloads",
+        "tests/simulation",
+        "tests/harness",
+        "tests/open",
+    ]);
     let mut missing = Vec::new();
     for file in crates.flat_map(|name| sources(&source_folder(name))) {
         let lines = undocumented(&without_tests(&file));

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use bailiwick_harness::disk::Disk;
 use bailiwick_harness::server::{ALL_COLD, Launch, bailiwick_program, directory, wait_until};
-use bailiwick_tests::kill::{Ending, KillPlan, run};
+use bailiwick_workloads::kill::{Ending, KillPlan, run};
 
 use super::{KEYS, MAXMEMORY, accepts, check, damage, each, figure, files_under, fill, value};
 use crate::backup::{await_moment, moment, restored_node};

@@ -20,7 +20,7 @@ use bailiwick_harness::client::{Address, Client, Value, request};
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::ports::free_address;
 use bailiwick_harness::server::{Launch, wait_until};
-use bailiwick_tests::libraries::{self, SCRIPTS, run};
+use bailiwick_workloads::libraries::{self, SCRIPTS, run};
 use node::{Authority, Identity, NOW, TlsNode, connect};
 use redis::Commands as _;
 

@@ -4,7 +4,7 @@ use bailiwick_harness::cluster::field;
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::server::wait_until;
-use bailiwick_tests::queueing::Queueing;
+use bailiwick_workloads::queueing::Queueing;
 
 use super::{exec, expect_all, three_regions};
 

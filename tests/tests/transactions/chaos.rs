@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use bailiwick_tests::chaos::Fault;
-use bailiwick_tests::chaos::across::{AcrossPlan, run};
+use bailiwick_workloads::chaos::Fault;
+use bailiwick_workloads::chaos::across::{AcrossPlan, run};
 
 #[test]
 fn transactions_stay_strictly_serializable_under_kills_cuts_and_moves() {

@@ -6,7 +6,7 @@ use bailiwick_frame::Protocol;
 use bailiwick_harness::client::{Client, Value};
 use bailiwick_harness::seeds::seeds;
 use bailiwick_harness::server::{Server, wait_until};
-use bailiwick_tests::differential::{DATABASES, sequence};
+use bailiwick_workloads::differential::{DATABASES, sequence};
 
 use super::{await_reply, node, replica_of, run_all};
 

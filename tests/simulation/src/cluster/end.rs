@@ -1,7 +1,7 @@
 //! The end of a run, when all faults are over: what has to succeed by then, and a description of a
 //! cluster in which it does not.
 
-use bailiwick_tests::linearizability;
+use bailiwick_workloads::linearizability;
 
 use super::case::{Case, SimClient};
 use super::replica::{Phase, REQUEST_TIMEOUT_NS};

@@ -69,7 +69,7 @@ pub use summary::Summary;
 
 use agenda::{Agenda, Event};
 use alone::Alone;
-use bailiwick_tests::history::{Begun, History, Outcome};
+use bailiwick_workloads::history::{Begun, History, Outcome};
 use case::{Case, SimClient};
 use network::{Links, Network, Site};
 use node::Node;

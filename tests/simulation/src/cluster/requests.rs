@@ -11,7 +11,7 @@ use bailiwick_group::proposal::{Item, Mailbox, Proposal, Transaction, Transactio
 use bailiwick_keyspace::{AccessClock, AccessPolicy};
 use bailiwick_state_machine::commands::{self, CommandRef, Counters, Handler};
 use bailiwick_state_machine::state::{State, Watched};
-use bailiwick_tests::history::{Operation, Outcome};
+use bailiwick_workloads::history::{Operation, Outcome};
 
 use super::subject::Subject;
 

@@ -10,7 +10,7 @@
 //! key whose value is its expiry time), the text after a `/` is the element, and any other name is
 //! a string.
 
-use bailiwick_tests::history::{Operation, Reply};
+use bailiwick_workloads::history::{Operation, Reply};
 
 use super::requests::{Answer, Words};
 

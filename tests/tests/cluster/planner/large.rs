@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::regions::in_map;
 use bailiwick_harness::relay::Rule;
-use bailiwick_tests::counting::Counting;
+use bailiwick_workloads::counting::Counting;
 
 use super::{Listed, column, eventually, groups, order, plan};
 

@@ -9,7 +9,7 @@ use bailiwick_harness::client::Value;
 use bailiwick_harness::cluster::{Cluster, Options, field};
 use bailiwick_harness::regions::in_map;
 use bailiwick_harness::server::wait_until;
-use bailiwick_tests::counting::Counting;
+use bailiwick_workloads::counting::Counting;
 
 use super::{connect, expect, expect_error};
 

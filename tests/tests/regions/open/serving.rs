@@ -8,7 +8,7 @@ use std::process::Command;
 
 use bailiwick_harness::regions::Layout;
 use bailiwick_harness::server::bailiwick_program;
-use bailiwick_tests::libraries::{self, SCRIPTS, run};
+use bailiwick_workloads::libraries::{self, SCRIPTS, run};
 
 use super::super::scan;
 use super::{check, fill, start};

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use bailiwick_group::group::{Eviction, Fsync, Shared};
 use bailiwick_group::proposal::Proposal;
 use bailiwick_state_machine::state::State;
-use bailiwick_tests::history::Operation;
+use bailiwick_workloads::history::Operation;
 use fastrand::Rng;
 
 use super::agenda::Event;

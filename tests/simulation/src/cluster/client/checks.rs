@@ -1,7 +1,7 @@
 //! What has to hold of the keys at the end: each piece of the log is there once (*not lost*, *applied
 //! once*), and the history is linearizable per key.
 
-use bailiwick_tests::history::{Operation, Outcome, Reply};
+use bailiwick_workloads::history::{Operation, Outcome, Reply};
 
 use super::{ELEMENTS, LOG, STEADY, SingleGroup};
 use crate::cluster::Simulation;

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use bailiwick_group::group::Shared;
 use bailiwick_group::proposal::Proposal;
 use bailiwick_state_machine::state::Watched;
-use bailiwick_tests::history::{Begun, Operation, Outcome, Reply};
+use bailiwick_workloads::history::{Begun, Operation, Outcome, Reply};
 
 use super::agenda::Event;
 use super::case::{Case, SimClient};

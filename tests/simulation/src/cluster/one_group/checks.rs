@@ -1,7 +1,7 @@
 //! Checks of a cluster with one group when all faults are over: the group works again.
 
 use bailiwick_directory::directory::ROOT_GROUP;
-use bailiwick_tests::history::Operation;
+use bailiwick_workloads::history::Operation;
 
 use super::OneGroup;
 use crate::cluster::case::SimClient;

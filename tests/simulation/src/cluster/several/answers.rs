@@ -6,7 +6,7 @@ use bailiwick_cluster::routing::retry_policy::{Next, RetryPolicy};
 use bailiwick_group::proposal::Proposal;
 use bailiwick_keyspace::WatchState;
 use bailiwick_replication::GroupId;
-use bailiwick_tests::history::{Outcome, Reply};
+use bailiwick_workloads::history::{Outcome, Reply};
 
 use super::clients::{RoutedKind, RoutedRequest, Watch};
 use super::queues::Taken;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bailiwick_authority::authority::{Phase, Place};
 use bailiwick_directory::directory::ROOT_GROUP;
 use bailiwick_replication::GroupId;
-use bailiwick_tests::history::Operation;
+use bailiwick_workloads::history::Operation;
 
 use super::places::{self, HOMES, PREFIXES};
 use super::{DecidedState, World};

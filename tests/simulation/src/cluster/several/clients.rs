@@ -13,7 +13,7 @@ use bailiwick_group::proposal::{Proposal, Target};
 use bailiwick_keyspace::WatchState;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::state::Watched;
-use bailiwick_tests::history::{Begun, Operation};
+use bailiwick_workloads::history::{Begun, Operation};
 
 use super::World;
 use super::cluster_node::Delivery;

@@ -13,7 +13,7 @@ use bailiwick_cluster::routing::retry_policy::{Next, RetryPolicy};
 use bailiwick_frame::{Encoder, Protocol, RequestBuf};
 use bailiwick_group::proposal::Proposal;
 use bailiwick_state_machine::commands::{self, FanOut};
-use bailiwick_tests::history::{Begun, Operation, Outcome, Reply};
+use bailiwick_workloads::history::{Begun, Operation, Outcome, Reply};
 
 use super::clients::group_of;
 use super::places::{self, HOMES};

@@ -13,7 +13,7 @@ use bailiwick_cluster::routing::internal_request;
 use bailiwick_cluster::routing::listing::{self, ListingAnswer, ListingVerdict};
 use bailiwick_frame::ReplyRef;
 use bailiwick_replication::GroupId;
-use bailiwick_tests::history::{Begun, Operation, Outcome, Reply};
+use bailiwick_workloads::history::{Begun, Operation, Outcome, Reply};
 
 use super::clients::LEAST_STAYS;
 use super::places::{self, HOMES};

@@ -19,7 +19,7 @@ use bailiwick_harness::client::{Value, decode};
 use bailiwick_keyspace::WatchState;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::state::Watched;
-use bailiwick_tests::transacting::{Job, Request, Workload};
+use bailiwick_workloads::transacting::{Job, Request, Workload};
 
 use super::census::census;
 use super::gateway::Gateway;

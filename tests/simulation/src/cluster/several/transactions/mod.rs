@@ -1,6 +1,6 @@
 //! Transactions across groups, with the real coordinator and the real settlements of leaders.
 //!
-//! The clients are those of [`transacting`](bailiwick_tests::transacting). Each of their jobs is a task on some
+//! The clients are those of [`transacting`](bailiwick_workloads::transacting). Each of their jobs is a task on some
 //! node (`tasks`), which does what a connection does (`connection`, `census`), and reaches the groups through a
 //! `gateway`. Beside all other faults, single commands have `mishaps`. `end` has the last checks.
 //!
@@ -23,7 +23,7 @@ use bailiwick_cluster::routing::internal_request;
 use bailiwick_cluster::transaction::Effort;
 use bailiwick_control::handoff::{Settlement, settlements};
 use bailiwick_replication::GroupId;
-use bailiwick_tests::transacting::Workload;
+use bailiwick_workloads::transacting::Workload;
 
 use super::places::HOMES;
 use super::{ClusterEvent, World};

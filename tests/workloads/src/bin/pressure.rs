@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use bailiwick_tests::pressure::{PressurePlan, run};
+use bailiwick_workloads::pressure::{PressurePlan, run};
 use clap::Parser;
 
 /// Overwrites values of changing size on small disks, while one trouble follows the other: slow

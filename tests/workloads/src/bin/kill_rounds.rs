@@ -1,7 +1,7 @@
 //! Kills a node under load for a given number of rounds, and checks that nothing is lost.
 
 use anyhow::Result;
-use bailiwick_tests::kill::{Ending, KillPlan, run};
+use bailiwick_workloads::kill::{Ending, KillPlan, run};
 use clap::Parser;
 
 /// Ends a Bailiwick node under load and checks what it has kept.

@@ -14,7 +14,7 @@ use anyhow::{Context, Result, ensure};
 use bailiwick_harness::child::die_with_this_thread;
 
 /// Directory of the pins and the scripts.
-pub const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/clients");
+pub const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../clients");
 
 /// Creates a virtual environment with the packages of `requirements.txt`; returns its interpreter.
 ///

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use bailiwick_harness::regions::{Layout, World};
-use bailiwick_tests::moving::{self, MovePlan};
+use bailiwick_workloads::moving::{self, MovePlan};
 use clap::Parser;
 
 /// Moves prefixes around three regions of three nodes under load, and checks that no acknowledged

@@ -1,4 +1,4 @@
-//! Shared code of the system tests. Servers are started by `bailiwick-harness`.
+//! Workloads and checkers of the system tests and simulators. Servers are started by `bailiwick-harness`.
 //!
 //! [`differential`] runs random commands on Bailiwick and on Redis side by side, [`blocking`] does
 //! so with clients that wait for keys, and [`kill`] ends the node under load and checks what it has
@@ -8,7 +8,7 @@
 //! The clients of [`counting`], and those of [`queueing`], which wait for keys, notice any error
 //! that faults cause. [`chaos`] injects faults under load, records what clients saw ([`history`])
 //! and has it checked ([`linearizability`]). [`moving`] moves keys between regions under load.
-//! The tests themselves are in `tests/`; long runs of five of these are separate programs, in `bin/`.
+//! The tests themselves are in `tests/tests/`; long runs of five of these are separate programs, in `bin/`.
 //!
 //! The clients of [`transacting`] use keys of several groups at once, in the simulator and in
 //! [`chaos`], and [`serializability`] checks their history. [`pressure`] checks the bounds of memory

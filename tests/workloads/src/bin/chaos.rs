@@ -4,8 +4,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use bailiwick_tests::chaos::across::{self, AcrossPlan};
-use bailiwick_tests::chaos::{ChaosPlan, Fault, run};
+use bailiwick_workloads::chaos::across::{self, AcrossPlan};
+use bailiwick_workloads::chaos::{ChaosPlan, Fault, run};
 use clap::Parser;
 
 /// Injects faults into clusters under load and checks histories, data and errors.

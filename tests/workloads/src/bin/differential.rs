@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use bailiwick_tests::differential::{Pair, WAYS, Way, run_seed};
+use bailiwick_workloads::differential::{Pair, WAYS, Way, run_seed};
 use clap::Parser;
 
 /// Compares Bailiwick with redis-server on random commands.
