@@ -5,6 +5,7 @@
 //! [`cluster_node`] joins these with links and threads, and [`overlay`] reaches the nodes to which
 //! there is no link. [`NodeCore`] gives connections and the control plane access to all of it.
 
+#![forbid(unsafe_code)]
 #![cfg_attr(
     test,
     allow(

@@ -61,6 +61,7 @@ impl UpgradeNotices {
         self.finish_after_s.store(seconds, Ordering::Relaxed);
     }
 
+    /// This node's timer for finishing the upgrade.
     pub fn own(&self) -> FinishTimer {
         timer(
             self.started.elapsed(),

@@ -68,15 +68,23 @@ pub struct Requests {
 }
 
 impl Requests {
+    /// Appends a request.
     pub fn push(&mut self, words: &[&[u8]]) {
         put_request(&mut self.bytes, words.iter().copied());
         self.count += 1;
     }
 
+    /// The number of requests.
     pub fn len(&self) -> usize {
         self.count
     }
 
+    /// Whether there is no request.
+    pub fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    /// The size of the encoded requests.
     pub fn bytes(&self) -> usize {
         self.bytes.len()
     }

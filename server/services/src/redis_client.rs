@@ -52,6 +52,7 @@ impl RedisClient {
         })
     }
 
+    /// Sets how long a read waits.
     pub fn set_read_timeout(&self, timeout: Duration) -> io::Result<()> {
         self.socket.set_read_timeout(Some(timeout))
     }

@@ -181,9 +181,7 @@ impl KnownCopies {
                 self.others = self.others.max(u64::from_le_bytes(others));
             }
             // The asked node has an older build: no more than the majority can be known.
-            _ if ErrorCode::of_reply(&reply) == Some(ErrorCode::Generic) => {
-                self.total = self.others
-            }
+            _ if ErrorCode::of_reply(reply) == Some(ErrorCode::Generic) => self.total = self.others,
             _ => {}
         }
     }

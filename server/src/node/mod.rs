@@ -644,7 +644,8 @@ mod tests {
         );
         for words in [&[&b"_WATCH"[..], b"key"][..], &[b"GET", b"key"]] {
             let refused = internal_request::run(&node.core, ROOT_GROUP, words);
-            let is_loading = |failure: &Failure| failure.code() == "LOADING";
+            let is_loading =
+                |failure: &Failure| failure.code() == bailiwick_frame::ErrorCode::Loading;
             assert!(refused.as_ref().is_err_and(is_loading), "{refused:?}");
         }
     }

@@ -229,6 +229,7 @@ impl Authority {
         }
     }
 
+    /// How far a prefix has been opened.
     #[inline]
     pub fn open_stage(&self, prefix: &[u8]) -> OpenStage {
         self.opened

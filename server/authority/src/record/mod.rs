@@ -34,6 +34,7 @@ const KIND_INT: u8 = 0;
 const KIND_STRING: u8 = 1;
 /// A string that has been edited in place, or is too long to be stored in its entry.
 const KIND_RAW: u8 = 2;
+/// The record of a list.
 pub const KIND_LIST: u8 = 3;
 const KIND_SET: u8 = 4;
 const KIND_HASH: u8 = 5;
@@ -282,6 +283,7 @@ fn take_elements<T: Aggregate>(
     Ok(NewValue::Object(value.into_object()))
 }
 
+/// Takes a fixed number of bytes.
 pub fn take<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], Stop> {
     let (bytes, after) = rest.split_first_chunk::<N>().ok_or(Stop::Incomplete)?;
     *rest = after;
@@ -300,6 +302,7 @@ pub(crate) fn take_varint(rest: &mut &[u8]) -> Result<u64, Stop> {
     Err(Stop::Malformed)
 }
 
+/// Takes bytes that follow their length.
 pub fn take_bytes<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Stop> {
     let len = usize::try_from(take_varint(rest)?).map_err(|_| Stop::Malformed)?;
     let (bytes, after) = rest.split_at_checked(len).ok_or(Stop::Incomplete)?;

@@ -37,6 +37,7 @@ impl Transactions {
             && self.aborted.is_empty()
     }
 
+    /// Encodes this with all of its writes.
     pub fn encode(&self) -> Vec<u8> {
         self.encode_with(|writes| writes.encode(usize::MAX).unwrap_or_default())
     }

@@ -29,6 +29,7 @@ impl Transactions {
         })
     }
 
+    /// Whether the decider of this prepared transaction was declared lost.
     pub fn is_disowned(&self, id: TransactionId) -> bool {
         self.prepared.get(&id).is_some_and(|it| it.is_disowned)
     }

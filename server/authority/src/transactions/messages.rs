@@ -159,6 +159,7 @@ impl<'a> TransactionPart<'a> {
         bytes
     }
 
+    /// Returns `None` if the bytes are malformed.
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
         decode(bytes, |reader| {
             Ok(Self {
@@ -190,6 +191,7 @@ impl<'a> TransactionPart<'a> {
 }
 
 impl<'a> PartReport<'a> {
+    /// Encodes the report for the coordinator.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(32);
         let out = &mut bytes;

@@ -139,6 +139,7 @@ impl CommitRecord {
 }
 
 impl AttemptList {
+    /// Encodes the summary for another node.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         let out = &mut bytes;

@@ -28,6 +28,7 @@ pub enum Resource {
 pub struct LimitUses(BTreeMap<(Resource, Vec<u8>), BTreeMap<u64, u64>>);
 
 impl LimitUses {
+    /// Records a use of a resource of this prefix.
     pub fn add(&mut self, resource: Resource, name: &[u8], used: Option<(u64, u64)>) {
         self.0
             .entry((resource, name.to_vec()))
@@ -35,6 +36,7 @@ impl LimitUses {
             .extend(used);
     }
 
+    /// Whether no use is recorded.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -64,6 +66,7 @@ impl LimitUses {
         users.filter(|it| *it.0 != user).map(|it| *it.1).collect()
     }
 
+    /// Appends as many uses as fit into a message.
     pub fn put(&self, out: &mut Vec<u8>) {
         for ((resource, name), users) in &self.0 {
             if out.len() >= MESSAGE_BYTES_MAX {
@@ -79,6 +82,7 @@ impl LimitUses {
         }
     }
 
+    /// Reads the output of [`Self::put`].
     pub fn take(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let mut uses = Self::default();
         while !reader.is_done() {

@@ -52,6 +52,7 @@ pub(crate) enum OpenEvent {
     Message(NodeId, Frame),
 }
 
+/// This node's part in an open prefix.
 pub struct OpenReplica {
     pub(crate) tag: u64,
     pub host: Arc<Host>,
@@ -64,6 +65,7 @@ pub struct OpenReplica {
 }
 
 impl OpenReplica {
+    /// Creates a replica, without starting its threads.
     pub fn new(host: Arc<Host>, engine: Engine, record: Arc<OpenRecord>) -> Self {
         Self {
             tag: xxh3_64_with_seed(&record.prefix, record.instance),

@@ -27,6 +27,7 @@ enum OpenWaiter {
     Thread(mpsc::Sender<Result<Vec<u8>, Failure>>, usize),
 }
 
+/// The engine of an open prefix, with the requests and writes that wait for it.
 pub struct OpenState {
     pub engine: Engine,
     /// The record that the engine follows.
@@ -160,11 +161,13 @@ impl OpenState {
         std::mem::take(&mut self.answered)
     }
 
+    /// Records the state of the disk, which decides whether writes are refused.
     pub fn set_has_room(&mut self, has_room: bool, is_writable: bool) {
         (self.has_room, self.is_writable) = (has_room, is_writable);
         self.set_lacks_memory(self.lacks_memory);
     }
 
+    /// Records whether writes are refused for lack of memory.
     pub fn set_lacks_memory(&mut self, lacks_memory: bool) {
         self.lacks_memory = lacks_memory;
         let error = lacks_memory.then(|| CommandError::OUT_OF_MEMORY.to_string());
@@ -181,6 +184,7 @@ impl OpenState {
             .moment_at(self.engine.unix_ms().cast_signed())
     }
 
+    /// Whether the journal has something to write or sync.
     pub fn has_unwritten(&self) -> bool {
         !self.unwritten.is_empty() || self.must_sync
     }
@@ -194,6 +198,7 @@ impl OpenState {
         (self.position, std::mem::take(&mut self.must_sync))
     }
 
+    /// Whether no request is waiting.
     pub fn is_idle(&self) -> bool {
         self.vacant.len() == self.waiters.len()
     }

@@ -117,12 +117,14 @@ impl OpenService {
         deliver(&mut proposals);
     }
 
+    /// The running replica of a prefix.
     pub fn replica(&self, prefix: &[u8]) -> Option<Arc<OpenReplica>> {
         let table = self.table.lock();
         let found = table.replicas.values().find(|(known, _)| known == prefix);
         found.map(|(_, replica)| replica.clone())
     }
 
+    /// Starts to send the requests of a route to a replica.
     pub fn add(&self, route: OpenPrefixId, prefix: &[u8], replica: Arc<OpenReplica>) {
         let mut table = self.table.lock();
         let mut state = replica.state.lock();
@@ -144,6 +146,7 @@ impl OpenService {
         table.replicas.insert(route, (prefix.to_vec(), replica));
     }
 
+    /// Stops sending requests to the replica of a route.
     pub fn remove(&self, route: OpenPrefixId) {
         self.table.lock().replicas.remove(&route);
     }

@@ -70,7 +70,7 @@ impl Engine {
     pub(super) fn is_out_of_memory(&self) -> bool {
         self.refusal
             .as_ref()
-            .is_some_and(|error| ErrorCode::of(&error) == ErrorCode::OutOfMemory)
+            .is_some_and(|error| ErrorCode::of(error) == ErrorCode::OutOfMemory)
     }
 
     /// Handles a message of the current epoch.

@@ -162,6 +162,7 @@ impl Users {
         }
     }
 
+    /// The rules of each user, as text.
     pub fn definitions(&self) -> Definitions {
         let all = self.all().into_iter();
         all.map(|user| (user.name.clone(), user.rules().to_string()))

@@ -62,12 +62,14 @@ pub enum CaptureStep {
     Close(u64),
 }
 
+/// The reply to opening a capture.
 #[derive(Serialize, Deserialize)]
 pub struct OpenedCapture {
     pub position: (u64, u32),
     pub moment: Moment,
 }
 
+/// The reply to sealing a capture.
 #[derive(Serialize, Deserialize)]
 pub struct SealedCapture {
     pub head: Head,

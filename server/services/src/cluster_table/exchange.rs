@@ -54,6 +54,7 @@ impl PeerTable {
 }
 
 impl TableExchange {
+    /// The newest table that this node has.
     pub fn table(&self) -> &ClusterTable {
         &self.table
     }

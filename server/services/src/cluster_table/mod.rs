@@ -57,6 +57,7 @@ pub trait TableKeeper: Send + Sync + 'static {
     /// What it keeps under the same lock as the table.
     type Local: Send;
 
+    /// This node's copy of the table.
     fn copy(&self) -> &TableCopy<Self::Local>;
 
     /// Puts a newer table in force and gives it to the exchange, unless it is malformed.
@@ -81,6 +82,7 @@ pub trait TableKeeper: Send + Sync + 'static {
         }
     }
 
+    /// Writes the table to the data directory.
     fn save(&self, state: &mut CopyState<Self::Local>) {
         let (copy, table) = (self.copy(), state.exchange.table());
         if !table.exists() {
@@ -111,6 +113,7 @@ pub struct TableCopy<L> {
     proposing: Mutex<()>,
 }
 
+/// The part of a [`TableCopy`] that its lock protects.
 #[derive(Default)]
 pub struct CopyState<L> {
     pub exchange: TableExchange,

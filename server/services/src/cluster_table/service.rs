@@ -91,6 +91,7 @@ pub struct TableThread {
 }
 
 impl TableThread {
+    /// Prepares a thread without any tables.
     pub fn new(core: Arc<NodeCore>) -> Self {
         let (queue, events) = mpsc::channel();
         Self {

@@ -21,6 +21,7 @@ const REPLY_MAX_BYTES: usize = 16 << 20;
 /// Length of the mark around a snapshot whose size is not known in advance.
 const MARK_BYTES: usize = 40;
 
+/// A connection to a Redis master.
 pub struct MasterLink<'a> {
     /// Bytes that have arrived and are not used yet.
     pub(super) input: Vec<u8>,
@@ -85,6 +86,7 @@ impl<'a> MasterLink<'a> {
         self.heard_at = Instant::now();
     }
 
+    /// Sends a command and waits for its reply.
     pub fn call(&mut self, words: &[&[u8]]) -> Result<Resp2Frame> {
         self.send(words)?;
         self.reply(REPLY_MAX_BYTES)

@@ -17,6 +17,7 @@ pub const PIPELINE_KEYS: usize = 64;
 /// Number of commands that are sent for each key.
 const COMMANDS_PER_KEY: usize = 6;
 
+/// Fetches values from a Redis server, with their expiries.
 pub struct ValueReader<'a> {
     pub link: MasterLink<'a>,
     /// False before Redis 7.0, which reports only the remaining time to live.
@@ -38,6 +39,7 @@ pub struct KeyReply {
 }
 
 impl<'a> ValueReader<'a> {
+    /// Connects to a server.
     pub fn open(
         address: &Address,
         settings: &Settings,

@@ -16,6 +16,7 @@ const RESERVED_RECORDS: u64 = 1 << 20;
 pub struct RecordBudget(u64);
 
 impl RecordBudget {
+    /// The budget of a connection that never has to be closed.
     pub const UNLIMITED: Self = Self(u64::MAX);
 
     /// The budget of a connection whose handshake has agreed on this cipher suite.
@@ -33,6 +34,7 @@ impl RecordBudget {
         self.0 = self.0.saturating_sub(bytes.div_ceil(RECORD_BYTES) as u64);
     }
 
+    /// Whether the connection has to be closed.
     pub fn is_spent(self) -> bool {
         self.0 == 0
     }

@@ -185,7 +185,7 @@ impl<'a> Staging<'a> {
                     let _ = start_over(self.client, 0, 0, prefix);
                 }
                 let hint = "; old and restored keys need memory side by side, so raise maxmemory, make room for a disk tier, or restore one --prefix at a time";
-                if ErrorCode::of(&reply) == ErrorCode::OutOfMemory {
+                if ErrorCode::of(reply) == ErrorCode::OutOfMemory {
                     hint.to_owned()
                 } else {
                     String::new()

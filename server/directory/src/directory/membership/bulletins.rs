@@ -242,11 +242,13 @@ impl Bulletins {
 }
 
 impl Edition {
+    /// Appends this to a message.
     pub fn encode(&self, out: &mut Vec<u8>) {
         put_varint(out, self.incarnation);
         put_varint(out, self.version << 1 | u64::from(self.is_down));
     }
 
+    /// Reads the output of [`Self::encode`].
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let (incarnation, rest) = (reader.varint()?, reader.varint()?);
         Ok(Self {
@@ -258,6 +260,7 @@ impl Edition {
 }
 
 impl Bulletin {
+    /// Appends this to a message.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let statement = &self.statement;
         put_varint(out, self.node.0);
@@ -267,6 +270,7 @@ impl Bulletin {
         put_bytes(out, &statement.interest);
     }
 
+    /// Reads the output of [`Self::encode`].
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             node: NodeId(reader.varint()?),

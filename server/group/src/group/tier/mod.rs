@@ -132,6 +132,7 @@ impl NodeTier {
         }
     }
 
+    /// Sets where damaged values are fetched from. Only the first call has an effect.
     pub fn repair_from(&self, source: Box<dyn OtherMembers>) {
         self.others.get_or_init(|| source);
     }

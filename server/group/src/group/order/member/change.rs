@@ -71,6 +71,7 @@ impl Change {
         }
     }
 
+    /// Appends the change and its guard to a message.
     pub fn put(self, guard: Option<ChangeGuard>, out: &mut Vec<u8>) {
         let (kind, old) = match self {
             Self::Add(_) => (1, None),
@@ -89,6 +90,7 @@ impl Change {
         }
     }
 
+    /// Reads the output of [`Self::put`].
     pub fn take(reader: &mut Reader<'_>) -> Result<(Self, Option<ChangeGuard>), DecodeError> {
         let malformed = DecodeError::Malformed(reader.at());
         let change = match (reader.varint()?, NodeId(reader.varint()?)) {
