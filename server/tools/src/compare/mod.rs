@@ -297,7 +297,7 @@ fn libraries(reply: Resp2Frame) -> Result<BTreeSet<Vec<u8>>> {
         Resp2Frame::Error(text) => bail!("FUNCTION DUMP: {text}"),
         _ => bail!(MALFORMED),
     };
-    let mut rest = rdb::without_footer(&dump).or_else(|_| bail!(MALFORMED))?;
+    let mut rest = rdb::without_footer(&dump).map_err(|_| anyhow!(MALFORMED))?;
     while !rest.is_empty() {
         let Ok(Some((Item::Function(code), used))) = take_item(rest, rdb::WRITE_VERSION) else {
             bail!(MALFORMED);
