@@ -83,7 +83,10 @@ impl Node {
         if let Some(engine) = &mut self.engine {
             let lacks_memory = engine.memory_bytes() > self.max_memory_bytes;
             let error = self.is_full.then_some("MISCONF the disk is full");
-            engine.set_refusal(error.or(lacks_memory.then_some("OOM.")), !self.is_full);
+            engine.set_refusal(
+                error.or(lacks_memory.then_some("OOM no memory.")),
+                !self.is_full,
+            );
         }
     }
 

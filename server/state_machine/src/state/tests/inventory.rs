@@ -113,11 +113,11 @@ fn find_receivers(root: &Path, path: &Path, found: &mut BTreeSet<String>) {
 
 #[test]
 fn every_way_in_which_keys_arrive_is_a_listed_transfer() {
-    let (root, mut found) = (
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("src"),
-        BTreeSet::new(),
-    );
-    find_receivers(&root, &root, &mut found);
+    let mut found = BTreeSet::new();
+    for folder in ["src", "../authority/src"] {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
+        find_receivers(&root, &root, &mut found);
+    }
     assert_eq!(found, RECEIVERS.iter().map(|it| it.0.to_owned()).collect());
     // A child that is founded brings no keys.
     let listed = RECEIVERS
