@@ -10,7 +10,7 @@ pub enum Finish {
     Raised(RaisedError),
     /// There was not enough memory.
     OutOfMemory,
-    /// It was aborted; [`Running::ended`] has the reason.
+    /// It was aborted; [`RunReport::halt`](crate::RunReport::halt) has the reason.
     Ended,
 }
 

@@ -1,7 +1,7 @@
 //! The replicas of open prefixes on a node: the engines of `bailiwick-open`, and who waits for them.
 //!
 //! [`OpenService`] keeps an `OpenReplica` for each open prefix, which answers proposals; on a node
-//! without copies it only forwards them. `batch` puts the replies in order. [`bailiwick_control::open`] starts
+//! without copies it only forwards them. `batch` puts the replies in order. `control::open` starts
 //! and ends the replicas, and writes their files.
 
 mod batch;

@@ -89,7 +89,7 @@ impl OpenReplica {
         self.finish_turn(state);
     }
 
-    /// Makes requests as [`OpenState::call`] does. Blocks until all replies are there, or an error.
+    /// Makes requests as `OpenState::call` does. Blocks until all replies are there, or an error.
     pub fn call(
         &self,
         count: usize,

@@ -31,7 +31,7 @@ pub(super) fn encode(definitions: &Definitions) -> Bytes {
     out.into()
 }
 
-/// Reverses [`encode`]; `None` for any other bytes.
+/// Reverses `encode`; `None` for any other bytes.
 pub fn decode(bytes: &[u8]) -> Option<Definitions> {
     let (mut reader, mut definitions) = (Reader::new(bytes), Definitions::new());
     while !reader.is_done() {

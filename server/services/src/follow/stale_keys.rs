@@ -1,4 +1,4 @@
-//! [`StaleKeys`]: keys whose values may differ from the master's, until they are fetched again.
+//! `StaleKeys`: keys whose values may differ from the master's, until they are fetched again.
 
 use std::collections::BTreeSet;
 

@@ -88,7 +88,7 @@ impl<'a> Iterator for Proposals<'a> {
 const FIRST_ITEM_AT: usize = 1 + 8 + 8 + PROPOSAL_HEAD_BYTES;
 
 /// Returns the moment by which a restore takes or leaves an entry: its time, or the later
-/// [causal clock](bailiwick_ids::CausalClock) of its leader. 0 for bytes that are no entry.
+/// causal clock of its leader. 0 for bytes that are no entry.
 #[must_use]
 pub fn moment_of(entry: &[u8]) -> i64 {
     let Ok(head) = decode_head(entry) else {
