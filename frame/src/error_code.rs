@@ -195,6 +195,15 @@ pub enum KnownError {
     /// `maxmemory` is reached, rather than the limit of a prefix.
     NodeFull,
     NoRoomForReplies,
+    /// A node refuses a link because its cluster lacks the caller.
+    NotAPeer,
+    /// A node refuses a link because the caller is a copy of a running node.
+    CopyOfRunningNode,
+    /// rustls has no variant for a CA certificate that is used as a node's own.
+    AuthorityAsCertificate,
+    /// The S3 client has no variant for a timeout.
+    TimedOut,
+    LuaOutOfMemory,
 }
 
 impl KnownError {
@@ -212,6 +221,12 @@ impl KnownError {
             Self::BadDataFormat => text.contains("Bad data format"),
             Self::Authentication => text.contains("AUTH") || text.contains("password"),
             Self::GroupBeingDropped => text.starts_with("TRYAGAIN GROUP DROP "),
+            Self::NotAPeer => text.contains("is not a peer of"),
+            Self::CopyOfRunningNode => text
+                .ends_with("is already running, and this process has a copy of its data directory"),
+            Self::AuthorityAsCertificate => text.contains("CaUsedAsEndEntity"),
+            Self::TimedOut => text.contains("timed out"),
+            Self::LuaOutOfMemory => text.starts_with("not enough memory"),
             Self::NodeFull => {
                 text.starts_with("OOM command not allowed when used memory > 'maxmemory'.")
             }

@@ -23,6 +23,7 @@
 //! The meaning of entries is up to the caller. Only [`link`] uses sockets, and clocks are used only
 //! there and where the log checks the free space of the disk.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 #![cfg_attr(
     test,
     allow(

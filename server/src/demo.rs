@@ -37,11 +37,11 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::Duration;
 
 use bailiwick_group::group::Description;
 use bailiwick_replication::NodeId;
+use bailiwick_runtime::wait;
 use bailiwick_settings::config::{ConfigError, DemoArgs, DemoShape};
 use bailiwick_settings::logging;
 
@@ -169,7 +169,7 @@ impl Demo {
                 let _ = io::stdout().flush();
                 shown = line;
             }
-            thread::sleep(pause);
+            wait::pause(pause);
         }
     }
 
@@ -187,7 +187,7 @@ impl Demo {
                 break;
             }
             picture.refresh(&running);
-            thread::sleep(LOOK);
+            wait::pause(LOOK);
         }
         Ok(())
     }

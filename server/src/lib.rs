@@ -12,6 +12,7 @@
 //!
 //! ARCHITECTURE.md describes the crates below this one.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 #![cfg_attr(
     test,
     allow(

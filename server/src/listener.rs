@@ -14,6 +14,7 @@ use std::{fs, io};
 
 use bailiwick_directory::cluster_file::Port;
 use bailiwick_group::attention::Condition;
+use bailiwick_runtime::Task;
 use bailiwick_settings::clock;
 use bailiwick_settings::config::{BindAddress, Settings};
 use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, TcpKeepalive, Type};
@@ -359,7 +360,7 @@ async fn accept_unix(worker: &Rc<Worker>, listener: StdUnixListener) -> io::Resu
 
 /// Returns the accepted connection; after a failure `None`, following a pause.
 async fn accepted<T>(outcome: io::Result<T>) -> Option<T> {
-    match outcome {
+    match Task::shared("accept").record(outcome) {
         Ok(accepted) => Some(accepted),
         Err(error) => {
             let (now_ms, told_ms) = (clock::now_ms(), TOLD_MS.load(Ordering::Relaxed));

@@ -33,7 +33,7 @@ use bailiwick_group::group::{
 use bailiwick_group::service::Service;
 use bailiwick_replication::consensus::Timing;
 use bailiwick_replication::{DataDir, NodeId};
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{NodeScope, threads};
 use bailiwick_services::acl::{self, ClusterUsers};
 use bailiwick_services::cluster_table::TableThread;
 use bailiwick_services::follow::FollowError;
@@ -136,7 +136,7 @@ pub fn run(
     Ok(())
 }
 
-/// A running node. Several may run in one process and share its log output.
+/// A running node. Several may run in one process, each in a [`NodeScope`] of its own.
 pub struct Running {
     pub node: Arc<Node>,
     workers: Vec<thread::JoinHandle<()>>,
@@ -444,7 +444,10 @@ fn start_member(
     let mut threads = cluster_node.start(&core.group_replicas, ports);
     threads.push(open_prefixes);
     threads.extend(core.near.start(&cluster_node, &core.group_replicas));
-    threads.extend([node.reporter.start(core), node.handoffs.start(core)]);
+    threads.extend([
+        bailiwick_control::reporter::start(core),
+        node.handoffs.start(core),
+    ]);
     threads.push(node.planner.start(core, now.replace_after_s));
     let on_ready = open.clone();
     threads.push(threads::spawn_early("cluster-tables", || {
@@ -592,6 +595,7 @@ fn finish(node: &Node) {
     node.backups.close();
     // From here on, nothing waits for nodes that may be unreachable.
     node.attention.set(Condition::Ended, true);
+    NodeScope::current().shut_down();
     node.following.close();
     node.handoffs.close();
     node.planner.close();
@@ -618,7 +622,7 @@ fn finish(node: &Node) {
     drop(group_replicas);
     if let Some(cluster_node) = node.core.cluster_node() {
         node.pubsub.close();
-        node.reporter.close();
+
         node.core.near.close();
         cluster_node.close();
     }

@@ -13,8 +13,8 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::thread;
 
+use bailiwick_runtime::threads;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::node::{Node, Shutdown};
@@ -71,8 +71,7 @@ pub(crate) fn listen(
             }
         }
     };
-    let builder = thread::Builder::new().name("signals".to_owned());
-    builder.spawn(move || runtime.block_on(listen))?;
+    threads::spawn("signals", move || runtime.block_on(listen))?;
     Ok(())
 }
 

@@ -1,5 +1,29 @@
-//! The threads of a node.
+//! Background work: its threads, how it waits, and how it reports failures.
+//!
+//! * [`threads`] starts threads, which inherit the [`NodeScope`] of their node.
+//! * [`Wait`] blocks until a [`ChangeSignal`] announces a change, a deadline passes, or the node shuts down.
+//! * [`Task`] records successes and failures for the status and the metrics, and retries with a
+//!   [`Backoff`].
+//! * [`ticks`] times periodic work so that an idle node wakes rarely.
+//!
+//! Clippy forbids `thread::sleep` and bare threads in the other crates of the product.
 
 #![forbid(unsafe_code)]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "this crate provides the replacements"
+)]
 
+mod backoff;
+mod scope;
+mod signal;
+pub mod task;
 pub mod threads;
+pub mod ticks;
+pub mod wait;
+
+pub use backoff::Backoff;
+pub use scope::NodeScope;
+pub use signal::ChangeSignal;
+pub use task::{NextTurn, Task};
+pub use wait::Wait;

@@ -3,9 +3,10 @@
 mod pool;
 
 use std::io;
-use std::thread::{self, JoinHandle};
+use std::thread::{self, JoinHandle, Scope, ScopedJoinHandle};
 use std::time::Duration;
 
+use crate::NodeScope;
 pub use pool::ThreadPool;
 
 /// Stack size of a thread that runs scripts, which is every thread that applies entries or serves
@@ -24,11 +25,52 @@ pub fn spawn(
     name: impl Into<String>,
     run: impl FnOnce() + Send + 'static,
 ) -> io::Result<JoinHandle<()>> {
-    let builder = thread::Builder::new().name(name.into());
-    builder.stack_size(SCRIPT_STACK_BYTES).spawn(run)
+    spawn_boxed(name.into(), Box::new(run))
+}
+
+/// Not generic, so that the standard library's code for threads is compiled once.
+fn spawn_boxed(name: String, run: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>> {
+    spawn_with_result(name, run)
+}
+
+/// Like [`spawn`], for a thread that returns a value.
+///
+/// # Errors
+/// The system has no room for another thread.
+pub fn spawn_with_result<T: Send + 'static>(
+    name: impl Into<String>,
+    run: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<JoinHandle<T>> {
+    builder(name.into()).spawn(in_current_node(run))
+}
+
+/// Like [`spawn_with_result`], for a thread that borrows from its caller.
+///
+/// # Errors
+/// The system has no room for another thread.
+pub fn spawn_scoped<'scope, T: Send + 'scope>(
+    scope: &'scope Scope<'scope, '_>,
+    name: impl Into<String>,
+    run: impl FnOnce() -> T + Send + 'scope,
+) -> io::Result<ScopedJoinHandle<'scope, T>> {
+    builder(name.into()).spawn_scoped(scope, in_current_node(run))
 }
 
 /// Like `spawn`, for the start of the node, when there is room.
 pub fn spawn_early(name: &str, run: impl FnOnce() + Send + 'static) -> JoinHandle<()> {
     spawn(name, run).expect("the system has room for a few threads at the start")
+}
+
+fn builder(name: String) -> thread::Builder {
+    thread::Builder::new()
+        .name(name)
+        .stack_size(SCRIPT_STACK_BYTES)
+}
+
+fn in_current_node<T>(run: impl FnOnce() -> T) -> impl FnOnce() -> T {
+    let node = NodeScope::current();
+    move || {
+        node.enter();
+        run()
+    }
 }

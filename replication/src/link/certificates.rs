@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use bailiwick_frame::KnownError;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::crypto::aws_lc_rs;
@@ -146,7 +147,7 @@ fn fault(error: &Error, name: &str) -> String {
         E::InvalidPurpose | E::InvalidPurposeContext { .. } => {
             "needs both serverAuth and clientAuth in its extended key usage"
         }
-        E::Other(error) if error.to_string().contains("CaUsedAsEndEntity") => {
+        E::Other(error) if KnownError::AuthorityAsCertificate.matches(&error.to_string()) => {
             "is that of an authority; make one with -addext basicConstraints=critical,CA:FALSE"
         }
         other => return format!("is refused: {other}"),

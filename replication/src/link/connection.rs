@@ -10,12 +10,14 @@
 
 use std::future::poll_fn;
 use std::io;
-use std::sync::{Arc, LazyLock};
+use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
+use bailiwick_runtime::ticks;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::time::{Instant, Interval, MissedTickBehavior};
+use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::codec::{self, CodecError, Decoder, Item};
 use super::demand::Need;
@@ -30,8 +32,6 @@ use crate::CausalClock;
 
 /// Factor by which the probes of a link that is not busy are slower.
 const CALM_FACTOR: u32 = 20;
-/// Calm connections count their ticks from here, so that the thread wakes once for all of them.
-static CALM_ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// A connection that has entered its session.
 pub(super) struct Connection {
@@ -75,7 +75,7 @@ struct ConnectionIo<'a> {
     /// The newest probe that was read, and when.
     last_probe: (u64, Instant),
     watch: Watch,
-    ticks: Interval,
+    timer: Pin<Box<Sleep>>,
     start: Instant,
 }
 
@@ -96,7 +96,7 @@ impl<'a> ConnectionIo<'a> {
             frames: Vec::new(),
             pong: None,
             last_probe: (Need::Busy.stamp(0), now),
-            ticks: watch.ticks(),
+            timer: Box::pin(sleep_until(watch.next_tick(now))),
             watch,
             start: now,
         }
@@ -116,10 +116,7 @@ impl<'a> ConnectionIo<'a> {
             tokio::select! {
                 () = signal.nudge.notified() => {}
                 () = signal.review.notified() => self.probe(Instant::now()),
-                now = self.ticks.tick() => {
-                    if let Some(ended) = self.tick(now) {
-                        return Some(ended);
-                    }
+                () = &mut self.timer => { if let Some(ended) = self.tick(Instant::now()) { return Some(ended); }
                 }
                 written = poll_fn(|cx| self.sender.lock().poll_write(cx)), if may_write => {
                     if let Err(error) = written {
@@ -174,12 +171,13 @@ impl<'a> ConnectionIo<'a> {
         if !self.connection.signal.is_up() && !self.connection.peer.is_wanted() {
             return Some(unneeded());
         }
-        if self.connection.slot.is_out() && self.watch.probe(now) {
-            self.probe(Instant::now());
+        self.timer.as_mut().reset(self.watch.next_tick(now));
+        if self.connection.slot.is_out() {
+            self.probe(now);
         }
         // Newer probes wait behind a long message, and the peer must not take that for silence.
         let (number, read_at) = self.last_probe;
-        if self.decoder.is_joining() && now > read_at + 2 * self.watch.ping_interval {
+        if self.decoder.is_joining() && now > read_at + 3 * self.watch.ping_interval / 2 {
             self.pong = Some(number);
         }
         None
@@ -224,7 +222,9 @@ impl<'a> ConnectionIo<'a> {
         if is_calm != self.watch.is_calm {
             let watch = Watch::new(Instant::now(), &self.connection.limits);
             self.watch = if is_calm { watch.calm() } else { watch };
-            self.ticks = self.watch.ticks();
+            self.timer
+                .as_mut()
+                .reset(self.watch.next_tick(Instant::now()));
         }
     }
 
@@ -315,13 +315,11 @@ fn fault(error: &CodecError) -> Ended {
     Ended::new(cause, error)
 }
 
-/// Distinguishes a silent peer from a stall of this node itself. It reads no clock: the time is an
-/// argument.
+/// Distinguishes a silent peer from a stall of this node itself. The time is an argument.
 struct Watch {
     arrived: Instant,
     ticked: Instant,
-    probed: Instant,
-    tick: Duration,
+
     ping_interval: Duration,
     dead_after: Duration,
     is_calm: bool,
@@ -332,8 +330,7 @@ impl Watch {
         Watch {
             arrived: now,
             ticked: now,
-            probed: now,
-            tick: (limits.ping_interval / 2).max(Duration::from_millis(1)),
+
             ping_interval: limits.ping_interval,
             dead_after: limits.dead_after,
             is_calm: false,
@@ -342,7 +339,6 @@ impl Watch {
 
     fn calm(self) -> Watch {
         Watch {
-            tick: 2 * CALM_FACTOR * self.tick,
             ping_interval: CALM_FACTOR * self.ping_interval,
             dead_after: CALM_FACTOR * self.dead_after,
             is_calm: true,
@@ -350,20 +346,9 @@ impl Watch {
         }
     }
 
-    fn ticks(&self) -> Interval {
-        let (first, missed) = match self.is_calm {
-            true => {
-                let past = (self.ticked - *CALM_ORIGIN).as_nanos() % self.tick.as_nanos();
-                (
-                    self.ticked + self.tick - Duration::from_nanos(past as u64),
-                    MissedTickBehavior::Skip,
-                )
-            }
-            false => (self.ticked, MissedTickBehavior::Delay),
-        };
-        let mut ticks = tokio::time::interval_at(first, self.tick);
-        ticks.set_missed_tick_behavior(missed);
-        ticks
+    /// The time of the next probe, which all connections share, or the end of the silence allowed.
+    fn next_tick(&self, now: Instant) -> Instant {
+        (now + ticks::until_next(self.ping_interval)).min(self.arrived + self.dead_after)
     }
 
     fn arrived(&mut self, now: Instant) {
@@ -373,21 +358,12 @@ impl Watch {
     /// Returns how long the peer has been silent, if that is too long. After a late tick the
     /// silence counts from now: this thread did not run, so it cannot know what would have arrived.
     fn tick(&mut self, now: Instant) -> Option<Duration> {
-        if now - self.ticked > 3 * self.tick {
+        if now - self.ticked > 2 * self.ping_interval {
             self.arrived = now;
         }
         self.ticked = now;
         let silence = now.saturating_duration_since(self.arrived);
         (silence >= self.dead_after).then_some(silence)
-    }
-
-    /// Whether a probe is due; if so, it counts as sent.
-    fn probe(&mut self, now: Instant) -> bool {
-        let due = now - self.probed + self.tick / 2 >= self.ping_interval;
-        if due {
-            self.probed = now;
-        }
-        due
     }
 }
 
@@ -419,10 +395,8 @@ mod tests {
     #[test]
     fn probes_go_out_at_their_interval() {
         let start = Instant::now();
-        let mut watch = Watch::new(start, &LinkLimits::default());
-        let probes = (1..=20)
-            .filter(|n| watch.probe(start + ms(100 * n)))
-            .count();
-        assert_eq!(probes, 10);
+        let watch = Watch::new(start, &LinkLimits::default());
+        assert!((ms(50)..ms(250)).contains(&(watch.next_tick(start) - start)));
+        assert_eq!(watch.next_tick(start + ms(790)), start + ms(800));
     }
 }

@@ -9,6 +9,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bailiwick_runtime::Backoff;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -23,7 +24,6 @@ use super::policy::Policy;
 use super::secure::{Agreement, Insecure, Side, Stream};
 use super::session::Slot;
 use super::status::{Cause, Ended};
-use super::types::LinkLimits;
 
 const LASTING: Duration = Duration::from_millis(100);
 /// Time after which a second attempt to connect is started beside the first. The system repeats a
@@ -39,11 +39,11 @@ const TURN: Duration = Duration::from_secs(2);
 
 /// Keeps the consensus connection to a peer open while it is wanted, until the peer is removed.
 pub(super) async fn consensus(hub: Arc<Hub>, peer: Arc<PeerLink>) {
-    let mut backoff = Backoff::new(&hub.limits);
+    let mut backoff = Backoff::new(hub.limits.backoff_min, hub.limits.backoff_max);
     while !peer.is_removed() {
         if !peer.is_wanted() {
             peer.rest().await;
-            backoff = Backoff::new(&hub.limits);
+            backoff.reset();
             continue;
         }
         peer.attempt();
@@ -51,11 +51,11 @@ pub(super) async fn consensus(hub: Arc<Hub>, peer: Arc<PeerLink>) {
             connection.run(stream).await;
         }
         if peer.uptime().is_some_and(|uptime| uptime >= LASTING) {
-            backoff = Backoff::new(&hub.limits);
+            backoff.reset();
         }
         peer.set_waiting(true);
         tokio::select! {
-            () = tokio::time::sleep(backoff.next()) => {}
+            () = tokio::time::sleep(backoff.next_delay_with_jitter()) => {}
             () = peer.retry.notified() => {}
         }
         peer.set_waiting(false);
@@ -64,12 +64,12 @@ pub(super) async fn consensus(hub: Arc<Hub>, peer: Arc<PeerLink>) {
 
 /// Opens the bulk connection of the present session, and serves it.
 pub(super) async fn bulk(hub: Arc<Hub>, peer: Arc<PeerLink>) {
-    let mut backoff = Backoff::new(&hub.limits);
+    let mut backoff = Backoff::new(hub.limits.backoff_min, hub.limits.backoff_max);
     let mut opened = None;
     while peer.is_up() && opened.is_none() {
         opened = attempt(&hub, &peer, Purpose::Bulk).await;
         if opened.is_none() {
-            tokio::time::sleep(backoff.next()).await;
+            tokio::time::sleep(backoff.next_delay_with_jitter()).await;
         }
     }
     peer.bulk_dialed();
@@ -279,46 +279,4 @@ pub(super) async fn read_body(
 
 pub(super) fn ended(error: &HandshakeError) -> Ended {
     Ended::new(Cause::Malformed, error)
-}
-
-/// The waits between attempts: `min <= next <= max`, jitter only shortens them.
-struct Backoff {
-    next: Duration,
-    min: Duration,
-    max: Duration,
-}
-
-impl Backoff {
-    fn new(limits: &LinkLimits) -> Backoff {
-        Backoff {
-            next: limits.backoff_min,
-            min: limits.backoff_min,
-            max: limits.backoff_max,
-        }
-    }
-
-    fn next(&mut self) -> Duration {
-        let wait = self.next;
-        self.next = (2 * wait).min(self.max);
-        wait.mul_f64(0.5 + fastrand::f64() / 2.0).max(self.min)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn waits_double_up_to_their_bound() {
-        let limits = LinkLimits::default();
-        let mut backoff = Backoff::new(&limits);
-        let waits: Vec<_> = (0..20).map(|_| backoff.next()).collect();
-        assert_eq!(waits[0], limits.backoff_min);
-        assert!(waits.iter().all(|wait| *wait <= limits.backoff_max));
-        assert!(
-            waits[10..]
-                .iter()
-                .all(|wait| *wait >= limits.backoff_max / 2)
-        );
-    }
 }

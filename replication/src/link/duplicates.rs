@@ -10,6 +10,8 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
+use bailiwick_frame::KnownError;
+
 use super::handshake::Verdict;
 use super::types::Hello;
 
@@ -79,7 +81,7 @@ impl Duplicates {
 /// Whether a peer refuses a link because this process is a copy of a running node.
 #[must_use]
 pub fn is_refused_as_copy(reason: &str) -> bool {
-    reason.ends_with(IS_COPY)
+    KnownError::CopyOfRunningNode.matches(reason)
 }
 
 fn is_same_process(one: &Hello, other: &Hello) -> bool {

@@ -60,6 +60,7 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use bailiwick_runtime::threads;
 use parking_lot::Mutex;
 
 use crate::{ConfigurationId, NodeId};
@@ -112,16 +113,14 @@ impl Links {
             .enable_all()
             .build()?;
         let hub = Arc::new(Hub::new(config, events)?);
-        let thread = std::thread::Builder::new()
-            .name("links".to_owned())
-            .spawn({
-                let hub = hub.clone();
-                move || {
-                    runtime.block_on(work(&hub, listener));
-                    // A pending name resolution must not delay the shutdown.
-                    runtime.shutdown_timeout(Duration::ZERO);
-                }
-            })?;
+        let thread = threads::spawn("links", {
+            let hub = hub.clone();
+            move || {
+                runtime.block_on(work(&hub, listener));
+                // A pending name resolution must not delay the shutdown.
+                runtime.shutdown_timeout(Duration::ZERO);
+            }
+        })?;
         let thread = Mutex::new(Some(thread));
         let inner = Inner {
             hub,

@@ -28,9 +28,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, SyncSender};
-use std::thread;
 use std::time::Instant;
 
+use bailiwick_runtime::threads;
 use parking_lot::Mutex;
 use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
 
@@ -461,9 +461,9 @@ impl WriteExt for Cursor {
 /// ends with the sender.
 pub(crate) fn start_syncer() -> io::Result<SyncSender<Arc<LogFile>>> {
     let (sender, files) = mpsc::sync_channel::<Arc<LogFile>>(0);
-    thread::Builder::new()
-        .name("log-sync".to_owned())
-        .spawn(move || files.iter().for_each(|file| file.sync_and_uncache()))?;
+    threads::spawn("log-sync", move || {
+        files.iter().for_each(|file| file.sync_and_uncache())
+    })?;
     Ok(sender)
 }
 

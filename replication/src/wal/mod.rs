@@ -45,6 +45,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::SyncSender;
 
+use bailiwick_runtime::threads;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use raft_engine::{Config, Engine, ReadableSize, RecoveryMode};
@@ -613,9 +614,12 @@ impl Wal {
             READ_BEFORE.set(self.id);
             return read();
         }
-        std::thread::scope(|scope| match scope.spawn(read).join() {
-            Ok(value) => value,
-            Err(panic) => std::panic::resume_unwind(panic),
+        std::thread::scope(|scope| {
+            let reader = threads::spawn_scoped(scope, "log-read", read)
+                .expect("a process with several logs has room for a thread");
+            reader
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         })
     }
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread;
 
+use bailiwick_runtime::threads;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -144,10 +145,14 @@ impl Repository {
             let start = |lane| {
                 let (sender, receiver) = mpsc::sync_channel(0);
                 let mut own = names.iter().skip(lane).step_by(lanes);
-                scope.spawn(move || own.try_for_each(|name| sender.send(self.get(name)).ok()));
-                receiver
+                let fetch = move || own.try_for_each(|name| sender.send(self.get(name)).ok());
+                threads::spawn_scoped(scope, "backup-read", fetch)
+                    .map(|_| receiver)
+                    .map_err(|error| Error::Refused(format!("cannot start a thread: {error}")))
             };
-            let receivers = Vec::from_iter((0..lanes.min(names.len())).map(start));
+            let receivers = (0..lanes.min(names.len()))
+                .map(start)
+                .collect::<Result<Vec<_>, _>>()?;
             for at in 0..names.len() {
                 let content = receivers[at % lanes].recv();
                 if !take(at, &content.expect("a lane ends after its last object")?)? {

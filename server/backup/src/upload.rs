@@ -12,10 +12,11 @@ mod ownership;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bailiwick_replication::log_tap::EntryRun;
+use bailiwick_runtime::threads;
 
 use crate::error::Error;
 use crate::fork::Fork;
@@ -455,10 +456,9 @@ impl Current {
             true => Err(Error::Refused("the snapshot was given up".to_owned())),
             false => permit(),
         };
-        let thread = thread::Builder::new().name("backup-snapshot".to_owned());
-        match thread
-            .spawn(move || permit().and_then(|()| writer.put_snapshot(&mut *job()?, &permit)))
-        {
+        match threads::spawn_with_result("backup-snapshot", move || {
+            permit().and_then(|()| writer.put_snapshot(&mut *job()?, &permit))
+        }) {
             Ok(thread) => (self.running, self.log_bytes) = (Some(thread), 0),
             Err(error) => self.failure = Some((now, Error::Refused(error.to_string()))),
         }

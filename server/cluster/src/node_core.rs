@@ -16,6 +16,7 @@ use bailiwick_group::group_replicas::GroupReplicas;
 use bailiwick_group::proposal::{Proposal, Target, turn_away};
 use bailiwick_group::trace::Tracer;
 use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_runtime::{NextTurn, ticks};
 use bailiwick_state_machine::commands::CommandError;
 use bytes::Bytes;
 
@@ -176,15 +177,13 @@ impl NodeCore {
                 .any(|group| group.standing().takes_part())
     }
 
-    /// The pause of a background task that looks at the groups every `interval`. A bystander has
-    /// little to look at, and waking up is most of what it costs.
+    /// The next turn of a task that looks at the groups every `interval`. A bystander has little to
+    /// look at, so it always has the pace of an idle node.
     #[must_use]
-    pub fn pace(&self, interval: Duration) -> Duration {
-        const BYSTANDER_FACTOR: u32 = 5;
-        if self.is_bystander() {
-            BYSTANDER_FACTOR * interval
-        } else {
-            interval
+    pub fn pace(&self, interval: Duration) -> NextTurn {
+        match self.is_bystander() {
+            true => NextTurn::After(ticks::IDLE_FACTOR * interval),
+            false => NextTurn::Tick(interval),
         }
     }
 

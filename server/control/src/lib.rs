@@ -7,6 +7,7 @@
 //! These act through the same groups and routes as clients do (`bailiwick-cluster`).
 
 #![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod databases;
 pub mod handoff;

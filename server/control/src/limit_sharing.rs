@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::NodeCore;
@@ -21,7 +20,7 @@ use bailiwick_group::group::{Group, ROOT_GROUP, TrimmedSize};
 use bailiwick_keyspace::AccountShare;
 use bailiwick_keyspace::codec::{Reader, put_varint};
 use bailiwick_replication::GroupId;
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{NextTurn, Task, Wait, threads, wait};
 use bailiwick_state_machine::state::State;
 use parking_lot::Mutex;
 
@@ -73,21 +72,34 @@ fn own_id(node: &NodeCore) -> u64 {
 
 fn report(node: &NodeCore, exchange: &Weak<Mutex<UseExchange>>) {
     let mut had_uses = false;
-    while let Some(exchange) = exchange.upgrade() {
+    Task::new("limit-reports").run(&Wait::unlimited(), &mut || {
+        let Some(exchange) = exchange.upgrade() else {
+            return Ok(NextTurn::Never);
+        };
         let (own, asked_at_ns, mut report) = (exchange.lock().own.clone(), boot_ns(), Vec::new());
         put_varint(&mut report, own_id(node));
         own.put(&mut report);
         // One empty report takes back the last one.
-        if (std::mem::replace(&mut had_uses, !own.is_empty()) || had_uses)
-            && let Some(reply) =
-                node.ask_member(ROOT_GROUP, RemoteRequest::Limits(report), Protocol::Resp2)
-            && let Ok(Reply::Bulk(Some(answer))) = internal_request::parse(&reply)
-            && let Ok(heard) = LimitUses::take(&mut Reader::new(&answer))
-        {
+        if std::mem::replace(&mut had_uses, !own.is_empty()) || had_uses {
+            let heard = ask_root(node, report).ok_or(
+                "the root group does not answer, so limits are not shared with other nodes",
+            )?;
             let mut exchange = exchange.lock();
             (exchange.heard, exchange.heard_at_ns) = (heard, asked_at_ns);
         }
-        sleep(REPORT_EVERY);
+        Ok(NextTurn::After(REPORT_EVERY))
+    });
+}
+
+/// Sends this node's report, and returns what all nodes use.
+fn ask_root(node: &NodeCore, report: Vec<u8>) -> Option<LimitUses> {
+    if node.cluster_node().is_none() {
+        return Some(LimitUses::default());
+    }
+    let reply = node.ask_member(ROOT_GROUP, RemoteRequest::Limits(report), Protocol::Resp2)?;
+    match internal_request::parse(&reply) {
+        Ok(Reply::Bulk(Some(answer))) => LimitUses::take(&mut Reader::new(&answer)).ok(),
+        _ => None,
     }
 }
 
@@ -132,7 +144,7 @@ fn divide(node: &NodeCore, exchange: &Mutex<UseExchange>) {
             count_keys(group, until);
         }
         drop(groups);
-        sleep(until.saturating_duration_since(Instant::now()));
+        wait::pause(until.saturating_duration_since(Instant::now()));
     }
     node.limits.is_sharing.store(false, Ordering::Release);
 }
@@ -208,6 +220,6 @@ fn count_keys(group: &Group, until: Instant) {
     };
     while Instant::now() < until && is_counting() {
         group.edit_accounts(State::keep_accounts);
-        sleep(COUNT_PAUSE);
+        wait::throttle(COUNT_PAUSE);
     }
 }

@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::node_core::NodeCore;
@@ -15,7 +14,7 @@ use bailiwick_cluster::upgrade_notices::FinishTimer;
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::{Level, LogIndex, NodeId};
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{NextTurn, Task, Wait, wait};
 use bailiwick_state_machine::commands::level_command;
 
 /// Maximum wait for the answers of all nodes: in a mesh, and where links have to be opened first.
@@ -78,7 +77,7 @@ impl UpgradeStatus {
                     node.upgrade.tell(host, &hello, true);
                 }
             }
-            thread::sleep(POLL);
+            wait::pause(POLL);
         }
     }
 
@@ -186,7 +185,7 @@ fn raise_groups(node: &NodeCore) -> Result<(), Failure> {
                 _ => {}
             }
         }
-        thread::sleep(POLL);
+        wait::throttle(POLL);
     }
     outcome
 }
@@ -257,15 +256,16 @@ pub fn watch_alone(node: &Arc<NodeCore>) {
         return;
     }
     let core = node.clone();
-    let thread = threads::spawn_early("upgrade", move || {
-        let mut watch = UpgradeWatch::default();
-        while watch.raised_to != Some(Level::CURRENT)
-            && core.place().is_none()
-            && !core.attention.has(Condition::Closing)
+    let mut watch = UpgradeWatch::default();
+    let thread = Task::new("upgrade").spawn_early(Wait::unlimited(), move || {
+        if watch.raised_to == Some(Level::CURRENT)
+            || core.place().is_some()
+            || core.attention.has(Condition::Closing)
         {
-            watch.turn(&core);
-            thread::sleep(ALONE_TICK);
+            return Ok(NextTurn::Never);
         }
+        watch.turn(&core);
+        Ok(NextTurn::After(ALONE_TICK))
     });
     node.group_replicas.keep(vec![thread]);
 }

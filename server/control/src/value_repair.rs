@@ -5,8 +5,7 @@
 //! ```
 
 use std::sync::{Arc, Weak};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::remote::{RemoteCalls, RemoteRequest};
@@ -16,6 +15,7 @@ use bailiwick_group::group::{Group, OtherMembers};
 use bailiwick_group::group_replicas::GroupReplicas;
 use bailiwick_keyspace::Entry;
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_runtime::Wait;
 use bailiwick_state_machine::state::tier::ValueName;
 
 /// Time that a member gets to apply an entry which another one has applied, and the interval for looking.
@@ -131,10 +131,10 @@ fn is_last(own: (u64, NodeId), others: &[(u64, NodeId)]) -> bool {
 }
 
 fn patiently<T>(mut attempt: impl FnMut() -> Option<T>) -> Option<T> {
-    let until = Instant::now() + PATIENCE;
+    let wait = Wait::at_most(PATIENCE).every(LOOK_AGAIN);
     loop {
         match attempt() {
-            None if Instant::now() < until => thread::sleep(LOOK_AGAIN),
+            None if wait.again() => {}
             outcome => return outcome,
         }
     }

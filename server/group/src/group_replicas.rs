@@ -6,11 +6,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, Guard};
 use bailiwick_replication::GroupId;
+use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::CallRecording;
 use parking_lot::Mutex;
 
@@ -280,8 +281,9 @@ impl GroupReplicas {
 
 /// Waits for a thread to end, at most until `until`.
 fn join(thread: JoinHandle<()>, until: Instant) {
+    let wait = Wait::until(until).every(LOOK).despite_shutdown();
     while !thread.is_finished() {
-        if Instant::now() >= until {
+        if !wait.again() {
             let name = thread.thread().name().unwrap_or("?");
             tracing::warn!(
                 thread = name,
@@ -289,7 +291,6 @@ fn join(thread: JoinHandle<()>, until: Instant) {
             );
             return;
         }
-        thread::sleep(LOOK);
     }
     // A thread that panicked has already aborted the process.
     let _ = thread.join();

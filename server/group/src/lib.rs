@@ -4,6 +4,8 @@
 //! with the replies, whose size [`client_memory`] bounds. [`group_replicas`] lists the groups of which
 //! this node is a member. Finding the group of a key is up to `bailiwick-cluster`.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 pub mod attention;
 pub mod client_memory;
 pub mod group;

@@ -1,5 +1,6 @@
 //! How a run of Lua ends, and what its errors mean.
 
+use bailiwick_frame::KnownError;
 use mlua::Value;
 
 /// The outcome of a run.
@@ -62,7 +63,7 @@ pub(super) fn finish_of(error: &mlua::Error) -> Finish {
     match error {
         mlua::Error::MemoryError(_) => Finish::OutOfMemory,
         mlua::Error::CallbackError { cause, .. } => finish_of(cause),
-        mlua::Error::RuntimeError(text) if text.starts_with("not enough memory") => {
+        mlua::Error::RuntimeError(text) if KnownError::LuaOutOfMemory.matches(text) => {
             Finish::OutOfMemory
         }
         error => Finish::Raised(RaisedError {

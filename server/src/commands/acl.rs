@@ -1,11 +1,12 @@
 //! ACL: users and their rights.
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bailiwick_frame::KnownError;
 use bailiwick_group::attention::Condition;
 use bailiwick_keyspace::parse_canonical_int;
+use bailiwick_runtime::Wait;
 use bailiwick_services::acl::{self, UserChange};
 use bailiwick_settings::clock;
 use bailiwick_state_machine::acl::{DEFAULT_USER, Denied, Reason};
@@ -166,10 +167,11 @@ fn carry_out(change: UserChange, context: &mut NodeContext<'_>) -> NodeOutcome {
 
 /// Waits until blocked requests have been checked against the new rights of their users.
 fn wait_for_checks(clients: &Clients) {
-    let (clients, started) = (clients.all(), Instant::now());
-    while clients.iter().any(|client| client.owes_look()) && started.elapsed() < LOOKED_WITHIN {
-        std::thread::sleep(LOOK_AGAIN);
-    }
+    let (clients, wait) = (
+        clients.all(),
+        Wait::at_most(LOOKED_WITHIN).every(LOOK_AGAIN),
+    );
+    while clients.iter().any(|client| client.owes_look()) && wait.again() {}
 }
 
 fn describe(context: &mut NodeContext<'_>) -> NodeOutcome {

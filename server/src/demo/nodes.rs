@@ -14,6 +14,7 @@ use std::thread;
 
 use bailiwick_directory::cluster_file::{Address, Cluster, NodeEntry};
 use bailiwick_replication::NodeId;
+use bailiwick_runtime::{NodeScope, threads};
 use bailiwick_settings::config::{self, DemoShape, LogLevel, Regions};
 use bailiwick_settings::logging::{self, Logging};
 
@@ -159,14 +160,16 @@ impl Demo {
             Some(logging) => logging,
             None => logging.insert(logging::start(&store.load())?),
         };
-        let running = Running::start(store, logging.clone()).map_err(|source| {
-            let (node, source) = (entry.id, Box::new(source));
-            DemoError::Start { node, source }
-        })?;
-        Ok(Member {
-            id: entry.id,
-            node: running.node.clone(),
-            thread: thread::spawn(move || running.wait()),
+        NodeScope::separate(|| {
+            let running = Running::start(store, logging.clone()).map_err(|source| {
+                let (node, source) = (entry.id, Box::new(source));
+                DemoError::Start { node, source }
+            })?;
+            Ok(Member {
+                id: entry.id,
+                node: running.node.clone(),
+                thread: threads::spawn_early("node", move || running.wait()),
+            })
         })
     }
 

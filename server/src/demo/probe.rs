@@ -13,10 +13,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bailiwick_frame::reply::Resp2Frame;
+use bailiwick_runtime::{Wait, threads};
 use bailiwick_services::redis_client::RedisClient;
 use parking_lot::Mutex;
 
@@ -87,7 +88,7 @@ impl Probes {
             let shared = shared.clone();
             let name = format!("probe-{region}");
             let measure = move || measure(&shared, &region, &addresses);
-            threads.push(thread::Builder::new().name(name).spawn(measure)?);
+            threads.push(threads::spawn(name, measure)?);
         }
         Ok(Self { shared, threads })
     }
@@ -134,7 +135,7 @@ impl Shared {
 fn measure(shared: &Shared, region: &str, addresses: &[SocketAddr]) {
     let mut connection = None;
     while !shared.is_over() {
-        let started = Instant::now();
+        let wait = Wait::at_most(PERIOD).every(LOOK);
         let prefixes = shared.prefixes.lock().clone();
         for prefix in prefixes {
             if shared.is_over() {
@@ -148,9 +149,7 @@ fn measure(shared: &Shared, region: &str, addresses: &[SocketAddr]) {
                 shared.costs.lock().insert(place, cost);
             }
         }
-        while started.elapsed() < PERIOD && !shared.is_over() {
-            thread::sleep(LOOK);
-        }
+        while !shared.is_over() && wait.again() {}
     }
 }
 

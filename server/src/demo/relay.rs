@@ -12,10 +12,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bailiwick_replication::NodeId;
+use bailiwick_runtime::threads;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -71,12 +72,10 @@ impl Relay {
             }
         }
         let (stop, stopped) = oneshot::channel();
-        let thread = thread::Builder::new()
-            .name("relay".to_owned())
-            .spawn(move || {
-                // The relay was stopped or dropped; either way its tasks end.
-                let _ = runtime.block_on(stopped);
-            })?;
+        let thread = threads::spawn("relay", move || {
+            // The relay was stopped or dropped; either way its tasks end.
+            let _ = runtime.block_on(stopped);
+        })?;
         Ok(Self {
             addresses,
             stop: Some(stop),

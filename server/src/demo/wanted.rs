@@ -4,10 +4,10 @@
 
 use std::io::{self, BufRead as _};
 use std::sync::mpsc::{self, Receiver};
-use std::thread;
 use std::time::Duration;
 
 use bailiwick_replication::NodeId;
+use bailiwick_runtime::{threads, wait};
 
 /// Wait after input that cannot be read, because the terminal belongs to another job of the shell.
 const REST: Duration = Duration::from_secs(1);
@@ -31,13 +31,13 @@ pub(super) fn listen() -> Receiver<NodeId> {
                         return;
                     }
                 }
-                Err(_) => thread::sleep(REST),
+                Err(_) => {
+                    wait::pause(REST);
+                }
             }
         }
     };
     // The demo works without this thread as well.
-    let _ = thread::Builder::new()
-        .name("input".to_owned())
-        .spawn(listen);
+    let _ = threads::spawn("input", listen);
     wanted
 }

@@ -20,11 +20,11 @@ use std::ffi::c_long;
 use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_group::group::{Group, Rests};
 use bailiwick_keyspace::{DefragCursor, DefragStep};
+use bailiwick_runtime::{threads, ticks, wait};
 use bailiwick_settings::system;
 use libmimalloc_sys::{mi_collect, mi_option_set, mi_option_t};
 
@@ -73,7 +73,7 @@ impl MemoryThread {
         let slot = Arc::<OnceLock<Arc<Node>>>::default();
         let node = slot.clone();
         let run = move || Keeper::new(node.wait().clone()).run();
-        thread::Builder::new().name("memory".into()).spawn(run)?;
+        threads::spawn("memory", run)?;
         Ok(Self(slot))
     }
 
@@ -141,8 +141,7 @@ impl Keeper {
     }
 
     fn run(mut self) {
-        loop {
-            thread::sleep(self.interval());
+        while wait::pause(ticks::until_next(self.interval())) {
             self.look();
             if self.is_due() {
                 self.pass();
@@ -273,7 +272,7 @@ impl Keeper {
                     began.elapsed().min(LONGEST_STEP).mul_f64(factor)
                 }
             };
-            thread::sleep(rest);
+            wait::throttle(rest);
             if self.looked.elapsed() >= self.interval().min(WATCHFUL) {
                 self.look();
             }

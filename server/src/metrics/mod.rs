@@ -18,6 +18,7 @@ mod open;
 mod planner;
 mod readers;
 mod redis;
+mod tasks;
 mod tier;
 mod transactions;
 
@@ -68,6 +69,7 @@ pub fn render(node: &Node, format: ExpositionFormat) -> String {
     tier::write(node, &mut out);
     planner::write(node, &mut out);
     open::write(node, &mut out);
+    tasks::write(&mut out);
     out.table(RESIDENCY, node);
     out.table(SPANS, node.core.tracer());
     out.finish()

@@ -18,6 +18,7 @@ use super::Node;
 
 static KIND: TableKind = TableKind {
     noun: "policies",
+    task: "policies-file",
     file: "POLICIES",
     service: Service::Policies,
     level: Level::V7,

@@ -15,6 +15,7 @@ use super::Node;
 
 static KIND: TableKind = TableKind {
     noun: "settings",
+    task: "settings-file",
     file: "SETTINGS",
     service: Service::Settings,
     level: Level::V7,

@@ -13,6 +13,7 @@ use std::time::Instant;
 
 use bailiwick_group::group::Group;
 use bailiwick_keyspace::{Elements, Entry, ObjectRef, ValueRef};
+use bailiwick_runtime::threads;
 use bailiwick_state_machine::commands::StringRef;
 use parking_lot::Mutex;
 
@@ -117,8 +118,7 @@ impl KeySizes {
                     kept_until: Some(Instant::now() + began.elapsed() * PAUSE_FACTOR),
                 };
             };
-            let thread = std::thread::Builder::new().name("keysizes".to_owned());
-            last.is_renewing = thread.spawn(renew).is_ok();
+            last.is_renewing = threads::spawn("keysizes", renew).is_ok();
         }
         last.counts.clone()
     }

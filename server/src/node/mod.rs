@@ -40,7 +40,6 @@ use bailiwick_cluster::node_core::Place;
 use bailiwick_control::handoff::Handoffs;
 use bailiwick_control::joining::RosterService;
 use bailiwick_control::planner::PlannerService;
-use bailiwick_control::reporter::MembershipReporter;
 use bailiwick_directory::cluster_file::{Address, Cluster, Port, TlsAddresses};
 use bailiwick_frame::Args;
 use bailiwick_group::attention::{Attention, Condition};
@@ -123,8 +122,6 @@ pub struct Node {
     pub core: Arc<NodeCore>,
     /// Prefixes that are changing hands.
     pub handoffs: Arc<Handoffs>,
-    /// Tells the root group of changes in the groups that this node leads.
-    pub reporter: Arc<MembershipReporter>,
     /// Places members and leaders, while this node leads the root group.
     pub planner: Arc<PlannerService>,
     /// Rare conditions, shared with `core`.
@@ -321,7 +318,6 @@ impl Node {
             started: Instant::now(),
             core,
             handoffs,
-            reporter: Arc::default(),
             planner: Arc::default(),
             attention,
             clients,

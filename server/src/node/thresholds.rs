@@ -4,12 +4,12 @@
 //! does. So nodes whose files differ would undo each other's.
 
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
 
 use bailiwick_control::thresholds::set;
 use bailiwick_keyspace::Thresholds;
 use bailiwick_replication::Level;
+use bailiwick_runtime::{NextTurn, Task, Wait};
 
 use super::Node;
 
@@ -68,24 +68,20 @@ pub fn propose_given(node: &Arc<Node>) {
 
 fn propose_until_set(node: &Arc<Node>, given: Vec<(&'static str, i64)>, level: Level) {
     let node = Arc::downgrade(node);
-    thread::spawn(move || {
-        let mut is_told = false;
-        while let Some(node) = node.upgrade() {
-            // Below the level, a default is accepted without asking the groups.
-            let has_level = node.core.lasting_level() >= level;
-            match set(&node.core, &given) {
-                Ok(()) if has_level => return refresh(&node),
-                Err(error) if !is_told => tracing::warn!(
-                    %error,
-                    "the thresholds of encodings given to this node are not in force yet; it goes on \
-                     trying"
-                ),
-                _ => {}
-            }
-            is_told = true;
-            drop(node);
-            thread::sleep(RETRY);
+    Task::new("thresholds").spawn_early(Wait::unlimited(), move || {
+        let Some(node) = node.upgrade() else {
+            return Ok(NextTurn::Never);
+        };
+        // Below the level, a default is accepted without asking the groups.
+        let has_level = node.core.lasting_level() >= level;
+        set(&node.core, &given).map_err(|error| {
+            format!("the thresholds of encodings given to this node are not in force yet: {error}")
+        })?;
+        if !has_level {
+            return Ok(NextTurn::After(RETRY));
         }
+        refresh(&node);
+        Ok(NextTurn::Never)
     });
 }
 

@@ -35,6 +35,7 @@ use bailiwick_group::group::{Host, Observer};
 use bailiwick_group::health::GroupHealth;
 use bailiwick_group::proposal::Target;
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_runtime::ticks;
 use bailiwick_state_machine::commands::key_change::{ChangeKind, KeyChange, class};
 use bailiwick_state_machine::commands::{Published, ScriptCalls, events};
 
@@ -301,6 +302,9 @@ impl ExchangeObserver for Notifications {
             }
         }
         let is_needed = self.tracking.is_active();
+        if is_needed {
+            ticks::note_activity();
+        }
         for (node, note) in self.watching.due(cluster_peers, is_needed) {
             self.pubsub.send_note(node, &note);
         }

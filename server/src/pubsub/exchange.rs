@@ -19,9 +19,10 @@ use std::time::Duration;
 
 use bailiwick_replication::NodeId;
 use bailiwick_replication::link::{Frame, Hello, Links};
+use bailiwick_runtime::{ChangeSignal, NextTurn};
 use bailiwick_settings::config::OutputBufferLimits;
 use bytes::Bytes;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::interest::Interest;
@@ -58,7 +59,7 @@ pub struct Exchange {
     dropped: AtomicU64,
     state: Mutex<ExchangeState>,
     inbox: Mutex<Inbox>,
-    arrived: Condvar,
+    pub(super) arrived: ChangeSignal,
 }
 
 #[derive(Default)]
@@ -286,30 +287,29 @@ impl Exchange {
 
     fn push(&self, event: LinkEvent) {
         self.inbox.lock().events.push(event);
-        self.arrived.notify_one();
+        self.arrived.notify();
     }
 
     pub(super) fn close(&self) {
         self.inbox.lock().is_closed = true;
-        self.arrived.notify_one();
+        self.arrived.notify();
     }
 }
 
 /// Functions for the thread of the exchange.
 impl Exchange {
-    /// Waits briefly for events; `None` after the exchange was closed.
-    pub(super) fn wait(&self, is_idle: bool) -> Option<Vec<LinkEvent>> {
-        let mut inbox = self.inbox.lock();
-        if inbox.events.is_empty() && !inbox.is_closed {
-            self.arrived.wait_for(
-                &mut inbox,
-                if is_idle && self.uses_ring() {
-                    IDLE_TICK
-                } else {
-                    TICK
-                },
-            );
+    /// When the listener is to be called if nothing arrives.
+    pub(super) fn next_turn(&self, is_idle: bool) -> NextTurn {
+        match self.uses_ring() {
+            true if is_idle => NextTurn::After(IDLE_TICK),
+            true => NextTurn::After(TICK),
+            false => NextTurn::Tick(TICK),
         }
+    }
+
+    /// Takes the events that have arrived; `None` after the exchange was closed.
+    pub(super) fn take_events(&self) -> Option<Vec<LinkEvent>> {
+        let mut inbox = self.inbox.lock();
         (!inbox.is_closed).then(|| mem::take(&mut inbox.events))
     }
 

@@ -38,6 +38,7 @@ use bailiwick_directory::node_key::PublicKey;
 use bailiwick_group::group::NodeServices;
 use bailiwick_replication::link::{Frame, Hello, Links};
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_runtime::{NextTurn, Task, Wait};
 
 pub use exchange::{Exchange, SubscriptionAck};
 pub use message::{Message, Publication, Push, limit_of};
@@ -173,14 +174,21 @@ impl PubSub {
     /// Handles incoming data from other nodes, until [`PubSub::close`]. It needs a thread of its
     /// own, because the links' thread has no time to deliver a message to thousands of clients.
     pub fn run(&self, listener: &dyn ExchangeObserver) {
-        while let Some(events) = self.exchange.wait(listener.is_idle()) {
+        let wait = Wait::unlimited()
+            .on(&self.exchange.arrived)
+            .despite_shutdown();
+        Task::new("pubsub").run(&wait, &mut || {
+            let Some(events) = self.exchange.take_events() else {
+                return Ok(NextTurn::Never);
+            };
             for event in events {
                 self.exchange
                     .handle(event, &self.subscription_table, listener);
             }
             self.exchange.review_held();
             listener.tick();
-        }
+            Ok(self.exchange.next_turn(listener.is_idle()))
+        });
     }
 
     /// Sets the classes of events that this node wants from groups of which it is not a member.

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use bailiwick_cluster::routing::internal_request;
 use bailiwick_group::group::{Group, purge_files};
+use bailiwick_runtime::Wait;
 use bailiwick_services::backup::{self, Saving};
 use parking_lot::Mutex;
 
@@ -79,6 +80,7 @@ fn catch_up(node: &Node, groups: &[Arc<Group>]) -> Result<(), String> {
 /// Waits until the groups have removed the keys and fields that have expired by now; false if that
 /// is not done by `until`. The keys of a followed master expire there.
 fn await_expired(groups: &[Arc<Group>], until: Instant) -> bool {
+    let wait = Wait::until(until).every(Duration::from_millis(10));
     groups
         .iter()
         .filter(|it| it.standing().takes_part())
@@ -93,10 +95,9 @@ fn await_expired(groups: &[Arc<Group>], until: Instant) -> bool {
                     && !state.upstream.is_following()
             };
             while has_expired() {
-                if Instant::now() >= until {
+                if !wait.again() {
                     return false;
                 }
-                std::thread::sleep(Duration::from_millis(10));
             }
             true
         })

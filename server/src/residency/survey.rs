@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bailiwick_cluster::remote::RemoteRequest;
 use bailiwick_cluster::routing::internal_request::{self, Reply};
 use bailiwick_frame::{Encoder, Protocol};
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_runtime::{Wait, threads};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 use parking_lot::Mutex;
 
@@ -42,14 +43,13 @@ pub(super) fn check_at_rest(
     head: &[u8],
     is_final: impl Fn(&Survey) -> bool,
 ) -> Survey {
-    let until = Instant::now() + Duration::from_millis(node.settings.load().request_timeout_ms);
+    let wait = Wait::at_most(node.core.group_replicas.request_timeout()).every(LOOK_AGAIN);
     loop {
         let survey = check(node, head);
         let is_moving = survey.values().flatten().any(|it| it.is_moving);
-        if !is_moving || is_final(&survey) || Instant::now() >= until {
+        if !is_moving || is_final(&survey) || !wait.again() {
             return survey;
         }
-        thread::sleep(LOOK_AGAIN);
     }
 }
 
@@ -86,13 +86,11 @@ pub(crate) fn purge(node: &Node, head: &[u8]) -> Outcome {
 /// Purges a node that is about to be forgotten, and so will not be asked again. Returns whether it has
 /// no data left.
 pub(crate) fn erase(node: &Node, id: NodeId) -> bool {
-    let until = Instant::now() + Duration::from_millis(node.settings.load().request_timeout_ms);
+    let wait = Wait::at_most(node.core.group_replicas.request_timeout()).every(LOOK_AGAIN);
     loop {
         match ask(node, id, &RemoteRequest::Check(Vec::new())) {
             // Its replicas retire shortly after it has left their groups.
-            Ok(holding) if !holding.keys.is_empty() && Instant::now() < until => {
-                thread::sleep(LOOK_AGAIN)
-            }
+            Ok(holding) if !holding.keys.is_empty() && wait.again() => {}
             Ok(_) => {
                 return ask(node, id, &RemoteRequest::Purge(Vec::new()))
                     .is_ok_and(|it| it.keys.is_empty());
@@ -199,9 +197,7 @@ fn ask_all(node: &Node, request: &RemoteRequest) -> Survey {
     thread::scope(|scope| {
         for _ in 1..nodes.len().min(ASKED_MAX) {
             // With fewer threads it only takes longer.
-            let _ = thread::Builder::new()
-                .name("survey".to_owned())
-                .spawn_scoped(scope, work);
+            let _ = threads::spawn_scoped(scope, "survey", work);
         }
         work();
     });

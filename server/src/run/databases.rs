@@ -1,13 +1,12 @@
 //! Applies the setting `databases` to data that was created with another number.
 
 use std::sync::{Arc, Weak};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bailiwick_control::databases::{in_force, raise};
 use bailiwick_group::attention::Condition;
 use bailiwick_replication::Level;
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{NextTurn, Task, Wait, threads};
 
 use crate::node::Node;
 
@@ -33,14 +32,12 @@ pub(super) fn apply_then(node: &Arc<Node>, open: fn(&Node)) {
         return open(node);
     }
     let (weak, waiting) = (Arc::downgrade(node), node.clone());
-    if let Err(error) = threads::spawn("databases", move || keep_trying(&weak)) {
+    if let Err(error) = Task::new("databases").spawn(move || apply(&weak)) {
         tracing::error!(%error, "the setting databases is not applied");
     }
     let wait = move || {
-        let until = Instant::now() + PATIENCE;
-        while is_short(&waiting) && Instant::now() < until {
-            thread::sleep(POLL);
-        }
+        let wait = Wait::at_most(PATIENCE).every(POLL);
+        while is_short(&waiting) && wait.again() {}
         open(&waiting);
     };
     let waits = is_short(node) && node.core.lasting_level() >= Level::V8;
@@ -65,33 +62,29 @@ fn is_short(node: &Node) -> bool {
     (1..wanted(node)).contains(&in_force(&node.core))
 }
 
-fn keep_trying(node: &Weak<Node>) {
-    let mut is_logged = false;
-    while let Some(node) = node
+fn apply(node: &Weak<Node>) -> Result<NextTurn, String> {
+    let Some(node) = node
         .upgrade()
         .filter(|it| !it.attention.has(Condition::Closing))
-    {
-        let (present, setting) = (in_force(&node.core), node.settings.load().databases);
-        if present >= wanted(&node) {
-            if present > setting && node.settings.is_chosen("databases") {
-                tracing::warn!(
-                    setting,
-                    in_force = present,
-                    "the number of databases cannot be lowered"
-                );
-            }
-            return;
+    else {
+        return Ok(NextTurn::Never);
+    };
+    let (present, setting) = (in_force(&node.core), node.settings.load().databases);
+    if present >= wanted(&node) {
+        if present > setting && node.settings.is_chosen("databases") {
+            tracing::warn!(
+                setting,
+                in_force = present,
+                "the number of databases cannot be lowered"
+            );
         }
-        match (present > 0).then(|| raise(&node.core, setting)) {
-            Some(Ok(())) => {
-                return tracing::info!(databases = setting, "the number of databases was raised");
-            }
-            Some(Err(failure)) if !std::mem::replace(&mut is_logged, true) => {
-                tracing::warn!(setting, in_force = present, %failure, "the setting databases is not in force yet; retrying");
-            }
-            _ => {}
-        }
-        drop(node);
-        thread::sleep(RETRY);
+        return Ok(NextTurn::Never);
     }
+    if present == 0 {
+        return Ok(NextTurn::After(RETRY));
+    }
+    raise(&node.core, setting)
+        .map_err(|failure| format!("the setting databases is not in force yet: {failure}"))?;
+    tracing::info!(databases = setting, "the number of databases was raised");
+    Ok(NextTurn::Never)
 }

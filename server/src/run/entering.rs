@@ -4,7 +4,6 @@
 //! enters before it lets clients in. Whatever fails, it is still such a node, with all its data.
 
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::routing::internal_request;
@@ -12,6 +11,7 @@ use bailiwick_control::joining::{JoinError, LoneNode, Roster, RosterRow, Seed, a
 use bailiwick_directory::cluster_file::{Address, DEFAULT_GROUP};
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::{Group, Host, ROOT_GROUP};
+use bailiwick_runtime::{Wait, wait};
 use bailiwick_settings::config::Storage;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -77,7 +77,7 @@ impl Entrance {
                 report_at = Instant::now() + REPORT_INTERVAL;
                 tracing::warn!(reason, "cannot join yet; the node keeps trying");
             }
-            thread::sleep(RETRY);
+            wait::pause(RETRY);
         }
         Ok(())
     }
@@ -239,14 +239,13 @@ fn invite(node: &Node, other: LoneNode) -> Result<(), JoinError> {
 }
 
 fn wait_until_loaded(node: &Node) -> Result<(), JoinError> {
-    let until = Instant::now() + PATIENCE;
+    let wait = Wait::at_most(PATIENCE).every(POLL);
     while node.attention.has(Condition::Loading) {
-        if Instant::now() >= until || node.attention.has(Condition::Closing) {
+        if !wait.again() || node.attention.has(Condition::Closing) {
             return Err(JoinError::refused(
                 "this node has joined, but has no link yet; see CLUSTER LINKS",
             ));
         }
-        thread::sleep(POLL);
     }
     Ok(())
 }

@@ -10,7 +10,6 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_authority::authority::{Placement, SpreadOrder, UseKind};
@@ -26,7 +25,7 @@ use bailiwick_group::attention::Condition;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_keyspace::SlotRange;
 use bailiwick_replication::{GroupId, Level};
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{NextTurn, Task};
 use bailiwick_state_machine::commands::CommandError;
 
 use super::own_entry::FIRST_NODE;
@@ -62,7 +61,10 @@ pub(super) fn check_level(core: &NodeCore) -> Result<(), JoinError> {
 /// meanwhile.
 pub(super) fn arrange(node: &Arc<Node>) -> std::io::Result<()> {
     let (wanted, node) = (node.settings.load().joining.shards, Arc::downgrade(node));
-    threads::spawn("shards".to_owned(), move || run(&node, wanted)).map(drop)
+    let until = Instant::now() + PATIENCE;
+    Task::new("shards")
+        .spawn(move || turn(&node, wanted, until))
+        .map(drop)
 }
 
 /// How far the groups are.
@@ -76,30 +78,26 @@ enum ShardProgress {
     Ignored,
 }
 
-fn run(node: &Weak<Node>, wanted: usize) {
-    let (until, mut is_told) = (Instant::now() + PATIENCE, false);
-    while let Some(node) = node.upgrade() {
-        if node.attention.has(Condition::Closing) {
-            return;
-        }
-        let (progress, is_late) = (step(&node.core, wanted), Instant::now() >= until);
-        if let Err(error) = &progress
-            && is_late
-            && !std::mem::replace(&mut is_told, true)
-        {
-            tracing::warn!(%error, "the shards are not as the setting says; the node keeps trying");
-        }
-        let is_ignored = progress
-            .as_ref()
-            .map_or(is_late, |it| *it == ShardProgress::Ignored);
-        node.settings
-            .ignores_shards
-            .store(is_ignored && wanted > 1, Ordering::Relaxed);
-        if matches!(progress, Ok(ShardProgress::Done | ShardProgress::Ignored)) {
-            return;
-        }
-        drop(node);
-        thread::sleep(LOOK_EVERY);
+/// Errors before `until` are normal for a start.
+fn turn(node: &Weak<Node>, wanted: usize, until: Instant) -> Result<NextTurn, String> {
+    let Some(node) = node
+        .upgrade()
+        .filter(|it| !it.attention.has(Condition::Closing))
+    else {
+        return Ok(NextTurn::Never);
+    };
+    let (progress, is_late) = (step(&node.core, wanted), Instant::now() >= until);
+
+    let is_ignored = progress
+        .as_ref()
+        .map_or(is_late, |it| *it == ShardProgress::Ignored);
+    node.settings
+        .ignores_shards
+        .store(is_ignored && wanted > 1, Ordering::Relaxed);
+    match progress {
+        Ok(ShardProgress::Done | ShardProgress::Ignored) => Ok(NextTurn::Never),
+        Err(error) if is_late => Err(format!("the shards are not as the setting says: {error}")),
+        _ => Ok(NextTurn::After(LOOK_EVERY)),
     }
 }
 

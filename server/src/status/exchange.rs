@@ -11,6 +11,7 @@ use bailiwick_group::group::NodeServices;
 use bailiwick_group::service::Service;
 use bailiwick_replication::link::{Frame, Hello};
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_runtime::threads;
 use bytes::Bytes;
 
 use super::{own_id, report};
@@ -83,9 +84,8 @@ fn report_to(node: &Arc<Node>, asker: NodeId) {
     let is_idle = waiting.is_empty();
     waiting.insert(asker);
     if is_idle {
-        let thread = std::thread::Builder::new().name("status".to_owned());
         let node = node.clone();
-        if thread.spawn(move || answer(&node)).is_err() {
+        if threads::spawn("status", move || answer(&node)).is_err() {
             waiting.clear();
         }
     }

@@ -16,12 +16,14 @@ pub(crate) mod readers;
 pub(crate) mod report;
 pub(crate) mod snapshot;
 pub(crate) mod spread;
+mod tasks;
 pub(crate) mod text;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bailiwick_replication::NodeId;
+use bailiwick_runtime::wait;
 
 pub(crate) use exchange::StatusService;
 
@@ -47,9 +49,7 @@ pub(crate) async fn recent(node: &Arc<Node>) -> ClusterStatus {
 /// Returns the status from reports that arrive from now on. Blocks.
 pub(crate) fn fresh(node: &Arc<Node>) -> ClusterStatus {
     let started = Instant::now();
-    while is_awaited(node, started) {
-        std::thread::sleep(CHECK_EVERY);
-    }
+    while is_awaited(node, started) && wait::pause(CHECK_EVERY) {}
     of_latest_reports(node)
 }
 

@@ -18,6 +18,7 @@ use super::children::{self, ChildSizes};
 use super::plan::PlanReport;
 use super::readers::{self, ReaderReport};
 use super::spread::{self, RangesReport};
+use super::tasks::{self, FailingTask};
 use super::text::prefix_id;
 use crate::node::Node;
 use crate::node::limit_figures::LimitFigures;
@@ -62,6 +63,8 @@ pub(crate) struct NodeReport {
     /// Why the node cannot load an open prefix or apply its settings.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) open_obstacle: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) failing_tasks: Vec<FailingTask>,
     /// The followed Redis masters with failed commands, skipped values or a refused snapshot.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) incomplete_masters: Vec<String>,
@@ -222,6 +225,7 @@ pub(super) fn of(node: &Node) -> NodeReport {
         limits: limits.iter().map(|it| (prefix_id(&it.0), it.2)).collect(),
         full_prefixes: super::policies::full_prefixes(node),
         breaches: breaches::of(node),
+        failing_tasks: tasks::failing(),
         open_obstacle: node.core.open_prefixes.obstacle.lock().clone(),
         incomplete_masters: incomplete_masters(node),
         rules: placement.as_ref().map(|it| rules(node, it)),

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bailiwick_frame::reply::Resp2Frame;
 use bailiwick_frame::{ErrorCode, KnownError};
+use bailiwick_runtime::wait;
 
 pub use crate::status::problems::Verdict;
 
@@ -48,7 +49,7 @@ pub fn run(args: &StatusArgs) -> Result<Verdict, StatusError> {
     };
     let (mut json, mut status) = read()?;
     if status.health == Verdict::Outage {
-        std::thread::sleep(ELECTION);
+        wait::pause(ELECTION);
         (json, status) = read()?;
     }
     let text = match args.is_json {

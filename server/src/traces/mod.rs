@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use bailiwick_group::group::clock::boot_ns;
 use bailiwick_group::trace::Tracer;
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{Backoff, Task, Wait, threads};
 use bailiwick_settings::clock;
 use bailiwick_settings::config::TraceEndpoint;
 
@@ -94,18 +94,23 @@ fn export(tracer: &Tracer, endpoint: &TraceEndpoint, resource: &[(&str, String)]
 
 /// Posts a batch until it is taken or refused for good, time is up, or the node ends.
 fn deliver(tracer: &Tracer, endpoint: &TraceEndpoint, body: &[u8]) -> std::io::Result<()> {
-    let (deadline, mut pause) = (Instant::now() + RETRY_FOR, FIRST_PAUSE);
+    let task = Task::shared("traces");
+    let (deadline, mut backoff) = (
+        Instant::now() + RETRY_FOR,
+        Backoff::new(FIRST_PAUSE, RETRY_FOR),
+    );
     loop {
         let Err(PostError { error, retry_after }) = post::post(endpoint, body) else {
+            task.succeed();
             return Ok(());
         };
-        let due = retry_after.map(|asked| Instant::now() + pause.max(asked.min(RETRY_FOR)));
+        task.fail(&error);
+        let due = retry_after
+            .map(|asked| Instant::now() + backoff.next_delay().max(asked.min(RETRY_FOR)));
         let Some(due) = due.filter(|due| *due < deadline && tracer.is_on()) else {
             return Err(error);
         };
-        while Instant::now() < due && tracer.is_on() {
-            std::thread::sleep(END_POLL);
-        }
-        pause *= 2;
+        let wait = Wait::until(due).every(END_POLL).despite_shutdown();
+        while tracer.is_on() && wait.again() {}
     }
 }

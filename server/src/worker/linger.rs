@@ -13,6 +13,8 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use bailiwick_runtime::wait;
+
 use crate::clients::bump;
 use crate::node::stats::WorkerStats;
 
@@ -115,7 +117,7 @@ pub(super) fn before_waiting(stats: &WorkerStats) {
     ROUNDS.set(rounds);
     if sleeps {
         bump(&stats.lingers, 1);
-        std::thread::sleep(LINGER);
+        wait::throttle(LINGER);
     }
 }
 

@@ -24,6 +24,7 @@ use std::future::poll_fn;
 use std::mem;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -32,6 +33,7 @@ use bailiwick_group::attention::Condition;
 use bailiwick_group::group::Group;
 use bailiwick_group::group::clock::boot_ns;
 use bailiwick_group::proposal::{Item, Mailbox, Proposal};
+use bailiwick_runtime::{NodeScope, ticks};
 use bailiwick_state_machine::commands::release_lua_states;
 use tokio::task::{JoinHandle, LocalSet};
 
@@ -58,6 +60,8 @@ const REVIEW_SLOTS_EVERY: Duration = Duration::from_millis(50);
 const EXPIRE_EVERY: Duration = Duration::from_millis(100);
 /// Maximum number of keys removed by one log entry.
 const EXPIRE_LIMIT: u64 = 2000;
+/// A key that expires within this time keeps the node from being idle, so that its event is punctual.
+const EXPIRY_HORIZON_MS: i64 = 2 * ticks::IDLE_FACTOR as i64 * EXPIRE_EVERY.as_millis() as i64;
 /// Interval at which the counters behind `instantaneous_ops_per_sec` are sampled.
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
 /// Maximum time for which a shutdown waits until clients have received their replies.
@@ -99,11 +103,19 @@ pub fn run(
     accept: impl FnOnce(&Rc<Worker>) -> Vec<JoinHandle<()>>,
 ) {
     let worker = Rc::new(Worker::new(node));
-    let stats = worker.stats.clone();
+    let (stats, scope) = (worker.stats.clone(), NodeScope::current());
+    let seen_requests = AtomicU64::new(0);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()
         .enable_time()
-        .on_thread_park(move || linger::before_waiting(&stats))
+        .on_thread_start(move || scope.enter())
+        .on_thread_park(move || {
+            let requests = stats.processed.load(Ordering::Relaxed);
+            if seen_requests.swap(requests, Ordering::Relaxed) != requests {
+                ticks::note_activity();
+            }
+            linger::before_waiting(&stats);
+        })
         .build()
         .expect("the system has room for an event queue at the start");
     let local = LocalSet::new();
@@ -280,7 +292,7 @@ async fn remove_expired(worker: Rc<Worker>) {
     let ticket = worker.ticket();
     let mut proposal = ticket.proposal();
     loop {
-        tokio::time::sleep(worker.node.core.pace(EXPIRE_EVERY)).await;
+        ticks::next(EXPIRE_EVERY).await;
         bailiwick_control::limit_sharing::tend(&worker.node.core);
         let enabled = worker.node.active_expire.load(Ordering::Relaxed);
         let paused = worker.node.pause.until_ms(true, clock::now_ms()).is_some();
@@ -311,6 +323,9 @@ async fn remove_expired_of(
         let state = group.try_state().filter(|_| group.standing().leads());
         state.is_some_and(|state| {
             let next_ms = state.keyspace.next_expiry_ms();
+            if next_ms.is_some_and(|at_ms| at_ms < group.time_ms(&state) + EXPIRY_HORIZON_MS) {
+                ticks::note_activity();
+            }
             next_ms.is_some_and(|at_ms| at_ms < group.time_ms(&state))
                 && !state.upstream.is_following()
         })
@@ -363,7 +378,7 @@ async fn keep_limits(group: &Group, ticket: &Ticket, mut proposal: Box<Proposal>
 
 async fn sample_rates(worker: Rc<Worker>) {
     loop {
-        tokio::time::sleep(worker.node.core.pace(SAMPLE_EVERY)).await;
+        ticks::next(SAMPLE_EVERY).await;
         worker.node.sample_rates();
     }
 }
@@ -371,7 +386,7 @@ async fn sample_rates(worker: Rc<Worker>) {
 async fn tend_replicas_and_saves(worker: Rc<Worker>) {
     let (node, started_ms) = (&worker.node, clock::now_ms());
     loop {
-        tokio::time::sleep(HOUSEKEEPING).await;
+        tokio::time::sleep(ticks::until_next(HOUSEKEEPING)).await;
         let settings = node.settings.load_full();
         node.replicas.tick(&node.core, &settings);
         node.saves.start_if_due(&node.core, settings, started_ms);
@@ -385,7 +400,7 @@ async fn review_shard_channels(worker: Rc<Worker>) {
     let (mut known, mut reviewed_at) = (None, tokio::time::Instant::now());
     loop {
         let pause = known.as_ref().map_or(HOUSEKEEPING, |_| REVIEW_SLOTS_EVERY);
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(ticks::until_next(pause)).await;
         let foreign = table.has_shard_channels().then(|| node.foreign_slots());
         let foreign = foreign.flatten();
         // There may be many channels. Without a change, only a new subscription can be misplaced.
@@ -410,7 +425,7 @@ async fn release_caches(worker: Rc<Worker>) {
 
 async fn disconnect_idle(worker: Rc<Worker>) {
     loop {
-        tokio::time::sleep(HOUSEKEEPING).await;
+        tokio::time::sleep(ticks::until_next(HOUSEKEEPING)).await;
         let timeout_s = worker.node.settings.load().timeout_s;
         if timeout_s > 0 {
             let since_ms = clock::now_ms() - i64::from(timeout_s) * 1000;

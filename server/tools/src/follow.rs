@@ -1,11 +1,11 @@
 //! `bailiwick follow`: tells a node to follow all masters of a Redis Cluster, and reports until it
 //! has their data. The node does the work, and goes on after this program has ended.
 
-use std::thread;
 use std::time::Duration;
 
 use anyhow::Result;
 use bailiwick_frame::reply::Resp2Frame;
+use bailiwick_runtime::wait;
 use bailiwick_services::node_client::{NodeClient, NodeError, split_address};
 use bailiwick_settings::config::FollowArgs;
 
@@ -76,7 +76,7 @@ pub fn follow(args: &FollowArgs) -> Result<Completion> {
                 )
                 .into());
         }
-        thread::sleep(POLL_INTERVAL);
+        wait::pause(POLL_INTERVAL);
     }
 }
 

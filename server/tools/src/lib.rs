@@ -30,7 +30,7 @@ mod restore;
 mod scanning;
 
 use anyhow::Result;
-use bailiwick_runtime::threads::SCRIPT_STACK_BYTES;
+use bailiwick_runtime::threads;
 use bailiwick_settings::config::{BackupArgs, ExportArgs, ImportArgs, RestoreArgs};
 
 pub use compare::compare;
@@ -80,8 +80,7 @@ pub fn restore(args: &RestoreArgs) -> Result<Completion> {
 /// Replaying a log runs its scripts.
 fn with_stack_for_scripts(run: impl FnOnce() -> Result<Completion> + Send) -> Result<Completion> {
     std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().stack_size(SCRIPT_STACK_BYTES);
-        let thread = thread.spawn_scoped(scope, run)?;
+        let thread = threads::spawn_scoped(scope, "tool", run)?;
         thread.join().expect("a panic ends the process")
     })
 }

@@ -77,7 +77,9 @@ impl ThreadPool {
             return idle.unpark();
         }
         let pool = self.clone();
-        if let Err(error) = super::spawn(self.name, move || pool.work()) {
+        if let Err(error) =
+            crate::Task::shared("thread-pool").record(super::spawn(self.name, move || pool.work()))
+        {
             tracing::error!(thread = self.name, %error, "cannot start a thread; its work waits");
             self.inner.lock().unstaffed += 1;
         }

@@ -4,6 +4,7 @@ use std::error::Error as _;
 use std::io;
 use std::time::Duration;
 
+use bailiwick_frame::KnownError;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
 use object_store::path::Path;
@@ -102,7 +103,7 @@ fn explain(error: object_store::Error) -> io::Error {
     let tag = |name: &str| cause.split_once(&format!("<{name}>"))?.1.split('<').next();
     let text = match tag("Code") {
         Some(code) => format!("{code}: {}", tag("Message").unwrap_or_default()),
-        None if cause.contains("timed out") => {
+        None if KnownError::TimedOut.matches(&cause) => {
             format!("{cause}; a slow target needs a higher AWS_TIMEOUT")
         }
         None => cause.clone(),

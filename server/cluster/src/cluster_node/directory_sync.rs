@@ -20,8 +20,9 @@ use bailiwick_group::group_replicas::GroupReplicas;
 use bailiwick_group::service::Service;
 use bailiwick_replication::link::{Frame, Hello};
 use bailiwick_replication::{ConfigurationId, GroupId, Level, NodeId};
+use bailiwick_runtime::{ChangeSignal, NextTurn, Task, Wait, ticks};
 use bytes::Bytes;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 
 use super::cluster_members::ClusterMembers;
 use super::publisher::{RecordPublisher, first_members, members_of};
@@ -43,7 +44,7 @@ const REST: u64 = 4;
 /// look finds new leaders, and states that were loaded.
 const SURVEY_NS: u64 = 400_000_000;
 /// Minimum time between two turns of the gossip, in nanoseconds.
-const GOSSIP_NS: u64 = 50_000_000;
+const GOSSIP_NS: u64 = 40_000_000;
 /// Minimum time between two reports that the directory has changed, in nanoseconds.
 const DIGEST_NS: u64 = 1_000_000_000;
 
@@ -67,13 +68,13 @@ pub(super) struct DirectorySync {
     overlay: Arc<Overlay>,
     pub(super) upgrade: Arc<UpgradeNotices>,
     queue: Mutex<SyncQueue>,
-    filled: Condvar,
+    filled: ChangeSignal,
 }
 
 #[derive(Default)]
 struct SyncQueue {
     events: Vec<SyncEvent>,
-    is_woken: bool,
+
     has_new_authority: bool,
     closed: bool,
 }
@@ -87,8 +88,8 @@ struct SyncWorker<'a> {
     publisher: RecordPublisher,
     root_history: RootHistoryFile,
     overlay: OverlayWorker,
-    /// Maximum time until the next turn.
-    tick: Duration,
+    next_turn: NextTurn,
+
     /// End of each group's pause, in nanoseconds.
     rests_until: BTreeMap<GroupId, u64>,
     /// Time of the next look at all groups, and of the next search for earlier runs.
@@ -117,32 +118,39 @@ impl DirectorySync {
             cluster_members,
             key,
             queue: Mutex::default(),
-            filled: Condvar::new(),
+            filled: ChangeSignal::default(),
         });
         let weak = Arc::downgrade(&this);
         this.overlay.set_waker(Box::new(move || {
             if let Some(this) = weak.upgrade() {
-                this.queue.lock().is_woken = true;
-                this.filled.notify_one();
+                ticks::note_activity();
+                this.filled.notify();
             }
         }));
         this
     }
 
     pub(super) fn push(&self, event: SyncEvent) {
+        // Gossip and digests of records also arrive while nothing happens.
+        if !matches!(
+            event,
+            SyncEvent::Gossip(..) | SyncEvent::Records(..) | SyncEvent::Ring(..)
+        ) {
+            ticks::note_activity();
+        }
         self.queue.lock().events.push(event);
-        self.filled.notify_one();
+        self.filled.notify();
     }
 
     /// Has the groups looked at soon, since a log has changed an authority.
     pub(super) fn note_authority(&self) {
         self.queue.lock().has_new_authority = true;
-        self.filled.notify_one();
+        self.filled.notify();
     }
 
     pub(super) fn close(&self) {
         self.queue.lock().closed = true;
-        self.filled.notify_one();
+        self.filled.notify();
     }
 
     /// Runs the thread.
@@ -165,7 +173,7 @@ impl DirectorySync {
                 (&self.directory, self.cluster_members.bulletins.clone()),
                 clock::boot_ns() / 1_000_000,
             ),
-            tick: Duration::ZERO,
+            next_turn: NextTurn::After(TICK),
             rests_until: BTreeMap::new(),
             surveys_at: 0,
             checks_runs_at: 0,
@@ -177,24 +185,20 @@ impl DirectorySync {
             .flood()
             .set_mode(worker.overlay.flood_mode());
         worker.publisher.introduce();
-        loop {
-            let events = {
-                let mut queue = self.queue.lock();
-                let is_called = queue.is_woken || queue.has_new_authority || queue.closed;
-                if queue.events.is_empty() && !is_called {
-                    self.filled.wait_for(&mut queue, worker.tick);
-                }
-                if queue.closed {
-                    return;
-                }
-                queue.is_woken = false;
-                if std::mem::take(&mut queue.has_new_authority) {
-                    worker.surveys_at = 0;
-                }
-                std::mem::take(&mut queue.events)
-            };
+        let wait = Wait::unlimited().on(&self.filled).despite_shutdown();
+        Task::new("directory-sync").run(&wait, &mut || {
+            let mut queue = self.queue.lock();
+            if queue.closed {
+                return Ok(NextTurn::Never);
+            }
+            if std::mem::take(&mut queue.has_new_authority) {
+                worker.surveys_at = 0;
+            }
+            let events = std::mem::take(&mut queue.events);
+            drop(queue);
             worker.turn(events);
-        }
+            Ok(worker.next_turn)
+        });
     }
 }
 
@@ -312,8 +316,11 @@ impl SyncWorker<'_> {
         }
         let facts = self.facts(now);
         let is_mesh = self.directory_sync.host.links().is_mesh();
-        let is_idle = !is_mesh && facts.group_replicas.is_empty();
-        self.tick = if is_idle { SLOW_TICK } else { TICK };
+        self.next_turn = match is_mesh {
+            true => NextTurn::Tick(TICK),
+            false if facts.group_replicas.is_empty() => NextTurn::After(SLOW_TICK),
+            false => NextTurn::After(TICK),
+        };
         self.overlay.set_facts(&facts);
         for (to, payload) in
             self.directory_sync
@@ -439,13 +446,13 @@ impl SyncWorker<'_> {
             databases: record.databases as usize,
         };
         let tuning = self.group_replicas.tuning();
-        match Group::join(
+        match Task::shared("group-start").record(Group::join(
             host,
             group_config,
             tuning,
             self.group_replicas.hooks(),
             &self.group_replicas.loading,
-        ) {
+        )) {
             Ok(group) => {
                 tracing::info!(group = record.name, "takes part in a group");
                 self.group_replicas.add(group, || {});

@@ -16,6 +16,7 @@ use bailiwick_directory::directory::{Directory, ROOT_GROUP, Store};
 use bailiwick_directory::node_key::NodeKey;
 use bailiwick_replication::consensus::{Configuration, GroupShape, Member as MemberId};
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_runtime::Task;
 use bailiwick_state_machine::state::State;
 use bytes::Bytes;
 
@@ -262,7 +263,9 @@ impl RecordPublisher {
             return false;
         }
         let led: Vec<GroupId> = self.led.iter().copied().collect();
-        match self.flood.adopt_orphans(self.me, &self.key, &led) {
+        match Task::shared("directory-records")
+            .record(self.flood.adopt_orphans(self.me, &self.key, &led))
+        {
             Ok(0) => false,
             Ok(adopted) => {
                 tracing::info!(
@@ -279,7 +282,7 @@ impl RecordPublisher {
     }
 
     fn publish(&mut self, record: Record) {
-        match record.sign(self.me, &self.key) {
+        match Task::shared("directory-records").record(record.sign(self.me, &self.key)) {
             Ok(signed) => {
                 self.flood.publish(&signed);
             }

@@ -9,7 +9,7 @@ use std::{fs, io};
 
 use bailiwick_directory::directory::Directory;
 use bailiwick_group::group::Host;
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{Task, threads};
 
 use super::root_history::RootHistory;
 
@@ -65,7 +65,9 @@ impl RootHistoryFile {
     fn write(&self) -> Receiver<()> {
         let (host, content) = (self.host.clone(), self.content.clone());
         let (done, writing) = mpsc::channel();
-        let write = move || match host.data().replace(FILE, &content) {
+        let write = move || match Task::shared("root-history")
+            .record(host.data().replace(FILE, &content))
+        {
             // The node may have stopped.
             Ok(()) => done.send(()).unwrap_or_default(),
             Err(error) => tracing::warn!(%error, "cannot write {FILE}; the node keeps trying"),

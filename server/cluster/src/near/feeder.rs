@@ -12,6 +12,7 @@ use bailiwick_group::group::Group;
 use bailiwick_group::group::clock::boot_ns;
 use bailiwick_group::proposal::{Item, Mailbox, Proposal};
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_runtime::wait;
 use bailiwick_state_machine::commands;
 use parking_lot::Mutex;
 
@@ -68,7 +69,7 @@ impl Feeder {
                 Err(TryRecvError::Disconnected) => return,
                 Err(TryRecvError::Empty) => {
                     let wait = Duration::from_nanos(self.turn().saturating_sub(boot_ns()));
-                    thread::sleep(PAUSE.min(wait));
+                    wait::throttle(PAUSE.min(wait));
                     thread::park_timeout(wait.saturating_sub(PAUSE));
                 }
             }

@@ -12,7 +12,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_authority::authority::OpenRecord;
@@ -24,6 +23,7 @@ use bailiwick_keyspace::codec::{Reader, put_varint};
 use bailiwick_open::{Engine, Link, Now};
 use bailiwick_replication::link::Frame;
 use bailiwick_replication::{Level, NodeId};
+use bailiwick_runtime::{Wait, wait};
 use bailiwick_state_machine::commands::CommandError;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -106,7 +106,8 @@ impl OpenReplica {
 
     /// Returns new reports of those nodes with copies that answer. Blocks.
     pub fn reports(&self) -> BTreeMap<NodeId, OpenReport> {
-        let (question, until) = (boot_ns(), Instant::now() + REPORT_TIMEOUT);
+        let question = boot_ns();
+        let wait = Wait::at_most(REPORT_TIMEOUT).every(REPORT_POLL);
         let mut content = Vec::new();
         put_varint(&mut content, question);
         let mut reports = BTreeMap::new();
@@ -119,8 +120,7 @@ impl OpenReplica {
                 asked.push(id);
             }
         }
-        while !asked.is_empty() && Instant::now() < until {
-            thread::sleep(REPORT_POLL);
+        while !asked.is_empty() && wait.again() {
             let state = self.state.lock();
             let new = state
                 .reports
@@ -135,14 +135,15 @@ impl OpenReplica {
     /// Waits until the values of keys that begin with `head` and have expired are removed, which
     /// takes all nodes of the prefix. False if that is not done by `until`.
     pub(crate) fn await_expired(&self, head: &[u8], until: Instant) -> bool {
+        let wait = Wait::until(until).every(REPORT_POLL);
         let (at_ms, mut range) = (self.state.lock().engine.unix_ms(), 0);
         loop {
             let is_kept = self.state.lock().engine.keeps_expired(range, head, at_ms);
             match is_kept {
                 None => return true,
                 Some(false) => range += 1,
-                Some(true) if Instant::now() >= until => return false,
-                Some(true) => thread::sleep(REPORT_POLL),
+                Some(true) if !wait.again() => return false,
+                Some(true) => {}
             }
         }
     }
@@ -161,9 +162,8 @@ impl OpenReplica {
         while (state.snapshots_done + 1..=state.snapshots_wanted).contains(&wanted)
             && !state.is_closed
             && self.host.has_room()
-        {
-            MutexGuard::unlocked(&mut state, || thread::sleep(REPORT_POLL));
-        }
+            && MutexGuard::unlocked(&mut state, || wait::pause(REPORT_POLL))
+        {}
         state.snapshots_done >= wanted
     }
 

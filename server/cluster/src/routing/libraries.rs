@@ -10,12 +10,12 @@
 //! were seen before the root group was read, and is checked afterwards.
 
 use std::collections::BTreeSet;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::link::LinkState;
 use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::{CommandError, Outcome, digest_of_dump};
 
 use super::internal_request::{self, Failure, Reply, SentRequest};
@@ -131,7 +131,7 @@ fn wait_for_dump(
     mut sent: SentRequest,
 ) -> Result<Vec<u8>, Failure> {
     let timeout = node.host().map(|host| host.config().request_timeout);
-    let deadline = Instant::now() + timeout.unwrap_or_default();
+    let wait = Wait::at_most(timeout.unwrap_or_default()).every(FROZEN_PAUSE);
     loop {
         let failure = match sent.wait() {
             Ok(Reply::Bulk(Some(dump))) => return Ok(dump),
@@ -139,10 +139,9 @@ fn wait_for_dump(
             Err(failure) => failure,
         };
         let may_pass = matches!(failure, Failure::NotServed(_)) || failure.is_unsupported();
-        if !may_pass || Instant::now() >= deadline {
+        if !may_pass || !wait.again() {
             return Err(failure);
         }
-        thread::sleep(FROZEN_PAUSE);
         sent = ask_like_a_client(node, group);
     }
 }

@@ -20,6 +20,7 @@ use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::ProposalRequest;
 use bailiwick_group::proposal::{Item, Proposal, Target};
 use bailiwick_replication::GroupId;
+use bailiwick_runtime::Backoff;
 use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::commands::CommandRef;
 
@@ -41,7 +42,7 @@ pub(crate) const SCRIPT_IN_OPEN: CommandError =
 /// One request on its way from group to group.
 #[derive(Debug)]
 pub struct RetryPolicy {
-    pause: Duration,
+    backoff: Backoff,
     hops: u32,
     /// The group that issued the versions of the transaction's watched keys.
     watched_in: Option<Target>,
@@ -84,7 +85,7 @@ impl RetryPolicy {
             Item::Command { .. } | Item::Expire(_) => false,
         };
         Self {
-            pause: FIRST_PAUSE,
+            backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
             hops: 0,
             watched_in: watches.then_some(proposal.request.target),
             searches: 0,
@@ -184,9 +185,8 @@ impl RetryPolicy {
         let pause = if self.searches == 1 {
             Duration::ZERO
         } else {
-            self.pause
+            self.backoff.next_delay()
         };
-        self.pause = (pause * 2).clamp(self.pause, LONGEST_PAUSE);
         let locator = Box::new(Locator::new(view, children, creates));
         Some(Next::Locate { locator, pause })
     }
@@ -262,8 +262,7 @@ impl RetryPolicy {
                 (target, Duration::ZERO)
             }
             (route, None) => {
-                let pause = self.pause;
-                self.pause = (pause * 2).min(LONGEST_PAUSE);
+                let pause = self.backoff.next_delay();
                 self.hops = 0;
                 (
                     route.map_or(proposal.request.target, |(target, _)| target),

@@ -12,6 +12,7 @@ use bailiwick_frame::Encoder;
 use bailiwick_frame::RequestBuf;
 use bailiwick_group::proposal::{Item, Proposal, ProposalOutcome, Unserved};
 use bailiwick_replication::GroupId;
+use bailiwick_runtime::Backoff;
 use bailiwick_state_machine::commands::CommandError;
 
 use super::attempt::{Setback, TransactionAttempt, withdrawal};
@@ -108,7 +109,7 @@ struct Coordinator<'a, G> {
     reserved: BTreeSet<GroupId>,
     snapshots_left: u32,
     doublings: u32,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 /// Runs the only item of a proposal in the groups of its keys, and answers it. `met` is a key that it
@@ -150,7 +151,7 @@ pub async fn run_on_all_keys<G: GroupAccess>(
         tried: BTreeSet::new(),
         reserved: BTreeSet::new(),
         doublings: 0,
-        pause: FIRST_PAUSE,
+        backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
     };
     let ended = coordinator
         .run(
@@ -331,8 +332,7 @@ impl<G: GroupAccess> Coordinator<'_, G> {
             return Err(Ending::Failed(reason));
         }
         if waits {
-            self.groups.pause(self.pause).await;
-            self.pause = LONGEST_PAUSE.min(self.pause * 2);
+            self.groups.pause(self.backoff.next_delay()).await;
         }
         Ok(())
     }

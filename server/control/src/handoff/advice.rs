@@ -2,7 +2,7 @@
 //! off in another region. These functions block.
 
 use std::collections::HashMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::remote::RemoteRequest;
@@ -11,9 +11,9 @@ use bailiwick_cluster::routing::locator::Locator;
 use bailiwick_directory::directory::membership::Liveness;
 use bailiwick_directory::directory::{SurveyOrder, choose_home, survey_level};
 use bailiwick_frame::Protocol;
-use bailiwick_group::attention::Condition;
 use bailiwick_keyspace::codec::Reader;
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_runtime::{threads, wait};
 use bailiwick_state_machine::commands::CommandError;
 
 use super::demand::Demand;
@@ -23,7 +23,6 @@ use super::order::{self, cluster_node};
 const ASKED_AT_ONCE: usize = 32;
 /// Time for which a survey outlasts its next order.
 pub(super) const SURVEY_GRACE: Duration = Duration::from_secs(15);
-const LOOK: Duration = Duration::from_millis(100);
 
 /// A move that would save requests a trip to another region.
 pub struct Advice {
@@ -58,10 +57,7 @@ pub fn advise(
         keep_ms,
     };
     let _ = collect(node, order, id);
-    let until = Instant::now() + period;
-    while Instant::now() < until && !node.attention.has(Condition::Ended) {
-        std::thread::sleep(LOOK.min(until.saturating_duration_since(Instant::now())));
-    }
+    wait::pause(period);
     let mut demands = collect(
         node,
         SurveyOrder {
@@ -137,7 +133,7 @@ pub(super) fn collect(
     let (mut demands, mut level, mut silent) = (HashMap::new(), 0, None);
     for some in members.chunks(ASKED_AT_ONCE) {
         std::thread::scope(|scope| {
-            let spawn = |id| std::thread::Builder::new().spawn_scoped(scope, move || ask(id));
+            let spawn = |id| threads::spawn_scoped(scope, "survey", move || ask(id));
             for (member, asked) in Vec::from_iter(some.iter().map(|it| (it, spawn(it.node)))) {
                 let report = asked.ok().and_then(|it| it.join().ok()).flatten();
                 match report.and_then(|it| add(&mut demands, &member.facts.region, &it)) {

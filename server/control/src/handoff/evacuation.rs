@@ -8,6 +8,7 @@ use bailiwick_cluster::routing::internal_request::Failure;
 use bailiwick_cluster::routing::locator::LOCATED_MAX;
 use bailiwick_directory::directory::choose_home;
 use bailiwick_replication::GroupId;
+use bailiwick_runtime::wait;
 
 use super::child_audit::records_from;
 use super::dropping::DropError;
@@ -55,7 +56,7 @@ impl<'a> Evacuation<'a> {
             );
             return Err(DropError::Failed(group, Failure::Refused(text)));
         }
-        std::thread::sleep(PAUSE);
+        wait::throttle(PAUSE);
         Ok(())
     }
 

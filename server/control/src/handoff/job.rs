@@ -13,6 +13,7 @@ use bailiwick_group::group::{Group, ROOT_GROUP};
 use bailiwick_keyspace::slot_range::{prefix_of, slots_of};
 use bailiwick_keyspace::{SORT_STEP_KEYS, SlotRange};
 use bailiwick_replication::GroupId;
+use bailiwick_runtime::wait;
 use bailiwick_state_machine::state::State;
 
 use super::progress::{Progress, Sample};
@@ -68,7 +69,7 @@ pub(super) fn run(handoffs: &Handoffs, node: &NodeCore, key: &Key, progress: &Pr
         (JobKind::Follow(_), Some(group)) => {
             upkeep::track_users(handoffs, node, &group, &key.prefix)
         }
-        (JobKind::Sweep(_), Some(group)) => upkeep::sweep(handoffs, node, &group),
+        (JobKind::Sweep(_), Some(group)) => upkeep::sweep(node, &group),
         (JobKind::Settle(other), Some(group)) => settle(node, &group, other),
         (JobKind::Yield, Some(group)) => let_go(handoffs, node, &group, &key.prefix),
     }
@@ -144,7 +145,8 @@ fn check_destination(
     group: &Group,
     (key, to): (&Key, GroupId),
 ) -> Result<(), Failure> {
-    let has_failed = (handoffs.jobs.lock().resting.get(key)).is_some_and(|it| it.failures > 0);
+    let has_failed =
+        (handoffs.jobs.lock().resting.get(key)).is_some_and(|it| it.backoff.failures() > 0);
     let state = group.state();
     let mut phases = state
         .authority
@@ -262,7 +264,7 @@ fn hand_over(
         if answer
             .as_ref()
             .is_some_and(|it| code(it) == Some(ErrorCode::Locked))
-            && !handoffs.pause(LOCKS_POLL)
+            && !wait::pause(LOCKS_POLL)
         {
             break End::Later;
         }
@@ -389,7 +391,7 @@ fn look_after(handoffs: &Handoffs, node: &NodeCore, group: &Group, prefix: &[u8]
         };
         leaves |= parent.source_leaves();
         let goes_on = end == End::Later && Instant::now() < until && may_go_on(handoffs, group);
-        if !goes_on || !handoffs.pause(POLL) {
+        if !goes_on || !wait::pause(POLL) {
             return end;
         }
     }

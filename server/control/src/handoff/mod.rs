@@ -59,9 +59,11 @@ use std::time::{Duration, Instant};
 
 use bailiwick_authority::authority::FamilyStage;
 use bailiwick_authority::authority::Phase;
+use bailiwick_keyspace::slot_range::prefix_of;
 use bailiwick_replication::{GroupId, Level};
+use bailiwick_runtime::{Backoff, ChangeSignal, NextTurn, Task, Wait, threads, ticks};
 use bailiwick_state_machine::state::State;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 
 pub use advice::{Advice, advise};
 pub use convoy::Convoy;
@@ -80,7 +82,6 @@ pub use yielding::{Reclaimed, Yield, reclaimed};
 
 use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_group::group::{Group, ROOT_GROUP};
-use bailiwick_runtime::threads;
 use supplies::Supplies;
 use turns::Lane;
 
@@ -89,10 +90,8 @@ const BUSY: Duration = Duration::from_millis(20);
 /// Interval for looking for work otherwise. Every decision of a log triggers a look at once, so
 /// this only finds the work that comes with a change of leaders.
 const IDLE: Duration = Duration::from_millis(250);
-/// The pause after the first failure of a job; it doubles with each further one.
-const FIRST_REST: Duration = Duration::from_millis(50);
-/// Maximum number of times that the pause is doubled.
-const MAX_DOUBLINGS: u32 = 6;
+/// The pauses after the failures of a job.
+const RETRIES: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(3200));
 /// Maximum time that a stopping node waits for jobs to end.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -102,17 +101,18 @@ pub struct Handoffs {
     jobs: Mutex<Jobs>,
     lost: Mutex<BTreeMap<GroupId, LostPrefixes>>,
     supplies: Supplies,
-    /// Signals that a job has ended, or that there may be work.
-    changed: Condvar,
+    /// Announces that there may be work.
+    called: ChangeSignal,
+    job_ended: ChangeSignal,
 }
 
 #[derive(Default)]
 struct Jobs {
     running: BTreeMap<Key, (Lane, Arc<Progress>)>,
     /// Jobs that were tried before, even if they are running again.
-    resting: BTreeMap<Key, Backoff>,
+    resting: BTreeMap<Key, JobRetry>,
     totals: HandoffTotals,
-    is_called: bool,
+
     /// True if there is work for a group as soon as it can be reached.
     awaits_group: bool,
     is_closed: bool,
@@ -174,37 +174,35 @@ struct LostPrefixes {
 }
 
 /// The pause of a job that is to be tried again.
-#[derive(Clone, Copy)]
-struct Backoff {
+struct JobRetry {
     until: Instant,
-    failures: u32,
+    backoff: Backoff,
+    task: Task,
 }
 
 impl Handoffs {
     /// Starts the thread that looks for work. To be called once on a node of a cluster.
     pub fn start(self: &Arc<Self>, node: &Arc<NodeCore>) -> JoinHandle<()> {
         let (handoffs, node) = (self.clone(), node.clone());
-        threads::spawn_early("handoffs", move || {
-            while handoffs.wait() {
-                look(&handoffs, &node);
-            }
+        Task::new("handoffs").spawn_early(Wait::unlimited().on(&self.called), move || {
+            look(&handoffs, &node);
+            Ok(handoffs.next_turn())
         })
     }
 
     /// Makes the thread look for work at once: a group's authority may have changed.
     pub fn call(&self) {
-        self.jobs.lock().is_called = true;
-        self.changed.notify_all();
+        self.called.notify();
     }
 
     /// Ends all jobs at their next step, and waits briefly for that: one may be waiting for a
     /// remote group, and leaves nothing essential behind.
     pub fn close(&self) {
-        let until = Instant::now() + TIMEOUT;
-        let mut jobs = self.jobs.lock();
-        jobs.is_closed = true;
-        self.changed.notify_all();
-        while !jobs.running.is_empty() && !self.changed.wait_until(&mut jobs, until).timed_out() {}
+        let wait = Wait::at_most(TIMEOUT)
+            .on(&self.job_ended)
+            .despite_shutdown();
+        self.jobs.lock().is_closed = true;
+        while !self.jobs.lock().running.is_empty() && wait.again() {}
     }
 
     /// The jobs that copy a prefix away.
@@ -233,32 +231,16 @@ impl Handoffs {
         self.jobs.lock().is_closed
     }
 
-    /// Waits until it is time to look for work; false if the node is closing.
-    fn wait(&self) -> bool {
-        let mut jobs = self.jobs.lock();
+    fn next_turn(&self) -> NextTurn {
+        let jobs = self.jobs.lock();
         let is_brief = |key: &Key| !matches!(key.kind, JobKind::Follow(_) | JobKind::Sweep(_));
         let is_busy =
             jobs.running.keys().any(is_brief) || !jobs.resting.is_empty() || jobs.awaits_group;
-        let until = Instant::now() + if is_busy { BUSY } else { IDLE };
-        while !jobs.is_called && !jobs.is_closed {
-            if self.changed.wait_until(&mut jobs, until).timed_out() {
-                break;
-            }
+        if is_busy {
+            NextTurn::After(BUSY)
+        } else {
+            NextTurn::Tick(IDLE)
         }
-        jobs.is_called = false;
-        !jobs.is_closed
-    }
-
-    /// Pauses within a job; false if the job is to end.
-    fn pause(&self, pause: Duration) -> bool {
-        let until = Instant::now() + pause;
-        let mut jobs = self.jobs.lock();
-        while !jobs.is_closed {
-            if self.changed.wait_until(&mut jobs, until).timed_out() {
-                return !jobs.is_closed;
-            }
-        }
-        false
     }
 
     /// Registers a job, unless it is running or resting, or there are too many.
@@ -282,30 +264,35 @@ impl Handoffs {
         Some(progress)
     }
 
-    fn note_end(&self, key: &Key, end: &End) {
+    fn note_end(&self, node: &NodeCore, key: &Key, end: &End) {
+        let subject = key.subject(node);
         let mut jobs = self.jobs.lock();
         jobs.running.remove(key);
-        let failures = jobs.resting.remove(key).map_or(0, |rest| rest.failures);
+        let mut retry = jobs.resting.remove(key).unwrap_or_else(|| JobRetry {
+            until: Instant::now(),
+            backoff: RETRIES,
+            task: Task::new(key.kind.task_name()),
+        });
         let is_source = key.kind == JobKind::Source;
-        let (pause, failures) = match end {
+        let pause = match end {
             End::Done => {
                 jobs.totals.done += u64::from(is_source);
-                (None, 0)
+                retry.task.succeed();
+                None
             }
-            End::Later => (Some(BUSY), failures),
-            End::Failed(_) => {
+            End::Later => Some(BUSY),
+            End::Failed(reason) => {
                 jobs.totals.failed += u64::from(is_source);
-                let pause = FIRST_REST * (1 << failures.min(MAX_DOUBLINGS));
-                (Some(pause), failures + 1)
+                retry.task.fail(&format_args!("{subject}: {reason}"));
+                Some(retry.backoff.next_delay())
             }
         };
         if let Some(pause) = pause {
-            let until = Instant::now() + pause;
-            jobs.resting
-                .insert(key.clone(), Backoff { until, failures });
+            retry.until = Instant::now() + pause;
+            jobs.resting.insert(key.clone(), retry);
         }
         drop(jobs);
-        self.changed.notify_all();
+        self.job_ended.notify();
     }
 
     /// Puts jobs in the order of their turns: those that were tried before come last, the one whose
@@ -329,11 +316,11 @@ fn look(handoffs: &Arc<Handoffs>, node: &Arc<NodeCore>) {
         let (spawned, jobs, job_node) = (key.clone(), handoffs.clone(), node.clone());
         let started = threads::spawn("handoff", move || {
             let end = job::run(&jobs, &job_node, &spawned, &progress);
-            jobs.note_end(&spawned, &end);
+            jobs.note_end(&job_node, &spawned, &end);
         });
         if let Err(error) = started {
             let reason = format!("no thread: {error}");
-            handoffs.note_end(&key, &End::Failed(reason));
+            handoffs.note_end(node, &key, &End::Failed(reason));
         }
     }
 }
@@ -357,6 +344,10 @@ fn wanted(handoffs: &Handoffs, node: &NodeCore) -> BTreeMap<Key, Lane> {
         let lost = lost(handoffs, node, group);
         let can_add_databases = node.lasting_level() >= Level::V8;
         let state = group.state();
+        // Settlements fall due without any event.
+        if state.authority.transactions.prepared().next().is_some() {
+            ticks::note_activity();
+        }
         // Before its genesis a group takes no commands.
         let is_behind = state.authority.policies().version() < node.policies().version()
             || can_add_databases && state.keyspace.databases() < node.published_databases();
@@ -481,7 +472,30 @@ pub fn duties(state: &State) -> Vec<(LeaderTask, Vec<u8>)> {
     duties
 }
 
+impl JobKind {
+    fn task_name(self) -> &'static str {
+        match self {
+            Self::Bootstrap => "cluster-file",
+            Self::Source | Self::Parent | Self::Yield => "move",
+            Self::Reshape | Self::Sort => "reshape",
+            Self::Children(_) | Self::Families | Self::Follow(_) | Self::Sweep(_) => "children",
+            Self::Supply => "functions",
+            Self::Policies => "policies",
+            Self::Settle(_) => "transactions",
+        }
+    }
+}
+
 impl Key {
+    /// Names the subject of the job for an operator.
+    fn subject(&self, node: &NodeCore) -> String {
+        let group = node.group_name(self.group);
+        match prefix_of(&self.prefix) {
+            b"" => format!("group {group}"),
+            prefix => format!("prefix '{}' of group {group}", prefix.escape_ascii()),
+        }
+    }
+
     fn new(kind: JobKind, group: GroupId, prefix: &[u8]) -> Self {
         Self {
             kind,

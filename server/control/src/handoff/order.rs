@@ -7,7 +7,6 @@
 //! client's command.
 
 use std::collections::BTreeSet;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_authority::authority::NotServed;
@@ -20,6 +19,7 @@ use bailiwick_directory::directory::View;
 use bailiwick_frame::{ErrorCode, KnownError};
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_runtime::{Wait, wait};
 use bailiwick_state_machine::commands::CommandError;
 
 use super::step::{Answer, Order};
@@ -172,7 +172,7 @@ pub fn create_group(
         ],
     };
     command.extend(members(node, nodes)?);
-    let until = deadline(node);
+    let wait = Wait::until(deadline(node)).on(cluster_node.directory.changes());
     let id = match run(node, ROOT_GROUP, &command).map_err(|failure| explain(node, &failure))? {
         Reply::Integer(id) => u32::try_from(id).ok().map(GroupId),
         _ => None,
@@ -180,9 +180,7 @@ pub fn create_group(
     let id = id.ok_or(CommandError::text(
         "ERR unexpected reply from the root group",
     ))?;
-    while cluster_node.directory.view().group(id).is_none() && Instant::now() < until {
-        thread::sleep(LOOK_AGAIN);
-    }
+    while cluster_node.directory.view().group(id).is_none() && wait.again() {}
     thresholds::hand_down(node, id)?;
     Ok(id)
 }
@@ -293,7 +291,8 @@ pub(super) fn ask_owner(
                 hint = Some(*other);
                 hints += 1;
             }
-            _ => thread::sleep(LOOK_AGAIN),
+            _ if wait::pause(LOOK_AGAIN) => {}
+            _ => return Err(explain(node, &failure)),
         }
     }
 }

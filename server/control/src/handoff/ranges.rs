@@ -2,8 +2,7 @@
 //! functions block. The planner decides where ranges should be.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::residency;
@@ -14,6 +13,7 @@ use bailiwick_frame::ErrorCode;
 use bailiwick_keyspace::SlotRange;
 use bailiwick_keyspace::slot_range::RANGES;
 use bailiwick_replication::{GroupId, Level};
+use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use super::order::{self, Decision, ask_owner, cluster_node, deadline, explain};
@@ -58,13 +58,12 @@ impl RangeReport {
     /// # Errors
     /// The group does not answer.
     pub fn ask_sorted(node: &NodeCore, group: GroupId, prefix: &[u8]) -> Result<Self, Failure> {
-        let until = deadline(node);
+        let wait = Wait::until(deadline(node)).every(LOOK_AGAIN);
         loop {
             let report = Self::ask(node, group, prefix)?;
-            if !report.is_sorting || Instant::now() >= until {
+            if !report.is_sorting || !wait.again() {
                 return Ok(report);
             }
-            thread::sleep(LOOK_AGAIN);
         }
     }
 
@@ -139,10 +138,8 @@ pub fn spread(node: &NodeCore, prefix: &[u8]) -> Outcome {
         }
         outcome => outcome?,
     }
-    let until = deadline(node);
-    while directory.view().ranges_of(prefix).count() < RANGES && Instant::now() < until {
-        thread::sleep(LOOK_AGAIN);
-    }
+    let wait = Wait::until(deadline(node)).on(directory.changes());
+    while directory.view().ranges_of(prefix).count() < RANGES && wait.again() {}
     Ok(())
 }
 
@@ -209,17 +206,16 @@ pub fn relocate(node: &NodeCore, prefix: &[u8], ranges: &[SlotRange], to: GroupI
         |name: &Vec<u8>| internal_request::send(node, home, &[b"_MOVE", name, group.as_bytes()]);
     let sent = Vec::from_iter(names.iter().map(send));
     let refused = Vec::from_iter(sent.into_iter().map(|sent| sent.wait().is_err()));
-    let until = deadline(node);
+    let wait = Wait::until(deadline(node)).every(LOOK_AGAIN);
     for (name, _) in names
         .iter()
         .zip(refused)
         .filter(|(_, is_refused)| *is_refused)
     {
         while let Err(error) = order::decide(node, name, Decision::Move(to)) {
-            if error.code() != ErrorCode::Moving || Instant::now() >= until {
+            if error.code() != ErrorCode::Moving || !wait.again() {
                 return Err(error);
             }
-            thread::sleep(LOOK_AGAIN);
         }
     }
     Ok(())
@@ -230,7 +226,8 @@ pub fn relocate(node: &NodeCore, prefix: &[u8], ranges: &[SlotRange], to: GroupI
 /// # Errors
 /// It is spread, or takes too long to gather.
 pub fn await_whole(node: &NodeCore, prefix: &[u8], home: GroupId) -> Outcome {
-    let (until, shown) = (deadline(node), prefix.escape_ascii());
+    let shown = prefix.escape_ascii();
+    let wait = Wait::until(deadline(node)).every(LOOK_AGAIN);
     loop {
         let report =
             RangeReport::ask_sorted(node, home, prefix).map_err(|it| explain(node, &it))?;
@@ -241,7 +238,7 @@ pub fn await_whole(node: &NodeCore, prefix: &[u8], home: GroupId) -> Outcome {
                     "ERR prefix '{shown}' is spread; end that first with PREFIX SET and SPREAD NO"
                 )));
             }
-            _ if Instant::now() < until => thread::sleep(LOOK_AGAIN),
+            _ if wait.again() => {}
             _ => {
                 return Err(CommandError::composed(format!(
                     "TRYAGAIN Prefix '{shown}' exists, but its keys are still being gathered; once \

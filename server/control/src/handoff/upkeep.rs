@@ -15,6 +15,7 @@ use bailiwick_cluster::routing::steps::pack;
 use bailiwick_directory::directory::{SurveyOrder, View, choose_home};
 use bailiwick_group::group::Group;
 use bailiwick_replication::GroupId;
+use bailiwick_runtime::wait;
 use bailiwick_state_machine::commands::lookup_logged;
 use bailiwick_state_machine::state::State;
 use xxhash_rust::xxh3::xxh3_64;
@@ -130,7 +131,7 @@ pub(super) fn track_users(
             Err(_) => streaks = Streaks::default(),
         }
         while let Some(left) = until.checked_duration_since(Instant::now()) {
-            if !handoffs.pause(left.min(LOOK)) || period() != Some(first) {
+            if !wait::pause(left.min(LOOK)) || period() != Some(first) {
                 return End::Done;
             }
         }
@@ -209,14 +210,14 @@ pub(super) fn needs_sweep(state: &State) -> bool {
 }
 
 /// Lets the children of a group disappear that stay empty, and forgets those that have left.
-pub(super) fn sweep(handoffs: &Handoffs, node: &NodeCore, group: &Group) -> End {
+pub(super) fn sweep(node: &NodeCore, group: &Group) -> End {
     let owned = |it: (&[u8], u64, u32)| (it.0.to_vec(), it.1, it.2);
     let before = HashSet::<_>::from_iter(empty_children(&group.state()).take(SWEPT_MAX).map(owned));
     let Some(directory) = node.cluster_node().map(|it| &it.directory) else {
         return End::Done;
     };
     raise_floors(node, group, &directory.snapshot());
-    if !handoffs.pause(SWEEP_EVERY) || !group.standing().leads() {
+    if !wait::pause(SWEEP_EVERY) || !group.standing().leads() {
         return End::Done;
     }
     let (view, state) = (directory.snapshot(), group.state());

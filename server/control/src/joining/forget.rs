@@ -8,7 +8,6 @@
 //! ceases to count when its prefixes are reclaimed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::routing::internal_request::{self, Reply};
@@ -16,6 +15,7 @@ use bailiwick_cluster::routing::listing::{self, ListingAnswer, ListingVerdict};
 use bailiwick_directory::cluster_file::NodeEntry;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_runtime::wait;
 
 use super::{JoinError, RosterRow, RosterService};
 use crate::open::OpenSettings;
@@ -35,7 +35,9 @@ impl RosterService {
         assert_ne!(node, self.host.me().node);
         let (until, number) = (Instant::now() + PATIENCE, node.to_string());
         let is_erased = loop {
-            thread::sleep(REPORT_DELAY);
+            if !wait::pause(REPORT_DELAY) {
+                return Err(JoinError::refused("the node is shutting down"));
+            }
             let holdings = match self.holdings(node) {
                 None => self
                     .ask_groups(node)?

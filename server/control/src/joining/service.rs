@@ -14,12 +14,13 @@ use std::time::{Duration, Instant};
 use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_directory::cluster_file::{Address, Cluster};
 use bailiwick_directory::node_key::PublicKey;
+use bailiwick_frame::KnownError;
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::{Host, NodeServices, ROOT_GROUP};
 use bailiwick_group::service::Service;
 use bailiwick_replication::link::{Frame, Hello, IncomingCall, LinkState};
 use bailiwick_replication::{GroupId, Level, NodeId};
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{ChangeSignal, Task, Wait, threads};
 use parking_lot::Mutex;
 
 use super::{Roster, RosterExchange, RosterRow, Seed};
@@ -54,6 +55,7 @@ pub struct RosterService {
     forgotten: Mutex<BTreeSet<NodeId>>,
     /// Holds a few events for each link and change.
     events: Sender<RosterEvent>,
+    queued: ChangeSignal,
     /// Each call under way holds a clone.
     calls: Arc<()>,
 }
@@ -91,6 +93,7 @@ impl RosterService {
                 is_unsaved: false,
             }),
             events,
+            queued: ChangeSignal::default(),
             forgotten: Mutex::default(),
             calls: Arc::default(),
         });
@@ -134,7 +137,7 @@ impl RosterService {
             if let (Err(error), false) = (&saved, state.is_unsaved) {
                 tracing::warn!(%error, "a restart would forget the latest nodes; the node keeps trying");
             }
-            state.is_unsaved = saved.is_err();
+            state.is_unsaved = Task::shared("roster-file").record(saved).is_err();
         }
         if is_changed {
             self.enforce(state.exchange.roster());
@@ -174,11 +177,10 @@ impl RosterService {
 
     fn run(self: &Arc<Self>, events: &Receiver<RosterEvent>) {
         let mut search_at = Instant::now() + TICK;
-        while !self.has_ended() {
-            let mut first = events.recv_timeout(self.core.pace(TICK)).ok();
+        Task::new("roster").run(&Wait::unlimited().on(&self.queued), &mut || {
             let forgotten = self.forgotten_by_root();
             self.update(&mut |exchange| {
-                for event in first.take().into_iter().chain(events.try_iter()) {
+                for event in events.try_iter() {
                     event.deliver(exchange);
                 }
                 if !forgotten.is_empty() {
@@ -190,7 +192,8 @@ impl RosterService {
                 search_at = Instant::now() + SEARCH_INTERVAL;
                 self.search();
             }
-        }
+            Ok(self.core.pace(TICK))
+        });
     }
 
     /// From here the decision spreads even if the node that asked for it has crashed.
@@ -211,7 +214,7 @@ impl RosterService {
                     || link
                         .last_error
                         .iter()
-                        .any(|it| it.contains("is not a peer of"))
+                        .any(|it| KnownError::NotAPeer.matches(it))
             }
             state => is_used && matches!(state, LinkState::Connecting | LinkState::Down),
         });
@@ -262,6 +265,12 @@ impl RosterService {
         }
     }
 
+    fn push(&self, event: RosterEvent) {
+        // Sending only fails when the node has ended.
+        let _ = self.events.send(event);
+        self.queued.notify();
+    }
+
     fn has_ended(&self) -> bool {
         self.core.attention.has(Condition::Ended)
     }
@@ -289,16 +298,16 @@ impl NodeServices for RosterService {
 
     fn up(&self, hello: &Hello) {
         if hello.level >= Level::V6 {
-            let _ = self.events.send(RosterEvent::Up(hello.node));
+            self.push(RosterEvent::Up(hello.node));
         }
     }
 
     fn down(&self, node: NodeId) {
-        let _ = self.events.send(RosterEvent::Down(node));
+        self.push(RosterEvent::Down(node));
     }
 
     fn received(&self, from: NodeId, frames: Vec<Frame>) {
-        let _ = self.events.send(RosterEvent::Frames(from, frames));
+        self.push(RosterEvent::Frames(from, frames));
     }
 
     fn called_for(&self, _: NodeId, _: GroupId) {}

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bailiwick_authority::authority::{
@@ -11,7 +11,7 @@ use bailiwick_authority::authority::{
 use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::open_replicas::OpenService;
 use bailiwick_directory::directory::record::Topic;
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{Task, threads, wait};
 use bailiwick_state_machine::commands::Outcome;
 
 use super::job::OpenJob;
@@ -26,12 +26,21 @@ type Duty = fn(&mut OpenJob) -> Outcome;
 
 /// The running jobs, at most one for each prefix. They end by themselves with the node.
 #[derive(Default)]
-pub(super) struct OpenDuties(BTreeMap<Vec<u8>, JoinHandle<()>>);
+pub(super) struct OpenDuties(BTreeMap<Vec<u8>, DutyAttempt>);
+
+struct DutyAttempt {
+    thread: JoinHandle<()>,
+    /// Passed on to the next attempt, as long as there is a duty.
+    task: Arc<Task>,
+}
 
 impl OpenDuties {
     /// Starts the jobs that are needed and not running.
     pub(super) fn look(&mut self, service: &Arc<OpenService>, node: &Arc<NodeCore>) {
-        self.0.retain(|_, thread| !thread.is_finished());
+        let (mut ended, running): (BTreeMap<_, _>, _) = std::mem::take(&mut self.0)
+            .into_iter()
+            .partition(|(_, attempt)| attempt.thread.is_finished());
+        self.0 = running;
         let Some(view) = node.cluster_node().map(|it| it.directory.snapshot()) else {
             return;
         };
@@ -54,15 +63,22 @@ impl OpenDuties {
                 group,
                 record,
             };
+            let task = ended
+                .remove(&known.prefix)
+                .map_or_else(|| Arc::new(Task::new("open-job")), |attempt| attempt.task);
+            let recorder = task.clone();
             let started = threads::spawn("open-job", move || {
-                if let Err(error) = duty(&mut job) {
-                    tracing::debug!(prefix = %job.record.prefix.escape_ascii(), %error, "trying again");
+                let outcome = duty(&mut job).map_err(|error| {
+                    format!("prefix '{}': {error}", job.record.prefix.escape_ascii())
+                });
+                if let Err(error) = recorder.record(outcome) {
+                    tracing::debug!(error, "trying again");
                 }
-                thread::sleep(REST);
+                wait::pause(REST);
             });
             // Without a thread, the next look tries again.
             self.0
-                .extend(started.map(|thread| (known.prefix.clone(), thread)));
+                .extend(started.map(|thread| (known.prefix.clone(), DutyAttempt { thread, task })));
         }
     }
 }

@@ -4,14 +4,14 @@
 //! knows, so the first step of a later job makes all further ones of this one fail.
 
 use std::sync::Arc;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bailiwick_authority::authority::{OpenRecord, OpenStage};
 use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::open_replicas::{OpenReplica, OpenReport, OpenService};
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::Group;
+use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use super::order;
@@ -69,7 +69,8 @@ impl OpenJob {
             OpenStage::Sealed => SEALED_PATIENCE,
             _ => PATIENCE,
         };
-        let (until, version) = (Instant::now() + patience, self.record.version);
+        let version = self.record.version;
+        let wait = Wait::at_most(patience).every(ASK_AGAIN);
         let nodes = OpenSettings::of(&self.record).unwrap_or_default().nodes;
         loop {
             self.check_leads()?;
@@ -87,8 +88,8 @@ impl OpenJob {
             });
             match late {
                 None => return replica.ok_or(SUPERSEDED),
-                Some(node) if Instant::now() >= until => return Err(order::absent(node.id)),
-                Some(_) => thread::sleep(ASK_AGAIN),
+                Some(node) if !wait.again() => return Err(order::absent(node.id)),
+                Some(_) => {}
             }
         }
     }

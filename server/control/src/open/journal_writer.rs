@@ -8,13 +8,13 @@
 //! all that it has not been told to be on disk, and answers its clients while this thread hangs.
 
 use std::io::{self, ErrorKind};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_authority::authority::OpenStage;
 use bailiwick_cluster::open_replicas::OpenReplica;
 use bailiwick_group::group::{Fsync, SYNC_INTERVAL, stop_process};
 use bailiwick_replication::DataDir;
+use bailiwick_runtime::{Task, wait};
 
 use super::journal::Journal;
 
@@ -62,15 +62,20 @@ impl<'a> JournalWriter<'a> {
             files_checked_at: now,
             spare: (0, now),
         };
+        let snapshots = Task::new("open-snapshot");
         while writer.wait() {
+            let was_writing = writer.cursor.is_some();
             if writer.commit(false).is_err() {
-                thread::sleep(IDLE);
+                wait::throttle(IDLE);
             } else if let Err(error) = writer.advance_snapshot() {
                 tracing::error!(%error, "the snapshot of an open prefix failed; its journal has everything");
+                snapshots.fail(&error);
                 writer.journal.abandon_snapshot();
                 let mut state = replica.state.lock();
                 state.snapshots_wanted = state.snapshots_done;
                 (writer.cursor, writer.rests_until) = (None, Instant::now() + SNAPSHOT_REST);
+            } else if was_writing && writer.cursor.is_none() {
+                snapshots.succeed();
             }
         }
         // What does not fit was not acknowledged.

@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
 
 use bailiwick_keyspace::codec::{Reader, put_varint};
+use bailiwick_runtime::Task;
 
 use super::record_file::{content_of, replace, sealed};
 
@@ -117,7 +118,9 @@ impl Manifest {
     /// A failure is only logged, so that a node can start and take a snapshot on a full disk.
     pub(super) fn write(&self, directory: &Path) {
         let path = directory.join(FILE_NAME);
-        if let Err(error) = replace(&path, FORMAT, &self.encode()) {
+        if let Err(error) =
+            Task::shared("open-manifest").record(replace(&path, FORMAT, &self.encode()))
+        {
             tracing::warn!(file = %path.display(), %error, "cannot note the lengths of the files of an open prefix");
         }
     }

@@ -4,7 +4,6 @@
 //! command may take. If the move takes longer, it continues in the background.
 
 use std::collections::BTreeMap;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_authority::authority::Refusal;
@@ -17,6 +16,7 @@ use bailiwick_cluster::routing::internal_request::Reply;
 use bailiwick_frame::ErrorCode;
 use bailiwick_group::group::{ChangeRefusal, ROOT_GROUP};
 use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use super::settings::{OpenOptions, OpenSettings};
@@ -78,7 +78,8 @@ pub fn create(node: &NodeCore, prefix: &[u8], options: &OpenOptions) -> Outcome 
 
 /// Waits until a prefix that could not be opened is gone, so that the order can be repeated.
 fn await_drop(node: &NodeCore, prefix: &[u8]) -> Outcome {
-    let (directory, until) = (&cluster_node(node)?.directory, deadline(node));
+    let directory = &cluster_node(node)?.directory;
+    let wait = Wait::until(deadline(node)).on(directory.changes());
     let is_leaving = || {
         let view = directory.view();
         let record = view.open().record(prefix);
@@ -86,9 +87,7 @@ fn await_drop(node: &NodeCore, prefix: &[u8]) -> Outcome {
             && record
                 .is_some_and(|it| it.stage == OpenStage::Closed && it.after == AfterClosing::Drop)
     };
-    while is_leaving() && Instant::now() < until {
-        thread::sleep(ASK_AGAIN);
-    }
+    while is_leaving() && wait.again() {}
     Ok(())
 }
 
@@ -96,14 +95,12 @@ fn await_drop(node: &NodeCore, prefix: &[u8]) -> Outcome {
 /// new prefix from lost copies until it has compared them with all others, and a cut before that
 /// would make reads fail.
 pub fn await_nodes(node: &NodeCore, service: &OpenService, prefix: &[u8]) {
-    let until = deadline(node).min(Instant::now() + SETTLE_PATIENCE);
-    while Instant::now() < until {
+    let wait = Wait::until(deadline(node).min(Instant::now() + SETTLE_PATIENCE)).every(ASK_AGAIN);
+    let is_settled = || {
         let reports = service.reports(prefix);
-        if !reports.is_empty() && reports.values().all(|it| it.figure("lost_copies") == 0) {
-            return;
-        }
-        thread::sleep(ASK_AGAIN);
-    }
+        !reports.is_empty() && reports.values().all(|it| it.figure("lost_copies") == 0)
+    };
+    while !is_settled() && wait.again() {}
 }
 
 /// Makes a strong prefix open.
@@ -138,7 +135,8 @@ fn check_live_copies(node: &NodeCore, before: &OpenSettings, next: &OpenSettings
     if (&before.nodes, before.copies) == (&next.nodes, next.copies) {
         return Ok(());
     }
-    let (host, until) = (cluster_node(node)?.host(), Instant::now() + LINKS_PATIENCE);
+    let host = cluster_node(node)?.host();
+    let wait = Wait::at_most(LINKS_PATIENCE).every(ASK_AGAIN);
     let unreachable = |settings: &OpenSettings| {
         let owners = settings
             .nodes
@@ -160,10 +158,9 @@ fn check_live_copies(node: &NodeCore, before: &OpenSettings, next: &OpenSettings
         if lacking == 0 || lacking <= lacking_copies(before, &former) && !adds_missing {
             return Ok(());
         }
-        if Instant::now() >= until {
+        if !wait.again() {
             return Err(absent(missing[0]));
         }
-        thread::sleep(ASK_AGAIN);
     }
 }
 
@@ -292,13 +289,13 @@ fn first_settings(
             "ERR a cluster has at most {MAX_OPEN_PREFIXES} open prefixes"
         )));
     }
-    let until = deadline(node);
+    let wait = Wait::until(deadline(node)).on(cluster_node.directory.changes());
     let hash_seed = loop {
         // A node that has just started knows the root group only from the cluster's file.
         match cluster_node.directory.view().group(ROOT_GROUP) {
             Some(root) if root.databases > 0 => break root.hash_seed,
-            _ if Instant::now() >= until => return Err(CommandError::Loading),
-            _ => thread::sleep(ASK_AGAIN),
+            _ if !wait.again() => return Err(CommandError::Loading),
+            _ => {}
         }
     };
     let mut settings = OpenSettings {
@@ -323,12 +320,12 @@ fn regions(node: &NodeCore) -> Result<BTreeMap<NodeId, String>, CommandError> {
 /// Waits until this node is linked with all nodes of a prefix.
 fn check_linked(node: &NodeCore, settings: &OpenSettings) -> Outcome {
     let (host, until) = (cluster_node(node)?.host(), deadline(node));
+    let wait = Wait::until(until).every(ASK_AGAIN);
     let is_missing = |id: &NodeId| *id != host.me().node && host.reach(*id, until).is_none();
     while let Some(id) = settings.nodes.iter().map(|it| it.id).find(is_missing) {
-        if Instant::now() >= until {
+        if !wait.again() {
             return Err(absent(id));
         }
-        thread::sleep(ASK_AGAIN);
     }
     Ok(())
 }
@@ -364,9 +361,9 @@ fn find(
 }
 
 fn await_outcome(node: &NodeCore, home: GroupId, prefix: &[u8]) -> Outcome {
-    let (directory, until) = (&cluster_node(node)?.directory, deadline(node));
-    while Instant::now() < until {
-        thread::sleep(ASK_AGAIN);
+    let directory = &cluster_node(node)?.directory;
+    let wait = Wait::until(deadline(node)).every(ASK_AGAIN);
+    while wait.again() {
         // The group no longer has the record if the prefix has moved on or was dropped.
         if let Ok(Some(record)) = read(node, home, prefix)
             && !record.settings.is_empty()
@@ -395,16 +392,15 @@ fn read(node: &NodeCore, home: GroupId, prefix: &[u8]) -> Result<Option<OpenReco
 /// keeps new locks away until it is asked again.
 pub(super) fn log(node: &NodeCore, home: GroupId, next: &OpenRecord) -> Outcome {
     let command = [b"_OPEN".to_vec(), next.prefix.clone(), next.encode()];
-    let until = Instant::now() + LOCKS_PATIENCE;
+    let wait = Wait::at_most(LOCKS_PATIENCE).every(LOCKS_POLL);
     while let Err(failure) = order::run(node, home, &command) {
         if failure.code() != ErrorCode::Locked {
             return Err(explain(node, &failure));
         }
-        if Instant::now() >= until {
+        if !wait.again() {
             let text = "has keys that transactions keep locked; see CLUSTER TRANSACTIONS";
             return Err(about("TRYAGAIN", &next.prefix, text));
         }
-        thread::sleep(LOCKS_POLL);
     }
     cluster_node(node)?.directory.learn_open(next);
     Ok(())

@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bailiwick_authority::authority::{OpenRecord, OpenStage};
@@ -16,10 +16,9 @@ use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::open_replicas::{OpenReplica, OpenService, now};
 use bailiwick_cluster::residency;
 use bailiwick_directory::directory::OpenPrefixId;
-use bailiwick_group::attention::Condition;
 use bailiwick_group::service::Service;
 use bailiwick_open::{Engine, Options};
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{NextTurn, Task, Wait, threads};
 
 use super::duty::OpenDuties;
 use super::journal::Journal;
@@ -30,8 +29,6 @@ use super::settings::OpenSettings;
 /// Interval between turns, and the same on a node without open prefixes.
 const TURN: Duration = Duration::from_millis(20);
 const IDLE_TURN: Duration = Duration::from_millis(100);
-/// Pause after files could not be used.
-const RETRY: Duration = Duration::from_secs(1);
 /// Time for which a closed prefix answers nodes that have not heard of its end.
 const LINGER: Duration = Duration::from_secs(2);
 /// A clock that is off by this much is reported.
@@ -91,13 +88,11 @@ pub fn start(node: &Arc<NodeCore>, cluster_node: &Arc<ClusterNode>) -> io::Resul
 impl OpenSupervisor {
     fn run(mut self) {
         let mut duties = OpenDuties::default();
-        while !self.node.attention.has(Condition::Ended) {
+        let wait = Wait::unlimited().on(self.cluster_node.directory.changes());
+        Task::new("open-prefixes").run(&wait, &mut || {
             let failure = self.adopt_directory().err();
             *self.service.obstacle.lock() = failure.as_ref().map(ToString::to_string);
-            if let Some(error) = failure {
-                tracing::error!(%error, "this node cannot follow a change; trying again");
-                thread::sleep(RETRY);
-            }
+
             if !self.saved.is_empty() {
                 self.apply_limits();
                 self.running
@@ -105,12 +100,13 @@ impl OpenSupervisor {
                     .for_each(RunningReplica::log_troubles);
                 duties.look(&self.service, &self.node);
             }
-            thread::sleep(if self.running.is_empty() {
-                self.node.pace(IDLE_TURN)
-            } else {
-                TURN
-            });
-        }
+            match failure {
+                Some(error) => Err(format!("this node cannot follow a change: {error}")),
+                None if self.saved.is_empty() => Ok(NextTurn::After(Duration::MAX)),
+                None if self.running.is_empty() => Ok(NextTurn::Tick(IDLE_TURN)),
+                None => Ok(NextTurn::After(TURN)),
+            }
+        });
         self.running
             .keys()
             .for_each(|route| self.service.remove(*route));

@@ -3,10 +3,12 @@
 //! None of it is needed for safety. A planner that begins on another node begins without it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bailiwick_group::group::{Change, ChangeRefusal};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_runtime::Backoff;
 
 use super::plan::{PlannerStep, ProposedStep, SpreadGroupChange, Subject};
 use super::state::{ClusterState, Presence};
@@ -59,6 +61,13 @@ enum BackoffScope {
     Leader,
     /// Those that give something to this node.
     Node(NodeId),
+}
+
+fn delay_ms(first_ms: u64, failures: u32) -> u64 {
+    let [first, longest] = [first_ms, first_ms << DOUBLINGS_MAX].map(Duration::from_millis);
+    Backoff::new(first, longest)
+        .delay_after(failures)
+        .as_millis() as u64
 }
 
 impl BackoffScope {
@@ -247,8 +256,8 @@ impl PlannerMemory {
         };
         let backoff = self.backoffs.entry((subject, scope)).or_default();
         let pause_ms = match is_failure {
-            true => self.timing.failure_ms << backoff.failures.min(DOUBLINGS_MAX),
-            false => self.timing.retry_ms << (backoff.retries / RETRIES).min(DOUBLINGS_MAX),
+            true => delay_ms(self.timing.failure_ms, backoff.failures),
+            false => delay_ms(self.timing.retry_ms, backoff.retries / RETRIES),
         };
         backoff.failures += u32::from(is_failure);
         backoff.retries += u32::from(!is_failure);

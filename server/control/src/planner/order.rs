@@ -1,8 +1,7 @@
 //! Operators' orders for the planner: rules, draining and pausing. Each is an entry in the root
 //! group's log. These functions block.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bailiwick_authority::authority::Placement;
 use bailiwick_cluster::node_core::NodeCore;
@@ -14,6 +13,7 @@ use bailiwick_directory::directory::ROOT_GROUP;
 use bailiwick_frame::Protocol;
 use bailiwick_keyspace::SlotRange;
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use super::{choose_members, observe};
@@ -39,7 +39,8 @@ pub fn placement(node: &NodeCore) -> Option<Placement> {
 /// # Errors
 /// The name is taken, a region has too few nodes, or the root group cannot be asked.
 pub fn create_group(node: &NodeCore, name: &str, rule: &GroupRule) -> Outcome {
-    let (cluster_node, until) = (cluster_node(node)?, Instant::now() + GOSSIP_PATIENCE);
+    let cluster_node = cluster_node(node)?;
+    let wait = Wait::at_most(GOSSIP_PATIENCE).every(LOOK_AGAIN);
     check_regions(node, rule)?;
     // If it is missing, the root group's answer will say why.
     let placement = placement(node).unwrap_or_default();
@@ -54,7 +55,7 @@ pub fn create_group(node: &NodeCore, name: &str, rule: &GroupRule) -> Outcome {
     let nodes = loop {
         match choose_members(observe::state(cluster_node, &placement, 0), rule) {
             Ok(nodes) => break nodes,
-            Err(_) if Instant::now() < until => thread::sleep(LOOK_AGAIN),
+            Err(_) if wait.again() => {}
             Err(reason) => return Err(CommandError::composed(format!("ERR {reason}"))),
         }
     };

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bailiwick_authority::authority::Placement;
@@ -12,7 +12,7 @@ use bailiwick_cluster::residency;
 use bailiwick_directory::directory::ROOT_GROUP;
 use bailiwick_group::group::{ChangeRefusal, Group, clock};
 use bailiwick_replication::Level;
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{threads, ticks, wait};
 use parking_lot::{Condvar, Mutex};
 
 use super::loads::Loads;
@@ -146,14 +146,16 @@ impl PlannerService {
                 .is_some_and(|it| it.state == PlanState::Working);
             tick = if is_working {
                 BUSY_TICK
+            } else if node.is_bystander() {
+                ticks::IDLE_FACTOR * IDLE_TICK
             } else {
-                node.pace(IDLE_TICK)
+                ticks::until_next(IDLE_TICK)
             };
             let mut shared = self.shared.lock();
             (shared.plan, shared.answered) = (plan, asked);
             drop(shared);
             self.changed.notify_all();
-            thread::sleep(REST);
+            wait::throttle(REST);
         }
     }
 
@@ -260,7 +262,7 @@ fn now_ms() -> u64 {
 fn decided_placement(root: &Group) -> Option<Placement> {
     drop(root.state_unless_held()?);
     if root.readable(false).is_none() {
-        thread::sleep(REST);
+        wait::throttle(REST);
     }
     Some(root.state_unless_held()?.authority.placement().clone())
 }

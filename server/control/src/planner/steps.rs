@@ -1,8 +1,5 @@
 //! Carries out the planner's steps, with the orders that operators have. These functions block.
 
-use std::thread;
-use std::time::{Duration, Instant};
-
 use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::remote::RemoteRequest;
 use bailiwick_cluster::routing::internal_request;
@@ -11,6 +8,7 @@ use bailiwick_frame::{ErrorCode, Protocol};
 use bailiwick_group::group::ChangeRefusal;
 use bailiwick_keyspace::SlotRange;
 use bailiwick_replication::GroupId;
+use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use super::{PlannerStep, SpreadGroupChange, order};
@@ -20,8 +18,6 @@ use crate::open;
 
 /// Number of ranges of a step that are on their way together.
 const RANGES_AT_ONCE: usize = 4;
-/// Interval between two looks at the directory.
-const LOOK_AGAIN: Duration = Duration::from_millis(2);
 
 /// Carries out a step; the error is for people.
 pub(super) fn carry_out(node: &NodeCore, step: &PlannerStep) -> Result<(), String> {
@@ -99,10 +95,11 @@ fn move_ranges(node: &NodeCore, prefix: &[u8], all: &[SlotRange], to: GroupId) -
             // Each time, so that the plan says why ranges that are on their way do not arrive.
             ranges::check_room(node, prefix, part, to)?;
             ranges::relocate(node, prefix, part, to)?;
-            let until = deadline(node);
-            while !part.iter().all(has_arrived) && Instant::now() < until {
-                thread::sleep(LOOK_AGAIN);
-            }
+            // An early end would only repeat the order.
+            let wait = Wait::until(deadline(node))
+                .on(directory.changes())
+                .despite_shutdown();
+            while !part.iter().all(has_arrived) && wait.again() {}
         }
     }
     Ok(())

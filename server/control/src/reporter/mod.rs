@@ -17,8 +17,7 @@ use bailiwick_directory::directory::{ROOT_GROUP, View};
 use bailiwick_group::group::Group;
 use bailiwick_replication::GroupId;
 use bailiwick_replication::consensus::Configuration;
-use bailiwick_runtime::threads::spawn_early;
-use parking_lot::{Condvar, Mutex};
+use bailiwick_runtime::{Task, Wait};
 
 use crate::upgrade::UpgradeWatch;
 use review::Review;
@@ -26,58 +25,27 @@ use review::Review;
 /// Time between two turns.
 const TICK: Duration = Duration::from_millis(200);
 
-/// Signals the thread to end.
-#[derive(Default)]
-pub struct MembershipReporter {
-    closed: Mutex<bool>,
-    changed: Condvar,
-}
-
-impl MembershipReporter {
-    /// Starts the thread. To be called once on a node of a cluster.
-    pub fn start(self: &Arc<Self>, node: &Arc<NodeCore>) -> JoinHandle<()> {
-        let (reporter, node) = (self.clone(), node.clone());
-        spawn_early("reporter", move || reporter.run(&node))
-    }
-
-    /// Ends the thread.
-    pub fn close(&self) {
-        *self.closed.lock() = true;
-        self.changed.notify_one();
-    }
-
-    fn run(&self, node: &NodeCore) {
-        let mut review = Review::new();
-        let mut upgrade = UpgradeWatch::default();
-        loop {
-            {
-                let mut closed = self.closed.lock();
-                if !*closed {
-                    self.changed.wait_for(&mut closed, node.pace(TICK));
-                }
-                if *closed {
-                    return;
-                }
-            }
-            let group_replicas = node.group_replicas.all();
-            let led = group_replicas
-                .values()
-                .filter(|group| group.standing().leads());
-            for group in Vec::from_iter(led.cloned()) {
-                report_members(node, &group);
-            }
-            drop(group_replicas);
-            review.turn(node);
-            upgrade.turn(node);
+/// Starts the thread. To be called once on a node of a cluster.
+pub fn start(node: &Arc<NodeCore>) -> JoinHandle<()> {
+    let (node, mut review, mut upgrade) = (node.clone(), Review::new(), UpgradeWatch::default());
+    Task::new("reporter").spawn_early(Wait::unlimited(), move || {
+        let mut led = Vec::from_iter(node.group_replicas.all().values().cloned());
+        led.retain(|group| group.standing().leads());
+        let mut outcome = Ok(node.pace(TICK));
+        for group in led {
+            outcome = report_members(&node, &group).and(outcome);
         }
-    }
+        review.turn(&node);
+        upgrade.turn(&node);
+        outcome
+    })
 }
 
 /// Reports a group's members to the root group, if the directory does not know them yet.
-fn report_members(node: &NodeCore, group: &Group) {
+fn report_members(node: &NodeCore, group: &Group) -> Result<(), String> {
     let (Some(cluster_node), Some(group_replica)) = (node.cluster_node(), group.group_replica())
     else {
-        return;
+        return Ok(());
     };
     // Asking the replica would cost a quiet group a turn.
     let number = u64::from(group.standing().configuration().0);
@@ -87,18 +55,23 @@ fn report_members(node: &NodeCore, group: &Group) {
         .group(group.id())
         .is_some_and(|it| it.configuration >= number)
     {
-        return;
+        return Ok(());
     }
     let Some(present) = group_replica.configuration() else {
-        return;
+        return Ok(());
     };
     let Some(words) = report(&cluster_node.directory.view(), group.id(), &present) else {
-        return;
+        return Ok(());
     };
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-    if let Err(failure) = internal_request::run(node, ROOT_GROUP, &words) {
-        tracing::debug!(group = group.name(), error = %failure, "cannot report members to the root group");
-    }
+    internal_request::run(node, ROOT_GROUP, &words)
+        .map(drop)
+        .map_err(|failure| {
+            format!(
+                "the root group has not recorded the members of group {}: {failure}",
+                group.name()
+            )
+        })
 }
 
 /// The command that reports a group's members to the root group; `None` if the directory knows

@@ -42,6 +42,7 @@ use arc_swap::{ArcSwap, Guard};
 use bailiwick_authority::authority::OpenRecord;
 use bailiwick_keyspace::PrefixMap;
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_runtime::{ChangeSignal, ticks};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -112,6 +113,7 @@ impl Counters {
 /// A node's copy of the directory, for any thread.
 pub struct Directory {
     view: ArcSwap<View>,
+    changes: ChangeSignal,
     is_informed: AtomicBool,
     writer: Mutex<Writer>,
     check_signature: SignatureCheck,
@@ -164,6 +166,7 @@ impl Directory {
         };
         Self {
             view: ArcSwap::from_pointee(view),
+            changes: ChangeSignal::default(),
             is_informed: AtomicBool::new(false),
             writer: Mutex::new(writer),
             check_signature: SignedRecord::is_signed_by,
@@ -191,6 +194,11 @@ impl Directory {
     /// The current view, without a lock; drop it soon.
     pub fn view(&self) -> Guard<Arc<View>> {
         self.view.load()
+    }
+
+    /// Announces each new view.
+    pub fn changes(&self) -> &ChangeSignal {
+        &self.changes
     }
 
     /// The current view, to be kept.
@@ -360,6 +368,8 @@ impl Directory {
         }
         writer.view.next_generation();
         self.view.store(Arc::new(writer.view.clone()));
+        self.changes.notify();
+        ticks::note_activity();
         result
     }
 }

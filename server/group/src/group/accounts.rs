@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bailiwick_runtime::wait;
 use bailiwick_state_machine::state::State;
 
 use super::Group;
@@ -35,7 +36,7 @@ impl Group {
                 edit(&mut state);
                 return self.shared.memory.note(state.memory_bytes());
             }
-            std::thread::sleep(LOCK_PAUSE);
+            wait::throttle(LOCK_PAUSE);
         }
     }
 }

@@ -17,7 +17,6 @@ use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, OnceLock, Weak};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -29,6 +28,7 @@ use bailiwick_replication::link::{
     LinkSecurity, LinkStatus, Links, Peer, PeerEncryption, Protection,
 };
 use bailiwick_replication::{DataDir, GroupId, Level, Membership, NodeId, Wal};
+use bailiwick_runtime::{NextTurn, Task, Wait};
 use parking_lot::{Mutex, RwLock};
 
 use super::checkpoint::recovery::repair_identity;
@@ -40,7 +40,6 @@ use crate::service::{NODE_SERVICES, Service};
 use bailiwick_directory::cluster_file::Cluster;
 use bailiwick_directory::node_key::{KeyError, NodeKey, PublicKey};
 use bailiwick_directory::peer_keys::PeerKeys;
-use bailiwick_runtime::threads;
 pub use continuity::Continuity;
 use incarnation::LinkRefusals;
 
@@ -293,7 +292,7 @@ impl Host {
         loop {
             self.links.need(node);
             match self.linked(node) {
-                None if may_come && Instant::now() < deadline => thread::sleep(REACH_POLL),
+                None if may_come && Wait::until(deadline).again_within(REACH_POLL) => {}
                 hello => return hello,
             }
         }
@@ -709,17 +708,19 @@ fn peers(cluster: &Cluster, own: NodeId) -> Vec<Peer> {
 /// noticed.
 fn keep_place(data: &Arc<DataDir>) {
     let data = Arc::downgrade(data);
-    let keep = move || {
-        loop {
-            thread::sleep(PLACE_INTERVAL);
-            let Some(data) = data.upgrade() else { return };
-            if let Err(error) = data.settle() {
-                tracing::warn!(%error, "copies of the data directory may go unnoticed");
-            }
+    let mut is_due = false;
+    Task::new("data-dir").spawn_early(Wait::unlimited(), move || {
+        // The start has just written the file.
+        if let Some(data) = data
+            .upgrade()
+            .filter(|_| std::mem::replace(&mut is_due, true))
+        {
+            data.settle().map_err(|error| {
+                format!("copies of the data directory may go unnoticed: {error}")
+            })?;
         }
-    };
-    // The thread ends by itself, soon after the node.
-    drop(threads::spawn_early("data-dir", keep));
+        Ok(NextTurn::After(PLACE_INTERVAL))
+    });
 }
 
 /// Makes this node ask the other members of its groups for what its copied data directory may lack,

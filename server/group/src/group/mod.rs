@@ -52,6 +52,7 @@ use std::thread;
 
 use arc_swap::Guard;
 use bailiwick_replication::{ConfigurationId, DataDir, GroupId, Level, NodeId, SyncTimes, Wal};
+use bailiwick_runtime::threads;
 use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
 
@@ -93,7 +94,6 @@ pub use write::build::Genesis;
 pub use write::feed_trimming::TrimmedSize;
 
 use crate::proposal::Proposal;
-use bailiwick_runtime::threads::SCRIPT_STACK_BYTES;
 use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::State;
 use order::local::alone::{Alone, ONLY_NODE};
@@ -446,9 +446,9 @@ impl Group {
         match self.engine() {
             Engine::Alone(_) => {
                 let group = self.clone();
-                threads.push(spawn("commit", Box::new(move || group.run_commits())));
+                threads.push(threads::spawn_early("commit", move || group.run_commits()));
                 let group = self.clone();
-                threads.push(spawn("stalls", Box::new(move || group.run_stalls())));
+                threads.push(threads::spawn_early("stalls", move || group.run_stalls()));
                 on_ready();
             }
             Engine::Member(group_replica) => {
@@ -457,12 +457,12 @@ impl Group {
         }
         if is_first || !self.has_files() {
             let group = self.clone();
-            threads.push(spawn("sync", Box::new(move || group.run_syncs())));
+            threads.push(threads::spawn_early("sync", move || group.run_syncs()));
         }
         if is_first {
             let group = self.clone();
             let run = move || group.disk_space().run(&group);
-            threads.push(spawn("disk-space", Box::new(run)));
+            threads.push(threads::spawn_early("disk-space", run));
         }
         threads
     }
@@ -537,14 +537,6 @@ impl Group {
             }
         }
     }
-}
-
-fn spawn(name: &str, run: Box<dyn FnOnce() + Send>) -> thread::JoinHandle<()> {
-    thread::Builder::new()
-        .name(name.to_owned())
-        .stack_size(SCRIPT_STACK_BYTES)
-        .spawn(run)
-        .expect("the system has room for a few threads at the start")
 }
 
 /// Ends the process because the log can no longer be trusted. Nothing that was not acknowledged

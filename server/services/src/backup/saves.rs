@@ -8,7 +8,7 @@ use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::routing::listing::{ListingVerdict, judge};
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::Rests;
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{Task, threads};
 use bailiwick_settings::clock;
 use bailiwick_settings::config::{Settings, Storage};
 use bailiwick_state_machine::commands::CommandError;
@@ -125,7 +125,7 @@ impl Saves {
         let _turn = self.turn.lock();
         let changes = changes(core);
         if settings.rdb {
-            write_file(core, settings, asks).inspect_err(|error| {
+            Task::shared("save").record(write_file(core, settings, asks)).inspect_err(|error| {
                 match settings.storage {
                     Storage::Disk | Storage::Tiered => tracing::error!(%error, "the RDB file was not written; the data is safe without it"),
                     Storage::Memory => tracing::error!(%error, "the RDB file was not written; a restart loses what the last one lacks"),

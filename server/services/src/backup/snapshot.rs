@@ -5,7 +5,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bailiwick_authority::authority::Place;
 use bailiwick_cluster::NodeCore;
@@ -16,6 +16,7 @@ use bailiwick_keyspace::rdb::portable::Recipient;
 use bailiwick_keyspace::rdb::{self, Crc, ListpackForm};
 use bailiwick_keyspace::{Frozen, SharedSegment, SlotRange};
 use bailiwick_replication::Level;
+use bailiwick_runtime::Wait;
 use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{CommandError, dump_libraries};
 use bailiwick_state_machine::state::State;
@@ -66,8 +67,8 @@ pub fn at_one_instant<R>(
     groups: &[Arc<Group>],
     look: impl FnOnce(&[&State]) -> R,
 ) -> Result<R, CommandError> {
-    let started = Instant::now();
-    while started.elapsed() < PATIENCE {
+    let wait = Wait::at_most(PATIENCE).every(RETRY).despite_shutdown();
+    loop {
         // Waiting for a script in one group would hold up the writers of the others.
         let guards = groups.iter().map(|group| match groups.len() {
             1 => Some(group.state()),
@@ -82,7 +83,9 @@ pub fn at_one_instant<R>(
                 return Ok(look(&states));
             }
         }
-        std::thread::sleep(RETRY);
+        if !wait.again() {
+            break;
+        }
     }
     Err(CommandError::text(
         "TRYAGAIN No snapshot can be taken while a script runs or a prefix is changing hands",

@@ -22,6 +22,7 @@ use bailiwick_cluster::NodeCore;
 use bailiwick_group::attention::Condition;
 use bailiwick_group::service::Service;
 use bailiwick_replication::Level;
+use bailiwick_runtime::{Task, ticks};
 use bailiwick_state_machine::state::State;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
@@ -43,6 +44,8 @@ pub struct TableKind {
     pub command: &'static [u8],
     /// Finds it in the root group's state.
     pub of_root: fn(&State) -> &ClusterTable,
+    /// The name of the task that writes the file.
+    pub task: &'static str,
 }
 
 impl TableKind {
@@ -76,6 +79,7 @@ pub trait TableKeeper: Send + Sync + 'static {
         let version = table.version;
         if version > state.exchange.table().version {
             self.adopt(state, table);
+            ticks::note_activity();
             if state.exchange.table().version == version {
                 self.save(state);
             }
@@ -98,7 +102,7 @@ pub trait TableKeeper: Send + Sync + 'static {
                 copy.kind.noun
             );
         }
-        state.cache_is_behind = written.is_err();
+        state.cache_is_behind = Task::shared(copy.kind.task).record(written).is_err();
     }
 }
 

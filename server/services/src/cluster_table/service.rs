@@ -7,12 +7,12 @@ use bailiwick_authority::cluster_table::ClusterTable;
 use bailiwick_cluster::NodeCore;
 use bailiwick_control::open;
 use bailiwick_directory::node_key::PublicKey;
-use bailiwick_group::attention::Condition;
 use bailiwick_group::group::{Host, NodeServices, ROOT_GROUP};
 use bailiwick_group::service::Service;
 use bailiwick_keyspace::codec::Reader;
 use bailiwick_replication::link::{Frame, Hello};
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_runtime::{ChangeSignal, NextTurn, Task, Wait};
 
 use super::{CopyState, TableCopy, TableKeeper};
 
@@ -32,12 +32,14 @@ const INSTALL_TIMEOUT: Duration = Duration::from_secs(1);
 struct TableService {
     service: Service,
     queue: mpsc::Sender<(Service, TableEvent)>,
+    queued: ChangeSignal,
 }
 
 impl TableService {
     fn push(&self, event: TableEvent) {
         // Sending only fails when the node has ended.
         let _ = self.queue.send((self.service, event));
+        self.queued.notify();
     }
 }
 
@@ -84,6 +86,7 @@ type TableTurn = Box<dyn FnMut(Vec<TableEvent>, Instant) -> bool + Send>;
 pub struct TableThread {
     core: Arc<NodeCore>,
     queue: mpsc::Sender<(Service, TableEvent)>,
+    queued: ChangeSignal,
     events: mpsc::Receiver<(Service, TableEvent)>,
     tables: Vec<(Service, TableTurn)>,
     /// True if the node has a copy of a table that was added, which shows that it has served.
@@ -97,6 +100,7 @@ impl TableThread {
         Self {
             core,
             queue,
+            queued: ChangeSignal::default(),
             events,
             tables: Vec::new(),
             has_copy: false,
@@ -126,22 +130,22 @@ impl TableThread {
         drop(state);
         let turn = move |events, started| take_turn(&keeper, events, started, &mut relay);
         self.tables.push((service, Box::new(turn)));
-        let queue = self.queue.clone();
-        (service, Arc::new(TableService { service, queue }))
+        let (queue, queued) = (self.queue.clone(), self.queued.clone());
+        (
+            service,
+            Arc::new(TableService {
+                service,
+                queue,
+                queued,
+            }),
+        )
     }
 
     /// Runs until the node has ended, and calls `on_ready` once it may serve data.
     pub fn run(mut self, on_ready: impl FnOnce()) {
         let (started, mut on_ready) = (Instant::now(), Some(on_ready));
-        while !self.core.attention.has(Condition::Ended) {
-            // A large cluster takes long to start, and a demo has hundreds of these threads.
-            let is_mesh = self.core.host().is_none_or(|host| host.links().is_mesh());
-            let first = self.events.recv_timeout(if on_ready.is_some() && is_mesh {
-                STARTING_TICK
-            } else {
-                self.core.pace(TICK)
-            });
-            let mut events: Vec<_> = first.into_iter().chain(self.events.try_iter()).collect();
+        Task::new("cluster-tables").run(&Wait::unlimited().on(&self.queued), &mut || {
+            let mut events = Vec::from_iter(self.events.try_iter());
             let mut is_ready = true;
             for (service, turn) in &mut self.tables {
                 let own = events.extract_if(.., |(of, _)| of == service);
@@ -150,7 +154,13 @@ impl TableThread {
             if let Some(on_ready) = on_ready.take_if(|_| is_ready) {
                 on_ready();
             }
-        }
+            // A large cluster takes long to start, and a demo has hundreds of these threads.
+            let is_mesh = self.core.host().is_none_or(|host| host.links().is_mesh());
+            Ok(match on_ready.is_some() && is_mesh {
+                true => NextTurn::After(STARTING_TICK),
+                false => self.core.pace(TICK),
+            })
+        });
     }
 }
 

@@ -11,7 +11,7 @@ use bailiwick_cluster::NodeCore;
 use bailiwick_directory::cluster_file::Address;
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::ROOT_GROUP;
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{Task, Wait, threads};
 use bailiwick_settings::config::{Storage, replace_file};
 use parking_lot::{Mutex, RwLock};
 
@@ -211,6 +211,7 @@ impl Drop for LoadingGuard<'_> {
 }
 
 fn supervise(host: &Arc<dyn FollowHost>, task: &Arc<FollowTask>, mut wanted: Option<Address>) {
+    let attempts = Task::new("follower");
     loop {
         let ordering = host.following().ordering.lock();
         if task.is_stopping() {
@@ -218,7 +219,7 @@ fn supervise(host: &Arc<dyn FollowHost>, task: &Arc<FollowTask>, mut wanted: Opt
         }
         let resumed = resume(task, &|| task.client(host), &mut wanted);
         drop(ordering);
-        let outcome = match resumed {
+        let outcome = match attempts.record(resumed) {
             Ok(Some(feeder)) => task.run_sessions(&**host, feeder),
             Ok(None) => return,
             Err(error) => Err(error),
@@ -276,14 +277,13 @@ fn logged_progress(client: &GroupClient) -> Result<FollowProgress, FollowError> 
 
 /// Returns the progress once no data is on its way, or after [`FETCH_PATIENCE`].
 fn settled_progress(client: &GroupClient) -> Result<FollowProgress, FollowError> {
-    let deadline = Instant::now() + FETCH_PATIENCE;
+    let wait = Wait::at_most(FETCH_PATIENCE).every(FETCH_POLL);
     let is_pending = |master: &Master| master.is_partial || !master.stale.is_empty();
     loop {
         let logged = logged_progress(client)?;
-        if !logged.masters.iter().any(is_pending) || Instant::now() >= deadline {
+        if !logged.masters.iter().any(is_pending) || !wait.again() {
             return Ok(logged);
         }
-        std::thread::sleep(FETCH_POLL);
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::routing::internal_request::{self, Failure, Reply, SentRequest};
@@ -11,6 +10,7 @@ use bailiwick_group::attention::Condition;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_keyspace::codec::Reader;
 use bailiwick_replication::{GroupId, Level};
+use bailiwick_runtime::wait;
 use bailiwick_state_machine::upstream::Upstream;
 
 use super::progress::take_group;
@@ -123,10 +123,10 @@ impl GroupClient {
 
     /// Waits before another attempt, or fails with `reason` if there shall be none.
     pub(super) fn pause(&self, reason: &str) -> Result<()> {
-        if !(self.retries)(reason) {
+        if !(self.retries)(reason) || !wait::pause(RETRY_PAUSE) {
             return fail(reason);
         }
-        thread::sleep(RETRY_PAUSE);
+
         Ok(())
     }
 

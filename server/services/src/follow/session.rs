@@ -8,12 +8,12 @@
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_directory::cluster_file::Address;
 use bailiwick_frame::reply::Resp2Frame;
 use bailiwick_replication::Level;
+use bailiwick_runtime::{Backoff, wait};
 use bailiwick_state_machine::upstream::put_command;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
@@ -79,6 +79,7 @@ impl MasterSession<'_> {
     /// Follows the master until the task is stopped or the feeder is broken.
     pub(super) fn run(&self) {
         let mut pause = RECONNECT_PAUSE;
+        let mut resyncs = Backoff::new(2 * RECONNECT_PAUSE, RESYNC_PAUSE_MAX);
         let addresses = self.master().addresses;
         let mut at = 0;
         loop {
@@ -92,8 +93,11 @@ impl MasterSession<'_> {
             }
             match reached {
                 LinkPhase::Connecting => at = (at + 1) % addresses.len(),
-                LinkPhase::Sync => pause = RESYNC_PAUSE_MAX.min(pause * 2),
-                LinkPhase::Connected => pause = RECONNECT_PAUSE,
+                LinkPhase::Sync => pause = resyncs.next_delay(),
+                LinkPhase::Connected => {
+                    resyncs.reset();
+                    pause = RECONNECT_PAUSE;
+                }
             }
             if self.idle_step().is_err() || !self.task.sleep(pause) {
                 return;
@@ -317,7 +321,7 @@ impl MasterSession<'_> {
                 return Ok(SessionEnd::Stopped);
             }
             if (1..BATCH_BYTES / 8).contains(&received) && !wants_ack {
-                thread::sleep(LINGER.saturating_sub(link.heard_at.elapsed()));
+                wait::throttle(LINGER.saturating_sub(link.heard_at.elapsed()));
             }
         }
     }

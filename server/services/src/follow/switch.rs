@@ -12,6 +12,7 @@
 use std::thread;
 
 use bailiwick_frame::KnownError;
+use bailiwick_runtime::threads;
 use bailiwick_settings::config::Settings;
 
 use super::discover::has_other_slots;
@@ -111,7 +112,7 @@ pub(super) fn check_complete(masters: &[Master], settings: &Settings) -> Result<
         let mut questions = Vec::new();
         for master in masters.iter().filter(|it| !it.slots.is_empty()) {
             let ask = move || has_other_slots(master, settings);
-            questions.push(thread::Builder::new().spawn_scoped(scope, ask)?);
+            questions.push(threads::spawn_scoped(scope, "slots", ask)?);
         }
         let mut answers = questions.into_iter().map(|it| it.join());
         Ok(answers.any(|it| it.expect("a panic ends the process")))

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::DataDir;
-use bailiwick_runtime::threads::SCRIPT_STACK_BYTES;
+use bailiwick_runtime::threads;
 use bailiwick_settings::config::{Settings, replace_file};
 
 use super::decoder::Shard;
@@ -89,8 +89,7 @@ impl Takeover {
     pub fn run(&self, host: &Arc<dyn FollowHost>) -> Result<(), FollowError> {
         // An old file may have scripts, which need a large stack.
         let skipped = thread::scope(|scope| {
-            let builder = thread::Builder::new().stack_size(SCRIPT_STACK_BYTES);
-            let loading = builder.spawn_scoped(scope, || self.load(host))?;
+            let loading = threads::spawn_scoped(scope, "takeover", || self.load(host))?;
             loading.join().expect("a panic ends the process")
         })?;
         let group = host.core().group().expect("the group has taken batches");

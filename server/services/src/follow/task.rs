@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use bailiwick_runtime::threads::SCRIPT_STACK_BYTES;
+use bailiwick_runtime::{Wait, threads};
 use parking_lot::Mutex;
 
 use super::feeder::Feeder;
@@ -44,13 +44,11 @@ impl FollowTask {
                     feeder,
                     index,
                 };
-                let builder = |role| {
-                    let builder = thread::Builder::new().name(format!("{role}-{index}"));
-                    builder.stack_size(SCRIPT_STACK_BYTES)
-                };
-                builder("master").spawn_scoped(scope, move || session.run())?;
+                threads::spawn_scoped(scope, format!("master-{index}"), move || session.run())?;
                 if is_sharded {
-                    builder("slots").spawn_scoped(scope, move || session.watch_slots())?;
+                    threads::spawn_scoped(scope, format!("slots-{index}"), move || {
+                        session.watch_slots()
+                    })?;
                 }
             }
             Ok(())
@@ -82,16 +80,14 @@ impl FollowTask {
     /// Lets the sessions apply what has arrived, and ends them. False if that takes too long.
     pub(super) fn stop(&self) -> bool {
         self.is_stopping.store(true, Ordering::Release);
-        let deadline = Instant::now() + DRAIN_TIMEOUT;
+        let wait = Wait::at_most(DRAIN_TIMEOUT).every(DRAIN_POLL);
         let is_done = || {
             self.masters
                 .lock()
                 .iter()
                 .all(|it| it.phase != LinkPhase::Connected)
         };
-        while !is_done() && !self.is_cancelled() && Instant::now() < deadline {
-            thread::sleep(DRAIN_POLL);
-        }
+        while !is_done() && !self.is_cancelled() && wait.again() {}
         let is_drained = is_done();
         self.cancel();
         is_drained
@@ -112,10 +108,8 @@ impl FollowTask {
 
     /// Waits; false if the task is stopped meanwhile.
     pub(super) fn sleep(&self, pause: Duration) -> bool {
-        let end = Instant::now() + pause;
-        while !self.is_stopping() && Instant::now() < end {
-            thread::sleep(SLEEP_POLL);
-        }
+        let wait = Wait::at_most(pause).every(SLEEP_POLL).despite_shutdown();
+        while !self.is_stopping() && wait.again() {}
         !self.is_stopping()
     }
 }

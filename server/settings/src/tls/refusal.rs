@@ -4,6 +4,7 @@ use std::io;
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
 use std::time::Duration;
 
+use bailiwick_frame::KnownError;
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 
 use super::authorities::OldVersion;
@@ -109,7 +110,7 @@ pub(super) fn fault(error: &CertificateError) -> String {
              tls-ca-cert-dir"
                 .to_owned()
         }
-        E::Other(error) if error.to_string().contains("CaUsedAsEndEntity") => {
+        E::Other(error) if KnownError::AuthorityAsCertificate.matches(&error.to_string()) => {
             "is that of an authority; make one with -addext basicConstraints=critical,CA:FALSE, or \
              if it is self-signed, append it to the file of trusted authorities"
                 .to_owned()

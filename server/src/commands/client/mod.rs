@@ -6,12 +6,13 @@ pub(super) mod tracking;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bailiwick_frame::Args;
 use bailiwick_group::attention::Condition;
 use bailiwick_group::trace::Traceparent;
 use bailiwick_keyspace::parse_canonical_int;
+use bailiwick_runtime::Wait;
 use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{CommandError, is_option};
 
@@ -269,10 +270,8 @@ pub(super) fn unblock(context: &mut NodeContext<'_>) -> NodeOutcome {
         return Ok(Flow::Continue);
     };
     context.blocking(move |out| {
-        let started = Instant::now();
-        while client.is_being_unblocked() && started.elapsed() < UNBLOCKED_WITHIN {
-            std::thread::sleep(LOOK_AGAIN);
-        }
+        let wait = Wait::at_most(UNBLOCKED_WITHIN).every(LOOK_AGAIN);
+        while client.is_being_unblocked() && wait.again() {}
         out.integer(1);
         Ok(())
     })

@@ -1,12 +1,12 @@
 //! `CLUSTER PLAN` and `CLUSTER DRAIN`: what the planner does, and orders for it.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bailiwick_cluster::remote::RemoteRequest;
 use bailiwick_control::planner::{Plan, order};
 use bailiwick_frame::Encoder;
 use bailiwick_group::group::ROOT_GROUP;
+use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::CommandError;
 
 use super::joining::named_node;
@@ -39,13 +39,15 @@ fn show(context: &mut NodeContext<'_>) -> NodeOutcome {
     }
     let node = context.node.clone();
     context.blocking(move |out| {
-        let (until, core) = (Instant::now() + PATIENCE, &node.core);
-        while Instant::now() < until {
+        let (wait, core) = (Wait::at_most(PATIENCE).every(LOOK_AGAIN), &node.core);
+        loop {
             if let Some(reply) = core.ask_member(ROOT_GROUP, RemoteRequest::Plan, out.protocol()) {
                 out.raw(&reply);
                 return Ok(());
             }
-            thread::sleep(LOOK_AGAIN);
+            if !wait.again() {
+                break;
+            }
         }
         Err(CommandError::composed(format!(
             "CLUSTERDOWN The planner runs on the leader of group '{}', which cannot be reached or \

@@ -9,7 +9,6 @@ mod protocol;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::Duration;
 
 use bailiwick_frame::Encoder;
@@ -18,6 +17,7 @@ use bailiwick_keyspace::{
     AccessClock, Entry, Frozen, Object, ObjectRef, SEGMENT_MAX_ENTRIES, Table, ValueRef,
     parse_canonical_int,
 };
+use bailiwick_runtime::wait;
 use bailiwick_settings::clock;
 use bailiwick_settings::config::DebugAccess;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
@@ -161,7 +161,7 @@ fn sleep(context: &mut NodeContext<'_>) -> NodeOutcome {
         .unwrap_or(0.0);
     let time = Duration::try_from_secs_f64(seconds).unwrap_or_default();
     context.blocking(move |out| {
-        thread::sleep(time);
+        wait::pause(time);
         out.ok();
         Ok(())
     })

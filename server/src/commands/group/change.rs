@@ -1,13 +1,13 @@
 //! `GROUP ADD`, `REMOVE`, `REPLACE` and `TRANSFER`. The group's leader carries them out.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bailiwick_cluster::remote::RemoteRequest;
 use bailiwick_cluster::routing::internal_request;
 use bailiwick_frame::Protocol;
 use bailiwick_group::group::{Change, ChangeGuard, Group, GroupReplica};
 use bailiwick_replication::NodeId;
+use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::{CommandError, NodeCommand, Outcome};
 
 use super::{NO_CLUSTER, NamedGroup, node_id, recover};
@@ -132,10 +132,10 @@ fn check_node(group_replica: &GroupReplica, change: Change) -> Outcome {
 
 /// Repeats an attempt until it succeeds, for [`JOIN_PATIENCE`] at most.
 fn retry_briefly<T>(attempt: impl Fn() -> Option<T>) -> Option<T> {
-    let deadline = Instant::now() + JOIN_PATIENCE;
+    let wait = Wait::at_most(JOIN_PATIENCE).every(RETRY_INTERVAL);
     loop {
         match attempt() {
-            None if Instant::now() < deadline => thread::sleep(RETRY_INTERVAL),
+            None if wait.again() => {}
             outcome => return outcome,
         }
     }

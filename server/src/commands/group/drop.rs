@@ -3,13 +3,13 @@
 //! [`drop_group`](bailiwick_control::handoff::drop_group) has the steps; this module sends them,
 //! and puts their outcome into words.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bailiwick_authority::authority::{GroupUse, ROOT_NAME, UseKind};
 use bailiwick_cluster::NodeCore;
 use bailiwick_control::handoff::{self, DropError, Evacuation, order};
 use bailiwick_keyspace::SlotRange;
+use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::{CommandError, Outcome, is_option};
 
 use crate::commands::{NodeContext, NodeOutcome, SHOWN_MAX_BYTES};
@@ -48,10 +48,8 @@ pub(crate) fn drop_named(core: &NodeCore, name: &[u8], evacuates: bool) -> Outco
     let id = dropped.map_err(|error| explain(core, &shown(name), &error))?;
     // So the next command on this node does not see the group any more.
     let is_gone = || directory.view().is_dropped(id) && core.group_replicas.get(id).is_none();
-    let until = Instant::now() + TIMEOUT;
-    while !is_gone() && Instant::now() < until {
-        thread::sleep(LOOK_AGAIN);
-    }
+    let wait = Wait::at_most(TIMEOUT).every(LOOK_AGAIN);
+    while !is_gone() && wait.again() {}
     Ok(())
 }
 

@@ -3,13 +3,13 @@
 //! Without FORCE it changes nothing and only reports who is missing, how far this node's copy goes,
 //! and the command to run.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bailiwick_cluster::remote::{RemoteRequest, Unanswered};
 use bailiwick_frame::Encoder;
 use bailiwick_group::group::{Group, GroupReplica, Survey};
 use bailiwick_replication::NodeId;
+use bailiwick_runtime::Wait;
 use bailiwick_settings::clock::now_ms;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
@@ -128,7 +128,8 @@ fn missing_majority(
     group_replica: &GroupReplica,
     has_majority: fn(&Survey) -> bool,
 ) -> Result<Option<Survey>, CommandError> {
-    let until = Instant::now() + TIMEOUT;
+    // A shorter wait would be no evidence that the others are gone.
+    let wait = Wait::at_most(TIMEOUT).every(LOOK_AGAIN).despite_shutdown();
     loop {
         let survey = group_replica.survey().ok_or(CommandError::text(
             "ERR the node is shutting down, or its disk does not respond",
@@ -137,10 +138,9 @@ fn missing_majority(
         if has_majority(&survey) || !survey.present.contains(&survey.node) {
             return Ok(None);
         }
-        if Instant::now() >= until {
+        if !wait.again() {
             return Ok(Some(survey));
         }
-        thread::sleep(LOOK_AGAIN);
     }
 }
 

@@ -1,7 +1,7 @@
 //! The parts of PREFIX that concern the children of a prefix with `EACH`. The directory has no records
 //! of them, so the owner of the parent is asked.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bailiwick_authority::authority::{ChildRecord, NotServed, child_of};
 use bailiwick_cluster::residency;
@@ -10,6 +10,7 @@ use bailiwick_control::handoff::order::{self, Decision};
 use bailiwick_control::handoff::{Advice, advise as ask_for_advice, room};
 use bailiwick_frame::{Encoder, ErrorCode};
 use bailiwick_replication::GroupId;
+use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::{CommandError, Outcome, is_option};
 
 use super::creation::Creation;
@@ -194,12 +195,11 @@ pub(super) fn check_drop(node: &Node, prefix: &[u8]) -> Outcome {
 
 /// Polls a condition for up to `request-timeout`, and returns whether it became true.
 pub(super) fn wait(node: &Node, is_over: impl Fn() -> bool) -> bool {
-    let until = Instant::now() + Duration::from_millis(node.settings.load().request_timeout_ms);
+    let wait = Wait::at_most(node.core.group_replicas.request_timeout()).every(LOOK_AGAIN);
     while !is_over() {
-        if Instant::now() >= until {
+        if !wait.again() {
             return false;
         }
-        std::thread::sleep(LOOK_AGAIN);
     }
     true
 }
@@ -229,18 +229,17 @@ fn page(node: &Node, head: &[u8], first: &[u8], count: usize) -> Result<Vec<Row>
 /// Asks the group that the directory names for the first argument, until it is the right one.
 pub(super) fn ask_owner(node: &Node, words: &[&[u8]]) -> Result<Reply, CommandError> {
     let directory = &order::cluster_node(&node.core)?.directory;
-    let until = Instant::now() + Duration::from_millis(node.settings.load().request_timeout_ms);
+    let wait = Wait::at_most(node.core.group_replicas.request_timeout()).every(LOOK_AGAIN);
     let mut hint = None;
     loop {
         let group = hint
             .take()
             .unwrap_or_else(|| directory.view().home(words[1]).1.group);
         match internal_request::run(&node.core, group, words) {
-            Err(Failure::NotServed(reason)) if Instant::now() < until => {
+            Err(Failure::NotServed(reason)) if wait.again() => {
                 if let NotServed::Gone { group, .. } = reason {
                     hint = group;
                 }
-                std::thread::sleep(LOOK_AGAIN);
             }
             answer => return answer.map_err(|failure| order::explain(&node.core, &failure)),
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bailiwick_authority::policy::{
     Feed, FeedShape, LimitChange, Policies, Policy, PolicyChange, PolicyError, is_rule_name,
@@ -13,6 +13,7 @@ use bailiwick_control::handoff::order;
 use bailiwick_control::planner;
 use bailiwick_frame::Encoder;
 use bailiwick_replication::{GroupId, Level};
+use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use super::creation::Creation;
@@ -24,9 +25,6 @@ use super::{children, feeds, is_prefix, tell, without_literal};
 use crate::commands::{Flow, NodeContext, NodeOutcome};
 use crate::node::{Node, RULES_NEED_UPGRADE};
 use crate::residency::rule;
-
-/// Interval for looking whether a new prefix has arrived.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
 /// `PREFIX SET prefix rules [LITERAL]`.
 pub(super) fn set(context: &mut NodeContext<'_>) -> NodeOutcome {
@@ -177,11 +175,10 @@ impl FirstRules {
             return Ok(());
         };
         let directory = &order::cluster_node(&node.core)?.directory;
-        let until = Instant::now() + Duration::from_millis(node.settings.load().request_timeout_ms);
+        let timeout = Duration::from_millis(node.settings.load().request_timeout_ms);
+        let wait = Wait::at_most(timeout).on(directory.changes());
         let owner = || directory.view().owner_of_prefix(prefix).map(|it| it.group);
-        while home.is_some() && owner() != home && Instant::now() < until {
-            std::thread::sleep(LOOK_AGAIN);
-        }
+        while home.is_some() && owner() != home && wait.again() {}
         enact(creation, change)
     }
 }

@@ -6,8 +6,7 @@
 //! on.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bailiwick_authority::policy::Within;
 use bailiwick_cluster::NodeCore;
@@ -19,6 +18,7 @@ use bailiwick_directory::directory::{Directory, OwnerClaim, View};
 use bailiwick_frame::ErrorCode;
 use bailiwick_keyspace::slot_range::{SlotRange, prefix_of, quoted, runs, slots_of};
 use bailiwick_replication::GroupId;
+use bailiwick_runtime::Wait;
 use bailiwick_settings::clock::now_ms;
 use bailiwick_state_machine::commands::CommandError;
 
@@ -28,8 +28,6 @@ use crate::node::Node;
 
 /// Maximum time until this node's directory has the changes.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Interval between two looks at it.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
 const STAYS_WITH_ROOT: CommandError = CommandError::text(
     "ERR the empty prefix stays with the root group; if most of its members are lost, see GROUP \
@@ -327,12 +325,10 @@ pub(super) fn names(core: &NodeCore, groups: &BTreeSet<GroupId>) -> String {
 /// Waits until this node knows the new owners of the prefixes, so that the next command finds its
 /// way.
 fn wait_for_owners(directory: &Directory, takeovers: &[Takeover]) {
-    let until = Instant::now() + TIMEOUT;
+    let wait = Wait::at_most(TIMEOUT).on(directory.changes());
     let is_known = |takeover: &Takeover| {
         let owner = directory.view().owner_of_prefix(&takeover.prefix);
         owner.is_some_and(|owner| owner.group == takeover.heir) || takeover.is_of_child()
     };
-    while !takeovers.iter().all(is_known) && Instant::now() < until {
-        thread::sleep(LOOK_AGAIN);
-    }
+    while !takeovers.iter().all(is_known) && wait.again() {}
 }

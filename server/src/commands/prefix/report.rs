@@ -2,14 +2,14 @@
 //!
 //! If a group cannot be asked, its part is left out; only an unknown prefix is an error.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bailiwick_authority::authority::{Phase, Status};
 use bailiwick_cluster::routing::internal_request::Reply;
 use bailiwick_control::handoff::order;
 use bailiwick_frame::Encoder;
 use bailiwick_replication::GroupId;
+use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::CommandError;
 
 use super::policy::PolicyReport;
@@ -226,7 +226,7 @@ pub(super) fn number(number: Option<u64>, out: &mut Encoder<'_>) {
 
 /// Returns what the owner of the parent prefix has decided about this one.
 pub(super) fn delegation(node: &Node, prefix: &[u8]) -> Result<Status, CommandError> {
-    let until = Instant::now() + TIMEOUT;
+    let wait = Wait::at_most(TIMEOUT).every(ASK_AGAIN);
     loop {
         let cluster_node = order::cluster_node(&node.core)?;
         let owner = order::parent_owner(&cluster_node.directory.view(), prefix);
@@ -237,10 +237,9 @@ pub(super) fn delegation(node: &Node, prefix: &[u8]) -> Result<Status, CommandEr
         let is_known = under(node, prefix, b"", 1)
             .first()
             .is_some_and(|row| row.prefix == prefix);
-        if !is_known || Instant::now() >= until {
+        if !is_known || !wait.again() {
             return Err(no_prefix(prefix));
         }
-        thread::sleep(ASK_AGAIN);
     }
 }
 

@@ -23,6 +23,7 @@ use bailiwick_frame::{Args, Encoder, ErrorCode, Protocol, ReplyRef, RequestBuf, 
 use bailiwick_group::proposal::Target;
 use bailiwick_keyspace::slot_range::quoted;
 use bailiwick_replication::GroupId;
+use bailiwick_runtime::Backoff;
 use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{
     CommandError, CommandRef, Outcome, Page, check_flush_options, lookup_logged, scan_request,
@@ -205,7 +206,11 @@ impl FanOutRequest {
         head: &[u8],
         words: impl Fn(&BTreeSet<Target>, Target) -> RequestBuf,
     ) -> Result<BTreeMap<Target, ListingAnswer>, CommandError> {
-        let (mut pause, mut earlier, mut named) = (FIRST_PAUSE, None, BTreeSet::new());
+        let (mut backoff, mut earlier, mut named) = (
+            Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
+            None,
+            BTreeSet::new(),
+        );
         loop {
             let mut parts = self.parts_with(head);
             parts.append(&mut named);
@@ -232,8 +237,7 @@ impl FanOutRequest {
                 let prefix = prefix.unwrap_or_else(|| self.prefix_of(group, head));
                 return Err(self.moving(&prefix));
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 
@@ -312,7 +316,7 @@ impl FanOutRequest {
             lookup_logged(words.get(0))?,
             reroute::deadline(&self.worker),
         );
-        let (mut pause, mut awaited_ms) = (FIRST_PAUSE, None);
+        let (mut backoff, mut awaited_ms) = (Backoff::new(FIRST_PAUSE, LONGEST_PAUSE), None);
         loop {
             let (ticket, proposal) = self.proposal(group, command, words, Protocol::Resp2);
             let mut outcome = ticket.submit(proposal).await.outcome;
@@ -333,8 +337,7 @@ impl FanOutRequest {
             if Instant::now() >= deadline {
                 return Err(self.locked(&key));
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 

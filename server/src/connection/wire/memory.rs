@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bailiwick_group::client_memory::Reservation;
+use bailiwick_runtime::Backoff;
 
 use crate::connection::routing::reroute;
 use crate::connection::{Connection, End, FLUSH_BYTES, READ_MAX_BYTES};
@@ -86,14 +87,16 @@ impl Connection {
     }
 
     async fn reserve(&self, reservation: &Reservation, bytes: usize) -> Result<(), End> {
-        let (deadline, mut pause) = (reroute::deadline(&self.guard.worker), FIRST_PAUSE);
+        let (deadline, mut backoff) = (
+            reroute::deadline(&self.guard.worker),
+            Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
+        );
         while !reservation.try_resize(bytes) {
             if Instant::now() >= deadline {
                 self.guard.client.memory.give_up(0);
             }
             self.check_evicted()?;
-            tokio::time::sleep(pause).await;
-            pause = LONGEST_PAUSE.min(2 * pause);
+            tokio::time::sleep(backoff.next_delay()).await;
         }
         Ok(())
     }

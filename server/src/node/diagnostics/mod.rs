@@ -16,7 +16,7 @@ use bailiwick_group::group::batch_clients::BatchName;
 use bailiwick_group::service::Service;
 use bailiwick_replication::link::{Frame, Hello};
 use bailiwick_replication::{GroupId, Level, NodeId};
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{threads, wait};
 use bailiwick_state_machine::state::{PROXIED, TimedCommand};
 
 use super::Node;
@@ -67,8 +67,7 @@ impl Node {
         let node = Arc::downgrade(self);
         self.order_reads();
         let attend = move || {
-            loop {
-                std::thread::sleep(REPORT_EVERY);
+            while wait::pause(REPORT_EVERY) {
                 let is_meant = |node: &Arc<Self>| node.hotkeys.status().map(|it| it.id) == id;
                 if !node
                     .upgrade()

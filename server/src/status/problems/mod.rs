@@ -6,6 +6,7 @@ mod limits;
 mod maintenance;
 mod readers;
 mod redundancy;
+mod tasks;
 mod tier;
 
 use std::collections::BTreeMap;
@@ -79,6 +80,7 @@ pub(crate) fn judge(status: &mut ClusterStatus, gaps: Vec<Problem>) {
             found.extend(of_migration(node.id, report));
             found.extend(of_open_obstacle(node.id, report));
             found.extend(of_disk(node.id, report));
+            found.extend(tasks::problems(node.id, report));
             found.extend(
                 report
                     .breaches

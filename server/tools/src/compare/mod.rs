@@ -7,7 +7,6 @@
 mod content;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
@@ -15,6 +14,7 @@ use bailiwick_frame::reply::Resp2Frame;
 use bailiwick_frame::{ErrorCode, KnownError, put_request};
 use bailiwick_keyspace::rdb;
 use bailiwick_keyspace::rdb::file::{Item, take_item};
+use bailiwick_runtime::wait;
 use bailiwick_services::follow::stale_keys::DatabaseKey;
 use bailiwick_services::follow::values::{DumpedValue, PIPELINE_KEYS, ValueReader};
 use bailiwick_services::follow::{Master, UNIT_MAX_BYTES, masters_of};
@@ -81,7 +81,7 @@ pub fn compare(args: &CompareArgs) -> Result<Completion> {
     let keys = comparison.keys;
     for _ in 0..RETRIES {
         if (1..DIFFERENCES_MAX).contains(&comparison.differences.len()) {
-            thread::sleep(RETRY_PAUSE);
+            wait::pause(RETRY_PAUSE);
             masters.iter_mut().try_for_each(|it| comparison.retry(it))?;
         }
     }

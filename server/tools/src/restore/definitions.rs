@@ -4,7 +4,7 @@
 //! group of the same name. One that the operator has created already stays as it is.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, bail};
 use bailiwick_authority::policy::Within;
@@ -13,6 +13,7 @@ use bailiwick_backup::restore::Image;
 use bailiwick_control::open::OpenSettings;
 use bailiwick_frame::reply::Resp2Frame;
 use bailiwick_keyspace::slot_range::{prefix_of, quoted};
+use bailiwick_runtime::Wait;
 use bailiwick_services::node_client::{NodeClient, NodeError};
 use bailiwick_state_machine::commands::dump_libraries;
 
@@ -129,10 +130,8 @@ pub(super) fn restore_prefixes(
                 reading,
             )?
         {
-            let until = Instant::now() + ARRIVAL;
-            while !has_arrived(client, prefix)? && Instant::now() < until {
-                std::thread::sleep(Duration::from_millis(20));
-            }
+            let wait = Wait::at_most(ARRIVAL).every(Duration::from_millis(20));
+            while !has_arrived(client, prefix)? && wait.again() {}
         }
     }
     restore_rules(client, image, RuleTime::BeforeKeys, reading)?;

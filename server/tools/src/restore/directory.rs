@@ -15,6 +15,7 @@ use bailiwick_backup::moment::Moment;
 use bailiwick_backup::restore::Image;
 use bailiwick_group::group::{FIRST_CONFIGURATION, ROOT_GROUP};
 use bailiwick_replication::{CheckpointHeader, CheckpointWriter, DataDir};
+use bailiwick_runtime::threads;
 use bailiwick_services::backup::RESTORE_FOLDER;
 use bailiwick_settings::clock::now_ms;
 use bailiwick_state_machine::state::{FrozenState, State, put_restored_key};
@@ -193,12 +194,12 @@ fn write_checkpoint(
     progress.begin("written");
     thread::scope(|scope| {
         let (sender, blocks) = mpsc::sync_channel::<Vec<u8>>(4);
-        let writer = scope.spawn(move || {
+        let writer = threads::spawn_scoped(scope, "checkpoint", move || {
             blocks
                 .iter()
                 .try_for_each(|it| it.chunks(BLOCK_BYTES).try_for_each(|it| file.block(it)))?;
             file.finish()
-        });
+        })?;
         let (mut keys, mut count, mut bytes) = (image.keys().peekable(), 0, 0);
         while keys.peek().is_some() {
             let mut block = Vec::with_capacity(BLOCK_BYTES / 2);

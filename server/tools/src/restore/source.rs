@@ -1,7 +1,7 @@
 //! Reads the moment that the command line asks for, or says which could be had in its place.
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use bailiwick_backup::catalog::{Catalog, Spans};
@@ -9,6 +9,7 @@ use bailiwick_backup::layout::{StreamId, Users};
 use bailiwick_backup::moment::{Moment, rough_span};
 use bailiwick_backup::restore::{History as _, Image};
 use bailiwick_backup::{Error as BackupError, Repository, verify};
+use bailiwick_runtime::Wait;
 use bailiwick_services::acl;
 use bailiwick_settings::clock::now_ms;
 use bailiwick_settings::config::RestoreArgs;
@@ -107,17 +108,16 @@ fn announce(at: Moment, reading: &mut Reading) -> Moment {
 }
 
 fn await_catalog(repositories: &[Repository], at: Option<Moment>) -> Result<Catalog, BackupError> {
-    let until = Instant::now() + UPLOAD_DELAY;
+    let wait = Wait::at_most(UPLOAD_DELAY).every(POLL);
     loop {
         let (catalog, now) = (Catalog::read(repositories)?, Moment(now_ms()));
         let is_recent = at.is_some_and(|at| now.since(at).max(at.since(now)) < UPLOAD_DELAY);
         if !is_recent
-            || Instant::now() > until
             || catalog.common(&catalog.spans()).last().map(|it| *it.end()) >= at
+            || !wait.again()
         {
             return Ok(catalog);
         }
-        std::thread::sleep(POLL);
     }
 }
 

@@ -13,6 +13,7 @@ use bailiwick_backup::restore::Image;
 use bailiwick_frame::reply::Resp2Frame;
 use bailiwick_frame::{ErrorCode, ErrorRetry};
 use bailiwick_keyspace::{Entry, rdb};
+use bailiwick_runtime::wait;
 use bailiwick_services::node_client::{NodeClient, NodeError, Requests};
 use bailiwick_services::rdb_input::shown_key;
 use bailiwick_settings::clock::now_ms;
@@ -246,7 +247,7 @@ pub(super) fn patiently<T>(mut step: impl FnMut() -> Result<T, NodeError>) -> Re
                 if began.elapsed() > SILENCE && std::mem::take(&mut is_silent) {
                     let _ = writeln!(io::stderr(), "{error}; trying for {PATIENCE:?}");
                 }
-                std::thread::sleep(Duration::from_millis(200))
+                wait::pause(Duration::from_millis(200));
             }
             outcome => return outcome,
         }

@@ -25,6 +25,7 @@ use std::{io, thread};
 
 use bailiwick_replication::checkpoint::{self, PartialCheckpoint};
 use bailiwick_replication::{GroupId, LogIndex};
+use bailiwick_runtime::threads;
 use bailiwick_state_machine::state::{CONTENT_VERSION, State};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -271,9 +272,7 @@ impl CheckpointStore for CheckpointFiles {
             outcome: Arc::clone(&outcome),
         };
         let partial = found.as_ref().ok().and_then(|_| self.partial.take());
-        let thread = thread::Builder::new()
-            .name("load".to_owned())
-            .spawn(move || job.run(partial, before));
+        let thread = threads::spawn("load", move || job.run(partial, before));
         if let Err(error) = &thread {
             *outcome.lock() = Some(Err(format!("the load cannot be started: {error}")));
             (self.wake)();

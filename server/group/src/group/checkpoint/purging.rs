@@ -6,10 +6,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bailiwick_replication::{LogIndex, checkpoint};
+use bailiwick_runtime::Wait;
 
 use crate::group::{FIRST_CONFIGURATION, Group};
 
@@ -56,13 +56,12 @@ impl Group {
         checkpoints.trimmed.store(newest.0, Ordering::Release);
         self.compact_log(newest);
         drop(writing);
-        let until = Instant::now() + PATIENCE;
+        let wait = Wait::at_most(PATIENCE).every(LOOK_AGAIN);
         let first = || self.wal().first_index(self.id, FIRST_CONFIGURATION);
         while first().is_some_and(|first| first <= newest) {
-            if Instant::now() >= until {
+            if !wait.again() {
                 return Err("its log was not trimmed in time".to_owned());
             }
-            thread::sleep(LOOK_AGAIN);
         }
         self.purge_values().map_err(|error| error.to_string())
     }

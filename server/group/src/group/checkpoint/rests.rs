@@ -5,8 +5,9 @@
 //! are.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::{Duration, Instant};
+
+use bailiwick_runtime::wait;
 
 /// The shortest rest.
 const MIN_REST: Duration = Duration::from_micros(100);
@@ -47,7 +48,7 @@ impl Rests {
         // The count goes back when statistics are reset.
         let new_accesses = accesses.saturating_sub(self.accesses);
         if !IS_SUSPENDED.load(Ordering::Relaxed) {
-            thread::sleep(rest_after(self.step_began.elapsed(), new_accesses));
+            wait::throttle(rest_after(self.step_began.elapsed(), new_accesses));
         }
         *self = Self::begin(accesses);
     }

@@ -13,6 +13,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use bailiwick_replication::{ConfigurationId, GroupId, LogIndex, checkpoint};
+use bailiwick_runtime::Task;
 
 use crate::group::order::replica::inbox::Event;
 use crate::group::{DiskSpace, Engine, Group};
@@ -63,7 +64,9 @@ impl Group {
             return false;
         }
         let directory = self.data().group_checkpoint_path(self.id);
-        if let Err(error) = checkpoint::remove_before(&directory, LogIndex(newest)) {
+        if let Err(error) = Task::shared("checkpoint-cleanup")
+            .record(checkpoint::remove_before(&directory, LogIndex(newest)))
+        {
             tracing::warn!(%error, "an old checkpoint could not be removed");
         }
         let Some(writing) = checkpoints.writing.try_lock() else {
@@ -130,7 +133,7 @@ impl Group {
 
     /// Removes files of the log that hold nothing needed.
     pub(crate) fn purge_log(&self) {
-        match self.wal().purge() {
+        match Task::shared("log-purge").record(self.wal().purge()) {
             Ok(holders) => self.call_on(&holders),
             Err(error) => tracing::warn!(%error, "files of the log could not be removed"),
         }
@@ -139,7 +142,7 @@ impl Group {
 
     /// Removes unneeded files. Those that remain take space until the next checkpoint tries again.
     fn remove_unneeded(&self) {
-        if let Err(reason) = self.wal().remove_unneeded() {
+        if let Err(reason) = Task::shared("log-cleanup").record(self.wal().remove_unneeded()) {
             tracing::warn!(reason, "obsolete log files could not be removed");
         }
     }

@@ -21,12 +21,13 @@
 //! * Claimed files are written at the same time only if all of them fit.
 //! * A claimed file fails before it takes the last free space, which trimming needs.
 
+use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
-use std::{io, thread};
 
 use bailiwick_replication::Wal;
+use bailiwick_runtime::wait;
 use parking_lot::{Condvar, Mutex};
 
 use super::presence::FileWatch;
@@ -339,7 +340,7 @@ impl RoomWait {
 
     /// Sleeps between two attempts.
     pub(crate) fn pause() {
-        thread::sleep(LOOK_AT_MOST);
+        wait::throttle(LOOK_AT_MOST);
     }
 }
 

@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 
 use bailiwick_replication::link::{is_refused_as_copy, newer_incarnation};
 use bailiwick_replication::{DataDir, Error, NodeId};
+use bailiwick_runtime::Task;
 use parking_lot::Mutex;
 
 use super::Host;
@@ -82,7 +83,7 @@ impl Host {
         if !(self.incarnation..INCARNATION_MAX).contains(&earlier) {
             return;
         }
-        match self.data.next_incarnation(earlier) {
+        match Task::shared("incarnation").record(self.data.next_incarnation(earlier)) {
             Ok(_) => {
                 tracing::warn!(
                     incarnation = self.incarnation,

@@ -8,13 +8,13 @@
 //! data, and one that is healing keeps asking for logs.
 
 use std::net::TcpListener;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_directory::node_key::NodeKey;
 use bailiwick_replication::consensus::{Configuration, Member as MemberId, Meta, Replica};
 use bailiwick_replication::link::Links;
 use bailiwick_replication::{DataDir, Error, GroupId, LogRebuild, Wal, WalOptions};
+use bailiwick_runtime::wait;
 
 use super::{FrameRouter, Host, HostConfig, incarnation, start_links};
 use crate::group::RecoverError;
@@ -145,7 +145,9 @@ impl FrameRouter {
                 None if lacked_at.elapsed() >= Duration::from_nanos(listening_ns) => return true,
                 None => {}
             }
-            thread::sleep(POLL);
+            if !wait::pause(POLL) {
+                return false;
+            }
         }
     }
 

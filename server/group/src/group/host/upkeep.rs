@@ -6,12 +6,11 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread;
 use std::time::Duration;
 
 use bailiwick_replication::NodeId;
 use bailiwick_replication::link::Frame;
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{NextTurn, Task, Wait, ticks};
 
 use super::Host;
 use crate::group::clock::boot_ns;
@@ -27,30 +26,47 @@ impl Host {
     pub(super) fn start_upkeep(self: &Arc<Self>) {
         self.router.host.get_or_init(|| Arc::downgrade(self));
         let interval = Duration::from_nanos(self.router.heartbeats.interval_ns());
-        self.repeat("heartbeats", interval, Self::send_heartbeats);
-        self.repeat("replica-watch", LOOK, |host| {
+        self.repeat("heartbeats", move |host| {
+            host.send_heartbeats();
+            NextTurn::After(ticks::until_next(interval))
+        });
+        self.repeat("replica-watch", |host| {
             host.router.continuity.tick();
-            host.scheduler.look(&host.links, &host.wal)
+            ticks::note_elapsed(if host.is_bystander() {
+                BYSTANDER_INTERVAL
+            } else {
+                LOOK
+            });
+            host.scheduler.look(&host.links, &host.wal);
+            NextTurn::Tick(LOOK)
         });
     }
 
-    fn repeat(self: &Arc<Self>, name: &str, interval: Duration, work: fn(&Self)) {
+    fn repeat(
+        self: &Arc<Self>,
+        name: &'static str,
+        turn: impl Fn(&Self) -> NextTurn + Send + 'static,
+    ) {
         let host = Arc::downgrade(self);
-        drop(threads::spawn_early(name, move || {
-            while let Some(host) = host
+        // Groups hand over their leadership during the shutdown.
+        Task::new(name).spawn_early(Wait::unlimited().despite_shutdown(), move || {
+            let Some(host) = host
                 .upgrade()
                 .filter(|it| !it.is_closed.load(Ordering::Relaxed))
-            {
-                work(&host);
-                let is_bystander = !host.links.is_mesh() && !host.scheduler.has_member();
-                drop(host);
-                thread::sleep(if is_bystander {
-                    BYSTANDER_INTERVAL
-                } else {
-                    interval
-                });
-            }
-        }));
+            else {
+                return Ok(NextTurn::Never);
+            };
+            let next = turn(&host);
+            Ok(if host.is_bystander() {
+                NextTurn::After(BYSTANDER_INTERVAL)
+            } else {
+                next
+            })
+        });
+    }
+
+    fn is_bystander(&self) -> bool {
+        !self.links.is_mesh() && !self.scheduler.has_member()
     }
 
     fn send_heartbeats(&self) {

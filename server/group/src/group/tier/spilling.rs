@@ -10,10 +10,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::Waker;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_keyspace::AccessClock;
+use bailiwick_runtime::wait;
 use bailiwick_state_machine::state::tier::{SpillGoal, SpillWalk};
 
 use super::{DiskWait, GroupTier};
@@ -245,7 +245,7 @@ fn run_spilling(hooks: &GroupHooks) {
             let limit = limit_of(&first.tuning());
             is_busy |= outcome.is_some() || reads > 0 || hooks.data_bytes() > limit - limit / ROOM;
             if outcome != Some(true) {
-                thread::sleep(if is_busy { BUSY_PAUSE } else { IDLE_PAUSE });
+                wait::throttle(if is_busy { BUSY_PAUSE } else { IDLE_PAUSE });
             }
         }
     }

@@ -6,10 +6,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
 
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{NextTurn, Task};
 use bailiwick_state_machine::acl::Rules;
 
 use super::{ClusterUsers, UsersState};
@@ -68,39 +67,36 @@ impl ClusterUsers {
     pub(super) fn start_import(self: &Arc<Self>, state: &mut UsersState) {
         if !state.local.is_importing && state.local.file != state.local.imported {
             let this = self.clone();
-            state.local.is_importing =
-                threads::spawn("users-import", move || this.import()).is_ok();
+            state.local.is_importing = Task::new("users-import")
+                .spawn(move || this.import())
+                .is_ok();
         }
     }
 
-    fn import(&self) {
-        let mut has_warned = false;
-        while !self.copy.is_closing() {
-            let mut state = self.copy.state.lock();
-            if state.local.file == state.local.imported {
-                state.local.is_importing = false;
-                return;
-            }
-            let (before, after) = (state.local.imported.clone(), state.local.file.clone());
-            drop(state);
-            let edit = |users: &mut Definitions| {
-                apply_edits(users, &before, &after);
-                Ok(0)
-            };
-            if let Err(error) = self.update(&edit, Instant::now() + RETRY_INTERVAL) {
-                if !std::mem::replace(&mut has_warned, true) {
-                    tracing::warn!(%error, "the edits of the aclfile hold on this node only so far; the node keeps trying");
-                }
-                thread::sleep(RETRY_INTERVAL);
-                continue;
-            }
-            let mut state = self.copy.state.lock();
-            if state.local.imported == before {
-                state.local.imported = after;
-                self.enforce(&mut state, false);
-                self.save(&mut state);
-            }
-            tracing::info!("the edits of the aclfile were imported into the cluster's users");
+    fn import(&self) -> Result<NextTurn, String> {
+        let mut state = self.copy.state.lock();
+        if state.local.file == state.local.imported {
+            state.local.is_importing = false;
+            return Ok(NextTurn::Never);
         }
+        let (before, after) = (state.local.imported.clone(), state.local.file.clone());
+        drop(state);
+        let edit = |users: &mut Definitions| {
+            apply_edits(users, &before, &after);
+            Ok(0)
+        };
+        self.update(&edit, Instant::now() + RETRY_INTERVAL)
+            .map_err(|error| {
+                format!("the edits of the aclfile hold on this node only so far: {error}")
+            })?;
+        let mut state = self.copy.state.lock();
+        if state.local.imported == before {
+            state.local.imported = after;
+            self.enforce(&mut state, false);
+            self.save(&mut state);
+        }
+        tracing::info!("the edits of the aclfile were imported into the cluster's users");
+        // The file may have been edited again meanwhile.
+        Ok(NextTurn::After(Duration::ZERO))
     }
 }

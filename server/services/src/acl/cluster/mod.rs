@@ -28,6 +28,7 @@ use crate::cluster_table::{CopyState, TableCopy, TableKeeper, TableKind};
 /// The table of users.
 pub static KIND: TableKind = TableKind {
     noun: "users",
+    task: "users-file",
     file: "USERS",
     service: Service::Users,
     level: Level::V6,

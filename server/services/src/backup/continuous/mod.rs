@@ -13,12 +13,12 @@ mod uploader;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use bailiwick_backup::layout::StreamId;
 use bailiwick_cluster::NodeCore;
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{Wait, threads};
 use bailiwick_settings::config::BackupSettings;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -112,12 +112,12 @@ impl Backups {
     pub fn close(&self) {
         self.is_closed.store(true, Ordering::Release);
         self.wake();
-        let (thread, until) = (self.thread.lock().take(), Instant::now() + LAST_UPLOAD);
+        let thread = self.thread.lock().take();
+        let wait = Wait::at_most(LAST_UPLOAD).every(Duration::from_millis(1));
         while thread.as_ref().is_some_and(|it| !it.is_finished()) {
-            if Instant::now() >= until {
+            if !wait.again() {
                 return tracing::warn!("the last writes are not in the backup yet");
             }
-            std::thread::sleep(Duration::from_millis(1));
         }
     }
 }

@@ -15,7 +15,7 @@ use bailiwick_backup::{Error, Repository, retention};
 use bailiwick_cluster::NodeCore;
 use bailiwick_group::attention::Condition;
 use bailiwick_replication::NodeId;
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{Task, Wait, threads};
 use bailiwick_settings::config::BackupSettings;
 
 use super::peers::PeerReports;
@@ -41,7 +41,8 @@ pub(super) struct BackupSupervisor {
     peers: PeerReports,
     /// True if this node may be a copy, which must neither add streams to the target nor prune it.
     has_rival: bool,
-    pruning: (Instant, Option<JoinHandle<()>>),
+    pruned_at: Instant,
+    pruning: Option<JoinHandle<()>>,
 }
 
 struct WatchedStream {
@@ -64,7 +65,8 @@ impl BackupSupervisor {
             streams: BTreeMap::new(),
             peers: PeerReports::default(),
             has_rival: false,
-            pruning: (Instant::now(), None),
+            pruned_at: Instant::now(),
+            pruning: None,
         }
     }
 
@@ -112,9 +114,8 @@ impl BackupSupervisor {
         undo_moment(&self.core);
         let uploaders = Vec::from_iter(self.streams.into_values().filter_map(|it| it.uploader));
         uploaders.iter().for_each(Uploader::finish);
-        while !uploaders.iter().all(Uploader::has_ended) {
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        let wait = Wait::unlimited().every(Duration::from_millis(1));
+        while !uploaders.iter().all(Uploader::has_ended) && wait.again() {}
     }
 
     fn tend(
@@ -227,8 +228,8 @@ impl BackupSupervisor {
     fn prune_if_due(&mut self, setup: &Arc<UploadSetup>) {
         let keep = self.settings.keep;
         if self.has_rival
-            || self.pruning.0.elapsed() < PRUNE_EVERY.min(keep / 4)
-            || self.pruning.1.as_ref().is_some_and(|it| !it.is_finished())
+            || self.pruned_at.elapsed() < PRUNE_EVERY.min(keep / 4)
+            || self.pruning.as_ref().is_some_and(|it| !it.is_finished())
         {
             return;
         }
@@ -252,10 +253,11 @@ impl BackupSupervisor {
             )
         };
         let run = move || {
-            prune().unwrap_or_else(
+            Task::shared("backup-prune").record(prune()).unwrap_or_else(
                 |error: Error| tracing::warn!(%error, "old parts of the backup cannot be removed"),
             )
         };
-        self.pruning = (Instant::now(), threads::spawn("backup-prune", run).ok());
+        self.pruned_at = Instant::now();
+        self.pruning = threads::spawn("backup-prune", run).ok();
     }
 }

@@ -4,7 +4,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bailiwick_backup::layout::StreamId;
@@ -13,7 +13,7 @@ use bailiwick_backup::target::{Location, Target, choose};
 use bailiwick_backup::upload::{Permit, Upload};
 use bailiwick_backup::{Error, Repository};
 use bailiwick_cluster::NodeCore;
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{threads, wait};
 use bailiwick_settings::config::BackupSettings;
 use parking_lot::Mutex;
 
@@ -303,7 +303,7 @@ impl UploadLoop {
                         self.flags.outcome.lock().busy_since = None;
                     }
                 }
-                _ => thread::sleep(look.saturating_duration_since(Instant::now())),
+                _ => wait::throttle(look.saturating_duration_since(Instant::now())),
             }
             if self.flags.is_finishing.load(Ordering::Acquire) {
                 return;

@@ -33,12 +33,12 @@ const MAX_REMEMBERED: usize = 1000;
 
 thread_local! {
     /// By the hash of the argument that names the script.
-    static WRITERS: RefCell<PrehashedMap<u64, Backoff>> = RefCell::default();
+    static WRITERS: RefCell<PrehashedMap<u64, SkippedTrials>> = RefCell::default();
 }
 
 /// The pause in the trials of a script that has written.
 #[derive(Default)]
-struct Backoff {
+struct SkippedTrials {
     /// Its length, and the calls that are left of it.
     calls: u8,
     left: u8,
@@ -72,7 +72,7 @@ fn note_writer(args: Args<'_>) {
             1 => backoff.calls.saturating_mul(2),
             _ => NOT_TRIED,
         };
-        *backoff = Backoff {
+        *backoff = SkippedTrials {
             calls,
             left: calls,
             trials: 0,

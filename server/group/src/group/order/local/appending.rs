@@ -6,10 +6,10 @@
 //!   entry is applied if the write ever ends. Requests that wait behind it get `MISCONF`.
 
 use std::sync::atomic::Ordering;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_replication::{LogIndex, MAX_APPEND_BYTES, WalError};
+use bailiwick_runtime::wait;
 use bailiwick_state_machine::commands::CommandError;
 use bytes::Bytes;
 
@@ -133,7 +133,7 @@ impl Group {
                     if Instant::now() >= gives_up_at {
                         give_up(alone);
                     }
-                    thread::sleep(stall::LOOK);
+                    wait::throttle(stall::LOOK);
                 }
             });
         }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bailiwick_runtime::wait;
 use bailiwick_state_machine::commands::Keys;
 use bailiwick_state_machine::state::ExecuteError;
 use parking_lot::MutexGuard;
@@ -63,7 +64,7 @@ impl Group {
         if self.is_disk_stalled() {
             // A connection's thread holds the lock. In the queue they can be turned away.
             alone.queue.put_back(proposals);
-            return std::thread::sleep(stall::LOOK);
+            return wait::throttle(stall::LOOK);
         }
         let mut committer = alone.committer.lock();
         let thread = CommitThread::Group { sync };

@@ -6,7 +6,6 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, mpsc};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_directory::cluster_file::Cluster;
@@ -14,6 +13,7 @@ use bailiwick_replication::consensus::{
     Configuration, GroupShape, Member as MemberId, Meta, Options, Replica,
 };
 use bailiwick_replication::{ConfigurationId, DataDir, Error, GroupId, NodeId, WalSource};
+use bailiwick_runtime::Wait;
 use bailiwick_state_machine::state::{Origin, State};
 use parking_lot::Mutex;
 
@@ -179,7 +179,7 @@ impl GroupReplica {
     /// # Errors
     /// This node's disk cannot store its part of the log, or the node is no member.
     pub fn go_on_alone(&self) -> Result<(), String> {
-        let until = Instant::now() + TIMEOUT;
+        let wait = Wait::at_most(TIMEOUT).every(Duration::from_millis(20));
         loop {
             let (answer, done) = mpsc::channel();
             self.call(move |member, _| {
@@ -188,10 +188,9 @@ impl GroupReplica {
             if done.recv_timeout(TIMEOUT) == Ok(true) {
                 return self.wait_synced();
             }
-            if Instant::now() >= until {
+            if !wait.again() {
                 return Err("this node is no member of the group, or its disk is full".to_owned());
             }
-            thread::sleep(Duration::from_millis(20));
         }
     }
 
@@ -253,6 +252,9 @@ impl GroupReplica {
     /// Blocks, for two seconds at most, whatever the number of groups.
     pub fn hand_over_all(group_replicas: &[&Self]) {
         let until = Instant::now() + HAND_OVER;
+        let wait = Wait::until(until)
+            .every(Duration::from_millis(20))
+            .despite_shutdown();
         loop {
             let asked: Vec<_> = group_replicas
                 .iter()
@@ -265,10 +267,9 @@ impl GroupReplica {
             // Collect all answers, without stopping at the first, since each group has its own wait
             // for a successor.
             let still_leads = asked.into_iter().map(leads).filter(|leads| *leads).count() > 0;
-            if !still_leads || Instant::now() >= until {
+            if !still_leads || !wait.again() {
                 return;
             }
-            thread::sleep(Duration::from_millis(20));
         }
     }
 

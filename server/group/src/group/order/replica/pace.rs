@@ -10,6 +10,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use bailiwick_replication::LogIndex;
+use bailiwick_runtime::wait;
 
 /// Interval for measuring the load of the processors.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -56,7 +57,7 @@ impl Pace {
         let now = Instant::now();
         self.look(now);
         self.judge(now, there);
-        std::thread::sleep(self.rest_after(worked));
+        wait::throttle(self.rest_after(worked));
     }
 
     fn rest_after(&mut self, worked: Duration) -> Duration {

@@ -15,17 +15,20 @@ use std::time::Duration;
 
 use bailiwick_replication::link::Links;
 use bailiwick_replication::{GroupId, NodeId, Wal};
+use bailiwick_runtime::ticks;
 use parking_lot::Mutex;
 
 use super::inbox::{Event, Inbox};
 use super::runtime::Runtime;
 use crate::group::clock::{SET_US, boot_ns, both_clocks};
-use crate::group::disk::stall::StallLooks;
+use crate::group::disk::stall::{LOOK, StallLooks};
 use crate::group::order::member::Rest;
 use crate::group::shared::Shared;
 
 /// Number of looks from one check of the disk's free space to the next.
 const LOOKS_PER_DISK_CHECK: u64 = 2;
+/// A rest that ends within this time keeps the node from being idle, so that it ends punctually.
+const IDLE_HORIZON_NS: u64 = 2 * ticks::IDLE_FACTOR as u64 * LOOK.as_nanos() as u64;
 
 /// The replicas of a node that have started, and are not closed.
 #[derive(Default)]
@@ -43,16 +46,17 @@ struct SchedulerState {
 }
 
 /// A replica, as its threads see it.
-struct Task {
+struct ScheduledReplica {
     id: GroupId,
     runtime: Mutex<Runtime>,
+    is_resting: AtomicBool,
     inbox: Arc<Inbox>,
     shared: Arc<Shared>,
 }
 
 /// A replica, as the watching thread sees it.
 struct Watched {
-    task: Arc<Task>,
+    task: Arc<ScheduledReplica>,
     patience: Duration,
     stall_looks: StallLooks,
     /// Its last rest, unless that was ended from here, and the nodes whose links it needs.
@@ -77,9 +81,10 @@ impl Scheduler {
         shared: Arc<Shared>,
     ) {
         let (patience, runtime) = (runtime.patience, Mutex::new(runtime));
-        let task = Arc::new(Task {
+        let task = Arc::new(ScheduledReplica {
             id,
             runtime,
+            is_resting: AtomicBool::new(false),
             inbox,
             shared,
         });
@@ -102,7 +107,7 @@ impl Scheduler {
             .any(|it| it.task.shared.standing.takes_part())
     }
 
-    /// Looks at all replicas; to be called every [`LOOK`](crate::group::disk::stall::LOOK).
+    /// Looks at all replicas; to be called every [`LOOK`] unless the node is idle.
     pub(crate) fn look(self: &Arc<Self>, links: &Links, wal: &Arc<Wal>) {
         let (now, clock_ms) = both_clocks();
         let ahead_us = clock_ms * 1000 - (now / 1000) as i64;
@@ -125,6 +130,12 @@ impl Scheduler {
                         .for_each(|it| it.stand_in())
                 };
                 shared.hooks.threads.replicas.run(stand_in);
+            }
+            let rests_on = |(rest, _): &(Rest, _)| !rest.is_over(shared, now + IDLE_HORIZON_NS);
+            if !(watched.task.is_resting.load(Ordering::Relaxed)
+                && watched.rest.as_ref().is_some_and(rests_on))
+            {
+                ticks::note_activity();
             }
             if let Some((rest, nodes)) = &watched.rest {
                 has_rests = true;
@@ -162,14 +173,20 @@ impl Scheduler {
         self.is_checking_disk.store(false, Ordering::Release);
     }
 
-    fn resume(self: Arc<Self>, task: Arc<Task>) {
+    fn resume(self: Arc<Self>, task: Arc<ScheduledReplica>) {
         let pool = task.shared.hooks.threads.replicas.clone();
         pool.run(move || self.run(&task));
     }
 
-    fn run(self: &Arc<Self>, task: &Arc<Task>) {
+    fn run(self: &Arc<Self>, task: &Arc<ScheduledReplica>) {
         let mut runtime = task.runtime.lock();
-        while let Some(rest) = Runtime::take_turns(&mut runtime) {
+        loop {
+            task.is_resting.store(false, Ordering::Relaxed);
+            ticks::note_activity();
+            let Some(rest) = Runtime::take_turns(&mut runtime) else {
+                break;
+            };
+            task.is_resting.store(true, Ordering::Relaxed);
             let needed = runtime.member.needed_nodes(boot_ns());
             if let Some(watched) = self.inner.lock().replicas.get_mut(&task.id) {
                 watched.rest = Some((rest, needed));

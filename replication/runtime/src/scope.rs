@@ -1,0 +1,60 @@
+//! [`NodeScope`]: the node to which a thread belongs.
+
+use std::cell::RefCell;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
+
+use parking_lot::Mutex;
+
+use crate::ChangeSignal;
+
+static OF_PROCESS: LazyLock<Arc<NodeScope>> = LazyLock::new(Arc::default);
+
+thread_local! {
+    static CURRENT: RefCell<Arc<NodeScope>> = RefCell::new(OF_PROCESS.clone());
+}
+
+/// What the threads of one node share. A process has a single scope, unless it runs several nodes
+/// and starts each of them in [`NodeScope::separate`].
+#[derive(Default)]
+pub struct NodeScope {
+    has_ended: AtomicBool,
+    pub(crate) ended: ChangeSignal,
+    pub(crate) activity: crate::ticks::NodeActivity,
+    pub(crate) tasks: Mutex<crate::task::TaskRecords>,
+}
+
+impl NodeScope {
+    /// The scope of the calling thread.
+    #[must_use]
+    pub fn current() -> Arc<Self> {
+        CURRENT.with_borrow(Arc::clone)
+    }
+
+    pub(crate) fn with_current<T>(read: impl FnOnce(&Self) -> T) -> T {
+        CURRENT.with_borrow(|scope| read(scope))
+    }
+
+    /// Runs `start` in a new scope, which the threads that it starts keep.
+    pub fn separate<T>(start: impl FnOnce() -> T) -> T {
+        let outer = CURRENT.replace(Arc::default());
+        let outcome = start();
+        CURRENT.set(outer);
+        outcome
+    }
+
+    /// Moves the calling thread into this scope. Threads that a library starts need this.
+    pub fn enter(self: &Arc<Self>) {
+        CURRENT.set(self.clone());
+    }
+
+    /// Ends the waits and tasks of the node, now and in the future.
+    pub fn shut_down(&self) {
+        self.has_ended.store(true, Ordering::SeqCst);
+        self.ended.notify();
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.has_ended.load(Ordering::SeqCst)
+    }
+}

@@ -1,0 +1,171 @@
+//! [`Task`]: background work with a name, a last error and a last success.
+//!
+//! The status and the metrics of a node show [`reports`], so a new task needs no code there.
+
+mod records;
+
+use std::fmt::Display;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use crate::{Backoff, NodeScope, Wait, threads};
+pub(crate) use records::TaskRecords;
+pub use records::{PersistentFailure, TaskReport};
+
+const RETRIES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
+/// The instance of a task that exists once on a node.
+const SHARED: u64 = 0;
+
+/// When a task wants its next turn. A signal of its [`Wait`] starts the turn earlier.
+#[derive(Clone, Copy, Debug)]
+pub enum NextTurn {
+    After(Duration),
+    /// At the next [tick](crate::ticks) of this interval, which is longer on an idle node.
+    Tick(Duration),
+    Never,
+}
+
+/// One instance of a kind of work, such as the move of one prefix.
+pub struct Task {
+    scope: Arc<NodeScope>,
+    name: &'static str,
+    instance: u64,
+}
+
+impl Task {
+    /// Creates an instance that fails independently of others with this name. Dropping it withdraws
+    /// its failure from the status.
+    #[must_use]
+    pub fn new(name: &'static str) -> Self {
+        static NEXT_INSTANCE: AtomicU64 = AtomicU64::new(SHARED + 1);
+        let instance = NEXT_INSTANCE.fetch_add(1, Ordering::Relaxed);
+        Self {
+            scope: NodeScope::current(),
+            name,
+            instance,
+        }
+    }
+
+    /// The node's only task with this name. Its failure outlasts the handle.
+    #[must_use]
+    pub fn shared(name: &'static str) -> Self {
+        Self {
+            scope: NodeScope::current(),
+            name,
+            instance: SHARED,
+        }
+    }
+
+    /// Records a success.
+    pub fn succeed(&self) {
+        self.scope
+            .tasks
+            .lock()
+            .succeed(self.name, self.instance, Instant::now());
+    }
+
+    /// Records a failure, and returns whether it is the first since the last success.
+    pub fn fail(&self, error: &dyn Display) -> bool {
+        let error = error.to_string();
+        self.scope
+            .tasks
+            .lock()
+            .fail(self.name, self.instance, error, Instant::now())
+    }
+
+    /// Records an outcome, and passes it on.
+    ///
+    /// # Errors
+    /// The outcome's error.
+    pub fn record<T, E: Display>(&self, outcome: Result<T, E>) -> Result<T, E> {
+        outcome.inspect(|_| self.succeed()).inspect_err(|error| {
+            self.fail(error);
+        })
+    }
+
+    /// Takes turns on this thread until the task is done or the wait ends. A turn that fails is
+    /// retried with a backoff, and the first failure in a row is logged.
+    pub fn run(self, wait: &Wait, turn: &mut dyn FnMut() -> Result<NextTurn, String>) {
+        let mut backoff = RETRIES;
+        loop {
+            let next = match turn() {
+                Ok(next) => {
+                    self.succeed();
+                    backoff.reset();
+                    next
+                }
+                Err(error) => {
+                    if self.fail(&error) {
+                        tracing::warn!(
+                            task = self.name,
+                            error,
+                            "a background task has failed; retrying"
+                        );
+                    }
+                    NextTurn::After(backoff.next_delay())
+                }
+            };
+            let continues = match next {
+                NextTurn::After(time) => wait.again_within(time),
+                NextTurn::Tick(interval) => wait.next_tick(interval),
+                NextTurn::Never => false,
+            };
+            if !continues {
+                return;
+            }
+        }
+    }
+
+    /// [Runs](Self::run) the task on a thread of its name, until the node shuts down.
+    ///
+    /// # Errors
+    /// The system has no room for another thread.
+    pub fn spawn(
+        self,
+        mut turn: impl FnMut() -> Result<NextTurn, String> + Send + 'static,
+    ) -> io::Result<JoinHandle<()>> {
+        threads::spawn(self.name, move || self.run(&Wait::unlimited(), &mut turn))
+    }
+
+    /// [Runs](Self::run) the task on a thread of its name. For the start of the node, when there is room.
+    pub fn spawn_early(
+        self,
+        wait: Wait,
+        mut turn: impl FnMut() -> Result<NextTurn, String> + Send + 'static,
+    ) -> JoinHandle<()> {
+        threads::spawn_early(self.name, move || self.run(&wait, &mut turn))
+    }
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        if self.instance != SHARED {
+            self.scope.tasks.lock().withdraw(self.name, self.instance);
+        }
+    }
+}
+
+/// The tasks that have run on this node, in the order of their names.
+#[must_use]
+pub fn reports() -> Vec<TaskReport> {
+    NodeScope::current().tasks.lock().reports(Instant::now())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_turn_is_counted_and_retried() {
+        NodeScope::separate(|| {
+            let mut turns = [Err("full".to_owned()), Ok(NextTurn::Never)].into_iter();
+            Task::new("save").run(&Wait::unlimited(), &mut || turns.next().unwrap());
+            let report = reports().remove(0);
+            assert_eq!((report.name, report.failures), ("save", 1));
+            assert!(report.since_success.is_some());
+        });
+    }
+}

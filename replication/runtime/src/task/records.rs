@@ -1,0 +1,159 @@
+//! [`TaskRecords`]: the outcomes of a node's tasks. The time is an argument.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// A failure is persistent after this many attempts in a row, over at least this time. Shorter
+/// series are normal during an election.
+const PERSISTENT_ATTEMPTS: u64 = 3;
+const PERSISTENT_AFTER: Duration = Duration::from_secs(5);
+/// A series is not shown if no attempt follows for this time plus twice its last interval, such as when the
+/// feature was turned off.
+const ABANDONED_AFTER: Duration = Duration::from_secs(60);
+/// Errors can quote names that users have chosen, and reports are sent to other nodes.
+const ERROR_CHARS_MAX: usize = 500;
+
+/// The state of all tasks with one name.
+#[derive(Debug)]
+pub struct TaskReport {
+    pub name: &'static str,
+    /// Failed attempts since the node started.
+    pub failures: u64,
+    /// Time since the last success, if there was one.
+    pub since_success: Option<Duration>,
+    pub failing: Option<PersistentFailure>,
+}
+
+/// The instances of a task that keep failing, described by the one that has done so longest.
+#[derive(Debug, PartialEq, Eq)]
+pub struct PersistentFailure {
+    pub instances: usize,
+    pub duration: Duration,
+    pub last_error: String,
+}
+
+#[derive(Default)]
+pub(crate) struct TaskRecords(BTreeMap<&'static str, TaskRecord>);
+
+#[derive(Default)]
+struct TaskRecord {
+    failures: u64,
+    succeeded_at: Option<Instant>,
+    by_instance: BTreeMap<u64, FailureSeries>,
+}
+
+struct FailureSeries {
+    attempts: u64,
+    began_at: Instant,
+    failed_at: Instant,
+    abandoned_at: Instant,
+    last_error: String,
+}
+
+impl FailureSeries {
+    fn is_persistent(&self, now: Instant) -> bool {
+        self.attempts >= PERSISTENT_ATTEMPTS
+            && self.failed_at - self.began_at >= PERSISTENT_AFTER
+            && now < self.abandoned_at
+    }
+}
+
+impl TaskRecords {
+    pub(super) fn succeed(&mut self, name: &'static str, instance: u64, now: Instant) {
+        let record = self.0.entry(name).or_default();
+        record.succeeded_at = Some(now);
+        record.by_instance.remove(&instance);
+    }
+
+    /// Returns whether the failure begins a series.
+    pub(super) fn fail(
+        &mut self,
+        name: &'static str,
+        instance: u64,
+        error: String,
+        now: Instant,
+    ) -> bool {
+        let record = self.0.entry(name).or_default();
+        record.failures += 1;
+        let series = record.by_instance.entry(instance).or_insert(FailureSeries {
+            attempts: 0,
+            began_at: now,
+            failed_at: now,
+            abandoned_at: now,
+            last_error: String::new(),
+        });
+        series.attempts += 1;
+        series.last_error = error.chars().take(ERROR_CHARS_MAX).collect();
+        series.abandoned_at = now + ABANDONED_AFTER + 2 * (now - series.failed_at);
+        series.failed_at = now;
+        series.attempts == 1
+    }
+
+    pub(super) fn withdraw(&mut self, name: &str, instance: u64) {
+        if let Some(record) = self.0.get_mut(name) {
+            record.by_instance.remove(&instance);
+        }
+    }
+
+    pub(super) fn reports(&self, now: Instant) -> Vec<TaskReport> {
+        self.0
+            .iter()
+            .map(|(name, record)| record.report(name, now))
+            .collect()
+    }
+}
+
+impl TaskRecord {
+    fn report(&self, name: &'static str, now: Instant) -> TaskReport {
+        let persistent = self
+            .by_instance
+            .values()
+            .filter(|series| series.is_persistent(now));
+        let oldest = persistent.clone().min_by_key(|series| series.began_at);
+        TaskReport {
+            name,
+            failures: self.failures,
+            since_success: self.succeeded_at.map(|at| now - at),
+            failing: oldest.map(|series| PersistentFailure {
+                instances: persistent.count(),
+                duration: now - series.began_at,
+                last_error: series.last_error.clone(),
+            }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_persists_until_its_own_instance_succeeds_or_ends() {
+        let (mut records, start) = (TaskRecords::default(), Instant::now());
+        let later = start + PERSISTENT_AFTER;
+        let failing = |records: &TaskRecords| records.reports(later).remove(0).failing;
+        for instance in [1, 2] {
+            let firsts = [(); 3].map(|()| records.fail("move", instance, "early".into(), start));
+            assert_eq!(firsts, [true, false, false]);
+        }
+        assert_eq!(failing(&records), None);
+        for instance in [1, 2] {
+            records.fail("move", instance, "late".into(), later);
+        }
+        records.succeed("move", 3, later);
+        let expected = PersistentFailure {
+            instances: 2,
+            duration: PERSISTENT_AFTER,
+            last_error: "late".into(),
+        };
+        assert_eq!(failing(&records), Some(expected));
+        assert_eq!(
+            records.reports(later + 2 * ABANDONED_AFTER)[0].failing,
+            None
+        );
+        records.succeed("move", 1, later);
+        records.withdraw("move", 2);
+        assert_eq!(failing(&records), None);
+        assert_eq!(records.reports(later)[0].failures, 8);
+    }
+}
