@@ -3,6 +3,8 @@
 //! Errors travel between nodes as text, also from released builds and from Redis. Only this module
 //! interprets that text. A script can return any error, so the code of its reply says nothing about it.
 
+pub(crate) mod refusals;
+
 /// The kind of an error reply, which is mostly its first word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorCode {

@@ -41,6 +41,7 @@ pub use args::{ArgRange, Args, Requests};
 pub use double::format_double;
 pub use encoder::{Deferred, Encoder, Protocol, Quota};
 pub use error::ProtocolError;
+pub use error_code::refusals::{ChangeRefusal, newer_incarnation};
 pub use error_code::{ErrorCode, ErrorEffect, ErrorRetry, KnownError, error_reason};
 pub use fast::peek_arguments;
 pub use limits::Limits;

@@ -70,7 +70,6 @@ pub use duplicates::is_refused_as_copy;
 pub use gate::{Gate, GateRules, PasswordDigest, ProofDemand};
 use hub::Hub;
 pub use key::KEY_BYTES;
-pub use peer::newer_incarnation;
 pub use policy::{PeerEncryption, Protection};
 pub use status::{Cuts, LinkState, LinkStatus, Traffic};
 pub use types::{Class, Frame, Hello, LinkConfig, LinkEvents, LinkLimits, LinkSecurity, Peer};

@@ -8,6 +8,7 @@ use std::cmp::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use bailiwick_frame::newer_incarnation;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -478,11 +479,4 @@ impl Counters {
         self.cuts.count(ended.cause);
         self.last_error = Some(ended.reason.clone());
     }
-}
-
-/// The incarnation that a peer has seen of this node, if that is its reason to refuse a link.
-#[must_use]
-pub fn newer_incarnation(reason: &str) -> Option<u64> {
-    let (_, rest) = reason.split_once(" is over, ")?;
-    rest.split_once(" has been seen")?.0.parse().ok()
 }

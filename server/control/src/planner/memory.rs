@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bailiwick_group::group::{Change, ChangeRefusal};
+use bailiwick_frame::ChangeRefusal;
+use bailiwick_group::group::Change;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_runtime::Backoff;

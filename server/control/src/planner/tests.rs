@@ -7,7 +7,7 @@ mod spreading;
 use std::collections::BTreeMap;
 
 use bailiwick_directory::directory::record::DirectoryMember;
-use bailiwick_group::group::ChangeRefusal;
+use bailiwick_frame::ChangeRefusal;
 
 use super::*;
 

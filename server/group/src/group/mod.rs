@@ -75,8 +75,8 @@ pub use observer::Observer;
 pub use order::local::commit::is_suspendable;
 pub use order::local::{Appended, Committed, LocalLog, LocalOrder};
 pub use order::member::{
-    Change, ChangeGuard, ChangeRefusal, Description, DownloadProgress, Member, MemberDescription,
-    MemberOptions, Rest, Survey, Work,
+    Change, ChangeGuard, Description, DownloadProgress, Member, MemberDescription, MemberOptions,
+    Rest, Survey, Work,
 };
 pub use order::replica::handle::{Founding, GroupConfig, GroupReplica};
 use order::replica::inbox::Event;

@@ -12,7 +12,8 @@
 
 use std::collections::BTreeSet;
 
-use bailiwick_replication::link::{is_refused_as_copy, newer_incarnation};
+use bailiwick_frame::newer_incarnation;
+use bailiwick_replication::link::is_refused_as_copy;
 use bailiwick_replication::{DataDir, Error, NodeId};
 use bailiwick_runtime::Task;
 use parking_lot::Mutex;

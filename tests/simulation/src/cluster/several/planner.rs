@@ -15,7 +15,8 @@ use bailiwick_control::planner::{
 };
 use bailiwick_directory::cluster_file::GroupRule;
 use bailiwick_directory::directory::ROOT_GROUP;
-use bailiwick_group::group::{Change, ChangeRefusal};
+use bailiwick_frame::ChangeRefusal;
+use bailiwick_group::group::Change;
 use bailiwick_replication::{GroupId, NodeId};
 
 use super::internal_requests::Purpose;

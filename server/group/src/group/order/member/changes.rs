@@ -24,11 +24,12 @@
 use std::sync::mpsc::Sender;
 
 use bailiwick_directory::cluster_file::GROUP_MEMBERS_MAX;
+use bailiwick_frame::ChangeRefusal;
 use bailiwick_replication::consensus::{Configuration, Member as MemberId};
 use bailiwick_replication::link::Class;
 use bailiwick_replication::{ConfigurationId, Level, LogIndex, NodeId};
 
-use super::guard::{ChangeGuard, ChangeRefusal};
+use super::guard::ChangeGuard;
 use super::message::Message;
 use super::{Change, Member};
 use crate::group::ROOT_GROUP;

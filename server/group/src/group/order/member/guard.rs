@@ -4,6 +4,7 @@
 //! only in the configuration for which it was planned, and removes a member that is up only while
 //! all others are up and have caught up.*
 
+use bailiwick_frame::ChangeRefusal;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::NodeId;
 
@@ -16,36 +17,6 @@ pub struct ChangeGuard {
     pub configuration: u32,
     /// True if even a leader that an operator has chosen is to hand over.
     pub overrides_choice: bool,
-}
-
-/// A reason why a change was not made that says nothing against the change itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ChangeRefusal {
-    #[error("the leader was chosen by GROUP TRANSFER or by priority")]
-    Chosen,
-    #[error("the members have changed meanwhile")]
-    Outdated,
-    #[error("a member is missing, behind or full, or has only just started")]
-    TooEarly,
-    #[error("another change of this group is under way; see GROUP INFO")]
-    Busy,
-    #[error(
-        "the group has no leader with a majority that this node can reach, or makes no progress; \
-         nothing was changed; see GROUP INFO, and GROUP RECOVER if most members are lost for good"
-    )]
-    Unled,
-    #[error("no member of the group can be asked; see CLUSTER MEMBERS")]
-    Unreached,
-}
-
-impl ChangeRefusal {
-    /// Recognises the error of a change. Between members, errors are texts.
-    #[must_use]
-    pub fn of(error: &str) -> Option<Self> {
-        use ChangeRefusal::{Busy, Chosen, Outdated, TooEarly, Unled, Unreached};
-        let all = [Chosen, Outdated, TooEarly, Busy, Unled, Unreached];
-        all.into_iter().find(|known| known.to_string() == error)
-    }
 }
 
 impl Member {

@@ -80,7 +80,7 @@ use bytes::Bytes;
 
 pub use change::Change;
 pub use describe::{Description, MemberDescription};
-pub use guard::{ChangeGuard, ChangeRefusal};
+pub use guard::ChangeGuard;
 pub use quiet::Rest;
 pub use shipping::DownloadProgress;
 pub use survivor::Survey;
