@@ -104,7 +104,7 @@ pub struct Head {
     pub users: Moment,
     /// `None` in a single backup, and from version 0.2.0.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub mark: Option<Mark>,
+    pub mark: Option<HeadClaim>,
     /// True if a tool has written the generation, and nobody continues it yet.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_single: bool,
@@ -112,7 +112,7 @@ pub struct Head {
 
 /// Who has written a head, and when the next one is due.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mark {
+pub struct HeadClaim {
     pub(crate) uploader: UploaderId,
     pub(crate) interval_ms: u64,
     /// True if the uploader was shutting down.

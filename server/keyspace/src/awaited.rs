@@ -18,7 +18,7 @@ pub type DatabaseKey = (usize, Box<[u8]>);
 #[derive(Debug, Default)]
 pub struct Awaited {
     /// Awaited keys, by database.
-    keys: BTreeMap<usize, BTreeMap<Box<[u8]>, Mark>>,
+    keys: BTreeMap<usize, BTreeMap<Box<[u8]>, WaiterCounts>>,
     /// Marked keys, in the order in which they were touched.
     touched: Vec<DatabaseKey>,
     /// Present while clients wait on this node without being waiters of the state.
@@ -29,7 +29,7 @@ pub struct Awaited {
 ///
 /// Invariant: `following <= waiting`, and `waiting > 0`.
 #[derive(Debug, Default)]
-struct Mark {
+struct WaiterCounts {
     waiting: usize,
     /// Number of waiters that also need to know when the key's value changes or the key is removed.
     watching: usize,
@@ -168,7 +168,7 @@ impl Awaited {
         }
     }
 
-    fn mark_if(&mut self, is_concerned: impl Fn(&Mark) -> bool) {
+    fn mark_if(&mut self, is_concerned: impl Fn(&WaiterCounts) -> bool) {
         if let Some(changes) = &mut self.changes {
             changes.note_all();
         }

@@ -27,7 +27,7 @@ use bailiwick_state_machine::copies::majority;
 
 use super::{Flow, NodeContext, NodeOutcome, Pending};
 use crate::node::Node;
-use crate::replicas::Feed;
+use crate::replicas::ReplicationStream;
 use crate::session::Session;
 
 /// Known copies in a group.
@@ -49,7 +49,7 @@ pub struct Copies {
     written_bytes: u64,
     pub(crate) local: u64,
     /// The stream to Redis replicas if it has the connection's writes, and the offset behind them.
-    pub(crate) feed: Option<(Arc<Feed>, u64)>,
+    pub(crate) feed: Option<(Arc<ReplicationStream>, u64)>,
     /// Number of Redis replicas that have reached this offset, and number of those that can.
     replicas: u64,
     total_replicas: u64,

@@ -17,7 +17,7 @@ use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::State;
 
 use super::feed::{Shares, verdict};
-use super::{Feed, FeedReader, ReplicaOptions, ReplicaProgress, Replicas, Supplement};
+use super::{FeedReader, ReplicaOptions, ReplicaProgress, Replicas, ReplicationStream, Supplement};
 use crate::random::random_id;
 
 /// With this code, Redis tries again without falling back to SYNC.
@@ -134,7 +134,10 @@ impl Replicas {
                     true => HIGH_FIRST_OFFSET,
                     false => FIRST_OFFSET,
                 };
-                let feed = self.feed_of(states, Feed::new(new_id, first_offset, shares, settings));
+                let feed = self.feed_of(
+                    states,
+                    ReplicationStream::new(new_id, first_offset, shares, settings),
+                );
                 reader = Some(feed.reader(None, progress).ok_or(None)?);
             }
             Ok(SyncStart {
@@ -148,7 +151,7 @@ impl Replicas {
     }
 
     /// Returns the running feed of these states, or else starts `new`.
-    fn feed_of(&self, states: &[&State], new: Feed) -> Arc<Feed> {
+    fn feed_of(&self, states: &[&State], new: ReplicationStream) -> Arc<ReplicationStream> {
         let mut current = self.feed.lock();
         if let Some(feed) = &*current {
             if !feed.has_ended() && feed.groups() == new.groups() {
@@ -160,14 +163,18 @@ impl Replicas {
         for (number, state) in states.iter().enumerate() {
             state
                 .outlet
-                .attach(Arc::<Feed>::downgrade(&feed), number == 0);
+                .attach(Arc::<ReplicationStream>::downgrade(&feed), number == 0);
         }
         current.insert(feed).clone()
     }
 }
 
 /// Returns why a feed no longer has what it promises, for reasons that no log entry shows.
-pub(super) fn outdated(feed: &Feed, core: &NodeCore, settings: &Settings) -> Option<&'static str> {
+pub(super) fn outdated(
+    feed: &ReplicationStream,
+    core: &NodeCore,
+    settings: &Settings,
+) -> Option<&'static str> {
     let own: Vec<_> = own_groups(core).iter().map(|group| group.id()).collect();
     let fed = feed.groups();
     if !fed.iter().all(|group| own.contains(group)) {

@@ -28,7 +28,7 @@ const MAX_UNSENT_BYTES: u64 = 4 << 30;
 pub(super) type Shares = BTreeMap<GroupId, Share>;
 
 /// A stream of changes.
-pub struct Feed {
+pub struct ReplicationStream {
     /// The replication ID.
     pub id: String,
     state: Mutex<FeedState>,
@@ -69,7 +69,7 @@ struct ReaderSignals {
 
 /// A connection's position in a feed. The replica is attached until this is dropped.
 pub struct FeedReader {
-    pub feed: Arc<Feed>,
+    pub feed: Arc<ReplicationStream>,
     /// Offset at which it began.
     pub start: u64,
     /// Offset at which the supplement ends; 0 without one.
@@ -82,7 +82,7 @@ pub(super) fn verdict(shares: &Shares) -> ListingVerdict {
     judge(shares.iter().map(|(&group, share)| (group, share)))
 }
 
-impl Feed {
+impl ReplicationStream {
     pub(super) fn new(id: String, first_offset: u64, shares: Shares, settings: &Settings) -> Self {
         let state = Mutex::new(FeedState {
             backlog: Backlog::starting_at(first_offset),
@@ -200,7 +200,7 @@ impl Feed {
     }
 }
 
-impl EffectSink for Feed {
+impl EffectSink for ReplicationStream {
     fn append(&self, effects: &EntryEffects) {
         let mut state = self.state.lock();
         let Some((first, last)) = effects.databases.filter(|_| !state.has_ended) else {

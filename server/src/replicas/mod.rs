@@ -1,7 +1,7 @@
 //! The node as a master of Redis replicas: SYNC and PSYNC.
 //!
 //! A replica gets a snapshot, and then the effects of all later entries of this node's groups
-//! (`state_machine::commands::effects`). These are appended to one `Feed`, a stream of bytes with a
+//! (`state_machine::commands::effects`). These are appended to one `ReplicationStream`, a stream of bytes with a
 //! replication ID, of which `backlog` keeps the end. `attach` joins snapshot and feed.
 //!
 //! Invariant: under one replication ID, a snapshot and the bytes from its offset on lack no change.
@@ -24,7 +24,7 @@ use bailiwick_cluster::NodeCore;
 use parking_lot::Mutex;
 
 pub use attach::SyncStart;
-pub use feed::{Feed, FeedReader};
+pub use feed::{FeedReader, ReplicationStream};
 pub use replica::{ReplicaOptions, ReplicaProgress};
 pub use supplement::{PieceSink, Supplement};
 
@@ -34,7 +34,7 @@ use bailiwick_settings::config::Settings;
 #[derive(Default)]
 pub struct Replicas {
     /// Groups record effects as long as this exists.
-    feed: Mutex<Option<Arc<Feed>>>,
+    feed: Mutex<Option<Arc<ReplicationStream>>>,
     /// True once a supplement was longer than the offset of its snapshot. Later feeds begin at a high
     /// offset.
     needs_high_offsets: AtomicBool,
@@ -51,7 +51,7 @@ pub struct Replicas {
 impl Replicas {
     /// Returns the stream of changes, if there is one.
     #[must_use]
-    pub fn feed(&self) -> Option<Arc<Feed>> {
+    pub fn feed(&self) -> Option<Arc<ReplicationStream>> {
         let mut feed = self.feed.lock();
         feed.take_if(|feed| feed.has_ended());
         feed.clone()

@@ -16,7 +16,7 @@ use bailiwick_services::follow::FollowHost;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use super::holding::GroupHolding;
-use super::survey::{self, Survey};
+use super::survey::{self, NodeHoldings};
 use crate::node::Node;
 
 /// Refuses the rule that these policies have for a prefix, unless it holds now.
@@ -34,7 +34,7 @@ pub(crate) fn check(node: &Arc<Node>, policies: &Policies, prefix: &[u8]) -> Out
         check_replicaof(&node.core, policies)?;
     }
     // A move into the regions ends what is in the way. One out of them may be waiting for the rule.
-    let is_final = |it: &Survey| {
+    let is_final = |it: &NodeHoldings| {
         obstacle(node, rule, it).is_none()
             || groups(it).any(|it| move_outside(node, rule, it).is_some())
     };
@@ -62,11 +62,11 @@ pub(crate) fn confirm(node: &Arc<Node>, policies: &Policies, prefix: &[u8]) -> O
     check(node, policies, prefix)
 }
 
-fn groups(survey: &Survey) -> impl Iterator<Item = &GroupHolding> {
+fn groups(survey: &NodeHoldings) -> impl Iterator<Item = &GroupHolding> {
     survey.values().flatten().flat_map(|it| &it.groups)
 }
 
-fn obstacle(node: &Node, rule: Within<'_>, survey: &Survey) -> Option<String> {
+fn obstacle(node: &Node, rule: Within<'_>, survey: &NodeHoldings) -> Option<String> {
     let core = &node.core;
     let view = order::cluster_node(core).ok()?.directory.snapshot();
     let is_prefix = groups(survey).filter_map(|it| it.is_prefix).min();

@@ -26,10 +26,10 @@ const NAMED_MAX: usize = 8;
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// The answer of each node, or why there is none.
-pub(crate) type Survey = BTreeMap<NodeId, Result<Holding, String>>;
+pub(crate) type NodeHoldings = BTreeMap<NodeId, Result<Holding, String>>;
 
 /// Asks all nodes what they have of the keys that begin with `head`.
-pub(crate) fn check(node: &Node, head: &[u8]) -> Survey {
+pub(crate) fn check(node: &Node, head: &[u8]) -> NodeHoldings {
     match node.core.host() {
         Some(_) => ask_all(node, &RemoteRequest::Check(head.to_vec())),
         None => [(NodeId(1), Ok(holding::of(node, head)))].into(),
@@ -41,8 +41,8 @@ pub(crate) fn check(node: &Node, head: &[u8]) -> Survey {
 pub(super) fn check_at_rest(
     node: &Node,
     head: &[u8],
-    is_final: impl Fn(&Survey) -> bool,
-) -> Survey {
+    is_final: impl Fn(&NodeHoldings) -> bool,
+) -> NodeHoldings {
     let wait = Wait::at_most(node.core.group_replicas.request_timeout()).every(LOOK_AGAIN);
     loop {
         let survey = check(node, head);
@@ -101,7 +101,7 @@ pub(crate) fn erase(node: &Node, id: NodeId) -> bool {
 }
 
 /// Returns the forgotten nodes whose data directories may still have data.
-pub(crate) fn forgotten(node: &Node) -> Survey {
+pub(crate) fn forgotten(node: &Node) -> NodeHoldings {
     let entries = node.roster.get().into_iter().flat_map(|it| it.unerased());
     entries
         .map(|entry| {
@@ -130,7 +130,7 @@ fn check_forgotten(node: &Node, head: &[u8]) -> Outcome {
     )))
 }
 
-fn check_feeds(survey: &Survey, head: &[u8]) -> Outcome {
+fn check_feeds(survey: &NodeHoldings, head: &[u8]) -> Outcome {
     let leftovers = survey.values().flatten().flat_map(|it| &it.feeds);
     let streams = BTreeMap::from_iter(leftovers.map(|it| (&it.stream, &it.min_id)));
     let trims = streams
@@ -146,7 +146,7 @@ fn check_feeds(survey: &Survey, head: &[u8]) -> Outcome {
 }
 
 /// Lets each group forget the residues that all its members had before they purged their files.
-fn forget_residues(node: &Node, survey: &Survey) {
+fn forget_residues(node: &Node, survey: &NodeHoldings) {
     let groups = || survey.values().flatten().flat_map(|it| &it.groups);
     let mut purged = BTreeSet::new();
     for group in groups().filter(|it| !it.members.is_empty()) {
@@ -184,10 +184,10 @@ pub(crate) fn answer(holding: &Result<Holding, String>, out: &mut Encoder<'_>) {
     out.bulk(&serde_json::to_vec(holding).expect("it has only texts and numbers"));
 }
 
-fn ask_all(node: &Node, request: &RemoteRequest) -> Survey {
+fn ask_all(node: &Node, request: &RemoteRequest) -> NodeHoldings {
     let cluster = node.core.host().map(|host| host.cluster());
     let nodes = cluster.as_ref().map_or(&[][..], |it| &it.nodes);
-    let (next, survey) = (AtomicUsize::new(0), Mutex::new(Survey::new()));
+    let (next, survey) = (AtomicUsize::new(0), Mutex::new(NodeHoldings::new()));
     let work = || {
         while let Some(entry) = nodes.get(next.fetch_add(1, Ordering::Relaxed)) {
             let answer = ask(node, entry.id, request);

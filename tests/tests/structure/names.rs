@@ -28,6 +28,30 @@ fn no_type_name_is_defined_twice_in_a_crate() {
     );
 }
 
+#[test]
+fn names_that_many_crates_use_have_one_definition() {
+    let files = CRATES
+        .into_iter()
+        .flat_map(|name| sources(&source_folder(name)));
+    let all = Vec::from_iter(files.map(|file| code(&file))).join("\n");
+    let defined = Vec::from_iter(all.lines().filter_map(defined_type));
+    for name in [
+        "Backoff",
+        "ErrorCode",
+        "Feed",
+        "Mark",
+        "Survey",
+        "Task",
+        "Wait",
+    ] {
+        assert_eq!(
+            defined.iter().filter(|it| **it == name).count(),
+            1,
+            "definitions of {name}"
+        );
+    }
+}
+
 /// Words, and parts of the paths of the only files that may define names with them.
 const RESERVED: [(&str, &[&str]); 4] = [
     // Following a Redis master, and the followers of consensus.

@@ -1,7 +1,7 @@
 //! [`Ownership`]: keeps a copy of a node from taking over the backup of its original.
 //!
 //! A copy of a data directory has the same database id and the same log, so only the activity of
-//! the original tells them apart. Each head therefore has a [`Mark`] of its uploader. The uploader
+//! the original tells them apart. Each head therefore has a [`HeadClaim`] of its uploader. The uploader
 //! of the latest head is the *owner* of the stream. It is *foreign* unless it has used this very
 //! data directory, or this node knows it as another node of its cluster.
 //!
@@ -16,7 +16,7 @@ use super::{StreamSource, Uploaders};
 use crate::error::Error;
 use crate::fork::Fork;
 use crate::generation::Generation;
-use crate::layout::{Head, Mark, Predecessor, StreamId};
+use crate::layout::{Head, HeadClaim, Predecessor, StreamId};
 use crate::moment::Moment;
 use crate::repository::Repository;
 
@@ -145,8 +145,8 @@ impl Ownership {
     }
 
     /// The mark for the next head.
-    pub(super) fn mark(&self) -> Mark {
-        Mark {
+    pub(super) fn mark(&self) -> HeadClaim {
+        HeadClaim {
             uploader: self.uploaders.own(),
             interval_ms: self.interval.as_millis() as u64,
             is_final: self.is_final,

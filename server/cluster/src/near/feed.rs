@@ -1,4 +1,4 @@
-//! [`Feed`]: the leader's end of the stream to one reader, without I/O.
+//! [`ReaderStream`]: the leader's end of the stream to one reader, without I/O.
 //!
 //! The reader confirms each update with a reading of its clock. Once the leader knows that its state
 //! was the latest at some moment after a confirmation arrived, it sends that reading back with the
@@ -44,7 +44,7 @@ pub struct FeedClocks {
 pub(super) struct FeedLost;
 
 /// A stream to a reader.
-pub(super) struct Feed {
+pub(super) struct ReaderStream {
     pub(super) stream: StreamId,
     pub(super) node: NodeId,
     pub(super) export: CopyExport,
@@ -64,7 +64,7 @@ pub(super) struct Feed {
     sent_announcement: u64,
 }
 
-impl Feed {
+impl ReaderStream {
     /// Begins a stream, and returns its first message.
     pub(super) fn begin(
         (stream, node): (StreamId, NodeId),

@@ -14,7 +14,7 @@ use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::state::State;
 use parking_lot::Mutex;
 
-use super::feed::{Feed, FeedLost, HEARTBEAT_NS};
+use super::feed::{FeedLost, HEARTBEAT_NS, ReaderStream};
 use super::{FeedClocks, FeedReport, NearMessage, StreamId};
 
 /// A reader that has been silent for this long is replaced.
@@ -51,7 +51,7 @@ pub struct Feeds {
 /// A region that is to have a reader.
 struct ReaderRegion {
     coverage: Arc<Coverage>,
-    feed: Option<Feed>,
+    feed: Option<ReaderStream>,
     looks_at_ns: u64,
 }
 
@@ -104,7 +104,7 @@ impl Feeds {
                 self.place((name, region), state, regions, now_ns);
                 continue;
             };
-            let due_ns = |feed: &Feed| feed.due_ns(state.applied, announcement);
+            let due_ns = |feed: &ReaderStream| feed.due_ns(state.applied, announcement);
             let made = match due_ns(feed) {
                 _ if *feed.export.coverage() != region.coverage => Err(FeedLost),
                 Some(due_ns) if due_ns <= now_ns => feed.update(state, leases, clocks).map(Some),
@@ -129,7 +129,7 @@ impl Feeds {
         now_ns: u64,
     ) {
         let own = self.regions.get_mut(region);
-        let is_meant = |feed: &Feed, stream| (feed.node, feed.stream) == (from, stream);
+        let is_meant = |feed: &ReaderStream, stream| (feed.node, feed.stream) == (from, stream);
         match *message {
             NearMessage::Confirm {
                 stream,
@@ -205,7 +205,8 @@ impl Feeds {
     pub fn reports(&self, now_ns: u64) -> impl Iterator<Item = FeedReport> {
         self.regions.iter().map(move |(name, region)| {
             let feed = region.feed.as_ref();
-            let age_ns = |feed: &Feed| Some(feed.age_ns? + now_ns.saturating_sub(feed.heard_ns));
+            let age_ns =
+                |feed: &ReaderStream| Some(feed.age_ns? + now_ns.saturating_sub(feed.heard_ns));
             FeedReport {
                 group: self.group,
                 region: name.clone(),
@@ -272,7 +273,7 @@ impl Feeds {
         state: &State,
         coverage: &Arc<Coverage>,
         now_ns: u64,
-    ) -> Feed {
+    ) -> ReaderStream {
         // A node that leads alone has the same leadership after a restart.
         self.last_stream = now_ns.max(self.last_stream + 1);
         let stream = StreamId {
@@ -280,12 +281,12 @@ impl Feeds {
             leadership: self.leadership,
             number: self.last_stream,
         };
-        let (feed, start) = Feed::begin((stream, node), state, coverage.clone(), now_ns);
+        let (feed, start) = ReaderStream::begin((stream, node), state, coverage.clone(), now_ns);
         self.messages.push((node, start));
         feed
     }
 
-    fn stop(&mut self, feed: &Feed) {
+    fn stop(&mut self, feed: &ReaderStream) {
         let stream = feed.stream;
         self.messages
             .push((feed.node, NearMessage::Stop { stream }));

@@ -14,7 +14,7 @@ use crate::codec::{Input, put_bytes, put_fixed, put_numbers};
 use crate::config::NodeId;
 use crate::context::Context;
 use crate::key::Key;
-use crate::state::Mark;
+use crate::state::RemovalPosition;
 use crate::wire::Message;
 
 /// What a peer has of a key. The default is nothing.
@@ -23,7 +23,7 @@ pub(super) struct Summary {
     pub digest: u64,
     context: Context,
     /// The place in this node's log up to which the peer has the removals.
-    merged: Option<Mark>,
+    merged: Option<RemovalPosition>,
 }
 
 /// The marks that came with a message.
@@ -32,7 +32,7 @@ pub(super) struct Marks(BTreeMap<Key, KeyMarks>);
 
 struct KeyMarks {
     /// The end of the sender's log.
-    end: Mark,
+    end: RemovalPosition,
     /// The receiver's log as the sender knows it, and how far the sender has merged it.
     your_log: u64,
     merged: Option<u64>,
@@ -44,7 +44,7 @@ impl Marks {
         let all = Input(body.bytes()?).repeated(|it| {
             let key = Key::decode(it, seed)?;
             let marks = KeyMarks {
-                end: Mark {
+                end: RemovalPosition {
                     log: it.number()?,
                     position: it.number()?,
                 },
@@ -83,7 +83,7 @@ impl Engine {
             digest: input.fixed()?,
             context: Context::decode(input)?,
             merged: marks.0.get(&key).and_then(|it| {
-                Some(Mark {
+                Some(RemovalPosition {
                     log: it.your_log,
                     position: it.merged?,
                 })

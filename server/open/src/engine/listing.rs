@@ -7,7 +7,7 @@ use bailiwick_frame::{Encoder, Protocol, ReplyRef};
 
 use super::limits::TOO_MANY;
 use super::requests::Origin;
-use super::survey::{Page, Survey};
+use super::survey::{MemberInquiry, Page};
 use super::{Engine, TOO_FEW};
 use crate::codec::Input;
 use crate::config::{Conflicts, NodeId};
@@ -45,7 +45,7 @@ pub enum Listing {
 pub(super) struct Walk {
     ticket: u64,
     listing: Listing,
-    survey: Survey,
+    survey: MemberInquiry,
     deadline_ms: u64,
     retry_at_ms: u64,
     /// The keys of the page for which commands were submitted, and how many replies are missing.
@@ -129,9 +129,9 @@ impl Engine {
         self.next_page(Walk {
             ticket,
             listing,
-            survey: Survey {
+            survey: MemberInquiry {
                 ranges: start..start,
-                ..Survey::default()
+                ..MemberInquiry::default()
             },
             deadline_ms: 0,
             retry_at_ms: 0,
@@ -204,7 +204,7 @@ impl Engine {
             .max(self.store.len)
             .max(1);
         let needs_all = self.config.sealed && matches!(walk.listing, Listing::Export { .. });
-        walk.survey = Survey {
+        walk.survey = MemberInquiry {
             ranges: start..all.min(start + (wanted * all).div_ceil(keys)),
             with_keys: !matches!(walk.listing, Listing::Count { .. }),
             quorum: if needs_all {
@@ -212,7 +212,7 @@ impl Engine {
             } else {
                 self.config.read
             },
-            ..Survey::default()
+            ..MemberInquiry::default()
         };
         walk.deadline_ms = self.deadline_ms();
         self.begin_survey(walk);

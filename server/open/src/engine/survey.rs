@@ -27,7 +27,7 @@ pub(super) struct Inventory {
 
 /// A question to the members, with their answers.
 #[derive(Default)]
-pub(super) struct Survey {
+pub(super) struct MemberInquiry {
     pub ranges: Range<usize>,
     pub with_keys: bool,
     /// The number of complete copies that are needed.
@@ -48,7 +48,7 @@ pub(super) struct Page {
     pub doubtful: Vec<Key>,
 }
 
-impl Survey {
+impl MemberInquiry {
     pub(super) fn question(&self, db: Option<u32>, pattern: Option<&[u8]>) -> Vec<u8> {
         let mut body = vec![self.with_keys.into()];
         let db = db.map_or(0, |db| u64::from(db) + 1);

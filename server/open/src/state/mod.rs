@@ -21,7 +21,7 @@ use crate::key::mix;
 pub(crate) use delta::Delta;
 pub(crate) use elements::{Elements, NO_ELEMENTS};
 pub(crate) use expiry::ExpiredTallies;
-pub(crate) use removal_log::{Mark, RemovalLog};
+pub(crate) use removal_log::{RemovalLog, RemovalPosition};
 pub(crate) use siblings::Siblings;
 pub(crate) use version::{Kind, Slot, Tally, Value, Version, WHOLE};
 
@@ -209,7 +209,7 @@ impl State {
 
     /// The dots of which a copy with the context `known` may have to hear: those that it lacks, and
     /// the removed ones, except for those up to the mark that it has `merged`.
-    pub(crate) fn dots_beyond(&self, known: &Context, merged: Option<Mark>) -> Context {
+    pub(crate) fn dots_beyond(&self, known: &Context, merged: Option<RemovalPosition>) -> Context {
         let log = self.elements().log.as_ref();
         if let Some(mut dots) = log.zip(merged).and_then(|(log, mark)| log.since(mark)) {
             dots.union(&self.context.minus(known));

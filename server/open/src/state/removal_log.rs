@@ -15,7 +15,7 @@ const MIN_ENTRIES: usize = 16;
 
 /// A place in a [`RemovalLog`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Mark {
+pub(crate) struct RemovalPosition {
     pub log: u64,
     pub position: u64,
 }
@@ -28,7 +28,7 @@ pub(crate) struct RemovalLog {
     start: u64,
     spans: VecDeque<Span>,
     /// For each peer, the place in its log up to which this copy has all of its removals.
-    merged: BTreeMap<NodeId, Mark>,
+    merged: BTreeMap<NodeId, RemovalPosition>,
 }
 
 impl RemovalLog {
@@ -41,18 +41,18 @@ impl RemovalLog {
         }
     }
 
-    pub(crate) fn end(&self) -> Mark {
-        Mark {
+    pub(crate) fn end(&self) -> RemovalPosition {
+        RemovalPosition {
             log: self.id,
             position: self.start + self.spans.len() as u64,
         }
     }
 
-    pub(crate) fn merged(&self, peer: NodeId) -> Option<Mark> {
+    pub(crate) fn merged(&self, peer: NodeId) -> Option<RemovalPosition> {
         self.merged.get(&peer).copied()
     }
 
-    pub(crate) fn set_merged(&mut self, peer: NodeId, mark: Mark) {
+    pub(crate) fn set_merged(&mut self, peer: NodeId, mark: RemovalPosition) {
         let known = self.merged.entry(peer).or_insert(mark);
         if known.log != mark.log || known.position < mark.position {
             *known = mark;
@@ -69,7 +69,7 @@ impl RemovalLog {
     }
 
     /// The dots behind a mark; `None` if the log does not reach back to it.
-    pub(super) fn since(&self, mark: Mark) -> Option<Context> {
+    pub(super) fn since(&self, mark: RemovalPosition) -> Option<Context> {
         let is_here =
             mark.log == self.id && (self.start..=self.end().position).contains(&mark.position);
         let skipped = is_here.then(|| (mark.position - self.start) as usize)?;

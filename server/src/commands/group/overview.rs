@@ -13,7 +13,7 @@ use bailiwick_group::group::{Description, Group, MemberDescription};
 use bailiwick_replication::{ConfigurationId, LogIndex, NodeId};
 
 use crate::node::Node;
-use crate::replicas::Feed;
+use crate::replicas::ReplicationStream;
 
 /// Id of a node without a cluster, which is the first and only one.
 pub(super) const ONLY_NODE: NodeId = NodeId(1);
@@ -31,7 +31,7 @@ pub(crate) struct Overview<'a> {
     /// Number of clients that wait for the group's keys.
     pub(crate) waiters: usize,
     /// The stream of changes for Redis replicas, if there is one.
-    pub(crate) feed: Option<Arc<Feed>>,
+    pub(crate) feed: Option<Arc<ReplicationStream>>,
     /// True if Redis Sentinel asks. It learns of the members only from the node that it takes for
     /// the master.
     pub(crate) is_for_sentinel: bool,

@@ -81,7 +81,7 @@ impl Footprint {
     /// Returns that of an encoded proposal; `None` if it does not concern the readers of this group.
     #[must_use]
     pub fn of_proposal(authority: &Authority, proposal: &[u8]) -> Option<Self> {
-        let mut survey = Survey::new(authority);
+        let mut survey = FootprintBuilder::new(authority);
         let mut read = || {
             let (_, mut reader) = ItemReader::of_proposal(proposal).ok()?;
             while let Some(item) = reader.next_item().ok()? {
@@ -101,20 +101,20 @@ impl Footprint {
     /// Whether a request has a footprint.
     #[must_use]
     pub fn concerns_readers(authority: &Authority, command: &Command, args: Args<'_>) -> bool {
-        let mut survey = Survey::new(authority);
+        let mut survey = FootprintBuilder::new(authority);
         survey.add(command, args);
         survey.is_of_concern
     }
 }
 
 /// A footprint in the making.
-struct Survey<'a> {
+struct FootprintBuilder<'a> {
     authority: &'a Authority,
     footprint: Footprint,
     is_of_concern: bool,
 }
 
-impl<'a> Survey<'a> {
+impl<'a> FootprintBuilder<'a> {
     fn new(authority: &'a Authority) -> Self {
         Self {
             authority,
