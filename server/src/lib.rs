@@ -24,6 +24,7 @@
 pub mod clients;
 pub mod commands;
 pub mod connection;
+mod counters;
 pub mod daemon;
 pub mod demo;
 mod greeting;

@@ -160,7 +160,7 @@ impl Upload {
     #[cfg(test)]
     pub(crate) fn await_snapshot(&self) {
         while (self.current.iter().flat_map(|it| &it.running)).any(|it| !it.is_finished()) {
-            thread::yield_now();
+            std::thread::yield_now();
         }
     }
 

@@ -203,6 +203,7 @@ fn time(client: &mut RedisClient, words: &[&[u8]]) -> Result<Duration, ProbeErro
 mod tests {
     use std::io::{Read, Write};
     use std::net::TcpListener;
+    use std::thread;
 
     use super::*;
 

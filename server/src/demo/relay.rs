@@ -153,6 +153,7 @@ async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, delay: Duration) 
 #[cfg(test)]
 mod tests {
     use std::io::{Read as _, Write as _};
+    use std::thread;
 
     use super::*;
 

@@ -3,6 +3,7 @@
 use bailiwick_services::backup::{BackupReport, StreamReport};
 
 use super::exposition::{Exposition, Metric};
+use crate::counters;
 use crate::node::Node;
 
 static STREAMS: &[Metric<StreamReport>] = &[
@@ -23,12 +24,6 @@ static STREAMS: &[Metric<StreamReport>] = &[
     ),
 ];
 
-static TOTALS: &[Metric<BackupReport>] = &[(
-    "bailiwick_backup_written_bytes_total",
-    "Bytes that this node has written to the targets.",
-    |it| Some(it.written_bytes as f64),
-)];
-
 pub(super) fn write(node: &Node, out: &mut Exposition) {
     if let Some(report) = node.backups.report() {
         let streams = report
@@ -36,6 +31,6 @@ pub(super) fn write(node: &Node, out: &mut Exposition) {
             .iter()
             .map(|it| (it.title.clone(), it.clone()));
         out.table_by("stream", STREAMS, &Vec::from_iter(streams));
-        out.table(TOTALS, &*report);
+        out.counters(counters::backup::ALL, &*report);
     }
 }

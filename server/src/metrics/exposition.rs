@@ -3,6 +3,8 @@
 use std::fmt::{self, Write as _};
 use std::ops::RangeInclusive;
 
+use crate::counters::Counter;
+
 /// Buckets of a histogram that get a series: 16 microseconds to 17 seconds.
 const SHOWN_BUCKETS: RangeInclusive<usize> = 3..=23;
 
@@ -96,6 +98,38 @@ impl Exposition {
                 if let Some(value) = read(source) {
                     self.sample(&[(label, source_name)], value);
                 }
+            }
+        }
+    }
+
+    /// Like [`Self::table`], for the counters that have a metric.
+    pub(super) fn counters<T>(&mut self, counters: &[Counter<T>], source: &T) {
+        for counter in counters {
+            let Some(metric) = &counter.metric else {
+                continue;
+            };
+            self.family(metric.name, metric.help);
+            self.sample(&[], (counter.read)(source) as f64 / metric.divisor);
+        }
+    }
+
+    /// Like [`Self::table_by`], for the counters that have a metric.
+    pub(super) fn counters_by<T>(
+        &mut self,
+        label: &str,
+        counters: &[Counter<T>],
+        sources: &[(String, T)],
+    ) {
+        for counter in counters {
+            let Some(metric) = &counter.metric else {
+                continue;
+            };
+            self.family(metric.name, metric.help);
+            for (name, source) in sources {
+                self.sample(
+                    &[(label, name)],
+                    (counter.read)(source) as f64 / metric.divisor,
+                );
             }
         }
     }

@@ -3,49 +3,32 @@
 use bailiwick_authority::policy::PrefixLimits;
 
 use super::exposition::{Exposition, Metric};
+use crate::counters;
 use crate::node::Node;
 use crate::node::limit_figures::LimitFigures;
 
-static LIMITS: &[Metric<(PrefixLimits, LimitFigures)>] = &[
+static LIMITS: &[Metric<PrefixLimits>] = &[
     (
         "bailiwick_limit_max_memory_bytes",
         "MAXMEMORY or MAXDISK of a prefix, or of each of its children.",
-        |(limits, _)| Some(limits.memory_bytes? as f64),
+        |limits| Some(limits.memory_bytes? as f64),
     ),
     (
         "bailiwick_limit_max_ops",
         "MAXOPS of a prefix, or of each of its children.",
-        |(limits, _)| Some(limits.ops? as f64),
-    ),
-    (
-        "bailiwick_limit_used_memory_bytes",
-        "Memory that counts against MAXMEMORY in this node's groups.",
-        |(limits, it)| limits.memory_bytes.map(|_| it.used_bytes as f64),
-    ),
-    (
-        "bailiwick_limit_evicted_keys_total",
-        "Keys of the prefix that these groups have evicted.",
-        |(limits, it)| limits.memory_bytes.map(|_| it.evicted_keys as f64),
-    ),
-    (
-        "bailiwick_limit_full",
-        "Groups of this node, or children in them, in which the prefix refuses to grow.",
-        |(limits, it)| limits.memory_bytes.map(|_| it.full as f64),
-    ),
-    (
-        "bailiwick_limit_delayed_requests_total",
-        "Requests of this node's clients that have waited for MAXOPS.",
-        |(limits, it)| limits.ops.map(|_| it.delayed_requests as f64),
-    ),
-    (
-        "bailiwick_limit_refused_requests_total",
-        "Requests of this node's clients that MAXOPS has refused.",
-        |(limits, it)| limits.ops.map(|_| it.refused_requests as f64),
+        |limits| Some(limits.ops? as f64),
     ),
 ];
 
 pub(super) fn write(node: &Node, out: &mut Exposition) {
-    let rows = node.limit_figures(|_| true).into_iter();
-    let rows = rows.map(|(prefix, limits, it)| (prefix.escape_ascii().to_string(), (limits, it)));
-    out.table_by("prefix", LIMITS, &Vec::from_iter(rows));
+    let (mut rules, mut with_memory, mut with_rate) = (Vec::new(), Vec::new(), Vec::new());
+    for (prefix, limits, figures) in node.limit_figures(|_| true) {
+        let label = prefix.escape_ascii().to_string();
+        with_memory.extend(limits.memory_bytes.map(|_| (label.clone(), figures)));
+        with_rate.extend(limits.ops.map(|_| (label.clone(), figures)));
+        rules.push((label, limits));
+    }
+    out.table_by("prefix", LIMITS, &rules);
+    out.counters_by("prefix", counters::limits::OF_MEMORY, &with_memory);
+    out.counters_by("prefix", counters::limits::OF_RATE, &with_rate);
 }

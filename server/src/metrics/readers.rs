@@ -3,20 +3,8 @@
 use bailiwick_cluster::near::CopyReport;
 
 use super::exposition::{Exposition, Metric};
+use crate::counters;
 use crate::node::Node;
-
-static COUNTS: &[Metric<(u64, u64)>] = &[
-    (
-        "bailiwick_near_reads_total",
-        "Requests of this node's clients that a reader, or a member on another node of the region, has answered.",
-        |(answered, _)| Some(*answered as f64),
-    ),
-    (
-        "bailiwick_near_reads_sent_home_total",
-        "Requests that such a copy has left to their group.",
-        |(_, sent_home)| Some(*sent_home as f64),
-    ),
-];
 
 static COPIES: &[Metric<CopyReport>] = &[
     (
@@ -42,7 +30,7 @@ static MISSING: &[Metric<usize>] = &[(
 
 pub(super) fn write(node: &Node, out: &mut Exposition) {
     let near = &node.core.near;
-    out.table(COUNTS, &near.counts());
+    out.counters(counters::readers::ALL, &near.counts());
     let copies = near.copies().into_iter();
     let copies = copies.map(|it| (node.core.group_name(it.group), it));
     out.table_by("group", COPIES, &Vec::from_iter(copies));

@@ -12,6 +12,7 @@ use super::exposition::{Exposition, Metric};
 use super::groups::{GroupSample, KeyCounts};
 use crate::clients::ClientFlag;
 use crate::commands::REDIS_VERSION;
+use crate::counters;
 use crate::node::Node;
 use crate::node::stats::WorkerStats;
 use crate::pubsub::SubscriptionKind;
@@ -93,84 +94,9 @@ static CLIENTS: &[Metric<Node>] = &[
         |node| Some(open_files::max_clients(node.settings.load().max_clients) as f64),
     ),
     (
-        "redis_connections_received_total",
-        "Connections accepted.",
-        |node| Some(node.clients.accepted.load(Ordering::Relaxed) as f64),
-    ),
-    (
-        "redis_evicted_clients_total",
-        "Clients disconnected because of maxmemory-clients.",
-        |node| Some(node.clients.memory.evicted.load(Ordering::Relaxed) as f64),
-    ),
-    (
         "bailiwick_client_buffers_bytes",
         "Memory that counts towards maxmemory-clients.",
         |node| Some(node.clients.memory.used_bytes() as f64),
-    ),
-    (
-        "redis_rejected_connections_total",
-        "Connections refused for lack of room.",
-        |node| Some(node.clients.rejected.load(Ordering::Relaxed) as f64),
-    ),
-    (
-        "redis_commands_processed_total",
-        "Requests of clients.",
-        |node| Some(of_workers(node, |worker| &worker.processed)),
-    ),
-    (
-        "redis_net_input_bytes_total",
-        "Bytes received from clients.",
-        |node| Some(of_workers(node, |worker| &worker.received_bytes)),
-    ),
-    (
-        "redis_net_output_bytes_total",
-        "Bytes sent to clients.",
-        |node| Some(of_workers(node, |worker| &worker.sent_bytes)),
-    ),
-    (
-        "redis_pubsub_channels",
-        "Channels with subscribers.",
-        |node| {
-            Some(
-                node.pubsub
-                    .subscription_table()
-                    .len(SubscriptionKind::Channel) as f64,
-            )
-        },
-    ),
-    (
-        "redis_pubsub_patterns",
-        "Patterns with subscribers.",
-        |node| {
-            Some(
-                node.pubsub
-                    .subscription_table()
-                    .len(SubscriptionKind::Pattern) as f64,
-            )
-        },
-    ),
-];
-
-static KEY_EVENTS: &[Metric<Node>] = &[
-    (
-        "redis_keyspace_hits_total",
-        "Lookups that found their key.",
-        |node| Some(of_groups(node, |totals| &totals.hits)),
-    ),
-    (
-        "redis_keyspace_misses_total",
-        "Lookups that found no key.",
-        |node| Some(of_groups(node, |totals| &totals.misses)),
-    ),
-    (
-        "redis_expired_keys_total",
-        "Keys removed because they had expired.",
-        |node| Some(of_groups(node, |totals| &totals.expired)),
-    ),
-    (
-        "redis_evicted_keys_total",
-        "Keys removed to make room.",
-        |node| Some(of_groups(node, |totals| &totals.evicted)),
     ),
 ];
 
@@ -196,8 +122,11 @@ pub(super) fn write(node: &Node, groups: &[(String, GroupSample)], out: &mut Exp
         "Always 1; the role is that in the root group.",
     );
     out.sample(&labels, 1.0);
-    for metrics in [PROCESS, CLIENTS, KEY_EVENTS] {
+    for metrics in [PROCESS, CLIENTS] {
         out.table(metrics, node);
+    }
+    for table in counters::stats::TABLES {
+        out.counters(table, node);
     }
     write_keys(groups, out);
 }
@@ -217,17 +146,4 @@ fn write_keys(groups: &[(String, GroupSample)], out: &mut Exposition) {
     }
     databases.retain(|(name, counts)| name == "db0" || counts.keys > 0);
     out.table_by("db", DATABASES, &databases);
-}
-
-fn of_workers(node: &Node, counter: fn(&WorkerStats) -> &AtomicU64) -> f64 {
-    let workers = node.workers();
-    let counts = workers.iter().map(|it| counter(it).load(Ordering::Relaxed));
-    counts.sum::<u64>() as f64
-}
-
-/// Includes groups that the node has left, so that the sum never falls.
-fn of_groups(node: &Node, counter: fn(&Totals) -> &AtomicU64) -> f64 {
-    let groups = node.core.group_replicas.all();
-    let counters = groups.values().map(|group| counter(group.totals()));
-    counters.map(|it| it.load(Ordering::Relaxed)).sum::<u64>() as f64
 }

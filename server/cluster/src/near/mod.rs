@@ -29,5 +29,5 @@ pub use feeds::{Feeds, Regions};
 pub use message::{NearMessage, StreamId};
 pub use positions::Positions;
 pub use reader::{GroupReader, ReadOutcome, Readers};
-pub use report::{CopyReport, FeedReport, NearCounts};
+pub use report::{CopyReport, FeedReport, NearCounts, NearReadCounts};
 pub use service::NearReads;

@@ -34,3 +34,10 @@ pub struct NearCounts {
     /// Those that then went to their group.
     pub sent_home: AtomicU64,
 }
+
+/// The values of [`NearCounts`] at one moment.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NearReadCounts {
+    pub answered: u64,
+    pub sent_home: u64,
+}

@@ -23,6 +23,7 @@ use bailiwick_state_machine::state::readers::CopyView;
 use bailiwick_state_machine::state::{Origin, PROXIED};
 use parking_lot::{Mutex, RwLock};
 
+use super::NearReadCounts;
 use super::asking::Asking;
 use super::feeder::{Feeder, FeederEvent};
 use super::server::NearServer;
@@ -222,14 +223,14 @@ impl NearReads {
 
     /// The numbers of requests that a copy has answered, and that it has left to their groups.
     #[must_use]
-    pub fn counts(&self) -> (u64, u64) {
-        self.running.load().as_ref().map_or((0, 0), |it| {
-            let counts = &it.asking.counts;
-            (
-                counts.answered.load(Ordering::Relaxed),
-                counts.sent_home.load(Ordering::Relaxed),
-            )
-        })
+    pub fn counts(&self) -> NearReadCounts {
+        self.running
+            .load()
+            .as_ref()
+            .map_or_else(NearReadCounts::default, |it| NearReadCounts {
+                answered: it.asking.counts.answered.load(Ordering::Relaxed),
+                sent_home: it.asking.counts.sent_home.load(Ordering::Relaxed),
+            })
     }
 }
 

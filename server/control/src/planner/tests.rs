@@ -420,7 +420,7 @@ fn a_node_that_cannot_lead_for_long_is_passed_over() {
     (0..2).for_each(|_| model.add_group(&[1, 2], ""));
     for _ in 0..300 {
         for (step, _) in model.turn() {
-            let refusal = Err(bailiwick_group::group::ChangeRefusal::TooEarly.to_string());
+            let refusal = Err(ChangeRefusal::TooEarly.to_string());
             model
                 .planner
                 .finish(step.subject(), refusal, model.state.now_ms);

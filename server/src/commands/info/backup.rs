@@ -1,6 +1,7 @@
 //! The section of INFO about the continuous backup.
 
 use super::Lines;
+use crate::counters;
 use crate::node::Node;
 
 pub(super) fn section(node: &Node, lines: &mut Lines) {
@@ -21,7 +22,7 @@ pub(super) fn section(node: &Node, lines: &mut Lines) {
     };
     lines.field("backup_status", status);
     lines.field("backup_age_ms", age_ms);
-    lines.field("backup_written_bytes", report.written_bytes);
+    lines.counters(counters::backup::ALL, &report);
     lines.field(
         "backup_forks",
         streams.iter().filter(|it| it.fork.is_some()).count(),

@@ -1,6 +1,7 @@
 //! The section of INFO about the limits of prefixes.
 
 use super::Lines;
+use crate::counters;
 use crate::node::Node;
 
 pub(super) fn section(node: &Node, lines: &mut Lines) {
@@ -12,22 +13,21 @@ pub(super) fn section(node: &Node, lines: &mut Lines) {
             .to_string()
             .replace(',', "\\x2c")
             .replace('=', "\\x3d");
-        let fields = [
-            (limits.size_name(), limits.memory_bytes.unwrap_or(0)),
-            ("used_memory", it.used_bytes),
-            ("keys", it.keys),
-            ("evicted_keys", it.evicted_keys),
-            ("full", it.full),
-            ("maxops", limits.ops.unwrap_or(0)),
-            ("delayed_requests", it.delayed_requests),
-            ("refused_requests", it.refused_requests),
-        ];
-        let fields = fields
-            .map(|(name, number)| format!("{name}={number}"))
-            .join(",");
+        let [memory, rate] =
+            [counters::limits::OF_MEMORY, counters::limits::OF_RATE].map(|table| {
+                let fields = table
+                    .iter()
+                    .map(|counter| format!("{}={}", counter.info_name, (counter.read)(&it)));
+                Vec::from_iter(fields).join(",")
+            });
+        let (size_name, size, ops) = (
+            limits.size_name(),
+            limits.memory_bytes.unwrap_or(0),
+            limits.ops.unwrap_or(0),
+        );
         lines.field(
             &format!("limit{at}"),
-            format_args!("prefix={prefix},{fields}"),
+            format_args!("prefix={prefix},{size_name}={size},{memory},maxops={ops},{rate}"),
         );
     }
 }

@@ -27,6 +27,7 @@ use bailiwick_settings::logging::escape_controls;
 
 use super::group::overview::Overview;
 use super::{Flow, NodeContext, NodeOutcome};
+use crate::counters::Counter;
 use crate::node::Node;
 
 /// Text in the form of INFO: headings and fields.
@@ -43,6 +44,13 @@ impl Lines {
     pub(super) fn field(&mut self, name: &str, value: impl Display) {
         self.0 += &escape_controls(&format!("{name}:{value}"));
         self.0 += "\r\n";
+    }
+
+    /// Adds a field for each counter.
+    fn counters<T>(&mut self, counters: &[Counter<T>], source: &T) {
+        for counter in counters {
+            self.field(counter.info_name, (counter.read)(source));
+        }
     }
 
     /// Adds a number of bytes, and the same in readable form.

@@ -1,13 +1,13 @@
 //! The section of INFO about near reads.
 
 use super::Lines;
+use crate::counters;
 use crate::node::Node;
 
 pub(super) fn section(node: &Node, lines: &mut Lines) {
     let (near, name) = (&node.core.near, |group| node.core.group_name(group));
-    let ((answered, sent_home), copies) = (near.counts(), near.copies());
-    lines.field("near_reads", answered);
-    lines.field("near_reads_sent_home", sent_home);
+    let copies = near.copies();
+    lines.counters(counters::readers::ALL, &near.counts());
     let memory_bytes: u64 = copies.iter().map(|it| it.memory_bytes).sum();
     lines.field("reader_memory", memory_bytes);
     let shown = |number: Option<u64>| number.map_or(-1, i128::from);

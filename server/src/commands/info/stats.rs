@@ -6,6 +6,7 @@ use bailiwick_settings::system;
 use bailiwick_state_machine::commands;
 
 use super::{Lines, newer, redis};
+use crate::counters;
 use crate::node::Node;
 use crate::node::stats::CommandTotals;
 use crate::pubsub::SubscriptionKind;
@@ -13,47 +14,26 @@ use crate::pubsub::SubscriptionKind;
 const BYTES_A_KB: f64 = 1024.0;
 
 pub(crate) fn stats(node: &Node, lines: &mut Lines) {
-    let load = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
-    let workers = node.workers();
-    let sum = |of: fn(&crate::node::stats::WorkerStats) -> &std::sync::atomic::AtomicU64| {
-        workers.iter().map(|worker| load(of(worker))).sum::<u64>()
-    };
     let rate = node.rates.lock().mean();
     let kbps = |bytes: f64| format!("{:.2}", bytes / BYTES_A_KB);
-    lines.field("total_connections_received", load(&node.clients.accepted));
-    lines.field("total_commands_processed", sum(|worker| &worker.processed));
+    lines.counters(counters::stats::REQUESTS, node);
     lines.field("instantaneous_ops_per_sec", rate.requests.round() as u64);
-    lines.field(
-        "total_net_input_bytes",
-        sum(|worker| &worker.received_bytes),
-    );
-    lines.field("total_net_output_bytes", sum(|worker| &worker.sent_bytes));
-    lines.field("total_request_lingers", sum(|worker| &worker.lingers));
+    lines.counters(counters::stats::TRAFFIC, node);
     lines.field("total_net_repl_input_bytes", 0);
     lines.field(
         "total_net_repl_output_bytes",
-        load(&node.replicas.sent_bytes),
+        node.replicas.sent_bytes.load(Ordering::Relaxed),
     );
     lines.field("instantaneous_input_kbps", kbps(rate.received_bytes));
     lines.field("instantaneous_output_kbps", kbps(rate.sent_bytes));
     lines.field("instantaneous_input_repl_kbps", "0.00");
     lines.field("instantaneous_output_repl_kbps", "0.00");
-    lines.field("rejected_connections", load(&node.clients.rejected));
-    lines.field("sync_full", load(&node.replicas.full_syncs));
-    lines.field("sync_partial_ok", load(&node.replicas.partial_syncs));
-    lines.field(
-        "sync_partial_err",
-        load(&node.replicas.refused_partial_syncs),
-    );
-    keys(node, lines);
-    for (name, kind) in [
-        ("pubsub_channels", SubscriptionKind::Channel),
-        ("pubsub_patterns", SubscriptionKind::Pattern),
-        ("pubsubshard_channels", SubscriptionKind::Shard),
-    ] {
-        lines.field(name, node.pubsub.subscription_table().len(kind));
-    }
-    lines.field("pubsub_dropped_messages", node.pubsub.dropped());
+    lines.counters(counters::stats::CONNECTIONS, node);
+    lines.counters(counters::stats::EXPIRY, node);
+    lines.field("expired_stale_perc", "0.00");
+    lines.field("expired_time_cap_reached_count", 0);
+    lines.counters(counters::stats::CACHING, node);
+    lines.counters(counters::stats::PUBSUB, node);
     for name in ["latest_fork_usec", "total_forks", "migrate_cached_sockets"] {
         lines.field(name, 0);
     }
@@ -68,32 +48,6 @@ pub(crate) fn stats(node: &Node, lines: &mut Lines) {
     );
     redis::stats(node, lines);
     newer::stats(node, lines);
-}
-
-/// Writes the counters of key events, over all groups.
-fn keys(node: &Node, lines: &mut Lines) {
-    let groups = node.core.group_replicas.all();
-    let load = |of: fn(&bailiwick_group::group::Totals) -> &std::sync::atomic::AtomicU64| {
-        let counters = groups.values().map(|group| of(group.totals()));
-        counters.map(|it| it.load(Ordering::Relaxed)).sum::<u64>()
-    };
-    lines.field("expired_subkeys", load(|totals| &totals.expired_fields));
-    lines.field("expired_fields", load(|totals| &totals.expired_fields));
-    lines.field(
-        "expired_subkeys_active",
-        load(|totals| &totals.expired_fields_active),
-    );
-    let expired = load(|totals| &totals.expired);
-    lines.field("expired_keys", expired);
-    let by_writes = load(|totals| &totals.expired_by_writes);
-    lines.field("expired_keys_active", expired.saturating_sub(by_writes));
-    lines.field("expired_stale_perc", "0.00");
-    lines.field("expired_time_cap_reached_count", 0);
-    lines.field("evicted_keys", load(|totals| &totals.evicted));
-    let memory = &node.clients.memory;
-    lines.field("evicted_clients", memory.evicted.load(Ordering::Relaxed));
-    lines.field("keyspace_hits", load(|totals| &totals.hits));
-    lines.field("keyspace_misses", load(|totals| &totals.misses));
 }
 
 pub(crate) fn cpu(_: &Node, lines: &mut Lines) {
