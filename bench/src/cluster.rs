@@ -1,9 +1,7 @@
 //! Bailiwick nodes that form a cluster on this machine: three in one group, or as a [`Plan`] has
 //! it.
 //!
-//! Owns their processes, addresses and the directory that holds the cluster file and each node's
-//! data. A node can be killed and started again on its old data. All of it goes when `Cluster` is
-//! dropped.
+//! The harness of the tests launches them; this module adds what measurements ask of them.
 //!
 //! How it fails: nodes that do not agree on a leader in time, or end, give an error with the end
 //! of what they wrote.
@@ -13,21 +11,15 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use bailiwick_harness::ports::free_addresses;
-use tempfile::TempDir;
 
 use crate::admin::{Admin, info_field, pair_value};
 use crate::cpu::ProcessClock;
 use crate::interrupt;
 use crate::node_program::NodeProgram;
-use crate::process::{PortTaken, Process};
 
 /// Nodes that have no leader by then will not get one.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const READY_POLL: Duration = Duration::from_millis(20);
-/// A leader that has led for so long is taken for settled.
-const SETTLED: Duration = Duration::from_secs(1);
-const START_ATTEMPTS: u32 = 3;
 
 /// A node by its place in the cluster, from 0. Its id in the cluster file is one more.
 pub(crate) type Place = usize;
@@ -54,17 +46,10 @@ impl Plan {
         }
     }
 
-    /// The text of the cluster's file.
-    fn file(&self, clients: &[SocketAddr], peers: &[SocketAddr]) -> String {
-        let mut text = String::from("cluster = \"bench\"\n");
-        for (index, (client, peer)) in clients.iter().zip(peers).enumerate() {
-            let id = index + 1;
-            let _ = write!(
-                text,
-                "\n[[node]]\nid = {id}\nregion = \"local\"\nclient = \"{client}\"\npeer = \"{peer}\"\n"
-            );
-        }
-        for (name, members) in &self.groups {
+    /// The tables of the cluster's file, without the nodes and the root group.
+    fn tables(&self) -> String {
+        let mut text = String::new();
+        for (name, members) in self.groups.iter().skip(1) {
             let ids: Vec<usize> = members.iter().map(|place| place + 1).collect();
             let _ = write!(text, "\n[[group]]\nname = \"{name}\"\nnodes = {ids:?}\n");
         }
@@ -81,17 +66,11 @@ impl Plan {
 /// A running cluster.
 pub(crate) struct Cluster {
     plan: Plan,
-    program: NodeProgram,
-    arguments: Vec<String>,
-    // Before the directory, so that the processes are gone when it is removed.
-    nodes: Vec<Node>,
-    dir: TempDir,
+    nodes: bailiwick_harness::cluster::Cluster,
 }
 
-struct Node {
-    client: SocketAddr,
-    /// None while it is down.
-    process: Option<Process>,
+fn id_of(place: Place) -> u32 {
+    place as u32 + 1
 }
 
 /// What a node says of the group.
@@ -118,23 +97,36 @@ impl Cluster {
     /// # Errors
     /// See the module.
     pub(crate) fn start_as(plan: &Plan, program: &NodeProgram, arguments: &[&str]) -> Result<Self> {
-        let mut attempt = 1;
-        loop {
-            match Self::try_start(plan, program, arguments) {
-                Err(error) if attempt < START_ATTEMPTS && error.is::<PortTaken>() => attempt += 1,
-                outcome => return outcome,
-            }
+        let mut options = program.cluster_options(plan.nodes)?;
+        options
+            .arguments
+            .extend(arguments.iter().map(ToString::to_string));
+        options
+            .regions
+            .extend((1..=options.nodes).map(|id| (id, "local".to_owned())));
+        if let Some((name, members)) = plan.groups.first() {
+            options.root_name = name;
+            options.group.extend(members.iter().copied().map(id_of));
         }
+        options.tables = plan.tables();
+        let mut cluster = Self {
+            plan: plan.clone(),
+            nodes: bailiwick_harness::cluster::Cluster::start(&options)?,
+        };
+        cluster
+            .wait_until_serving()
+            .map_err(|error| cluster.explain(error))?;
+        Ok(cluster)
     }
 
     /// Where a node takes clients.
     pub(crate) fn address(&self, place: Place) -> SocketAddr {
-        self.nodes[place].client
+        self.nodes.address(id_of(place))
     }
 
     /// All places but this one.
     pub(crate) fn others(&self, place: Place) -> Vec<Place> {
-        (0..self.nodes.len())
+        (0..self.plan.nodes)
             .filter(|other| *other != place)
             .collect()
     }
@@ -145,7 +137,7 @@ impl Cluster {
     /// If it does not answer.
     pub(crate) fn view(&self, place: Place) -> Result<View> {
         let text = Admin::connect(self.address(place))?.ask(&["GROUP", "INFO"])?;
-        View::parse(&text, self.nodes.len())
+        View::parse(&text, self.plan.nodes)
     }
 
     /// Waits until all nodes that are up name the same leader, which is up, and returns it.
@@ -153,32 +145,14 @@ impl Cluster {
     /// # Errors
     /// If that takes too long or a node ends.
     pub(crate) fn wait_for_leader(&mut self) -> Result<Place> {
-        let start = Instant::now();
-        let mut seen: Option<(Place, Instant)> = None;
-        loop {
-            interrupt::check()?;
-            self.check_alive()?;
-            // A cluster that has just been founded may change its mind once.
-            match (self.agreed_leader(), seen) {
-                (Some(leader), Some((known, since))) if leader == known => {
-                    if since.elapsed() >= SETTLED {
-                        return Ok(leader);
-                    }
-                }
-                (leader, _) => seen = leader.map(|leader| (leader, Instant::now())),
-            }
-            ensure!(
-                start.elapsed() < READY_TIMEOUT,
-                "the nodes did not agree on a leader within {} s",
-                READY_TIMEOUT.as_secs()
-            );
-            std::thread::sleep(READY_POLL);
-        }
+        interrupt::check()?;
+        self.check_alive()?;
+        Ok(self.nodes.wait_for_lasting_leader()? as Place - 1)
     }
 
     /// All places.
     pub(crate) fn places(&self) -> std::ops::Range<Place> {
-        0..self.nodes.len()
+        0..self.plan.nodes
     }
 
     /// Which group owns a key, as a node says; an error if it does not answer.
@@ -268,14 +242,18 @@ impl Cluster {
     /// # Errors
     /// If one has ended.
     pub(crate) fn clocks(&self) -> Result<Vec<ProcessClock>> {
-        let processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
-        processes.map(Process::clock).collect()
+        self.pids()
+            .into_iter()
+            .map(|pid| ProcessClock::of(pid).context("a node has ended"))
+            .collect()
     }
 
     /// The processes of all nodes that are up.
     pub(crate) fn pids(&self) -> Vec<u32> {
-        let processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
-        processes.map(Process::pid).collect()
+        self.nodes
+            .nodes()
+            .filter_map(|id| self.nodes.pid(id))
+            .collect()
     }
 
     /// The clock of one node's process.
@@ -283,15 +261,15 @@ impl Cluster {
     /// # Errors
     /// If it is down or has ended.
     pub(crate) fn clock(&self, place: Place) -> Result<ProcessClock> {
-        let process = self.nodes[place].process.as_ref();
-        process.context("the node is down")?.clock()
+        let pid = self.nodes.pid(id_of(place)).context("the node is down")?;
+        ProcessClock::of(pid).context("the node has ended")
     }
 
     /// Kills a node, as by kill -9, and returns when it is gone.
     pub(crate) fn kill(&mut self, place: Place) {
-        if let Some(process) = self.nodes[place].process.take() {
-            process.kill();
-        }
+        self.nodes
+            .kill(id_of(place))
+            .expect("a process may kill its child");
     }
 
     /// Starts a node that was killed, on its old data, without waiting for it.
@@ -299,27 +277,15 @@ impl Cluster {
     /// # Errors
     /// If the program cannot be started.
     pub(crate) fn restart(&mut self, place: Place) -> Result<()> {
-        let mut command = self.program.command();
-        let id = (place + 1).to_string();
-        command
-            .arg("--cluster")
-            .arg(self.dir.path().join(CLUSTER_FILE))
-            .args(["--node", &id, "--data"])
-            .arg(self.dir.path().join(format!("data-{id}")))
-            .args(&self.arguments);
-        let output = self.dir.path().join(format!("output-{id}"));
-        let process = Process::spawn(&format!("node {id}"), command, &output)?;
-        self.nodes[place].process = Some(process);
-        Ok(())
+        self.nodes.spawn(id_of(place))
     }
 
     /// Removes what a node that is down has on disk.
     ///
     /// # Errors
     /// If the file system refuses.
-    pub(crate) fn wipe(&self, place: Place) -> Result<()> {
-        let data = self.dir.path().join(format!("data-{}", place + 1));
-        std::fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))
+    pub(crate) fn wipe(&mut self, place: Place) -> Result<()> {
+        self.nodes.wipe(id_of(place))
     }
 
     /// An error if a node that should be up has ended.
@@ -327,11 +293,7 @@ impl Cluster {
     /// # Errors
     /// See above.
     pub(crate) fn check_alive(&mut self) -> Result<()> {
-        let mut processes = self
-            .nodes
-            .iter_mut()
-            .filter_map(|node| node.process.as_mut());
-        processes.try_for_each(Process::check_alive)
+        self.nodes.ensure_running()
     }
 
     /// What the nodes say they are.
@@ -345,67 +307,32 @@ impl Cluster {
 
     /// Adds what the nodes wrote to an error.
     pub(crate) fn explain(&self, error: anyhow::Error) -> anyhow::Error {
-        let processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
-        processes.fold(error, |error, process| process.explain(error))
-    }
-
-    fn try_start(plan: &Plan, program: &NodeProgram, arguments: &[&str]) -> Result<Self> {
-        let dir = program.disk_dir()?;
-        let addresses = free_addresses(2 * plan.nodes)?;
-        let (clients, peers) = addresses.split_at(plan.nodes);
-        let file = dir.path().join(CLUSTER_FILE);
-        std::fs::write(&file, plan.file(clients, peers))
-            .with_context(|| format!("cannot write {}", file.display()))?;
-        let node = |&client| Node {
-            client,
-            process: None,
-        };
-        let mut cluster = Self {
-            plan: plan.clone(),
-            program: program.clone(),
-            arguments: arguments.iter().map(ToString::to_string).collect(),
-            nodes: clients.iter().map(node).collect(),
-            dir,
-        };
-        for place in 0..plan.nodes {
-            cluster.restart(place)?;
-        }
-        let ready = if plan.groups.is_empty() {
-            cluster.wait_for_leader().map(|_| ())
-        } else {
-            cluster.wait_until_serving()
-        };
-        match ready {
-            Ok(()) => Ok(cluster),
-            Err(error) if error.is::<PortTaken>() => Err(error),
-            Err(error) => Err(cluster.explain(error)),
-        }
+        explain(&self.nodes, error)
     }
 
     fn is_level(&self, place: Place) -> bool {
         let goal = self
-            .agreed_leader()
-            .and_then(|leader| self.view(leader).ok());
+            .nodes
+            .leader()
+            .and_then(|leader| self.view(leader as Place - 1).ok());
         // Under load the leader is always a little ahead; what it had a moment ago must be there.
         std::thread::sleep(READY_POLL);
         let own = self.view(place).ok();
         goal.zip(own)
             .is_some_and(|(goal, own)| own.applied >= goal.applied)
     }
-
-    fn agreed_leader(&self) -> Option<Place> {
-        let mut agreed = None;
-        for place in (0..self.nodes.len()).filter(|place| self.nodes[*place].process.is_some()) {
-            let leader = self.view(place).ok()?.leader?;
-            if *agreed.get_or_insert(leader) != leader {
-                return None;
-            }
-        }
-        agreed.filter(|leader| self.nodes[*leader].process.is_some())
-    }
 }
 
-const CLUSTER_FILE: &str = "cluster.toml";
+/// Adds the states and logs of the nodes to an error, unless the user has interrupted the run.
+pub(crate) fn explain(
+    nodes: &bailiwick_harness::cluster::Cluster,
+    error: anyhow::Error,
+) -> anyhow::Error {
+    match interrupt::check() {
+        Ok(()) => anyhow::anyhow!("{error:#}{}", nodes.states()),
+        Err(_) => error,
+    }
+}
 
 impl View {
     fn parse(text: &str, nodes: usize) -> Result<Self> {
@@ -458,10 +385,8 @@ mod tests {
             groups: vec![("root", vec![0]), ("home", vec![1])],
             prefixes: vec![("key:", "home")],
         };
-        let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
-        let text = plan.file(&[address(1), address(2)], &[address(3), address(4)]);
+        let text = plan.tables();
         for expected in [
-            "id = 2\nregion = \"local\"\nclient = \"127.0.0.1:2\"\npeer = \"127.0.0.1:4\"\n",
             "[[group]]\nname = \"home\"\nnodes = [2]\n",
             "[[prefix]]\nprefix = \"key:\"\ngroup = \"home\"\n",
         ] {
@@ -474,7 +399,7 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let program = NodeProgram::at("false", &[]).in_dir(parent.path());
         let error = Cluster::start(&program, &[]).err().unwrap().to_string();
-        assert!(error.contains("instead of listening"), "{error}");
+        assert!(error.contains("has ended"), "{error}");
         assert_eq!(std::fs::read_dir(parent.path()).unwrap().count(), 0);
     }
 }

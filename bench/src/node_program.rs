@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use bailiwick_harness::cluster::Options;
 use tempfile::TempDir;
 
 /// What `statfs` calls the two file systems that live in memory.
@@ -69,13 +70,27 @@ impl NodeProgram {
     /// # Errors
     /// If it cannot be made, or if a sync there would reach no disk.
     pub(crate) fn disk_dir(&self) -> Result<TempDir> {
+        temp_dir_in(&self.parent_on_disk()?)
+    }
+
+    /// The options for a cluster of this program, with its data on a disk.
+    pub(crate) fn cluster_options(&self, nodes: usize) -> Result<Options> {
+        Ok(Options {
+            program: Some(self.path()),
+            arguments: self.bailiwick_arg.clone(),
+            parent_directory: self.parent_on_disk()?,
+            ..Options::direct(nodes as u32)
+        })
+    }
+
+    fn parent_on_disk(&self) -> Result<PathBuf> {
         let parent = self.parent_dir();
         ensure!(
             !is_in_memory(&parent)?,
             "{} is in memory, where a sync costs nothing; name a directory on a disk with --dir",
             parent.display()
         );
-        temp_dir_in(&parent)
+        Ok(parent)
     }
 
     /// The arguments that were asked for.

@@ -211,7 +211,7 @@ fn work(nodes: &[&JoinedNode]) -> Result<Vec<[f64; 2]>> {
     for node in nodes {
         let commands = Admin::connect(node.plain)?.info("stats", "total_commands_processed")?;
         let commands = commands.context("INFO does not count commands")?.parse()?;
-        work.push([commands, node.process.clock()?.read()?.as_secs_f64() * 1e6]);
+        work.push([commands, node.clock.read()?.as_secs_f64() * 1e6]);
     }
     Ok(work)
 }

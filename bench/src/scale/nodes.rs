@@ -7,16 +7,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bailiwick_harness::client::{Address, Client, Value, request};
-use bailiwick_harness::ports::free_addresses;
+use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::regions::in_map;
 use bailiwick_harness::slots::{HeldSlots, held_slots, keys_by_group, slot_of};
-use tempfile::TempDir;
 
 use super::{key, read_success, value};
 use crate::admin::Admin;
+use crate::cpu::ProcessClock;
 use crate::interrupt;
 use crate::node_program::NodeProgram;
-use crate::process::Process;
 
 pub(super) const REGION: &str = "local";
 
@@ -31,14 +30,12 @@ const FILL_PIPELINE: usize = 1000;
 pub(super) struct JoinedNode {
     pub(super) plain: SocketAddr,
     pub(super) redirecting: SocketAddr,
-    pub(super) process: Process,
+    pub(super) clock: ProcessClock,
 }
 
 pub(super) struct JoinedNodes {
-    program: NodeProgram,
-    // Before the directory, so that the processes are gone when it is removed.
+    cluster: Cluster,
     pub(super) all: Vec<JoinedNode>,
-    dir: TempDir,
 }
 
 /// Where the keys of the empty prefix are.
@@ -49,36 +46,36 @@ pub(super) struct Placement {
 
 impl JoinedNodes {
     pub(super) fn start(program: &NodeProgram, count: usize) -> Result<Self> {
-        let mut nodes = Self {
-            program: program.clone(),
-            all: Vec::new(),
-            dir: program.disk_dir()?,
+        let options = Options {
+            joined: true,
+            redirects: true,
+            redirects_by_flag: true,
+            ..program.cluster_options(1)?
         };
-        (0..count).try_for_each(|_| nodes.add())?;
+        let mut nodes = Self {
+            cluster: Cluster::start(&options.with("--region", REGION))?,
+            all: Vec::new(),
+        };
+        nodes.enlist(1)?;
+        (1..count).try_for_each(|_| nodes.add())?;
         Ok(nodes)
     }
 
     /// Starts one more node, and waits until it answers.
     pub(super) fn add(&mut self) -> Result<()> {
-        let (number, free) = (self.all.len() + 1, free_addresses(3)?);
-        let mut command = self.program.command();
-        command
-            .args(["--region", REGION, "--port", &free[0].port().to_string()])
-            .args(["--cluster-port", &free[1].port().to_string()])
-            .args(["--peer", &free[2].to_string(), "--data"])
-            .arg(self.dir.path().join(format!("data-{number}")));
-        match self.all.first() {
-            Some(first) => command.args(["--join", &first.plain.to_string()]),
-            None => command.args(["--found", "bench"]),
-        };
-        let output = self.dir.path().join(format!("output-{number}"));
+        let id = self.cluster.add_node()?;
+        self.enlist(id)
+    }
+
+    fn enlist(&mut self, id: u32) -> Result<()> {
+        let plain = self.cluster.address(id);
         self.all.push(JoinedNode {
-            plain: free[0],
-            redirecting: free[1],
-            process: Process::spawn(&format!("node {number}"), command, &output)?,
+            plain,
+            redirecting: self.cluster.redirecting_address(id),
+            clock: ProcessClock::of(self.cluster.pid(id).context("the node is down")?)?,
         });
         self.wait_until("a new node answers", || {
-            let reply = connect(free[0]).and_then(|mut client| client.run("EXISTS key"));
+            let reply = connect(plain).and_then(|mut client| client.run("EXISTS key"));
             Ok(reply.is_ok_and(|it| it.as_integer().is_some()))
         })
     }
@@ -153,15 +150,14 @@ impl JoinedNodes {
 
     /// Adds what the nodes wrote to an error.
     pub(super) fn explain(&self, error: anyhow::Error) -> anyhow::Error {
-        let nodes = self.all.iter();
-        nodes.fold(error, |error, node| node.process.explain(error))
+        crate::cluster::explain(&self.cluster, error)
     }
 
     fn wait_until(&mut self, what: &str, mut is_so: impl FnMut() -> Result<bool>) -> Result<()> {
         let start = Instant::now();
         while !is_so()? {
             interrupt::check()?;
-            (self.all.iter_mut()).try_for_each(|node| node.process.check_alive())?;
+            self.cluster.ensure_running()?;
             ensure!(start.elapsed() < PATIENCE, "gave up waiting until {what}");
             std::thread::sleep(LOOK);
         }

@@ -77,13 +77,7 @@ fn measure(args: &SeveralKeysArgs, nodes: &mut JoinedNodes) -> Result<Vec<Vec<[f
     nodes.settle(NODES, drop)?;
     let clients = (0..args.clients).map(|at| connect(nodes.all[at % NODES].plain));
     let mut clients: Vec<Client> = clients.collect::<Result<_>>()?;
-    let busy = || -> Result<Duration> {
-        nodes
-            .all
-            .iter()
-            .map(|it| Ok(it.process.clock()?.read()?))
-            .sum()
-    };
+    let busy = || -> Result<Duration> { nodes.all.iter().map(|it| Ok(it.clock.read()?)).sum() };
     let (mut random, mut rounds) = (Xorshift::new(1), vec![Vec::new(); KINDS.len()]);
     for (at, (command, atomic)) in (0..args.rounds).flat_map(|_| KINDS.into_iter().enumerate()) {
         ask_all(&mut clients, || request(["ROUTE", "ATOMIC", atomic]))?;

@@ -84,7 +84,13 @@ pub type Directory = Arc<TempDir>;
 /// # Errors
 /// The file system refuses.
 pub fn directory() -> Result<Directory> {
-    let directory = tempfile::Builder::new().prefix("bailiwick-test-").tempdir();
+    directory_in(&std::env::temp_dir())
+}
+
+pub(crate) fn directory_in(parent: &Path) -> Result<Directory> {
+    let directory = tempfile::Builder::new()
+        .prefix("bailiwick-test-")
+        .tempdir_in(parent);
     Ok(Arc::new(
         directory.context("cannot make a temporary directory")?,
     ))

@@ -36,17 +36,22 @@ impl NodeAddresses {
             tls: BTreeMap::new(),
         };
         for node in 1..=options.nodes {
-            layout.clients.insert(node, free_address()?);
-            layout.peers.insert(node, free_address()?);
-            if options.redirects {
-                layout.redirecting.insert(node, free_address()?);
-            }
-            if options.tls {
-                let addresses = [free_address()?, free_address()?];
-                layout.tls.insert(node, addresses);
-            }
+            layout.add(node, options)?;
         }
         Ok(layout)
+    }
+
+    /// Chooses unused addresses for one more node.
+    pub(super) fn add(&mut self, node: u32, options: &Options) -> Result<()> {
+        self.clients.insert(node, free_address()?);
+        self.peers.insert(node, free_address()?);
+        if options.redirects {
+            self.redirecting.insert(node, free_address()?);
+        }
+        if options.tls {
+            self.tls.insert(node, [free_address()?, free_address()?]);
+        }
+        Ok(())
     }
 
     /// The flags of a node without a file.
@@ -89,8 +94,8 @@ impl NodeAddresses {
         if !options.group.is_empty() {
             let _ = write!(
                 text,
-                "\n[[group]]\nname = \"root\"\nnodes = {:?}\n",
-                options.group
+                "\n[[group]]\nname = \"{}\"\nnodes = {:?}\n",
+                options.root_name, options.group
             );
         }
         text.push_str(&options.tables);

@@ -14,6 +14,7 @@
 
 mod layout;
 mod links;
+mod options;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -21,7 +22,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 
@@ -29,119 +30,14 @@ use crate::client::Client;
 use crate::disk::Disk;
 use crate::ports::free_address;
 use crate::relay::Relay;
-use crate::server::{DEADLINE, Directory, Launch, POLL, Server, directory, wait_until};
+use crate::server::{DEADLINE, Directory, Launch, POLL, Server, directory_in, wait_until};
 use layout::NodeAddresses;
 
+pub use options::Options;
 pub use watch::field;
 
 /// Number of attempts to choose unused ports.
 const ATTEMPTS: u32 = 8;
-
-/// Size of a disk that can be filled, in MiB. By default, a node keeps 64 MiB of it free.
-const SMALL_DISK_MB: u32 = 256;
-
-/// The `election-period` of [`Options::steady`]. It is longer than the silence that ends a link, so
-/// more would not keep a leader through longer stalls.
-const STEADY_PERIOD: Duration = Duration::from_secs(1);
-
-/// Options of a cluster.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// Number of nodes; their ids count from 1.
-    pub nodes: u32,
-    /// True if they reach each other through a relay.
-    pub relayed: bool,
-    /// Additional arguments for each node.
-    pub arguments: Vec<String>,
-    /// Words to put before the program, by node.
-    pub through: BTreeMap<u32, Vec<String>>,
-    /// Nodes whose data is on disks that can be filled, if this process may mount them.
-    pub on_small_disk: Vec<u32>,
-    /// Size of such a disk, in MiB.
-    pub disk_mb: u32,
-    /// Initial nodes of the root group; all of them if it is empty.
-    pub group: Vec<u32>,
-    /// Regions of the nodes. If there are any, the relay is only between nodes of different
-    /// regions.
-    pub regions: BTreeMap<u32, String>,
-    /// Additional text for the cluster's file: groups beside the root group, and prefixes.
-    pub tables: String,
-    /// True if nodes have a second port, for clients that follow redirects.
-    pub redirects: bool,
-    /// True if that port is only given by a flag, and not in the cluster's file.
-    pub redirects_by_flag: bool,
-    /// True if nodes have ports for TLS; the arguments have to name a certificate.
-    pub tls: bool,
-    /// True if nodes have an HTTP port.
-    pub http: bool,
-    /// True if nodes join node 1 instead of reading a file; their links then bypass the relay.
-    pub joined: bool,
-    /// True if nodes have a `sentinel-port`.
-    pub sentinel: bool,
-    /// True for slow elections: see [`Options::steady`].
-    pub steady: bool,
-    /// The program of the nodes until [`Cluster::restart_as`].
-    pub program: Option<PathBuf>,
-}
-
-impl Options {
-    /// Options for this many nodes with a relay between them, and default settings.
-    #[must_use]
-    pub fn relayed(nodes: u32) -> Self {
-        Self {
-            nodes,
-            relayed: true,
-            arguments: Vec::new(),
-            through: BTreeMap::new(),
-            on_small_disk: Vec::new(),
-            disk_mb: SMALL_DISK_MB,
-            group: Vec::new(),
-            regions: BTreeMap::new(),
-            tables: String::new(),
-            redirects: false,
-            redirects_by_flag: false,
-            tls: false,
-            http: false,
-            joined: false,
-            sentinel: false,
-            steady: false,
-            program: None,
-        }
-    }
-
-    /// Options for this many nodes without a relay, and default settings.
-    #[must_use]
-    pub fn direct(nodes: u32) -> Self {
-        Self {
-            relayed: false,
-            ..Self::relayed(nodes)
-        }
-    }
-
-    /// Adds an argument for each node.
-    #[must_use]
-    pub fn with(mut self, flag: &str, value: &str) -> Self {
-        self.arguments.extend([flag.to_owned(), value.to_owned()]);
-        self
-    }
-
-    /// Makes leaders stay, for a test that would fail if a node had another role than at its start.
-    /// By default, a leader that does not get the processor or its disk for 125 ms may be replaced.
-    ///
-    /// The start takes three seconds longer, and so does the replacement of a leader. With several
-    /// groups the planner still moves leaders, unless it is paused.
-    #[must_use]
-    pub fn steady(mut self) -> Self {
-        self.steady = true;
-        // Leases are renewed five times a period, and would otherwise run out in between.
-        self.with("--election-period", &STEADY_PERIOD.as_millis().to_string())
-            .with("--lease-duration", &STEADY_PERIOD.as_millis().to_string())
-    }
-
-    fn is_in_group(&self, node: u32) -> bool {
-        self.group.is_empty() || self.group.contains(&node)
-    }
-}
 
 /// A running cluster.
 pub struct Cluster {
@@ -149,8 +45,9 @@ pub struct Cluster {
     members: BTreeMap<u32, Member>,
     relay: Option<Relay>,
     disks: BTreeMap<u32, Disk>,
-    is_steady: bool,
-    _directory: Directory,
+    options: Options,
+    layout: NodeAddresses,
+    directory: Directory,
 }
 
 struct Member {
@@ -209,11 +106,7 @@ impl Cluster {
     fn wait_for_founding(&mut self) -> Result<()> {
         let start = Instant::now();
         while self.leader().is_none() {
-            for (node, member) in &mut self.members {
-                let server = member.server.as_mut().context("it was just started")?;
-                let runs = server.ensure_running();
-                runs.with_context(|| format!("node {node} does not start"))?;
-            }
+            self.ensure_running()?;
             ensure!(
                 start.elapsed() < DEADLINE,
                 "the group is not founded: {}",
@@ -225,74 +118,111 @@ impl Cluster {
     }
 
     fn prepare(options: &Options) -> Result<Self> {
-        let nodes = 1..=options.nodes;
-        let holder = directory()?;
         let layout = NodeAddresses::choose(options)?;
         let relay = options
             .relayed
             .then(|| Relay::start(&layout.peers))
             .transpose()?;
-        let mut disks = BTreeMap::new();
-        let mut members = BTreeMap::new();
-        for node in nodes {
-            let own = directory()?;
-            let file = own.path().join("cluster.toml");
-            fs::write(&file, layout.file(node, options, relay.as_ref()))?;
-            let address = layout.clients[&node];
-            let launch = match options.joined {
-                true => Launch::bailiwick_in(&own)
-                    .at(address)
-                    .args(layout.joining_flags(node)),
-                false => Launch::member_in(&own, &file, node, address),
-            };
-            let launch = launch.program(options.program.clone());
-            let through = options.through.get(&node).into_iter().flatten();
-            let mut launch = launch.args(&options.arguments).through(through);
-            if let Some(redirecting) = layout.redirecting.get(&node)
-                && options.redirects_by_flag
-            {
-                let port = redirecting.port().to_string();
-                launch = launch.args(["--cluster-port", &port]);
-            }
-            let tls = layout.tls.get(&node).copied();
-            if let Some([any, redirecting]) = tls.map(|tls| tls.map(|it| it.port().to_string())) {
-                launch = launch.args(["--tls-port", &any, "--cluster-tls-port", &redirecting]);
-            }
-            let http = options.http.then(free_address).transpose()?;
-            if let Some(http) = http {
-                launch = launch.args(["--http-port", &http.port().to_string()]);
-            }
-            if options.sentinel {
-                launch = launch.args(["--sentinel-port", &free_address()?.port().to_string()]);
-            }
-            if options.on_small_disk.contains(&node) {
-                let mount = holder.path().join(format!("disk-{node}"));
-                fs::create_dir(&mount)?;
-                if let Some(disk) = Disk::mount(&mount, options.disk_mb)? {
-                    launch = launch.through(disk.through()).data(&mount.join("data"));
-                    disks.insert(node, disk);
-                }
-            }
-            let member = Member {
-                launch,
-                file,
-                address,
-                redirecting: layout.redirecting.get(&node).copied(),
-                tls,
-                http,
-                server: None,
-                is_stopped: false,
-                is_in_group: options.is_in_group(node),
-            };
-            members.insert(node, member);
-        }
-        Ok(Self {
-            members,
+        let mut cluster = Self {
+            members: BTreeMap::new(),
             relay,
-            disks,
-            is_steady: options.steady,
-            _directory: holder,
-        })
+            disks: BTreeMap::new(),
+            options: options.clone(),
+            layout,
+            directory: directory_in(&options.parent_directory)?,
+        };
+        (1..=options.nodes).try_for_each(|node| cluster.prepare_member(node))?;
+        Ok(cluster)
+    }
+
+    fn prepare_member(&mut self, node: u32) -> Result<()> {
+        let (options, layout) = (&self.options, &self.layout);
+        let own = directory_in(&options.parent_directory)?;
+        let file = own.path().join("cluster.toml");
+        fs::write(&file, layout.file(node, options, self.relay.as_ref()))?;
+        let address = layout.clients[&node];
+        let launch = match options.joined {
+            true => Launch::bailiwick_in(&own)
+                .at(address)
+                .args(layout.joining_flags(node)),
+            false => Launch::member_in(&own, &file, node, address),
+        };
+        let launch = launch.program(options.program.clone());
+        let through = options.through.get(&node).into_iter().flatten();
+        let mut launch = launch.args(&options.arguments).through(through);
+        if let Some(redirecting) = layout.redirecting.get(&node)
+            && options.redirects_by_flag
+        {
+            let port = redirecting.port().to_string();
+            launch = launch.args(["--cluster-port", &port]);
+        }
+        let tls = layout.tls.get(&node).copied();
+        if let Some([any, redirecting]) = tls.map(|tls| tls.map(|it| it.port().to_string())) {
+            launch = launch.args(["--tls-port", &any, "--cluster-tls-port", &redirecting]);
+        }
+        let http = options.http.then(free_address).transpose()?;
+        if let Some(http) = http {
+            launch = launch.args(["--http-port", &http.port().to_string()]);
+        }
+        if options.sentinel {
+            launch = launch.args(["--sentinel-port", &free_address()?.port().to_string()]);
+        }
+        if options.on_small_disk.contains(&node) {
+            let mount = self.directory.path().join(format!("disk-{node}"));
+            fs::create_dir(&mount)?;
+            if let Some(disk) = Disk::mount(&mount, options.disk_mb)? {
+                launch = launch.through(disk.through()).data(&mount.join("data"));
+                self.disks.insert(node, disk);
+            }
+        }
+        let member = Member {
+            launch,
+            file,
+            address,
+            redirecting: layout.redirecting.get(&node).copied(),
+            tls,
+            http,
+            server: None,
+            is_stopped: false,
+            is_in_group: options.is_in_group(node),
+        };
+        self.members.insert(node, member);
+        Ok(())
+    }
+
+    /// Starts one more node, which joins the cluster but no group, and returns its id.
+    ///
+    /// # Errors
+    /// The cluster is not [`joined`](Options::joined), or the node does not start.
+    pub fn add_node(&mut self) -> Result<u32> {
+        ensure!(self.options.joined, "the nodes are listed in files");
+        let node = self.members.len() as u32 + 1;
+        self.layout.add(node, &self.options)?;
+        self.prepare_member(node)?;
+        self.set_in_group(node, false);
+        self.restart(node)?;
+        Ok(node)
+    }
+
+    /// The process id of a node, unless it was killed.
+    #[must_use]
+    pub fn pid(&self, node: u32) -> Option<u32> {
+        self.member(node).server.as_ref().map(Server::pid)
+    }
+
+    /// Checks the nodes that were not killed.
+    ///
+    /// # Errors
+    /// One of them has ended.
+    pub fn ensure_running(&mut self) -> Result<()> {
+        for (node, member) in &mut self.members {
+            if let Some(server) = &mut member.server {
+                server
+                    .ensure_running()
+                    .with_context(|| format!("node {node} has ended"))?;
+            }
+        }
+        Ok(())
     }
 
     /// The ids of all nodes.

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 
-use super::{Cluster, STEADY_PERIOD};
+use super::Cluster;
+use super::options::STEADY_PERIOD;
 use crate::client::Value;
 use crate::server::{DEADLINE, POLL};
 
@@ -66,7 +67,7 @@ impl Cluster {
     /// # Errors
     /// No node leads for so long.
     pub fn wait_for_lasting_leader(&self) -> Result<u32> {
-        let lasting = match self.is_steady {
+        let lasting = match self.options.steady {
             true => STEADY_PERIOD.mul_f32(LASTING_PERIODS),
             false => LASTING,
         };
