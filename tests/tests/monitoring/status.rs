@@ -10,6 +10,8 @@ use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::{Launch, bailiwick_program, wait_until};
 use serde_json::json;
 
+use super::scrape::Scrape;
+
 const HEALTHY: i32 = 0;
 const CANNOT_ASK: i32 = 1;
 const DEGRADED: i32 = 3;
@@ -195,4 +197,34 @@ fn released_nodes_are_shown_and_can_be_asked() {
         &format!("different versions: {version} on 2, 3; "),
     ];
     expect(cluster.address(1), "", HEALTHY, &parts);
+}
+
+#[test]
+fn a_task_that_keeps_failing_is_shown_until_it_succeeds() {
+    let cluster = Cluster::start(&Options {
+        http: true,
+        ..Options::direct(3)
+    })
+    .unwrap();
+    let obstacle = cluster.launch(2).data_path().join("USERS");
+    std::fs::create_dir(&obstacle).unwrap();
+    let mut admin = cluster.lines(1);
+    wait_until("the user exists", || {
+        admin.call("ACL SETUSER app on >secret") == "+OK"
+    })
+    .unwrap();
+    let metric = |node, name: &str| {
+        Scrape::of(cluster.http_address(node))
+            .sum(&format!("bailiwick_task_{name}{{task=\"users-file\"}}"))
+    };
+
+    let notice = "notice Task users-file of node 2 has been failing for";
+    expect(cluster.address(1), "", HEALTHY, &[notice, "Is a directory"]);
+    assert_eq!([metric(1, "failing"), metric(2, "failing")], [0.0, 1.0]);
+
+    std::fs::remove_dir(&obstacle).unwrap();
+    wait_until("the task succeeds", || metric(2, "failing") == 0.0).unwrap();
+    assert!(obstacle.is_file());
+    assert!(metric(2, "failures_total") >= 3.0);
+    assert!(!expect(cluster.address(1), "", HEALTHY, &[]).contains(notice));
 }
