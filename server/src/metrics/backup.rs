@@ -1,6 +1,6 @@
 //! Figures about the continuous backup.
 
-use bailiwick_services::backup::{BackupReport, StreamReport};
+use bailiwick_services::backup::StreamReport;
 
 use super::exposition::{Exposition, Metric};
 use crate::counters;

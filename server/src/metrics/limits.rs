@@ -5,7 +5,6 @@ use bailiwick_authority::policy::PrefixLimits;
 use super::exposition::{Exposition, Metric};
 use crate::counters;
 use crate::node::Node;
-use crate::node::limit_figures::LimitFigures;
 
 static LIMITS: &[Metric<PrefixLimits>] = &[
     (

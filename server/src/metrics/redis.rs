@@ -1,10 +1,9 @@
 //! Figures about the process, its clients and its keys, under the names that redis_exporter gives
 //! them. Those about keys are sums over all groups of the node.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 use bailiwick_group::attention::Condition;
-use bailiwick_group::group::Totals;
 use bailiwick_settings::open_files;
 use bailiwick_settings::system;
 
@@ -14,8 +13,6 @@ use crate::clients::ClientFlag;
 use crate::commands::REDIS_VERSION;
 use crate::counters;
 use crate::node::Node;
-use crate::node::stats::WorkerStats;
-use crate::pubsub::SubscriptionKind;
 
 static PROCESS: &[Metric<Node>] = &[
     ("redis_up", "Always 1.", |_| Some(1.0)),

@@ -1,11 +1,8 @@
 //! Figures about transactions across groups.
 
-use bailiwick_authority::transactions::LockCounts;
-
-use super::exposition::{Exposition, Metric, label_value};
+use super::exposition::{Exposition, label_value};
 use crate::counters;
 use crate::node::Node;
-use crate::node::transaction_stats::TransactionCounts;
 
 /// Maximum number of pairs of prefixes that get series; the most frequent ones do.
 const MAX_SERIES: usize = 200;

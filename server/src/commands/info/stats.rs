@@ -9,7 +9,6 @@ use super::{Lines, newer, redis};
 use crate::counters;
 use crate::node::Node;
 use crate::node::stats::CommandTotals;
-use crate::pubsub::SubscriptionKind;
 
 const BYTES_A_KB: f64 = 1024.0;
 

@@ -1,7 +1,5 @@
 //! The section of INFO about transactions across groups.
 
-use bailiwick_authority::transactions::LockCounts;
-
 use super::Lines;
 use crate::counters;
 use crate::node::Node;

@@ -45,7 +45,7 @@ pub struct Cluster {
     members: BTreeMap<u32, Member>,
     relay: Option<Relay>,
     disks: BTreeMap<u32, Disk>,
-    options: Options,
+    options: Box<Options>,
     layout: NodeAddresses,
     directory: Directory,
 }
@@ -127,7 +127,7 @@ impl Cluster {
             members: BTreeMap::new(),
             relay,
             disks: BTreeMap::new(),
-            options: options.clone(),
+            options: Box::new(options.clone()),
             layout,
             directory: directory_in(&options.parent_directory)?,
         };
