@@ -8,7 +8,6 @@ use std::cmp::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use bailiwick_frame::newer_incarnation;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
