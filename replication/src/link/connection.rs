@@ -380,7 +380,7 @@ mod tests {
         let start = Instant::now();
         let mut watch = Watch::new(start, &LinkLimits::default());
         let dead = (1..).find(|n| watch.tick(start + ms(100 * n)).is_some());
-        assert_eq!(dead, Some(8));
+        assert_eq!(dead, Some(9));
     }
 
     #[test]
@@ -389,7 +389,7 @@ mod tests {
         let mut watch = Watch::new(start, &LinkLimits::default());
         assert_eq!(watch.tick(start + ms(5000)), None);
         let dead = (1..).find(|n| watch.tick(start + ms(5000 + 100 * n)).is_some());
-        assert_eq!(dead, Some(8));
+        assert_eq!(dead, Some(9));
     }
 
     #[test]
@@ -397,6 +397,6 @@ mod tests {
         let start = Instant::now();
         let watch = Watch::new(start, &LinkLimits::default());
         assert!((ms(50)..ms(250)).contains(&(watch.next_tick(start) - start)));
-        assert_eq!(watch.next_tick(start + ms(790)), start + ms(800));
+        assert_eq!(watch.next_tick(start + ms(890)), start + ms(900));
     }
 }

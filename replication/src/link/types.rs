@@ -165,7 +165,7 @@ impl Default for LinkLimits {
             connect_timeout: Duration::from_secs(2),
             handshake_timeout: Duration::from_secs(2),
             ping_interval: Duration::from_millis(200),
-            dead_after: Duration::from_millis(800),
+            dead_after: Duration::from_millis(900),
             backoff_min: Duration::from_millis(20),
             backoff_max: Duration::from_millis(300),
             max_handshakes: 64,

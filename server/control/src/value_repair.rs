@@ -131,7 +131,8 @@ fn is_last(own: (u64, NodeId), others: &[(u64, NodeId)]) -> bool {
 }
 
 fn patiently<T>(mut attempt: impl FnMut() -> Option<T>) -> Option<T> {
-    let wait = Wait::at_most(PATIENCE).every(LOOK_AGAIN);
+    // The last checkpoint may need the value.
+    let wait = Wait::at_most(PATIENCE).every(LOOK_AGAIN).despite_shutdown();
     loop {
         match attempt() {
             None if wait.again() => {}

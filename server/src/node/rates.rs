@@ -4,10 +4,12 @@
 //! passed between them, so a late sample does no harm.
 
 use std::collections::VecDeque;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Number of samples kept. Taken ten times a second, they cover a second and a half, like Redis's.
 const SAMPLES: usize = 16;
+/// Older samples are dropped even if there are few, as on a node that was idle.
+const OLDEST: Duration = Duration::from_millis(1600);
 
 /// The counters at one moment, summed over all threads.
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +48,9 @@ pub struct Rates {
 impl Rates {
     /// Adds a sample, and drops the oldest if there are too many.
     pub fn push(&mut self, sample: Sample) {
-        if self.samples.len() == SAMPLES {
+        while self.samples.len() == SAMPLES
+            || self.samples.len() > 1 && sample.at - self.samples[0].at > OLDEST
+        {
             self.samples.pop_front();
         }
         self.samples.push_back(sample);
@@ -93,7 +97,6 @@ impl Rates {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
 
     use super::*;
 
@@ -120,6 +123,14 @@ mod tests {
             (mean.requests, mean.received_bytes, mean.sent_bytes),
             (1000.0, 2000.0, 3000.0)
         );
+    }
+
+    #[test]
+    fn the_rare_samples_of_an_idle_node_do_not_dilute_a_rate() {
+        let (start, mut rates) = (Instant::now(), Rates::default());
+        (0..20).for_each(|step| rates.push(sample(start, step * 500, 0)));
+        rates.push(sample(start, 10_000, 150));
+        assert_eq!(rates.mean().requests, 100.0);
     }
 
     #[test]

@@ -207,7 +207,8 @@ impl Gossip {
         self.judge_all();
         let round_ns = self.config.round_ns;
         if self.now_ns - self.round_began_ns >= round_ns {
-            self.round_began_ns = self.now_ns;
+            // Rare ticks must not stretch the rounds, by which others judge this node's silence.
+            self.round_began_ns = self.now_ns - (self.now_ns - self.round_began_ns) % round_ns;
             self.forget();
             let me = self
                 .known

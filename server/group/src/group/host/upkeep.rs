@@ -28,6 +28,8 @@ impl Host {
         let interval = Duration::from_nanos(self.router.heartbeats.interval_ns());
         self.repeat("heartbeats", move |host| {
             host.send_heartbeats();
+            // The other thread runs too rarely for this on an idle node.
+            host.router.continuity.tick();
             NextTurn::After(ticks::until_next(interval))
         });
         self.repeat("replica-watch", |host| {
