@@ -18,6 +18,7 @@ mod backoff;
 mod scope;
 mod signal;
 pub mod task;
+mod task_records;
 pub mod threads;
 pub mod ticks;
 pub mod wait;

@@ -1,12 +1,13 @@
 //! [`NodeScope`]: the node to which a thread belongs.
 
 use std::cell::RefCell;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use parking_lot::Mutex;
 
 use crate::ChangeSignal;
+use crate::task_records::TaskRecords;
 
 static OF_PROCESS: LazyLock<Arc<NodeScope>> = LazyLock::new(Arc::default);
 
@@ -20,8 +21,15 @@ thread_local! {
 pub struct NodeScope {
     has_ended: AtomicBool,
     pub(crate) ended: ChangeSignal,
-    pub(crate) activity: crate::ticks::NodeActivity,
-    pub(crate) tasks: Mutex<crate::task::TaskRecords>,
+    pub(crate) activity: NodeActivity,
+    pub(crate) tasks: Mutex<TaskRecords>,
+}
+
+#[derive(Default)]
+pub(crate) struct NodeActivity {
+    pub(crate) inactive_ms: AtomicU32,
+    /// Announces that the node is no longer idle.
+    pub(crate) resumed: ChangeSignal,
 }
 
 impl NodeScope {

@@ -2,8 +2,6 @@
 //!
 //! The status and the metrics of a node show [`reports`], so a new task needs no code there.
 
-mod records;
-
 use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
@@ -11,9 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+pub use crate::task_records::{PersistentFailure, TaskReport};
 use crate::{Backoff, NodeScope, Wait, threads};
-pub(crate) use records::TaskRecords;
-pub use records::{PersistentFailure, TaskReport};
 
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 /// The instance of a task that exists once on a node.
@@ -74,6 +71,11 @@ impl Task {
             .tasks
             .lock()
             .fail(self.name, self.instance, error, Instant::now())
+    }
+
+    /// Removes the failure from the status, because the work is no longer wanted.
+    pub fn withdraw(&self) {
+        self.scope.tasks.lock().withdraw(self.name, self.instance);
     }
 
     /// Records an outcome, and passes it on.
@@ -143,7 +145,7 @@ impl Task {
 impl Drop for Task {
     fn drop(&mut self) {
         if self.instance != SHARED {
-            self.scope.tasks.lock().withdraw(self.name, self.instance);
+            self.withdraw();
         }
     }
 }

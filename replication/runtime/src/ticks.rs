@@ -6,11 +6,11 @@
 
 use std::future::poll_fn;
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use crate::{ChangeSignal, NodeScope};
+use crate::NodeScope;
 
 /// The factor by which intervals are longer on an idle node.
 pub const IDLE_FACTOR: u32 = 5;
@@ -18,13 +18,6 @@ pub const IDLE_FACTOR: u32 = 5;
 const IDLE_AFTER_MS: u32 = 2000;
 
 static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
-
-#[derive(Default)]
-pub(crate) struct NodeActivity {
-    inactive_ms: AtomicU32,
-    /// Announces that the node is no longer idle.
-    pub(crate) resumed: ChangeSignal,
-}
 
 /// Notes that periodic work may have something to do.
 pub fn note_activity() {

@@ -104,7 +104,7 @@ fn deliver(tracer: &Tracer, endpoint: &TraceEndpoint, body: &[u8]) -> std::io::R
             task.succeed();
             return Ok(());
         };
-        task.fail(&error);
+        task.fail(&format_args!("trace-endpoint {endpoint}: {error}"));
         let due = retry_after
             .map(|asked| Instant::now() + backoff.next_delay().max(asked.min(RETRY_FOR)));
         let Some(due) = due.filter(|due| *due < deadline && tracer.is_on()) else {

@@ -215,7 +215,7 @@ fn a_task_that_keeps_failing_is_shown_until_it_succeeds() {
     .unwrap();
     let metric = |node, name: &str| {
         Scrape::of(cluster.http_address(node))
-            .sum(&format!("bailiwick_task_{name}{{task=\"users-file\"}}"))
+            .sum(&format!("bailiwick_task_{name} task=users-file"))
     };
 
     let notice = "notice Task users-file of node 2 has been failing for";
@@ -227,4 +227,43 @@ fn a_task_that_keeps_failing_is_shown_until_it_succeeds() {
     assert!(obstacle.is_file());
     assert!(metric(2, "failures_total") >= 3.0);
     assert!(!expect(cluster.address(1), "", HEALTHY, &[]).contains(notice));
+}
+
+#[test]
+fn the_notice_of_a_task_ends_when_its_feature_is_turned_off() {
+    let launch = Launch::unsynced().unwrap();
+    let server = launch.start().unwrap();
+    std::fs::create_dir(launch.data_path().join("dump.rdb")).unwrap();
+    let (mut admin, port) = (server.lines(), server.port());
+    for line in ["SET key value", "CONFIG SET rdb yes"] {
+        assert_eq!(admin.call(line), "+OK");
+    }
+    assert_eq!(
+        server
+            .connect()
+            .unwrap()
+            .call(["CONFIG", "SET", "save", "1 1"])
+            .unwrap(),
+        Value::ok()
+    );
+    let master = free_address().unwrap();
+    assert_eq!(
+        admin.call(&format!(
+            "REPLICAOF {} {} FORCE",
+            master.ip(),
+            master.port()
+        )),
+        "+OK"
+    );
+    expect(
+        port,
+        "",
+        HEALTHY,
+        &["Task save of node 1", "Task master-link of node 1"],
+    );
+
+    for line in ["CONFIG SET rdb no", "REPLICAOF NO ONE FORCE"] {
+        assert_eq!(admin.call(line), "+OK");
+    }
+    wait_until("the notices end", || !status(port, "").1.contains("Task ")).unwrap();
 }

@@ -283,7 +283,9 @@ impl Handoffs {
             End::Later => Some(BUSY),
             End::Failed(reason) => {
                 jobs.totals.failed += u64::from(is_source);
-                retry.task.fail(&format_args!("{subject}: {reason}"));
+                retry
+                    .task
+                    .fail(&format_args!("{subject} is waiting for a retry: {reason}"));
                 Some(retry.backoff.next_delay())
             }
         };

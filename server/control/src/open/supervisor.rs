@@ -44,6 +44,7 @@ struct OpenSupervisor {
     adopted: BTreeMap<OpenPrefixId, u64>,
     /// The version that was carried out last, in this run or an earlier one.
     known: BTreeMap<Vec<u8>, u64>,
+    has_unsaved_databases: bool,
 }
 
 /// A replica with its threads, which end when this is dropped.
@@ -72,6 +73,7 @@ pub fn start(node: &Arc<NodeCore>, cluster_node: &Arc<ClusterNode>) -> io::Resul
         saved: BTreeMap::new(),
         adopted: BTreeMap::new(),
         known: BTreeMap::new(),
+        has_unsaved_databases: false,
     };
     let databases = record_file::read_databases(cluster_node.host().data().path());
     node.remembered_databases
@@ -132,19 +134,20 @@ impl OpenSupervisor {
         outcome
     }
 
-    fn keep_databases(&self) {
-        let number = self.node.published_databases();
-        if number > 0
-            && self
-                .node
-                .remembered_databases
-                .swap(number, Ordering::Relaxed)
-                != number
-            && let Err(error) =
-                record_file::write_databases(self.cluster_node.host().data().path(), number)
-        {
+    fn keep_databases(&mut self) {
+        let (number, remembered) = (
+            self.node.published_databases(),
+            &self.node.remembered_databases,
+        );
+        let is_new = number > 0 && remembered.swap(number, Ordering::Relaxed) != number;
+        if !is_new && !self.has_unsaved_databases {
+            return;
+        }
+        let written = record_file::write_databases(self.cluster_node.host().data().path(), number);
+        if is_new && let Err(error) = &written {
             tracing::warn!(%error, "cannot note the number of databases; after a start without links, only the first can be selected");
         }
+        self.has_unsaved_databases = Task::shared("databases-file").record(written).is_err();
     }
 
     fn adopt(&mut self, route: OpenPrefixId, record: &Arc<OpenRecord>) -> io::Result<()> {

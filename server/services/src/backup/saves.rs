@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use bailiwick_authority::authority::Share;
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::routing::listing::{ListingVerdict, judge};
+use bailiwick_frame::error_reason;
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::Rests;
 use bailiwick_runtime::{Task, threads};
@@ -84,8 +85,10 @@ impl Saves {
             now_ms - last_ms >= i64::from(seconds) * 1000
                 && self.unsaved_changes(core) >= changes.into()
         };
-        if !settings.rdb
-            || self.are_running()
+        if !settings.rdb {
+            return Task::shared("save").withdraw();
+        }
+        if self.are_running()
             || core.attention.has(Condition::Loading)
             || now_ms - self.failed_ms.load(Ordering::Acquire) < RETRY_MS
             || !save_points(settings.save.as_str()).any(is_reached)
@@ -125,12 +128,15 @@ impl Saves {
         let _turn = self.turn.lock();
         let changes = changes(core);
         if settings.rdb {
-            Task::shared("save").record(write_file(core, settings, asks)).inspect_err(|error| {
+            let task = Task::shared("save");
+            write_file(core, settings, asks).inspect_err(|error| {
+                task.fail(&error_reason(&error.to_string()));
                 match settings.storage {
                     Storage::Disk | Storage::Tiered => tracing::error!(%error, "the RDB file was not written; the data is safe without it"),
                     Storage::Memory => tracing::error!(%error, "the RDB file was not written; a restart loses what the last one lacks"),
                 }
             })?;
+            task.succeed();
         }
         self.saved_changes.store(changes, Ordering::Relaxed);
         Ok(())

@@ -102,6 +102,8 @@ pub trait TableKeeper: Send + Sync + 'static {
                 copy.kind.noun
             );
         }
+        let written =
+            written.map_err(|error| format!("cannot write {}: {error}", copy.path.display()));
         state.cache_is_behind = Task::shared(copy.kind.task).record(written).is_err();
     }
 }

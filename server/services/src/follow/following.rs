@@ -219,14 +219,18 @@ fn supervise(host: &Arc<dyn FollowHost>, task: &Arc<FollowTask>, mut wanted: Opt
         }
         let resumed = resume(task, &|| task.client(host), &mut wanted);
         drop(ordering);
-        let outcome = match attempts.record(resumed) {
-            Ok(Some(feeder)) => task.run_sessions(&**host, feeder),
+        let outcome = match resumed {
+            Ok(Some(feeder)) => {
+                attempts.succeed();
+                task.run_sessions(&**host, feeder)
+            }
             Ok(None) => return,
             Err(error) => Err(error),
         };
         if task.sleep(RESUME_PAUSE)
             && let Err(error) = outcome
         {
+            attempts.fail(&error);
             tracing::warn!(%error, "following is held up; trying again");
         }
     }

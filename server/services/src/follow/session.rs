@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use bailiwick_directory::cluster_file::Address;
 use bailiwick_frame::reply::Resp2Frame;
 use bailiwick_replication::Level;
-use bailiwick_runtime::{Backoff, wait};
+use bailiwick_runtime::{Backoff, Task, wait};
 use bailiwick_state_machine::upstream::put_command;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
@@ -81,14 +81,20 @@ impl MasterSession<'_> {
         let mut pause = RECONNECT_PAUSE;
         let mut resyncs = Backoff::new(2 * RECONNECT_PAUSE, RESYNC_PAUSE_MAX);
         let addresses = self.master().addresses;
-        let mut at = 0;
+        let (mut at, attempts) = (0, Task::new("master-link"));
         loop {
             self.status().address = addresses[at].clone();
-            let outcome = self.connect(&addresses[at]);
+            let outcome = self.connect(&addresses[at], &attempts);
             let reached = std::mem::replace(&mut self.status().phase, LinkPhase::Connecting);
             match outcome {
-                Err(error) if !self.task.is_stopping() => self.status().note_obstacle(&error.0),
-                Ok(SessionEnd::Unusable(reason)) => return self.await_order(&reason),
+                Err(error) if !self.task.is_stopping() => {
+                    attempts.fail(&format_args!("master {}: {error}", addresses[at]));
+                    self.status().note_obstacle(&error.0);
+                }
+                Ok(SessionEnd::Unusable(reason)) => {
+                    attempts.withdraw();
+                    return self.await_order(&reason);
+                }
                 _ => return,
             }
             match reached {
@@ -130,7 +136,7 @@ impl MasterSession<'_> {
         }
     }
 
-    fn connect(&self, address: &Address) -> Result<SessionEnd> {
+    fn connect(&self, address: &Address, attempts: &Task) -> Result<SessionEnd> {
         let is_cancelled = || self.task.is_cancelled();
         let link = &mut MasterLink::open(address, &self.host.settings(), &is_cancelled)?;
         let dialect = Dialect::of(link)?;
@@ -170,6 +176,7 @@ impl MasterSession<'_> {
             (master.position, master.is_partial) = (Some(position.clone()), false)
         })?;
         self.status().phase = LinkPhase::Connected;
+        attempts.succeed();
         tracing::info!(master = %address, offset = position.offset, "following the master's stream");
         let replication_id = position.replication_id.clone();
         let refetcher = Refetcher::new(self.host, address, replication_id, &is_cancelled);

@@ -76,6 +76,7 @@ impl BackupSupervisor {
             != (&self.settings.targets, &self.settings.key_file)
         {
             (self.setup, self.streams) = (None, BTreeMap::new());
+            Task::shared("backup-prune").withdraw();
         }
         self.settings.clone_from(settings);
         settings.targets.first()?;

@@ -7,9 +7,8 @@ use std::time::{Duration, Instant};
 /// series are normal during an election.
 const PERSISTENT_ATTEMPTS: u64 = 3;
 const PERSISTENT_AFTER: Duration = Duration::from_secs(5);
-/// A series is not shown if no attempt follows for this time plus twice its last interval, such as when the
-/// feature was turned off.
-const ABANDONED_AFTER: Duration = Duration::from_secs(60);
+/// A series ends if no attempt follows for this time.
+const ABANDONED_AFTER: Duration = Duration::from_secs(2 * 3600);
 /// Errors can quote names that users have chosen, and reports are sent to other nodes.
 const ERROR_CHARS_MAX: usize = 500;
 
@@ -46,7 +45,7 @@ struct FailureSeries {
     attempts: u64,
     began_at: Instant,
     failed_at: Instant,
-    abandoned_at: Instant,
+
     last_error: String,
 }
 
@@ -54,19 +53,19 @@ impl FailureSeries {
     fn is_persistent(&self, now: Instant) -> bool {
         self.attempts >= PERSISTENT_ATTEMPTS
             && self.failed_at - self.began_at >= PERSISTENT_AFTER
-            && now < self.abandoned_at
+            && now - self.failed_at < ABANDONED_AFTER
     }
 }
 
 impl TaskRecords {
-    pub(super) fn succeed(&mut self, name: &'static str, instance: u64, now: Instant) {
+    pub(crate) fn succeed(&mut self, name: &'static str, instance: u64, now: Instant) {
         let record = self.0.entry(name).or_default();
         record.succeeded_at = Some(now);
         record.by_instance.remove(&instance);
     }
 
     /// Returns whether the failure begins a series.
-    pub(super) fn fail(
+    pub(crate) fn fail(
         &mut self,
         name: &'static str,
         instance: u64,
@@ -79,23 +78,26 @@ impl TaskRecords {
             attempts: 0,
             began_at: now,
             failed_at: now,
-            abandoned_at: now,
+
             last_error: String::new(),
         });
+        if now - series.failed_at >= ABANDONED_AFTER {
+            (series.attempts, series.began_at) = (0, now);
+        }
         series.attempts += 1;
         series.last_error = error.chars().take(ERROR_CHARS_MAX).collect();
-        series.abandoned_at = now + ABANDONED_AFTER + 2 * (now - series.failed_at);
+
         series.failed_at = now;
         series.attempts == 1
     }
 
-    pub(super) fn withdraw(&mut self, name: &str, instance: u64) {
+    pub(crate) fn withdraw(&mut self, name: &str, instance: u64) {
         if let Some(record) = self.0.get_mut(name) {
             record.by_instance.remove(&instance);
         }
     }
 
-    pub(super) fn reports(&self, now: Instant) -> Vec<TaskReport> {
+    pub(crate) fn reports(&self, now: Instant) -> Vec<TaskReport> {
         self.0
             .iter()
             .map(|(name, record)| record.report(name, now))
@@ -155,5 +157,7 @@ mod tests {
         records.withdraw("move", 2);
         assert_eq!(failing(&records), None);
         assert_eq!(records.reports(later)[0].failures, 8);
+        assert!(records.fail("move", 1, "again".into(), later));
+        assert!(records.fail("move", 1, "much later".into(), later + ABANDONED_AFTER));
     }
 }
