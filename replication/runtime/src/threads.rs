@@ -1,13 +1,10 @@
 //! Threads of the process, with stacks large enough for scripts.
 
-mod pool;
-
 use std::io;
 use std::thread::{self, JoinHandle, Scope, ScopedJoinHandle};
 use std::time::Duration;
 
 use crate::NodeScope;
-pub use pool::ThreadPool;
 
 /// Stack size of a thread that runs scripts, which is every thread that applies entries or serves
 /// reads. 200 calls from C into Lua, of which each may hold a buffer of 8 KiB (as `gsub` does),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bailiwick_replication::CausalClock;
-use bailiwick_runtime::threads::ThreadPool;
+use bailiwick_runtime::ThreadPool;
 
 use super::wakeups::Wakeups;
 use super::{ClusterLevel, DiskSpace, NodeMemory, Observer, ProposalForwarder};

@@ -21,7 +21,7 @@ use bailiwick_state_machine::state::tier::{CheckpointPin, Tier};
 use parking_lot::Mutex;
 
 use super::{Group, RecoverError};
-use bailiwick_runtime::threads::ThreadPool;
+use bailiwick_runtime::ThreadPool;
 pub use bailiwick_value_store::limit_open_files as limit_value_files;
 pub use disk_wait::DiskWait;
 use fetching::ReadQueue;

@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::IDLE_FOR;
+use crate::threads::IDLE_FOR;
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -77,8 +77,8 @@ impl ThreadPool {
             return idle.unpark();
         }
         let pool = self.clone();
-        if let Err(error) =
-            crate::Task::shared("thread-pool").record(super::spawn(self.name, move || pool.work()))
+        if let Err(error) = crate::Task::shared("thread-pool")
+            .record(crate::threads::spawn(self.name, move || pool.work()))
         {
             tracing::error!(thread = self.name, %error, "cannot start a thread; its work waits");
             self.inner.lock().unstaffed += 1;
