@@ -33,7 +33,7 @@ use bailiwick_group::group::{
 use bailiwick_group::service::Service;
 use bailiwick_replication::consensus::Timing;
 use bailiwick_replication::{DataDir, NodeId};
-use bailiwick_runtime::{NodeScope, threads};
+use bailiwick_runtime::{NodeScope, threads, wait};
 use bailiwick_services::acl::{self, ClusterUsers};
 use bailiwick_services::cluster_table::TableThread;
 use bailiwick_services::follow::FollowError;
@@ -60,6 +60,9 @@ use membership::Membership;
 const EXPECTED_LINKS: usize = 24;
 /// Space above the reserve without which a log in memory would soon refuse writes.
 const MEMORY_DIR_MIN_BYTES: u64 = 16 << 20;
+/// Time for a stopping node's last messages, such as a read replica's resignation, to leave.
+/// Closing a link discards what it has not delivered.
+const LINK_LINGER: Duration = Duration::from_millis(100);
 
 /// Reason why the node did not start.
 #[derive(Debug, thiserror::Error)]
@@ -629,6 +632,7 @@ fn finish(node: &Node) {
     node.core.tracer().set_on(false);
     node.core.group_replicas.close();
     if let Some(host) = node.core.host() {
+        wait::throttle(LINK_LINGER);
         host.close();
     }
 }

@@ -88,8 +88,9 @@ impl NearReads {
     /// Gives up all copies, so that the stop of this node holds up no write.
     pub fn resign(&self) {
         if let Some(running) = &*self.running.load() {
-            let messages = running.readers.write().resign();
-            for (leader, message) in messages {
+            // Locked until they are sent, or the refusal of an update could overtake them.
+            let mut readers = running.readers.write();
+            for (leader, message) in readers.resign() {
                 running.around.send(leader, &message);
             }
         }
