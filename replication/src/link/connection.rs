@@ -116,7 +116,10 @@ impl<'a> ConnectionIo<'a> {
             tokio::select! {
                 () = signal.nudge.notified() => {}
                 () = signal.review.notified() => self.probe(Instant::now()),
-                () = &mut self.timer => { if let Some(ended) = self.tick(Instant::now()) { return Some(ended); }
+                () = &mut self.timer => {
+                    if let Some(ended) = self.tick(Instant::now()) {
+                        return Some(ended);
+                    }
                 }
                 written = poll_fn(|cx| self.sender.lock().poll_write(cx)), if may_write => {
                     if let Err(error) = written {
