@@ -3,7 +3,9 @@
 //! The order of a table is the order of its fields in INFO.
 
 pub(crate) mod backup;
+pub(crate) mod clients;
 pub(crate) mod limits;
+pub(crate) mod memory;
 pub(crate) mod readers;
 pub(crate) mod stats;
 pub(crate) mod tier;

@@ -4,12 +4,10 @@
 use std::sync::atomic::Ordering;
 
 use bailiwick_group::attention::Condition;
-use bailiwick_settings::open_files;
 use bailiwick_settings::system;
 
 use super::exposition::{Exposition, Metric};
 use super::groups::{GroupSample, KeyCounts};
-use crate::clients::ClientFlag;
 use crate::commands::REDIS_VERSION;
 use crate::counters;
 use crate::node::Node;
@@ -35,32 +33,12 @@ static PROCESS: &[Metric<Node>] = &[
         |_| Some(system::cpu_time().user_s),
     ),
     (
-        "redis_memory_used_rss_bytes",
-        "Resident memory of the process.",
-        |_| Some(system::resident_bytes() as f64),
-    ),
-    (
-        "redis_memory_used_bytes",
-        "Memory of keys and values, which maxmemory limits.",
-        |node| Some(node.used_memory_bytes() as f64),
-    ),
-    (
         "redis_defrag_hits",
         "Blocks of memory that defragmentation has moved.",
         |node| {
             let moved = &node.core.group_replicas.memory().moved_blocks;
             Some(moved.load(Ordering::Relaxed) as f64)
         },
-    ),
-    (
-        "redis_memory_max_bytes",
-        "The setting maxmemory; 0 is no limit.",
-        |node| Some(node.settings.load().maxmemory_bytes as f64),
-    ),
-    (
-        "redis_total_system_memory_bytes",
-        "Memory of the machine.",
-        |_| Some(system::total_memory_bytes() as f64),
     ),
     ("redis_slowlog_length", "Entries in the slow log.", |node| {
         Some(node.slowlog.lock().len() as f64)
@@ -69,26 +47,6 @@ static PROCESS: &[Metric<Node>] = &[
         "redis_aof_current_size_bytes",
         "Size of the log on disk.",
         |node| Some(node.core.group()?.log_disk_bytes() as f64),
-    ),
-];
-
-static CLIENTS: &[Metric<Node>] = &[
-    ("redis_connected_clients", "Connected clients.", |node| {
-        Some(node.clients.all().len() as f64)
-    }),
-    ("redis_blocked_clients", "Clients that wait.", |node| {
-        let clients = node.clients.all().into_iter();
-        Some(clients.filter(|it| it.has(ClientFlag::Blocked)).count() as f64)
-    }),
-    (
-        "redis_tracking_clients",
-        "Clients that cache keys.",
-        |node| Some(node.notifications.tracking.counts().clients as f64),
-    ),
-    (
-        "redis_config_maxclients",
-        "Maximum number of clients.",
-        |node| Some(open_files::max_clients(node.settings.load().max_clients) as f64),
     ),
     (
         "bailiwick_client_buffers_bytes",
@@ -119,9 +77,9 @@ pub(super) fn write(node: &Node, groups: &[(String, GroupSample)], out: &mut Exp
         "Always 1; the role is that in the root group.",
     );
     out.sample(&labels, 1.0);
-    for metrics in [PROCESS, CLIENTS] {
-        out.table(metrics, node);
-    }
+    out.table(PROCESS, node);
+    out.counters(counters::memory::ALL, node);
+    out.counters(counters::clients::CLIENTS, node);
     for table in counters::stats::TABLES {
         out.counters(table, node);
     }

@@ -10,19 +10,20 @@ use bailiwick_group::group::Group;
 use bailiwick_keyspace::slot_range::{SlotRange, prefix_of};
 use bailiwick_replication::Level;
 use bailiwick_replication::link::LinkState;
+use bailiwick_settings::clock;
 use bailiwick_settings::config::EvictionPolicy;
 use bailiwick_settings::config::Storage;
 use bailiwick_settings::system;
-use bailiwick_settings::{clock, open_files};
 use bailiwick_state_machine::commands::Scripts;
 
 use super::keyspace::{self, Detail};
 use super::{Lines, newer, percent, ratio, redis};
-use crate::clients::ClientFlag;
 use crate::commands::basic::{REDIS_VERSION, mode_name};
 use crate::commands::cluster::upgrade::finishes_in_s;
 use crate::commands::group::overview::Overview;
 use crate::commands::memory::committed_bytes;
+use crate::counters::clients::CLIENTS;
+use crate::counters::memory::{LIMIT, MACHINE, RESIDENT, USED};
 use crate::node::Node;
 use crate::residency::breaches;
 
@@ -101,28 +102,7 @@ pub(crate) fn server(node: &Node, came_by: Port, lines: &mut Lines) {
 }
 
 pub(crate) fn clients(node: &Node, lines: &mut Lines) {
-    let clients = node.clients.all();
-    let load = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
-    let input = clients.iter().map(|client| load(&client.input_bytes)).max();
-    let output = clients
-        .iter()
-        .map(|client| load(&client.output_bytes))
-        .max();
-    let blocked = clients
-        .iter()
-        .filter(|client| client.has(ClientFlag::Blocked))
-        .count();
-    lines.field("connected_clients", clients.len());
-    lines.field("cluster_connections", 0);
-    let max_clients = open_files::max_clients(node.settings.load().max_clients);
-    lines.field("maxclients", max_clients);
-    lines.field("client_recent_max_input_buffer", input.unwrap_or(0));
-    lines.field("client_recent_max_output_buffer", output.unwrap_or(0));
-    lines.field("blocked_clients", blocked);
-    lines.field(
-        "tracking_clients",
-        node.notifications.tracking.counts().clients,
-    );
+    lines.counters(CLIENTS, node);
     lines.field("clients_in_timeout_table", 0);
     lines.field("monitors", node.monitors.len());
     redis::clients(node, lines);
@@ -149,7 +129,7 @@ pub(crate) struct Memory {
 
 impl Memory {
     pub(crate) fn of(node: &Node) -> Self {
-        let used = node.used_memory_bytes();
+        let used = (USED.read)(node);
         let databases = keyspace::databases(node, Detail::Structure);
         let overhead: u64 = databases.values().map(|it| it.structure_bytes).sum();
         Self {
@@ -157,7 +137,7 @@ impl Memory {
             peak: node.peak_memory_bytes.load(Ordering::Relaxed),
             // The two were read one after the other, so they may not fit.
             overhead: overhead.min(used),
-            resident: system::resident_bytes(),
+            resident: (RESIDENT.read)(node),
             startup: node.startup_bytes,
             committed: committed_bytes(),
             keys: databases.values().map(|it| it.keys).sum(),
@@ -182,8 +162,8 @@ impl Memory {
 pub(crate) fn memory(node: &Node, lines: &mut Lines) {
     let settings = node.settings.load();
     let memory = Memory::of(node);
-    lines.bytes("used_memory", memory.used);
-    lines.bytes("used_memory_rss", memory.resident);
+    lines.bytes(USED.info_name, memory.used);
+    lines.bytes(RESIDENT.info_name, memory.resident);
     lines.bytes("used_memory_peak", memory.peak);
     lines.field("used_memory_peak_perc", percent(memory.used, memory.peak));
     lines.field("used_memory_overhead", memory.overhead);
@@ -193,7 +173,7 @@ pub(crate) fn memory(node: &Node, lines: &mut Lines) {
         "used_memory_dataset_perc",
         percent(memory.dataset(), memory.used),
     );
-    lines.bytes("total_system_memory", system::total_memory_bytes());
+    lines.bytes(MACHINE.info_name, (MACHINE.read)(node));
     lines.bytes("used_memory_lua", 0);
     lines.bytes("used_memory_scripts", 0);
     let state = node.core.group().and_then(|group| group.glance());
@@ -203,7 +183,7 @@ pub(crate) fn memory(node: &Node, lines: &mut Lines) {
     lines.field("number_of_functions", count(Scripts::functions));
     lines.field("number_of_libraries", count(Scripts::library_count));
     drop(state);
-    lines.bytes("maxmemory", settings.maxmemory_bytes);
+    lines.bytes(LIMIT.info_name, (LIMIT.read)(node));
     lines.field("maxmemory_policy", policy_name(settings.maxmemory_policy));
     let fragmentation = memory.fragmentation();
     lines.field(
