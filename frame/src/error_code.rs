@@ -176,6 +176,13 @@ impl ErrorCode {
     }
 }
 
+/// Whether a script has ended with the error of one of its commands. Lua passes errors on as text,
+/// to which the line of the script is appended.
+#[must_use]
+pub fn passes_on_error(script_error: &str, command_error: &str) -> bool {
+    script_error.starts_with(command_error)
+}
+
 /// Errors that share their code with others, and that only their wording identifies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KnownError {

@@ -42,7 +42,9 @@ pub use double::format_double;
 pub use encoder::{Deferred, Encoder, Protocol, Quota};
 pub use error::ProtocolError;
 pub use error_code::refusals::{ChangeRefusal, newer_incarnation};
-pub use error_code::{ErrorCode, ErrorEffect, ErrorRetry, KnownError, error_reason};
+pub use error_code::{
+    ErrorCode, ErrorEffect, ErrorRetry, KnownError, error_reason, passes_on_error,
+};
 pub use fast::peek_arguments;
 pub use limits::Limits;
 pub use parser::Parser;

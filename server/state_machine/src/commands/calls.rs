@@ -170,7 +170,7 @@ impl Calls {
             return;
         };
         if let (Err(error), Some(last)) = (outcome, called.last_error.take())
-            && error.to_string().starts_with(&last)
+            && bailiwick_frame::passes_on_error(&error.to_string(), &last)
             && let Some(count) = called.errors.get_mut(first_word(&last))
         {
             *count -= 1;
