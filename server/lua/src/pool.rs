@@ -34,7 +34,14 @@ impl BlockPool {
         let first = self.first.get_mut(bytes).filter(|first| !first.is_null())?;
         self.bytes -= bytes;
         // SAFETY: `keep` has written the address there.
-        Some(std::mem::replace(first, unsafe { *first.cast() }))
+        let next: *mut c_void = unsafe { *first.cast() };
+        // The keys that scripts use push the pool out of the cache between two collections.
+        #[cfg(target_arch = "x86_64")]
+        // SAFETY: a prefetch is a hint that cannot fault.
+        unsafe {
+            std::arch::x86_64::_mm_prefetch(next.cast(), std::arch::x86_64::_MM_HINT_T0)
+        };
+        Some(std::mem::replace(first, next))
     }
 
     /// Keeps a block instead of freeing it; false if it is not wanted.

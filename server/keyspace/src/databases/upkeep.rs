@@ -90,7 +90,10 @@ fn needs_of(partition: &Partition, databases: usize) -> (i64, bool) {
     }
     // Shadow keys do not expire, but they keep their partition in use.
     let tables = partition.tables.iter().take(databases);
-    let times = tables.flat_map(|table| [table.next_expiry_ms(), table.next_field_expiry_ms()]);
+    let times = tables.map(|table| {
+        let of_keys = table.next_expiry_ms().unwrap_or(NEVER);
+        of_keys.min(table.next_field_expiry_ms().unwrap_or(NEVER))
+    });
     let is_empty = partition.tables.iter().all(Table::is_empty);
-    (times.flatten().min().unwrap_or(NEVER), is_empty)
+    (times.fold(NEVER, i64::min), is_empty)
 }
