@@ -230,6 +230,27 @@ fn a_task_that_keeps_failing_is_shown_until_it_succeeds() {
 }
 
 #[test]
+fn a_replica_that_cannot_start_is_shown_and_retried() {
+    let cluster = Cluster::start(&Options::direct(3)).unwrap();
+    let obstacle = cluster.launch(2).data_path().join("checkpoint/group-1");
+    std::fs::write(&obstacle, "").unwrap();
+    let mut admin = cluster.lines(1);
+    for group in ["blocked", "other"] {
+        assert_eq!(admin.call(&format!("GROUP CREATE {group} NODES 2")), "+OK");
+    }
+    let is_shown = || {
+        status(cluster.address(1), "")
+            .1
+            .contains("Task group-start of node 2")
+    };
+    wait_until("the failure is shown", is_shown).unwrap();
+
+    std::fs::remove_file(&obstacle).unwrap();
+    wait_until("the replica starts", || !is_shown()).unwrap();
+    expect(cluster.address(1), "", HEALTHY, &["blocked"]);
+}
+
+#[test]
 fn the_notice_of_a_task_ends_when_its_feature_is_turned_off() {
     let launch = Launch::unsynced().unwrap();
     let server = launch.start().unwrap();

@@ -19,13 +19,10 @@ use super::feeder::Feeder;
 use super::groups::GroupClient;
 use super::progress::FollowProgress;
 use super::session::{OWN_ADDRESS, SPOOL_PREFIX};
-use super::task::FollowTask;
+use super::task::{FollowTask, RESUME_PAUSE};
 use super::{Consent, FollowError, FollowHost, LinkPhase, Master, MasterStatus, fail, switch};
 
 const MARKER: &str = "FOLLOWING";
-
-/// Time that another node's order gets before this one looks whether it is still in charge.
-const RESUME_PAUSE: Duration = Duration::from_secs(2);
 
 /// Longest wait for keys that are being fetched, before a switch is refused.
 const FETCH_PATIENCE: Duration = Duration::from_secs(3);
@@ -222,7 +219,8 @@ fn supervise(host: &Arc<dyn FollowHost>, task: &Arc<FollowTask>, mut wanted: Opt
         let outcome = match resumed {
             Ok(Some(feeder)) => {
                 attempts.succeed();
-                task.run_sessions(&**host, feeder)
+                task.run_sessions(&**host, feeder);
+                Ok(())
             }
             Ok(None) => return,
             Err(error) => Err(error),

@@ -5,13 +5,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use bailiwick_runtime::{Wait, threads};
+use bailiwick_runtime::{Task, Wait, threads};
 use parking_lot::Mutex;
 
 use super::feeder::Feeder;
 use super::groups::GroupClient;
 use super::session::MasterSession;
-use super::{FollowHost, LinkPhase, Master, MasterStatus, Result};
+use super::{FollowHost, LinkPhase, Master, MasterStatus};
+
+/// Time that another node's order gets before this one looks whether it is still in charge.
+pub(super) const RESUME_PAUSE: Duration = Duration::from_secs(2);
 
 /// Longest time that an order waits for commands that the master has already sent.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,7 +31,7 @@ pub(super) struct FollowTask {
 
 impl FollowTask {
     /// Runs a session for each master, until the task is stopped or the feeder is broken.
-    pub(super) fn run_sessions(&self, host: &dyn FollowHost, feeder: Feeder) -> Result<()> {
+    pub(super) fn run_sessions(&self, host: &dyn FollowHost, feeder: Feeder) {
         let count = feeder.progress.masters.len();
         let is_sharded = feeder
             .progress
@@ -44,15 +47,29 @@ impl FollowTask {
                     feeder,
                     index,
                 };
-                threads::spawn_scoped(scope, format!("master-{index}"), move || session.run())?;
+                self.start_thread(scope, &format!("master-{index}"), move || session.run());
                 if is_sharded {
-                    threads::spawn_scoped(scope, format!("slots-{index}"), move || {
+                    self.start_thread(scope, &format!("slots-{index}"), move || {
                         session.watch_slots()
-                    })?;
+                    });
                 }
             }
-            Ok(())
-        })
+        });
+    }
+
+    /// Retries until the thread runs. An error could be returned only after the other sessions have ended.
+    fn start_thread<'scope>(
+        &self,
+        scope: &'scope thread::Scope<'scope, '_>,
+        name: &str,
+        work: impl FnOnce() + Copy + Send + 'scope,
+    ) {
+        let attempts = Task::new("follower");
+        while attempts
+            .record(threads::spawn_scoped(scope, name, work))
+            .is_err()
+            && self.sleep(RESUME_PAUSE)
+        {}
     }
 
     /// Shows these masters in INFO and CONFIG. No session may be running.
