@@ -1,4 +1,4 @@
-//! The command lines of `bailiwick backup` and `restore`; `bailiwick::import_export` carries them out.
+//! The command lines of `bailiwick backup` and `restore`; `bailiwick_tools` carries them out.
 
 use std::path::PathBuf;
 

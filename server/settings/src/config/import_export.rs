@@ -1,6 +1,6 @@
 //! The command lines of `bailiwick import`, `export` and `follow`.
 //!
-//! This module owns their words and help; `bailiwick::transfer` carries them out.
+//! This module owns their words and help; `bailiwick_tools` carries them out.
 
 use std::path::PathBuf;
 
