@@ -33,7 +33,7 @@ use bailiwick_group::group::{
 use bailiwick_group::service::Service;
 use bailiwick_replication::consensus::Timing;
 use bailiwick_replication::{DataDir, NodeId};
-use bailiwick_runtime::{NodeScope, threads, wait};
+use bailiwick_runtime::{NodeScope, threads};
 use bailiwick_services::acl::{self, ClusterUsers};
 use bailiwick_services::cluster_table::TableThread;
 use bailiwick_services::follow::FollowError;
@@ -60,9 +60,9 @@ use membership::Membership;
 const EXPECTED_LINKS: usize = 24;
 /// Space above the reserve without which a log in memory would soon refuse writes.
 const MEMORY_DIR_MIN_BYTES: u64 = 16 << 20;
-/// Time for a stopping node's last messages, such as a read replica's resignation, to leave.
-/// Closing a link discards what it has not delivered.
-const LINK_LINGER: Duration = Duration::from_millis(100);
+/// Maximum wait until peers have a stopping node's last messages, such as a read replica's
+/// resignation. Closing a link discards what it has not delivered.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Reason why the node did not start.
 #[derive(Debug, thiserror::Error)]
@@ -625,14 +625,15 @@ fn finish(node: &Node) {
     drop(group_replicas);
     if let Some(cluster_node) = node.core.cluster_node() {
         node.pubsub.close();
-
         node.core.near.close();
         cluster_node.close();
     }
     node.core.tracer().set_on(false);
     node.core.group_replicas.close();
     if let Some(host) = node.core.host() {
-        wait::throttle(LINK_LINGER);
+        if !host.links().flush(FLUSH_TIMEOUT) {
+            tracing::info!("closing the links before all peers have confirmed the last messages");
+        }
         host.close();
     }
 }

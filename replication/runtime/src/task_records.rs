@@ -45,7 +45,6 @@ struct FailureSeries {
     attempts: u64,
     began_at: Instant,
     failed_at: Instant,
-
     last_error: String,
 }
 
@@ -78,7 +77,6 @@ impl TaskRecords {
             attempts: 0,
             began_at: now,
             failed_at: now,
-
             last_error: String::new(),
         });
         if now - series.failed_at >= ABANDONED_AFTER {
@@ -86,7 +84,6 @@ impl TaskRecords {
         }
         series.attempts += 1;
         series.last_error = error.chars().take(ERROR_CHARS_MAX).collect();
-
         series.failed_at = now;
         series.attempts == 1
     }

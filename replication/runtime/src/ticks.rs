@@ -39,7 +39,9 @@ pub fn note_elapsed(time: Duration) {
     }
 }
 
-fn is_idle() -> bool {
+/// Whether the node has had no activity for a while.
+#[must_use]
+pub fn is_idle() -> bool {
     NodeScope::with_current(|scope| scope.activity.inactive_ms.load(Ordering::SeqCst))
         >= IDLE_AFTER_MS
 }

@@ -5,6 +5,8 @@
 //! it follows the sender, and answers with an *echo*: that its digest is the same, or else the list
 //! of its groups. So the messages do not grow with the number of groups.
 //!
+//! An idle node skips every other beat if its followers are near enough for the leases to last.
+//!
 //! A quiet replica's [`Lease`] is kept here. Invariants:
 //!
 //! * An echo covers a group only if its lease was renewed by that beat. The replica takes the lease
@@ -51,6 +53,8 @@ struct QuietGroups {
     groups: BTreeMap<GroupId, QuietGroup>,
     /// Time of the latest beats.
     sent_at: u64,
+    /// True if the turn after these beats is skipped.
+    skips_turn: bool,
 }
 
 struct QuietGroup {
@@ -85,6 +89,9 @@ pub(super) struct Partner {
     number: u64,
     /// Ticks are counted, not time: a node that was paused has missed nobody.
     silent_ticks: u64,
+    heard_at: u64,
+    /// The time that a follower's last echo took, in nanoseconds.
+    round_trip_ns: Option<u64>,
 }
 
 impl Partner {
@@ -93,23 +100,35 @@ impl Partner {
             node,
             number,
             silent_ticks: 0,
+            heard_at: 0,
+            round_trip_ns: None,
         }
     }
 
-    /// Counts the ticks of a beat; true if it has been silent for more than `limit`.
-    fn is_missed_after(&mut self, limit: u64) -> bool {
+    fn hear(&mut self, now: u64) {
+        (self.silent_ticks, self.heard_at) = (0, now);
+    }
+
+    /// Counts the ticks of a turn, and of one that was skipped since the partner was heard. True if
+    /// it has been silent for more than `limit`.
+    fn is_missed_after(&mut self, limit: u64, skipped_at: Option<u64>) -> bool {
+        if skipped_at.is_some_and(|at| self.heard_at < at) {
+            self.silent_ticks += BEAT_TICKS;
+        }
         self.silent_ticks += BEAT_TICKS;
         self.silent_ticks > limit
     }
 }
 
 /// What is to be done after a tick.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Beats {
     /// Messages for the [`SharedHeartbeats`] of other nodes.
     pub messages: Vec<(NodeId, Bytes)>,
     /// Groups whose replicas need a tick, at which they wake.
     pub alarmed: Vec<GroupId>,
+    /// The time until the next turn, in nanoseconds.
+    pub pause_ns: u64,
 }
 
 impl SharedHeartbeats {
@@ -118,34 +137,44 @@ impl SharedHeartbeats {
         let inner = Mutex::new(QuietGroups {
             groups: BTreeMap::new(),
             sent_at: now,
+            skips_turn: false,
         });
         SharedHeartbeats { timing, inner }
     }
 
-    /// The time from one beat to the next, in nanoseconds.
-    pub fn interval_ns(&self) -> u64 {
-        BEAT_TICKS * self.timing.tick_ns
-    }
-
-    /// To be called once per [`SharedHeartbeats::interval_ns`].
-    pub fn tick(&self, now: u64) -> Beats {
+    /// Takes a turn. The next one is due after [`Beats::pause_ns`].
+    pub fn tick(&self, now: u64, is_idle: bool) -> Beats {
+        let interval_ns = BEAT_TICKS * self.timing.tick_ns;
+        // Half of the remaining lease is left for jitter.
+        let lease_outlasts_skip = |round_trip_ns: u64| {
+            round_trip_ns < self.timing.lease_end(0).saturating_sub(2 * interval_ns) / 2
+        };
         let period = self.timing.election_ticks;
         let mut inner = self.inner.lock();
         // An echo names its beat by the time.
         if now <= inner.sent_at {
-            return Beats::default();
+            return Beats {
+                messages: Vec::new(),
+                alarmed: Vec::new(),
+                pause_ns: interval_ns,
+            };
         }
+        let skipped_at = inner.skips_turn.then_some(inner.sent_at + interval_ns);
+        let mut skips_turn = is_idle;
         inner.sent_at = now;
         let (mut digests, mut alarmed) = (BTreeMap::<NodeId, u64>::new(), Vec::new());
         for (id, group) in &mut inner.groups {
             match &mut group.role {
                 Role::Follower { leader, .. } => {
-                    group.is_alarmed |= leader.is_missed_after(period + 1);
+                    group.is_alarmed |= leader.is_missed_after(period + 1, skipped_at);
+                    skips_turn &= leader.silent_ticks + BEAT_TICKS <= period + 1;
                 }
                 Role::Leader { followers, .. } => {
                     // The first echo takes a round trip, which may be nearly a period.
                     for follower in &mut *followers {
-                        group.is_alarmed |= follower.is_missed_after(2 * period);
+                        skips_turn &= follower.silent_ticks == 0
+                            && follower.round_trip_ns.is_some_and(lease_outlasts_skip);
+                        group.is_alarmed |= follower.is_missed_after(2 * period, skipped_at);
                     }
                     for follower in followers.iter().filter(|_| !group.is_alarmed) {
                         *digests.entry(follower.node).or_default() ^= digest(*id, group.token);
@@ -154,6 +183,7 @@ impl SharedHeartbeats {
             }
             alarmed.extend(group.is_alarmed.then_some(*id));
         }
+        inner.skips_turn = skips_turn;
         let beat = |(node, digest)| {
             (
                 node,
@@ -167,6 +197,11 @@ impl SharedHeartbeats {
         Beats {
             messages: digests.into_iter().map(beat).collect(),
             alarmed,
+            pause_ns: if skips_turn {
+                2 * interval_ns
+            } else {
+                interval_ns
+            },
         }
     }
 
@@ -183,7 +218,7 @@ impl SharedHeartbeats {
                 Some(HeartbeatMessage::Echo { sent_at, groups }.encode())
             }
             HeartbeatMessage::Echo { sent_at, groups } => {
-                self.take_grants(from, sent_at, groups.as_deref());
+                self.take_grants(from, sent_at, groups.as_deref(), now);
                 None
             }
         })
@@ -210,7 +245,7 @@ impl SharedHeartbeats {
             } = &mut group.role
             {
                 group.lease.grant(*ballot, now + self.timing.lease_ns);
-                leader.silent_ticks = 0;
+                leader.hear(now);
                 *differing_beats = if own == expected {
                     0
                 } else {
@@ -224,7 +259,7 @@ impl SharedHeartbeats {
     }
 
     /// Counts an echo for the groups that it lists in ascending order, or for all of its beat.
-    fn take_grants(&self, from: NodeId, sent_at: u64, listed: Option<&[(GroupId, u64)]>) {
+    fn take_grants(&self, from: NodeId, sent_at: u64, listed: Option<&[(GroupId, u64)]>, now: u64) {
         let mut inner = self.inner.lock();
         if sent_at > inner.sent_at {
             return;
@@ -241,7 +276,8 @@ impl SharedHeartbeats {
                 } = &mut group.role
                 && let Some(follower) = followers.iter_mut().find(|it| it.node == from)
             {
-                follower.silent_ticks = 0;
+                follower.hear(now);
+                follower.round_trip_ns = Some(now.saturating_sub(sent_at));
                 group
                     .lease
                     .receive(follower.number, self.timing.lease_end(sent_at));

@@ -32,6 +32,8 @@ use crate::CausalClock;
 
 /// Factor by which the probes of a link that is not busy are slower.
 const CALM_FACTOR: u32 = 20;
+/// Factor by which the probes of an idle node are slower while heartbeats replace them.
+const HEARTBEATS_FACTOR: u32 = 10;
 
 /// A connection that has entered its session.
 pub(super) struct Connection {
@@ -174,16 +176,31 @@ impl<'a> ConnectionIo<'a> {
         if !self.connection.signal.is_up() && !self.connection.peer.is_wanted() {
             return Some(unneeded());
         }
-        self.timer.as_mut().reset(self.watch.next_tick(now));
-        if self.connection.slot.is_out() {
+        if self.heartbeats_replace_probe(now) {
+            self.watch.arrived(now);
+        } else if self.connection.slot.is_out() {
             self.probe(now);
         }
+        self.timer.as_mut().reset(self.watch.next_tick(now));
         // Newer probes wait behind a long message, and the peer must not take that for silence.
         let (number, read_at) = self.last_probe;
         if self.decoder.is_joining() && now > read_at + 3 * self.watch.ping_interval / 2 {
             self.pong = Some(number);
         }
         None
+    }
+
+    /// Heartbeats keep the incoming connections of both nodes from falling silent. If a direction
+    /// fails, the node at its end closes the session as soon as it would with probes.
+    fn heartbeats_replace_probe(&self, now: Instant) -> bool {
+        let (peer, interval) = (&self.connection.peer, self.connection.limits.ping_interval);
+        let oldest_probe = now.into_std().checked_sub(HEARTBEATS_FACTOR * interval);
+        self.connection.slot == Slot::Out
+            && ticks::is_idle()
+            && peer
+                .last_heartbeat()
+                .is_some_and(|at| at.elapsed() < 3 * interval / 4)
+            && oldest_probe.is_some_and(|at| peer.has_answered_since(at))
     }
 
     fn probe(&mut self, now: Instant) {
@@ -322,7 +339,6 @@ fn fault(error: &CodecError) -> Ended {
 struct Watch {
     arrived: Instant,
     ticked: Instant,
-
     ping_interval: Duration,
     dead_after: Duration,
     is_calm: bool,
@@ -333,7 +349,6 @@ impl Watch {
         Watch {
             arrived: now,
             ticked: now,
-
             ping_interval: limits.ping_interval,
             dead_after: limits.dead_after,
             is_calm: false,

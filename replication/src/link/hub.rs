@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use bailiwick_runtime::ticks;
 use parking_lot::{Mutex, RwLock};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
@@ -127,7 +128,13 @@ impl Hub {
 
     /// Sends a frame. Callable from any thread.
     pub(super) fn send(&self, to: NodeId, session: Option<u64>, frame: Frame) -> bool {
-        self.queue(to, session, frame, |peer| self.dispatch(peer))
+        let is_bulk = frame.class == Class::Bulk;
+        self.queue(to, session, frame, |peer| {
+            // On an idle node, no other frames would share the wake-up of the links thread.
+            if is_bulk || !ticks::is_idle() || !peer.send_directly() {
+                self.dispatch(peer);
+            }
+        })
     }
 
     /// Sends frames, and writes them on this thread where possible. Callable from any thread.

@@ -58,9 +58,9 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{Wait, threads};
 use parking_lot::Mutex;
 
 use crate::{ConfigurationId, NodeId};
@@ -74,7 +74,10 @@ pub use policy::{PeerEncryption, Protection};
 pub use status::{Cuts, LinkState, LinkStatus, Traffic};
 pub use types::{Class, Frame, Hello, LinkConfig, LinkEvents, LinkLimits, LinkSecurity, Peer};
 
-/// A handle to the links thread, for any thread. No call waits for the network. The thread ends
+/// Interval at which [`Links::flush`] checks its progress.
+const FLUSH_POLL: Duration = Duration::from_millis(1);
+
+/// A handle to the links thread, for any thread. Only `flush` waits for the network. The thread ends
 /// with [`close`](Self::close) or with the last handle; a [`LinkEvents`] that holds a handle keeps
 /// it alive until `close`.
 #[derive(Clone)]
@@ -149,6 +152,14 @@ impl Links {
     /// possible at once. It saves a wake-up, and suits a thread that has gathered its frames.
     pub fn send_directly(&self, frames: impl IntoIterator<Item = (u64, NodeId, Frame)>) {
         self.inner.hub.send_directly(frames);
+    }
+
+    /// Notes that a heartbeat or its answer has arrived. While heartbeats flow in both directions,
+    /// an idle node probes the link only to measure its round trip.
+    pub fn note_heartbeat(&self, from: NodeId) {
+        if let Some(peer) = self.inner.hub.peer(from) {
+            peer.note_heartbeat();
+        }
     }
 
     /// Replaces the list of peers. Removed peers lose their link; a changed address is used from
@@ -227,6 +238,26 @@ impl Links {
     /// peers, bytes of another protocol.
     pub fn rejected(&self) -> u64 {
         self.inner.hub.rejected.load(Ordering::Relaxed)
+    }
+
+    /// Waits until each linked peer has received what was sent to it, apart from bulk frames, or has
+    /// lost its link. False after the timeout.
+    pub fn flush(&self, timeout: Duration) -> bool {
+        let wait = Wait::at_most(timeout).every(FLUSH_POLL).despite_shutdown();
+        let mut pending = Vec::from_iter(self.inner.hub.peers().into_iter().map(|it| (it, None)));
+        loop {
+            pending.retain_mut(|(peer, written_at)| {
+                if written_at.is_none() && peer.queue.lock().has_only_bulk() {
+                    // The peer reads this probe after the frames.
+                    *written_at = Some(Instant::now());
+                    peer.probe_now();
+                }
+                peer.is_up() && !written_at.is_some_and(|at| peer.has_answered_since(at))
+            });
+            if pending.is_empty() || !wait.again() {
+                return pending.is_empty();
+            }
+        }
     }
 
     /// Closes all connections and ends the thread; no event follows. If it is called on the links

@@ -42,6 +42,7 @@ struct State {
     label: LinkState,
     since: Instant,
     up_since: Option<Instant>,
+    heartbeat_at: Option<Instant>,
     waiting: bool,
     removed: bool,
     bulk_dialing: bool,
@@ -79,6 +80,7 @@ impl PeerLink {
                 label: LinkState::Connecting,
                 since: Instant::now(),
                 up_since: None,
+                heartbeat_at: None,
                 waiting: false,
                 removed: false,
                 bulk_dialing: false,
@@ -381,6 +383,18 @@ impl PeerLink {
         let mut state = self.state.lock();
         state.counters.round_trip = Some(probed_at.elapsed());
         state.duplicates.note_alive(probed_at);
+    }
+
+    pub(super) fn has_answered_since(&self, time: Instant) -> bool {
+        self.state.lock().duplicates.is_alive_since(time)
+    }
+
+    pub(super) fn note_heartbeat(&self) {
+        self.state.lock().heartbeat_at = Some(Instant::now());
+    }
+
+    pub(super) fn last_heartbeat(&self) -> Option<Instant> {
+        self.state.lock().heartbeat_at
     }
 
     pub(super) fn status(&self) -> LinkStatus {

@@ -71,6 +71,11 @@ impl Queue {
         self.len().0 == 0
     }
 
+    /// Whether all frames of the other classes have been written.
+    pub(super) fn has_only_bulk(&self) -> bool {
+        self.len().0 == self.frames[Class::Bulk as usize]
+    }
+
     /// Adds a frame; with `session`, only if that is the current one.
     pub(super) fn push(
         &mut self,

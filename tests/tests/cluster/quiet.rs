@@ -1,6 +1,7 @@
 //! Idle groups, which share threads and heartbeats.
 
 use std::fs;
+use std::time::Duration;
 
 use bailiwick_harness::client::Value;
 use bailiwick_harness::cluster::{Cluster, Options, field};
@@ -65,6 +66,20 @@ fn a_quiet_leader_that_is_cut_off_is_replaced_and_shows_nothing_old() {
     deposed.send(b"GET which\r\n").unwrap();
     cluster.relay().heal();
     assert_eq!(deposed.read().unwrap(), Value::bytes("new"));
+}
+
+#[test]
+fn idle_nodes_notice_that_one_connection_of_a_link_is_dead() {
+    let (cluster, leader, others) = quiet(&Options::relayed(3));
+    // Any request would keep the nodes from becoming idle, so only their logs are read.
+    std::thread::sleep(Duration::from_secs(3));
+    let cuts = |node| cluster.output(node).matches("link down").count();
+    let before = [leader, others[0]].map(cuts);
+    cluster.relay().set(others[0], leader, Rule::HELD);
+    wait_until("both give up the link", || {
+        cuts(leader) > before[0] && cuts(others[0]) > before[1]
+    })
+    .unwrap();
 }
 
 #[test]

@@ -5,6 +5,7 @@ use super::*;
 const LEADER: NodeId = NodeId(1);
 const FOLLOWER: NodeId = NodeId(2);
 const TOKEN: u64 = 7;
+const MS: u64 = 1_000_000;
 
 /// Two nodes whose clocks agree.
 struct Pair {
@@ -45,7 +46,7 @@ impl Pair {
 
     /// Sends a beat; returns it and its echo, which is not delivered.
     fn beat(&self, now: u64) -> (Bytes, Bytes) {
-        let [(FOLLOWER, beat)] = &self.leader.tick(now).messages[..] else {
+        let [(FOLLOWER, beat)] = &self.leader.tick(now, false).messages[..] else {
             panic!("one beat is enough");
         };
         let echo = self.follower.receive(LEADER, beat, now).unwrap().unwrap();
@@ -98,7 +99,7 @@ fn an_echo_does_not_cover_a_group_that_fell_quiet_after_the_beat() {
 fn silence_alarms_both_sides() {
     let (pair, period) = (Pair::with_groups(1), Timing::default().election_ticks);
     let first_alarm =
-        |node: &SharedHeartbeats| (1..99).find(|now| !node.tick(*now).alarmed.is_empty());
+        |node: &SharedHeartbeats| (1..99).find(|now| !node.tick(*now, false).alarmed.is_empty());
     assert_eq!(
         first_alarm(&pair.follower),
         Some((period + 1) / BEAT_TICKS + 1)
@@ -111,10 +112,50 @@ fn a_follower_is_not_kept_quiet_by_the_beats_for_other_groups() {
     let pair = Pair::with_groups(2);
     pair.leader.leave(GroupId(0));
     for now in 1..=DIFFERING_PERIODS * Timing::default().election_ticks / BEAT_TICKS + 1 {
-        assert!(pair.follower.tick(now).alarmed.is_empty());
+        assert!(pair.follower.tick(now, false).alarmed.is_empty());
         pair.deliver(&pair.beat(now).1);
     }
     assert!(pair.follower.is_alarmed(GroupId(0)));
+}
+
+#[test]
+fn an_idle_leader_skips_beats_only_if_its_lease_lasts() {
+    for (round_trip, beats_per_second) in [(MS, 10), (29 * MS, 10), (31 * MS, 20)] {
+        let (pair, mut now, mut counted) = (Pair::with_groups(1), 50 * MS, 0);
+        while now < 2000 * MS {
+            let beats = pair.leader.tick(now, true);
+            let echo = pair.follower.receive(LEADER, &beats.messages[0].1, now);
+            if now >= 1000 * MS {
+                assert!(pair.lease(0) > now + round_trip);
+                counted += 1;
+            }
+            pair.leader
+                .receive(FOLLOWER, &echo.unwrap().unwrap(), now + round_trip)
+                .unwrap();
+            now += beats.pause_ns;
+        }
+        assert_eq!(counted, beats_per_second);
+    }
+}
+
+#[test]
+fn an_idle_follower_misses_its_leader_at_the_same_time_as_a_busy_one() {
+    for last_beat in (51..150).step_by(3).map(|ms| ms * MS) {
+        let [idle, busy] = [true, false].map(|is_idle| {
+            let (pair, mut now, mut beat) = (Pair::with_groups(1), 50 * MS, Some(last_beat));
+            loop {
+                if let Some(at) = beat.take_if(|at| *at < now) {
+                    pair.beat(at);
+                }
+                let beats = pair.follower.tick(now, is_idle);
+                if !beats.alarmed.is_empty() {
+                    return now;
+                }
+                now += beats.pause_ns;
+            }
+        });
+        assert_eq!(idle, busy, "after a beat at {last_beat}");
+    }
 }
 
 proptest! {

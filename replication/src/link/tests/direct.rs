@@ -82,3 +82,21 @@ fn receive_across_a_cut(nodes: [&Node; 2], cut: usize, session: u64) {
         }
     }
 }
+
+#[test]
+fn a_flush_before_closing_delivers_every_frame() {
+    let (a, b) = pair();
+    for _ in 0..2000 {
+        assert!(
+            a.links
+                .send(NodeId(2), frame(Class::Ordered, vec![0; 1000]))
+        );
+    }
+    assert!(a.links.flush(PATIENCE));
+    assert_eq!(
+        b.links.status()[0].received[Class::Ordered as usize].frames,
+        2000
+    );
+    a.links.close();
+    assert!(b.links.flush(PATIENCE));
+}

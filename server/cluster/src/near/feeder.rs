@@ -12,7 +12,7 @@ use bailiwick_group::group::Group;
 use bailiwick_group::group::clock::boot_ns;
 use bailiwick_group::proposal::{Item, Mailbox, Proposal};
 use bailiwick_replication::{GroupId, NodeId};
-use bailiwick_runtime::wait;
+use bailiwick_runtime::{ticks, wait};
 use bailiwick_state_machine::commands;
 use parking_lot::Mutex;
 
@@ -21,8 +21,8 @@ use super::surroundings::Surroundings;
 use super::{FeedClocks, FeedReport, Feeds, NearMessage, StreamId};
 
 /// Interval at which groups without readers are looked at, on a node that leads any and on others.
-const SURVEY_NS: u64 = 200_000_000;
-const IDLE_SURVEY_NS: u64 = 1_000_000_000;
+const SURVEY: Duration = Duration::from_millis(200);
+const IDLE_SURVEY: Duration = Duration::from_secs(1);
 /// Shortest time between two turns, however many entries are applied.
 const PAUSE: Duration = Duration::from_micros(500);
 
@@ -69,8 +69,14 @@ impl Feeder {
                 Err(TryRecvError::Disconnected) => return,
                 Err(TryRecvError::Empty) => {
                     let wait = Duration::from_nanos(self.turn().saturating_sub(boot_ns()));
-                    wait::throttle(PAUSE.min(wait));
-                    thread::park_timeout(wait.saturating_sub(PAUSE));
+                    let has_readers = self.groups.values().any(|it| !it.feeds.is_idle());
+                    let pause = if has_readers {
+                        PAUSE.min(wait)
+                    } else {
+                        Duration::ZERO
+                    };
+                    wait::throttle(pause);
+                    thread::park_timeout(wait - pause);
                 }
             }
         }
@@ -154,10 +160,12 @@ impl Feeder {
         before
             .values()
             .for_each(|it| it.group.readers().set_feeder(None));
-        self.surveys_at_ns = match self.groups.is_empty() {
-            true => now_ns + IDLE_SURVEY_NS,
-            false => now_ns + SURVEY_NS,
+        let interval = if self.groups.is_empty() {
+            IDLE_SURVEY
+        } else {
+            SURVEY
         };
+        self.surveys_at_ns = now_ns + ticks::until_next(interval).as_nanos() as u64;
     }
 }
 

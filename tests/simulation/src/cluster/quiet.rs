@@ -40,14 +40,19 @@ impl<C: Case> Simulation<C> {
 
     pub(super) fn send_heartbeats(&mut self, id: u64) {
         let node = &self.nodes[&id];
-        let running = node.running.as_ref();
-        let interval_ns = running.map_or(TICK_NS, |it| it.heartbeats.interval_ns());
-        self.agenda
-            .at(self.now + interval_ns, Event::Heartbeats(id));
         let Some(process) = node.running.as_ref().filter(|_| self.is_awake(id)) else {
+            self.agenda.at(self.now + TICK_NS, Event::Heartbeats(id));
             return;
         };
-        let beats = process.heartbeats.tick(node.clocks.clock(self.now));
+        let is_idle = process
+            .group_replicas
+            .values()
+            .all(|it| it.member.replica().is_quiet());
+        let beats = process
+            .heartbeats
+            .tick(node.clocks.clock(self.now), is_idle);
+        self.agenda
+            .at(self.now + beats.pause_ns, Event::Heartbeats(id));
         for (to, payload) in beats.messages {
             self.send_frame(id, to.0, Service::Heartbeat.frame(payload));
         }

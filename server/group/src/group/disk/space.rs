@@ -27,7 +27,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bailiwick_replication::Wal;
-use bailiwick_runtime::wait;
+use bailiwick_runtime::{ticks, wait};
 use parking_lot::{Condvar, Mutex};
 
 use super::presence::FileWatch;
@@ -145,7 +145,8 @@ impl DiskSpace {
             files.look(self, first);
             let mut inner = self.inner.lock();
             if !inner.is_called {
-                self.changed.wait_for(&mut inner, LOOK_AT_LEAST);
+                self.changed
+                    .wait_for(&mut inner, ticks::until_next(LOOK_AT_LEAST));
             }
             inner.is_called = false;
             inner.looks += 1;

@@ -25,9 +25,8 @@ impl Host {
     /// Starts the threads. They end by themselves, soon after the node.
     pub(super) fn start_upkeep(self: &Arc<Self>) {
         self.router.host.get_or_init(|| Arc::downgrade(self));
-        let interval = Duration::from_nanos(self.router.heartbeats.interval_ns());
-        self.repeat("heartbeats", move |host| {
-            host.send_heartbeats();
+        self.repeat("heartbeats", |host| {
+            let interval = host.send_heartbeats();
             // The other thread runs too rarely for this on an idle node.
             host.router.continuity.tick();
             NextTurn::After(ticks::until_next(interval))
@@ -71,8 +70,9 @@ impl Host {
         !self.links.is_mesh() && !self.scheduler.has_member()
     }
 
-    fn send_heartbeats(&self) {
-        let beats = self.router.heartbeats.tick(boot_ns());
+    /// Returns the time until the next ones.
+    fn send_heartbeats(&self) -> Duration {
+        let beats = self.router.heartbeats.tick(boot_ns(), ticks::is_idle());
         let frames = beats.messages.into_iter().filter_map(|(to, payload)| {
             Some((
                 self.linked(to)?.session,
@@ -84,10 +84,12 @@ impl Host {
         for group in beats.alarmed {
             self.router.push(group, Event::Look);
         }
+        Duration::from_nanos(beats.pause_ns)
     }
 
     /// Handles a frame of [`Service::Heartbeat`].
     pub(super) fn take_heartbeat(&self, from: NodeId, frame: &Frame) {
+        self.links.note_heartbeat(from);
         match self
             .router
             .heartbeats
