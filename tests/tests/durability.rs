@@ -15,6 +15,7 @@ use bailiwick_harness::client::{Client, Value, request};
 use bailiwick_harness::disk::Disk;
 use bailiwick_harness::server::{DEADLINE, Launch, Server, directory, wait_until};
 use bailiwick_harness::slow_disk::SlowDisk;
+use bailiwick_harness::unsynced_log::used_len;
 use bailiwick_workloads::kill::{Ending, KillPlan, run};
 
 #[test]
@@ -593,11 +594,7 @@ fn files(directory: &Path) -> Vec<PathBuf> {
 
 /// End of the data in a file; log files have reserved space behind it, filled with zeros.
 fn used_bytes(path: &Path) -> u64 {
-    let bytes = fs::read(path).unwrap();
-    bytes
-        .iter()
-        .rposition(|byte| *byte != 0)
-        .map_or(0, |last| last as u64 + 1)
+    used_len(&fs::read(path).unwrap()) as u64
 }
 
 fn flip(path: &Path, offset: u64) {

@@ -42,8 +42,7 @@ impl UnsyncedLog {
             let target = fs::read_link(&note)?.display().to_string();
             let (synced, path) = target.split_once(' ').context("a malformed note")?;
             let synced: usize = synced.parse()?;
-            let last = fs::read(path)?.iter().rposition(|byte| *byte != 0);
-            let unsynced = last.map_or(0, |last| (last + 1).saturating_sub(synced));
+            let unsynced = used_len(&fs::read(path)?).saturating_sub(synced);
             let kept = synced + unsynced * (100 - percent) / 100;
             File::options()
                 .write(true)
@@ -53,4 +52,16 @@ impl UnsyncedLog {
         }
         Ok(())
     }
+}
+
+/// The length of a log file's data, without the zeros that are reserved behind it.
+#[must_use]
+pub fn used_len(mut content: &[u8]) -> usize {
+    while let Some(rest) = content.strip_suffix(&[0; 4096]) {
+        content = rest;
+    }
+    content
+        .iter()
+        .rposition(|byte| *byte != 0)
+        .map_or(0, |last| last + 1)
 }

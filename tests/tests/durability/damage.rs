@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::seeds::seeds;
 use bailiwick_harness::server::{Launch, Server, wait_until};
+use bailiwick_harness::unsynced_log::used_len;
 use bailiwick_replication::DataDir;
 
 use super::aged::{SETTINGS, age, eventually, founder, order, read_errors};
@@ -98,10 +99,7 @@ impl Contents {
                 continue;
             }
             let now = fs::read(path).unwrap_or_default();
-            let used = before
-                .iter()
-                .rposition(|byte| *byte != 0)
-                .map_or(0, |at| at + 1);
+            let used = used_len(before);
             let is_kept = now == *before
                 || path.starts_with(data.join("log")) && now.starts_with(&before[..used]);
             assert!(is_kept, "{} was changed", path.display());
