@@ -26,6 +26,7 @@ use parking_lot::Mutex;
 
 use super::cluster_members::ClusterMembers;
 use super::publisher::{RecordPublisher, first_members, members_of};
+use super::replica_starts::ReplicaStarts;
 use super::root_history_file::RootHistoryFile;
 use super::{OwnPorts, earlier_runs};
 use crate::overlay::{Overlay, OverlayWorker};
@@ -47,8 +48,6 @@ const SURVEY_NS: u64 = 400_000_000;
 const GOSSIP_NS: u64 = 40_000_000;
 /// Minimum time between two reports that the directory has changed, in nanoseconds.
 const DIGEST_NS: u64 = 1_000_000_000;
-/// Time after which the start of a replica is retried, in nanoseconds.
-const RETRY_START_NS: u64 = 2_000_000_000;
 
 /// Events from the links' thread for the directory sync.
 pub(super) enum SyncEvent {
@@ -91,9 +90,7 @@ struct SyncWorker<'a> {
     root_history: RootHistoryFile,
     overlay: OverlayWorker,
     next_turn: NextTurn,
-    /// The groups in which this node could not start its replica, and the time of the next attempt.
-    failed_starts: BTreeMap<GroupId, Task>,
-    retries_starts_at: u64,
+    starts: ReplicaStarts,
     /// End of each group's pause, in nanoseconds.
     rests_until: BTreeMap<GroupId, u64>,
     /// Time of the next look at all groups, and of the next search for earlier runs.
@@ -178,8 +175,7 @@ impl DirectorySync {
                 clock::boot_ns() / 1_000_000,
             ),
             next_turn: NextTurn::After(TICK),
-            failed_starts: BTreeMap::new(),
-            retries_starts_at: 0,
+            starts: ReplicaStarts::default(),
             rests_until: BTreeMap::new(),
             surveys_at: 0,
             checks_runs_at: 0,
@@ -226,12 +222,9 @@ impl SyncWorker<'_> {
         self.gossip(now);
         self.overlay
             .finish(&self.publisher.flood().take_published());
-        let retries_starts = !self.failed_starts.is_empty() && now >= self.retries_starts_at;
-        if self.publisher.has_news() || retries_starts {
+        if self.publisher.has_news() || self.starts.has_due_retry(now) {
             self.take_group_replicas();
-            // An attempt can load a large checkpoint before it fails.
-            let ended = clock::boot_ns();
-            self.retries_starts_at = ended + RETRY_START_NS + REST * (ended - now);
+            self.starts.forget_abandoned(now);
             self.surveys_at = 0;
             // Requests may be waiting for a group to become known.
             self.proxy.look();
@@ -420,15 +413,11 @@ impl SyncWorker<'_> {
     /// Creates the group replicas that this node should have but lacks, and shows all their records.
     fn take_group_replicas(&mut self) {
         let group_replicas = self.group_replicas;
-        let mut failed = std::mem::take(&mut self.failed_starts);
         for record in self
             .publisher
             .vacancies(|id| group_replicas.get(id).is_some())
         {
-            let task = failed
-                .remove(&record.id)
-                .unwrap_or_else(|| Task::new("group-start"));
-            self.take_group_replica(&record, task);
+            self.take_group_replica(&record);
         }
         // The new replicas are told as well. One whose addition is given up may hear of the members
         // in no other way, and needs them to retire.
@@ -443,10 +432,14 @@ impl SyncWorker<'_> {
         }
     }
 
-    fn take_group_replica(&mut self, record: &GroupRecord, task: Task) {
+    fn take_group_replica(&mut self, record: &GroupRecord) {
         let host = &self.directory_sync.host;
         // After a restart, the directory may have begun with a record from before.
         if host.has_dropped(record.id) {
+            return;
+        }
+        let began = clock::boot_ns();
+        if !self.starts.may_attempt(record.id, began) {
             return;
         }
         let priority = host.config().cluster.group(&record.name);
@@ -468,15 +461,18 @@ impl SyncWorker<'_> {
             &self.group_replicas.loading,
         ) {
             Ok(group) => {
-                task.succeed();
+                self.starts.succeed(record.id);
                 tracing::info!(group = record.name, "takes part in a group");
                 self.group_replicas.add(group, || {});
             }
             Err(error) => {
-                if task.fail(&format_args!("group {}: {error}", record.name)) {
+                let failure = format!("group {}: {error}", record.name);
+                if self
+                    .starts
+                    .fail(record.id, &failure, began..clock::boot_ns())
+                {
                     tracing::error!(group = record.name, %error, "this node cannot take part in the group");
                 }
-                self.failed_starts.insert(record.id, task);
             }
         }
     }

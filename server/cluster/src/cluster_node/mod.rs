@@ -12,6 +12,7 @@ mod cluster_members;
 mod directory_sync;
 mod earlier_runs;
 pub mod publisher;
+mod replica_starts;
 pub mod root_history;
 mod root_history_file;
 
