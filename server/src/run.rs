@@ -596,7 +596,7 @@ fn finish(node: &Node) {
         let _ = listener::remove_socket(Path::new(socket));
     }
     node.backups.close();
-    // From here on, nothing waits for nodes that may be unreachable.
+    // From here on, background work does not wait for nodes that may be unreachable.
     node.attention.set(Condition::Ended, true);
     NodeScope::current().shut_down();
     node.following.close();
@@ -623,6 +623,14 @@ fn finish(node: &Node) {
         }
     }
     drop(group_replicas);
+    // Other nodes send requests for as long as their links are up, so the services close afterwards.
+    if node
+        .core
+        .host()
+        .is_some_and(|host| !host.links().flush(FLUSH_TIMEOUT))
+    {
+        tracing::info!("closing the links before all peers have confirmed the last messages");
+    }
     if let Some(cluster_node) = node.core.cluster_node() {
         node.pubsub.close();
         node.core.near.close();
@@ -631,9 +639,6 @@ fn finish(node: &Node) {
     node.core.tracer().set_on(false);
     node.core.group_replicas.close();
     if let Some(host) = node.core.host() {
-        if !host.links().flush(FLUSH_TIMEOUT) {
-            tracing::info!("closing the links before all peers have confirmed the last messages");
-        }
         host.close();
     }
 }

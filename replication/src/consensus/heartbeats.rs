@@ -159,7 +159,9 @@ impl SharedHeartbeats {
                 pause_ns: interval_ns,
             };
         }
-        let skipped_at = inner.skips_turn.then_some(inner.sent_at + interval_ns);
+        // The caller may shorten a pause to align it with other ticks.
+        let has_skipped = inner.skips_turn && now - inner.sent_at > 3 * interval_ns / 2;
+        let skipped_at = has_skipped.then_some(inner.sent_at + interval_ns);
         let mut skips_turn = is_idle;
         inner.sent_at = now;
         let (mut digests, mut alarmed) = (BTreeMap::<NodeId, u64>::new(), Vec::new());

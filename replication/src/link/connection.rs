@@ -305,7 +305,7 @@ impl<'a> ConnectionIo<'a> {
                 let sent = Duration::from_micros(micros).min(self.start.elapsed());
                 self.connection
                     .peer
-                    .note_answer((self.start + sent).into_std());
+                    .note_answer(slot, (self.start + sent).into_std());
             }
             _ => {
                 let reason = "a frame that does not belong on this connection";

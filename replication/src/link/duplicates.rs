@@ -42,11 +42,6 @@ impl Duplicates {
         self.alive_at = self.alive_at.max(Some(probed_at));
     }
 
-    /// Whether the peer has answered a probe that was sent at this time or later.
-    pub(super) fn is_alive_since(&self, time: Instant) -> bool {
-        self.alive_at >= Some(time)
-    }
-
     /// Decides about a process, given the one whose link is up.
     pub(super) fn judge(&mut self, hello: &Hello, linked: Option<Hello>, now: Instant) -> Verdict {
         let node = hello.node;

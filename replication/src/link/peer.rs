@@ -43,6 +43,8 @@ struct State {
     since: Instant,
     up_since: Option<Instant>,
     heartbeat_at: Option<Instant>,
+    /// When the last answered probe of the consensus connection was sent.
+    confirmed_at: Option<Instant>,
     waiting: bool,
     removed: bool,
     bulk_dialing: bool,
@@ -81,6 +83,7 @@ impl PeerLink {
                 since: Instant::now(),
                 up_since: None,
                 heartbeat_at: None,
+                confirmed_at: None,
                 waiting: false,
                 removed: false,
                 bulk_dialing: false,
@@ -379,14 +382,17 @@ impl PeerLink {
     }
 
     /// Notes the answer to a probe.
-    pub(super) fn note_answer(&self, probed_at: Instant) {
+    pub(super) fn note_answer(&self, slot: Slot, probed_at: Instant) {
         let mut state = self.state.lock();
         state.counters.round_trip = Some(probed_at.elapsed());
         state.duplicates.note_alive(probed_at);
+        if slot == Slot::Out {
+            state.confirmed_at = Some(probed_at);
+        }
     }
 
     pub(super) fn has_answered_since(&self, time: Instant) -> bool {
-        self.state.lock().duplicates.is_alive_since(time)
+        self.state.lock().confirmed_at >= Some(time)
     }
 
     pub(super) fn note_heartbeat(&self) {
