@@ -118,11 +118,12 @@ pub fn run(
     signals::obey(started.clone())?;
     let mut systemd = None;
     let running = Running::start_with(settings, logging, &mut |node| {
+        started.begin(node);
         memory.watch(node);
         daemon.note_listening();
         systemd = SystemdReporter::start(node);
     })?;
-    started.set(&running.node);
+    started.complete();
     if let Some(systemd) = &systemd {
         systemd.note_loaded();
     }

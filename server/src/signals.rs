@@ -14,6 +14,7 @@ use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use bailiwick_group::attention::Condition;
 use bailiwick_runtime::threads;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -75,32 +76,47 @@ pub(crate) fn listen(
     Ok(())
 }
 
-/// The process's only node, once it has loaded its data; before that there is nothing to shut down
-/// in order.
+/// The process's only node, and how far its start has come.
 #[derive(Default)]
 pub(crate) struct Started {
     node: OnceLock<Arc<Node>>,
+    is_complete: AtomicBool,
     /// Files are to be read again as soon as the node has started.
     reload_is_due: AtomicBool,
 }
 
 impl Started {
-    /// Notes that the node has started.
-    pub(crate) fn set(&self, node: &Arc<Node>) {
+    /// Notes the node before it loads its data.
+    pub(crate) fn begin(&self, node: &Arc<Node>) {
         let _ = self.node.set(node.clone());
+    }
+
+    /// Notes that the node has started.
+    pub(crate) fn complete(&self) {
+        self.is_complete.store(true, Ordering::SeqCst);
         self.reload_if_due();
+    }
+
+    fn is_complete(&self) -> bool {
+        self.is_complete.load(Ordering::SeqCst)
+    }
+
+    /// The node, if it needs an orderly shutdown. It serves clients before its start is complete.
+    fn node_to_shut_down(&self) -> Option<&Arc<Node>> {
+        let node = self.node.get()?;
+        (self.is_complete() || !node.attention.has(Condition::Loading)).then_some(node)
     }
 
     fn reload(&self) {
         self.reload_is_due.store(true, Ordering::SeqCst);
-        if self.node.get().is_none() {
+        if !self.is_complete() {
             tracing::info!("SIGHUP received; files are read again when the node has started");
         }
         self.reload_if_due();
     }
 
     fn reload_if_due(&self) {
-        if let Some(node) = self.node.get()
+        if let Some(node) = self.node.get().filter(|_| self.is_complete())
             && self.reload_is_due.swap(false, Ordering::SeqCst)
         {
             reload::reload(node);
@@ -115,7 +131,7 @@ impl Started {
 pub(crate) fn obey(started: Arc<Started>) -> io::Result<()> {
     let mut told_to_end = 0;
     listen(move |signal| {
-        match (signal, started.node.get()) {
+        match (signal, started.node_to_shut_down()) {
             (Signal::HangUp, _) => started.reload(),
             (Signal::End, node) => {
                 told_to_end += 1;
