@@ -85,16 +85,27 @@ pub(super) fn is_unanswered(reply: &[u8]) -> bool {
 
 /// A request about a waiter.
 pub(super) fn about(name: &[u8], id: WaiterId) -> RequestBuf {
-    let words = words_of(id);
-    let mut request = RequestBuf::default();
-    request.push(std::iter::once(name).chain(words.iter().map(String::as_bytes)));
-    request
+    about_with(name, id, [])
 }
 
-pub(super) fn words_of(id: WaiterId) -> [String; 3] {
-    [
-        id.node.to_string(),
-        id.incarnation.to_string(),
-        id.number.to_string(),
+/// Like [`about`], with further arguments.
+pub(super) fn about_with<'a>(
+    name: &[u8],
+    id: WaiterId,
+    rest: impl IntoIterator<Item = &'a [u8]>,
+) -> RequestBuf {
+    let [mut node, mut incarnation, mut number] = [itoa::Buffer::new(); 3];
+    let mut head = [
+        name,
+        node.format(id.node).as_bytes(),
+        incarnation.format(id.incarnation).as_bytes(),
+        number.format(id.number).as_bytes(),
     ]
+    .into_iter();
+    let mut rest = rest.into_iter();
+    // `chain` would require both parts to have the same lifetime.
+    RequestBuf::of(std::iter::from_fn(|| match head.next() {
+        None => rest.next(),
+        word => word,
+    }))
 }

@@ -36,7 +36,7 @@ use bailiwick_state_machine::commands::{
 };
 use bailiwick_state_machine::waiters::WaiterId;
 
-use super::abandoned_waiter::{AbandonedWaiter, about, is_unanswered, words_of};
+use super::abandoned_waiter::{AbandonedWaiter, about, about_with, is_unanswered};
 
 /// Interval at which a request that stands by checks that its node still receives the log.
 const STANDBY_CHECK: Duration = Duration::from_secs(2);
@@ -395,11 +395,10 @@ impl BlockedRequest {
             Protocol::Resp2 => b"2",
             Protocol::Resp3 => b"3",
         };
-        let (id, arrival) = (words_of(self.wakeup.id()), self.arrival_ms.to_string());
-        let head = std::iter::once(self.name).chain(id.iter().map(String::as_bytes));
-        let head = head.chain([protocol, arrival.as_bytes()]);
-        let mut words = RequestBuf::default();
-        words.push(head.chain(self.request.get(0).iter()));
+        let mut arrival = itoa::Buffer::new();
+        let options = [protocol, arrival.format(self.arrival_ms).as_bytes()];
+        let rest = options.into_iter().chain(self.request.get(0).iter());
+        let words = about_with(self.name, self.wakeup.id(), rest);
         self.wakeup.waits_in(None);
         self.group = context.owner_of(&self.key);
         self.asks += 1;

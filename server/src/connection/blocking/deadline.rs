@@ -62,11 +62,4 @@ impl WaitDeadline {
     pub(super) fn has_passed(&self) -> bool {
         self.remaining().is_zero()
     }
-
-    /// Waits until it has passed.
-    pub(super) async fn passed(&self) {
-        while !self.has_passed() {
-            tokio::time::sleep(self.remaining()).await;
-        }
-    }
 }

@@ -293,12 +293,16 @@ impl Connection {
             true => Poll::Ready(()),
             false => Poll::Pending,
         });
+        // Only the earlier of the two timers is started.
+        let mut remaining = deadline.map_or(Duration::MAX, |it| it.remaining());
+        let ends_first = remaining <= look_after;
         let over = async move {
-            match deadline {
-                Some(deadline) => deadline.passed().await,
-                None => std::future::pending().await,
+            while let Some(deadline) = deadline.filter(|_| !remaining.is_zero()) {
+                tokio::time::sleep(remaining).await;
+                remaining = deadline.remaining();
             }
         };
+        let look = async move { tokio::time::sleep(look_after).await };
         tokio::select! {
             biased;
             call = wakeup.woken() => BlockedEvent::Event(WaitEvent::Woken(call)),
@@ -310,10 +314,10 @@ impl Connection {
             _ = orders.wait_for(|order| *order != Shutdown::No) => {
                 BlockedEvent::Event(WaitEvent::Shutdown)
             }
-            () = over => BlockedEvent::Event(WaitEvent::TimeOut),
+            () = over, if ends_first => BlockedEvent::Event(WaitEvent::TimeOut),
             () = push_queue => BlockedEvent::PushQueue,
             () = self.watch_client() => BlockedEvent::Gone,
-            () = tokio::time::sleep(look_after) => BlockedEvent::Event(WaitEvent::Look),
+            () = look, if !ends_first => BlockedEvent::Event(WaitEvent::Look),
         }
     }
 

@@ -194,12 +194,8 @@ fn parse_decimal(text: &[u8]) -> Option<Decimal> {
         return None;
     }
     // Appends zeros between the last digit and the last place that is kept.
-    for _ in 0..place + PLACES {
-        units = units.and_then(|units| push_digit(units, 0));
-        if units.is_none() {
-            break;
-        }
-    }
+    let zeros = u32::try_from((place + PLACES).max(0)).unwrap_or(u32::MAX);
+    units = units.and_then(|units| units.checked_mul(10_i128.checked_pow(zeros)?));
     match units {
         Some(units) => {
             let up = next > 5 || next == 5 && (rest || units % 2 == 1);
