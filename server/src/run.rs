@@ -541,10 +541,12 @@ fn host_config(
     /// Ticks between two checks that the leader is there.
     const ELECTION_TICKS: u64 = 5;
     let timing = Timing {
-        tick_ns: settings.election_period_ms * 1_000_000 / ELECTION_TICKS,
+        tick_ns: settings.election_period.ms * 1_000_000 / ELECTION_TICKS,
         election_ticks: ELECTION_TICKS,
-        lease_ns: settings.lease_duration_ms * 1_000_000,
+        lease_ns: settings.lease_duration.ms * 1_000_000,
         drift_permille: u64::from(settings.clock_drift_per_mille),
+        is_period_fixed: settings.election_period.is_given,
+        is_lease_fixed: settings.lease_duration.is_given,
         ..Timing::default()
     };
     peers::check_encryption(settings, &cluster, cluster.peer_tls.is_some())?;

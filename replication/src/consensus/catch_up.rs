@@ -2,18 +2,18 @@
 //!
 //! Decided entries never change, so they may come from any node, in any configuration, as long as
 //! the entries that this log has accepted behind them are kept. Only a disk that has forgotten
-//! something can break this, so the two logs are compared first (`lineage`). Each step is requested
-//! separately: that bounds memory on both sides, and a slow fetcher slows down itself, not its
+//! something can break this, so the two logs are compared first (`lineage`). Each step is confirmed
+//! by a request (`serving`): that bounds memory on both sides, and a slow fetcher slows down itself, not its
 //! source.
 
 use bailiwick_ids::Mark;
 use bytes::Bytes;
 
+use super::Replica;
 use super::engine::Engine;
 use super::injected_bug::{self, InjectedBug};
 use super::mark::{Origin, Tail};
 use super::message::Message;
-use super::{RETRY_TICKS, Replica};
 use crate::link::Class;
 use crate::{ConfigurationId, LogIndex, NodeId};
 
@@ -21,9 +21,8 @@ use crate::{ConfigurationId, LogIndex, NodeId};
 pub(super) const STEP_BYTES: usize = if cfg!(test) { 720 } else { 1 << 20 };
 
 /// An entry is never divided. An answer of this many steps' size is not repeated while it may be on
-/// its way, for which each step is given this many ticks.
-const LARGE_STEPS: usize = 4;
-const TICKS_PER_STEP: u64 = 3;
+/// its way.
+pub(super) const LARGE_STEPS: usize = 4;
 
 /// A fetch under way.
 #[derive(Debug)]
@@ -44,8 +43,8 @@ pub(crate) struct CatchUp {
 
 impl CatchUp {
     /// Whether it is time to ask another node.
-    fn is_silent(&self, ticks: u64) -> bool {
-        self.checkpoint.is_none() && ticks >= self.answered_at + RETRY_TICKS
+    fn is_silent(&self, ticks: u64, retry_ticks: u64) -> bool {
+        self.checkpoint.is_none() && ticks >= self.answered_at + retry_ticks
     }
 
     /// Whether the source may have entries that this log lacks. A source whose disk was emptied
@@ -119,7 +118,9 @@ impl Replica {
     /// Leaves consensus until this node has caught up with `source`.
     pub fn fall_behind(&mut self, source: NodeId) {
         let (ticks, here) = (self.ticks, LogIndex(self.log.lock().decided()));
-        let is_busy = |catch_up: &CatchUp| !catch_up.is_silent(ticks) && catch_up.may_help(here);
+        let is_busy = |catch_up: &CatchUp| {
+            !catch_up.is_silent(ticks, self.retry_ticks()) && catch_up.may_help(here)
+        };
         let is_busy = self.catch_up.as_ref().is_some_and(is_busy);
         let is_out = self.is_shut_out() || self.contradiction.is_some();
         if is_busy || is_out || matches!(self.engine, Engine::Solo) {
@@ -152,59 +153,15 @@ impl Replica {
         if let Some(catch_up) = &mut self.catch_up {
             catch_up.asked = Some(behind);
         }
-        self.push(source, Class::Bulk, &Message::Fetch { behind });
-    }
-
-    /// Answers another node's request for entries.
-    pub(super) fn serve(&mut self, to: NodeId, behind: LogIndex) {
-        let limit = self.fetch_limits.get(&to).copied();
-        if limit == Some(LogIndex::ZERO) {
-            return;
-        }
-        let (mut decided, trimmed) = {
-            let log = self.log.lock();
-            // This node's own log begins anew.
-            if log.decided() < log.meta.configuration.begins_after.0 {
-                return;
-            }
-            (LogIndex(log.decided()), log.trimmed())
-        };
-        decided = decided.min(limit.unwrap_or(decided));
-        if behind.0 < trimmed {
-            let index = self.status.checkpoint.max(LogIndex(trimmed));
-            self.push(to, Class::Bulk, &Message::CheckpointNeeded { index });
-            return;
-        }
-        // A large answer may take longer than the other side waits, and a second copy would
-        // overflow the link. An answer to another question shows that this node is still there.
-        let sending = self.large_answers.get(&to);
-        let is_sending = sending.is_some_and(|(of, until)| *of == behind && self.ticks < *until);
-        let (behind, class) = match is_sending {
-            true => (decided, Class::Ordered),
-            false => (behind, Class::Bulk),
-        };
-        let mut entries = if behind < decided {
-            self.log.lock().read_step(behind.0..decided.0, STEP_BYTES)
-        } else {
-            Vec::new()
-        };
-        // A node that is no member does not hold the group's level down, and could not read on.
-        if let Some(readable) = entries.iter().position(|it| self.is_too_new(it, to)) {
-            entries.truncate(readable);
-            decided = LogIndex(behind.0 + readable as u64);
-        }
-        let steps = steps_of(&entries);
-        if steps >= LARGE_STEPS {
-            let until = self.ticks + RETRY_TICKS + steps as u64 * TICKS_PER_STEP;
-            self.large_answers.insert(to, (behind, until));
-        }
-        let message = Message::Entries {
-            behind,
-            decided,
-            entries,
-            origin: self.origin(to, behind.0),
-        };
-        self.push(to, class, &message);
+        let window_bytes = Some(self.window_bytes(source) as u64).filter(|it| *it > 0);
+        self.push(
+            source,
+            Class::Bulk,
+            &Message::Fetch {
+                behind,
+                window_bytes,
+            },
+        );
     }
 
     /// Takes entries that are decided at their source, which is in the given configuration.
@@ -320,14 +277,14 @@ impl Replica {
     /// no member polls.
     pub(super) fn tick_catch_up(&mut self) {
         let ticks = self.ticks;
-        let others = self.others();
+        let (others, retry_ticks) = (self.others(), self.retry_ticks());
         let Some(catch_up) = &mut self.catch_up else {
             return;
         };
-        if catch_up.checkpoint.is_some() || ticks < catch_up.asked_at + RETRY_TICKS / 2 {
+        if catch_up.checkpoint.is_some() || ticks < catch_up.asked_at + retry_ticks / 2 {
             return;
         }
-        if catch_up.is_silent(ticks) {
+        if catch_up.is_silent(ticks, retry_ticks) {
             let next = others.iter().find(|node| **node > catch_up.source);
             if let Some(next) = next.or(others.first()) {
                 catch_up.source = *next;

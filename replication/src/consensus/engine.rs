@@ -75,7 +75,7 @@ impl Replica {
     /// others may not have entered it yet; if this node reported them as missing, the first to
     /// arrive would take its place.
     pub(super) fn leads_on(&self) -> bool {
-        let grace = GRACE_PERIODS * self.options.timing.election_ticks;
+        let grace = GRACE_PERIODS * self.election_ticks();
         self.seniority == LED && self.ticks < self.began_at + grace
     }
 

@@ -131,12 +131,15 @@ impl Replica {
             return;
         }
         let (source, decided) = (healing.source, self.log.lock().decided());
+        // A second answer with entries must not be requested while the first is on its way.
+        let turns = 1 + self.longest_round_trip_ns() / (ASK_TICKS * self.options.timing.tick_ns);
+        let wants_entries = (self.ticks / ASK_TICKS).is_multiple_of(turns);
         // Members of the released build do not know the question.
         let others = self.others().into_iter();
         let askable = others.filter(|node| self.level_of(*node) >= Level::V6);
         for node in askable.collect::<Vec<_>>() {
             // Only one member has to send entries.
-            let behind = if source == Some(node) {
+            let behind = if source == Some(node) && wants_entries {
                 decided
             } else {
                 u64::MAX
@@ -157,7 +160,11 @@ impl Replica {
             let is_there = log.trimmed() <= behind.0 && behind.0 < log.end();
             let is_whole = is_there
                 && (behind.0 >= log.decided()
-                    || !log.is_heavy(behind.0, log.decided(), STEP_BYTES));
+                    || !log.is_heavy(
+                        behind.0,
+                        log.decided(),
+                        STEP_BYTES + self.rejoin_allowance_bytes(),
+                    ));
             Tail {
                 round: log.meta.accepted_round.unwrap_or_default(),
                 behind,
@@ -221,6 +228,10 @@ impl Replica {
         // later.
         healing.source = Some(*best);
         if *best != from || self.catch_up.is_some() {
+            return;
+        }
+        if tail.behind.0 == u64::MAX && self.rejoin_allowance_bytes() > 0 {
+            // At a distance, fetching never reaches the end of a growing log. Only an answer with entries does.
             return;
         }
         tail.entries = entries;

@@ -12,7 +12,7 @@
 //! * An echo covers a group only if its lease was renewed by that beat. The replica takes the lease
 //!   back under the same lock, before it acts on anything.
 //! * A leader counts an echo only for a time of quiet that the beat or the echo included. Each such
-//!   time has its own token.
+//!   time has its own token, and a length of the lease on which both have agreed.
 //!
 //! Nothing depends on the order of messages, or on their arrival. A group whose leader or follower
 //! is missed is woken, and the election takes its usual course.
@@ -87,6 +87,10 @@ pub(super) struct Partner {
     node: NodeId,
     /// Its number within the group.
     number: u64,
+    /// The group's election period.
+    period_ticks: u64,
+    /// The length of the grant that a beat renews.
+    lease_ns: u64,
     /// Ticks are counted, not time: a node that was paused has missed nobody.
     silent_ticks: u64,
     heard_at: u64,
@@ -95,10 +99,12 @@ pub(super) struct Partner {
 }
 
 impl Partner {
-    pub(super) fn new(node: NodeId, number: u64) -> Partner {
+    pub(super) fn new(node: NodeId, number: u64, period_ticks: u64, lease_ns: u64) -> Partner {
         Partner {
             node,
             number,
+            period_ticks,
+            lease_ns,
             silent_ticks: 0,
             heard_at: 0,
             round_trip_ns: None,
@@ -146,10 +152,13 @@ impl SharedHeartbeats {
     pub fn tick(&self, now: u64, is_idle: bool) -> Beats {
         let interval_ns = BEAT_TICKS * self.timing.tick_ns;
         // Half of the remaining lease is left for jitter.
-        let lease_outlasts_skip = |round_trip_ns: u64| {
-            round_trip_ns < self.timing.lease_end(0).saturating_sub(2 * interval_ns) / 2
+        let lease_outlasts_skip = |follower: &Partner| {
+            let left_ns = self
+                .timing
+                .lease_end(0, follower.lease_ns)
+                .saturating_sub(2 * interval_ns);
+            follower.round_trip_ns.is_some_and(|it| it < left_ns / 2)
         };
-        let period = self.timing.election_ticks;
         let mut inner = self.inner.lock();
         // An echo names its beat by the time.
         if now <= inner.sent_at {
@@ -168,15 +177,16 @@ impl SharedHeartbeats {
         for (id, group) in &mut inner.groups {
             match &mut group.role {
                 Role::Follower { leader, .. } => {
+                    let period = leader.period_ticks;
                     group.is_alarmed |= leader.is_missed_after(period + 1, skipped_at);
                     skips_turn &= leader.silent_ticks + BEAT_TICKS <= period + 1;
                 }
                 Role::Leader { followers, .. } => {
                     // The first echo takes a round trip, which may be nearly a period.
                     for follower in &mut *followers {
-                        skips_turn &= follower.silent_ticks == 0
-                            && follower.round_trip_ns.is_some_and(lease_outlasts_skip);
-                        group.is_alarmed |= follower.is_missed_after(2 * period, skipped_at);
+                        skips_turn &= follower.silent_ticks == 0 && lease_outlasts_skip(follower);
+                        group.is_alarmed |=
+                            follower.is_missed_after(2 * follower.period_ticks, skipped_at);
                     }
                     for follower in followers.iter().filter(|_| !group.is_alarmed) {
                         *digests.entry(follower.node).or_default() ^= digest(*id, group.token);
@@ -246,7 +256,7 @@ impl SharedHeartbeats {
                 differing_beats,
             } = &mut group.role
             {
-                group.lease.grant(*ballot, now + self.timing.lease_ns);
+                group.lease.grant(*ballot, now + leader.lease_ns);
                 leader.hear(now);
                 *differing_beats = if own == expected {
                     0
@@ -254,7 +264,7 @@ impl SharedHeartbeats {
                     *differing_beats + 1
                 };
                 group.is_alarmed =
-                    *differing_beats * BEAT_TICKS > DIFFERING_PERIODS * self.timing.election_ticks;
+                    *differing_beats * BEAT_TICKS > DIFFERING_PERIODS * leader.period_ticks;
             }
         }
         list
@@ -280,9 +290,10 @@ impl SharedHeartbeats {
             {
                 follower.hear(now);
                 follower.round_trip_ns = Some(now.saturating_sub(sent_at));
-                group
-                    .lease
-                    .receive(follower.number, self.timing.lease_end(sent_at));
+                group.lease.receive(
+                    follower.number,
+                    self.timing.lease_end(sent_at, follower.lease_ns),
+                );
                 if let Some(observer) = observer {
                     observer(group.lease.until(*majority));
                 }

@@ -44,6 +44,12 @@ pub(crate) enum InjectedBug {
     StartedWithoutCheckpoint,
     /// A leader keeps sending to a member that confirms nothing.
     NoFlowControl,
+    /// A short grant replaces a longer one that still runs.
+    GrantEndsEarlier,
+    /// A restarted node waits only for the minimum length of a lease.
+    ForgetsLongGrants,
+    /// A leader counts the length that it asked for, not the one that was granted.
+    CountsRequestedLease,
 }
 
 #[cfg(test)]

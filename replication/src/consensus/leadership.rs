@@ -9,9 +9,10 @@ use omnipaxos::ballot_leader_election::Ballot;
 use super::Replica;
 use super::engine::Engine;
 use super::injected_bug::{self, InjectedBug};
-use super::message::Message;
-use crate::NodeId;
+use super::message::{LeaseTerms, Message};
+use super::round_trips::MAX_ROUND_TRIP_NS;
 use crate::link::Class;
+use crate::{Level, NodeId};
 
 /// A leadership: its ballot, and the index that must be applied before reads are served.
 #[derive(Clone, Copy, Debug)]
@@ -56,6 +57,12 @@ impl Replica {
         }
     }
 
+    /// Lets this node, as leader, request long leases. The members must no longer be able to go back
+    /// to a build below level 8, which cannot read their records then.
+    pub fn allow_long_leases(&mut self) {
+        self.allows_long_leases = true;
+    }
+
     /// Hands leadership to another member: gives up the lease and asks that member to take over. If
     /// it does not do so within two election periods, this node leads on in a new ballot. Further
     /// calls within that time do nothing.
@@ -64,7 +71,7 @@ impl Replica {
             return;
         };
         self.stir();
-        let election_ns = self.options.timing.election_ns();
+        let election_ns = self.election_ns();
         let given_up_at = self.lease.given_up_at;
         if given_up_at.is_some_and(|at| now < at + 2 * election_ns) {
             return;
@@ -116,19 +123,29 @@ impl Replica {
         }
         if let Some(at) = self.lease.given_up_at {
             // Nobody took over: a new ballot may have a lease again.
-            if now >= at + 2 * self.options.timing.election_ns() {
+            if now >= at + 2 * self.election_ns() {
                 self.lease.given_up_at = Some(now);
                 self.lead(epoch.ballot.n);
             }
             return;
         }
-        let request = Message::LeaseRequest {
-            ballot: epoch.ballot,
-            sent_at: now,
-        };
         for node in self.others() {
-            self.push(node, Class::Urgent, &request);
+            let terms = LeaseTerms {
+                ballot: epoch.ballot,
+                sent_at: now,
+                length_ns: self.long_lease_of(node),
+            };
+            self.push(node, Class::Urgent, &Message::LeaseRequest(terms));
         }
+    }
+
+    /// The length of the lease to request from a member, if that is not the minimum.
+    fn long_lease_of(&self, node: NodeId) -> Option<u64> {
+        let length_ns = self
+            .options
+            .timing
+            .long_lease_for(self.round_trip_ns(node))?;
+        (self.allows_long_leases && self.level_of(node) >= Level::V8).then_some(length_ns)
     }
 
     /// Asks the leader for a higher ballot. A node that durably promised a ballot above the
@@ -139,7 +156,10 @@ impl Replica {
             return;
         };
         let (promise, timing) = (instance.get_promise(), &self.options.timing);
-        let (recent, timeout) = (3 * timing.tick_ns, 2 * timing.election_ns());
+        let (recent, timeout) = (
+            3 * self.election_ns() / timing.election_ticks,
+            2 * self.election_ns(),
+        );
         let claims = self.peers.iter().filter_map(|(node, peer)| {
             let (ballot, at) = peer.claim?;
             (now < at + recent).then_some((ballot, *node))
@@ -212,21 +232,52 @@ impl Replica {
             && instance.get_current_leader() == self.number_of(leader).map(|number| (number, true))
     }
 
-    pub(super) fn grant(&mut self, to: NodeId, ballot: Ballot, sent_at: u64, now: u64) {
-        let follows = self.follows(to, ballot);
+    pub(super) fn grant(&mut self, to: NodeId, requested: LeaseTerms, now: u64) {
+        let follows = self.follows(to, requested.ballot);
         let holds = !self.held_prepares.is_empty()
             || self.peers.values().any(|peer| peer.held_prepare.is_some());
         if follows && !holds && now >= self.quarantined_until {
-            self.lease.grant(ballot, now + self.options.timing.lease_ns);
-            self.push(to, Class::Urgent, &Message::LeaseGrant { ballot, sent_at });
+            let length_ns = requested.length_ns.and_then(|it| self.grantable_length(it));
+            self.lease.grant(
+                requested.ballot,
+                now + length_ns.unwrap_or(self.options.timing.lease_ns),
+            );
+            let granted = LeaseTerms {
+                length_ns,
+                ..requested
+            };
+            self.push(to, Class::Urgent, &Message::LeaseGrant(granted));
         }
     }
 
+    /// Returns the part of a long lease that can be granted now, if that exceeds the minimum. The rest
+    /// can be after the next write.
+    pub(super) fn grantable_length(&mut self, requested_ns: u64) -> Option<u64> {
+        let timing = self.options.timing;
+        let length_ns = requested_ns.min(timing.long_lease_for(MAX_ROUND_TRIP_NS)?);
+        let mut log = self.log.lock();
+        if !self.status.is_full {
+            log.store_grant_length(length_ns);
+        }
+        Some(length_ns.min(log.stored_grant_ns())).filter(|it| *it > timing.lease_ns)
+    }
+
     /// Counts a grant, unless the lease was given up or the request lies in the future.
-    pub(super) fn take_grant(&mut self, number: u64, sent_at: u64, now: u64) {
-        if self.lease.given_up_at.is_none() && sent_at <= now {
-            let until = self.options.timing.lease_end(sent_at);
+    pub(super) fn take_grant(
+        &mut self,
+        from: NodeId,
+        number: u64,
+        mut terms: LeaseTerms,
+        now: u64,
+    ) {
+        if injected_bug::is_on(InjectedBug::CountsRequestedLease) {
+            terms.length_ns = self.long_lease_of(from);
+        }
+        if self.lease.given_up_at.is_none() && terms.sent_at <= now {
+            let timing = self.options.timing;
+            let until = timing.lease_end(terms.sent_at, terms.length_ns.unwrap_or(timing.lease_ns));
             self.lease.receive(number, until);
+            self.peers.entry(from).or_default().long_lease_ns = terms.length_ns;
         }
     }
 }

@@ -14,7 +14,12 @@
 //! leader. Where this cannot be ruled out, reads must not use the lease
 //! ([`Replica::set_reads_under_lease`](super::Replica)).
 //!
-//! A restarted node has forgotten its grants and takes no part for one lease time.
+//! A far member is asked for a longer grant. Invariants:
+//!
+//! * The leader counts only the length that a grant names, or else the minimum.
+//! * A grant is never shorter than the minimum, and never ends before an earlier one.
+//! * A grant is never longer than the length in the member's synced record. A restarted node has
+//!   forgotten its grants, and takes no part for that long.
 //!
 //! No grant is given while a Prepare is held back in either direction. Otherwise a leader that
 //! reaches only some members could renew its lease for ever.
@@ -39,7 +44,10 @@ pub(crate) struct Lease {
 impl Lease {
     /// Grants time to a ballot.
     pub(crate) fn grant(&mut self, ballot: Ballot, until: u64) {
-        self.granted = Some((ballot, until));
+        let earlier = self
+            .granted
+            .filter(|_| !injected_bug::is_on(InjectedBug::GrantEndsEarlier));
+        self.granted = Some((ballot, earlier.map_or(until, |(_, end)| end.max(until))));
     }
 
     /// Whether a Prepare of this ballot has to wait.

@@ -5,7 +5,8 @@
 //! end u64 | mark of the entry at `trimmed` u64 | source round | owed round | begins anew u8. A
 //! ballot is a byte that says whether it is there, then configuration u32, number u32, priority
 //! u32, member u64. Version 1 stops after the end of the log. Version 3 is the record of a retired
-//! replica, and appends databases u32 | hash seed u64. The write-ahead log protects the bytes; a
+//! replica, and appends databases u32 | hash seed u64. Version 4 is that of a member that grants long
+//! leases, and appends their maximum length u64 instead. The write-ahead log protects the bytes; a
 //! record of a later version is refused.
 
 use bailiwick_ids::Mark;
@@ -15,7 +16,9 @@ use omnipaxos::ballot_leader_election::Ballot;
 use crate::{ConfigurationId, LogIndex, NodeId};
 
 /// The highest version that this build writes; it reads all earlier ones, too.
-const VERSION: u8 = 3;
+const VERSION: u8 = 4;
+/// The version with a shape.
+const VERSION_3: u8 = 3;
 /// The version without a shape.
 const VERSION_2: u8 = 2;
 /// The version that also lacks the four fields before the shape.
@@ -55,6 +58,8 @@ pub struct Meta {
     pub(crate) begins_anew: bool,
     /// Set if the replica has given up its data in this configuration, of which it is no member.
     pub(crate) retired: Option<GroupShape>,
+    /// No grant in this configuration was longer, in nanoseconds; 0 if all had the minimum length.
+    pub(crate) longest_grant_ns: u64,
 }
 
 /// The reason why a record cannot be used.
@@ -158,6 +163,7 @@ impl Meta {
             begins_anew: true,
             has_marks: true,
             retired: self.retired,
+            longest_grant_ns: self.longest_grant_ns,
             ..Meta::default()
         }
     }
@@ -190,7 +196,8 @@ impl Meta {
     pub fn encode(&self) -> Vec<u8> {
         let is_basic = !self.has_marks && self.owes.is_none() && !self.begins_anew;
         let version = match self.retired {
-            Some(_) => VERSION,
+            Some(_) => VERSION_3,
+            None if self.longest_grant_ns > 0 => VERSION,
             None if is_basic => VERSION_1,
             None => VERSION_2,
         };
@@ -216,6 +223,9 @@ impl Meta {
         if let Some(shape) = self.retired {
             out.extend_from_slice(&shape.databases.to_le_bytes());
             out.extend_from_slice(&shape.hash_seed.to_le_bytes());
+        }
+        if version == VERSION {
+            out.extend_from_slice(&self.longest_grant_ns.to_le_bytes());
         }
         out
     }
@@ -261,7 +271,10 @@ impl Meta {
             let [begins_anew] = reader.array()?;
             meta.begins_anew = begins_anew != 0;
         }
-        if version > VERSION_2 {
+        if version == VERSION {
+            meta.longest_grant_ns = reader.u64()?;
+        }
+        if version == VERSION_3 {
             meta.retired = Some(GroupShape {
                 databases: reader.u32()?,
                 hash_seed: reader.u64()?,
@@ -352,6 +365,7 @@ mod tests {
             owes: Some(Ballot::with(3, 7, 1, 9)),
             begins_anew: true,
             retired: None,
+            longest_grant_ns: 0,
         }
     }
 
@@ -362,7 +376,11 @@ mod tests {
             hash_seed: u64::MAX,
         };
         let retired = Meta::of_retired(sample().configuration, shape);
-        for meta in [sample(), Meta::default(), retired] {
+        let far = Meta {
+            longest_grant_ns: 550_000_000,
+            ..sample()
+        };
+        for meta in [sample(), Meta::default(), retired, far] {
             assert_eq!(Meta::decode(&meta.encode()), Ok(meta));
         }
     }
@@ -374,8 +392,8 @@ mod tests {
             assert!(Meta::decode(&bytes[..len]).is_err(), "{len} bytes");
         }
         assert_eq!(bytes[0], 2, "level 6 reads all but retired replicas");
-        bytes[0] = 4;
-        assert_eq!(Meta::decode(&bytes), Err(MetaError::Version(4)));
+        bytes[0] = 5;
+        assert_eq!(Meta::decode(&bytes), Err(MetaError::Version(5)));
     }
 
     #[test]

@@ -14,14 +14,15 @@
 //! * **Catching up happens outside of consensus.** A replica that is far behind drops its instance
 //!   of the crate, which looks like a crash to the others. It fetches decided entries (or a
 //!   checkpoint and the entries behind it) in small steps, and then starts a new instance on the
-//!   log it has. So no message of consensus ever carries more than `CATCH_UP_BYTES`, and a replica
-//!   that lags behind never leads.
+//!   log it has. So no message of consensus carries more than `CATCH_UP_BYTES` and an allowance
+//!   for distance, and a replica that lags behind never leads.
 //! * **Disks that have forgotten.** Logs are compared before they are merged (`lineage`), and a
 //!   member that has forgotten votes makes up for them first (`healing`).
 //! * **Leases** (`lease`) and read rounds (`reads`).
 //! * **Slow and stalled disks** cost a bounded amount of memory, here and on the leader (`flow`).
 //! * **Fewer messages and syncs** for members that a majority does not need (`thrift`).
 //! * **Round trips** are timed, so that the caller knows when to overlap entries (`distance`).
+//!   Election periods, leases and windows follow those of the links (`round_trips`).
 //! * **Idle groups** stop their ticks (`quiet`), and share their heartbeats (`heartbeats`).
 //! * **Configurations** end with an entry of this module's own (a Seal), never with the crate's
 //!   StopSign, which it counts twice. [`Replica::begin_configuration`] then starts a new instance.
@@ -62,6 +63,8 @@ mod quiet;
 mod reads;
 mod receive;
 mod retiring;
+mod round_trips;
+mod serving;
 mod sessions;
 #[cfg(test)]
 mod simulation;
@@ -83,6 +86,7 @@ pub use log::{LogSource, LogWrite};
 pub use message::{MessageError, Status};
 pub use meta::{GroupShape, Meta, MetaError};
 pub use options::{Options, Timing};
+pub use round_trips::MAX_WINDOW_BYTES;
 
 use crate::link::Class;
 use crate::{ConfigurationId, Level, LogIndex, NodeId};
@@ -99,6 +103,7 @@ use log::{Log, SharedLog};
 use message::Message;
 use quiet::Quiet;
 use reads::Reads;
+use serving::StepsInFlight;
 use sessions::PeerSession;
 use thrift::Thrift;
 
@@ -157,13 +162,16 @@ pub struct Replica {
     epoch: Option<Epoch>,
     lease: Lease,
     reads_under_lease: bool,
+    allows_long_leases: bool,
     /// Until this time nothing is promised and the crate does not tick: the node may have granted a
     /// lease before it was restarted.
     quarantined_until: u64,
     reads: Reads,
     catch_up: Option<CatchUp>,
-    /// By the node that fetches: the request whose large answer is on its way, and until which tick.
-    large_answers: BTreeMap<NodeId, (LogIndex, u64)>,
+    /// By the node that fetches them.
+    steps_in_flight: BTreeMap<NodeId, StepsInFlight>,
+    /// In nanoseconds.
+    round_trips: BTreeMap<NodeId, u64>,
     /// The last entry that each of some nodes may fetch; zero if it gets no answer.
     fetch_limits: BTreeMap<NodeId, LogIndex>,
     /// Set while this member makes up for votes that it has forgotten.
@@ -194,6 +202,8 @@ pub struct Replica {
     last_tick: u64,
     /// Number of ticks of the crate's instance.
     engine_ticks: u64,
+    /// Progress towards the crate's next tick; see [`Replica::is_engine_tick_due`].
+    engine_tick_credit: u64,
     /// Time of the crate's last tick.
     engine_ticked_at: u64,
     /// Minimum time between two of the crate's ticks; 0 unless elections are stretched.
@@ -233,6 +243,10 @@ impl Replica {
             meta.trimmed
         );
         let has_promised = meta.promise.is_some();
+        let longest_grant_ns = match injected_bug::is_on(InjectedBug::ForgetsLongGrants) {
+            true => 0,
+            false => meta.longest_grant_ns,
+        };
         let mut replica = Replica {
             options,
             limits: QueueLimits::default(),
@@ -246,10 +260,12 @@ impl Replica {
             epoch: None,
             lease: Lease::default(),
             reads_under_lease: true,
+            allows_long_leases: false,
             quarantined_until: 0,
             reads: Reads::default(),
             catch_up: None,
-            large_answers: BTreeMap::new(),
+            steps_in_flight: BTreeMap::new(),
+            round_trips: BTreeMap::new(),
             fetch_limits: BTreeMap::new(),
             healing: None,
             contradiction: None,
@@ -267,6 +283,7 @@ impl Replica {
             ticks: 0,
             last_tick: now,
             engine_ticks: 0,
+            engine_tick_credit: 0,
             engine_ticked_at: now,
             engine_tick_ns: 0,
             status: Status::default(),
@@ -283,7 +300,7 @@ impl Replica {
             received: VecDeque::new(),
         };
         if has_promised && !injected_bug::is_on(InjectedBug::NoWaitAfterRestart) {
-            replica.quarantined_until = now + options.timing.lease_ns;
+            replica.quarantined_until = now + options.timing.lease_ns.max(longest_grant_ns);
         }
         // The applied state may be ahead of the stored decided index, for one of two reasons: the
         // index is stored lazily, or a checkpoint was received and the node crashed before the log
@@ -380,6 +397,7 @@ impl Replica {
         if now >= self.quarantined_until
             && !self.is_stalled
             && now >= self.engine_ticked_at + self.engine_tick_ns
+            && self.is_engine_tick_due()
             && let Engine::Paxos(instance) = &mut self.engine
         {
             self.engine_ticked_at = now;
@@ -440,9 +458,8 @@ impl Replica {
             self.reads.ask_again();
         }
         self.applied += count as u64;
-        self.log
-            .lock()
-            .shed(self.limits.resident_bytes, self.applied);
+        let resident_bytes = self.limits.resident_bytes + self.rejoin_allowance_bytes();
+        self.log.lock().shed(resident_bytes, self.applied);
     }
 
     /// Bounds the memory of decided entries that cannot be applied yet. They are read again then.

@@ -16,12 +16,10 @@ use std::collections::BTreeSet;
 use std::mem;
 use std::sync::Arc;
 
-use omnipaxos::ballot_leader_election::Ballot;
-
 use super::Replica;
 use super::engine::Engine;
 use super::heartbeats::{LeaseObserver, Partner, Role, SharedHeartbeats};
-use super::message::Message;
+use super::message::{LeaseTerms, Message};
 use crate::link::Class;
 use crate::{GroupId, Level, LogIndex, NodeId};
 
@@ -126,10 +124,11 @@ impl Replica {
         }
         // The last round of heartbeats has long been answered. The next tick begins a new one, so
         // that a dead leader is replaced as soon as if the group had been awake.
-        let timing = self.options.timing;
-        if now >= since + timing.election_ns()
+        let (timing, period) = (self.options.timing, self.election_ticks());
+        if now >= since + self.election_ns()
             && let Engine::Paxos(instance) = &mut self.engine
         {
+            self.engine_tick_credit = period - timing.election_ticks;
             while !(self.engine_ticks + 1).is_multiple_of(timing.election_ticks) {
                 self.engine_ticks += 1;
                 instance.tick();
@@ -165,20 +164,19 @@ impl Replica {
         {
             return;
         }
-        let message = Message::Quiet {
-            ballot: epoch.ballot,
-            token: now,
-            end,
-        };
-        for node in &linked {
-            self.push(*node, Class::Urgent, &message);
+        let mut followers = Vec::new();
+        for node in linked {
+            let terms = LeaseTerms {
+                ballot: epoch.ballot,
+                sent_at: now,
+                length_ns: self.peers.get(&node).and_then(|peer| peer.long_lease_ns),
+            };
+            self.push(node, Class::Urgent, &Message::Quiet { terms, end });
+            followers.extend(self.partner(node, terms));
         }
         let observer = self.quiet.shared.as_ref().map(|(.., it)| it.clone());
         let role = Role::Leader {
-            followers: linked
-                .iter()
-                .filter_map(|node| self.partner(*node))
-                .collect(),
+            followers,
             majority,
             observer: observer.filter(|_| self.reads_under_lease),
         };
@@ -189,14 +187,17 @@ impl Replica {
     pub(super) fn follow_into_quiet(
         &mut self,
         from: NodeId,
-        (ballot, token, end): (Ballot, u64, LogIndex),
+        terms: LeaseTerms,
+        end: LogIndex,
         now: u64,
     ) {
+        let (ballot, token) = (terms.ballot, terms.sent_at);
         let agrees = self.follows(from, ballot)
+            && terms.length_ns.and_then(|it| self.grantable_length(it)) == terms.length_ns
             && self.is_calm()
             && self.end() == end
             && now >= self.quarantined_until;
-        match self.partner(from).filter(|_| agrees) {
+        match self.partner(from, terms).filter(|_| agrees) {
             Some(leader) => {
                 let role = Role::Follower {
                     leader,
@@ -255,7 +256,13 @@ impl Replica {
         members
     }
 
-    fn partner(&self, node: NodeId) -> Option<Partner> {
-        Some(Partner::new(node, self.number_of(node)?))
+    fn partner(&self, node: NodeId, terms: LeaseTerms) -> Option<Partner> {
+        let lease_ns = terms.length_ns.unwrap_or(self.options.timing.lease_ns);
+        Some(Partner::new(
+            node,
+            self.number_of(node)?,
+            self.election_ticks(),
+            lease_ns,
+        ))
     }
 }

@@ -161,7 +161,7 @@ impl Replica {
 
     /// Answers this node's waiting reads, or sends them to the leader.
     pub(super) fn ask_reads(&mut self, now: u64) {
-        let before = now.saturating_sub(RETRY_TICKS * self.options.timing.tick_ns);
+        let before = now.saturating_sub(self.retry_ticks() * self.options.timing.tick_ns);
         if self.is_leader() {
             for token in self.reads.due(now, before) {
                 self.read_as_leader(None, token, now);

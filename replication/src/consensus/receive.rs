@@ -53,7 +53,10 @@ impl Replica {
             self.stir();
         }
         match message {
-            Message::Fetch { behind } => self.serve(from, behind),
+            Message::Fetch {
+                behind,
+                window_bytes,
+            } => self.serve(from, behind, window_bytes),
             Message::Entries {
                 behind,
                 decided,
@@ -153,17 +156,15 @@ impl Replica {
                 }
                 self.handle_consensus(from, *message, now);
             }
-            Message::LeaseRequest { ballot, sent_at } => {
-                self.peers.entry(from).or_default().claim = Some((ballot, now));
-                self.grant(from, ballot, sent_at, now);
-                self.note_leader(from, ballot);
+            Message::LeaseRequest(terms) => {
+                self.peers.entry(from).or_default().claim = Some((terms.ballot, now));
+                self.grant(from, terms, now);
+                self.note_leader(from, terms.ballot);
             }
-            Message::LeaseGrant { ballot, sent_at } if self.leads_in(ballot) => {
-                self.take_grant(number, sent_at, now);
+            Message::LeaseGrant(terms) if self.leads_in(terms.ballot) => {
+                self.take_grant(from, number, terms, now);
             }
-            Message::Quiet { ballot, token, end } => {
-                self.follow_into_quiet(from, (ballot, token, end), now)
-            }
+            Message::Quiet { terms, end } => self.follow_into_quiet(from, terms, end, now),
             Message::LeaseRelease { ballot } => {
                 self.lease.release(ballot);
                 self.release_prepares(now);
@@ -334,9 +335,10 @@ impl Replica {
 
     /// Whether a member with this decided index should fetch the missing entries first.
     fn is_far_behind(&self, decided: u64) -> bool {
+        let limit = FAR_BEHIND_BYTES + self.rejoin_allowance_bytes();
         let log = self.log.lock();
         decided < log.decided()
-            && (decided < log.trimmed() || log.is_heavy(decided, log.decided(), FAR_BEHIND_BYTES))
+            && (decided < log.trimmed() || log.is_heavy(decided, log.decided(), limit))
     }
 
     /// Handles Accepted messages that waited for this node's disk.

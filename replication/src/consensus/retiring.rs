@@ -43,7 +43,7 @@ impl Replica {
         self.lease.forget_all();
         (self.catch_up, self.healing, self.contradiction) = (None, None, None);
         self.peers.clear();
-        self.large_answers.clear();
+        self.steps_in_flight.clear();
         self.log.lock().reopen(record);
         (self.applied, self.is_writing) = (0, false);
     }

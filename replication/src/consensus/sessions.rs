@@ -56,6 +56,8 @@ pub(crate) struct PeerSession {
     pub(crate) held_accepted: Option<(Ballot, u64, CrateMessage<LogSlot>)>,
     /// The ballot under which it last claimed to lead, and the time of the claim.
     pub(crate) claim: Option<(Ballot, u64)>,
+    /// The length of its last grant, if that was longer than the minimum.
+    pub(crate) long_lease_ns: Option<u64>,
     /// Its last status report.
     pub(crate) status: Status,
     /// Time of its last message; 0 if there was none.
@@ -99,7 +101,7 @@ impl Replica {
         self.levels.insert(node, level.min(self.level));
         self.outdated.remove(&node);
         self.note_link(node, true);
-        self.large_answers.remove(&node);
+        self.steps_in_flight.remove(&node);
         self.remind(node);
         if matches!(self.engine, Engine::Paxos(_)) && self.number_of(node).is_some() {
             self.open_session(node);

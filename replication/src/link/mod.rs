@@ -43,6 +43,7 @@ mod key;
 mod peer;
 mod policy;
 mod queue;
+mod round_trips;
 mod secure;
 mod sender;
 mod session;
@@ -182,6 +183,11 @@ impl Links {
     /// The status of the link to a peer.
     pub fn status_of(&self, peer: NodeId) -> Option<LinkStatus> {
         Some(self.inner.hub.peer(peer)?.status())
+    }
+
+    /// The round trip to a peer, without single delays; `None` until it has answered a probe.
+    pub fn sustained_round_trip(&self, peer: NodeId) -> Option<Duration> {
+        self.inner.hub.peer(peer)?.sustained_round_trip()
     }
 
     /// Whether this node links with all others, needed or not.

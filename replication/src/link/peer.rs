@@ -16,6 +16,7 @@ use super::duplicates::Duplicates;
 use super::handshake::{StampedNode, Verdict};
 use super::policy::Protection;
 use super::queue::Queue;
+use super::round_trips::RoundTripSamples;
 use super::session::{Change, Session, Signal, Slot, Stamp};
 use super::status::{Cause, Cuts, Ended, LinkState, LinkStatus, Traffic};
 use super::types::{Frame, Hello, LinkEvents};
@@ -64,6 +65,8 @@ struct Counters {
     cuts: Cuts,
     last_error: Option<String>,
     round_trip: Option<Duration>,
+    /// Of the consensus connection only, since bulk data delays the probes of the other one.
+    samples: RoundTripSamples,
 }
 
 impl PeerLink {
@@ -388,7 +391,12 @@ impl PeerLink {
         state.duplicates.note_alive(probed_at);
         if slot == Slot::Out {
             state.confirmed_at = Some(probed_at);
+            state.counters.samples.add(probed_at, Instant::now());
         }
+    }
+
+    pub(super) fn sustained_round_trip(&self) -> Option<Duration> {
+        self.state.lock().counters.samples.sustained()
     }
 
     pub(super) fn has_answered_since(&self, time: Instant) -> bool {

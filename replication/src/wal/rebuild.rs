@@ -80,7 +80,7 @@ impl Wal {
     pub(super) fn note_members(&self, group: GroupId, record: &[u8]) -> Result<(), WalError> {
         let mut manifest = self.manifest.lock();
         let before = manifest.groups.insert(group, record.to_vec());
-        if before.as_deref().and_then(members_and_era) != members_and_era(record)
+        if before.as_deref().and_then(manifest_fields) != manifest_fields(record)
             && let Err(error) = manifest.write_or_void()
         {
             self.health
@@ -90,10 +90,21 @@ impl Wal {
     }
 }
 
-/// The configuration in a record, and whether the group has gone on to a later era without it.
-fn members_and_era(record: &[u8]) -> Option<(Configuration, bool)> {
+/// The part of a record that the manifest keeps current.
+#[derive(PartialEq, Eq)]
+struct ManifestFields {
+    configuration: Configuration,
+    /// True if the group has gone on to a later era without this member.
+    is_shut_out: bool,
+    longest_grant_ns: u64,
+}
+
+fn manifest_fields(record: &[u8]) -> Option<ManifestFields> {
     let meta = Meta::decode(record).ok()?;
     let promised = ConfigurationId(meta.promise.unwrap_or_default().config_id);
-    let is_shut_out = promised.era() > meta.configuration.id.era();
-    Some((meta.configuration, is_shut_out))
+    Some(ManifestFields {
+        is_shut_out: promised.era() > meta.configuration.id.era(),
+        configuration: meta.configuration,
+        longest_grant_ns: meta.longest_grant_ns,
+    })
 }

@@ -20,7 +20,7 @@ use bailiwick_directory::cluster_file::{
     Address, Cluster, DEFAULT_GROUP, GroupEntry, Listen, NodeEntry, PrefixEntry,
 };
 use bailiwick_replication::NodeId;
-use bailiwick_settings::config::{ConfigError, DemoShape, Regions, Settings};
+use bailiwick_settings::config::{ConfigError, DemoShape, Regions};
 
 use super::relay::{Relay, RelayTarget};
 
@@ -166,15 +166,6 @@ pub(super) fn seen_from(cluster: &Cluster, region: &str, relay: &Relay) -> Clust
         }
     }
     view
-}
-
-/// Extends election timeouts for the distance, and further because so many nodes share this
-/// machine's processors: a group that spans regions must not take a distant leader for a dead one.
-pub(super) fn allow_for(round_trip: Duration, settings: &mut Settings) {
-    const PERIOD_ROUND_TRIPS: u64 = 4;
-    let period_ms = PERIOD_ROUND_TRIPS * round_trip.as_millis() as u64;
-    settings.election_period_ms = settings.election_period_ms.max(period_ms);
-    settings.lease_duration_ms = settings.lease_duration_ms.max(period_ms);
 }
 
 fn one_group(addresses: Vec<(Address, Address)>) -> Cluster {
@@ -338,15 +329,5 @@ mod tests {
         let plain = cluster_of(&group, addresses(3));
         assert_eq!(told(&plain, &group), Ok(()));
         assert!(told(&plain, &regions).unwrap_err().contains("--nodes 3,"));
-    }
-
-    #[test]
-    fn elections_take_longer_than_the_way() {
-        for (round_trip_ms, period_ms) in [(10, 125), (80, 320), (500, 2000)] {
-            let mut settings = Settings::default();
-            allow_for(Duration::from_millis(round_trip_ms), &mut settings);
-            assert_eq!(settings.election_period_ms, period_ms);
-            assert!(settings.lease_duration_ms > round_trip_ms);
-        }
     }
 }

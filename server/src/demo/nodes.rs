@@ -151,9 +151,8 @@ impl Demo {
             if self.is_ring {
                 settings.ring.mesh_nodes = 0;
             }
-            if let Some(regions) = &self.regions {
+            if self.regions.is_some() {
                 settings.request_timeout_ms = REGIONS_REQUEST_TIMEOUT_MS;
-                layout::allow_for(regions.round_trip, settings);
             }
         })?;
         let logging = match logging {

@@ -18,6 +18,7 @@ pub(crate) mod snapshot;
 pub(crate) mod spread;
 mod tasks;
 pub(crate) mod text;
+mod timing;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

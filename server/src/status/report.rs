@@ -65,6 +65,8 @@ pub(crate) struct NodeReport {
     pub(super) open_obstacle: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) failing_tasks: Vec<FailingTask>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) timing_advice: Vec<String>,
     /// The followed Redis masters with failed commands, skipped values or a refused snapshot.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) incomplete_masters: Vec<String>,
@@ -226,6 +228,7 @@ pub(super) fn of(node: &Node) -> NodeReport {
         full_prefixes: super::policies::full_prefixes(node),
         breaches: breaches::of(node),
         failing_tasks: tasks::failing(),
+        timing_advice: super::timing::advice(node),
         open_obstacle: node.core.open_prefixes.obstacle.lock().clone(),
         incomplete_masters: incomplete_masters(node),
         rules: placement.as_ref().map(|it| rules(node, it)),

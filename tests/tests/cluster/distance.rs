@@ -1,25 +1,26 @@
-//! Members that are far apart, whose entries overlap.
+//! Members that are far apart.
+
+use std::process::Command;
 
 use bailiwick_harness::client::Value;
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::relay::{Flow, Rule};
-use bailiwick_harness::server::wait_until;
+use bailiwick_harness::server::{bailiwick_program, wait_until};
 use bailiwick_workloads::counting::Counting;
 
 use super::{expect, leader_and_others};
 
-const FAR: Flow = Flow {
-    held: false,
-    delay_ms: 30,
-    jitter_ms: 0,
-};
-
-fn far_apart() -> Cluster {
-    let cluster = Cluster::start(&Options::relayed(3).with("--election-period", "250")).unwrap();
+fn far_apart(options: &Options, round_trip_ms: u64) -> Cluster {
+    let cluster = Cluster::start(options).unwrap();
+    let flow = Flow {
+        held: false,
+        delay_ms: round_trip_ms / 2,
+        jitter_ms: 0,
+    };
     let far = Rule {
         cut: false,
-        there: FAR,
-        back: FAR,
+        there: flow,
+        back: flow,
     };
     // A link that ends takes the round trips that were timed on it along.
     for (a, b) in [(1, 2), (1, 3), (2, 3)] {
@@ -41,7 +42,7 @@ fn overlapping_entries(cluster: &Cluster) -> u64 {
 
 #[test]
 fn entries_overlap_and_each_write_counts_once_when_their_leader_dies() {
-    let mut cluster = far_apart();
+    let mut cluster = far_apart(&Options::relayed(3), 60);
     let (leader, others) = leader_and_others(&cluster);
     let load = Counting::start(&cluster, "far", others, 4).unwrap();
     load.wait_for(100).unwrap();
@@ -52,4 +53,38 @@ fn entries_overlap_and_each_write_counts_once_when_their_leader_dies() {
     load.stop_and_check(&cluster).unwrap();
     expect(&cluster, leader, "SET back again", &Value::ok());
     cluster.wait_for_agreement().unwrap();
+}
+
+#[test]
+fn with_default_settings_a_far_group_holds_leases_and_fails_over() {
+    let mut cluster = far_apart(&Options::relayed(3), 200);
+    let holds_lease = |cluster: &Cluster| {
+        cluster
+            .nodes()
+            .any(|node| cluster.group_info::<u64>(node, "lease_left_ms") > Some(0))
+    };
+    wait_until("the leader holds a lease", || holds_lease(&cluster)).unwrap();
+    let (leader, others) = leader_and_others(&cluster);
+    cluster.kill(leader).unwrap();
+    expect(&cluster, others[0], "SET after failover", &Value::ok());
+    wait_until("its successor holds a lease", || holds_lease(&cluster)).unwrap();
+    // It reads the record in which it has stored the length of its grants.
+    for node in others {
+        cluster.kill(node).unwrap();
+    }
+    cluster.heal().unwrap();
+    expect(&cluster, leader, "GET after", &Value::bytes("failover"));
+}
+
+#[test]
+fn the_status_names_a_setting_that_is_too_short_for_the_distance() {
+    let cluster = far_apart(&Options::relayed(3).with("--election-period", "125"), 200);
+    let mut command = Command::new(bailiwick_program().unwrap());
+    command.args(["status", "--from", &cluster.address(1).to_string()]);
+    wait_until("the status has the advice", || {
+        let text = String::from_utf8(command.output().unwrap().stdout).unwrap();
+        assert!(!text.contains("lease-duration"), "{text}");
+        text.contains("The election-period of node 1 is too short")
+    })
+    .unwrap();
 }

@@ -6,6 +6,7 @@ const LEADER: NodeId = NodeId(1);
 const FOLLOWER: NodeId = NodeId(2);
 const TOKEN: u64 = 7;
 const MS: u64 = 1_000_000;
+const LEASE_NS: u64 = 200 * MS;
 
 /// Two nodes whose clocks agree.
 struct Pair {
@@ -26,7 +27,7 @@ impl Pair {
 
     fn lead(&self, id: u32, token: u64) {
         let role = Role::Leader {
-            followers: vec![Partner::new(FOLLOWER, 2)],
+            followers: vec![Partner::new(FOLLOWER, 2, 5, LEASE_NS)],
             majority: 2,
             observer: None,
         };
@@ -36,7 +37,7 @@ impl Pair {
 
     fn follow(&self, id: u32, token: u64) {
         let role = Role::Follower {
-            leader: Partner::new(LEADER, 1),
+            leader: Partner::new(LEADER, 1, 5, LEASE_NS),
             ballot: Ballot::with(1, 1, 0, 1),
             differing_beats: 0,
         };
@@ -69,7 +70,7 @@ fn a_few_bytes_renew_the_leases_of_all_groups() {
     assert_eq!((beat.len(), echo.len()), (17, 9));
     pair.deliver(&echo);
     for id in 0..200 {
-        assert_eq!(pair.lease(id), timing.lease_end(50));
+        assert_eq!(pair.lease(id), timing.lease_end(50, LEASE_NS));
         let granted = pair.follower.leave(GroupId(id)).unwrap();
         assert!(granted.holds_back_own(2, 49 + timing.lease_ns));
     }

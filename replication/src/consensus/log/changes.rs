@@ -102,6 +102,14 @@ impl Log {
         self.dirty = true;
     }
 
+    /// Prepares for grants of this length.
+    pub(crate) fn store_grant_length(&mut self, length_ns: u64) {
+        if length_ns > self.meta.longest_grant_ns {
+            self.meta.longest_grant_ns = length_ns;
+            self.dirty = true;
+        }
+    }
+
     /// Notes that no votes are missing any more.
     pub(crate) fn settle(&mut self) {
         self.meta.owes = None;
@@ -137,6 +145,7 @@ impl Log {
         self.meta.source_round = None;
         self.meta.owes = None;
         self.meta.retired = None;
+        self.meta.longest_grant_ns = 0;
         self.meta.configuration = configuration;
         self.compacted = self.trimmed;
         self.dirty = true;

@@ -48,12 +48,14 @@ pub struct LogWrite {
 }
 
 /// The parts of the record that others rely on.
-type Bound = (
-    Option<Ballot>,
-    Option<Ballot>,
-    Option<Ballot>,
-    ConfigurationId,
-);
+#[derive(PartialEq, Eq)]
+struct Bound {
+    promise: Option<Ballot>,
+    accepted_round: Option<Ballot>,
+    owes: Option<Ballot>,
+    configuration: ConfigurationId,
+    longest_grant_ns: u64,
+}
 
 /// The log.
 ///
@@ -77,6 +79,8 @@ pub(crate) struct Log {
     round_in_write: Option<Ballot>,
     /// The configuration on disk.
     durable_configuration: ConfigurationId,
+    /// The maximum length of a grant that is stored with it.
+    durable_grant_ns: u64,
     /// Those parts of the record in the last write that was handed out.
     bound: Bound,
     first_new: Option<u64>,
@@ -103,6 +107,7 @@ impl Log {
             durable_round: meta.accepted_round,
             round_in_write: meta.accepted_round,
             durable_configuration: meta.configuration.id,
+            durable_grant_ns: meta.longest_grant_ns,
             bound: bound(&meta),
             first_new: None,
             compact: None,
@@ -245,7 +250,8 @@ impl Log {
     pub(crate) fn persisted(&mut self) {
         self.durable = self.first_new.unwrap_or(self.end());
         self.durable_round = self.round_in_write;
-        self.durable_configuration = self.bound.3;
+        self.durable_configuration = self.bound.configuration;
+        self.durable_grant_ns = self.bound.longest_grant_ns;
     }
 
     /// Whether the disk has the present configuration, and all entries that precede it.
@@ -253,6 +259,15 @@ impl Log {
         let present = &self.meta.configuration;
         self.durable_configuration == present.id
             && self.durable.min(self.decided()) >= present.begins_after.0
+    }
+
+    /// The length up to which a restart would wait for the end of a grant, in nanoseconds.
+    pub(crate) fn stored_grant_ns(&self) -> u64 {
+        if self.durable_configuration == self.meta.configuration.id {
+            self.durable_grant_ns
+        } else {
+            0
+        }
     }
 
     /// Opens the log again, after this record has replaced it on disk.
@@ -361,6 +376,11 @@ impl Log {
 }
 
 fn bound(meta: &Meta) -> Bound {
-    let configuration = meta.configuration.id;
-    (meta.promise, meta.accepted_round, meta.owes, configuration)
+    Bound {
+        promise: meta.promise,
+        accepted_round: meta.accepted_round,
+        owes: meta.owes,
+        configuration: meta.configuration.id,
+        longest_grant_ns: meta.longest_grant_ns,
+    }
 }

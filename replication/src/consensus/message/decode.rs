@@ -46,14 +46,16 @@ impl Message {
                 session: reader.u64()?,
                 echo: reader.u64()?,
             },
-            LEASE_REQUEST => Message::LeaseRequest {
+            LEASE_REQUEST => Message::LeaseRequest(LeaseTerms {
                 ballot: reader.ballot()?,
                 sent_at: reader.u64()?,
-            },
-            LEASE_GRANT => Message::LeaseGrant {
+                length_ns: reader.optional()?,
+            }),
+            LEASE_GRANT => Message::LeaseGrant(LeaseTerms {
                 ballot: reader.ballot()?,
                 sent_at: reader.u64()?,
-            },
+                length_ns: reader.optional()?,
+            }),
             LEASE_RELEASE => {
                 let ballot = reader.ballot()?;
                 reader.u64()?;
@@ -82,6 +84,7 @@ impl Message {
             },
             FETCH => Message::Fetch {
                 behind: LogIndex(reader.u64()?),
+                window_bytes: reader.optional()?,
             },
             ENTRIES => Message::Entries {
                 behind: LogIndex(reader.u64()?),
@@ -92,11 +95,17 @@ impl Message {
             CHECKPOINT_NEEDED => Message::CheckpointNeeded {
                 index: LogIndex(reader.u64()?),
             },
-            QUIET => Message::Quiet {
-                ballot: reader.ballot()?,
-                token: reader.u64()?,
-                end: LogIndex(reader.u64()?),
-            },
+            QUIET => {
+                let (ballot, sent_at, end) = (reader.ballot()?, reader.u64()?, reader.u64()?);
+                Message::Quiet {
+                    terms: LeaseTerms {
+                        ballot,
+                        sent_at,
+                        length_ns: reader.optional()?,
+                    },
+                    end: LogIndex(end),
+                }
+            }
             WAKE => Message::Wake,
             SEALED => Message::Sealed,
             STATUS => Message::Status(Status {
@@ -185,6 +194,11 @@ impl MessageReader<'_> {
 
     fn u32(&mut self) -> Result<u32, MessageError> {
         Ok(u32::from_le_bytes(self.array()?))
+    }
+
+    /// Reads a number with which a message may end.
+    fn optional(&mut self) -> Result<Option<u64>, MessageError> {
+        (self.at < self.bytes.len()).then(|| self.u64()).transpose()
     }
 
     fn u64(&mut self) -> Result<u64, MessageError> {

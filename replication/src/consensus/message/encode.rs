@@ -35,11 +35,13 @@ impl Message {
                 }
                 encode_consensus(&mut out, [*from_session, *to_session], message);
             }
-            Message::LeaseRequest { ballot, sent_at } => {
-                put_numbered(&mut out, LEASE_REQUEST, ballot, *sent_at);
+            Message::LeaseRequest(terms) => {
+                put_numbered(&mut out, LEASE_REQUEST, &terms.ballot, terms.sent_at);
+                put_optional(&mut out, terms.length_ns);
             }
-            Message::LeaseGrant { ballot, sent_at } => {
-                put_numbered(&mut out, LEASE_GRANT, ballot, *sent_at);
+            Message::LeaseGrant(terms) => {
+                put_numbered(&mut out, LEASE_GRANT, &terms.ballot, terms.sent_at);
+                put_optional(&mut out, terms.length_ns);
             }
             Message::LeaseRelease { ballot } => put_numbered(&mut out, LEASE_RELEASE, ballot, 0),
             Message::ConfirmRequest { ballot, round } => {
@@ -52,7 +54,13 @@ impl Message {
             }
             Message::Lead { above } => put_indexes(&mut out, LEAD, &[u64::from(*above)]),
             Message::Behind { decided } => put_indexes(&mut out, BEHIND, &[decided.0]),
-            Message::Fetch { behind } => put_indexes(&mut out, FETCH, &[behind.0]),
+            Message::Fetch {
+                behind,
+                window_bytes,
+            } => {
+                put_indexes(&mut out, FETCH, &[behind.0]);
+                put_optional(&mut out, *window_bytes);
+            }
             Message::Entries {
                 behind,
                 decided,
@@ -68,9 +76,10 @@ impl Message {
             Message::CheckpointNeeded { index } => {
                 put_indexes(&mut out, CHECKPOINT_NEEDED, &[index.0]);
             }
-            Message::Quiet { ballot, token, end } => {
-                put_numbered(&mut out, QUIET, ballot, *token);
+            Message::Quiet { terms, end } => {
+                put_numbered(&mut out, QUIET, &terms.ballot, terms.sent_at);
                 out.put_u64_le(end.0);
+                put_optional(&mut out, terms.length_ns);
             }
             Message::Wake => out.put_u8(WAKE),
             Message::Sealed => out.put_u8(SEALED),
@@ -264,4 +273,11 @@ fn put_log_sync(out: &mut BytesMut, sync: &LogSync<LogSlot>) {
     }
     out.put_u64_le(sync.sync_idx as u64);
     put_slots(out, &sync.suffix);
+}
+
+/// Writes a number with which a message may end.
+fn put_optional(out: &mut BytesMut, number: Option<u64>) {
+    if let Some(number) = number {
+        out.put_u64_le(number);
+    }
 }

@@ -2,6 +2,7 @@
 //!
 //! Format: a kind byte, then fields, little-endian; entries are preceded by their length (u32).
 //! Nothing is trusted: a message that cannot be decoded is an error, upon which the link is cut.
+//! From level 8, some messages end with an optional number; a lower level is never sent one.
 //! Entries are slices of the received buffer, not copies.
 
 mod decode;
@@ -34,10 +35,10 @@ pub(crate) enum Message {
         /// Marks of the sender's log, with a Prepare or a promise. Not sent to the released level.
         marks: Marks,
     },
-    /// The leader asks for a lease; `sent_at` is on its clock.
-    LeaseRequest { ballot: Ballot, sent_at: u64 },
+    /// The leader asks for a lease.
+    LeaseRequest(LeaseTerms),
     /// The follower grants the lease.
-    LeaseGrant { ballot: Ballot, sent_at: u64 },
+    LeaseGrant(LeaseTerms),
     /// The leader gives up its lease before it hands over.
     LeaseRelease { ballot: Ballot },
     /// The leader asks whether this is still the highest ballot that the receiver knows.
@@ -53,7 +54,11 @@ pub(crate) enum Message {
     /// The receiver is too far behind for consensus; it should fetch decided entries first.
     Behind { decided: LogIndex },
     /// Asks for the decided entries behind this one.
-    Fetch { behind: LogIndex },
+    Fetch {
+        behind: LogIndex,
+        /// The number of bytes that may be in flight; `None` asks for one step.
+        window_bytes: Option<u64>,
+    },
     /// Decided entries, and the decided index of the sender.
     Entries {
         behind: LogIndex,
@@ -84,14 +89,24 @@ pub(crate) enum Message {
     Tail(Tail),
     /// The leader lets the group fall quiet, with its log at this end. From level 7.
     Quiet {
-        ballot: Ballot,
-        token: u64,
+        /// The lease that each beat renews. Its time is the token of this time of quiet.
+        terms: LeaseTerms,
         end: LogIndex,
     },
     /// The sender is not quiet. From level 7.
     Wake,
     /// A message of the layer above.
     Application(Bytes),
+}
+
+/// A lease that is requested or granted.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LeaseTerms {
+    pub(crate) ballot: Ballot,
+    /// The time of the request, on the leader's clock.
+    pub(crate) sent_at: u64,
+    /// Its length in nanoseconds, if that is not the minimum.
+    pub(crate) length_ns: Option<u64>,
 }
 
 /// A member's report about itself to the others.

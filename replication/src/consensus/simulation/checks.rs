@@ -48,7 +48,7 @@ impl Sim {
         let acknowledged = self.global.len() as u64;
         let token = self.next_token;
         self.next_token += 1;
-        let is_asking = self.rng.one_in(8);
+        let is_asking = self.rng.one_in(8) && !self.is_in_lull(id);
         let node = self.node(id);
         let applied = node.ids.len() as u64;
         let is_serving = node.replica.lease_until() > now && applied >= node.replica.decided().0;

@@ -17,6 +17,7 @@
 
 mod checks;
 mod disk;
+mod distances;
 mod faults;
 mod forgetting;
 mod network;
@@ -32,6 +33,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use bailiwick_harness::seeds::seeds;
 use bytes::Bytes;
 use disk::{Checkpoint, Disk, SEAL, decode, encode, member};
+use distances::Distances;
 use faults::{Mode, Rates};
 use forgetting::Forgotten;
 use network::Network;
@@ -76,6 +78,8 @@ struct Sim {
     copies: BTreeMap<u64, disk::Files>,
     forgotten: Forgotten,
     network: Network,
+    /// `None` if all nodes are near each other, and no group falls quiet.
+    distances: Option<Distances>,
     /// The middle of the see-saw and its ends, and the time of its next tilt.
     see_saw: [u64; 3],
     tilts_at: u64,
@@ -116,6 +120,7 @@ impl Sim {
             copies: BTreeMap::new(),
             forgotten: Forgotten::new(mode, class),
             network: Network::default(),
+            distances: None,
             tilts_at: 0,
             global: Vec::new(),
             next_id: 1,
@@ -150,6 +155,7 @@ impl Sim {
         if self.faults {
             self.cause_faults();
         }
+        self.change_distances();
         let node = 1 + self.rng.below(NODES);
         if self.nodes[&node].is_some() {
             self.step_node(node);

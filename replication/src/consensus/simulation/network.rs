@@ -2,7 +2,6 @@
 //! messages that arrive long after their connection has ended.
 
 use super::*;
-use crate::Level;
 
 /// Messages in flight, with their times of arrival.
 pub(super) type InFlight = VecDeque<(u64, Outgoing)>;
@@ -86,8 +85,9 @@ impl Sim {
             return;
         }
         for (x, y) in [(a, b), (b, a)] {
+            let level = self.level_of(y);
             if let Some(node) = self.nodes.get_mut(&x).unwrap() {
-                node.replica.link_up(NodeId(y), Level::CURRENT);
+                node.replica.link_up(NodeId(y), level);
             }
             self.echo(x, y);
         }
@@ -135,7 +135,8 @@ impl Sim {
             if self.nodes[&to].is_none() || self.network.cut.contains(&(from, to)) {
                 continue;
             }
-            let delay = MS / 2 + self.rng.below(4 * MS);
+            let delay = MS / 2 + self.rng.below(4 * MS) + self.travel_time(from, to);
+            self.check_level(&message);
             if message.class != Class::Urgent {
                 let history = self.network.history.entry((from, to)).or_default();
                 history.push_back(message.clone());

@@ -39,11 +39,7 @@ impl Sim {
             member: member(node),
             incarnation: *incarnation,
             priority: 0,
-            timing: Timing {
-                tick_ns: 10 * MS,
-                lease_ns: self.rates.lease_ms * MS,
-                ..Timing::default()
-            },
+            timing: self.timing_of(node),
             healing_timeout_ns: self.forgotten.healing_timeout_ns,
         };
         let files = disk.0.lock();
@@ -63,6 +59,7 @@ impl Sim {
             reads: BTreeMap::new(),
         };
         self.nodes.insert(node, Some(node_state));
+        self.equip_for_distances(node);
         self.check_log(node);
         self.adopt(node);
     }
@@ -76,16 +73,17 @@ impl Sim {
         let before = (replica.decided(), replica.ballot());
         let has_led = replica.is_leader();
         self.deliver_all(id);
+        self.tend_distances(id);
         if !has_led && self.node(id).replica.is_leader() {
             self.note_election();
         }
         let now = self.clock(id);
-        let is_proposing = self.rng.one_in(3);
+        let is_proposing = self.rng.one_in(3) && !self.is_in_lull(id);
         let entry = encode(self.next_id, &[]);
         let node = self.node(id);
         node.replica.tick(now);
         if is_proposing && node.replica.propose(entry).is_some() {
-            self.next_id += 1;
+            self.next_id += if self.has_released_node() { 256 } else { 1 };
         }
         if self.rng.one_in(self.rates.change) {
             self.change_members(id);
@@ -256,6 +254,9 @@ impl Sim {
         }
         let configuration = replica.configuration();
         let (decided, end) = (replica.decided(), replica.end());
+        if self.has_released_node() && configuration.id.0 >= u32::from(Level::V7.0) {
+            return;
+        }
         let mut members: Vec<u64> = configuration.members.iter().map(|m| m.node.0).collect();
         let one = 1 + self.rng.below(NODES);
         if let Some(at) = members.iter().position(|member| *member == one) {

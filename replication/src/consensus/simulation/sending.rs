@@ -221,7 +221,7 @@ fn a_large_answer_is_not_repeated_while_it_may_be_on_its_way() {
     trio.settle();
     let (asker, now) = (trio.replicas[2].member().node, trio.now);
     let sends_it = |source: &mut Replica| {
-        source.serve(asker, behind);
+        source.serve(asker, behind, None);
         let answers = source.ready(now).messages;
         assert!(answers.iter().any(|it| it.to == asker));
         answers.iter().any(|it| it.payload.len() > large.len())

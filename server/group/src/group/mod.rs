@@ -288,6 +288,12 @@ impl Group {
         &self.shared.standby
     }
 
+    /// Whether a node is a member, as far as this replica knows.
+    #[must_use]
+    pub fn has_member(&self, node: bailiwick_replication::NodeId) -> bool {
+        self.shared.copies.has_member(node)
+    }
+
     /// This node's standing in the group.
     #[must_use]
     pub fn standing(&self) -> &Standing {

@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use super::value::AdaptivePeriod;
+
 use bailiwick_group::group::{DEFAULT_CHECKPOINT_LOG_BYTES, RingSettings};
 pub use bailiwick_replication::link::PeerEncryption;
 
@@ -120,9 +122,9 @@ pub struct Settings {
     pub open_transfer_rate_bytes: u64,
 
     /// Milliseconds between two checks that the leader is there.
-    pub election_period_ms: u64,
+    pub election_period: AdaptivePeriod,
     /// Duration of a leader's lease in milliseconds, for which it may read without asking.
-    pub lease_duration_ms: u64,
+    pub lease_duration: AdaptivePeriod,
     /// Maximum difference in speed between two clocks, in thousandths.
     pub clock_drift_per_mille: u32,
     /// True if a leader reads without asking while its lease holds.
@@ -287,8 +289,8 @@ impl Settings {
             skip_entries: Vec::new(),
             disk_reserve_bytes: 0,
             open_transfer_rate_bytes: 0,
-            election_period_ms: 0,
-            lease_duration_ms: 0,
+            election_period: AdaptivePeriod::default(),
+            lease_duration: AdaptivePeriod::default(),
             clock_drift_per_mille: 0,
             lease_reads: true,
             thrifty_replication: true,

@@ -155,12 +155,12 @@ pub(super) static WORKING: &[Parameter] = rows! {
             "Free disk space below which writes are refused and reads go on; 0 is no check";
     }
     Section::Replication.row() => {
-        election_period_ms "election-period": range(10, 60_000), "125", AtStart,
-            "Milliseconds between looks at whether the leader is there; a crashed one is replaced \
-             after 2.4 to 3.2 of them. Must exceed the longest round trip in the group";
-        lease_duration_ms "lease-duration": range(10, 60_000), "200", AtStart,
-            "Milliseconds for which members promise to follow no other leader, so that the one \
-             they have may read without asking. The same on all nodes";
+        election_period "election-period": range(10, 60_000), "125", AtStart,
+            "Milliseconds between checks for a leader; a crashed one is replaced after 2.4 to 3.2 \
+             periods. Unless it is set, it grows with the round trips in each group";
+        lease_duration "lease-duration": range(10, 60_000), "200", AtStart,
+            "Milliseconds for which a leader may read without asking other members; the same on all \
+             nodes. Unless it is set, it grows with the round trips in each group";
         clock_drift_per_mille "clock-drift": range(0, 500), "200", AtStart,
             "Thousandths by which the clocks of two nodes may differ in speed; a leader ends its \
              lease that much early. The default allows for time services that correct the clocks of \
@@ -290,5 +290,7 @@ pub(super) fn defaults() -> Settings {
     }
     // Defaults do not count as given.
     settings.encodings = Encodings::default();
+    settings.election_period.is_given = false;
+    settings.lease_duration.is_given = false;
     settings
 }

@@ -93,6 +93,27 @@ pub(super) trait Value: Sized {
     fn show(&self) -> String;
 }
 
+/// A period that follows the round trips between nodes, unless the operator has set it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AdaptivePeriod {
+    pub ms: u64,
+    /// False if `ms` is the default, which is only a minimum.
+    pub is_given: bool,
+}
+
+impl Value for AdaptivePeriod {
+    fn parse(text: &str, kind: &Kind) -> Result<Self, Invalid> {
+        Ok(Self {
+            ms: u64::parse(text, kind)?,
+            is_given: true,
+        })
+    }
+
+    fn show(&self) -> String {
+        self.ms.show()
+    }
+}
+
 pub(super) const INT_MAX: i64 = i32::MAX as i64;
 
 // The kinds that many parameters have.

@@ -81,6 +81,8 @@ pub(crate) fn judge(status: &mut ClusterStatus, gaps: Vec<Problem>) {
             found.extend(of_open_obstacle(node.id, report));
             found.extend(of_disk(node.id, report));
             found.extend(tasks::problems(node.id, report));
+            let advice = report.timing_advice.iter();
+            found.extend(advice.map(|it| Severity::Notice.says(it.clone())));
             found.extend(
                 report
                     .breaches

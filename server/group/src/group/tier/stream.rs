@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, TryRecvError};
 
 use bailiwick_replication::checkpoint::CheckpointEncoder;
+use bailiwick_replication::consensus::MAX_WINDOW_BYTES;
 use bailiwick_runtime::threads;
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -18,7 +19,7 @@ const BLOCK_BYTES: usize = 1 << 20;
 /// Blocks that are made ahead.
 const AHEAD: usize = 8;
 /// So much is kept before the last piece, since the receiver may ask for earlier ones again.
-const BEHIND_BYTES: u64 = 4 << 20;
+const BEHIND_BYTES: u64 = MAX_WINDOW_BYTES as u64;
 
 /// Its thread ends when it is dropped.
 pub(in crate::group) struct CheckpointStream {

@@ -68,8 +68,7 @@ impl Member {
 
     /// Fetches a checkpoint if the replica needs one, and installs it when it is complete.
     pub(super) fn advance_download(&mut self, now: u64) {
-        let wanted = self.replica.wanted_checkpoint();
-        match self.shipping.advance(wanted, now) {
+        match self.shipping.advance(&self.replica, now) {
             None => {}
             Some(Arrival::Failed) => self.replica.checkpoint_failed(),
             Some(Arrival::State(state)) => self.install(*state),

@@ -34,8 +34,6 @@ use super::message::Message;
 use super::{Change, Member};
 use crate::group::ROOT_GROUP;
 
-/// Maximum number of missing entries at which a joining node is close enough.
-const CLOSE_ENTRIES: u64 = 1024;
 /// Interval for repeating invitations and orders, in nanoseconds.
 const REPEAT_NS: u64 = 250_000_000;
 /// Time without progress after which a change is given up, in nanoseconds.
@@ -404,7 +402,7 @@ impl Member {
     /// while.
     fn has_live_members(&mut self, change: Change, now: u64) -> Result<bool, String> {
         let began = self.change.as_ref().map_or(now, |active| active.began);
-        let answer_ns = self.options.resend_after_ns;
+        let answer_ns = self.answer_timeout_ns();
         let checked = self.check_liveness(change, began.max(now.saturating_sub(answer_ns)));
         let Some(active) = &mut self.change else {
             return Ok(false);
@@ -472,7 +470,7 @@ impl Member {
         self.change
             .as_ref()
             .is_none_or(|it| progress.0 >= it.joins_at)
-            && progress.0.0.saturating_add(CLOSE_ENTRIES) >= self.replica.decided().0
+            && self.is_close_at(node, progress.0.0)
     }
 
     fn obstacle(&self, change: Change, now: u64) -> String {

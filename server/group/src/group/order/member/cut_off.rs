@@ -42,7 +42,7 @@ impl Member {
             (_, lost) => lost.map(|leader| (leader, now)),
         };
         // The maximum time of an answer, including elections.
-        let timeout = self.options.resend_after_ns;
+        let timeout = self.answer_timeout_ns();
         // A disk counts as stalled only after such a time, and no election makes one look full.
         let is_cut_off = is_behind
             && (self.is_cut_off || self.replica.is_stalled() || self.is_full)
@@ -85,7 +85,7 @@ impl Member {
 
     /// Fetches decided entries from another member if blocked clients depend on them.
     fn fetch_for_waiters(&mut self, now: u64) {
-        let is_recent = |at| now < at + 2 * self.options.resend_after_ns;
+        let is_recent = |at| now < at + 2 * self.answer_timeout_ns();
         if self.replica.is_idle() || self.fetched_for_waiters_at.is_some_and(is_recent) {
             return;
         }

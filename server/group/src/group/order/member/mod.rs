@@ -59,6 +59,7 @@ mod reads;
 mod residency;
 mod retiring;
 mod room;
+mod round_trips;
 mod shipping;
 mod skipping;
 mod succession;
@@ -135,7 +136,7 @@ pub struct MemberOptions {
     /// Maximum time that a command waits for a leader, in nanoseconds.
     pub request_timeout_ns: u64,
     /// Maximum time that an answer of the leader takes unless something was lost, in nanoseconds:
-    /// four election periods.
+    /// four election periods of a group whose members are near each other.
     pub resend_after_ns: u64,
 }
 
@@ -146,6 +147,8 @@ struct Peer {
     progress: Option<(LogIndex, u64)>,
     /// Earliest time at which it is told again that its configuration has ended.
     corrects_at: u64,
+    /// Known for members and for a node that is to join; otherwise 0.
+    round_trip_ns: u64,
 }
 
 /// The next I/O: send, then write.
@@ -308,6 +311,7 @@ impl Member {
             disk,
             progress: None,
             corrects_at: 0,
+            round_trip_ns: 0,
         };
         self.peers.insert(node, peer);
         self.proposal_batches.forget_sent_to(node);

@@ -75,7 +75,7 @@ pub(super) struct ProposalBatches {
     pending: BTreeMap<u64, ProposalBatch>,
     /// Time without an answer after which a proposal batch is sent again, in nanoseconds; doubled
     /// each time.
-    resend_after: u64,
+    pub(super) resend_after: u64,
 }
 
 /// Maximum number of times that the resend delay is doubled.

@@ -245,7 +245,8 @@ impl Member {
     /// Whether this replica has data, and no reason of its own to keep it.
     fn may_be_spare(&self, now: u64) -> bool {
         let (newest, members) = self.newest_members();
-        let late_until = self.retiring.was_member_at + LATE_NS;
+        let late_until =
+            self.retiring.was_member_at + LATE_NS + self.replica.longest_round_trip_ns();
         let invited_at = self.replica.invited_at();
         let is_invited = invited_at.is_some_and(|at| at > late_until && now < at + INVITATION_NS);
         let present = self.replica.configuration_id();

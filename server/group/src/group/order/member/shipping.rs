@@ -1,12 +1,13 @@
 //! Fetches a checkpoint from another member, piece by piece.
 //!
-//! The receiver requests each piece, a few at a time, so a slow receiver slows no other node down,
+//! The receiver requests each piece, a window at a time, so a slow receiver slows no other node down,
 //! and the transfer can continue after a lost link, with another source or after a restart. The
 //! bytes are checked as a whole when all have arrived ([`CheckpointStore::load`]).
 
 use std::io;
 use std::sync::Arc;
 
+use bailiwick_replication::consensus::{MAX_WINDOW_BYTES, Replica};
 use bailiwick_replication::link::Class;
 use bailiwick_replication::{LogIndex, NodeId};
 use bailiwick_state_machine::state::State;
@@ -18,10 +19,12 @@ use crate::group::shared::Shared;
 
 /// Size of a piece in bytes.
 const PIECE_BYTES: u64 = 512 << 10;
-/// Number of pieces that are requested ahead.
-const WINDOW: u64 = 4;
+/// Number of bytes that are requested ahead from a near source.
+const MIN_WINDOW_BYTES: u64 = 4 * PIECE_BYTES;
 /// Nanoseconds without a piece after which they are requested again.
 const RETRY_NS: u64 = 1_000_000_000;
+/// Round trips that are added to that. A new connection needs them to reach its speed.
+const RETRY_ROUND_TRIPS: u64 = 10;
 /// Number of retries without a piece after which another source is chosen.
 const MAX_RETRIES: u32 = 5;
 
@@ -32,6 +35,9 @@ struct Download {
     received: u64,
     /// Offset up to which pieces have been requested.
     asked: u64,
+    /// Number of bytes that are requested ahead. It grows with each piece, up to the limit.
+    window_bytes: u64,
+    window_limit_bytes: u64,
     total: Option<u64>,
     active_at: u64,
     retries: u32,
@@ -112,10 +118,11 @@ impl Shipping {
 
     /// Sends a piece of a checkpoint (a snapshot of the state) to a member that is too far behind.
     pub(super) fn send_checkpoint_piece(&mut self, to: NodeId, index: LogIndex, offset: u64) {
-        // A node that asks again has given up on the later pieces. So it has a few requests here at most.
+        // A node that asks again has given up on the later pieces. So at most a window of them waits.
         self.unanswered.retain(|it| {
             it.0 != to
-                || it.1 == index && (1..WINDOW * PIECE_BYTES).contains(&offset.wrapping_sub(it.2))
+                || it.1 == index
+                    && (1..MAX_WINDOW_BYTES as u64).contains(&offset.wrapping_sub(it.2))
         });
         if self.unanswered.iter().any(|it| it.0 == to) {
             return self.unanswered.push((to, index, offset));
@@ -147,12 +154,8 @@ impl Shipping {
         self.out.push((to, Class::Bulk, message));
     }
 
-    /// Continues the transfer at time `now`, given which checkpoint is wanted.
-    pub(super) fn advance(
-        &mut self,
-        wanted: Option<(NodeId, LogIndex)>,
-        now: u64,
-    ) -> Option<Arrival> {
+    /// Continues the transfer at time `now`, if the replica wants a checkpoint.
+    pub(super) fn advance(&mut self, replica: &Replica, now: u64) -> Option<Arrival> {
         for (to, index, offset) in std::mem::take(&mut self.unanswered) {
             self.send_checkpoint_piece(to, index, offset);
         }
@@ -160,7 +163,7 @@ impl Shipping {
         if self.is_loading() {
             return self.finish_load();
         }
-        let Some((source, index)) = wanted else {
+        let Some((source, index)) = replica.wanted_checkpoint() else {
             self.download = None;
             return None;
         };
@@ -177,7 +180,10 @@ impl Shipping {
             return Some(Arrival::Failed);
         }
         let download = self.download.as_mut()?;
-        if now >= download.active_at + RETRY_NS {
+        download.window_limit_bytes = MIN_WINDOW_BYTES.max(replica.window_bytes(source) as u64);
+        if now >= download.active_at + RETRY_NS + RETRY_ROUND_TRIPS * replica.round_trip_ns(source)
+        {
+            download.window_bytes = MIN_WINDOW_BYTES;
             download.retries += 1;
             download.active_at = now;
             download.asked = download.received;
@@ -208,6 +214,8 @@ impl Shipping {
         }
         download.active_at = now;
         download.retries = 0;
+        download.window_bytes =
+            (download.window_bytes + MIN_WINDOW_BYTES).min(download.window_limit_bytes);
         download.total = Some(total);
         if let Err(error) = self.checkpoint_store.append(index, offset, bytes) {
             // The disk may be full, for example: the same piece is requested again after a while.
@@ -274,6 +282,8 @@ impl Shipping {
             index,
             received,
             asked: received,
+            window_bytes: MIN_WINDOW_BYTES,
+            window_limit_bytes: MIN_WINDOW_BYTES,
             total: None,
             active_at: now,
             retries: 0,
@@ -287,7 +297,7 @@ impl Shipping {
             return;
         };
         let end = download.total.unwrap_or(download.received + 1);
-        let ahead = download.received + WINDOW * PIECE_BYTES;
+        let ahead = download.received + download.window_bytes;
         while download.asked < end.min(ahead) || download.asked == download.received {
             let message = Message::PieceWanted {
                 index: download.index,

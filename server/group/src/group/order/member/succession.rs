@@ -35,8 +35,6 @@ const SHORT_REST_NS: u64 = REST_NS / 10;
 /// Number of a member's ticks in the four election periods after a change of members, unless it led
 /// before; normally there would be twenty.
 const SLOW_TICKS: u64 = 7;
-/// Maximum number of missing entries for a member to count as up to date.
-const CLOSE_ENTRIES: u64 = 1024;
 
 /// The speed of time for elections.
 #[derive(Debug, Default)]
@@ -65,7 +63,10 @@ impl Member {
     /// It must not run even slower, because meanwhile the group takes longer to notice that its
     /// leader has died.
     pub(super) fn tick(&mut self, now: u64) {
-        let slow_ns = self.options.resend_after_ns;
+        let (slow_ns, slow_tick_ns) = (
+            self.answer_timeout_ns(),
+            self.options.resend_after_ns / SLOW_TICKS,
+        );
         let (present, leader) = (self.replica.configuration_id(), self.replica.leader());
         // This has not been updated since the members changed.
         let has_led = self.leading.leads();
@@ -76,7 +77,7 @@ impl Member {
         }
         // Requests that wait for a leader are sent to it with a tick.
         let has_news = std::mem::replace(&mut clock.leader, leader) != leader;
-        if now >= clock.slow_until || now >= clock.ticked_at + slow_ns / SLOW_TICKS || has_news {
+        if now >= clock.slow_until || now >= clock.ticked_at + slow_tick_ns || has_news {
             clock.ticked_at = now;
             self.replica.tick(now);
         }
@@ -109,8 +110,7 @@ impl Member {
         };
         let durable = status.durable.0;
         Some(Fitness {
-            is_close: durable.min(status.applied.0).saturating_add(CLOSE_ENTRIES)
-                >= self.replica.decided().0,
+            is_close: self.is_close_at(node, durable.min(status.applied.0)),
             has_settled: serves_ms >= SETTLED_MS,
             priority,
             durable,

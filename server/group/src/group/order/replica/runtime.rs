@@ -39,8 +39,8 @@ use crate::proposal::{Proposal, deliver};
 
 /// Delay before a write that found no room is tried again.
 const RETRY_NS: u64 = 50_000_000;
-/// Interval for asking for the links that the member needs, in nanoseconds.
-const NEED_NS: u64 = 100_000_000;
+/// Interval for reviewing the links of the member, in nanoseconds.
+const REVIEW_LINKS_NS: u64 = 100_000_000;
 /// Maximum time between turns in a large cluster, for a node that has nothing to do with the group.
 const BYSTANDER_TICK: Duration = Duration::from_secs(1);
 
@@ -61,8 +61,7 @@ pub(crate) struct Runtime {
     /// Maximum time between turns, in nanoseconds.
     tick_ns: u64,
     sessions: BTreeMap<NodeId, u64>,
-    /// Time at which links are next asked for.
-    needs_at: u64,
+    reviews_links_at: u64,
     /// A write that found no room, and the time of the next attempt.
     stuck: Option<(LogWrite, u64)>,
     room_wait: RoomWait,
@@ -107,7 +106,7 @@ impl Runtime {
             checkpoints,
             tick_ns,
             sessions: BTreeMap::new(),
-            needs_at: 0,
+            reviews_links_at: 0,
             stuck: None,
             unsynced: Vec::new(),
             pace: Pace::default(),
@@ -207,7 +206,7 @@ impl Runtime {
             self.use_disk(now);
         }
         self.member.advance(now, clock_ms);
-        self.need_links(now);
+        self.review_links(now);
         let work = self.member.ready(now);
         self.trace(work.write.as_ref(), now);
         self.send(work.messages);
@@ -262,9 +261,15 @@ impl Runtime {
         stuck.map(|(write, _)| write)
     }
 
-    fn need_links(&mut self, now: u64) {
-        if now >= self.needs_at && !self.links.is_mesh() {
-            self.needs_at = now + NEED_NS;
+    /// Reads the round trips of links, and asks for the links that the member needs.
+    fn review_links(&mut self, now: u64) {
+        if now < self.reviews_links_at {
+            return;
+        }
+        self.reviews_links_at = now + REVIEW_LINKS_NS;
+        let round_trip_to = |node| Some(self.links.sustained_round_trip(node)?.as_nanos() as u64);
+        self.member.measure_round_trips(&round_trip_to);
+        if !self.links.is_mesh() {
             for node in self.member.needed_nodes(now) {
                 self.links.need(node);
             }

@@ -62,7 +62,7 @@ impl Member {
         let [settled, _] = self.copies.lag.marks.0;
         let is_fit = |it: &&Status| !it.is_idle && !it.is_full && it.decided >= settled;
         let fit = heard.iter().filter(is_fit).count();
-        let is_recent = |at: u64| now <= at + LAG_NS + self.options.resend_after_ns;
+        let is_recent = |at: u64| now <= at + LAG_NS + self.answer_timeout_ns();
         let advances = |(_, at): (LogIndex, u64)| now < at + STALL_NS;
         self.publish_health(Some(Health {
             keeps_up: has_majority && self.copies.lag.current_at.is_some_and(is_recent),
@@ -95,7 +95,7 @@ impl Member {
 
     /// The reports of the other members that are linked and not silent.
     fn heard_members(&self, now: u64) -> Vec<Status> {
-        let patience = LAG_NS + self.options.resend_after_ns;
+        let patience = LAG_NS + self.answer_timeout_ns();
         let members = self.replica.configuration().members;
         let linked = members
             .iter()
@@ -122,7 +122,10 @@ impl Member {
             lag.marks = ([lag.marks.0[1], decided], now);
         }
         // After a break, the first reports at hand are those from before it.
-        let is_fresh = now >= *lag.heard_since.get_or_insert(now) + self.options.resend_after_ns;
+        let is_fresh = now
+            >= *lag.heard_since.get_or_insert(now)
+                + self.options.resend_after_ns
+                + self.replica.longest_round_trip_ns();
         if is_fresh && lag.current_at.is_some() && !self.replica.is_idle() {
             let (index, at) = *lag.goal.get_or_insert((decided, now));
             if index <= self.replica.applied() {
