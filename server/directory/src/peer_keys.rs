@@ -2,8 +2,8 @@
 //!
 //! A key in the cluster's file is binding, and so is the one with which a node has joined.
 //! Otherwise the first key of a node with a data directory
-//! counts. The directory begins empty at each start, so these keys are also kept in a file: else
-//! every restart would be a first contact. It has a line `node disk key checksum` for each, and
+//! counts. The directory may begin empty, so these keys are also kept in a file of their own: else
+//! a restart could be a first contact. It has a line `node disk key checksum` for each, and
 //! later lines replace earlier ones.
 //!
 //! The file is not synced, since links must not wait for the disk. A line that is lost or damaged

@@ -21,6 +21,7 @@ mod lost;
 mod membership;
 mod moves;
 mod near;
+mod no_centre;
 mod open;
 mod pipelines;
 mod prefixes;

@@ -25,9 +25,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::cluster_members::ClusterMembers;
+use super::directory_files::DirectoryFiles;
 use super::publisher::{RecordPublisher, first_members, members_of};
 use super::replica_starts::ReplicaStarts;
-use super::root_history_file::RootHistoryFile;
 use super::{OwnPorts, earlier_runs};
 use crate::overlay::{Overlay, OverlayWorker};
 use crate::proxy::Proxy;
@@ -83,11 +83,11 @@ struct SyncQueue {
 /// The state of the directory sync's thread.
 struct SyncWorker<'a> {
     directory_sync: &'a DirectorySync,
-    group_replicas: &'a GroupReplicas,
+    group_replicas: &'a Arc<GroupReplicas>,
     proxy: &'a Proxy,
     ports: &'a OwnPorts,
     publisher: RecordPublisher,
-    root_history: RootHistoryFile,
+    files: DirectoryFiles,
     overlay: OverlayWorker,
     next_turn: NextTurn,
     starts: ReplicaStarts,
@@ -155,7 +155,7 @@ impl DirectorySync {
     }
 
     /// Runs the thread.
-    pub(super) fn run(&self, group_replicas: &GroupReplicas, proxy: &Proxy, ports: &OwnPorts) {
+    pub(super) fn run(&self, group_replicas: &Arc<GroupReplicas>, proxy: &Proxy, ports: &OwnPorts) {
         let mut worker = SyncWorker {
             directory_sync: self,
             group_replicas,
@@ -167,7 +167,7 @@ impl DirectorySync {
                 self.directory.clone(),
                 clock::boot_ns(),
             ),
-            root_history: RootHistoryFile::open(&self.host, clock::boot_ns()),
+            files: DirectoryFiles::open(&self.host, &self.directory, clock::boot_ns()),
             overlay: OverlayWorker::new(
                 &self.overlay,
                 &self.host,
@@ -201,6 +201,8 @@ impl DirectorySync {
             worker.turn(events);
             Ok(worker.next_turn)
         });
+        worker.files.close(clock::boot_ns());
+        worker.starts.close();
     }
 }
 
@@ -216,13 +218,16 @@ impl SyncWorker<'_> {
             self.survey(now);
         }
         self.publisher.tick(now, fastrand::u64(..));
-        self.root_history.turn(&self.directory_sync.directory, now);
         (self.directory_sync.upgrade).spread(&self.directory_sync.host);
         self.send();
         self.gossip(now);
+        let heard = self.directory_sync.cluster_members.members_snapshot();
+        self.overlay.find_silent_groups(&heard);
         self.overlay
             .finish(&self.publisher.flood().take_published());
-        if self.publisher.has_news() || self.starts.has_due_retry(now) {
+        self.files.turn(now);
+        let has_retried = self.starts.finish_retries(now);
+        if self.publisher.has_news() || has_retried || self.starts.has_due_retry(now) {
             self.take_group_replicas();
             self.starts.forget_abandoned(now);
             self.surveys_at = 0;
@@ -438,10 +443,6 @@ impl SyncWorker<'_> {
         if host.has_dropped(record.id) {
             return;
         }
-        let began = clock::boot_ns();
-        if !self.starts.may_attempt(record.id, began) {
-            return;
-        }
         let priority = host.config().cluster.group(&record.name);
         let group_config = GroupConfig {
             id: record.id,
@@ -452,28 +453,15 @@ impl SyncWorker<'_> {
             hash_seed: record.hash_seed,
             databases: record.databases as usize,
         };
-        let tuning = self.group_replicas.tuning();
-        match Group::join(
-            host,
-            group_config,
-            tuning,
-            self.group_replicas.hooks(),
-            &self.group_replicas.loading,
-        ) {
-            Ok(group) => {
-                self.starts.succeed(record.id);
-                tracing::info!(group = record.name, "takes part in a group");
-                self.group_replicas.add(group, || {});
-            }
-            Err(error) => {
-                let failure = format!("group {}: {error}", record.name);
-                if self
-                    .starts
-                    .fail(record.id, &failure, began..clock::boot_ns())
-                {
-                    tracing::error!(group = record.name, %error, "this node cannot take part in the group");
-                }
-            }
-        }
+        let (host, replicas) = (host.clone(), self.group_replicas.clone());
+        self.starts.attempt(record.id, clock::boot_ns(), move || {
+            let name = group_config.name.clone();
+            let (tuning, hooks) = (replicas.tuning(), replicas.hooks());
+            let group = Group::join(&host, group_config, tuning, hooks, &replicas.loading)
+                .map_err(|error| format!("group {name}: {error}"))?;
+            tracing::info!(group = name, "takes part in a group");
+            replicas.add(group, || {});
+            Ok(())
+        });
     }
 }

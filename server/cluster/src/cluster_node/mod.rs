@@ -9,12 +9,12 @@
 //! (`handoff`).
 
 mod cluster_members;
+mod directory_files;
 mod directory_sync;
 mod earlier_runs;
 pub mod publisher;
 mod replica_starts;
 pub mod root_history;
-mod root_history_file;
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -78,6 +78,7 @@ impl ClusterNode {
             node.key.into_iter().for_each(|key| keys.give(node.id, key));
         }
         let directory = Arc::new(Directory::new(anchor(host), keys));
+        directory_files::restore(host, &directory);
         let me = (host.me().node, host.incarnation());
         let cluster_members = ClusterMembers::new(me, first_facts(host, &key), clock::boot_ns());
         let config = host.config();

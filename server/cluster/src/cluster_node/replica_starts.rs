@@ -1,11 +1,13 @@
-//! [`ReplicaStarts`]: when the start of a replica that has failed is retried. The time is an argument.
+//! [`ReplicaStarts`]: starts replicas, and retries those that have failed. The time is an argument.
+//!
+//! A retry has a thread of its own, so that a broken group does not keep delaying the records and
+//! gossip of the others. Invariant: a group has at most one attempt at a time.
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
-use std::ops::Range;
+use std::thread::JoinHandle;
 
 use bailiwick_replication::GroupId;
-use bailiwick_runtime::Task;
+use bailiwick_runtime::{Task, threads};
 
 const TASK: &str = "group-start";
 /// Minimum time between two attempts, in nanoseconds.
@@ -19,66 +21,120 @@ pub(super) struct ReplicaStarts(BTreeMap<GroupId, FailedStart>);
 
 struct FailedStart {
     task: Task,
+    /// Time of the next retry, or the beginning of the one under way.
     retry_at_ns: u64,
+    retry: Option<JoinHandle<Result<(), String>>>,
 }
 
 impl ReplicaStarts {
     pub(super) fn has_due_retry(&self, now_ns: u64) -> bool {
-        self.0.values().any(|it| it.retry_at_ns <= now_ns)
+        self.0.values().any(|it| it.is_due(now_ns))
     }
 
-    pub(super) fn may_attempt(&self, group: GroupId, now_ns: u64) -> bool {
-        self.0.get(&group).is_none_or(|it| it.retry_at_ns <= now_ns)
-    }
-
-    pub(super) fn succeed(&mut self, group: GroupId) {
-        self.take_task(group).succeed();
-    }
-
-    /// Returns whether this is the first failure in a row.
-    pub(super) fn fail(
+    /// Runs `start`: immediately the first time, and after a failure only if a retry is due.
+    pub(super) fn attempt(
         &mut self,
         group: GroupId,
-        error: &dyn Display,
-        attempt_ns: Range<u64>,
-    ) -> bool {
-        let task = self.take_task(group);
-        let is_first = task.fail(error);
-        let retry_at_ns =
-            attempt_ns.end + RETRY_NS + PAUSE_FACTOR * (attempt_ns.end - attempt_ns.start);
-        self.0.insert(group, FailedStart { task, retry_at_ns });
-        is_first
+        now_ns: u64,
+        start: impl FnOnce() -> Result<(), String> + Send + 'static,
+    ) {
+        match self.0.get_mut(&group) {
+            Some(failed) if failed.is_due(now_ns) => {
+                failed.retry_at_ns = now_ns;
+                match threads::spawn_with_result(TASK, start) {
+                    Ok(retry) => failed.retry = Some(retry),
+                    Err(error) => failed.postpone(&error.to_string(), now_ns),
+                }
+            }
+            Some(_) => {}
+            None => {
+                let task = Task::new(TASK);
+                if let Err(error) = task.record(start()) {
+                    tracing::error!(error, "this node cannot take part in the group");
+                    let retry_at_ns = now_ns + RETRY_NS;
+                    self.0.insert(
+                        group,
+                        FailedStart {
+                            task,
+                            retry_at_ns,
+                            retry: None,
+                        },
+                    );
+                }
+            }
+        }
+    }
+
+    /// Takes the outcomes of the retries that have ended; true if one has succeeded.
+    pub(super) fn finish_retries(&mut self, now_ns: u64) -> bool {
+        let before = self.0.len();
+        self.0.retain(|_, failed| {
+            // A thread that panicked has aborted the process.
+            let ended = failed.retry.take_if(|it| it.is_finished());
+            let outcome = ended.and_then(|it| it.join().ok());
+            match &outcome {
+                Some(Ok(())) => failed.task.succeed(),
+                Some(Err(error)) => failed.postpone(error, now_ns),
+                None => {}
+            }
+            outcome != Some(Ok(()))
+        });
+        self.0.len() < before
     }
 
     /// Forgets the replicas that are no longer wanted. One that is being added to its group is
     /// attempted only when the leader calls for it, which can take a moment.
     pub(super) fn forget_abandoned(&mut self, now_ns: u64) {
-        self.0.retain(|_, it| now_ns < it.retry_at_ns + RETRY_NS);
+        self.0
+            .retain(|_, it| it.retry.is_some() || now_ns < it.retry_at_ns + RETRY_NS);
     }
 
-    fn take_task(&mut self, group: GroupId) -> Task {
-        self.0
-            .remove(&group)
-            .map_or_else(|| Task::new(TASK), |it| it.task)
+    /// Waits for the retries under way, so that no replica starts after the node has stopped.
+    pub(super) fn close(self) {
+        for retry in self.0.into_values().filter_map(|it| it.retry) {
+            let _ = retry.join();
+        }
+    }
+}
+
+impl FailedStart {
+    fn is_due(&self, now_ns: u64) -> bool {
+        self.retry.is_none() && self.retry_at_ns <= now_ns
+    }
+
+    fn postpone(&mut self, error: &str, now_ns: u64) {
+        self.task.fail(&error);
+        let took_ns = now_ns.saturating_sub(self.retry_at_ns);
+        self.retry_at_ns = now_ns + RETRY_NS + PAUSE_FACTOR * took_ns;
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc;
+
     use super::*;
 
     #[test]
-    fn each_group_has_its_own_pause_and_series_of_failures() {
+    fn a_retry_that_hangs_holds_up_no_other_group_and_is_not_repeated() {
         let (mut starts, [failing, other]) = (ReplicaStarts::default(), [1, 2].map(GroupId));
-        assert!(starts.fail(failing, &"full", 0..10));
-        let due = RETRY_NS + 50;
-        assert!(!starts.may_attempt(failing, due - 1) && !starts.has_due_retry(due - 1));
-        assert!(starts.may_attempt(other, 20));
-        starts.succeed(other);
-        starts.forget_abandoned(due);
-        assert!(starts.may_attempt(failing, due) && starts.has_due_retry(due));
-        assert!(!starts.fail(failing, &"full", due..due));
-        starts.forget_abandoned(due + 2 * RETRY_NS);
+        starts.attempt(failing, 0, || Err("full".to_owned()));
+        assert!(!starts.has_due_retry(RETRY_NS - 1) && starts.has_due_retry(RETRY_NS));
+        let (release, released) = mpsc::channel();
+        starts.attempt(failing, RETRY_NS, move || released.recv().unwrap());
+
+        let later = 9 * RETRY_NS;
+        starts.forget_abandoned(later);
+        assert!(!starts.finish_retries(later) && !starts.has_due_retry(later));
+        starts.attempt(failing, later, || unreachable!("an attempt is under way"));
+        starts.attempt(other, later, || Err("gone".to_owned()));
+        assert!(starts.has_due_retry(later + RETRY_NS));
+
+        release.send(Ok(())).unwrap();
+        while !starts.finish_retries(later) {
+            std::thread::yield_now();
+        }
+        starts.forget_abandoned(later + 2 * RETRY_NS);
         assert!(!starts.has_due_retry(u64::MAX));
     }
 }

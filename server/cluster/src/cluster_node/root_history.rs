@@ -1,10 +1,10 @@
 //! [`RootHistory`]: the signed records that lead from the root group's first members to its present
 //! ones, kept across restarts. No I/O, no clock.
 //!
-//! A directory begins empty, and trusts only the first members. After a restart of all nodes, one of
-//! these signs the present members again. If they have all left and lost their data, none can, and
+//! A directory without saved records trusts only the first members. After a restart of all nodes, one
+//! of these signs the present members again. If they have all left and lost their data, none can, and
 //! no record of any group or prefix would ever be believed. So each node keeps the records that they
-//! signed in their time.
+//! signed in their time in a separate file, which builds of level 7 read as well.
 //!
 //! They are offered only to a directory that is still behind after `RECALL_NS`. A word of the
 //! running nodes comes first, because it may skip members that are gone.

@@ -10,6 +10,7 @@
 //! **Failures.** Any message may be lost. Neighbours compare digests, and send each other what is
 //! missing. Everything here is a hint: no group relies on it for what it serves.
 
+mod coverage;
 mod members;
 mod note;
 mod records;
@@ -17,15 +18,18 @@ mod resolver;
 mod transport;
 mod worker;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::Duration;
 
-use bailiwick_replication::NodeId;
+use arc_swap::{ArcSwap, Guard};
+use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_ring::{Id, Position, Table};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+pub use coverage::ListingCoverage;
 pub(crate) use worker::OverlayWorker;
 
 use bailiwick_directory::directory::record::Topic;
@@ -50,6 +54,8 @@ pub trait InterestExchange: Send + Sync {
 pub enum WantedRecords {
     /// Those of the prefixes of these keys, unless they were looked up lately.
     Keys(Vec<Vec<u8>>),
+    /// The same, but looked up more often, because the group that seems to own them is silent.
+    Unanswered(Vec<Vec<u8>>),
     /// Those of this prefix and above it, because a group has contradicted the directory.
     Correction(Vec<u8>),
     /// Those of all prefixes that begin with this, and above it. Every node is asked.
@@ -58,6 +64,7 @@ pub enum WantedRecords {
 
 enum OverlayRequest {
     Fetch(WantedRecords, oneshot::Sender<()>),
+    List(Vec<u8>, mpsc::Sender<ListingCoverage>),
     Trace(Position, mpsc::Sender<Vec<NodeId>>),
     TellAll(Service, Vec<u8>, mpsc::Sender<()>),
 }
@@ -66,6 +73,7 @@ enum OverlayRequest {
 pub struct Overlay {
     table: Mutex<Table>,
     is_partial: AtomicBool,
+    silent_groups: ArcSwap<BTreeSet<GroupId>>,
     requests: Mutex<Vec<OverlayRequest>>,
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
     interest: OnceLock<Arc<dyn InterestExchange>>,
@@ -77,6 +85,7 @@ impl Overlay {
         Self {
             table: Mutex::new(Table::among(Id(me.0), 1, &[])),
             is_partial: AtomicBool::new(false),
+            silent_groups: ArcSwap::default(),
             requests: Mutex::default(),
             wake: OnceLock::new(),
             interest: OnceLock::new(),
@@ -108,6 +117,22 @@ impl Overlay {
     #[must_use]
     pub fn is_partial(&self) -> bool {
         self.is_partial.load(Ordering::Relaxed)
+    }
+
+    /// The groups on whose hints a partial directory cannot count: they have no known leader, or this
+    /// node has no links to a live majority.
+    pub fn silent_groups(&self) -> Guard<Arc<BTreeSet<GroupId>>> {
+        self.silent_groups.load()
+    }
+
+    /// Brings the records of all prefixes that begin with `head` into the directory. Blocks.
+    #[must_use]
+    pub fn list(&self, head: &[u8], timeout: Duration) -> ListingCoverage {
+        let (sender, coverage) = mpsc::channel();
+        self.request(OverlayRequest::List(head.to_vec(), sender));
+        coverage
+            .recv_timeout(timeout)
+            .unwrap_or(ListingCoverage::Incomplete)
     }
 
     /// Brings records into the directory. The receiver completes when that is done or has failed.

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use bailiwick_directory::directory::record::{SignedRecord, Topic};
+use bailiwick_directory::directory::record::{DirectoryMember, SignedRecord, Topic};
 use bailiwick_directory::directory::{Directory, Scope, Store};
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_ring::{COPIES, Interval};
@@ -65,13 +65,26 @@ impl RecordSync {
     }
 
     /// This node's part of the prefixes that begin with `head`. All holders answer, because the
-    /// first one may be new.
-    pub(super) fn answer_list(&self, head: &[u8], net: &Transport) -> Vec<u8> {
+    /// first one may be new. The node's key and the groups that it leads show what the part
+    /// [covers](super::coverage).
+    pub(super) fn answer_list(
+        &self,
+        head: &[u8],
+        me: DirectoryMember,
+        led: &[GroupId],
+        net: &Transport,
+    ) -> Vec<u8> {
         let scope = Scope::Held(net.ring.table().share(COPIES));
         let mut topics = self.directory.with_store(|store| store.topics_in(scope));
+        if !led.is_empty() {
+            let own = self.directory.holdings(led, &|_| true).own;
+            topics.extend(own.into_iter().map(Topic::Prefix));
+        }
         topics.retain(
             |it| matches!(it, Topic::Prefix(it) if it.starts_with(head) || head.starts_with(it)),
         );
+        topics.push(Topic::Key(me));
+        topics.extend(led.iter().copied().map(Topic::Group));
         encode_records(&self.chains(topics))
     }
 

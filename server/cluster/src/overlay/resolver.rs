@@ -3,6 +3,9 @@
 //! All nodes know which lengths prefixes have. The longest prefix of a key is found by looking up
 //! the key's beginnings of these lengths, all at once. A beginning that has no record is remembered
 //! too, so its record is kept if one is broadcast later.
+//!
+//! If all holders of a record are lost, the question is broadcast to the remaining nodes: the members
+//! of a healthy group have the records of its prefixes.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -20,6 +23,10 @@ const CACHED_MAX: usize = 1 << 13;
 /// Time for which a look-up is not repeated; the shorter one holds after a contradiction.
 const FRESH_MS: u64 = 30_000;
 const CORRECTED_MS: u64 = 100;
+/// The same while a group is silent, since the ring may be incomplete as well.
+const UNANSWERED_MS: u64 = 2000;
+/// Maximum number of questions that are broadcast in that time. The others are asked again later.
+const SEARCHES_MAX: usize = 256;
 /// Time for which nothing is dropped after a listing, so that its command can use the records.
 const LISTED_MS: u64 = 15_000;
 
@@ -29,13 +36,23 @@ struct CachedPrefix {
     asked_ms: u64,
 }
 
+#[derive(Default)]
+struct PendingFetch {
+    /// The prefix of a look-up; `None` for an echo.
+    prefix: Option<Vec<u8>>,
+    /// A caller is woken when its last handle is gone.
+    callers: Vec<Arc<oneshot::Sender<()>>>,
+}
+
 pub(super) struct Resolver {
     directory: Arc<Directory>,
     cached: HashMap<Vec<u8>, CachedPrefix>,
     keeps_all_until_ms: u64,
-    /// Pending look-ups and echoes with their callers. A caller is woken when its last handle is
-    /// gone.
-    pending: BTreeMap<u64, Vec<Arc<oneshot::Sender<()>>>>,
+    /// Look-ups and echoes, by their numbers.
+    pending: BTreeMap<u64, PendingFetch>,
+    /// Number of broadcast questions, and the time at which it is reset.
+    searches: usize,
+    resets_searches_at_ms: u64,
 }
 
 impl Resolver {
@@ -45,6 +62,8 @@ impl Resolver {
             cached: HashMap::new(),
             keeps_all_until_ms: 0,
             pending: BTreeMap::new(),
+            searches: 0,
+            resets_searches_at_ms: 0,
         }
     }
 
@@ -62,24 +81,47 @@ impl Resolver {
         let mut lengths = self.directory.with_store(Store::lengths);
         let numbers = match wanted {
             WantedRecords::Keys(keys) => self.resolve(&keys, &lengths, FRESH_MS, net),
+            WantedRecords::Unanswered(keys) => self.resolve(&keys, &lengths, UNANSWERED_MS, net),
             WantedRecords::Correction(prefix) => {
                 lengths.push(prefix.len().clamp(1, PREFIX_BYTES_MAX));
                 self.resolve(&[prefix], &lengths, CORRECTED_MS, net)
             }
-            WantedRecords::Under(head) => {
-                self.keeps_all_until_ms = net.now_ms + LISTED_MS;
-                let number = net.ring.gather(&Note::List(head).encode());
-                self.pending.insert(number, Vec::new());
-                BTreeSet::from([number])
-            }
+            WantedRecords::Under(head) => BTreeSet::from([self.list(head, net)]),
         };
         let done = Arc::new(done);
         for number in numbers {
-            if let Some(callers) = self.pending.get_mut(&number)
+            if let Some(pending) = self.pending.get_mut(&number)
                 && !done.is_closed()
             {
-                callers.push(done.clone());
+                pending.callers.retain(|it| !it.is_closed());
+                pending.callers.push(done.clone());
             }
+        }
+    }
+
+    /// Asks all nodes for the prefixes that begin with `head`, and returns the number of the echo.
+    pub(super) fn list(&mut self, head: Vec<u8>, net: &mut Transport) -> u64 {
+        self.keeps_all_until_ms = net.now_ms + LISTED_MS;
+        let number = net.ring.gather(&Note::List(head).encode());
+        self.pending.insert(number, PendingFetch::default());
+        number
+    }
+
+    /// Continues a look-up that has reached none of the holders, which may be another one's.
+    pub(super) fn search(&mut self, number: u64, net: &mut Transport) {
+        if net.now_ms >= self.resets_searches_at_ms {
+            self.resets_searches_at_ms = net.now_ms + UNANSWERED_MS;
+            self.searches = 0;
+        }
+        if let Some(mut pending) = self.pending.remove(&number)
+            && let Some(prefix) = pending.prefix.take()
+            && let Some(cached) = self.cached.get_mut(&prefix)
+            && self.searches < SEARCHES_MAX
+            && self.directory.view().owner_of_prefix(&prefix).is_none()
+        {
+            self.searches += 1;
+            cached.lookup = net.ring.gather(&Note::Find(prefix, Vec::new()).encode());
+            self.pending.insert(cached.lookup, pending);
         }
     }
 
@@ -105,7 +147,7 @@ impl Resolver {
             if !self.cached.get(prefix).is_some_and(is_fresh) {
                 self.make_room();
                 let (lookup, asked_ms) = (find(&self.directory, prefix, net), net.now_ms);
-                self.pending.insert(lookup, Vec::new());
+                self.pending.entry(lookup).or_default().prefix = Some(prefix.to_vec());
                 self.cached
                     .insert(prefix.to_vec(), CachedPrefix { lookup, asked_ms });
             }

@@ -6,8 +6,8 @@ use std::sync::{Arc, mpsc};
 
 use bailiwick_directory::cluster_file::Cluster;
 use bailiwick_directory::directory::flood::FloodMode;
-use bailiwick_directory::directory::membership::{Bulletins, NodeFacts};
-use bailiwick_directory::directory::record::SignedRecord;
+use bailiwick_directory::directory::membership::{Bulletins, MembersSnapshot, NodeFacts};
+use bailiwick_directory::directory::record::{DirectoryMember, GroupRecord, SignedRecord};
 use bailiwick_directory::directory::{Directory, Scope};
 use bailiwick_group::group::{DirectoryMode, Host};
 use bailiwick_group::service::Service;
@@ -16,6 +16,7 @@ use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_ring::{Event, Id, Message};
 use parking_lot::Mutex;
 
+use super::coverage::{ListingCoverage, RecordHolders};
 use super::members::MemberSync;
 use super::note::{Note, decode_records};
 use super::records::RecordSync;
@@ -28,6 +29,14 @@ const ROUND_MS: u64 = 1000;
 /// Interval at which a full directory asks all holders for their records, if others are partial:
 /// it may have no neighbour to compare with.
 const COMPLETE_MS: u64 = 60_000;
+/// Time between two searches for silent groups while no link changes.
+const SILENCE_MS: u64 = 200;
+
+/// A listing whose caller waits for the echo.
+struct PendingListing {
+    head: Vec<u8>,
+    caller: mpsc::Sender<ListingCoverage>,
+}
 
 /// The state of the ring's thread.
 pub(crate) struct OverlayWorker {
@@ -35,15 +44,21 @@ pub(crate) struct OverlayWorker {
     host: Arc<Host>,
     /// The nodes as `members` knows them.
     cluster: Option<Arc<Cluster>>,
+    holders: RecordHolders,
+    directory: Arc<Directory>,
     net: Transport,
     members: MemberSync,
     records: RecordSync,
     resolver: Resolver,
     /// The groups of which this node is a member.
     groups: Vec<GroupId>,
+    /// Those of them that it leads.
+    led: Vec<GroupId>,
     /// Callers, by the number of their look-up or echo.
     traces: BTreeMap<u64, mpsc::Sender<Vec<NodeId>>>,
     tellers: BTreeMap<u64, mpsc::Sender<()>>,
+    listings: BTreeMap<u64, PendingListing>,
+    finds_silent_at_ms: u64,
     next_round_ms: u64,
     completes_at_ms: u64,
 }
@@ -59,13 +74,18 @@ impl OverlayWorker {
             overlay: overlay.clone(),
             host: host.clone(),
             cluster: None,
+            holders: RecordHolders::default(),
+            directory: directory.clone(),
             net: Transport::new(host, now_ms),
             members: MemberSync::new(overlay.clone(), bulletins),
             records: RecordSync::new(directory.clone()),
             resolver: Resolver::new(directory.clone()),
             groups: Vec::new(),
+            led: Vec::new(),
             traces: BTreeMap::new(),
             tellers: BTreeMap::new(),
+            listings: BTreeMap::new(),
+            finds_silent_at_ms: 0,
             next_round_ms: now_ms,
             completes_at_ms: now_ms,
         };
@@ -84,6 +104,7 @@ impl OverlayWorker {
         {
             self.members
                 .set_nodes(cluster.nodes.iter().map(|it| it.id).collect());
+            self.holders = RecordHolders::new(cluster.nodes.iter().map(|it| Id(it.id.0)));
             self.cluster = Some(cluster);
         }
         let is_partial = self.host.config().ring.directory == DirectoryMode::Partial
@@ -106,6 +127,7 @@ impl OverlayWorker {
 
     pub(crate) fn link_up(&mut self, hello: &Hello) {
         self.net.link_up(hello);
+        self.finds_silent_at_ms = 0;
         self.members.offer_digest(hello.node, &self.net);
         if self.overlay.is_partial() {
             self.records.compare(hello.node, Scope::Common, &self.net);
@@ -114,6 +136,7 @@ impl OverlayWorker {
 
     pub(crate) fn link_down(&mut self, node: NodeId) {
         self.net.link_down(node);
+        self.finds_silent_at_ms = 0;
     }
 
     /// Handles a frame of either service. One that cannot be decoded counts as lost.
@@ -127,7 +150,30 @@ impl OverlayWorker {
 
     pub(crate) fn set_facts(&mut self, facts: &NodeFacts) {
         self.groups = facts.group_replicas.iter().map(|it| it.group).collect();
+        let led = facts
+            .group_replicas
+            .iter()
+            .filter(|it| it.leads_since.is_some());
+        self.led = led.map(|it| it.group).collect();
         self.members.set_facts(facts, &self.net);
+    }
+
+    /// Updates [`Overlay::silent_groups`].
+    pub(crate) fn find_silent_groups(&mut self, heard: &MembersSnapshot) {
+        if !self.overlay.is_partial() || self.net.now_ms < self.finds_silent_at_ms {
+            return;
+        }
+        self.finds_silent_at_ms = self.net.now_ms + SILENCE_MS;
+        let me = self.host.me().node;
+        let answers = |node| node == me || heard.is_alive(node) && self.host.linked(node).is_some();
+        let is_silent = |group: &GroupRecord| {
+            let answering = group.members.iter().filter(|it| answers(it.node)).count();
+            let has_leader = self.led.contains(&group.id) || heard.leader(group.id).is_some();
+            2 * answering <= group.members.len() || !has_leader
+        };
+        let view = self.directory.snapshot();
+        let silent = view.groups().filter(|it| is_silent(it)).map(|it| it.id);
+        self.overlay.silent_groups.store(Arc::new(silent.collect()));
     }
 
     /// Ends a turn, in which this node has published these records.
@@ -171,6 +217,11 @@ impl OverlayWorker {
     fn begin(&mut self, request: OverlayRequest) {
         match request {
             OverlayRequest::Fetch(wanted, done) => self.resolver.fetch(wanted, done, &mut self.net),
+            OverlayRequest::List(head, caller) => {
+                let number = self.resolver.list(head.clone(), &mut self.net);
+                self.listings
+                    .insert(number, PendingListing { head, caller });
+            }
             OverlayRequest::Trace(key, path) => {
                 self.traces
                     .insert(self.net.ring.look_up(key, Vec::new()), path);
@@ -200,7 +251,11 @@ impl OverlayWorker {
             }
             Event::Found(lookup) => {
                 self.records.take(me, decode_records(&lookup.payload));
-                self.resolver.finish(lookup.number);
+                let reached = lookup.path.last().map(|id| id.position());
+                match self.holders.of(lookup.key).any(|it| Some(it) == reached) {
+                    true => self.resolver.finish(lookup.number),
+                    false => self.resolver.search(lookup.number, &mut self.net),
+                }
                 if let Some(caller) = self.traces.remove(&lookup.number) {
                     let _ = caller.send(lookup.path.iter().map(|id| NodeId(id.0)).collect());
                 }
@@ -216,6 +271,12 @@ impl OverlayWorker {
             } => {
                 self.records.take(me, decode_records(&answers));
                 self.resolver.finish(number);
+                if let Some(PendingListing { head, caller }) = self.listings.remove(&number) {
+                    let mut all = decode_records(&answers);
+                    all.extend(decode_records(&self.answer_list(&head)));
+                    let _ =
+                        caller.send(self.holders.judge(&self.directory, &head, all, is_complete));
+                }
                 self.members.gathered(number, is_complete);
                 if !is_complete {
                     self.completes_at_ms = 0;
@@ -237,7 +298,7 @@ impl OverlayWorker {
                 self.records.take(origin, records);
                 return self.records.answer_find(prefix);
             }
-            Ok(Note::List(head)) => return self.records.answer_list(&head, &self.net),
+            Ok(Note::List(head)) => return self.answer_list(&head),
             Ok(Note::Service(number, message)) => {
                 let service = self
                     .overlay
@@ -249,6 +310,14 @@ impl OverlayWorker {
             _ => {}
         }
         Vec::new()
+    }
+
+    fn answer_list(&self, head: &[u8]) -> Vec<u8> {
+        let me = DirectoryMember {
+            node: self.host.me().node,
+            disk: self.host.me().disk,
+        };
+        self.records.answer_list(head, me, &self.led, &self.net)
     }
 
     fn take_from_neighbour(&mut self, from: NodeId, payload: &[u8]) {

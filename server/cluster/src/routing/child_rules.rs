@@ -43,9 +43,28 @@ impl NodeCore {
         let (host, view) = (cluster_node.host(), cluster_node.directory.view());
         let cluster = host.cluster();
         let region = cluster.node(host.me().node).map_or("", |it| &it.region);
+        if policies.iter().all(|it| it.1.each.is_none()) && !view.children().has_rules() {
+            return;
+        }
+        let lost = Vec::from_iter(
+            view.groups()
+                .map(|it| it.id)
+                .filter(|it| self.seems_down(*it)),
+        );
+        let mut stand_ins = PrefixMap::new();
         let rules = PrefixMap::from_iter(policies.iter().filter_map(|(prefix, policy)| {
             let delimiter = vec![policy.each.as_ref()?.delimiter];
-            let groups = self.homes_in(region, prefix);
+            let mut groups = self.homes_in(region, prefix);
+            if lost.contains(&view.home(prefix).1.group) {
+                groups.retain(|it| !lost.contains(it));
+                let may_stand_in = |it: &GroupId| {
+                    !lost.contains(it)
+                        && residency::check_group(self, &policies, prefix, *it).is_ok()
+                };
+                if let Some(group) = self.known_groups().into_iter().find(may_stand_in) {
+                    stand_ins.insert(prefix, group);
+                }
+            }
             let policies = policies.version();
             Some((
                 prefix.to_vec(),
@@ -56,20 +75,31 @@ impl NodeCore {
                 },
             ))
         }));
-        if !rules.is_empty() || view.children().has_rules() {
-            let heard = cluster_node.cluster_members.members_snapshot();
-            let lost = view.groups().filter(|group| {
-                let alive = group
-                    .members
-                    .iter()
-                    .filter(|it| it.node == host.me().node || heard.is_alive(it.node));
-                self.seems_lost(group.id) || 2 * alive.count() <= group.members.len()
-            });
-            view.children().doubt(lost.map(|it| it.id).collect());
-            view.children().set_rules(rules);
-            view.children()
-                .set_time(bailiwick_group::group::clock::boot_ns() / 1_000_000);
-        }
+        let children = view.children();
+        children.doubt(lost);
+        children.set_stand_ins(stand_ins);
+        children.set_rules(rules);
+        children.set_time(bailiwick_group::group::clock::boot_ns() / 1_000_000);
+    }
+
+    /// Like [`NodeCore::seems_lost`], but also true unless a majority is known to be alive, which works
+    /// where links are opened on demand.
+    #[must_use]
+    pub fn seems_down(&self, group: GroupId) -> bool {
+        self.cluster_node().is_some_and(|node| {
+            let (heard, view) = (
+                node.cluster_members.members_snapshot(),
+                node.directory.view(),
+            );
+            let (me, members) = (
+                node.host().me().node,
+                view.group(group).map_or(&[][..], |it| &it.members),
+            );
+            let alive = members
+                .iter()
+                .filter(|it| it.node == me || heard.is_alive(it.node));
+            self.seems_lost(group) || 2 * alive.count() <= members.len()
+        })
     }
 
     /// Whether so many members have full disks that a group takes no writes.

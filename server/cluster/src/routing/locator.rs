@@ -3,6 +3,9 @@
 //!
 //! A new child costs one entry in the log of the parent's owner, and one in its home. If this node
 //! stops in between, the parent's leader takes the second step.
+//!
+//! If the parent's owner seems lost, the other groups are first asked in turn whether they serve the
+//! children. Only the parent's owner can say that a child has no home, so it is asked about the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,6 +33,11 @@ pub struct Locator {
     open: BTreeMap<(GroupId, bool), OpenChildren>,
     asked: ((GroupId, bool), OpenChildren),
     hints: u32,
+    /// Children whose parent's owner seems lost, and the groups that have yet to be asked for them.
+    sought: Vec<Vec<u8>>,
+    candidates: Vec<GroupId>,
+    /// Number of those children that the last candidate has denied.
+    denied: usize,
     /// The groups that serve the keys of the children, as far as they were found.
     pub homes: BTreeMap<Vec<u8>, GroupId>,
     /// Those of the children that have no home.
@@ -42,26 +50,39 @@ impl Locator {
     /// Creates a search. With `creates`, a child without a home gets one.
     #[must_use]
     pub fn new(view: &View, children: BTreeSet<&[u8]>, creates: bool) -> Self {
-        let mut open = BTreeMap::<_, Vec<_>>::new();
-        for child in children {
-            let parent = (view.home(child).1.group, false);
-            open.entry(parent)
-                .or_default()
-                .push((child.to_vec(), Adoption::default()));
-        }
-        Self {
+        let is_doubted = |group| view.children().is_doubted(group);
+        let children = children.into_iter().map(<[u8]>::to_vec);
+        let (sought, others): (Vec<_>, Vec<_>) =
+            children.partition(|it| is_doubted(view.home(it).1.group));
+        let groups = view
+            .groups()
+            .map(|it| it.id)
+            .take_while(|_| !sought.is_empty());
+        let mut locator = Self {
             creates,
-            open,
+            candidates: groups.filter(|it| !is_doubted(*it)).collect(),
+            sought,
+            denied: 0,
+            open: BTreeMap::new(),
             asked: ((GroupId(0), false), Vec::new()),
             hints: 0,
             homes: BTreeMap::new(),
             homeless: BTreeSet::new(),
             failure: None,
-        }
+        };
+        locator.ask_parents(view, others);
+        locator
     }
 
     /// The next request, with its group; `None` at the end.
     pub fn request(&mut self, view: &View) -> Option<(GroupId, Vec<Vec<u8>>)> {
+        if let Some(&group) = self.candidates.last().filter(|_| !self.sought.is_empty()) {
+            let page = self.sought[self.denied..].iter().take(LOCATED_MAX);
+            let steps = page.map(|child| vec![b"_OWNS".to_vec(), child.clone()]);
+            return Some((group, pack(steps.collect())));
+        }
+        let unfound = std::mem::take(&mut self.sought);
+        self.ask_parents(view, unfound);
         let (whom @ (group, adopts), mut children) = self.open.pop_first()?;
         if children.len() > LOCATED_MAX {
             self.open.insert(whom, children.split_off(LOCATED_MAX));
@@ -86,6 +107,9 @@ impl Locator {
 
     /// Takes the answer to the last request, and lets the node remember it.
     pub fn answered(&mut self, view: &View, answer: Result<Reply, Failure>) {
+        if let Some(&group) = self.candidates.last().filter(|_| !self.sought.is_empty()) {
+            return self.take_owned(view, group, answer);
+        }
         let ((group, adopts), children) = (self.asked.0, std::mem::take(&mut self.asked.1));
         let (answers, hints) = (unpack(answer, children.len()), self.hints);
         for ((child, _), answer) in children.into_iter().zip(answers) {
@@ -140,5 +164,35 @@ impl Locator {
             }
             _ => reason.clone(),
         })
+    }
+
+    fn ask_parents(&mut self, view: &View, children: Vec<Vec<u8>>) {
+        for child in children {
+            let parent = (view.home(&child).1.group, false);
+            self.open
+                .entry(parent)
+                .or_default()
+                .push((child, Adoption::default()));
+        }
+    }
+
+    /// Takes a candidate's answer: the epochs at which it serves a page of the sought children.
+    fn take_owned(&mut self, view: &View, group: GroupId, answer: Result<Reply, Failure>) {
+        let page = self.denied..self.sought.len().min(self.denied + LOCATED_MAX);
+        let is_last = answer.is_err() || page.end == self.sought.len();
+        let epochs = unpack(answer, page.len());
+        for (child, epoch) in self.sought[page].iter().zip(epochs) {
+            if matches!(epoch, Ok(Reply::Integer(1..))) {
+                view.children().learn(child, Some(group));
+                self.homes.insert(child.clone(), group);
+            } else {
+                self.denied += 1;
+            }
+        }
+        self.sought.retain(|child| !self.homes.contains_key(child));
+        if is_last {
+            self.candidates.pop();
+            self.denied = 0;
+        }
     }
 }

@@ -16,6 +16,7 @@ pub mod internal_request;
 pub mod libraries;
 pub mod listing;
 pub mod locator;
+pub mod partial;
 pub mod policies;
 pub mod redirect;
 pub mod retry_policy;
@@ -233,20 +234,24 @@ impl NodeCore {
         let (Target::Group(group), cluster) = (routes.target_of(key), host.cluster()) else {
             return false;
         };
-        // A replica of this node knows whether the guess is right.
-        let is_confirmed = self.group_replicas.get(group).is_some_and(|replica| {
-            let state = replica
-                .state_unless_held()
-                .filter(|_| replica.standing().serves());
-            state.is_some_and(|state| state.authority.place(key) == Place::Here)
-        });
-        if is_confirmed {
+        if self.replica_serves(group, key) {
             return false;
         }
         let region_of = |node| cluster.node(node).map(|it| &it.region);
         routes.view().group(group).is_none_or(|record| {
             let mut members = record.members.iter();
             members.any(|it| region_of(it.node) != region_of(host.me().node))
+        })
+    }
+
+    /// Whether this node's own replica confirms that a group serves a key.
+    #[must_use]
+    pub fn replica_serves(&self, group: GroupId, key: &[u8]) -> bool {
+        self.group_replicas.get(group).is_some_and(|replica| {
+            let state = replica
+                .state_unless_held()
+                .filter(|_| replica.standing().serves());
+            state.is_some_and(|state| state.authority.place(key) == Place::Here)
         })
     }
 

@@ -166,11 +166,15 @@ impl RetryPolicy {
         if children.is_empty() || is_bystander && self.hops < MAX_HOPS {
             return None;
         }
-        let companions = std::mem::take(&mut self.companions);
+        let mut companions = std::mem::take(&mut self.companions);
+        // One without a home would make this request wait for the lost owner of its parent.
+        companions.retain(|it| !view.children().is_doubted(view.home(it).1.group));
         children.extend(companions.iter().map(Vec::as_slice));
         let creates = needs_homes(item);
         (self.hops, self.searches) = (0, self.searches + 1);
-        if let (&[key], 1, 1, false) = (&keys[..], children.len(), self.searches, creates) {
+        if let (&[key], 1, 1, false) = (&keys[..], children.len(), self.searches, creates)
+            && !view.children().is_doubted(view.home(key).1.group)
+        {
             // The owner of the parent answers this read itself, or names the home.
             let target = view.home(key).1.group.into();
             view.children()

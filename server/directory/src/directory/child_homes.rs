@@ -41,6 +41,8 @@ pub struct ChildHomes {
     ticks: AtomicU32,
     /// Groups whose entries do not count, since their children may have been reclaimed.
     doubted: ArcSwap<Vec<GroupId>>,
+    /// For each parent whose group is doubted, a group to ask first if the rule names none.
+    stand_ins: ArcSwap<PrefixMap<GroupId>>,
 }
 
 impl ChildHomes {
@@ -60,6 +62,17 @@ impl ChildHomes {
     /// Has the parent asked again about the children of these groups, which do not answer.
     pub fn doubt(&self, groups: Vec<GroupId>) {
         self.doubted.store(Arc::new(groups));
+    }
+
+    /// Whether a group does not seem to answer.
+    pub fn is_doubted(&self, group: GroupId) -> bool {
+        self.doubted.load().contains(&group)
+    }
+
+    /// Names groups that are asked in place of the silent owners of these parents. Their refusal
+    /// starts the search for a child.
+    pub fn set_stand_ins(&self, stand_ins: PrefixMap<GroupId>) {
+        self.stand_ins.store(Arc::new(stand_ins));
     }
 
     /// Gives the cache another size, before its first use. For simulations.
@@ -103,13 +116,14 @@ impl ChildHomes {
             entries.find(|it| it >> 32 == tag).map(|it| it as u32)
         });
         let is_recent = |tick: u32| self.ticks.load(Relaxed).wrapping_sub(tick) & !HOMELESS < 2;
-        match cached {
+        let home = match cached {
             Some(group) if group & HOMELESS == 0 => Some(GroupId(group))
-                .filter(|it| !self.doubted.load().contains(it))
+                .filter(|it| !self.is_doubted(*it))
                 .or_else(|| self.first_home(child)),
             Some(tick) if only_reads && is_recent(tick) => None,
             _ => self.first_home(child),
-        }
+        };
+        home.or_else(|| Some(*self.stand_ins.load().longest(child)?.1))
     }
 
     /// Remembers the home of a child, or that it has none.

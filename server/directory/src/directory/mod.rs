@@ -8,7 +8,8 @@
 //! **Map.** [`PrefixMap`] finds the longest prefix, `view` is what readers see, [`record`] defines
 //! the records that nodes exchange, [`keys`] maps nodes to their public keys, `store` holds the
 //! believed records, `pending_records` those that wait, `digest` compares two stores, [`flood`]
-//! brings records to all nodes, [`membership`] tells which nodes are alive.
+//! brings records to all nodes, [`membership`] tells which nodes are alive, `saved` encodes the
+//! records for the next start.
 //!
 //! **Failures.** A record that is malformed, forged or out of date changes nothing and is counted
 //! by reason. If a directory lacks a record, requests go to the wrong group, which refuses them and
@@ -25,6 +26,7 @@ mod open_prefixes;
 mod pending_records;
 pub mod range_traffic;
 pub mod record;
+mod saved;
 mod store;
 mod surveys;
 #[cfg(test)]
@@ -53,6 +55,7 @@ pub use open_prefixes::OpenPrefixId;
 pub use open_prefixes::OpenPrefixes;
 use pending_records::{PendingRecords, Waiting};
 use record::{DirectoryMember, GroupRecord, Record, RecordError, SignedRecord};
+pub use saved::UnusableRecords;
 use store::Verdict;
 pub use store::{Holdings, OwnerClaim, RECORDS_MAX, Refusal, Scope, Store};
 pub use surveys::{SurveyOrder, Surveys, survey_level};
@@ -314,6 +317,7 @@ impl Directory {
     /// Drops records that have waited too long. To be called about once a second.
     pub fn grow_older(&self) {
         let mut writer = self.writer.lock();
+        writer.store.grow_older();
         for gone in writer.pending_records.grow_older() {
             writer.count(Outcome::Refused(gone.why));
         }
@@ -439,13 +443,18 @@ impl Writer {
 
     fn believe(&mut self, record: SignedRecord, fresh: &mut Vec<SignedRecord>) {
         self.store.insert(record.clone());
-        match record.record() {
+        self.show(record.record());
+        fresh.push(record);
+    }
+
+    /// Publishes a stored record to readers.
+    fn show(&mut self, record: &Record) {
+        match record {
             Record::Prefix(prefix) => self.show_prefix(&prefix.prefix),
             Record::Group(group) => self.show_group(Arc::new(group.clone())),
             Record::Open(open) => self.show_open(open),
             Record::Key(_) => {}
         }
-        fresh.push(record);
     }
 
     /// Judges waiting records again, until no more of them are accepted.

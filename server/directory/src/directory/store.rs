@@ -42,6 +42,9 @@ pub use partial::{Holdings, Scope};
 
 /// Maximum number of records. Further ones are refused.
 pub const RECORDS_MAX: usize = 1 << 22;
+/// Number of calls of [`Store::grow_older`] for which a restored history of the root group can
+/// still be replaced.
+pub(super) const RESTORED_ROUNDS: u32 = 30;
 /// Distinguishes the hash of an orphan from that of an ordinary record.
 const ORPHAN: u64 = 0x6a09_e667_f3bc_c909;
 
@@ -127,6 +130,9 @@ pub struct Store {
     keys: KeyPins,
     /// The root group's records, each newer than the previous one.
     history: Vec<SignedRecord>,
+    /// Rounds for which earlier members may still introduce the root group, as they may to an empty
+    /// store. Nodes that have started without their records can have a history that skips ours.
+    restored_rounds: u32,
     topics: BTreeMap<(u64, Topic), Stored>,
     /// The prefixes among the topics, with the claims to them, tombstones included.
     prefixes: PrefixMap<OwnerClaim>,
@@ -156,6 +162,7 @@ impl Store {
             anchor,
             keys,
             history: Vec::new(),
+            restored_rounds: 0,
             topics: BTreeMap::new(),
             prefixes: PrefixMap::new(),
             leapt: BTreeSet::new(),
@@ -209,6 +216,7 @@ impl Store {
         match self.judge_early(record) {
             Some(verdict) => verdict,
             None if self.is_entitled(record) => Verdict::Fresh,
+            None if self.fork_of_history(record).is_some() => Verdict::Fresh,
             None => Verdict::Wait(Refusal::Author),
         }
     }
@@ -253,6 +261,22 @@ impl Store {
         self.orphans.remove(&topic);
         self.add_hash(&topic);
         self.judge_dependents(&topic, before.is_some());
+    }
+
+    /// Inserts a record that this node believed before its restart.
+    pub(super) fn restore(&mut self, record: SignedRecord) {
+        let topic = record.topic();
+        self.restored_rounds = 0;
+        self.insert(record);
+        if topic != Topic::Group(ROOT_GROUP) {
+            self.judge_again(&topic);
+        }
+        self.restored_rounds = RESTORED_ROUNDS;
+    }
+
+    /// Lets about a second pass.
+    pub(super) fn grow_older(&mut self) {
+        self.restored_rounds = self.restored_rounds.saturating_sub(1);
     }
 
     /// The sums with which two stores are compared.
@@ -411,7 +435,30 @@ impl Store {
         }
     }
 
+    /// The length of the part of a restored history that a record of the root group continues.
+    fn fork_of_history(&self, record: &SignedRecord) -> Option<usize> {
+        if self.restored_rounds == 0 || record.topic() != Topic::Group(ROOT_GROUP) {
+            return None;
+        }
+        let author = record.author();
+        let names_author = |kept: &SignedRecord| matches!(kept.record(), Record::Group(root) if root.members.contains(&author));
+        match self.history.iter().rposition(names_author) {
+            Some(index) => Some(index + 1),
+            None => self.is_anchored(author).then_some(0),
+        }
+    }
+
+    fn is_anchored(&self, member: DirectoryMember) -> bool {
+        // The cluster's file names nodes, not their data directories.
+        let mut anchors = self.anchor.members.iter();
+        anchors.any(|it| it.node == member.node && [0, member.disk].contains(&it.disk))
+    }
+
     fn keep_history(&mut self, record: &SignedRecord) {
+        if let Some(length) = self.fork_of_history(record) {
+            self.history.truncate(length);
+        }
+        self.restored_rounds = 0;
         // A record with more databases may be signed by a member that only the previous one introduces.
         let is_newer = |kept: &SignedRecord| record.record().supersedes(kept.record());
         if self.history.last().is_none_or(is_newer) {
@@ -447,13 +494,7 @@ impl Store {
     pub fn is_member(&self, group: GroupId, member: DirectoryMember) -> bool {
         let record = match self.record(&Topic::Group(group)).map(SignedRecord::record) {
             Some(Record::Group(record)) => record,
-            _ if group == ROOT_GROUP => {
-                // The cluster's file names nodes, not their data directories.
-                let is_anchored = |anchor: &DirectoryMember| {
-                    anchor.node == member.node && [0, member.disk].contains(&anchor.disk)
-                };
-                return self.anchor.members.iter().any(is_anchored);
-            }
+            _ if group == ROOT_GROUP => return self.is_anchored(member),
             _ => return false,
         };
         record.members.contains(&member)

@@ -38,6 +38,7 @@ pub(super) fn list(context: &mut NodeContext<'_>) -> NodeOutcome {
         bounded(count, USUAL_COUNT, COUNT_MAX)?,
     );
     context.blocking(move |out| {
+        node.core.complete_directory(&head)?;
         let mut rows = under(&node, &head, &first, count + 1);
         let policies = node.core.policies().clone();
         let above = policies.each(&head).map(|_| &head[..]);

@@ -318,14 +318,27 @@ pub(super) fn list(context: &mut NodeContext<'_>) -> NodeOutcome {
     if args.len() > 3 {
         return children::list(context);
     }
-    let node = context.node;
-    let rows = under(node, args.get(2).unwrap_or_default(), b"", usize::MAX);
-    let mut out = context.encoder();
+    let (node, head) = (
+        context.node.clone(),
+        args.get(2).unwrap_or_default().to_vec(),
+    );
+    if node.core.partial_directory().is_some() {
+        return context.blocking(move |out| {
+            node.core.complete_directory(&head)?;
+            write_list(&node, &head, out);
+            Ok(())
+        });
+    }
+    write_list(&node, &head, &mut context.encoder());
+    Ok(Flow::Continue)
+}
+
+fn write_list(node: &Node, head: &[u8], out: &mut Encoder<'_>) {
+    let rows = under(node, head, b"", usize::MAX);
     out.array(rows.len());
     for row in rows {
-        write_map(node, &row, &mut out);
+        write_map(node, &row, out);
     }
-    Ok(Flow::Continue)
 }
 
 /// `PREFIX STATS`.
@@ -393,6 +406,8 @@ pub(super) fn info(context: &mut NodeContext<'_>) -> NodeOutcome {
             open_info::write(&node, &record, &settings, out);
             return Ok(());
         }
+        // The report names the prefixes directly below this one.
+        node.core.complete_directory(&prefix)?;
         match Report::of(&node, &prefix) {
             Ok(report) => report::write(&node, &report, out),
             // A limit needs no home of its own.

@@ -16,7 +16,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use bailiwick_authority::authority::NotServed;
+use bailiwick_authority::authority::{Head, NotServed};
 use bailiwick_cluster::routing::fan_out;
 use bailiwick_cluster::routing::listing::{self, ListingAnswer, ListingVerdict};
 use bailiwick_frame::{Args, Encoder, ErrorCode, Protocol, ReplyRef, RequestBuf, error_reason};
@@ -33,6 +33,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::fan_out::{FanOutRequest, targets};
 use super::join::all;
 use super::reroute;
+use super::resolve::bypass_silent;
 use crate::session::Weights;
 
 /// Shortest and longest wait before a listing is tried again.
@@ -206,6 +207,11 @@ impl FanOutRequest {
         head: &[u8],
         words: impl Fn(&BTreeSet<Target>, Target) -> RequestBuf,
     ) -> Result<BTreeMap<Target, ListingAnswer>, CommandError> {
+        if self.only.is_none()
+            && let Some(answers) = Box::pin(self.list_child(head, &words)).await?
+        {
+            return Ok(answers);
+        }
         let (mut backoff, mut earlier, mut named) = (
             Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
             None,
@@ -274,6 +280,16 @@ impl FanOutRequest {
                 .iter()
                 .map(|(group, answer): (_, &ListingAnswer)| (*group, &answer.share));
             match listing::judge(shares) {
+                ListingVerdict::Ask(more)
+                    if answers.values().all(|it| it.share.head != Head::Here) =>
+                {
+                    ask.clear();
+                    for hinted in more {
+                        let group =
+                            Box::pin(bypass_silent(&self.worker.node.core, head, hinted)).await;
+                        ask.insert(group.into());
+                    }
+                }
                 ListingVerdict::Ask(more) => ask = targets(more),
                 verdict => return Ok((answers, verdict)),
             }

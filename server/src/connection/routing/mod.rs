@@ -4,6 +4,7 @@
 pub(super) mod across;
 pub(super) mod ask;
 mod census;
+mod child_listing;
 mod companions;
 pub(super) mod fan_out;
 pub(super) mod join;

@@ -28,6 +28,7 @@ use bailiwick_state_machine::commands::CommandError;
 
 use super::across;
 use super::lock_wait::LockWait;
+use super::resolve::bypass_silent;
 use crate::connection::Connection;
 use crate::session::Weights;
 use crate::worker::{Ticket, Worker};
@@ -156,7 +157,7 @@ impl Connection {
 }
 
 /// Carries out a search for the homes of children.
-async fn locate(worker: &Rc<Worker>, locator: &mut Locator, pause: Duration) {
+pub(super) async fn locate(worker: &Rc<Worker>, locator: &mut Locator, pause: Duration) {
     if !pause.is_zero() {
         tokio::time::sleep(pause).await;
     }
@@ -276,7 +277,7 @@ async fn pursue(
         };
         // The last group's answer is not a reply as long as another group can be asked.
         proposal.outcome.ask_again();
-        let (target, pause) = match next {
+        let (mut target, pause) = match next {
             Next::Ask { target, pause } => (target, pause),
             Next::Changed => {
                 Encoder::new(&mut proposal.outcome.replies, proposal.request.protocol).null_array();
@@ -300,6 +301,18 @@ async fn pursue(
                 return Ok(proposal);
             }
         };
+        if let NotServed::Gone {
+            group: Some(hinted),
+            ..
+        } = not_served
+            && target == hinted.into()
+            && target != proposal.request.target
+            && let Some(key) = proposal.request.first_key()
+        {
+            target = Box::pin(bypass_silent(&worker.node.core, key, hinted))
+                .await
+                .into();
+        }
         if let NotServed::Locked { key } = not_served {
             let waiting = waiting.get_or_insert_with(|| LockWait::new(worker, &proposal.request));
             waiting.note_locked(&proposal.request, key);

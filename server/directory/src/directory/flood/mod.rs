@@ -275,8 +275,21 @@ impl Flood {
             let branches = || (store.len() as u64, Box::new(*digest.branches()));
             (digest.root() != root).then(branches)
         });
-        if let Some((count, branches)) = answer {
-            self.send(from, &FloodMessage::Branches(count, branches));
+        match answer {
+            Some((count, branches)) => self.send(from, &FloodMessage::Branches(count, branches)),
+            None => self.note_caught_up(),
+        }
+    }
+
+    /// Notes that the directory has all that a peer has.
+    fn note_caught_up(&self) {
+        // A peer that has just started itself may not even have the root group's record.
+        let view = self.directory.view();
+        if view
+            .group(super::ROOT_GROUP)
+            .is_some_and(|root| root.databases > 0)
+        {
+            self.directory.set_informed();
         }
     }
 
@@ -392,14 +405,7 @@ impl Flood {
             return;
         };
         let made_progress = peer.take_progress(self.now_ns);
-        // A peer that has just started itself does not even have the root group's record.
-        let view = self.directory.snapshot();
-        if view
-            .group(super::ROOT_GROUP)
-            .is_some_and(|root| root.databases > 0)
-        {
-            self.directory.set_informed();
-        }
+        self.note_caught_up();
         if self.repairing != Some(from) {
             return;
         }

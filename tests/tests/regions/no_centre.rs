@@ -1,0 +1,205 @@
+//! A healthy prefix needs no other group: after a restart, with partial directories, and as a child.
+
+use std::fs;
+
+use bailiwick_harness::cluster::{Cluster, Options};
+use bailiwick_harness::server::wait_until;
+
+/// Number of prefixes in the tests of partial directories.
+const PREFIXES: usize = 16;
+
+/// Starts a cluster whose root group is node 1, and in which each node has its own region.
+fn start(options: Options) -> Cluster {
+    let mut options = options
+        .with("--threads", "1")
+        .with("--request-timeout", "2000");
+    options.group = vec![1];
+    options.regions = (1..=options.nodes)
+        .map(|node| (node, format!("r{node}")))
+        .collect();
+    let mut cluster = Cluster::start(&options).unwrap();
+    cluster
+        .nodes()
+        .for_each(|node| cluster.wait_until_ready(node).unwrap());
+    cluster
+}
+
+/// Repeats a command until its reply contains `part`.
+#[track_caller]
+fn insist(cluster: &Cluster, node: u32, line: &str, part: &str) {
+    let (mut client, mut reply) = (cluster.lines(node), String::new());
+    let waited = wait_until(line, || {
+        reply = client.call(line);
+        reply.contains(part)
+    });
+    assert!(waited.is_ok(), "{line} on node {node}: {reply}");
+}
+
+/// Creates the groups `g2` and `g3` on the nodes with these numbers.
+fn create_groups(cluster: &Cluster) {
+    for node in [2, 3] {
+        insist(
+            cluster,
+            1,
+            &format!("GROUP CREATE g{node} NODES {node}"),
+            "+OK",
+        );
+    }
+}
+
+/// Creates a prefix through a node, waits until it has arrived, and writes its key `k`.
+#[track_caller]
+fn hand_out(cluster: &Cluster, node: u32, prefix: &str, group: &str) {
+    insist(
+        cluster,
+        node,
+        &format!("PREFIX CREATE {prefix} GROUP {group}"),
+        "+OK",
+    );
+    let arrived = format!("|{prefix}|$5|epoch|:2|$5|group|$2|{group}");
+    insist(cluster, node, &format!("PREFIX OWNER {prefix}"), &arrived);
+    insist(cluster, node, &format!("SET {prefix}k v"), "+OK");
+}
+
+/// Seven partial nodes on a ring. Group `g2` owns `a:`, and `g3` the prefixes `a:0:` and so on, most
+/// of whose records nodes 4 to 7 have dropped.
+fn start_partial() -> Cluster {
+    let options = Options::direct(7).with("--directory", "partial");
+    let cluster = start(
+        options
+            .with("--mesh-nodes", "0")
+            .with("--peer-encryption", "off"),
+    );
+    create_groups(&cluster);
+    hand_out(&cluster, 1, "a:", "g2");
+    (0..PREFIXES).for_each(|n| hand_out(&cluster, 2, &format!("a:{n}:"), "g3"));
+    for node in 4..=7 {
+        let mut client = cluster.lines(node);
+        let has_dropped = || {
+            client
+                .info("cluster", "directory_prefixes")
+                .parse::<usize>()
+                .unwrap()
+                < PREFIXES
+        };
+        wait_until("dropped records", has_dropped).unwrap();
+    }
+    cluster
+}
+
+#[test]
+fn a_prefix_is_served_and_divided_after_a_restart_without_the_groups_above_it() {
+    let mut cluster = start(Options::direct(4));
+    create_groups(&cluster);
+    insist(&cluster, 1, "GROUP CREATE g4 NODES 4", "+OK");
+    hand_out(&cluster, 1, "a:", "g2");
+    hand_out(&cluster, 3, "a:b:", "g3");
+    let [intact, file] = [3, 4].map(|node| cluster.launch(node).data_path().join("DIRECTORY"));
+    for saved in [&intact, &file] {
+        let has_record = |content: Vec<u8>| content.windows(4).any(|it| it == b"a:b:");
+        wait_until("the saved record", || fs::read(saved).is_ok_and(has_record)).unwrap();
+    }
+    cluster.nodes().for_each(|node| cluster.kill(node).unwrap());
+    let content = fs::read(&file).unwrap();
+    fs::write(&file, &content[..content.len() - 1]).unwrap();
+    for node in [3, 4] {
+        cluster.restart(node).unwrap();
+    }
+    cluster
+        .wait_for_output(4, "cannot use all of DIRECTORY")
+        .unwrap();
+
+    insist(&cluster, 4, "GET a:b:k", "$1|v");
+    hand_out(&cluster, 4, "a:b:c:", "g4");
+    for node in [3, 4] {
+        insist(&cluster, node, "KEYS a:b:*", "*2|");
+        insist(&cluster, node, "PREFIX LIST a:b:", "|a:b:c:|");
+    }
+}
+
+#[test]
+fn a_partial_directory_finds_a_prefix_without_its_parent_or_the_holders_of_its_record() {
+    let mut cluster = start_partial();
+    // Nodes 7, 4, 1 and 6 are adjacent on the ring.
+    for node in [1, 2, 4, 6, 7] {
+        cluster.kill(node).unwrap();
+    }
+    for node in [3, 5] {
+        assert_eq!(cluster.terminate(node).unwrap(), 0);
+    }
+    for node in [3, 5] {
+        cluster.restart(node).unwrap();
+    }
+    for n in (0..PREFIXES).step_by(2) {
+        insist(&cluster, 5, &format!("GET a:{n}:k"), "$1|v");
+        insist(&cluster, 5, &format!("KEYS a:{}:*", n + 1), "*1|");
+    }
+    insist(&cluster, 5, "PREFIX CREATE a:0:new: GROUP g3", "+OK");
+    insist(&cluster, 5, "PREFIX LIST a:0:", "|a:0:new:|");
+    // The lost groups may have handed out prefixes of which no record is left.
+    let reply = cluster.lines(5).call("PREFIX LIST");
+    assert!(reply.starts_with("-TRYAGAIN"), "{reply}");
+}
+
+#[test]
+fn a_partial_directory_lists_all_prefixes_or_fails_while_a_node_hangs() {
+    let mut cluster = start_partial();
+    insist(
+        &cluster,
+        4,
+        "PREFIX LIST CURSOR 0",
+        &format!("|*{}|", PREFIXES + 2),
+    );
+    cluster.stop(4).unwrap();
+    let whole = format!("*{}|", PREFIXES + 1);
+    let mut clients = [5, 6, 7].map(|node| cluster.lines(node));
+    clients.iter_mut().for_each(|it| it.send("PREFIX LIST a:"));
+    for reply in clients.map(|mut it| it.read()) {
+        assert!(
+            reply.starts_with(&whole) || reply.starts_with("-TRYAGAIN"),
+            "{reply}"
+        );
+    }
+    insist(&cluster, 5, "PREFIX LIST a:", &whole);
+}
+
+#[test]
+fn children_are_found_and_listed_from_any_region_without_the_group_of_their_parent() {
+    let mut cluster = start(Options::direct(4));
+    create_groups(&cluster);
+    insist(&cluster, 1, "PREFIX SET t: EACH :", "+OK");
+    for child in ["read", "written", "listed", "left", "right"] {
+        insist(&cluster, 2, &format!("SET t:{child}:k v"), "+OK");
+        // Node 2 may not have known the rule yet.
+        let mut admin = cluster.lines(1);
+        wait_until("the child's home", || {
+            admin.call(&format!("PREFIX MOVE t:{child}: GROUP g2"));
+            admin
+                .call(&format!("PREFIX OWNER t:{child}:"))
+                .ends_with("|g2")
+        })
+        .unwrap();
+    }
+    for node in 2..=4 {
+        insist(&cluster, node, "PREFIX POLICIES", "t:");
+    }
+    cluster.kill(1).unwrap();
+    // The region of node 3 has another group, and that of node 4 has none.
+    for node in 2..=4 {
+        insist(&cluster, node, "KEYS t:listed:*", "t:listed:k");
+        insist(
+            &cluster,
+            node,
+            "SCAN 0 MATCH t:listed:k* COUNT 1000",
+            "t:listed:k",
+        );
+        insist(&cluster, node, "GET t:read:k", "$1|v");
+        insist(&cluster, node, "SET t:written:k w", "+OK");
+        insist(&cluster, node, "MSET t:left:k 1 t:right:k 2", "+OK");
+    }
+    // Only the parent's group knows that a child does not exist.
+    for line in ["GET t:none:k", "KEYS t:none:*", "KEYS t:*"] {
+        let reply = cluster.lines(3).call(line);
+        assert!(reply.starts_with("-CLUSTERDOWN"), "{line}: {reply}");
+    }
+}
