@@ -4,6 +4,7 @@
 //! * [`Wait`] blocks until a [`ChangeSignal`] announces a change, a deadline passes, or the node shuts down.
 //! * [`Task`] records successes and failures for the status and the metrics, and retries with a
 //!   [`Backoff`].
+//! * [`SendWindow`] limits the unacknowledged bytes of a bulk copy.
 //! * [`ticks`] times periodic work so that an idle node wakes rarely.
 //!
 //! Clippy forbids `thread::sleep` and bare threads in the other crates of the product.
@@ -16,6 +17,7 @@
 
 mod backoff;
 mod scope;
+mod send_window;
 mod signal;
 pub mod task;
 mod task_records;
@@ -26,6 +28,7 @@ pub mod wait;
 
 pub use backoff::Backoff;
 pub use scope::NodeScope;
+pub use send_window::SendWindow;
 pub use signal::ChangeSignal;
 pub use task::{NextTurn, Task};
 pub use thread_pool::ThreadPool;
