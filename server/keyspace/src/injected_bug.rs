@@ -118,6 +118,10 @@ pub enum InjectedBug {
     LeasesNotInherited,
     /// A reader shows keys that a transaction has locked.
     LocksNotCopied,
+    /// A reader reuses a key of its previous copy although the leader has another value.
+    ChangedKeyReused,
+    /// A reader counts the age of its previous copy from the start of the new stream.
+    AgeRenewedByStart,
 }
 
 #[cfg(debug_assertions)]

@@ -6,11 +6,13 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bailiwick_authority::authority::Coverage;
 use bailiwick_group::group::Leases;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::{LogIndex, NodeId};
+use bailiwick_runtime::SendWindow;
 use bailiwick_state_machine::state::State;
 use bailiwick_state_machine::state::readers::{CopyExport, CopyPoint};
 use parking_lot::Mutex;
@@ -23,8 +25,10 @@ pub(super) const HEARTBEAT_NS: u64 = 20_000_000;
 const GAP_NS: u64 = 2_000_000;
 /// Approximate size of the keys in an update. Writers wait while they are read.
 const UPDATE_BYTES: usize = 256 << 10;
-/// Maximum size and number of the updates that are not confirmed.
-const WINDOW_BYTES: usize = 4 << 20;
+/// Checksums count as at least this size in the window, since the reader has to hash their values.
+const CHECKSUMS_MIN_BYTES: usize = UPDATE_BYTES / 8;
+/// Limits on the size and number of the updates that are not confirmed.
+const WINDOW: SendWindow = SendWindow::new(4 << 20, 16 << 20);
 const WINDOW_UPDATES: usize = 2048;
 
 /// The times of a leader.
@@ -54,14 +58,27 @@ pub(super) struct ReaderStream {
     pub(super) age_ns: Option<u64>,
     /// That of the last message.
     sequence: u64,
-    /// Sizes of the messages that are not confirmed, the oldest first.
-    unconfirmed: VecDeque<usize>,
+    /// The oldest first.
+    unconfirmed: VecDeque<UnconfirmedMessage>,
+    unconfirmed_bytes: usize,
+    window: SendWindow,
+    /// False if all keys are sent even to a reader with a previous copy.
+    pub(super) may_compare: bool,
+    has_sent_update: bool,
+    pub(super) has_sent_point: bool,
+    /// True once the nodes of the region have been told to use this reader.
+    pub(super) is_published: bool,
     /// Confirmations that were not sent back: their times of arrival, and the reader's clock.
     confirmations: VecDeque<(u64, u64)>,
     sent_ns: u64,
     /// The entry of the last update; `None` if more has to follow it.
     sent_index: Option<LogIndex>,
     sent_announcement: u64,
+}
+
+struct UnconfirmedMessage {
+    bytes: usize,
+    sent_ns: u64,
 }
 
 impl ReaderStream {
@@ -80,7 +97,16 @@ impl ReaderStream {
             heard_ns: now_ns,
             age_ns: None,
             sequence: 0,
-            unconfirmed: VecDeque::from([0]),
+            unconfirmed: VecDeque::from([UnconfirmedMessage {
+                bytes: 0,
+                sent_ns: now_ns,
+            }]),
+            unconfirmed_bytes: 0,
+            window: WINDOW,
+            may_compare: true,
+            has_sent_update: false,
+            has_sent_point: false,
+            is_published: false,
             confirmations: VecDeque::new(),
             sent_ns: now_ns,
             sent_index: None,
@@ -91,22 +117,42 @@ impl ReaderStream {
 
     /// Notes a confirmation, which has arrived by `now_ns`.
     pub(super) fn confirm(&mut self, sequence: u64, at_ns: u64, now_ns: u64) {
-        let left = self.sequence.saturating_sub(sequence) as usize;
-        let confirmed = self.unconfirmed.len().saturating_sub(left);
-        self.unconfirmed.drain(..confirmed);
+        self.acknowledge(sequence, now_ns);
         if self.confirmations.len() == WINDOW_UPDATES {
             self.confirmations.pop_front();
         }
         self.confirmations.push_back((now_ns, at_ns));
-        self.heard_ns = now_ns;
+    }
+
+    /// Notes that the reader has a previous copy, whose keys it may be able to reuse.
+    pub(super) fn note_previous_copy(&mut self) {
+        if self.sequence == 0 && self.may_compare {
+            self.export.begin_comparison();
+        }
+    }
+
+    /// Notes the answer to some checksums. Fails if an earlier answer was lost.
+    pub(super) fn note_missing(
+        &mut self,
+        sequence: u64,
+        key_hashes: &[u64],
+        now_ns: u64,
+    ) -> Result<(), FeedLost> {
+        if sequence != self.sequence + 1 - self.unconfirmed.len() as u64 {
+            return Err(FeedLost);
+        }
+        self.export.note_missing(key_hashes);
+        self.acknowledge(sequence, now_ns);
+        Ok(())
     }
 
     /// The time from which the next update is due; `None` until more is confirmed.
     pub(super) fn due_ns(&self, applied: LogIndex, announcement: u64) -> Option<u64> {
-        // Keys are not sent to a node that may not be there.
-        let is_open = (self.sequence > 0 || self.unconfirmed.is_empty())
+        // The answers to the start and to all checksums decide which keys are sent.
+        let awaits_answers = !self.has_sent_update && !self.export.is_comparing();
+        let is_open = (!awaits_answers || self.unconfirmed.is_empty())
             && self.unconfirmed.len() < WINDOW_UPDATES
-            && self.unconfirmed.iter().sum::<usize>() < WINDOW_BYTES;
+            && self.window.has_room(self.unconfirmed_bytes);
         is_open.then(|| match self.sent_index {
             Some(index) if announcement == self.sent_announcement => match index == applied {
                 true => self.sent_ns + HEARTBEAT_NS,
@@ -116,13 +162,21 @@ impl ReaderStream {
         })
     }
 
-    /// Makes the next update.
+    /// Makes the next checksums, or else the next update.
     pub(super) fn update(
         &mut self,
         state: &State,
         leases: &Mutex<Leases>,
         clocks: FeedClocks,
     ) -> Result<NearMessage, FeedLost> {
+        if let Some(checksums) = self.export.next_checksums(state, UPDATE_BYTES) {
+            self.note_sent(checksums.0.len().max(CHECKSUMS_MIN_BYTES), clocks.now_ns);
+            return Ok(NearMessage::Compare {
+                stream: self.stream,
+                sequence: self.sequence,
+                checksums,
+            });
+        }
         let changes = self.export.next(state, clocks.group_ms, UPDATE_BYTES);
         let mut changes = changes.ok_or(FeedLost)?;
         let mut leases = leases.lock();
@@ -142,9 +196,9 @@ impl ReaderStream {
                 at_ns
             });
         }
-        self.sequence += 1;
-        self.unconfirmed.push_back(changes.bytes());
-        self.sent_ns = clocks.now_ns;
+        self.note_sent(changes.bytes(), clocks.now_ns);
+        self.has_sent_update = true;
+        self.has_sent_point |= changes.point.is_some();
         self.sent_index = changes.point.as_ref().map(|point| point.index);
         self.sent_announcement = leases.last_announcement();
         Ok(NearMessage::Update {
@@ -154,6 +208,26 @@ impl ReaderStream {
             as_of_ns,
             changes: Box::new(changes),
         })
+    }
+
+    fn note_sent(&mut self, bytes: usize, sent_ns: u64) {
+        self.sequence += 1;
+        self.unconfirmed
+            .push_back(UnconfirmedMessage { bytes, sent_ns });
+        self.unconfirmed_bytes += bytes;
+        self.sent_ns = sent_ns;
+    }
+
+    fn acknowledge(&mut self, sequence: u64, now_ns: u64) {
+        let left = self.sequence.saturating_sub(sequence) as usize;
+        let confirmed = self.unconfirmed.len().saturating_sub(left);
+        for message in self.unconfirmed.drain(..confirmed) {
+            let round_trip = Duration::from_nanos(now_ns.saturating_sub(message.sent_ns));
+            self.window
+                .acknowledge(message.bytes, self.unconfirmed_bytes, round_trip);
+            self.unconfirmed_bytes -= message.bytes;
+        }
+        self.heard_ns = now_ns;
     }
 
     fn add_announcements(&self, point: &mut CopyPoint, leases: &Leases) {

@@ -90,6 +90,11 @@ impl Feeder {
             }
         };
         let (NearMessage::Locate { group }
+        | NearMessage::HasCopy { group }
+        | NearMessage::Missing {
+            stream: StreamId { group, .. },
+            ..
+        }
         | NearMessage::Confirm {
             stream: StreamId { group, .. },
             ..

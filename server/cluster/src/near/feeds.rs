@@ -53,6 +53,15 @@ struct ReaderRegion {
     coverage: Arc<Coverage>,
     feed: Option<ReaderStream>,
     looks_at_ns: u64,
+    search: CopySearch,
+}
+
+/// The search for a node that still has a copy, for example from the previous leader.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CopySearch {
+    Asked,
+    Found(NodeId),
+    Over,
 }
 
 impl Feeds {
@@ -97,13 +106,19 @@ impl Feeds {
         let mut all = std::mem::take(&mut self.regions);
         for (name, region) in &mut all {
             if let Some(feed) = region.feed.take_if(|it| now_ns > it.heard_ns + SILENCE_NS) {
+                // It keeps its copy until another node can answer, and may be chosen again.
                 self.failed.insert(feed.node, now_ns);
-                self.stop(&feed);
             }
+            self.prefer_found_copy(region, state, now_ns);
             let Some(feed) = &mut region.feed else {
                 self.place((name, region), state, regions, now_ns);
                 continue;
             };
+            if feed.age_ns.is_some() && !std::mem::replace(&mut feed.is_published, true) {
+                let (group, reader) = (self.group, Some(feed.node));
+                let told = regions.linked(name).into_iter();
+                (self.messages).extend(told.map(|to| (to, NearMessage::Located { group, reader })));
+            }
             let due_ns = |feed: &ReaderStream| feed.due_ns(state.applied, announcement);
             let made = match due_ns(feed) {
                 _ if *feed.export.coverage() != region.coverage => Err(FeedLost),
@@ -112,7 +127,12 @@ impl Feeds {
             };
             match made {
                 Ok(update) => self.messages.extend(update.map(|it| (feed.node, it))),
-                Err(FeedLost) => *feed = self.begin(feed.node, state, &region.coverage, now_ns),
+                Err(FeedLost) => {
+                    // Changes pile up during a comparison, so repeating it might never end.
+                    let may_compare = feed.has_sent_point;
+                    *feed = self.begin(feed.node, state, &region.coverage, now_ns);
+                    feed.may_compare = may_compare;
+                }
             }
             next_ns = next_ns.min(due_ns(feed).unwrap_or(u64::MAX));
         }
@@ -137,6 +157,7 @@ impl Feeds {
                 announcement,
                 at_ns,
                 age_ns,
+                has_previous_copy,
             } => {
                 let feed = own.and_then(|it| it.feed.as_mut());
                 let mut leases = leases.lock();
@@ -145,7 +166,30 @@ impl Feeds {
                 {
                     feed.confirm(sequence, at_ns, now_ns);
                     feed.age_ns = age_ns;
+                    if has_previous_copy {
+                        feed.note_previous_copy();
+                    }
                     leases.confirm(from, announcement);
+                }
+            }
+            NearMessage::Missing {
+                stream,
+                sequence,
+                ref key_hashes,
+                age_ns,
+            } => {
+                if let Some(region) = own
+                    && let Some(feed) = region.feed.as_mut().filter(|it| is_meant(it, stream))
+                {
+                    feed.age_ns = age_ns;
+                    if feed.note_missing(sequence, key_hashes, now_ns).is_err() {
+                        region.feed = None;
+                    }
+                }
+            }
+            NearMessage::HasCopy { .. } => {
+                if let Some(region) = own.filter(|it| it.search == CopySearch::Asked) {
+                    region.search = CopySearch::Found(from);
                 }
             }
             NearMessage::Decline {
@@ -173,7 +217,8 @@ impl Feeds {
             }
             // While a region waits for a reader, an earlier one keeps what it has.
             NearMessage::Locate { group } if self.basis.is_some() => {
-                let reader = own.map(|it| it.feed.as_ref().map(|feed| feed.node));
+                let published = |feed: &ReaderStream| feed.is_published.then_some(feed.node);
+                let reader = own.map(|it| it.feed.as_ref().and_then(published));
                 if reader != Some(None) {
                     let reader = reader.flatten();
                     (self.messages).push((from, NearMessage::Located { group, reader }));
@@ -236,6 +281,7 @@ impl Feeds {
                     coverage,
                     feed: region.and_then(|it| it.feed),
                     looks_at_ns: 0,
+                    search: CopySearch::Over,
                 },
             };
             self.regions.insert(name.clone(), region);
@@ -262,9 +308,26 @@ impl Feeds {
             return;
         };
         region.feed = Some(self.begin(node, state, &region.coverage, now_ns));
-        let (group, reader) = (self.group, Some(node));
-        let told = regions.linked(name).into_iter();
-        (self.messages).extend(told.map(|to| (to, NearMessage::Located { group, reader })));
+        region.search = CopySearch::Asked;
+        let others = regions.linked(name).into_iter().filter(|it| *it != node);
+        (self.messages).extend(others.map(|to| (to, NearMessage::FindCopy { group: self.group })));
+    }
+
+    /// Replaces a reader that cannot answer yet by a node that has a copy.
+    fn prefer_found_copy(&mut self, region: &mut ReaderRegion, state: &State, now_ns: u64) {
+        let CopySearch::Found(node) = region.search else {
+            return;
+        };
+        region.search = CopySearch::Over;
+        if let Some(feed) = region
+            .feed
+            .take_if(|it| it.age_ns.is_none() && it.node != node)
+        {
+            self.stop(&feed);
+        }
+        region
+            .feed
+            .get_or_insert_with(|| self.begin(node, state, &region.coverage, now_ns));
     }
 
     fn begin(

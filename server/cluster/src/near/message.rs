@@ -1,10 +1,10 @@
 //! The messages of near reads. Numbers are LEB128, and an absent one is 0 where others are raised by
-//! one. They are sent only to nodes of level 7 and above.
+//! one. [`NearMessage::level`] says which nodes may get them.
 
 use bailiwick_group::proposal::{Freshness, ReadBound};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_tagged};
-use bailiwick_replication::{GroupId, NodeId};
-use bailiwick_state_machine::state::readers::{CopyChanges, CopyHead};
+use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_state_machine::state::readers::{CopyChanges, CopyHead, KeyChecksums};
 use bytes::Bytes;
 
 const START: u8 = 1;
@@ -18,6 +18,10 @@ const READ: u8 = 8;
 const ANSWER: u8 = 9;
 const RESIGN: u8 = 10;
 const ACCESSED: u8 = 11;
+const COMPARE: u8 = 12;
+const MISSING: u8 = 13;
+const FIND_COPY: u8 = 14;
+const HAS_COPY: u8 = 15;
 
 /// Identifies a stream from a leader to a reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +46,23 @@ pub enum NearMessage {
         as_of_ns: Option<u64>,
         changes: Box<CopyChanges>,
     },
+    /// Precedes the updates for a reader that has a previous copy.
+    Compare {
+        stream: StreamId,
+        sequence: u64,
+        checksums: KeyChecksums,
+    },
+    /// Answers a comparison with the keys that the reader could not reuse.
+    Missing {
+        stream: StreamId,
+        sequence: u64,
+        key_hashes: Vec<u64>,
+        age_ns: Option<u64>,
+    },
+    /// Asks whether the receiver has a complete copy, and would therefore be the better reader.
+    FindCopy { group: GroupId },
+    /// The answer, if it has one.
+    HasCopy { group: GroupId },
     /// The receiver is no reader any more.
     Stop { stream: StreamId },
     /// The reader has applied a start or an update.
@@ -52,6 +73,8 @@ pub enum NearMessage {
         /// The reader's clock.
         at_ns: u64,
         age_ns: Option<u64>,
+        /// Encoded as an optional last byte, which leaders of level 7 ignore.
+        has_previous_copy: bool,
     },
     /// The sender has no copy of this stream.
     Decline {
@@ -88,6 +111,19 @@ pub enum NearMessage {
 }
 
 impl NearMessage {
+    /// The lowest level of a node that can read it.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        match self {
+            Self::Accessed { .. }
+            | Self::Compare { .. }
+            | Self::Missing { .. }
+            | Self::FindCopy { .. }
+            | Self::HasCopy { .. } => Level::V8,
+            _ => Level::V7,
+        }
+    }
+
     /// Encodes it.
     #[must_use]
     pub fn encode(&self) -> Bytes {
@@ -124,11 +160,34 @@ impl NearMessage {
                 announcement,
                 at_ns,
                 age_ns,
-            } => head(
-                CONFIRM,
+                has_previous_copy,
+            } => {
+                head(
+                    CONFIRM,
+                    stream,
+                    &[*sequence, *announcement, *at_ns, raised(*age_ns)],
+                );
+                out.extend(has_previous_copy.then_some(1));
+            }
+            Self::Compare {
                 stream,
-                &[*sequence, *announcement, *at_ns, raised(*age_ns)],
-            ),
+                sequence,
+                checksums,
+            } => {
+                head(COMPARE, stream, &[*sequence]);
+                out.extend_from_slice(&checksums.0);
+            }
+            Self::Missing {
+                stream,
+                sequence,
+                key_hashes,
+                age_ns,
+            } => {
+                let numbers = [*sequence, raised(*age_ns), key_hashes.len() as u64];
+                head(MISSING, stream, &[&numbers, &key_hashes[..]].concat());
+            }
+            Self::FindCopy { group } => put_tagged(out, FIND_COPY, &[group.0.into()]),
+            Self::HasCopy { group } => put_tagged(out, HAS_COPY, &[group.0.into()]),
             Self::Decline {
                 stream,
                 lacks_memory,
@@ -203,6 +262,26 @@ impl NearMessage {
                 announcement: reader.varint()?,
                 at_ns: reader.varint()?,
                 age_ns: reader.varint()?.checked_sub(1),
+                has_previous_copy: !reader.is_done() && reader.varint()? != 0,
+            },
+            COMPARE => Self::Compare {
+                stream: take_stream(reader)?,
+                sequence: reader.varint()?,
+                checksums: KeyChecksums(payload.slice(reader.at()..)),
+            },
+            MISSING => Self::Missing {
+                stream: take_stream(reader)?,
+                sequence: reader.varint()?,
+                age_ns: reader.varint()?.checked_sub(1),
+                key_hashes: (0..reader.length()?)
+                    .map(|_| reader.varint())
+                    .collect::<Result<_, _>>()?,
+            },
+            FIND_COPY => Self::FindCopy {
+                group: GroupId(take_u32(reader)?),
+            },
+            HAS_COPY => Self::HasCopy {
+                group: GroupId(take_u32(reader)?),
             },
             DECLINE => Self::Decline {
                 stream: take_stream(reader)?,

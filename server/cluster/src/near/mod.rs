@@ -10,7 +10,7 @@
 //! simulator runs them. [`NearReads`] joins them with links and two threads: `feeder` sends, `server`
 //! receives and answers; `asking` is the side of the client's node.
 //!
-//! Not done here: keeping a copy on disk, or across a change of leader.
+//! Not done here: keeping a copy on disk.
 
 mod asking;
 mod feed;
@@ -19,6 +19,7 @@ mod feeds;
 mod message;
 mod positions;
 mod reader;
+mod readers;
 mod report;
 mod server;
 mod service;
@@ -28,6 +29,7 @@ pub use feed::FeedClocks;
 pub use feeds::{Feeds, Regions};
 pub use message::{NearMessage, StreamId};
 pub use positions::Positions;
-pub use reader::{GroupReader, ReadOutcome, Readers};
+pub use reader::{GroupReader, ReadOutcome};
+pub use readers::Readers;
 pub use report::{CopyReport, FeedReport, NearCounts, NearReadCounts};
 pub use service::NearReads;

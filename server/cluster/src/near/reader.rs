@@ -1,18 +1,19 @@
-//! [`GroupReader`]: the receiving end of a stream, and the decision whether its copy may answer a read; and
-//! [`Readers`]: those of a node. Neither has I/O.
+//! [`GroupReader`]: the receiving end of a stream, and the decision whether its copy may answer a read.
+//! It has no I/O.
 //!
 //! Invariants: the copy has every write that was acknowledged before `as_of_ns`. Until a lease after
 //! that, no other write has been logged, except to the keys that its point names.
-
-use std::collections::BTreeMap;
+//!
+//! Until a stream's copy is complete, that of the previous stream answers. It does not change, keeps
+//! its `as_of_ns`, and has no lease, because the new stream confirms announcements without it.
 
 use bailiwick_group::group::LEASE_NS;
 use bailiwick_group::proposal::{Freshness, ReadBound};
+use bailiwick_keyspace::AccessClock;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
-use bailiwick_keyspace::{AccessClock, Garbage};
-use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_replication::NodeId;
 use bailiwick_state_machine::commands::Counters;
-use bailiwick_state_machine::state::readers::{CopyChanges, ReaderCopy};
+use bailiwick_state_machine::state::readers::{CopyChanges, CopyHead, KeyChecksums, ReaderCopy};
 
 use super::{CopyReport, NearMessage, StreamId};
 
@@ -40,10 +41,14 @@ pub enum ReadOutcome {
 
 /// A copy, with what is known about its age. Times are those of this node's monotonic clock.
 pub struct GroupReader {
-    source: NodeId,
-    stream: StreamId,
-    sequence: u64,
-    copy: ReaderCopy,
+    pub(super) source: NodeId,
+    pub(super) stream: StreamId,
+    pub(super) sequence: u64,
+    pub(super) copy: ReaderCopy,
+    /// The reader of an earlier stream, until `as_of_ns` is set.
+    pub(super) previous: Option<Box<GroupReader>>,
+    /// True if this is the `previous` of another reader.
+    is_superseded: bool,
     /// `None` until the copy has all keys.
     as_of_ns: Option<u64>,
     heard_ns: u64,
@@ -53,20 +58,46 @@ pub struct GroupReader {
     drift_permille: u64,
 }
 
-/// The copies of a node.
-pub struct Readers {
-    by_group: BTreeMap<GroupId, GroupReader>,
-    drift_permille: u64,
-    garbage: Vec<Garbage>,
-    ended: Vec<GroupReader>,
-    has_resigned: bool,
-}
-
 impl GroupReader {
+    pub(super) fn new(
+        source: NodeId,
+        stream: StreamId,
+        head: CopyHead,
+        mut previous: Option<Self>,
+        drift_permille: u64,
+        now_ns: u64,
+    ) -> Self {
+        if let Some(previous) = &mut previous {
+            assert!(previous.previous.is_none(), "a third copy of {stream:?}");
+            previous.is_superseded = true;
+            if injected_bug::is_on(InjectedBug::AgeRenewedByStart) {
+                previous.as_of_ns = previous.as_of_ns.and(Some(now_ns));
+            }
+        }
+        Self {
+            source,
+            stream,
+            sequence: 0,
+            copy: ReaderCopy::new(head),
+            previous: previous.map(Box::new),
+            is_superseded: false,
+            as_of_ns: None,
+            heard_ns: now_ns,
+            round_trip_ns: 0,
+            drift_permille,
+        }
+    }
+
+    /// Whether the present stream has brought all keys, and an age.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        self.as_of_ns.is_some()
+    }
+
     /// An upper bound of the copy's age; `None` until it has all keys.
     #[must_use]
     pub fn age_ns(&self, now_ns: u64) -> Option<u64> {
-        Some(self.at_most(now_ns.checked_sub(self.as_of_ns?)?))
+        Some(self.at_most(now_ns.checked_sub(self.answering().as_of_ns?)?))
     }
 
     /// Whether updates have stopped coming for longer than a lease.
@@ -83,12 +114,15 @@ impl GroupReader {
         (asked_ns, now_ns): (u64, u64),
         counters: &Counters,
     ) -> ReadOutcome {
+        if let Some(previous) = &self.previous {
+            return previous.read((bound, proposal), (asked_ns, now_ns), counters);
+        }
         let Some(age_ns) = self.age_ns(now_ns) else {
             return ReadOutcome::Declined;
         };
         let patience_ns = (self.round_trip_ns + SPARE_WAIT_NS).min(MAX_WAIT_NS);
         let may_wait = now_ns < self.heard_ns + STALLED_NS && now_ns < asked_ns + patience_ns;
-        let unanswered = |would_help: bool| match would_help && may_wait {
+        let unanswered = |would_help: bool| match would_help && may_wait && !self.is_superseded {
             true => ReadOutcome::Wait,
             false => ReadOutcome::Declined,
         };
@@ -104,7 +138,7 @@ impl GroupReader {
             Freshness::MaxAge(age_ms) => Some(u64::from(age_ms) * MS),
             Freshness::Any => Some(u64::MAX),
         };
-        let is_leased = age_ns < LEASE_NS;
+        let is_leased = age_ns < LEASE_NS && !self.is_superseded;
         let is_latest = self.as_of_ns > Some(asked_ns);
         // Without a lease, keys may have moved to a group in which the token's owner has written them.
         let is_recent = max_age_ns >= Some(age_ns)
@@ -129,6 +163,7 @@ impl GroupReader {
     /// Takes the report of the keys that were read since the last call, with the leader it is for.
     pub(super) fn take_accesses(&self) -> Option<(NodeId, NearMessage)> {
         let notes = self
+            .answering()
             .copy
             .keyspace()
             .read_log
@@ -144,10 +179,27 @@ impl GroupReader {
         CopyReport {
             group: self.stream.group,
             prefixes: prefixes.map(<[u8]>::to_vec).collect(),
-            keys: self.copy.keyspace().len() as u64,
-            memory_bytes: self.copy.keyspace().memory_bytes() as u64,
+            keys: self.answering().copy.keyspace().len() as u64,
+            memory_bytes: self.memory_bytes(),
             age_ms: self.age_ns(now_ns).map(|it| it / MS),
         }
+    }
+
+    /// The memory of both copies, in which shared keys count once.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        let own = self.copy.keyspace().memory_bytes() as u64;
+        let previous = self.previous.as_ref();
+        previous.map_or(own, |it| {
+            own + it.memory_bytes() - self.copy.shared_bytes() as u64
+        })
+    }
+
+    /// The reader whose copy clients see.
+    fn answering(&self) -> &Self {
+        self.previous
+            .as_deref()
+            .filter(|_| !self.is_complete())
+            .unwrap_or(self)
     }
 
     /// The longest time that can have passed while this clock has advanced by `measured_ns`.
@@ -159,17 +211,30 @@ impl GroupReader {
         }
     }
 
-    fn apply(
+    /// Reuses the keys of the previous copy that have these checksums, and returns the reply.
+    pub(super) fn compare(
         &mut self,
-        (sequence, as_of_ns): (u64, Option<u64>),
+        checksums: &KeyChecksums,
+        now_ns: u64,
+    ) -> Result<NearMessage, &'static str> {
+        self.heard_ns = now_ns;
+        let previous = self.previous.as_ref().map(|it| &it.copy);
+        Ok(NearMessage::Missing {
+            stream: self.stream,
+            sequence: self.sequence,
+            key_hashes: self.copy.reuse(previous, checksums)?,
+            age_ns: self.age_ns(now_ns),
+        })
+    }
+
+    pub(super) fn apply(
+        &mut self,
         changes: CopyChanges,
+        as_of_ns: Option<u64>,
         now_ns: u64,
     ) -> Result<(), &'static str> {
-        if sequence != self.sequence + 1 {
-            return Err("an update is missing");
-        }
         self.copy.apply(changes)?;
-        (self.sequence, self.heard_ns) = (sequence, now_ns);
+        self.heard_ns = now_ns;
         if let Some(as_of_ns) = as_of_ns.filter(|it| *it <= now_ns) {
             self.round_trip_ns = now_ns - as_of_ns;
             let is_wrong = injected_bug::is_on(InjectedBug::AgeFromArrival);
@@ -178,149 +243,14 @@ impl GroupReader {
         Ok(())
     }
 
-    fn confirmation(&self, announcement: u64, now_ns: u64) -> NearMessage {
+    pub(super) fn confirmation(&self, announcement: u64, now_ns: u64) -> NearMessage {
         NearMessage::Confirm {
             stream: self.stream,
             sequence: self.sequence,
             announcement,
             at_ns: now_ns,
+            has_previous_copy: self.previous.is_some(),
             age_ns: self.age_ns(now_ns),
         }
-    }
-}
-
-impl Readers {
-    /// Begins without copies, on a node whose clock may be slower than any other by this much.
-    #[must_use]
-    pub fn new(drift_permille: u64) -> Self {
-        assert!(drift_permille < 1000, "{drift_permille}");
-        Self {
-            by_group: BTreeMap::new(),
-            drift_permille,
-            garbage: Vec::new(),
-            ended: Vec::new(),
-            has_resigned: false,
-        }
-    }
-
-    /// The reader of a group.
-    #[must_use]
-    pub fn get(&self, group: GroupId) -> Option<&GroupReader> {
-        self.by_group.get(&group)
-    }
-
-    /// All readers.
-    pub fn iter(&self) -> impl Iterator<Item = (GroupId, &GroupReader)> {
-        self.by_group.iter().map(|(group, reader)| (*group, reader))
-    }
-
-    /// Handles a message of a stream, and returns the reply. All copies together may take `room_bytes`.
-    pub fn receive(
-        &mut self,
-        from: NodeId,
-        message: NearMessage,
-        room_bytes: u64,
-        now_ns: u64,
-    ) -> Option<NearMessage> {
-        let decline = |stream, lacks_memory| NearMessage::Decline {
-            stream,
-            lacks_memory,
-        };
-        match message {
-            NearMessage::Start { stream, head } => {
-                let is_later = |it: &GroupReader| it.stream.leadership > stream.leadership;
-                let present = self.get(stream.group);
-                if self.has_resigned
-                    || present.is_some_and(|it| is_later(it) && !it.is_silent(now_ns))
-                {
-                    return Some(decline(stream, false));
-                }
-                let reader = GroupReader {
-                    source: from,
-                    stream,
-                    sequence: 0,
-                    copy: ReaderCopy::new(head),
-                    as_of_ns: None,
-                    heard_ns: now_ns,
-                    round_trip_ns: 0,
-                    drift_permille: self.drift_permille,
-                };
-                let confirmation = reader.confirmation(0, now_ns);
-                self.ended
-                    .extend(self.by_group.insert(stream.group, reader));
-                Some(confirmation)
-            }
-            NearMessage::Update {
-                stream,
-                sequence,
-                announcement,
-                as_of_ns,
-                changes,
-            } => {
-                let Some(reader) = self.of_stream(from, stream) else {
-                    return Some(decline(stream, false));
-                };
-                let applied = reader.apply((sequence, as_of_ns), *changes, now_ns);
-                let confirmation = reader.confirmation(announcement, now_ns);
-                let mut garbage = reader.copy.take_garbage();
-                self.garbage.append(&mut garbage);
-                let lacks_memory = self.memory_bytes() > room_bytes;
-                let Some(reason) = applied
-                    .err()
-                    .or(lacks_memory.then_some("maxmemory is reached"))
-                else {
-                    return Some(confirmation);
-                };
-                tracing::warn!(
-                    group = stream.group.0,
-                    reason,
-                    "this node gives up a reader's copy"
-                );
-                self.remove(stream.group);
-                Some(decline(stream, lacks_memory))
-            }
-            NearMessage::Stop { stream } => {
-                self.of_stream(from, stream)?;
-                self.remove(stream.group);
-                None
-            }
-            _ => None,
-        }
-    }
-
-    /// Drops all copies for good, and returns the messages after which no write waits for their leases.
-    pub fn resign(&mut self) -> Vec<(NodeId, NearMessage)> {
-        self.has_resigned = true;
-        let readers = self.by_group.values();
-        let told = readers.map(|it| (it.source, NearMessage::Resign { stream: it.stream }));
-        let messages = told.collect();
-        self.ended
-            .extend(std::mem::take(&mut self.by_group).into_values());
-        messages
-    }
-
-    /// Drops the copy of a group.
-    pub fn remove(&mut self, group: GroupId) {
-        self.ended.extend(self.by_group.remove(&group));
-    }
-
-    /// Takes what may take long to free.
-    pub fn take_garbage(&mut self) -> (Vec<Garbage>, Vec<GroupReader>) {
-        (
-            std::mem::take(&mut self.garbage),
-            std::mem::take(&mut self.ended),
-        )
-    }
-
-    fn of_stream(&mut self, from: NodeId, stream: StreamId) -> Option<&mut GroupReader> {
-        let reader = self.by_group.get_mut(&stream.group);
-        reader.filter(|it| (it.source, it.stream) == (from, stream))
-    }
-
-    fn memory_bytes(&self) -> u64 {
-        let copies = self.by_group.values();
-        copies
-            .map(|it| it.copy.keyspace().memory_bytes() as u64)
-            .sum()
     }
 }

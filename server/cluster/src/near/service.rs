@@ -288,6 +288,8 @@ impl NodeServices for NearReads {
                 Ok(
                     message @ (NearMessage::Confirm { .. }
                     | NearMessage::Decline { .. }
+                    | NearMessage::Missing { .. }
+                    | NearMessage::HasCopy { .. }
                     | NearMessage::Resign { .. }
                     | NearMessage::Locate { .. }),
                 ) => running.tell_feeder(FeederEvent::Message(from, message)),

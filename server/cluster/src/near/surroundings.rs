@@ -37,17 +37,22 @@ impl Surroundings {
 
     /// Whether a node can be sent messages now. Its link is opened, or kept open.
     pub(super) fn reaches(&self, node: NodeId) -> bool {
+        self.reaches_at(node, Level::V7)
+    }
+
+    fn reaches_at(&self, node: NodeId, level: Level) -> bool {
         let host = self.cluster_node.host();
         if !host.links().is_mesh() {
             host.links().need(node);
         }
-        host.linked(node).is_some_and(|it| it.level >= Level::V7)
+        host.linked(node).is_some_and(|it| it.level >= level)
     }
 
     /// Sends a message; false if there is no link for it.
     pub(super) fn send(&self, to: NodeId, message: &NearMessage) -> bool {
-        let links = self.cluster_node.host().links();
-        self.reaches(to) && links.send(to, Service::Near.frame(message.encode()))
+        let host = self.cluster_node.host();
+        self.reaches_at(to, message.level())
+            && host.links().send(to, Service::Near.frame(message.encode()))
     }
 
     /// Whether this node lets copies answer such reads. All but those of any age rely on clocks.

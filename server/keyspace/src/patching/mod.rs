@@ -120,6 +120,17 @@ impl PatchSender {
         Some(Self { patch_type, sent })
     }
 
+    /// Like [`PatchSender::new`], for a receiver that already has this entry's value. The first
+    /// pass over a string still sends all of it.
+    #[must_use]
+    pub fn with_base(entry: &Entry, seed: u64, patch_bytes: usize) -> Option<Self> {
+        let mut sender = Self::new(entry, seed, patch_bytes)?;
+        if let SentValue::Elements { old, .. } = &mut sender.sent {
+            *old = entry.clone();
+        }
+        Some(sender)
+    }
+
     /// Whether patches can turn what was sent into this entry's value.
     #[must_use]
     pub fn can_reach(&self, entry: &Entry) -> bool {

@@ -79,8 +79,11 @@ impl Exported {
         self.lacks_values
     }
 
-    fn note(&mut self, database: usize, key: &[u8], record: Option<u64>) {
-        let key = key_hash(database, key);
+    pub(super) fn note(&mut self, database: usize, key: &[u8], record: Option<u64>) {
+        self.note_hashed(key_hash(database, key), record);
+    }
+
+    fn note_hashed(&mut self, key: u64, record: Option<u64>) {
         let before = match record {
             Some(record) => self.sent.insert(key, record),
             None => self.sent.remove(&key),
@@ -89,7 +92,7 @@ impl Exported {
         self.digest = self.digest.wrapping_add(change);
     }
 
-    fn has(&self, database: usize, key: &[u8]) -> bool {
+    pub(super) fn has(&self, database: usize, key: &[u8]) -> bool {
         self.sent.contains_key(&key_hash(database, key))
     }
 }
@@ -237,7 +240,7 @@ fn put_whole(entry: &Entry, database: usize, chunk: &mut Vec<u8>, exported: &mut
 
 /// The database is mixed in after hashing: short keys whose bytes differ like two small seeds do
 /// have the same hash under those seeds.
-fn key_hash(database: usize, key: &[u8]) -> u64 {
+pub(super) fn key_hash(database: usize, key: &[u8]) -> u64 {
     xxh3_64(key) ^ (database as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 

@@ -72,6 +72,9 @@ impl ReadingClients {
                 ReadOutcome::Answered(outcomes, position) => {
                     client.check(&read, &values_of(&outcomes), group, surface.now_ns)?;
                     client.position = position;
+                    let reader = readers[read.reader].get(GroupId(0));
+                    self.answered.from_previous_copy +=
+                        u64::from(reader.is_some_and(|it| !it.is_complete()));
                     match read.freshness {
                         Freshness::Latest => self.answered.linearizable += 1,
                         _ => self.answered.bounded += 1,

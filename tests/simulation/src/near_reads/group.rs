@@ -213,6 +213,9 @@ impl ModelGroup {
                 }
             }),
             60..90 => self.command(&[b"INCR", format!("{prefix}:c").as_bytes()]),
+            // Only the count and digest of a copy show whether it has these changes.
+            90..93 => self.command(&[b"SET", format!("{prefix}:passing").as_bytes(), b"x"]),
+            93..96 => self.command(&[b"DEL", format!("{prefix}:passing").as_bytes()]),
             _ => self.command(&[b"INCR", b"other"]),
         }
     }

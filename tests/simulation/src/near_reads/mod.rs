@@ -6,6 +6,8 @@
 //! or its transaction is committed in another group. A read must show a value that was the latest at
 //! some moment within its bound. For `FRESH` that moment is during the read, so the history is
 //! linearizable.
+//!
+//! A reader must also keep its copy through every new stream for the same keys, and every lost message.
 
 mod clients;
 mod group;
@@ -15,9 +17,10 @@ mod tests;
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use bailiwick_cluster::near::Readers;
+use bailiwick_cluster::near::{NearMessage, Readers};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
-use bailiwick_replication::NodeId;
+use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_state_machine::state::readers::CopyHead;
 use fastrand::Rng;
 
 use clients::ReadingClients;
@@ -33,7 +36,7 @@ const MEMBERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const READERS: [NodeId; 3] = [NodeId(4), NodeId(5), NodeId(6)];
 
 /// The bugs that a run has to notice.
-pub const BUGS: [InjectedBug; 8] = [
+pub const BUGS: [InjectedBug; 10] = [
     InjectedBug::AgeFromArrival,
     InjectedBug::ReaderDriftIgnored,
     InjectedBug::FeedNotConfirmed,
@@ -42,6 +45,8 @@ pub const BUGS: [InjectedBug; 8] = [
     InjectedBug::AnnouncementEndsEarly,
     InjectedBug::LeasesNotInherited,
     InjectedBug::LocksNotCopied,
+    InjectedBug::ChangedKeyReused,
+    InjectedBug::AgeRenewedByStart,
 ];
 
 /// Numbers of reads that readers have answered.
@@ -49,6 +54,8 @@ pub const BUGS: [InjectedBug; 8] = [
 pub struct AnsweredReads {
     pub bounded: u64,
     pub linearizable: u64,
+    /// Those of both kinds that a previous copy has answered while a new stream was starting.
+    pub from_previous_copy: u64,
 }
 
 /// Runs a seed.
@@ -75,10 +82,11 @@ fn simulate(random: &mut Rng) -> Result<AnsweredReads, String> {
     let (mut surface, mut group) = (Surface::new(random), ModelGroup::new(random));
     let mut readers = READERS.map(|_| Readers::new(DRIFT_PERMILLE));
     let mut clients = ReadingClients::new(random);
+    let mut heads = READERS.map(|_| None);
     while surface.now_ns < RUN_NS {
         surface.step(random);
         group.step(&mut surface, random);
-        for (node, readers) in READERS.into_iter().zip(&mut readers) {
+        for ((node, readers), head) in READERS.into_iter().zip(&mut readers).zip(&mut heads) {
             // A node is killed, or stops in good order; either way it is back soon.
             if random.u32(..4000) == 0 {
                 let messages = if random.bool() {
@@ -92,7 +100,7 @@ fn simulate(random: &mut Rng) -> Result<AnsweredReads, String> {
                 *readers = Readers::new(DRIFT_PERMILLE);
             }
             while let Some((from, message)) = surface.receive(node) {
-                let reply = readers.receive(from, message, u64::MAX, surface.clock(node));
+                let reply = deliver(readers, head, from, message, surface.clock(node))?;
                 reply
                     .into_iter()
                     .for_each(|it| surface.send(node, from, &it));
@@ -102,4 +110,33 @@ fn simulate(random: &mut Rng) -> Result<AnsweredReads, String> {
         clients.step(&surface, &group, &readers, random)?;
     }
     Ok(clients.answered)
+}
+
+/// Hands a message to a node whose last stream began with `last_head`, and checks that it keeps its copy.
+fn deliver(
+    readers: &mut Readers,
+    last_head: &mut Option<CopyHead>,
+    from: NodeId,
+    message: NearMessage,
+    now_ns: u64,
+) -> Result<Option<NearMessage>, String> {
+    let has_copy = |readers: &Readers| {
+        readers
+            .get(GroupId(0))
+            .is_some_and(|it| it.age_ns(now_ns).is_some())
+    };
+    let new_head = match &message {
+        NearMessage::Start { head, .. } if Some(head) != last_head.as_ref() => Some(head.clone()),
+        _ => None,
+    };
+    let must_keep =
+        has_copy(readers) && new_head.is_none() && !matches!(message, NearMessage::Stop { .. });
+    let reply = readers.receive(from, message, u64::MAX, now_ns);
+    if new_head.is_some() && matches!(reply, Some(NearMessage::Confirm { .. })) {
+        *last_head = new_head;
+    }
+    match must_keep && !has_copy(readers) {
+        true => Err(format!("a reader drops its copy, and replies {reply:?}")),
+        false => Ok(reply),
+    }
 }

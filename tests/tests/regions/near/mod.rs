@@ -25,7 +25,7 @@ fn start(layout: Layout, rules: &str) -> World {
     world
 }
 
-/// Makes elections rare on a busy machine. Each costs a lease and a new copy.
+/// Makes elections rare on a busy machine. Each costs a lease and a new stream.
 fn steady(layout: Layout) -> Layout {
     layout
         .with("--election-period", "500")

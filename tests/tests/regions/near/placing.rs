@@ -62,6 +62,38 @@ fn one_reader_serves_its_region_and_outlasts_its_node_and_its_leader() {
 }
 
 #[test]
+fn a_copy_stays_on_its_node_and_keeps_answering_through_changes_of_leader() {
+    let mut layout = Layout::three(3);
+    layout.regions.pop();
+    layout.root = vec![1, 2, 3];
+    let mut world = start(steady(layout), "READERS us");
+    let mut eu = lines(&world, "eu");
+    for line in ["CLUSTER PLAN PAUSE", "SET cat:a 1"] {
+        assert_eq!(eu.call(line), "+OK");
+    }
+    // The copy moves to a node that a new leader would not choose.
+    let preferred = wait_for_reader(&world, 1, 0);
+    world.cluster.kill(preferred).unwrap();
+    let reader = wait_for_reader(&world, 1, preferred);
+    world.cluster.restart(preferred).unwrap();
+    let mut us = session(&world, reader, LONG_AGE);
+    wait_for_near(&world, &mut us, "GET cat:a", &bulk(1));
+    for leader in [2, 3, 1] {
+        let has_new_value = || {
+            assert_eq!(read(&mut us, "GET cat:a"), (bulk(1), true));
+            ensure!(eu.call(&format!("GROUP TRANSFER eu {leader}")) == "+OK");
+            eu.call(&format!("SET cat:leader {leader}"));
+            ensure!(read(&mut us, "GET cat:leader") == (bulk(leader), true));
+            Ok(())
+        };
+        world
+            .wait_for("the copy is not updated", has_new_value)
+            .unwrap();
+        assert_eq!(wait_for_reader(&world, leader, 0), reader);
+    }
+}
+
+#[test]
 fn plain_readonly_uses_the_member_next_door() {
     let mut layout = Layout::three(2);
     layout.regions.pop();

@@ -46,7 +46,11 @@ impl LargeKeys {
         if self.sent.is_empty() {
             return false;
         }
-        let sent = self.sent.remove(&key_hash(database, key));
+        self.forget_hashed(key_hash(database, key))
+    }
+
+    fn forget_hashed(&mut self, key: u64) -> bool {
+        let sent = self.sent.remove(&key);
         sent.map(|it| it.sender.end(&mut self.garbage)).is_some()
     }
 
@@ -79,6 +83,29 @@ impl Exported {
             is_of_visible_keys: true,
             ..Self::with_patches_above(patch_above_bytes)
         }
+    }
+
+    /// Whether an entry travels in patches.
+    pub(crate) fn is_large(&self, entry: &Entry) -> bool {
+        self.large.is_large(entry)
+    }
+
+    /// Records a large entry as if it had been sent.
+    pub(crate) fn assume_large(&mut self, database: usize, entry: &Entry, seed: u64) {
+        let bytes = self.large.above_bytes.unwrap_or_default();
+        let sent = LargeKey {
+            sender: PatchSender::with_base(entry, seed, bytes).expect("a large key can be patched"),
+            memory_bytes: entry.loaded_bytes(),
+        };
+        let hash = key_hash(database, entry.key());
+        self.large.sent.insert(hash, sent);
+        self.note_hashed(hash, Some(0));
+    }
+
+    /// Records that the destination does not have the key with this hash.
+    pub(crate) fn retract(&mut self, key: u64) {
+        self.large.forget_hashed(key);
+        self.note_hashed(key, None);
     }
 
     /// Whether [`State::export_patches`] has something to send. That comes before further keys.

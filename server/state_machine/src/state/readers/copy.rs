@@ -12,11 +12,14 @@ use bailiwick_authority::authority::{Authority, CopyFence, Coverage, KeySet};
 use bailiwick_authority::record::{ImportRules, import_chunk};
 use bailiwick_ids::{Level, LogIndex};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
+use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::{AccessClock, AccessPolicy, Garbage, Keyspace, Layout};
 use bytes::Bytes;
 
-use super::CopyView;
+use super::checksums::{ChecksumScope, KeyChecksum, SliceHasher};
+use super::{CopyView, KeyChecksums};
 use crate::commands::Scripts;
+use crate::state::handoff::key_hash;
 use crate::state::{MAX_DATABASES, State};
 
 /// The value of `has point` for a point that does not trust clocks. Builds of level 7 read it as 1.
@@ -68,6 +71,9 @@ pub struct ReaderCopy {
     /// For reads of the state at the point, and for those that have to be the latest.
     authority_of_point: Authority,
     authority_of_lease: Authority,
+    /// The large value of the previous copy that is being compared.
+    hasher: Option<SliceHasher>,
+    shared_bytes: usize,
 }
 
 impl ReaderCopy {
@@ -83,11 +89,68 @@ impl ReaderCopy {
         Self {
             state,
             digest: 0,
+            hasher: None,
+            shared_bytes: 0,
             point: None,
             authority_of_point: authority(&head.coverage, false, KeySet::default()),
             authority_of_lease: authority(&head.coverage, true, KeySet::default()),
             coverage: head.coverage,
         }
+    }
+
+    /// Whether a copy with this head holds the same keys in the same form.
+    #[must_use]
+    pub fn has_head(&self, head: &CopyHead) -> bool {
+        self.coverage == head.coverage
+            && self.keyspace().seed() == head.seed
+            && self.keyspace().databases() == head.databases
+    }
+
+    /// Takes the keys that have these checksums from a previous copy with the same head. Returns the
+    /// hashes of the other keys, for [`CopyExport::note_missing`](super::CopyExport::note_missing).
+    ///
+    /// # Errors
+    /// The checksums are malformed.
+    pub fn reuse(
+        &mut self,
+        previous: Option<&Self>,
+        checksums: &KeyChecksums,
+    ) -> Result<Vec<u64>, &'static str> {
+        self.point = None;
+        let (reader, mut missing, mut scratch) =
+            (&mut Reader::new(&checksums.0), Vec::new(), Vec::new());
+        while !reader.is_done() {
+            let wanted = KeyChecksum::take(reader).ok();
+            let wanted = wanted.filter(|it| it.database < self.keyspace().databases());
+            let wanted = wanted.ok_or("its checksums are malformed")?;
+            let entry = previous.and_then(|it| it.keyspace().entry(wanted.database, wanted.key));
+            let entry = entry.filter(|it| {
+                wanted.matches(it, &mut self.hasher, &mut scratch)
+                    || injected_bug::is_on(InjectedBug::ChangedKeyReused)
+            });
+            if wanted.scope == ChecksumScope::Slice {
+                continue;
+            }
+            self.hasher = None;
+            let Some(entry) = entry else {
+                missing.push(key_hash(wanted.database, wanted.key));
+                continue;
+            };
+            self.state
+                .keyspace
+                .stage_shared(b"", wanted.database, entry);
+            self.shared_bytes += entry.memory_bytes();
+            if wanted.scope == ChecksumScope::Record {
+                self.digest = self.digest.wrapping_add(wanted.checksum);
+            }
+        }
+        Ok(missing)
+    }
+
+    /// Estimates the memory that it shares with the previous copy.
+    #[must_use]
+    pub fn shared_bytes(&self) -> usize {
+        self.shared_bytes.min(self.keyspace().memory_bytes())
     }
 
     /// Applies the next changes.
@@ -96,6 +159,8 @@ impl ReaderCopy {
     /// They are malformed, or the copy differs from what was sent. It is useless then.
     pub fn apply(&mut self, changes: CopyChanges) -> Result<(), &'static str> {
         self.point = None;
+        // Any of these keys may replace a shared one.
+        self.shared_bytes = self.shared_bytes.saturating_sub(changes.bytes());
         let keyspace = &mut self.state.keyspace;
         let rules = ImportRules {
             layout: Layout::of_anything(keyspace.seed()),

@@ -2,6 +2,10 @@
 //!
 //! They travel in the chunks of a handoff, so of a large value only the changed pieces are sent again.
 //!
+//! If the reader has a previous copy, a *comparison* comes first. It sends the checksum of each key,
+//! and records the key as sent unless the reader reports it missing. The first pass skips recorded
+//! keys, because the tap has those that have changed since.
+//!
 //! Invariant: after changes that have a [`CopyPoint`], the copy has exactly the covered keys of the
 //! state at that point.
 
@@ -11,7 +15,8 @@ use bailiwick_authority::authority::{Coverage, KeySet};
 use bailiwick_keyspace::KeyTap;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 
-use super::{CopyChanges, CopyHead, CopyPoint};
+use super::checksums::{ChecksumScope, KeyChecksum, SliceHasher};
+use super::{CopyChanges, CopyHead, CopyPoint, KeyChecksums};
 use crate::state::{Exported, State};
 
 /// A value that takes more memory travels in patches.
@@ -26,13 +31,57 @@ pub struct CopyExport {
     coverage: Arc<Coverage>,
     tap: Arc<KeyTap>,
     ledger: Exported,
-    /// The prefixes and databases that the first pass has yet to scan, the next one last.
-    unscanned: Vec<(Box<[u8]>, usize)>,
-    cursor: u64,
+    first_pass: CoverageScan,
+    comparison: Option<CopyComparison>,
     /// Keys that are to be sent next.
     taken: Vec<(usize, Box<[u8]>)>,
     /// Of the scripts that were sent.
     scripts_digest: u64,
+}
+
+/// A scan of all covered keys.
+#[derive(Clone)]
+struct CoverageScan {
+    /// The prefixes and databases that are left, the next one last.
+    unscanned: Vec<(Box<[u8]>, usize)>,
+    cursor: u64,
+}
+
+/// The progress of a comparison.
+struct CopyComparison {
+    scan: CoverageScan,
+    /// The rest of the scan's last page.
+    keys: Vec<(usize, Box<[u8]>)>,
+    hasher: Option<SliceHasher>,
+}
+
+impl CoverageScan {
+    fn is_done(&self) -> bool {
+        self.unscanned.is_empty()
+    }
+
+    /// Returns the wanted keys of the next page, which may have none.
+    fn next_page(
+        &mut self,
+        state: &State,
+        is_wanted: impl Fn(usize, &[u8]) -> bool,
+    ) -> Vec<(usize, Box<[u8]>)> {
+        let mut keys = Vec::new();
+        while keys.is_empty()
+            && let Some((root, database)) = self.unscanned.last()
+        {
+            self.cursor = (state.keyspace).scan(*database, self.cursor, STEP_KEYS, root, |entry| {
+                if is_wanted(*database, entry.key()) {
+                    keys.push((*database, entry.key().into()));
+                }
+            });
+            if self.cursor != 0 {
+                break;
+            }
+            self.unscanned.pop();
+        }
+        keys
+    }
 }
 
 impl CopyExport {
@@ -51,10 +100,13 @@ impl CopyExport {
         };
         let export = Self {
             coverage,
-            unscanned: unscanned.collect(),
+            first_pass: CoverageScan {
+                unscanned: unscanned.collect(),
+                cursor: 0,
+            },
+            comparison: None,
             tap: state.keyspace.tap(roots),
             ledger: Exported::of_visible_keys(PATCH_ABOVE_BYTES),
-            cursor: 0,
             taken: Vec::new(),
             scripts_digest: 0,
         };
@@ -67,9 +119,73 @@ impl CopyExport {
         &self.coverage
     }
 
+    /// Starts a comparison. Call it before anything is exported.
+    pub fn begin_comparison(&mut self) {
+        assert_eq!(
+            self.ledger.count(),
+            0,
+            "keys were sent before the comparison"
+        );
+        self.comparison = Some(CopyComparison {
+            scan: self.first_pass.clone(),
+            keys: Vec::new(),
+            hasher: None,
+        });
+    }
+
+    /// Whether checksums remain to be sent.
+    #[must_use]
+    pub fn is_comparing(&self) -> bool {
+        self.comparison.is_some()
+    }
+
+    /// Returns the checksums of about `max_bytes` of keys and values; `None` after the comparison.
+    /// The reader must have answered all of them before [`CopyExport::next`] is called.
+    pub fn next_checksums(&mut self, state: &State, max_bytes: usize) -> Option<KeyChecksums> {
+        let CopyComparison { scan, keys, hasher } = self.comparison.as_mut()?;
+        let (mut out, mut record, mut hashed_bytes, mut pages) = (Vec::new(), Vec::new(), 0, 0);
+        while hashed_bytes < max_bytes && pages < MAX_STEPS {
+            if let Some(large) = hasher {
+                let slice = large.next_slice(&mut hashed_bytes);
+                slice.put(&mut out);
+                if slice.scope == ChecksumScope::LastSlice {
+                    self.ledger
+                        .assume_large(large.database, &large.entry, state.keyspace.seed());
+                    *hasher = None;
+                }
+            } else if let Some((database, key)) = keys.pop() {
+                match state.keyspace.entry(database, &key) {
+                    Some(entry) if self.ledger.is_large(entry) => {
+                        *hasher = Some(SliceHasher::new(database, entry));
+                    }
+                    Some(entry) => {
+                        let whole = KeyChecksum::of_record(database, entry, &mut record);
+                        whole.put(&mut out);
+                        self.ledger.note(database, &key, Some(whole.checksum));
+                        hashed_bytes += record.len();
+                    }
+                    None => {}
+                }
+            } else if scan.is_done() {
+                self.comparison = None;
+                break;
+            } else {
+                *keys = scan.next_page(state, |_, key| self.coverage.covers(key));
+                pages += 1;
+            }
+        }
+        Some(KeyChecksums(out.into()))
+    }
+
+    /// Records the keys that the reader could not reuse, so that the first pass sends them.
+    pub fn note_missing(&mut self, key_hashes: &[u64]) {
+        key_hashes.iter().for_each(|key| self.ledger.retract(*key));
+    }
+
     /// Exports about `max_bytes` of what the reader lacks. `now_ms` is the group's time. `None` if
     /// the changes are not known, so that the export has to begin again.
     pub fn next(&mut self, state: &State, now_ms: i64, max_bytes: usize) -> Option<CopyChanges> {
+        assert!(!self.is_comparing(), "keys are sent during the comparison");
         let (mut chunk, mut is_complete) = (Vec::new(), false);
         for _ in 0..MAX_STEPS {
             let room = max_bytes.saturating_sub(chunk.len());
@@ -77,7 +193,7 @@ impl CopyExport {
                 self.take_keys(state)?;
             }
             is_complete =
-                self.taken.is_empty() && self.unscanned.is_empty() && !self.ledger.has_patches();
+                self.taken.is_empty() && self.first_pass.is_done() && !self.ledger.has_patches();
             if is_complete || room == 0 {
                 break;
             }
@@ -121,18 +237,10 @@ impl CopyExport {
                 break;
             }
         }
-        while self.taken.is_empty()
-            && let Some((root, database)) = self.unscanned.last()
-        {
-            self.cursor = (state.keyspace).scan(*database, self.cursor, STEP_KEYS, root, |entry| {
-                if coverage.covers(entry.key()) {
-                    self.taken.push((*database, entry.key().into()));
-                }
-            });
-            if self.cursor != 0 {
-                break;
-            }
-            self.unscanned.pop();
+        if self.taken.is_empty() {
+            let is_unsent =
+                |database, key: &[u8]| coverage.covers(key) && !self.ledger.has(database, key);
+            self.taken = self.first_pass.next_page(state, is_unsent);
         }
         Some(())
     }

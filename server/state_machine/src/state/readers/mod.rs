@@ -3,6 +3,7 @@
 //!
 //! Not here: how old a copy is, and leases. These need time, and are in the crate `cluster`.
 
+mod checksums;
 mod copy;
 mod export;
 mod footprint;
@@ -11,6 +12,7 @@ mod read;
 mod tests;
 mod waiter_writes;
 
+pub use checksums::KeyChecksums;
 pub use copy::{CopyChanges, CopyHead, CopyPoint, ReaderCopy};
 pub use export::CopyExport;
 pub use footprint::Footprint;

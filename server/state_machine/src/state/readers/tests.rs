@@ -1,3 +1,5 @@
+mod comparison;
+
 use std::sync::Arc;
 
 use bailiwick_authority::authority::{Authority, Place};
