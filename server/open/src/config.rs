@@ -157,12 +157,13 @@ impl Options {
 }
 
 /// The link to another node, with the level of its build.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Link {
     Down,
     Level6,
-    /// Or a later one.
     Level7,
+    /// Or a later one.
+    Level8,
 }
 
 /// The clocks of a node.

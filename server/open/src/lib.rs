@@ -31,6 +31,7 @@ mod resolved;
 mod state;
 mod status;
 mod store;
+mod trace;
 mod wire;
 
 pub use archive::{Archive, ArchivedKey};
@@ -41,3 +42,4 @@ pub use failure::{Failure, Reply};
 pub use journal::{Flush, has_damage};
 pub use resolved::{ResolvedKey, ResolvedValue};
 pub use status::{Counters, MemberStatus, Queue, Status};
+pub use trace::{SpanEvent, TraceContext, TracedStep};

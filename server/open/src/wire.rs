@@ -3,12 +3,13 @@
 //! A message is its type, the number of the exchange that it belongs to, and a body. The module of
 //! the engine that sends a type also reads its body.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crc32c::crc32c;
 
 use crate::codec::{Input, put_bytes, put_fixed, put_numbers, put_varint};
 use crate::config::NodeId;
+use crate::trace::TraceContext;
 
 const FORMAT: u8 = 1;
 /// A frame is closed when it has reached this size.
@@ -48,10 +49,12 @@ pub(crate) enum Message {
     Clock,
     /// Another message, behind marks in the logs of removals of its large keys.
     Marked,
+    /// From level 8: the parent span of the next message. The number is its id, the body the trace.
+    Traced,
 }
 
 impl Message {
-    const ALL: [Self; 22] = [
+    const ALL: [Self; 23] = [
         Self::Heartbeat,
         Self::Forward,
         Self::Reply,
@@ -74,6 +77,7 @@ impl Message {
         Self::AskClock,
         Self::Clock,
         Self::Marked,
+        Self::Traced,
     ];
 
     pub(crate) fn numbered(number: usize) -> Option<Self> {
@@ -125,6 +129,10 @@ pub(crate) struct Outbox {
     /// For each node, the lowest generation whose versions are accepted.
     pub fences: BTreeMap<NodeId, u64>,
     pub closed: Vec<(NodeId, Vec<u8>)>,
+    /// The nodes whose last link had level 8 or a later one.
+    pub level_8_nodes: BTreeSet<NodeId>,
+    /// The span that the next messages belong to.
+    pub trace: Option<TraceContext>,
     /// The buffers keep their capacity from frame to frame.
     open: BTreeMap<NodeId, Vec<u8>>,
 }
@@ -141,6 +149,11 @@ impl Outbox {
                 frame,
                 &[header.sequence, header.epoch, header.generation, fence],
             );
+        }
+        if let Some(trace) = self.trace.filter(|_| self.level_8_nodes.contains(&to)) {
+            frame.push(Message::Traced as u8);
+            put_varint(frame, trace.span_id.get());
+            put_bytes(frame, &trace.trace_id);
         }
         frame.push(message as u8);
         put_varint(frame, id);

@@ -10,9 +10,11 @@
 mod otlp;
 mod post;
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use bailiwick_directory::cluster_file::DEFAULT_REGION;
 use bailiwick_group::group::clock::boot_ns;
 use bailiwick_group::trace::Tracer;
 use bailiwick_runtime::{Backoff, Task, Wait, threads};
@@ -34,13 +36,21 @@ const END_POLL: Duration = Duration::from_millis(50);
 
 /// Starts the exporter, if the node has a `trace-endpoint`. It ends when the tracer is switched
 /// off, after it has sent what is left.
-pub fn start(node: &Node) {
+pub fn start(node: &Arc<Node>) {
     let Some(endpoint) = node.settings.load().trace_endpoint.clone() else {
         return;
     };
-    let (tracer, resource) = (node.core.tracer().clone(), resource(node));
+    let (tracer, mut attributes) = (node.core.tracer().clone(), resource(node));
+    let weak_node = Arc::downgrade(node);
+    // A node can enter a cluster while it runs, and its last spans are sent after it has ended.
+    let describe = move || {
+        if let Some(node) = weak_node.upgrade() {
+            attributes = resource(&node);
+        }
+        attributes.clone()
+    };
     tracer.set_on(true);
-    let thread = threads::spawn_early("traces", move || export(&tracer, &endpoint, &resource));
+    let thread = threads::spawn_early("traces", move || export(&tracer, &endpoint, describe));
     node.core.group_replicas.keep(vec![thread]);
 }
 
@@ -60,19 +70,33 @@ fn resource(node: &Node) -> Vec<(&'static str, String)> {
                     .map(|own| ("cloud.region", own.region.clone())),
             );
         }
-        None => attributes.push(("service.instance.id", node.run_id.clone())),
+        None => {
+            let settings = node.settings.load();
+            let region = Some(&*settings.joining.region).filter(|it| !it.is_empty());
+            attributes.push(("service.namespace", "standalone".to_owned()));
+            attributes.push(("service.instance.id", node.run_id.clone()));
+            attributes.push(("cloud.region", region.unwrap_or(DEFAULT_REGION).to_owned()));
+        }
     }
     attributes
 }
 
-fn export(tracer: &Tracer, endpoint: &TraceEndpoint, resource: &[(&str, String)]) {
+fn export(
+    tracer: &Tracer,
+    endpoint: &TraceEndpoint,
+    mut describe: impl FnMut() -> Vec<(&'static str, String)>,
+) {
     let mut is_failing = false;
     while let Some(spans) = tracer.take(EXPORT_EVERY) {
         if spans.is_empty() {
             continue;
         }
         let booted_ns = (clock::now_ns() as u64).saturating_sub(boot_ns());
-        let posted = deliver(tracer, endpoint, &otlp::encode(resource, &spans, booted_ns));
+        let posted = deliver(
+            tracer,
+            endpoint,
+            &otlp::encode(&describe(), &spans, booted_ns),
+        );
         match &posted {
             Ok(()) if is_failing => tracing::info!(%endpoint, "spans are delivered again"),
             Err(error) if !is_failing => tracing::warn!(

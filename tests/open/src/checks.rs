@@ -136,7 +136,7 @@ fn export(cluster: &mut Cluster) -> Result<Vec<ResolvedKey>, String> {
     }
     let node = cluster.rng.usize(..cluster.nodes.len());
     let listing = Listing::Export {
-        cursor: 0,
+        ranges: 0..usize::MAX,
         rule: Conflicts::Newest,
     };
     let reply = cluster.call(node, |engine, ticket| engine.list(ticket, listing));

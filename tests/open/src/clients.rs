@@ -24,6 +24,8 @@ enum Purpose {
     Remove(usize),
     /// Adds an item, and removes those of a context.
     Replace(usize, BTreeSet<usize>),
+    /// Removes the items of a context.
+    Delete(BTreeSet<usize>),
     /// Removes the increments that the reply shows.
     Take,
     Read(Vec<Item>),
@@ -151,6 +153,13 @@ impl Clients {
                 items[*seen].removals += 1;
                 items[*seen].open_removals += 1;
             }
+            if cluster.nodes.iter().all(|it| !it.is_level_6) && cluster.happens(25) {
+                items.pop();
+                return (
+                    format!("DELEX {key} CONTEXT {context}"),
+                    Purpose::Delete(seen),
+                );
+            }
             let value = if letter == 'c' { 0 } else { number };
             return (
                 format!("SET {key} {value} CONTEXT {context}"),
@@ -199,6 +208,9 @@ impl Clients {
                 seen.iter()
                     .for_each(|it| end_removal(&mut items[*it], is_done));
             }
+            Purpose::Delete(seen) => seen
+                .iter()
+                .for_each(|it| end_removal(&mut items[*it], is_done)),
             Purpose::Take => {
                 let sum = reply.lines().nth(1).and_then(|it| it.parse().ok());
                 for number in increments(sum.unwrap_or(0)) {

@@ -1,6 +1,7 @@
 //! Nodes and the network between them, advanced in steps. Nodes are numbered from 0.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use bailiwick_frame::{Protocol, RequestBuf};
 use bailiwick_open::{Config, Conflicts, Engine, Link, Member, Options};
@@ -69,6 +70,10 @@ pub struct Cluster {
     pub(crate) delayed_until_ms: u64,
     frames: BTreeMap<u64, Vec<Frame>>,
     last_ticket: u64,
+    /// Added to the way of each frame, in steps.
+    latency_steps: RangeInclusive<u64>,
+    /// When the last frame with such latency arrives.
+    last_arrival_ms: u64,
 }
 
 impl Cluster {
@@ -110,6 +115,8 @@ impl Cluster {
             delayed_until_ms: 0,
             frames: BTreeMap::new(),
             last_ticket: 0,
+            latency_steps: 0..=0,
+            last_arrival_ms: 0,
         }
     }
 
@@ -134,6 +141,12 @@ impl Cluster {
         for (node, cuts) in self.cuts.iter_mut().enumerate() {
             *cuts |= if side >> node & 1 == 1 { !side } else { side };
         }
+    }
+
+    /// Makes each round trip take a random time within these bounds. Frames keep their order.
+    pub fn set_round_trip(&mut self, bounds_ms: RangeInclusive<u64>) {
+        let steps = |ms: u64| (ms / 2 / STEP_MS).saturating_sub(1);
+        self.latency_steps = steps(*bounds_ms.start())..=steps(*bounds_ms.end());
     }
 
     /// Ends all cuts.
@@ -281,7 +294,7 @@ impl Cluster {
             } else if self.nodes[node].is_level_6 || self.nodes[peer].is_level_6 {
                 Link::Level6
             } else {
-                Link::Level7
+                Link::Level8
             };
             if peer != node && !self.happens(self.weather.lag) {
                 self.engine(node).set_link(peer as u64, link);
@@ -329,7 +342,12 @@ impl Cluster {
     }
 
     fn post(&mut self, from: usize, to: usize, bytes: Vec<u8>, most_steps: u64) {
-        let at_ms = self.now_ms + STEP_MS * self.rng.u64(1..=most_steps);
+        let mut at_ms = self.now_ms + STEP_MS * self.rng.u64(1..=most_steps);
+        if *self.latency_steps.end() > 0 {
+            at_ms += STEP_MS * self.rng.u64(self.latency_steps.clone());
+            at_ms = at_ms.max(self.last_arrival_ms);
+            self.last_arrival_ms = at_ms;
+        }
         if most_steps > 1 {
             self.delayed_until_ms = self.delayed_until_ms.max(at_ms);
         }

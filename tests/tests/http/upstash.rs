@@ -146,3 +146,29 @@ fn waiting_and_listening_end_with_the_connection() {
     })
     .unwrap();
 }
+
+#[test]
+fn a_delete_takes_the_context_of_an_open_key() {
+    let cluster = super::start_cluster();
+    let (mut client, mut http) = (cluster.lines(1), Http::connect(cluster.http_address(1)));
+    assert_eq!(client.call("PREFIX CREATE file: OPEN NODES 2"), "+OK");
+    let [stale, current] = ["one", "two"].map(|value| {
+        assert_eq!(client.call(&format!("SET file:a {value}")), "+OK");
+        client
+            .call("VERSIONS file:a")
+            .rsplit('|')
+            .next()
+            .unwrap()
+            .to_owned()
+    });
+    http.call(
+        "POST /",
+        &[],
+        format!(r#"["DELEX","file:a","CONTEXT","{stale}"]"#),
+    )
+    .assert(200, r#""result":0"#);
+    assert_eq!(client.call("GET file:a"), "$3|two");
+    http.call("POST /delex/file:a/context", &[], current)
+        .assert(200, r#""result":1"#);
+    assert_eq!(client.call("EXISTS file:a"), ":0");
+}

@@ -48,6 +48,7 @@ fn a_trace_shows_that_a_write_waited_for_the_disk() {
     assert_eq!(set["kind"], "SPAN_KIND_SERVER");
     assert_eq!(set["status"], "STATUS_CODE_UNSET");
     assert_eq!(set["service.name"], "bailiwick");
+    assert_eq!(set["service.namespace"], "standalone");
     assert!(!format!("{set:?}").contains("secret"));
 }
 
@@ -89,6 +90,63 @@ fn a_trace_follows_a_command_across_nodes() {
             .any(|(trace, tree)| collector.tree(*trace) == *tree)
     };
     wait_until("a follower's write has spans on the leader", is_forwarded).unwrap();
+}
+
+#[test]
+fn a_trace_shows_the_coordinator_and_the_copies_of_an_open_key() {
+    let collector = Collector::start();
+    let layout = Layout::three(1).with("--trace-endpoint", &collector.url);
+    let world = World::start(&layout.with("--trace-sample-ratio", "0")).unwrap();
+    let mut admin = world.cluster.lines(1);
+    for (prefix, options) in [("both:", "2 3 READ 2 WRITE 2"), ("one:", "3")] {
+        assert_eq!(
+            admin.call(&format!("PREFIX CREATE {prefix} OPEN NODES {options}")),
+            "+OK"
+        );
+        for node in [1, 2] {
+            let mut client = world.cluster.lines(node);
+            let is_ready = || {
+                client
+                    .call(&format!("PREFIX INFO {prefix}"))
+                    .contains("balanced")
+                    && client.call(&format!("SET {prefix}{node} x")) == "+OK"
+            };
+            wait_until("the prefix is open", is_ready).unwrap();
+        }
+    }
+    let [mut outside, mut owner] = [1, 2].map(|it| world.cluster.connect(it).unwrap());
+    run_in(1, &mut owner, "SET both:a 1");
+    run_in(2, &mut owner, "GET both:a");
+    run_in(3, &mut outside, "SET one:a 1");
+    collector.expect(1, "SET(proxy(coordinate(copy@3(sync) read@3 sync)) reply)");
+    collector.expect(2, "GET(proxy(coordinate(read@3)) reply)");
+    collector.expect(3, "SET(proxy(forward(coordinate@3(sync))) reply)");
+    assert_eq!(collector.named("copy")[0]["cloud.region"], "ap");
+}
+
+#[test]
+fn spans_name_node_region_and_cluster_without_a_cluster_file() {
+    let collector = Collector::start();
+    let launch =
+        |region| tracing(Launch::unsynced().unwrap(), &collector.url).args(["--region", region]);
+    let first = launch("eu").start().unwrap();
+    run_in(1, &mut first.connect().unwrap(), "PING");
+    collector.expect(1, "PING(reply)");
+    assert_eq!(collector.named("PING")[0]["cloud.region"], "eu");
+    let second = launch("us")
+        .args(["--join", &format!("127.0.0.1:{}", first.port())])
+        .start()
+        .unwrap();
+    for (trace, node) in [(2, &first), (3, &second)] {
+        run_in(trace, &mut node.connect().unwrap(), "ECHO a");
+        collector.expect(trace, "ECHO(reply)");
+    }
+    let spans = collector.named("ECHO");
+    let values = |name: &str| [0, 1].map(|at| spans[at].get(name).unwrap().as_str());
+    assert_eq!(values("service.instance.id"), ["1", "2"]);
+    assert_eq!(values("cloud.region"), ["eu", "us"]);
+    let [one, other] = values("service.namespace");
+    assert_eq!(one, other);
 }
 
 #[test]

@@ -10,8 +10,9 @@ mod replica;
 mod replica_state;
 mod report;
 mod service;
+mod spans;
 
 pub use copies::OpenCopies;
-pub use replica::{OpenReplica, now};
+pub use replica::{OpenReplica, PendingReplies, now};
 pub use report::{Figure, OpenReport};
 pub use service::OpenService;

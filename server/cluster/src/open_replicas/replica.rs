@@ -11,7 +11,7 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use bailiwick_authority::authority::OpenRecord;
@@ -19,8 +19,9 @@ use bailiwick_group::group::Host;
 use bailiwick_group::group::clock::{boot_ns, clock_ms};
 use bailiwick_group::proposal::{Proposal, deliver};
 use bailiwick_group::service::Service;
+use bailiwick_group::trace::Tracer;
 use bailiwick_keyspace::codec::{Reader, put_varint};
-use bailiwick_open::{Engine, Link, Now};
+use bailiwick_open::{Engine, Failure, Link, Now};
 use bailiwick_replication::link::Frame;
 use bailiwick_replication::{Level, NodeId};
 use bailiwick_runtime::{Wait, wait};
@@ -64,13 +65,33 @@ pub struct OpenReplica {
     filled: Condvar,
 }
 
+/// The replies to requests that the node itself has made.
+#[must_use]
+pub struct PendingReplies {
+    replies: mpsc::Receiver<Result<Vec<u8>, Failure>>,
+    count: usize,
+}
+
+impl PendingReplies {
+    /// Blocks until all replies have arrived, or an error.
+    pub fn wait(self) -> Result<Vec<Vec<u8>>, CommandError> {
+        let next = |_| Ok(self.replies.recv().map_err(|_| ENDED)??);
+        (0..self.count).map(next).collect()
+    }
+}
+
 impl OpenReplica {
     /// Creates a replica, without starting its threads.
-    pub fn new(host: Arc<Host>, engine: Engine, record: Arc<OpenRecord>) -> Self {
+    pub fn new(
+        host: Arc<Host>,
+        engine: Engine,
+        record: Arc<OpenRecord>,
+        tracer: Arc<Tracer>,
+    ) -> Self {
         Self {
             tag: xxh3_64_with_seed(&record.prefix, record.instance),
             host,
-            state: Mutex::new(OpenState::new(engine, record)),
+            state: Mutex::new(OpenState::new(engine, record, tracer)),
             changed: Condvar::new(),
             inbox: Mutex::default(),
             filled: Condvar::new(),
@@ -89,19 +110,14 @@ impl OpenReplica {
         self.finish_turn(state);
     }
 
-    /// Makes requests as `OpenState::call` does. Blocks until all replies are there, or an error.
-    pub fn call(
-        &self,
-        count: usize,
-        ask: &dyn Fn(&mut Engine, usize, u64),
-    ) -> Result<Vec<Vec<u8>>, CommandError> {
+    /// Makes requests as `OpenState::call` does.
+    pub fn call(&self, count: usize, ask: &dyn Fn(&mut Engine, usize, u64)) -> PendingReplies {
         let mut state = self.state.lock();
         state.engine.set_time(now());
         let replies = state.call(count, ask);
         state.sent_ns = 0;
         self.finish_turn(state);
-        let next = |_| Ok(replies.recv().map_err(|_| ENDED)??);
-        (0..count).map(next).collect()
+        PendingReplies { replies, count }
     }
 
     /// Returns new reports of those nodes with copies that answer. Blocks.

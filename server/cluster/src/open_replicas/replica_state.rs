@@ -8,6 +8,7 @@ use std::sync::{Arc, mpsc};
 use bailiwick_authority::authority::{OpenRecord, OpenStage};
 use bailiwick_group::group::Tuning;
 use bailiwick_group::proposal::Proposal;
+use bailiwick_group::trace::Tracer;
 use bailiwick_open::{Engine, Failure};
 use bailiwick_replication::NodeId;
 use bailiwick_replication::log_tap::LogTaps;
@@ -15,6 +16,7 @@ use bailiwick_state_machine::commands::CommandError;
 
 use super::batch::{self, EngineBatch};
 use super::report::OpenReport;
+use super::spans::{self, OpenSpans};
 
 const SLOT_SHIFT: u32 = 32;
 
@@ -59,10 +61,11 @@ pub struct OpenState {
     /// The engine's position behind `unwritten`.
     position: u64,
     must_sync: bool,
+    spans: OpenSpans,
 }
 
 impl OpenState {
-    pub(crate) fn new(engine: Engine, record: Arc<OpenRecord>) -> Self {
+    pub(crate) fn new(engine: Engine, record: Arc<OpenRecord>, tracer: Arc<Tracer>) -> Self {
         Self {
             engine,
             record,
@@ -84,6 +87,7 @@ impl OpenState {
             unwritten: Vec::new(),
             position: 0,
             must_sync: false,
+            spans: OpenSpans::new(tracer),
         }
     }
 
@@ -99,7 +103,10 @@ impl OpenState {
             proposal.fail(&error);
         } else {
             let (slot, ticket) = self.take_slot();
+            self.engine
+                .set_trace(proposal.request.trace.map(spans::for_engine));
             let batch = EngineBatch::submit(proposal, &mut self.engine, ticket);
+            self.engine.set_trace(None);
             if !batch.is_done() {
                 self.waiters[slot] = Some(OpenWaiter::Connection(batch));
                 return;
@@ -128,6 +135,7 @@ impl OpenState {
 
     /// Takes the engine's changes and replies. Returns the proposals that are answered by now.
     pub(crate) fn collect(&mut self) -> Vec<Box<Proposal>> {
+        self.spans.collect(&mut self.engine, self.tuning.fsync);
         let limits = self.tuning.reply_limits;
         (self.engine).set_reply_limits(limits.each_bytes, limits.total_bytes);
         let before = self.unwritten.len();

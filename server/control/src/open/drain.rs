@@ -7,8 +7,9 @@
 use std::collections::HashMap;
 
 use bailiwick_authority::authority::{AfterClosing, OpenStage};
-use bailiwick_cluster::open_replicas::OpenReplica;
+use bailiwick_cluster::open_replicas::{OpenReplica, PendingReplies};
 use bailiwick_cluster::routing::fan_out::UNEXPECTED_REPLY;
+use bailiwick_cluster::routing::internal_request::{self, SentRequest};
 use bailiwick_cluster::routing::listing::parse_scan_reply;
 use bailiwick_open::{Conflicts, Listing, ResolvedKey};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
@@ -16,9 +17,15 @@ use bailiwick_state_machine::state::MovedKey;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::job::OpenJob;
+use super::pipeline::{BatchPipeline, KEY_OVERHEAD_BYTES};
 use crate::databases;
 use crate::handoff::copy::CHUNK_BYTES;
 use crate::handoff::order;
+
+/// Intended size of a page of exported keys.
+const PAGE_BYTES: usize = 512 << 10;
+/// Number of keys in a page while their size is unknown.
+const FIRST_PAGE_KEYS: usize = 64;
 
 /// The hash of what the group has of each key, by database and key.
 type Ledger = HashMap<(usize, Vec<u8>), u128>;
@@ -46,68 +53,112 @@ fn copy(job: &mut OpenJob) -> Outcome {
 
 /// Makes the group's keys, which are those of `before`, equal to the open ones.
 fn pass(job: &OpenJob, replica: &OpenReplica, mut before: Ledger) -> Result<Ledger, CommandError> {
+    let layout = job.group.state().keyspace.layout();
+    let mut after = Ledger::with_capacity(before.len());
+    let mut writer = DrainWriter {
+        job,
+        chunk: Vec::new(),
+        sent: BatchPipeline::new(),
+    };
+    export(job, replica, &mut |bytes| {
+        let resolved = ResolvedKey::decode(bytes).ok_or(UNEXPECTED_REPLY)?;
+        let (name, hash) = (
+            (resolved.db as usize, resolved.key.clone()),
+            xxh3_128(bytes),
+        );
+        if before.remove(&name) != Some(hash) {
+            let entry = Some(resolved.to_entry(&layout));
+            writer.put(&MovedKey {
+                database: name.0,
+                key: resolved.key,
+                entry,
+            })?;
+        }
+        after.insert(name, hash);
+        Ok(())
+    })?;
+    for (database, key) in before.into_keys() {
+        writer.put(&MovedKey {
+            database,
+            key,
+            entry: None,
+        })?;
+    }
+    writer.flush(BatchPipeline::is_empty).map(|()| after)
+}
+
+/// Visits each open key once, as an encoded [`ResolvedKey`]. Several pages are read at a time.
+fn export(
+    job: &OpenJob,
+    replica: &OpenReplica,
+    visit: &mut dyn FnMut(&[u8]) -> Outcome,
+) -> Outcome {
     let rule = if job.record.keeps_newest {
         Conflicts::Newest
     } else {
         Conflicts::Error
     };
-    let layout = job.group.state().keyspace.layout();
-    let (mut after, mut chunk, mut cursor) = (Ledger::with_capacity(before.len()), Vec::new(), 0);
+    let (mut pages, mut next_range) = (BatchPipeline::new(), 0);
+    let (mut seen_ranges, mut seen_keys, mut seen_bytes) = (0usize, 0, 0usize);
     loop {
         job.check_leads()?;
-        let replies = replica.call(1, &|engine, _, ticket| {
-            engine.list(ticket, Listing::Export { cursor, rule })
-        })?;
-        let (next, exported) = parse_scan_reply(&replies[0]).ok_or(UNEXPECTED_REPLY)?;
-        for bytes in exported {
-            let resolved = ResolvedKey::decode(bytes).ok_or(UNEXPECTED_REPLY)?;
-            let (name, hash) = (
-                (resolved.db as usize, resolved.key.clone()),
-                xxh3_128(bytes),
-            );
-            if before.remove(&name) != Some(hash) {
-                let entry = Some(resolved.to_entry(&layout));
-                MovedKey {
-                    database: name.0,
-                    key: resolved.key,
-                    entry,
-                }
-                .put(&mut chunk);
-                send(job, &mut chunk, CHUNK_BYTES)?;
+        while pages.is_empty() || pages.has_room() && seen_keys > 0 {
+            let key_bytes = seen_bytes.checked_div(seen_keys);
+            let keys = key_bytes.map_or(FIRST_PAGE_KEYS, |it| PAGE_BYTES.div_ceil(it));
+            let ranges = replica.state.lock().engine.page_from(next_range, keys);
+            if ranges.is_empty() {
+                break;
             }
-            after.insert(name, hash);
+            let page = replica.call(1, &|engine, _, ticket| {
+                let ranges = ranges.clone();
+                engine.list(ticket, Listing::Export { ranges, rule });
+            });
+            // A single range can be larger than a page.
+            pages.push(
+                page,
+                PAGE_BYTES.max(seen_bytes * ranges.len() / seen_ranges.max(1)),
+            );
+            next_range = ranges.end;
         }
-        cursor = next;
-        if cursor == 0 {
-            break;
+        let Some(replies) = pages.pop(PendingReplies::wait).transpose()? else {
+            return Ok(());
+        };
+        let (cursor, exported) = parse_scan_reply(&replies[0]).ok_or(UNEXPECTED_REPLY)?;
+        seen_ranges = cursor as usize;
+        for bytes in exported {
+            seen_keys += 1;
+            seen_bytes += bytes.len() + KEY_OVERHEAD_BYTES;
+            visit(bytes)?;
         }
     }
-    for (database, key) in before.into_keys() {
-        MovedKey {
-            database,
-            key,
-            entry: None,
-        }
-        .put(&mut chunk);
-        send(job, &mut chunk, CHUNK_BYTES)?;
-    }
-    send(job, &mut chunk, 1).map(|()| after)
 }
 
-/// Sends the chunk to the group if it has reached this size.
-fn send(job: &OpenJob, chunk: &mut Vec<u8>, min_bytes: usize) -> Outcome {
-    if chunk.len() < min_bytes {
-        return Ok(());
+/// Sends the keys of one pass to the group. No key comes twice, so chunks may be logged in any order.
+struct DrainWriter<'a> {
+    job: &'a OpenJob,
+    chunk: Vec<u8>,
+    sent: BatchPipeline<SentRequest>,
+}
+
+impl DrainWriter<'_> {
+    fn put(&mut self, key: &MovedKey) -> Outcome {
+        key.put(&mut self.chunk);
+        match self.chunk.len() < CHUNK_BYTES {
+            true => Ok(()),
+            false => self.flush(BatchPipeline::has_room),
+        }
     }
-    let version = job.record.version.to_string().into_bytes();
-    let command = [
-        b"_DRAIN".to_vec(),
-        job.record.prefix.clone(),
-        version,
-        std::mem::take(chunk),
-    ];
-    let reply = order::run(&job.node, job.group.id(), &command);
-    reply
-        .map(drop)
-        .map_err(|failure| order::explain(&job.node, &failure))
+
+    /// Sends the chunk, and waits until a condition holds.
+    fn flush(&mut self, condition: fn(&BatchPipeline<SentRequest>) -> bool) -> Outcome {
+        let (job, chunk) = (self.job, std::mem::take(&mut self.chunk));
+        if !chunk.is_empty() {
+            let version = job.record.version.to_string();
+            let command: [&[u8]; 4] = [b"_DRAIN", &job.record.prefix, version.as_bytes(), &chunk];
+            let request = internal_request::send(&job.node, job.group.id(), &command);
+            self.sent.push(request, chunk.len());
+        }
+        let waited = self.sent.wait_until(condition, SentRequest::wait);
+        waited.map_err(|failure| order::explain(&job.node, &failure))
+    }
 }

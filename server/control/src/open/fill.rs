@@ -2,15 +2,17 @@
 //!
 //! Keys and their changes are read as for a handoff between groups. Each attempt fills a new
 //! instance, so nothing that an earlier one has sent can appear later. The group drops its keys with
-//! the entry that opens the prefix, after every copy has them on disk.
+//! the entry that opens the prefix, after every copy has them on disk. Several chunks are in
+//! flight; the engine keeps the order of the writes to each key.
 
 use bailiwick_authority::authority::{AfterClosing, OpenStage};
-use bailiwick_cluster::open_replicas::OpenReplica;
+use bailiwick_cluster::open_replicas::{OpenReplica, PendingReplies};
 use bailiwick_open::ResolvedKey;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 use bailiwick_state_machine::state::MovedKey;
 
 use super::job::{OpenJob, SUPERSEDED};
+use super::pipeline::{BatchPipeline, KEY_OVERHEAD_BYTES};
 use crate::handoff::copy::{CHUNK_BYTES, CopyPiece, Copying};
 
 /// Opens the prefix, or leaves it strong.
@@ -35,7 +37,9 @@ fn copy(job: &mut OpenJob) -> Outcome {
     let replica = job.wait_for_nodes(|report| report.is_settled)?;
     let (group, prefix) = (job.group.clone(), job.record.prefix.clone());
     let mut copying = Copying::of_whole_keys(&prefix, &group.state(), CHUNK_BYTES);
+    let mut imports = BatchPipeline::new();
     loop {
+        imports.wait_until(BatchPipeline::has_room, PendingReplies::wait)?;
         job.check_leads()?;
         let _in_memory = group.read_ahead(|state| copying.needed_values(state));
         let (state, is_frozen) = (group.state(), job.record.stage == OpenStage::Frozen);
@@ -50,8 +54,11 @@ fn copy(job: &mut OpenJob) -> Outcome {
         let (seed, keys) = (state.keyspace.seed(), state.keyspace.partition_len(&prefix));
         let databases = state.keyspace.databases();
         drop(state);
+        if piece == CopyPiece::Settled {
+            imports.wait_until(BatchPipeline::is_empty, PendingReplies::wait)?;
+        }
         match piece {
-            CopyPiece::Chunk(chunk) => import(&replica, &chunk, seed, databases)?,
+            CopyPiece::Chunk(chunk) => import(&replica, &chunk, seed, databases, &mut imports)?,
             CopyPiece::Settled if !is_frozen => job.log(job.record.next(OpenStage::Frozen))?,
             CopyPiece::Settled if copying.total().0 == keys as u64 => return Ok(()),
             CopyPiece::Lost(why) => {
@@ -68,7 +75,13 @@ fn copy(job: &mut OpenJob) -> Outcome {
     }
 }
 
-fn import(replica: &OpenReplica, chunk: &[u8], seed: u64, databases: usize) -> Outcome {
+fn import(
+    replica: &OpenReplica,
+    chunk: &[u8],
+    seed: u64,
+    databases: usize,
+    imports: &mut BatchPipeline<PendingReplies>,
+) -> Outcome {
     let keys = MovedKey::all_of(chunk, seed).expect("this node has just encoded the chunk");
     if keys.iter().any(|key| key.database >= databases) {
         return Err(CommandError::text(
@@ -86,5 +99,6 @@ fn import(replica: &OpenReplica, chunk: &[u8], seed: u64, databases: usize) -> O
         Some(value) => engine.import(ticket, value),
         None => engine.import_removal(ticket, keys[at].database as u32, &keys[at].key),
     });
-    replies.map(drop)
+    imports.push(replies, chunk.len() + keys.len() * KEY_OVERHEAD_BYTES);
+    Ok(())
 }

@@ -20,6 +20,7 @@ mod journal;
 mod journal_writer;
 mod manifest;
 pub mod order;
+mod pipeline;
 mod record_file;
 mod settings;
 mod stored;

@@ -272,7 +272,12 @@ impl OpenSupervisor {
         if host.is_copied {
             engine.note_copied();
         }
-        let replica = Arc::new(OpenReplica::new(host.clone(), engine, record.clone()));
+        let replica = Arc::new(OpenReplica::new(
+            host.clone(),
+            engine,
+            record.clone(),
+            self.node.tracer().clone(),
+        ));
         let mut running = RunningReplica {
             replica: replica.clone(),
             copies: copies.map(Path::to_owned),

@@ -25,6 +25,7 @@ use crate::edit::{Edit, Refusal};
 use crate::state::Kind;
 pub(crate) use moves::{EXPORT, IMPORT, RESTORE, resolve};
 pub(crate) use split::Split;
+pub(crate) use versions::DELEX;
 
 pub(crate) type Outcome = Result<(), Refusal>;
 type Handler = fn(&mut Edit<'_>, Args<'_>, &mut Encoder<'_>) -> Outcome;
@@ -90,6 +91,7 @@ struct Support {
     split: Option<&'static Split>,
     is_dump: bool,
     is_restore: bool,
+    needs_context: bool,
 }
 
 /// By [`CommandRef::id`].
@@ -105,6 +107,7 @@ static SUPPORT: LazyLock<Vec<Support>> = LazyLock::new(|| {
     }
     all[find("dump").id()].is_dump = true;
     all[find("restore").id()].is_restore = true;
+    all[find(DELEX).id()].needs_context = true;
     all
 });
 
@@ -125,7 +128,9 @@ pub fn check_step(command: CommandRef, args: Args<'_>) -> Result<(), CommandErro
 /// The arity of `command` must have been checked.
 pub(crate) fn plan(command: CommandRef, args: Args<'_>) -> Result<Plan, CommandError> {
     let support = &SUPPORT[command.id()];
+    let has_context = || args.len() == 4 && table::is_option(args, 2, "context");
     match (&support.single, support.split) {
+        _ if support.needs_context && !has_context() => Err(unsupported::error(args.arg(0))),
         (Some(single), _) if support.is_dump => Ok(Plan::Dump(single)),
         (Some(single), split) if split.is_none() || args.len() == 2 => Ok(Plan::Single(single)),
         (_, Some(split)) if (args.len() - 1).is_multiple_of(split.step) => Ok(Plan::Split(split)),

@@ -1,4 +1,4 @@
-//! `VERSIONS`, and the contexts that clients bring back with `SET ... CONTEXT`.
+//! `VERSIONS`, and the contexts that clients bring back with `SET` and `DELEX`.
 //!
 //! Such a context is hexadecimal: the dots seen, the totals of the increments seen, and a hash that
 //! ties them to the key. The same dots mean other writes in another key.
@@ -20,7 +20,10 @@ use crate::state::{Kind, Slot, Tally, Version, WHOLE};
 const INVALID: Refusal =
     Refusal::new("ERR invalid context; use the one that VERSIONS returns for this key");
 
-pub(super) const HANDLERS: &[Row] = &[("versions", None, versions)];
+pub(super) const HANDLERS: &[Row] = &[("versions", None, versions), (DELEX, None, delex)];
+
+/// Open prefixes have this command only in the form `DELEX key CONTEXT context`.
+pub(crate) const DELEX: &str = "delex";
 
 pub(super) fn remove_seen(edit: &mut Edit<'_>, text: &[u8]) -> Outcome {
     let byte = |pair: &[u8]| u8::from_str_radix(str::from_utf8(pair.get(..2)?).ok()?, 16).ok();
@@ -43,6 +46,14 @@ pub(super) fn remove_seen(edit: &mut Edit<'_>, text: &[u8]) -> Outcome {
         ))
     });
     edit.remove_seen(context, tallies.ok_or(INVALID)?);
+    Ok(())
+}
+
+/// Replies with the number of deleted keys, so with 0 if an unseen version remains.
+fn delex(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let existed = edit.kind().is_some();
+    remove_seen(edit, args.arg(3))?;
+    out.integer((existed && edit.kind().is_none()).into());
     Ok(())
 }
 

@@ -5,9 +5,12 @@
 //! delivered, which would bring the same keys again.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bailiwick_runtime::SendWindow;
 
 use super::differences::Marks;
-use super::{BATCH_BYTES, Engine};
+use super::{BATCH_BYTES, Engine, WINDOW};
 use crate::codec::{Input, put_bytes, put_fixed, put_varint};
 use crate::config::NodeId;
 use crate::context::Dot;
@@ -49,11 +52,31 @@ struct Comparison {
     branches: u64,
     /// The keys that were repaired.
     repaired: u64,
-    /// The open question: its number, its deadline and its branches.
-    asked: Option<(u64, u64, Vec<Branch>)>,
+    /// The unanswered questions, by number.
+    asked: BTreeMap<u64, BranchQuestion>,
+    /// The comparison is abandoned unless one of them is answered by then.
+    deadline_ms: u64,
+    window: SendWindow,
+    /// The mean size of a branch in the last repair.
+    branch_bytes: usize,
+}
+
+struct BranchQuestion {
+    branches: Vec<Branch>,
+    /// The size that the window reserves for the answer.
+    bytes: usize,
+    sent_ms: u64,
 }
 
 impl Comparison {
+    fn has_branches(&self) -> bool {
+        !self.to_compare.is_empty() || !self.to_fetch.is_empty()
+    }
+
+    fn in_flight_bytes(&self) -> usize {
+        self.asked.values().map(|it| it.bytes).sum()
+    }
+
     /// Periods until the next one.
     fn pause_periods(&self) -> u64 {
         let futile = (self.branches / FUTILE_BRANCHES).saturating_sub(self.repaired);
@@ -77,25 +100,27 @@ impl Engine {
         else {
             return;
         };
-        match &comparison.asked {
-            Some((_, deadline_ms, _)) if self.is_due(*deadline_ms) => return,
-            Some(_) => {}
-            None if comparison.to_compare.is_empty() && comparison.to_fetch.is_empty() => {
-                self.peers.entry(comparison.peer).or_default().is_compared |=
-                    comparison.is_conclusive;
-                let is_urgent =
-                    comparison.is_conclusive && self.members().all(|it| self.is_reachable(it));
-                let periods = match self.report.ranges_to_take {
-                    _ if self.refusal.is_some() && self.spares_removals => FULL_PAUSE_PERIODS,
-                    0 => comparison.pause_periods(),
-                    _ if is_urgent => 0,
-                    _ => PAUSE_PERIODS,
-                };
-                self.anti_entropy.next_at_ms = self.after_periods(periods);
-                return self.complete_ranges();
-            }
-            None if self.handoff.allowance > 0 => self.ask_peer(&mut comparison),
-            None => {}
+        if !comparison.asked.is_empty() && self.is_due(comparison.deadline_ms) {
+            return;
+        }
+        if comparison.asked.is_empty() && !comparison.has_branches() {
+            self.peers.entry(comparison.peer).or_default().is_compared |= comparison.is_conclusive;
+            let is_urgent =
+                comparison.is_conclusive && self.members().all(|it| self.is_reachable(it));
+            let periods = match self.report.ranges_to_take {
+                _ if self.refusal.is_some() && self.spares_removals => FULL_PAUSE_PERIODS,
+                0 => comparison.pause_periods(),
+                _ if is_urgent => 0,
+                _ => PAUSE_PERIODS,
+            };
+            self.anti_entropy.next_at_ms = self.after_periods(periods);
+            return self.complete_ranges();
+        }
+        while comparison.has_branches()
+            && self.handoff.allowance > 0
+            && comparison.window.has_room(comparison.in_flight_bytes())
+        {
+            self.ask_peer(&mut comparison);
         }
         self.anti_entropy.comparison = Some(comparison);
     }
@@ -162,7 +187,8 @@ impl Engine {
         mut body: Input<'_>,
         marks: &Marks,
     ) -> Option<()> {
-        self.handoff.allowance -= body.0.len() as i64;
+        let bytes = body.0.len();
+        self.handoff.allowance -= bytes as i64;
         let (mut answered, mut repaired, mut is_whole) = (0, 0, true);
         // A repair is welcome even if it is late; otherwise a large key might never get through.
         if message == Message::Repair {
@@ -173,16 +199,24 @@ impl Engine {
                 self.note_merged(from, marks);
             }
         }
-        let is_answered =
-            |it: &mut Comparison| it.asked.as_ref().is_some_and(|asked| asked.0 == id);
+        let is_answered = |it: &mut Comparison| it.asked.contains_key(&id);
         let Some(mut comparison) = self.anti_entropy.comparison.take_if(is_answered) else {
             return Some(());
         };
         comparison.is_conclusive &= is_whole;
-        let (_, _, branches) = comparison.asked.take()?;
+        let in_flight_bytes = comparison.in_flight_bytes();
+        let BranchQuestion {
+            branches, sent_ms, ..
+        } = comparison.asked.remove(&id)?;
+        let round_trip = Duration::from_millis(self.now.steady_ms - sent_ms);
+        comparison
+            .window
+            .acknowledge(bytes, in_flight_bytes, round_trip);
+        comparison.deadline_ms = self.after_periods(ANSWER_PERIODS);
         comparison.branches += branches.len() as u64;
         comparison.repaired += repaired;
         if message == Message::Repair {
+            comparison.branch_bytes = bytes / answered.max(1);
             comparison.to_fetch.extend(branches.get(answered..)?);
         } else {
             for branch in branches {
@@ -245,7 +279,10 @@ impl Engine {
             to_fetch: Vec::new(),
             branches: 0,
             repaired: 0,
-            asked: None,
+            asked: BTreeMap::new(),
+            deadline_ms: 0,
+            window: WINDOW,
+            branch_bytes: 0,
         })
     }
 
@@ -268,7 +305,14 @@ impl Engine {
             true => (Message::Compare, &mut comparison.to_compare),
             false => (Message::Fetch, &mut comparison.to_fetch),
         };
-        let branches = waiting.split_off(waiting.len().saturating_sub(MAX_BRANCHES));
+        // An answer ends after a batch, so further branches are left for parallel questions.
+        let count = match message {
+            Message::Fetch => BATCH_BYTES
+                .div_ceil(comparison.branch_bytes.max(1))
+                .min(MAX_BRANCHES),
+            _ => MAX_BRANCHES,
+        };
+        let branches = waiting.split_off(waiting.len().saturating_sub(count));
         let (id, mut body, mut known) = (self.new_id(), Vec::new(), Vec::new());
         let (mut large, mut marks) = (Vec::new(), Vec::new());
         for branch in &branches {
@@ -287,7 +331,13 @@ impl Engine {
             self.put_question_marks(&key, comparison.peer, &mut marks);
         }
         self.send_marked(comparison.peer, message, id, &marks, &body);
-        comparison.asked = Some((id, self.after_periods(ANSWER_PERIODS), branches));
+        let question = BranchQuestion {
+            branches,
+            bytes: comparison.branch_bytes.max(BATCH_BYTES),
+            sent_ms: self.now.steady_ms,
+        };
+        comparison.asked.insert(id, question);
+        comparison.deadline_ms = self.after_periods(ANSWER_PERIODS);
     }
 
     /// Notes the children of a branch in which the peer has keys, and another digest.

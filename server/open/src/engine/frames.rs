@@ -11,6 +11,7 @@ use crate::injected_bug::Bug;
 use crate::journal::Record;
 use crate::key::Key;
 use crate::state::{Delta, ExpiredTallies, Slot, Value};
+use crate::trace::TraceContext;
 use crate::wire::{Header, Message};
 
 impl Engine {
@@ -20,6 +21,7 @@ impl Engine {
         if self.read_frame(from, frame).is_none() {
             self.counters.damaged += 1;
         }
+        self.set_trace(None);
         self.pump();
     }
 
@@ -111,7 +113,8 @@ impl Engine {
             | Message::Reply
             | Message::AskClock
             | Message::Clock
-            | Message::Marked => {}
+            | Message::Marked
+            | Message::Traced => {}
         }
         Some(())
     }
@@ -129,7 +132,9 @@ impl Engine {
         let takes_versions = is_member
             && self.config.has(self.me())
             && (!is_fenced || Bug::OldFramesAccepted.is_on());
+        let mut trace = None;
         while !input.is_done() {
+            self.set_trace(trace.take());
             let (message, id, mut body) = Message::decode(&mut input)?;
             let (marks, message) = match message {
                 Message::Marked => Marks::unwrap(&mut body, self.config.id)?,
@@ -138,6 +143,12 @@ impl Engine {
             match message {
                 Message::Forward if is_new || Bug::ForwardExecutedTwice.is_on() => {
                     self.on_forward(from, id, header.epoch, body)?
+                }
+                Message::Traced => {
+                    trace = Some(TraceContext {
+                        trace_id: body.array()?,
+                        span_id: id.try_into().ok()?,
+                    });
                 }
                 Message::Reply => self.on_reply(id, body.0),
                 Message::AskClock => self.on_ask_clock(from, id, body)?,
@@ -158,7 +169,9 @@ impl Engine {
     }
 
     fn on_merge(&mut self, from: NodeId, id: u64, body: Input<'_>, marks: &Marks) -> Option<()> {
-        if self.merge_all(body, self.refusal.is_some())?.1 {
+        let (_, is_stored) = self.merge_all(body, self.refusal.is_some())?;
+        self.trace_copy(is_stored);
+        if is_stored {
             self.note_merged(from, marks);
             if id != 0 && !self.has_too_many_waiting() {
                 self.hold(Held::Send(from, Message::Stored, id, Vec::new()));

@@ -8,9 +8,12 @@
 //! what it has, and then gets only the difference.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bailiwick_runtime::SendWindow;
 
 use super::differences::Summary;
-use super::{BATCH_BYTES, Engine, take_where};
+use super::{BATCH_BYTES, Engine, WINDOW, take_where};
 use crate::config::NodeId;
 use crate::injected_bug::Bug;
 use crate::key::Key;
@@ -20,8 +23,10 @@ use crate::wire::Message;
 
 /// Most hints for one node.
 const MAX_HINTS: usize = 1 << 20;
-/// Most unconfirmed batches for one node.
-const MAX_TRANSFERS: usize = 4;
+/// Most unconfirmed batches for one node, however small they are.
+const MAX_TRANSFERS: usize = 128;
+/// Periods without a confirmation after which batches are sent again.
+const SILENT_PERIODS: u64 = 25;
 /// Most questions about large keys in one batch.
 const MAX_QUESTIONS: usize = 16;
 
@@ -33,6 +38,7 @@ pub(super) struct Handoff {
     /// For each node, ranges with strays that it may lack.
     ranges: BTreeMap<NodeId, Vec<usize>>,
     transfers: BTreeMap<u64, Transfer>,
+    windows: BTreeMap<NodeId, SendWindow>,
     /// Bytes that the throttle still allows in this period.
     pub allowance: i64,
     pub busy_until_ms: u64,
@@ -106,6 +112,16 @@ impl Handoff {
             || self.ranges.get(&node).is_some_and(|it| !it.is_empty())
     }
 
+    fn has_room_for(&self, node: NodeId) -> bool {
+        let window = self.windows.get(&node).unwrap_or(&WINDOW);
+        window.has_room(self.bytes_to(node)) && self.transfers_to(node) < MAX_TRANSFERS
+    }
+
+    fn bytes_to(&self, node: NodeId) -> usize {
+        let transfers = self.transfers.values().filter(|it| it.to == node);
+        transfers.map(|it| it.bytes).sum()
+    }
+
     fn transfers_to(&self, node: NodeId) -> usize {
         self.transfers.values().filter(|it| it.to == node).count()
     }
@@ -116,6 +132,8 @@ struct Transfer {
     hints: Vec<Key>,
     /// With the digests that they had.
     strays: Vec<(Key, u64)>,
+    bytes: usize,
+    sent_ms: u64,
     deadline_ms: u64,
 }
 
@@ -179,7 +197,7 @@ impl Engine {
                 && self.report_of(to).is_some()
             {
                 self.handoff.busy_until_ms = self.after_periods(2);
-                if self.handoff.allowance <= 0 || self.handoff.transfers_to(to) >= MAX_TRANSFERS {
+                if self.handoff.allowance <= 0 || !self.handoff.has_room_for(to) {
                     break;
                 }
                 self.send_transfer(to);
@@ -189,6 +207,9 @@ impl Engine {
 
     /// Takes back the unconfirmed batches for one node, or for all.
     pub(super) fn abandon_transfers(&mut self, node: Option<NodeId>) {
+        self.handoff
+            .windows
+            .retain(|to, _| node.is_some_and(|node| *to != node));
         for (to, summaries) in std::mem::take(&mut self.handoff.summaries) {
             if node.is_none_or(|node| to == node) {
                 summaries
@@ -216,6 +237,7 @@ impl Engine {
         let Some(transfer) = self.handoff.transfers.remove(&id) else {
             return;
         };
+        self.note_progress(id, &transfer);
         self.counters.hints_delivered += transfer.hints.len() as u64;
         for (key, digest) in transfer.strays {
             let owners = self.owners_of(&key);
@@ -241,13 +263,29 @@ impl Engine {
         self.hand_over();
     }
 
+    /// Adapts the window to a confirmed batch, and gives those that were queued behind it more time.
+    fn note_progress(&mut self, id: u64, confirmed: &Transfer) {
+        let in_flight_bytes = self.handoff.bytes_to(confirmed.to) + confirmed.bytes;
+        let round_trip = Duration::from_millis(self.now.steady_ms - confirmed.sent_ms);
+        let window = self.handoff.windows.entry(confirmed.to).or_insert(WINDOW);
+        window.acknowledge(confirmed.bytes, in_flight_bytes, round_trip);
+        let deadline_ms = self.after_periods(SILENT_PERIODS);
+        for (_, later) in self.handoff.transfers.range_mut(id..) {
+            if later.to == confirmed.to {
+                later.deadline_ms = later.deadline_ms.max(deadline_ms);
+            }
+        }
+    }
+
     fn send_transfer(&mut self, to: NodeId) {
         let (limit, mut body) = (BATCH_BYTES.min(self.handoff.allowance as usize), Vec::new());
         let mut transfer = Transfer {
             to,
             hints: Vec::new(),
             strays: Vec::new(),
-            deadline_ms: self.after_periods(25),
+            bytes: 0,
+            sent_ms: self.now.steady_ms,
+            deadline_ms: self.after_periods(SILENT_PERIODS),
         };
         let id = self.new_id();
         let has_asked = self.put_hints(id, &mut transfer, limit, &mut body);
@@ -269,6 +307,8 @@ impl Engine {
         }
         // A large key needs time: a millisecond for each KiB beyond a batch.
         transfer.deadline_ms += body.len().saturating_sub(BATCH_BYTES) as u64 >> 10;
+        // The answers to questions can bring versions, too.
+        transfer.bytes = body.len().max(if has_asked { BATCH_BYTES / 2 } else { 0 });
         self.handoff.allowance -= body.len() as i64;
         self.counters.transfer_bytes += body.len() as u64;
         self.send(to, Message::Transfer, id, &body);

@@ -3,6 +3,8 @@
 //! Every range needs R copies, or the listing fails. A key whose copies differ is read like any
 //! other, which also repairs it.
 
+use std::ops::Range;
+
 use bailiwick_frame::{Encoder, Protocol, ReplyRef};
 
 use super::limits::TOO_MANY;
@@ -14,10 +16,9 @@ use crate::config::{Conflicts, NodeId};
 use crate::key::Key;
 use crate::wire::Message;
 
-/// Keys that a page should have; when only counting; and bytes when exporting.
+/// Keys that a page should have, and the same when only counting.
 const PAGE_KEYS: usize = 4096;
 const COUNTED_PAGE_KEYS: usize = 1 << 16;
-const EXPORT_BYTES: usize = 4 << 20;
 
 /// A request about all keys. Its reply is in RESP2. A cursor is the number of a range.
 #[derive(Clone, Debug)]
@@ -36,9 +37,12 @@ pub enum Listing {
     },
     /// Removes the keys of one database, or of all.
     Flush { db: Option<u32> },
-    /// Like `SCAN` of all databases, with an encoded [`ResolvedKey`](crate::ResolvedKey) for each
-    /// key. In a sealed prefix it needs all copies.
-    Export { cursor: u64, rule: Conflicts },
+    /// Like one page of a `SCAN` of all databases, with an encoded
+    /// [`ResolvedKey`](crate::ResolvedKey) for each key. In a sealed prefix it needs all copies.
+    Export {
+        ranges: Range<usize>,
+        rule: Conflicts,
+    },
 }
 
 /// A listing in progress. It gets a new number for each survey, so that late answers find nothing.
@@ -52,7 +56,6 @@ pub(super) struct Walk {
     keys: Vec<Key>,
     missing: usize,
     examined_keys: usize,
-    examined_bytes: usize,
     count: usize,
     /// Encoded.
     elements: Vec<u8>,
@@ -87,11 +90,6 @@ impl Walk {
             Listing::Count { .. } => COUNTED_PAGE_KEYS,
             Listing::Scan { count, .. } if self.examined_keys >= count.max(1) => 0,
             Listing::Scan { count, .. } => count.clamp(1, PAGE_KEYS),
-            Listing::Export { .. } if self.examined_keys == 0 => 64,
-            Listing::Export { .. } => {
-                let key_bytes = self.examined_bytes / self.examined_keys + 1;
-                (EXPORT_BYTES.saturating_sub(self.examined_bytes) / key_bytes).min(PAGE_KEYS)
-            }
             _ => PAGE_KEYS,
         }
     }
@@ -121,11 +119,11 @@ impl Engine {
             return self.refuse(Origin::Client(ticket), TOO_MANY);
         }
         let start = match listing {
-            Listing::Scan { cursor, .. } | Listing::Export { cursor, .. } => {
-                self.store.ranges.len().min(cursor as usize)
-            }
+            Listing::Scan { cursor, .. } => cursor as usize,
+            Listing::Export { ref ranges, .. } => ranges.start,
             _ => 0,
         };
+        let start = start.min(self.store.ranges.len());
         self.next_page(Walk {
             ticket,
             listing,
@@ -138,7 +136,6 @@ impl Engine {
             keys: Vec::new(),
             missing: 0,
             examined_keys: 0,
-            examined_bytes: 0,
             count: 0,
             elements: Vec::new(),
         });
@@ -186,15 +183,8 @@ impl Engine {
         self.await_keys(id, walk);
     }
 
-    fn next_page(&mut self, mut walk: Walk) {
-        let (start, all, wanted) = (
-            walk.survey.ranges.end,
-            self.store.ranges.len(),
-            walk.wanted_keys(),
-        );
-        if start == all || wanted == 0 {
-            return self.reply(Origin::Client(walk.ticket), &walk.reply(start % all));
-        }
+    /// The ranges from `start` on that have about this many keys; none behind the last range.
+    pub fn page_from(&self, start: usize, wanted_keys: usize) -> Range<usize> {
         let reported: u64 = self
             .members()
             .filter_map(|it| self.report_of(it))
@@ -203,9 +193,22 @@ impl Engine {
         let keys = (reported as usize / self.config.copies)
             .max(self.store.len)
             .max(1);
+        let all = self.store.ranges.len();
+        start..all.min(start + (wanted_keys * all).div_ceil(keys))
+    }
+
+    fn next_page(&mut self, mut walk: Walk) {
+        let (start, all) = (walk.survey.ranges.end, self.store.ranges.len());
+        let ranges = match &walk.listing {
+            Listing::Export { ranges, .. } => start..ranges.end.min(all),
+            _ => self.page_from(start, walk.wanted_keys()),
+        };
+        if ranges.is_empty() {
+            return self.reply(Origin::Client(walk.ticket), &walk.reply(start % all));
+        }
         let needs_all = self.config.sealed && matches!(walk.listing, Listing::Export { .. });
         walk.survey = MemberInquiry {
-            ranges: start..all.min(start + (wanted * all).div_ceil(keys)),
+            ranges,
             with_keys: !matches!(walk.listing, Listing::Count { .. }),
             quorum: if needs_all {
                 self.config.copies
@@ -240,7 +243,7 @@ impl Engine {
         {
             self.send(node, Message::List, id, &walk.question());
         }
-        walk.retry_at_ms = self.after_periods(4);
+        walk.retry_at_ms = self.retry_at_ms(4);
     }
 
     fn advance_listing(&mut self, id: u64, mut walk: Walk) {
@@ -274,7 +277,6 @@ impl Engine {
 
     fn take_page(&mut self, id: u64, mut walk: Walk, page: Page) {
         walk.examined_keys += page.entries;
-        walk.examined_bytes += page.bytes;
         walk.count += page.count;
         walk.keys = page.doubtful;
         for (key, kind) in page.certain {

@@ -91,12 +91,16 @@ impl Engine {
     pub fn set_link(&mut self, node: NodeId, link: Link) {
         let (peer, reachable) = (self.peers.entry(node).or_default(), link != Link::Down);
         if reachable {
-            peer.has_level_7 = link == Link::Level7;
+            peer.has_level_7 = link >= Link::Level7;
+            match link >= Link::Level8 {
+                true => self.outbox.level_8_nodes.insert(node),
+                false => self.outbox.level_8_nodes.remove(&node),
+            };
         }
         if std::mem::replace(&mut peer.is_reachable, reachable) == reachable {
             return;
         }
-        if link == Link::Level7 {
+        if link >= Link::Level7 {
             self.expect_clock();
         }
         self.next_period_ms = 0;

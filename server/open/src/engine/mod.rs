@@ -23,11 +23,13 @@ mod reads;
 mod requests;
 mod survey;
 mod timekeeping;
+mod traces;
 mod writes;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bailiwick_keyspace::{KeyHash, LOOK_AHEAD};
+use bailiwick_runtime::SendWindow;
 
 use crate::clock::Clock;
 use crate::config::{Config, NodeId, Now, Options};
@@ -49,11 +51,13 @@ const UNCERTAIN: &str =
 
 /// Size from which a batch of keys is sent or written.
 const BATCH_BYTES: usize = 256 << 10;
+/// Limits the unconfirmed batches between two nodes.
+const WINDOW: SendWindow = SendWindow::new(4 * BATCH_BYTES, 64 * BATCH_BYTES);
 
 /// One open prefix on one node. On a node that is no member, it only forwards.
 ///
 /// After any call, take out what has accumulated with [`Engine::drain_replies`],
-/// [`Engine::drain_frames`] and [`Engine::take_journal`].
+/// [`Engine::drain_frames`], [`Engine::drain_spans`] and [`Engine::take_journal`].
 pub struct Engine {
     config: Config,
     options: Options,
@@ -85,6 +89,7 @@ pub struct Engine {
     handoff: handoff::Handoff,
     anti_entropy: anti_entropy::AntiEntropy,
     forgetting: forgetting::Forgetting,
+    traces: traces::Traces,
 }
 
 impl Engine {
@@ -123,6 +128,7 @@ impl Engine {
             handoff: handoff::Handoff::default(),
             anti_entropy: anti_entropy::AntiEntropy::default(),
             forgetting: forgetting::Forgetting::default(),
+            traces: traces::Traces::default(),
         };
         engine.update_report();
         if engine.config.members.len() > 1 {
@@ -223,6 +229,13 @@ impl Engine {
 
     fn after_periods(&self, periods: u64) -> u64 {
         self.now.steady_ms + periods * self.options.period_ms
+    }
+
+    /// The time for a retransmission: after some periods, or later if answers take longer.
+    fn retry_at_ms(&self, periods: u64) -> u64 {
+        let wait_ms = (2 * self.timekeeping.round_trip_ms).min(self.options.request_timeout_ms / 4);
+        self.after_periods(periods)
+            .max(self.now.steady_ms + wait_ms)
     }
 
     fn deadline_ms(&self) -> u64 {

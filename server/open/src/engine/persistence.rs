@@ -80,6 +80,7 @@ impl Engine {
             "position {position} was never given out"
         );
         self.journal.set_persisted(position);
+        self.traces.note_persisted(position);
         while self.held.front().is_some_and(|it| it.0 <= position)
             && let Some((_, _, held)) = self.held.pop_front()
         {

@@ -10,13 +10,14 @@ use smallvec::SmallVec;
 
 use super::differences::Marks;
 use super::losses::Standing;
-use super::requests::Request;
+use super::requests::{Origin, Request};
 use super::{Engine, TOO_FEW};
 use crate::codec::Input;
 use crate::commands::{EXPORT, IMPORT};
 use crate::config::NodeId;
 use crate::context::Dot;
 use crate::key::Key;
+use crate::trace::TracedStep;
 use crate::wire::Message;
 
 const DAMAGED: &str = "ERR the value is damaged, and no node with an intact copy can be reached";
@@ -78,6 +79,8 @@ enum Verdict {
 
 impl Engine {
     pub(super) fn coordinate(&mut self, request: Request, args: Args<'_>) {
+        let is_forwarded = matches!(request.origin, Origin::Peer(..));
+        self.trace_request(request.origin, TracedStep::Coordinate { is_forwarded });
         let is_enough = self.config.read == 1
             && self.is_complete(&request.key)
             && !self.needs_all(&request)
@@ -150,6 +153,7 @@ impl Engine {
         let Some(standing) = self.standing_for(from, self.store.range_of(&key)) else {
             return Some(());
         };
+        self.trace_read();
         answer.push(standing as u8);
         if self.store.digest_of(&key) != summary.digest {
             self.put_summary(&key, &mut answer);
@@ -285,10 +289,12 @@ impl Engine {
         });
         if !nodes.is_empty() {
             let (key, is_second_pass) = (read.request.key.clone(), read.first_pass.is_some());
+            self.outbox.trace = self.traces.span_of(read.request.origin);
             for node in &nodes {
                 self.send_read(*node, id, &key, is_second_pass);
             }
-            let retry_at_ms = self.after_periods(2);
+            self.outbox.trace = None;
+            let retry_at_ms = self.retry_at_ms(2);
             let answers = &mut self.reads.by_id.get_mut(&id)?.answers;
             answers.asked.extend(nodes);
             answers.retry_at_ms = retry_at_ms;

@@ -17,11 +17,12 @@ use super::differences::Marks;
 use super::limits::TOO_MANY;
 use super::{Engine, TOO_FEW, UNCERTAIN, take_where};
 use crate::codec::{Input, put_bytes, put_varint};
-use crate::commands::{self, Command, EXPORT, IMPORT, Plan, RESTORE, Split};
+use crate::commands::{self, Command, DELEX, EXPORT, IMPORT, Plan, RESTORE, Split};
 use crate::config::{Conflicts, NodeId};
 use crate::failure::{Failure, Reply};
 use crate::key::Key;
 use crate::resolved::ResolvedKey;
+use crate::trace::TracedStep;
 use crate::wire::Message;
 
 /// Size up to which the reply of a write is kept even if there is no room.
@@ -32,7 +33,7 @@ const DROPPED: CommandError = CommandError::text(
 );
 
 /// Who gets a reply.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Origin {
     Client(u64),
     /// A client that gets the exported key in the format of Redis.
@@ -230,6 +231,7 @@ impl Engine {
     }
 
     pub(super) fn reply(&mut self, origin: Origin, reply: &[u8]) {
+        self.traces.note_reply(origin, reply);
         let requests = &mut self.requests;
         match origin {
             Origin::Client(ticket) => {
@@ -329,6 +331,7 @@ impl Engine {
             args,
             protocol,
         );
+        self.traces.admit(request.origin);
         if self.has_too_many_waiting() {
             self.refuse(request.origin, TOO_MANY);
         } else if self.config.takes_keys(self.me()) {
@@ -398,6 +401,7 @@ impl Engine {
     }
 
     fn admit(&mut self, request: Request, args: Args<'_>) {
+        self.traces.admit(request.origin);
         let parked = self.requests.parked.len();
         let unexecuted = self.requests.len() + self.reads.len();
         if self.has_too_many_waiting() {
@@ -428,12 +432,23 @@ impl Engine {
         {
             None => self.refuse(request.origin, TOO_FEW),
             Some(to) if to == self.me() => self.coordinate(request, args),
+            // An older build would discard the rest of the frame as malformed.
+            Some(to)
+                if request.command.name == DELEX && !self.outbox.level_8_nodes.contains(&to) =>
+            {
+                let error = format!(
+                    "ERR node {to} coordinates this key and is too old for DELEX with CONTEXT; upgrade it"
+                );
+                self.refuse(request.origin, &error);
+            }
             Some(to) => {
                 let (id, mut body) = (self.new_id(), Vec::with_capacity(256));
                 body.push((request.protocol == Protocol::Resp3).into());
                 put_varint(&mut body, request.key.db.into());
                 args.iter().for_each(|arg| put_bytes(&mut body, arg));
+                self.outbox.trace = self.trace_request(request.origin, TracedStep::Forward(to));
                 self.send(to, Message::Forward, id, &body);
+                self.outbox.trace = None;
                 *self
                     .requests
                     .in_flight

@@ -19,7 +19,8 @@ pub(super) struct Inventory {
     digest: u64,
     /// Of all entries, whether they are listed or not.
     entries: usize,
-    bytes: usize,
+    /// Only earlier builds use the size of a range.
+    _bytes: usize,
     count: usize,
     /// Keys with their digests and types, encoded. Tombstones are among them.
     keys: Vec<u8>,
@@ -40,7 +41,6 @@ pub(super) struct MemberInquiry {
 #[derive(Default)]
 pub(super) struct Page {
     pub entries: usize,
-    pub bytes: usize,
     /// Keys that were counted, and are in neither list.
     pub count: usize,
     pub certain: Vec<(Key, Kind)>,
@@ -66,7 +66,7 @@ impl MemberInquiry {
                 standing: Standing::decode(it)?,
                 digest: it.fixed()?,
                 entries: it.size()?,
-                bytes: it.size()?,
+                _bytes: it.size()?,
                 count: it.size()?,
                 keys: it.bytes()?.to_vec(),
             })
@@ -110,7 +110,6 @@ impl MemberInquiry {
                 all.map(|it| &it[at]).filter(|it| it.digest != 0).collect();
             copies.dedup_by_key(|it| it.digest);
             page.entries += copies.iter().map(|it| it.entries).max().unwrap_or(0);
-            page.bytes += copies.iter().map(|it| it.bytes).max().unwrap_or(0);
             match copies[..] {
                 [] => {}
                 _ if self.with_keys => page.add_keys(&copies, seed)?,

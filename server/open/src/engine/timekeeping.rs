@@ -21,6 +21,8 @@ pub(super) struct Timekeeping {
     ask_at_ms: u64,
     waits_until_ms: u64,
     has_had_link: bool,
+    /// The longest recent round trip to any node. It rises at once and decays slowly.
+    pub round_trip_ms: u64,
     /// What the journal has, and its position and the steady clock at that time.
     pub recorded: (Memory, u64, u64),
 }
@@ -59,6 +61,7 @@ impl Engine {
         self.steer_clock();
         if self.is_due(self.timekeeping.ask_at_ms) || self.awaits_clocks() {
             self.timekeeping.ask_at_ms = self.after_periods(ASK_PERIODS);
+            self.timekeeping.round_trip_ms -= self.timekeeping.round_trip_ms / 4;
             let mut body = Vec::new();
             put_numbers(&mut body, &[self.now.steady_ms]);
             for node in self.nodes_with_clocks() {
@@ -99,6 +102,8 @@ impl Engine {
         };
         // An earlier run may have had another steady clock.
         if id == self.outbox.header.actor {
+            let round_trip_ms = self.now.steady_ms.saturating_sub(reading.asked_at_ms);
+            self.timekeeping.round_trip_ms = self.timekeeping.round_trip_ms.max(round_trip_ms);
             let has_waited = self.awaits_clocks();
             self.clock.add(from, &reading);
             self.steer_clock();

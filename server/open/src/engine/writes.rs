@@ -12,13 +12,14 @@ use super::limits::{DISK_BEHIND, DISK_STALLED};
 use super::persistence::Held;
 use super::requests::{Origin, Request};
 use super::{BATCH_BYTES, Engine, SEALED, TOO_FEW, UNCERTAIN};
-use crate::commands::IMPORT;
+use crate::commands::{DELEX, IMPORT};
 use crate::config::NodeId;
 use crate::context::Dot;
 use crate::edit::{Edit, Refusal};
 use crate::failure::NO_ROOM;
 use crate::journal::Record;
 use crate::key::{Key, mix};
+use crate::trace::TracedStep;
 use crate::wire::Message;
 
 const OTHERS_FULL: &str = "CLUSTERDOWN too few nodes of the open prefix have room for the write: \
@@ -84,10 +85,16 @@ impl Engine {
         let is_cut = out.is_cut();
         self.end_reply(request, &mut reply, is_cut);
         let is_write = outcome.is_ok() && request.command.is_write;
+        if let Some(span) = self.traces.span_of(request.origin).filter(|_| is_write) {
+            self.trace_until_persisted(span, TracedStep::Persist);
+            self.outbox.trace = Some(span);
+        }
         if is_write && !delta.is_empty() && !self.is_quorum(key, &[self.me()], quorum) {
             self.await_copies(request, quorum, &reply, &delta);
+            self.outbox.trace = None;
         } else {
             self.spread(key, 0, &delta, quorum.is_removal);
+            self.outbox.trace = None;
             match outcome {
                 Ok(()) if is_write => {
                     let reply = Held::Reply(request.origin, SmallVec::from_slice(&reply));
@@ -167,7 +174,7 @@ impl Engine {
                 continue;
             }
             if self.is_due(write.retry_at_ms) {
-                write.retry_at_ms = self.after_periods(4);
+                write.retry_at_ms = self.retry_at_ms(4);
                 self.send_write(id, &write);
             }
             self.writes.unconfirmed.insert(id, write);
@@ -185,7 +192,7 @@ impl Engine {
             only_owners: is_import || self.config.is_strict(),
             is_removal: matches!(
                 request.command.name,
-                "del" | "getdel" | "srem" | "hdel" | "zrem"
+                "del" | DELEX | "getdel" | "srem" | "hdel" | "zrem"
             ),
         }
     }
@@ -260,7 +267,7 @@ impl Engine {
             delta: delta.to_vec(),
             quorum,
             stored: SmallVec::new(),
-            retry_at_ms: self.after_periods(2),
+            retry_at_ms: self.retry_at_ms(2),
             deadline_ms: request.deadline_ms,
         };
         let id = self.new_id();

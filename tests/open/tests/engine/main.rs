@@ -8,6 +8,7 @@
 mod clocks;
 mod costs;
 mod disks;
+mod distance;
 mod like_redis;
 mod merges;
 mod repair;

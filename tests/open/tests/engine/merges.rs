@@ -1,6 +1,6 @@
 //! What becomes of writes that were made apart.
 
-use bailiwick_open::{Conflicts, Listing, command_names};
+use bailiwick_open::{Conflicts, Link, Listing, command_names};
 use bailiwick_open_simulator::config;
 
 use crate::{cut_off, pass, run, started, words};
@@ -104,7 +104,7 @@ fn a_conflict_is_shown_and_resolved_with_its_context() {
     pass(cluster, 500);
     assert!(run(cluster, 0, "GET k").contains("VERSIONS"));
     let export = Listing::Export {
-        cursor: 0,
+        ranges: 0..usize::MAX,
         rule: Conflicts::Error,
     };
     assert!(
@@ -128,12 +128,59 @@ fn a_conflict_is_shown_and_resolved_with_its_context() {
     assert_eq!(run(cluster, 2, "GET k"), "merged");
 }
 
+/// The write that the client sees | the one that it misses | a read after the delete | its reply.
+const UNSEEN_WRITES: &str = "\
+SET k a | SET k b | GET k | b
+SET k a EX 900 | SET k b | TTL k | :-1
+INCRBY k 10 | INCR k | GET k | 1
+SADD k a b | SADD k c | SMEMBERS k | c
+HSET k a 1 b 2 | HSET k b 3 | HGETALL k | b 3
+ZADD k 1 a | ZADD k 2 b | ZRANGE k 0 -1 | b";
+
+#[test]
+fn a_delete_with_a_context_keeps_what_the_client_has_not_seen() {
+    let delex =
+        |versions: String| format!("DELEX k CONTEXT {}", versions.rsplit(' ').next().unwrap());
+    for (case, node) in UNSEEN_WRITES
+        .lines()
+        .flat_map(|it| [(it, 0), (it, 1), (it, 3)])
+    {
+        let parts: Vec<&str> = case.split(" | ").collect();
+        let cluster = &mut started(4, config(3, 3, 2, 2));
+        run(cluster, 0, parts[0]);
+        let stale = delex(run(cluster, 2, "VERSIONS k"));
+        run(cluster, 0, parts[1]);
+        for _ in 0..2 {
+            assert_eq!(run(cluster, node, &stale), ":0", "{case}");
+            assert_eq!(run(cluster, 2, parts[2]), parts[3], "{case}");
+        }
+        let current = delex(run(cluster, 2, "VERSIONS k"));
+        assert_eq!(run(cluster, node, &current), ":1", "{case}");
+        assert_eq!(run(cluster, node, &current), ":0", "{case}");
+        assert!(
+            cluster.run_until(|it| it.engines().all(|it| it.memory_bytes() == 0)),
+            "{case}"
+        );
+    }
+}
+
+#[test]
+fn a_delete_with_a_context_is_not_forwarded_to_an_older_build() {
+    let cluster = &mut started(2, config(1, 1, 1, 1));
+    cluster.engine(1).set_link(0, Link::Level7);
+    let reply = run(cluster, 1, "DELEX k CONTEXT 00");
+    assert!(reply.contains("too old"), "{reply}");
+}
+
 #[test]
 fn other_commands_name_a_reason_and_do_nothing() {
     let cluster = &mut started(1, config(1, 1, 1, 1));
     for (command, reason) in [
         ("LPUSH k a", "one order"),
         ("SET k a NX", "two nodes"),
+        ("DELEX k IFEQ a", "two nodes"),
+        ("DELEX k CONTEXT", "not available"),
+        ("DELEX k CONTEXT 00", "invalid context"),
         ("OBJECT ENCODING k", "no rule"),
         ("open.import k", "unknown command"),
     ] {
