@@ -12,5 +12,6 @@ pub mod group;
 pub mod group_replicas;
 pub mod health;
 pub mod proposal;
+pub mod restart_hook;
 pub mod service;
 pub mod trace;

@@ -1,22 +1,26 @@
 //! The node's log: lines or JSON on standard error or in a file, through `tracing`.
 //!
 //! [`start`] installs it once. The [`Logging`] that it returns changes the level while the node
-//! runs, and reopens the file after log rotation. Logging never blocks for longer than a write
-//! takes, and a failed write is dropped: logging does not stop the node.
+//! runs, and reopens the file after log rotation. A thread of its own writes the lines (`queue`), so
+//! an output that blocks or fails does not stop the node.
 //!
 //! **Every line has the same form**: time, level, message, and then fields as `name=value`. Texts
 //! are in quotes; numbers, `true` and `false` are not. A group is in the field `group`, another
 //! node in `peer`, a client in `client`, all written as commands show them. Control characters
 //! are escaped, so that no text of a client can begin a line or steer a terminal.
 
+mod queue;
+
 use std::borrow::Cow;
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock, mpsc};
+use std::time::Duration;
 
-use parking_lot::Mutex;
+use arc_swap::ArcSwap;
+use bailiwick_runtime::threads;
 use tracing::Level;
 use tracing::field::Field;
 use tracing::level_filters::LevelFilter;
@@ -30,6 +34,12 @@ use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 use tracing_subscriber::{Layer, Registry, reload};
 
 use crate::config::{LogFormat, LogLevel, Settings};
+use queue::LineQueue;
+
+/// Maximum wait for an operation on the output that bypasses the queue.
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
+
+static QUEUE: LazyLock<LineQueue> = LazyLock::new(LineQueue::default);
 
 /// The running log.
 #[derive(Clone)]
@@ -55,10 +65,49 @@ pub enum LoggingError {
 /// It is already set up, or its file cannot be opened.
 pub fn start(settings: &Settings) -> Result<Logging, LoggingError> {
     let output = Output::open(Path::new(&settings.logfile))?;
-    let (subscriber, mut logging) = build(settings, output.clone());
-    logging.output = output;
+    let (subscriber, mut logging) = build(settings, || QueueWriter);
+    logging.output = output.clone();
     subscriber.try_init()?;
+    threads::spawn_early("logging", || QUEUE.write_to(output));
+    extern "C" fn at_exit() {
+        flush();
+    }
+    // SAFETY: the function only uses a static that is never dropped.
+    unsafe { libc::atexit(at_exit) };
+    bailiwick_group::restart_hook::set(flush);
     Ok(logging)
+}
+
+/// Waits a bounded time until the lines so far are written. This is automatic when the process exits
+/// or restarts itself, but not when it aborts.
+pub fn flush() {
+    QUEUE.flush();
+}
+
+/// The number of lines that were lost because the output was blocked or has failed.
+#[must_use]
+pub fn dropped_lines() -> u64 {
+    QUEUE.dropped()
+}
+
+/// Prints a line on standard error after those of the log, unless that is blocked.
+pub fn print_last_line(line: String) {
+    flush();
+    let _ = with_timeout(move || writeln!(io::stderr(), "{line}"));
+}
+
+/// Runs an operation that may block permanently, and leaves it behind if it does.
+fn with_timeout(
+    operation: impl FnOnce() -> io::Result<()> + Clone + Send + 'static,
+) -> io::Result<()> {
+    let ((sender, result), copy) = (mpsc::channel(), operation.clone());
+    match threads::spawn("log-output", move || drop(sender.send(copy()))) {
+        Ok(_) => result
+            .recv_timeout(OUTPUT_TIMEOUT)
+            .map_err(|_| io::ErrorKind::TimedOut)?,
+        // The lack of threads may be the very error that is to be printed.
+        Err(_) => operation(),
+    }
 }
 
 impl Logging {
@@ -83,7 +132,9 @@ impl Logging {
         let Output::File(path, file) = &self.output else {
             return Ok(false);
         };
-        *file.lock() = open(path)?;
+        let (name, file) = (path.clone(), file.clone());
+        with_timeout(move || open(&name).map(|opened| file.store(Arc::new(opened))))
+            .map_err(|source| unusable(path, source))?;
         Ok(true)
     }
 
@@ -111,7 +162,7 @@ impl fmt::Debug for Logging {
 #[derive(Clone)]
 enum Output {
     StandardError,
-    File(Arc<PathBuf>, Arc<Mutex<File>>),
+    File(Arc<PathBuf>, Arc<ArcSwap<File>>),
 }
 
 impl Output {
@@ -119,24 +170,32 @@ impl Output {
         if path.as_os_str().is_empty() {
             return Ok(Self::StandardError);
         }
-        let file = Arc::new(Mutex::new(open(path)?));
+        let file = open(path).map_err(|source| unusable(path, source))?;
+        let file = Arc::new(ArcSwap::from_pointee(file));
         Ok(Self::File(Arc::new(path.to_owned()), file))
     }
 }
 
-fn open(path: &Path) -> Result<File, LoggingError> {
-    let opened = File::options().create(true).append(true).open(path);
-    opened.map_err(|source| {
-        let path = path.to_owned();
-        LoggingError::File { path, source }
-    })
+fn open(path: &Path) -> io::Result<File> {
+    File::options().create(true).append(true).open(path)
 }
 
-impl MakeWriter<'_> for Output {
-    type Writer = Self;
+fn unusable(path: &Path, source: io::Error) -> LoggingError {
+    let path = path.to_owned();
+    LoggingError::File { path, source }
+}
 
-    fn make_writer(&self) -> Self {
-        self.clone()
+/// Takes lines from `tracing`, which writes each with one call.
+struct QueueWriter;
+
+impl Write for QueueWriter {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        QUEUE.push(line);
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -144,7 +203,7 @@ impl Write for Output {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Self::StandardError => io::stderr().write(bytes),
-            Self::File(_, file) => file.lock().write(bytes),
+            Self::File(_, file) => file.load_full().write(bytes),
         }
     }
 
@@ -249,6 +308,8 @@ fn filter(level: LogLevel) -> LevelFilter {
 
 #[cfg(test)]
 mod tests {
+    use parking_lot::Mutex;
+
     use super::*;
 
     #[derive(Clone, Default)]

@@ -125,6 +125,13 @@ pub(crate) static PUBSUB: &[Counter<Node>] = &[
     Counter::new("pubsub_dropped_messages", |node: &Node| {
         node.pubsub.dropped()
     }),
+    Counter::new("log_dropped_lines", |_: &Node| {
+        bailiwick_settings::logging::dropped_lines()
+    })
+    .metric(
+        "bailiwick_log_dropped_lines_total",
+        "Log lines that were dropped because the output was blocked or failed.",
+    ),
 ];
 
 fn of_workers(node: &Node, counter: fn(&WorkerStats) -> &AtomicU64) -> u64 {

@@ -151,6 +151,7 @@ fn check_access(context: &NodeContext<'_>) -> Outcome {
 fn crash(context: &NodeContext<'_>) -> ! {
     let client = &context.session.client.address;
     tracing::error!(client, "exiting immediately because of a DEBUG command");
+    bailiwick_settings::logging::flush();
     std::process::abort()
 }
 

@@ -17,6 +17,7 @@ pub fn keep_start_directory() {
 
 /// Restarts the process with the same program, arguments and process id. Ends it if that fails.
 pub(crate) fn restart_process() -> ! {
+    crate::restart_hook::run();
     let error = same_command().exec();
     tracing::error!(%error, "the node cannot restart itself; start it again");
     std::process::exit(1);
