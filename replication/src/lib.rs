@@ -44,6 +44,7 @@ mod log_file_name;
 mod log_manifest;
 pub mod log_tap;
 mod memory_dir;
+pub mod net;
 mod place;
 pub mod spare;
 mod sys;

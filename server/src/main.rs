@@ -4,11 +4,13 @@ mod allocator;
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use bailiwick::daemon::Daemon;
 use bailiwick::status_command::{self, Verdict};
 use bailiwick::{demo, run};
-use bailiwick_settings::config::{self, Startup};
+use bailiwick_runtime::{threads, wait};
+use bailiwick_settings::config::{self, ConfigError, Startup};
 use bailiwick_settings::logging;
 use bailiwick_tools::{self as tools, Completion};
 
@@ -26,6 +28,9 @@ const EXIT_PARTIAL: u8 = 3;
 /// Exit codes of `bailiwick status`.
 const EXIT_DEGRADED: u8 = 3;
 const EXIT_OUTAGE: u8 = 4;
+
+/// Maximum time for the last log lines and the message of a panic.
+const PANIC_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
     abort_on_panic();
@@ -61,7 +66,10 @@ fn main() -> ExitCode {
         }
         Err(error) => {
             eprintln!("bailiwick: {error}");
-            ExitCode::from(EXIT_CONFIGURATION)
+            match error {
+                ConfigError::Unresolved { .. } => ExitCode::FAILURE,
+                _ => ExitCode::from(EXIT_CONFIGURATION),
+            }
         }
     }
 }
@@ -71,6 +79,12 @@ fn main() -> ExitCode {
 fn abort_on_panic() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
+        // A blocked standard error must not keep the process alive.
+        let _ = threads::spawn("abort", || {
+            wait::throttle(PANIC_REPORT_TIMEOUT);
+            std::process::abort();
+        });
+        logging::flush();
         report(panic);
         std::process::abort();
     }));
@@ -107,7 +121,7 @@ fn start(settings: config::Store) -> ExitCode {
     match run::run(settings, logging, daemon) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("bailiwick: {error}");
+            logging::print_last_line(format!("bailiwick: {error}"));
             if has_logfile {
                 // A daemon may have left its terminal by now.
                 tracing::error!(%error, "the node cannot start");

@@ -190,6 +190,7 @@ impl Running {
             .cluster()
             .map(|(cluster, node)| host_config(&now, Cluster::clone(&cluster), node))
             .transpose()?;
+        own_entry::await_peer_name(&now, host.as_ref())?;
         let expected = usize::from(now.joining.is_on()) * EXPECTED_LINKS;
         let others = host
             .as_ref()

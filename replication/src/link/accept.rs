@@ -5,35 +5,44 @@
 //! closed, so silent strangers cannot keep a peer out.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::call;
 use super::dial::{ended, read_body, read_message};
 use super::duplicates::is_refused_as_copy;
 use super::handshake::{Answer, Greeting, HEAD_BYTES, Purpose, StampedNode, Verdict};
-use super::hub::{Hub, tune};
+use super::hub::Hub;
 use super::peer::PeerLink;
 use super::policy::Policy;
 use super::secure::{Agreement, Insecure, Side, Stream};
 use super::session::Slot;
+use super::socket::tune;
 use super::status::{Cause, Ended};
 
 /// Time to wait when the system has no descriptor left for a connection.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Accepts connections, forever.
-pub(super) async fn run(hub: Arc<Hub>, listener: TcpListener) {
+pub(super) async fn run(hub: Arc<Hub>, mut listeners: Vec<TcpListener>) {
     let mut handshakes: VecDeque<AbortHandle> = VecDeque::new();
     loop {
-        let Ok((stream, _)) = listener.accept().await else {
+        // The sockets take turns, so that a busy one does not starve the others.
+        listeners.rotate_left(1);
+        let accepted = poll_fn(|context| {
+            let mut polled = listeners.iter().map(|it| it.poll_accept(context));
+            polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
+        });
+        let Ok((stream, _)) = accepted.await else {
             tokio::time::sleep(PAUSE).await;
             continue;
         };
@@ -61,7 +70,7 @@ struct Guest {
 async fn welcome(hub: Arc<Hub>, mut stream: TcpStream) {
     let (policy, deadline) = (hub.policy(), Instant::now() + hub.handshake_timeout());
     let mut head = [0; HEAD_BYTES];
-    let read = timeout_at(deadline, stream.read_exact(&mut head)).await;
+    let read = timeout(hub.greeting_timeout(), stream.read_exact(&mut head)).await;
     let is_read = matches!(read, Ok(Ok(_))) && tune(&stream).is_ok();
     if !is_read || head == *call::OPENING {
         if !is_read || call::answer(&hub, &policy, stream).await.is_err() {
@@ -158,7 +167,11 @@ async fn shake_hands(
         peer: &identity.hello,
         seen: &seen,
     };
-    let stream = match hub.security.secure(stream, agreement, &*hub.events).await {
+    let securing = hub.security.secure(stream, agreement, &*hub.events);
+    let Some(secured) = peer.during_epoch(epoch, securing).await else {
+        return Ok(None);
+    };
+    let stream = match secured {
         Ok(stream) => stream,
         Err(Insecure::Broken(error)) => return Err(closed(error)),
         Err(Insecure::RefusedHere(reason)) => {

@@ -12,6 +12,7 @@
 //! The opening is also a harmless command, so the answer tells a port for clients from a peer port.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ use super::policy::Policy;
 use super::secure::{CallPartner, HAS_CERTIFICATE, Insecure, PROVES_PASSWORDS, Security, Side};
 use super::tls::EncryptedStream;
 use super::types::LinkSecurity;
+use crate::net;
 
 /// What a caller sends in place of the head of a handshake.
 pub(super) const OPENING: &[u8; HEAD_BYTES] = b"PING bw-call-1\r\n";
@@ -97,16 +99,20 @@ impl From<Insecure> for CallError {
     }
 }
 
-/// Calls the node at `host:port`, which is resolved now. Blocks, for a bounded time.
+/// Calls the node at the first of its addresses that answers. Blocks, for a bounded time.
 ///
 /// # Errors
 /// Nobody answers there as a node does, or the two nodes do not accept each other.
-pub fn call(address: &str, own: &LinkSecurity, request: &[u8]) -> Result<CallMessage, CallError> {
+pub fn call(
+    addresses: &[SocketAddr],
+    own: &LinkSecurity,
+    request: &[u8],
+) -> Result<CallMessage, CallError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let reply = runtime.block_on(async {
-        let opened = timeout(OPEN_TIMEOUT, open(address, own)).await;
+    runtime.block_on(async {
+        let opened = timeout(OPEN_TIMEOUT, open(addresses, own)).await;
         let (mut stream, called) = opened.map_err(io::Error::from)??;
         let exchange = timeout(REPLY_TIMEOUT, async {
             write(&mut stream, request).await?;
@@ -114,17 +120,14 @@ pub fn call(address: &str, own: &LinkSecurity, request: &[u8]) -> Result<CallMes
         });
         let payload = exchange.await.map_err(io::Error::from)??;
         Ok(CallMessage::of(called, payload))
-    });
-    // A name resolution that hangs is left behind.
-    runtime.shutdown_background();
-    reply
+    })
 }
 
 async fn open(
-    address: &str,
+    addresses: &[SocketAddr],
     own: &LinkSecurity,
 ) -> Result<(EncryptedStream, CallPartner), CallError> {
-    let mut stream = TcpStream::connect(address).await?;
+    let mut stream = net::connect(addresses.iter().copied()).await?;
     stream.set_nodelay(true)?;
     stream.write_all(OPENING).await?;
     let mut magic = [0; MAGIC.len()];

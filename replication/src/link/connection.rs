@@ -34,6 +34,16 @@ use crate::CausalClock;
 const CALM_FACTOR: u32 = 20;
 /// Factor by which the probes of an idle node are slower while heartbeats replace them.
 const HEARTBEATS_FACTOR: u32 = 10;
+/// Round trips by which the allowed silence grows, so that TCP can retransmit a lost packet.
+const GRACE_ROUND_TRIPS: u32 = 3;
+/// The round trip to a peer that has not answered a probe yet.
+const ASSUMED_ROUND_TRIP: Duration = Duration::from_millis(350);
+/// Limit on the additional silence.
+const GRACE_MAX: Duration = Duration::from_secs(2);
+/// The addition for bulk connections, which congest their path. The others detect a dead peer.
+const BULK_GRACE: Duration = Duration::from_secs(10);
+/// Received bytes that suggest that an overdue probe is waiting behind data.
+const BACKLOG_BYTES: usize = 8 << 10;
 
 /// A connection that has entered its session.
 pub(super) struct Connection {
@@ -76,6 +86,10 @@ struct ConnectionIo<'a> {
     pong: Option<u64>,
     /// The newest probe that was read, and when.
     last_probe: (u64, Instant),
+    /// Bytes read since the last answer was written.
+    unanswered_bytes: usize,
+    /// The number in the last answer that was read.
+    last_answer: u64,
     watch: Watch,
     timer: Pin<Box<Sleep>>,
     start: Instant,
@@ -99,6 +113,8 @@ impl<'a> ConnectionIo<'a> {
             pong: None,
             last_probe: (Need::Busy.stamp(0), now),
             timer: Box::pin(sleep_until(watch.next_tick(now))),
+            unanswered_bytes: 0,
+            last_answer: Need::Busy.stamp(0),
             watch,
             start: now,
         }
@@ -136,7 +152,10 @@ impl<'a> ConnectionIo<'a> {
                 read = reader.read_buf(self.decoder.buffer()), if may_read => {
                     let ended = match read {
                         Ok(0) => Err(Ended::new(Cause::Closed, "the peer closed the connection")),
-                        Ok(_) => self.take_in(),
+                        Ok(bytes) => {
+                            self.unanswered_bytes = self.unanswered_bytes.saturating_add(bytes);
+                            self.take_in()
+                        }
                         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                             Err(Ended::new(Cause::Closed, "the peer closed the connection"))
                         }
@@ -162,6 +181,7 @@ impl<'a> ConnectionIo<'a> {
     fn refill(&mut self) -> bool {
         let mut sender = self.sender.lock();
         if let Some(number) = self.pong.take_if(|_| sender.outbox.pending().is_empty()) {
+            self.unanswered_bytes = 0;
             codec::encode_pong(sender.outbox.control(), number);
         }
         sender.refill(&self.connection.peer, &self.connection.signal);
@@ -169,6 +189,11 @@ impl<'a> ConnectionIo<'a> {
     }
 
     fn tick(&mut self, now: Instant) -> Option<Ended> {
+        let round_trip = self.connection.peer.sustained_round_trip();
+        self.watch.grace = match self.connection.slot.is_bulk() {
+            true => BULK_GRACE,
+            false => GRACE_MAX.min(GRACE_ROUND_TRIPS * round_trip.unwrap_or(ASSUMED_ROUND_TRIP)),
+        };
         if let Some(silence) = self.watch.tick(now) {
             let reason = format!("nothing arrived for {} ms", silence.as_millis());
             return Some(Ended::new(Cause::Timeout, reason));
@@ -184,7 +209,11 @@ impl<'a> ConnectionIo<'a> {
         self.timer.as_mut().reset(self.watch.next_tick(now));
         // Newer probes wait behind a long message, and the peer must not take that for silence.
         let (number, read_at) = self.last_probe;
-        if self.decoder.is_joining() && now > read_at + 3 * self.watch.ping_interval / 2 {
+        let is_receiving = self.decoder.is_joining() || self.unanswered_bytes >= BACKLOG_BYTES;
+        if is_receiving
+            && !self.connection.slot.is_out()
+            && now > read_at + 3 * self.watch.ping_interval / 2
+        {
             self.pong = Some(number);
         }
         None
@@ -296,7 +325,10 @@ impl<'a> ConnectionIo<'a> {
             }
             Item::Clock(moment_ms) if !slot.is_out() => CausalClock::of_process().hear(moment_ms),
             Item::Ping(number) if !slot.is_out() => self.take_probe(number)?,
+            // A repeated answer is a sign of life, but measures no round trip.
+            Item::Pong(number) if slot.is_out() && number == self.last_answer => {}
             Item::Pong(number) if slot.is_out() => {
+                self.last_answer = number;
                 let (need, micros) = Need::of_probe(number);
                 if need == Need::Closing && !self.connection.signal.is_killed() {
                     self.connection.peer.demand.lock().is_drained = true;
@@ -341,6 +373,8 @@ struct Watch {
     ticked: Instant,
     ping_interval: Duration,
     dead_after: Duration,
+    /// Silence that is allowed in addition to `dead_after`.
+    grace: Duration,
     is_calm: bool,
 }
 
@@ -351,6 +385,7 @@ impl Watch {
             ticked: now,
             ping_interval: limits.ping_interval,
             dead_after: limits.dead_after,
+            grace: Duration::ZERO,
             is_calm: false,
         }
     }
@@ -366,7 +401,8 @@ impl Watch {
 
     /// The time of the next probe, which all connections share, or the end of the silence allowed.
     fn next_tick(&self, now: Instant) -> Instant {
-        (now + ticks::until_next(self.ping_interval)).min(self.arrived + self.dead_after)
+        (now + ticks::until_next(self.ping_interval))
+            .min(self.arrived + self.dead_after + self.grace)
     }
 
     fn arrived(&mut self, now: Instant) {
@@ -381,7 +417,7 @@ impl Watch {
         }
         self.ticked = now;
         let silence = now.saturating_duration_since(self.arrived);
-        (silence >= self.dead_after).then_some(silence)
+        (silence >= self.dead_after + self.grace).then_some(silence)
     }
 }
 

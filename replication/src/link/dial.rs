@@ -13,23 +13,24 @@ use bailiwick_runtime::Backoff;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::connection::Connection;
+use super::destination::Destination;
 use super::handshake::{self, Answer, Greeting, HEAD_BYTES, HandshakeError, Purpose, Verdict};
-use super::hub::{Hub, tune};
+use super::hub::Hub;
 use super::peer::PeerLink;
 use super::policy::Policy;
 use super::secure::{Agreement, Insecure, Side, Stream};
 use super::session::Slot;
+use super::socket::tune;
 use super::status::{Cause, Ended};
+use crate::net;
 
 const LASTING: Duration = Duration::from_millis(100);
-/// Time after which a second attempt to connect is started beside the first. The system repeats a
-/// lost packet of an attempt only after a second, while clients wait for a network that has
-/// recovered.
-const ANEW_AFTER: Duration = Duration::from_millis(300);
+/// Number of overlapping attempts to connect to a silent address. The system repeats a lost packet
+/// only after a second, while clients wait for a network that has recovered.
+const CONNECT_ROUNDS: usize = 7;
 
 /// Turns for opening links that nobody waits for. They are shared by the nodes of a process, as its
 /// processors are: if hundreds of handshakes began at once, all of them would time out.
@@ -116,10 +117,12 @@ async fn attempt(
     peer: &Arc<PeerLink>,
     purpose: Purpose,
 ) -> Option<(Connection, Stream)> {
-    match open(hub, peer, purpose).await {
+    let destination = peer.destination();
+    let opened = open(hub, peer, &destination, purpose).await;
+    match opened.inspect_err(|_| destination.note_failure()) {
         Ok(opened) => opened,
         Err(Failure::Ended(ended)) => {
-            peer.failed(&ended);
+            peer.failed(&*hub.events, &ended);
             None
         }
         Err(Failure::RefusedHere(reason)) => {
@@ -159,39 +162,41 @@ impl From<Ended> for Failure {
 async fn open(
     hub: &Arc<Hub>,
     peer: &Arc<PeerLink>,
+    destination: &Arc<Destination>,
     purpose: Purpose,
 ) -> Result<Option<(Connection, Stream)>, Failure> {
-    let address = peer.address();
+    let address = &destination.address;
     let late = |doing: &str| Ended::new(Cause::Timeout, format!("{address}: {doing} timed out"));
     let failed = |error: io::Error| Ended::new(Cause::Closed, format!("{address}: {error}"));
-    let connect = timeout(hub.limits.connect_timeout, connect(&address));
+    let patience = hub.limits.connect_timeout;
+    let candidates = destination
+        .candidates(peer.node, &hub.events, patience)
+        .await;
+    let candidates = candidates.map_err(|reason| Ended::new(Cause::Closed, reason))?;
+    let connect = timeout(patience, net::connect(candidates.repeat(CONNECT_ROUNDS)));
     let connected = connect.await.map_err(|_| late("connecting"))?;
     let stream = connected.map_err(failed)?;
     tune(&stream).map_err(failed)?;
+    let reached = stream.peer_addr().map_err(failed)?;
     let (epoch, policy) = (peer.epoch(), hub.policy());
     let talk = greet(hub, &policy, peer, purpose, epoch, stream);
-    let talked = timeout(hub.handshake_timeout(), talk).await;
-    let Some((answer, stream)) = talked.map_err(|_| late("the handshake"))?? else {
+    let talked = timeout(hub.handshake_timeout(), peer.during_epoch(epoch, talk)).await;
+    let talked = talked
+        .map_err(|_| late("the handshake"))?
+        .unwrap_or(Ok(None));
+    if let Err(Failure::RefusedHere(_) | Failure::RefusedThere(_)) = talked {
+        destination.note_refusal(reached);
+    }
+    let Some((answer, stream)) = talked? else {
         return Ok(None);
     };
+    destination.note_success(reached);
     let slot = match purpose {
         Purpose::Consensus => Slot::Out,
         Purpose::Bulk => Slot::BulkOut,
     };
     let entered = hub.enter(peer, slot, epoch, &answer.identity, &policy);
     Ok(entered.map(|connection| (connection, stream)))
-}
-
-/// Returns the first connection that succeeds.
-async fn connect(address: &str) -> io::Result<TcpStream> {
-    let mut attempts = JoinSet::new();
-    loop {
-        attempts.spawn(TcpStream::connect(address.to_owned()));
-        tokio::select! {
-            Some(ended) = attempts.join_next() => return ended.unwrap_or_else(|error| Err(error.into())),
-            () = tokio::time::sleep(ANEW_AFTER) => {}
-        }
-    }
 }
 
 async fn greet(
@@ -212,7 +217,11 @@ async fn greet(
     let mut seen = greeting.encode();
     let write = stream.write_all(&seen).await;
     write.map_err(|error| Ended::new(Cause::Closed, error))?;
-    let message = read_message(&mut stream).await?;
+    let message = timeout(hub.greeting_timeout(), read_message(&mut stream)).await;
+    let message = message.map_err(|_| {
+        let reason = format!("{}: the handshake timed out", peer.destination().address);
+        Ended::new(Cause::Timeout, reason)
+    })??;
     let mut answer = Answer::decode(&message).map_err(|error| ended(&error))?;
     seen.extend(message);
     match answer.verdict {

@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 
 use bailiwick_runtime::ticks;
 use parking_lot::{Mutex, RwLock};
-use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
 use super::connection::Connection;
@@ -26,9 +25,8 @@ use super::status::{Cause, Ended};
 use super::types::{Class, Frame, Hello, LinkConfig, LinkEvents, LinkLimits, Peer};
 use crate::{ConfigurationId, Level, NodeId, Version};
 
-/// Limit on the unsent bytes that the system may hold for a connection; more would delay urgent
-/// frames.
-const UNSENT_BYTES: u32 = 256 << 10;
+/// Additional time for the steps of a handshake after the first, which take several round trips.
+const SECURING_TIME: Duration = Duration::from_secs(4);
 
 /// A request of another thread.
 enum Request {
@@ -190,15 +188,20 @@ impl Hub {
         false
     }
 
-    /// Maximum time for a handshake. When a large cluster starts, thousands of them compete for
-    /// processors, and giving them up early would only add more.
+    /// Maximum time for a whole handshake.
     pub(super) fn handshake_timeout(&self) -> Duration {
+        self.greeting_timeout() + SECURING_TIME
+    }
+
+    /// Maximum wait for the other side's first message. When a large cluster starts, thousands of
+    /// handshakes compete for processors, and giving them up early would only add more.
+    pub(super) fn greeting_timeout(&self) -> Duration {
         let factor = if self.is_mesh.load(Ordering::Relaxed) {
             1
         } else {
             5
         };
-        factor * self.limits.handshake_timeout
+        factor * self.limits.greeting_timeout
     }
 
     /// Holds a link for a while. Callable from any thread.
@@ -399,12 +402,4 @@ impl Hub {
             self.wake.notify_one();
         }
     }
-}
-
-/// Sets the options of every connection.
-pub(super) fn tune(stream: &TcpStream) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    // Some systems lack this option; without it only big transfers delay urgent frames.
-    let _ = socket2::SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES);
-    Ok(())
 }

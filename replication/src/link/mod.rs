@@ -1,6 +1,6 @@
 //! The links between nodes: opaque payloads, tagged with a group and a configuration.
 //!
-//! Each node has one listener, and opens one connection to each peer for its own messages; the
+//! Each node has one peer port, and opens one connection to each peer for its own messages; the
 //! peer's messages arrive on the connection that the peer opened. Big transfers have another
 //! connection in each direction, opened on first need. A dedicated thread does the work on
 //! sockets, apart from some small writes; [`Links`] is a handle to it that any thread may use
@@ -18,7 +18,7 @@
 //! **Modules.** `codec` encodes frames and `handshake` its messages, `session` decides which
 //! connections belong together, `queue` holds waiting frames, `peer` the state and events of one
 //! peer, `connection` and `sender` handle traffic,
-//! `dial` and `accept` open connections, and `hub` runs the
+//! `dial` and `accept` open connections, with `destination` and `socket`, and `hub` runs the
 //! thread. `policy` says how a connection is to be protected, and `secure` does it, with `tls`,
 //! `key`, `gate` and `certificates`. `call` serves nodes that cannot have a link yet.
 //!
@@ -34,6 +34,7 @@ mod certificates;
 mod codec;
 mod connection;
 mod demand;
+mod destination;
 mod dial;
 mod duplicates;
 mod gate;
@@ -47,6 +48,7 @@ mod round_trips;
 mod secure;
 mod sender;
 mod session;
+mod socket;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -55,7 +57,7 @@ mod types;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
@@ -64,6 +66,7 @@ use std::time::{Duration, Instant};
 use bailiwick_runtime::{Wait, threads};
 use parking_lot::Mutex;
 
+use crate::net::ListeningPort;
 use crate::{ConfigurationId, NodeId};
 pub use call::{CallError, CallMessage, IncomingCall, call};
 pub use certificates::Certificates;
@@ -98,7 +101,8 @@ impl Links {
     /// # Errors
     /// The address cannot be bound, or the system cannot start a thread.
     pub fn start(config: LinkConfig, events: Arc<dyn LinkEvents>) -> io::Result<Links> {
-        Links::start_on(TcpListener::bind(config.listen)?, config, events)
+        let listener = ListeningPort::bind(&[config.listen.ip()], config.listen.port())?;
+        Links::start_on(listener, config, events)
     }
 
     /// Starts the thread with a listener that is bound already.
@@ -106,11 +110,10 @@ impl Links {
     /// # Errors
     /// The system cannot start a thread.
     pub fn start_on(
-        listener: TcpListener,
+        listener: ListeningPort,
         config: LinkConfig,
         events: Arc<dyn LinkEvents>,
     ) -> io::Result<Links> {
-        listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -188,6 +191,12 @@ impl Links {
     /// The round trip to a peer, without single delays; `None` until it has answered a probe.
     pub fn sustained_round_trip(&self, peer: NodeId) -> Option<Duration> {
         self.inner.hub.peer(peer)?.sustained_round_trip()
+    }
+
+    /// Size of the frames that wait for a peer, apart from bulk frames, which delay no others.
+    pub fn backlog_bytes(&self, peer: NodeId) -> usize {
+        let peer = self.inner.hub.peer(peer);
+        peer.map_or(0, |peer| peer.queue.lock().backlog_bytes())
     }
 
     /// Whether this node links with all others, needed or not.
@@ -291,10 +300,14 @@ impl Drop for Inner {
     }
 }
 
-async fn work(hub: &Arc<Hub>, listener: TcpListener) {
-    let listener = tokio::net::TcpListener::from_std(listener);
-    let listener = listener.expect("a bound listener can be registered with a running runtime");
-    tokio::spawn(accept::run(hub.clone(), listener));
+async fn work(hub: &Arc<Hub>, listener: ListeningPort) {
+    let sockets = listener
+        .sockets
+        .into_iter()
+        .map(tokio::net::TcpListener::from_std);
+    let sockets = sockets.collect::<io::Result<_>>();
+    let sockets = sockets.expect("a bound listener can be registered with a running runtime");
+    tokio::spawn(accept::run(hub.clone(), sockets));
     tokio::select! {
         biased;
         () = hub.closing.notified() => {}

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::demand::{Demand, Need};
+use super::destination::Destination;
 use super::duplicates::Duplicates;
 use super::handshake::{StampedNode, Verdict};
 use super::policy::Protection;
@@ -22,6 +23,9 @@ use super::status::{Cause, Cuts, Ended, LinkState, LinkStatus, Traffic};
 use super::types::{Frame, Hello, LinkEvents};
 use crate::{CausalClock, Level, NodeId};
 
+/// Minimum time between two reports of why a peer is still unreachable.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+
 /// State of the link to one peer.
 pub(super) struct PeerLink {
     pub(super) node: NodeId,
@@ -31,11 +35,20 @@ pub(super) struct PeerLink {
     pub(super) retry: Notify,
     /// The reasons to dial have changed.
     pub(super) wanted: Notify,
+    /// The epoch may have risen.
+    session_changed: Notify,
     state: Mutex<State>,
 }
 
+struct FailureReport {
+    reason: String,
+    at: Instant,
+}
+
 struct State {
-    address: String,
+    destination: Arc<Destination>,
+    /// The last report since the link was up.
+    reported: Option<FailureReport>,
     session: Session,
     duplicates: Duplicates,
     /// The peer's identity in the present or last session.
@@ -77,8 +90,10 @@ impl PeerLink {
             demand: Mutex::default(),
             retry: Notify::new(),
             wanted: Notify::new(),
+            session_changed: Notify::new(),
             state: Mutex::new(State {
-                address,
+                destination: Destination::new(address),
+                reported: None,
                 session: Session::new(epoch),
                 duplicates: Duplicates::default(),
                 hello: None,
@@ -98,21 +113,42 @@ impl PeerLink {
         }
     }
 
-    pub(super) fn address(&self) -> String {
-        self.state.lock().address.clone()
+    pub(super) fn destination(&self) -> Arc<Destination> {
+        self.state.lock().destination.clone()
     }
 
     /// Changes the peer's address, which is used from the next attempt on.
     pub(super) fn set_address(&self, address: String) {
         let mut state = self.state.lock();
-        if state.address != address {
-            state.address = address;
+        if state.destination.address != address {
+            state.destination = Destination::new(address);
             self.retry_now(&state);
         }
     }
 
     pub(super) fn epoch(&self) -> u64 {
         self.state.lock().session.epoch()
+    }
+
+    /// Runs a handshake in which this node has shown `epoch`; `None` as soon as that is over.
+    ///
+    /// If the handshake went on, the peer would accept a connection that this node then drops. That
+    /// raises the peer's epoch and voids the handshake in the other direction, and so on for as
+    /// long as the two overlap, which they do between distant nodes.
+    pub(super) async fn during_epoch<T>(
+        &self,
+        epoch: u64,
+        handshake: impl Future<Output = T>,
+    ) -> Option<T> {
+        let mut handshake = std::pin::pin!(handshake);
+        while self.epoch() == epoch {
+            tokio::select! {
+                biased;
+                () = self.session_changed.notified() => {}
+                outcome = &mut handshake => return Some(outcome),
+            }
+        }
+        None
     }
 
     pub(super) fn is_up(&self) -> bool {
@@ -215,6 +251,7 @@ impl PeerLink {
     ) -> bool {
         let mut state = self.state.lock();
         let change = state.session.enter(slot, signal, epoch, peer.stamp());
+        self.session_changed.notify_waiters();
         if change.entered {
             state.protection = match state.session.is_up() {
                 true => state.protection.min(peer.hello.protection),
@@ -284,11 +321,22 @@ impl PeerLink {
     }
 
     /// Notes an attempt that failed before a connection was established.
-    pub(super) fn failed(&self, ended: &Ended) {
+    pub(super) fn failed(&self, events: &dyn LinkEvents, ended: &Ended) {
         let mut state = self.state.lock();
         state.counters.note(ended);
         if state.label == LinkState::Refused {
             state.label(LinkState::Down);
+        }
+        let is_due = |last: &FailureReport| {
+            last.reason != ended.reason && last.at.elapsed() >= REPORT_INTERVAL
+        };
+        if state.reported.as_ref().is_none_or(is_due) {
+            state.reported = Some(FailureReport {
+                reason: ended.reason.clone(),
+                at: Instant::now(),
+            });
+            drop(state);
+            events.unreachable(self.node, &ended.reason);
         }
     }
 
@@ -387,10 +435,10 @@ impl PeerLink {
     /// Notes the answer to a probe.
     pub(super) fn note_answer(&self, slot: Slot, probed_at: Instant) {
         let mut state = self.state.lock();
-        state.counters.round_trip = Some(probed_at.elapsed());
         state.duplicates.note_alive(probed_at);
         if slot == Slot::Out {
             state.confirmed_at = Some(probed_at);
+            state.counters.round_trip = Some(probed_at.elapsed());
             state.counters.samples.add(probed_at, Instant::now());
         }
     }
@@ -417,7 +465,7 @@ impl PeerLink {
         let counters = &state.counters;
         LinkStatus {
             node: self.node,
-            address: state.address.clone(),
+            address: state.destination.address.clone(),
             state: state.label,
             since: state.since,
             protection: match state.session.is_up() {
@@ -445,6 +493,7 @@ impl PeerLink {
     ) {
         state.counters.connects += 1;
         (state.refusal, state.own_refusal) = (None, None);
+        state.reported = None;
         state.label(LinkState::Up);
         state.up_since = Some(state.since);
         let session = state.counters.connects;
@@ -480,6 +529,7 @@ impl PeerLink {
     }
 
     fn finish(&self, events: &dyn LinkEvents, change: &Change, reason: &str) {
+        self.session_changed.notify_waiters();
         if change.went_down {
             self.down(events, reason);
         }

@@ -111,6 +111,11 @@ impl Queue {
         self.signaled
     }
 
+    /// Size of the frames that wait for the consensus connection.
+    pub(super) fn backlog_bytes(&self) -> usize {
+        self.bytes[Class::Urgent as usize] + self.bytes[Class::Ordered as usize]
+    }
+
     /// Number and size of all waiting frames.
     pub(super) fn len(&self) -> (usize, usize) {
         (self.frames.iter().sum(), self.bytes.iter().sum())

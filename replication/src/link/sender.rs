@@ -76,7 +76,7 @@ impl Sender {
     /// task has to be woken.
     pub(super) fn send_directly(&mut self, peer: &PeerLink, signal: &Signal) -> bool {
         // A task that waits for room must not lose its waker to the one below.
-        if !self.is_idle() || !signal.is_up() || peer.queue.lock().len().1 > DIRECT_BYTES {
+        if !self.is_idle() || !signal.is_up() || peer.queue.lock().backlog_bytes() > DIRECT_BYTES {
             return false;
         }
         self.refill(peer, signal);

@@ -14,6 +14,7 @@ use parking_lot::Condvar;
 
 mod demand;
 mod direct;
+mod distance;
 mod duplicates;
 
 use super::*;
@@ -464,7 +465,7 @@ fn another_version_is_told_ours() {
 fn silent_strangers_do_not_keep_a_peer_out() {
     let mut config = config(1, 1);
     config.limits.max_handshakes = 4;
-    config.limits.handshake_timeout = PATIENCE;
+    config.limits.greeting_timeout = PATIENCE;
     let a = node_with(config);
     let address = a.links.local_address();
     let strangers: Vec<_> = (0..10)
@@ -644,7 +645,9 @@ fn an_urgent_frame_passes_a_big_ordered_one_and_bulk_goes_beside() {
 
 #[test]
 fn a_full_queue_cuts_the_link() {
-    let (a, b, relay) = relayed();
+    let mut small = config(1, 1);
+    small.limits.bulk_queue_bytes = 64 << 20;
+    let (a, b, relay) = relay_between(node_with(small), node(2));
     relay.set(1, 2, Rule::HELD);
     let big = Bytes::from(vec![0; 8 << 20]);
     let sends = (0..9).map(|_| a.links.send(NodeId(2), frame(Class::Bulk, big.clone())));

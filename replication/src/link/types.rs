@@ -67,7 +67,7 @@ impl fmt::Debug for LinkSecurity {
 pub struct Peer {
     /// The node.
     pub node: NodeId,
-    /// `host:port`, resolved anew at each attempt to connect.
+    /// `host:port`, resolved in the background at each attempt to connect.
     pub address: String,
 }
 
@@ -134,14 +134,15 @@ pub struct LinkLimits {
     /// Maximum size of the frames that wait for one peer in [`Class::Ordered`], headers included.
     pub ordered_queue_bytes: usize,
     /// Maximum size of the frames that wait for one peer in [`Class::Bulk`], headers included.
+    /// All groups share it, and each may have a whole window of a transfer waiting.
     pub bulk_queue_bytes: usize,
-    /// Maximum time for opening a connection.
+    /// Maximum time for opening a connection, without name resolution.
     pub connect_timeout: Duration,
-    /// Maximum time for a handshake, on either side.
-    pub handshake_timeout: Duration,
+    /// Maximum wait for the other side's first message in a handshake.
+    pub greeting_timeout: Duration,
     /// Time between two probes of a connection.
     pub ping_interval: Duration,
-    /// Time without received bytes after which a connection is given up.
+    /// Time without received bytes after which a connection to a near peer is given up.
     pub dead_after: Duration,
     /// Wait before the first attempt to reconnect; it is doubled at each further one.
     pub backoff_min: Duration,
@@ -161,9 +162,9 @@ impl Default for LinkLimits {
             max_message_bytes: 1200 << 20,
             urgent_queue_bytes: 1 << 20,
             ordered_queue_bytes: 1536 << 20,
-            bulk_queue_bytes: 64 << 20,
+            bulk_queue_bytes: 1536 << 20,
             connect_timeout: Duration::from_secs(2),
-            handshake_timeout: Duration::from_secs(2),
+            greeting_timeout: Duration::from_secs(2),
             ping_interval: Duration::from_millis(200),
             dead_after: Duration::from_millis(900),
             backoff_min: Duration::from_millis(20),
@@ -227,6 +228,12 @@ pub trait LinkEvents: Send + Sync + 'static {
     fn called(&self, call: IncomingCall) {
         drop(call);
     }
+
+    /// Called when a peer's host name cannot be resolved; not again before a lookup has succeeded.
+    fn unresolved(&self, _peer: NodeId, _reason: &str) {}
+
+    /// Called when connecting to a peer fails: once per outage, and now and then with a new reason.
+    fn unreachable(&self, _peer: NodeId, _reason: &str) {}
 
     /// Called when both directions to a peer stand, and a session with it begins.
     fn up(&self, peer: NodeId, hello: &Hello);

@@ -267,8 +267,10 @@ impl Instance {
         let host = ip
             .filter(|ip| !ip.is_unspecified())
             .map_or("127.0.0.1".to_owned(), |ip| ip.to_string());
-        let announced = node.settings.load().sentinel.announce.clone();
-        let (host, port) = announced.unwrap_or((host, listening.map_or(0, SocketAddr::port)));
+        let settings = node.settings.load();
+        let port = node.all_addresses().advertised_port(port, &settings);
+        let announced = settings.sentinel.announce.clone();
+        let (host, port) = announced.unwrap_or((host, port.unwrap_or(0)));
         Self {
             host,
             port,

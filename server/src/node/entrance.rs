@@ -81,7 +81,8 @@ impl Node {
         );
         self.keep_cluster_settings(host.data().path());
         self.keep_cluster_policies(host.data().path());
-        self.core.set_place(self.addresses.place(&cluster, id));
+        self.core
+            .set_place(self.addresses.place(&cluster, id, &settings));
         self.settings.set_cluster(cluster, id);
     }
 

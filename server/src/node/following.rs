@@ -66,8 +66,8 @@ impl FollowHost for Node {
             true => [Port::Tls, Port::Plain],
             false => [Port::Plain, Port::Tls],
         };
-        let first = ports.iter().find_map(|port| self.addresses(*port).first());
-        first.map_or(0, |address| address.port())
+        let advertised = |kind| self.addresses.advertised_port(kind, &self.settings.load());
+        ports.into_iter().find_map(advertised).unwrap_or(0)
     }
 
     fn run_id(&self) -> &str {

@@ -202,6 +202,12 @@ pub struct Node {
 }
 
 impl Addresses {
+    /// Returns the port that clients of this kind are told, if the node listens for them.
+    pub(crate) fn advertised_port(&self, kind: Port, settings: &config::Settings) -> Option<u16> {
+        let listening = self.of(kind).first()?.port();
+        Some(settings.joining.advertised_port(kind).unwrap_or(listening))
+    }
+
     /// Returns the addresses for clients of this kind; empty if there are none.
     #[must_use]
     pub fn of(&self, port: Port) -> &[SocketAddr] {
@@ -213,12 +219,21 @@ impl Addresses {
         }
     }
 
-    fn place(&self, cluster: &Cluster, node: NodeId) -> Place {
+    fn place(&self, cluster: &Cluster, node: NodeId, settings: &config::Settings) -> Place {
+        let advertised =
+            |address: Option<Address>, kind| match settings.joining.advertised_port(kind) {
+                Some(port) => address.map(|it| it.with_port(port)),
+                None => address,
+            };
+        let tls = self.of_tls_clients(cluster, node);
         Place {
             cluster: cluster.clone(),
             node,
-            cluster_address: self.of_cluster_clients(cluster, node),
-            tls: self.of_tls_clients(cluster, node),
+            cluster_address: advertised(self.of_cluster_clients(cluster, node), Port::Cluster),
+            tls: TlsAddresses {
+                client: advertised(tls.client, Port::Tls),
+                cluster: advertised(tls.cluster, Port::ClusterTls),
+            },
         }
     }
 
@@ -293,7 +308,7 @@ impl Node {
         let script_stats = Arc::<WorkerStats>::default();
         let place = settings
             .cluster()
-            .map(|(cluster, node)| addresses.place(&cluster, node));
+            .map(|(cluster, node)| addresses.place(&cluster, node, &settings.load()));
         let handoffs = Arc::<Handoffs>::default();
         let called = handoffs.clone();
         let core = Arc::new(NodeCore::new(

@@ -56,14 +56,27 @@ impl Entrance {
         only_group(node)?
             .check_empty()
             .map_err(JoinError::Refused)?;
-        let (applicant, mut report_at) = (applicant(node, seeds.clone())?, Instant::now());
+        let (mut prepared, mut report_at) = (None, Instant::now());
         while !node.attention.has(Condition::Closing) {
             let (mut reasons, mut is_refused) = (Vec::new(), false);
             for address in &seeds {
+                // The node's own address depends on the route to a seed, so it is chosen only
+                // when one can be resolved.
+                if let Err(error) = address.resolve() {
+                    reasons.push(format!("{address}: {error}"));
+                    continue;
+                }
+                let applicant = match prepared.take() {
+                    Some(applicant) => applicant,
+                    None => {
+                        applicant(node, [address].into_iter().chain(&seeds).cloned().collect())?
+                    }
+                };
                 let seed = Seed::at(address, &applicant.security, &settings.requirepass);
                 match seed.and_then(|seed| apply_at(seed, &applicant)) {
                     Ok(roster) => return self.enter(node, applicant, roster),
                     Err(error) => {
+                        prepared = Some(applicant);
                         is_refused |= matches!(error, JoinError::Refused(_));
                         reasons.push(format!("{address}: {error}"));
                     }

@@ -1,7 +1,6 @@
 //! [`Membership`]: what a node needs in order to start in its cluster, from a file or from its
 //! flags, and from the roster in its data directory.
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -12,6 +11,7 @@ use bailiwick_directory::cluster_file::{Cluster, DEFAULT_GROUP, NodeEntry};
 use bailiwick_directory::node_key::NodeKey;
 use bailiwick_group::group::{Host, HostConfig, KEY_FILE};
 use bailiwick_replication::link::LinkSecurity;
+use bailiwick_replication::net::ListeningPort;
 use bailiwick_replication::{DataDir, spare};
 use bailiwick_settings::config::{Settings, Store};
 use bailiwick_settings::tls::peers;
@@ -29,7 +29,7 @@ pub(super) struct Membership {
     given: Cluster,
     pub(super) roster: Roster,
     /// The peer port of a node without a file.
-    pub(super) listener: Option<TcpListener>,
+    pub(super) listener: Option<ListeningPort>,
 }
 
 /// A node without a file that has opened its peer port, and does not know its number yet.
@@ -37,7 +37,7 @@ pub(super) struct Applicant {
     pub(super) key: NodeKey,
     pub(super) entry: NodeEntry,
     pub(super) security: LinkSecurity,
-    listener: TcpListener,
+    listener: ListeningPort,
 }
 
 impl Membership {
@@ -138,7 +138,7 @@ impl Membership {
     fn new(
         mut host: HostConfig,
         roster: Roster,
-        listener: Option<TcpListener>,
+        listener: Option<ListeningPort>,
         data: &Path,
     ) -> Result<Self, JoinError> {
         if roster.is_forgotten(host.node) {
@@ -238,7 +238,7 @@ impl Applicant {
         })?;
         self.entry.id = row.entry.id;
         let host = config_of_flags(settings, &roster, &self.entry)?;
-        let is_local = self.listener.local_addr()?.ip().is_loopback();
+        let is_local = self.listener.is_local();
         let is_unprotected = host.secret.is_none() && host.certificates.is_none();
         if !is_local && is_unprotected && settings.requirepass.is_empty() {
             tracing::warn!(

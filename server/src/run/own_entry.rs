@@ -1,13 +1,15 @@
 //! The entry that a node without a cluster file makes for itself: its peer port, and the addresses
 //! that it tells others.
 
-use std::fs;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::{fs, io};
 
 use bailiwick_control::joining::JoinError;
-use bailiwick_directory::cluster_file::{Address, DEFAULT_REGION, Listen, NodeEntry};
+use bailiwick_directory::cluster_file::{Address, DEFAULT_REGION, Listen, NodeEntry, Port};
 use bailiwick_directory::node_key::PublicKey;
+use bailiwick_group::group::HostConfig;
 use bailiwick_replication::NodeId;
+use bailiwick_replication::net::ListeningPort;
 use bailiwick_settings::config::Settings;
 
 use crate::node::Addresses;
@@ -16,11 +18,20 @@ use crate::node::Addresses;
 pub(super) const FIRST_NODE: NodeId = NodeId(1);
 /// Distance of the peer port from the port for clients, as of the bus in Redis Cluster.
 const PEER_PORT_OFFSET: u16 = 10_000;
-/// Any free port that only this machine can reach.
-const ANY_LOCAL_PORT: [SocketAddr; 2] = [
-    SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0),
-    SocketAddr::new(IpAddr::V6(Ipv6Addr::LOCALHOST), 0),
-];
+/// Attempts with a port of the system's choice, which may be free on the first address only.
+const ANY_PORT_ATTEMPTS: usize = 4;
+
+/// Waits until the host on which a starting node listens for other nodes can be resolved.
+pub(super) fn await_peer_name(settings: &Settings, of_file: Option<&HostConfig>) -> io::Result<()> {
+    let peer = match of_file.and_then(|host| host.cluster.node(host.node)) {
+        Some(own) => Some(own.peer_listener().clone()),
+        None => settings.joining.peer().filter(|_| settings.joining.is_on()),
+    };
+    if let Some(peer) = peer {
+        peer.resolve_at_start(|error| tracing::warn!(%error, "waiting for the name server"))?;
+    }
+    Ok(())
+}
 
 /// What a node knows when it chooses its addresses.
 pub(super) struct Surroundings<'a> {
@@ -36,22 +47,33 @@ pub(super) struct Surroundings<'a> {
 
 impl Surroundings<'_> {
     /// Opens the peer port, and describes the node.
-    pub(super) fn listen(&self, key: PublicKey) -> Result<(TcpListener, NodeEntry), JoinError> {
+    pub(super) fn listen(&self, key: PublicKey) -> Result<(ListeningPort, NodeEntry), JoinError> {
         let given = &self.settings.joining;
-        let clients = self
-            .listening
-            .clients
-            .iter()
-            .chain(&self.listening.tls_clients);
+        let kind = match self.listening.clients.is_empty() {
+            true => Port::Tls,
+            false => Port::Plain,
+        };
+        let clients = self.listening.of(kind);
         let client = *clients
+            .iter()
             .min_by_key(|address| address.ip().is_loopback())
             .ok_or_else(|| {
                 JoinError::refused("a node of a cluster needs a TCP port for clients")
             })?;
+        let client_port = given.advertised_port(kind).unwrap_or(client.port());
         let listener = match given.peer() {
             Some(peer) => peer.listen(),
-            None if self.is_private => TcpListener::bind(ANY_LOCAL_PORT.as_slice()),
-            None => TcpListener::bind(self.default_peers(client).as_slice()),
+            None if self.is_private => ListeningPort::bind(&[Ipv4Addr::LOCALHOST.into()], 0)
+                .or_else(|_| ListeningPort::bind(&[Ipv6Addr::LOCALHOST.into()], 0)),
+            None => {
+                let mut ips = self.main_peer_ips(client.ip());
+                ips.extend(clients.iter().map(SocketAddr::ip));
+                let mut bound = Err(io::Error::other("advertise-peer-port needs a fixed port"));
+                for port in self.peer_ports(client.port(), client_port) {
+                    bound = bound.or_else(|_| ListeningPort::bind(&ips, port));
+                }
+                bound
+            }
         };
         let listener = listener.map_err(|error| {
             let place = given
@@ -67,10 +89,11 @@ impl Surroundings<'_> {
             None if bound.ip().is_unspecified() => self.guess_host(bound.port()),
             None => given.peer().unwrap_or_else(|| bound.into()),
         };
-        let client = match given.advertised(client.port()) {
+        let peer = peer.with_port(given.advertised_peer_port().unwrap_or(peer.port()));
+        let client = match given.advertised(client_port) {
             Some(advertised) => advertised,
-            None if client.ip().is_unspecified() => peer.with_port(client.port()),
-            None => client.into(),
+            None if client.ip().is_unspecified() => peer.with_port(client_port),
+            None => SocketAddr::new(client.ip(), client_port).into(),
         };
         tracing::info!(%peer, "other nodes reach this one here; --peer and --advertise change that");
         let region = Some(given.region.as_str()).filter(|region| !region.is_empty());
@@ -87,28 +110,38 @@ impl Surroundings<'_> {
         Ok((listener, entry))
     }
 
-    /// The addresses to try for the peer port. It stays on this machine like the port for clients,
-    /// unless others are known to be elsewhere.
-    fn default_peers(&self, client: SocketAddr) -> Vec<SocketAddr> {
-        let ip = match self.settings.joining.advertised(1).as_ref().map(first_ip) {
-            _ if !client.ip().is_loopback() => client.ip(),
-            Some(Some(ip)) if ip.is_loopback() => ip,
-            Some(ip) => any_like(ip.unwrap_or(client.ip())),
-            None => self.outward_ip().unwrap_or(client.ip()),
-        };
+    /// The addresses on which other nodes are expected. The peer port stays on this machine like
+    /// the port for clients, unless others are known to be elsewhere.
+    fn main_peer_ips(&self, client: IpAddr) -> Vec<IpAddr> {
+        if !client.is_loopback() {
+            return vec![client];
+        }
+        let local = |ip: IpAddr| if ip.is_loopback() { ip } else { any_like(ip) };
+        match self.settings.joining.advertised(1).map(|it| it.resolve()) {
+            Some(Ok(found)) => found.iter().map(|it| local(it.ip())).collect(),
+            Some(Err(_)) => vec![Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()],
+            None => vec![self.outward_ip().unwrap_or(client)],
+        }
+    }
+
+    /// The numbers to try for the peer port, given those of the port for clients.
+    fn peer_ports(&self, listening: u16, advertised: u16) -> Vec<u16> {
         let is_any_port = self.settings.port == 0 && !self.listening.clients.is_empty();
-        let before = self
-            .before
-            .filter(|it| is_any_port || it.client.port() == client.port());
-        let usual = client
-            .port()
+        let usual = listening
             .checked_add(PEER_PORT_OFFSET)
             .filter(|_| !is_any_port);
-        let ports = [before.map(|it| it.peer.port()), usual, Some(0)];
-        ports
+        if self.settings.joining.advertised_peer_port().is_some() {
+            // The published port is forwarded to this one, so no other would be reached.
+            return Vec::from_iter(usual);
+        }
+        let before = self
+            .before
+            .filter(|it| is_any_port || it.client.port() == advertised);
+        let before = before.map(|it| it.peer.port());
+        before
             .into_iter()
-            .flatten()
-            .map(|port| SocketAddr::new(ip, port))
+            .chain(usual)
+            .chain([0; ANY_PORT_ATTEMPTS])
             .collect()
     }
 
@@ -127,13 +160,32 @@ impl Surroundings<'_> {
 
     /// This machine's address on the route to the others, unless they are all on this machine.
     fn outward_ip(&self) -> Option<IpAddr> {
-        let mut others = self.others.iter().filter_map(first_ip);
-        let other = others.find(|ip| !ip.is_loopback())?;
-        // This only looks up the route; nothing is sent.
-        let socket = UdpSocket::bind((any_like(other), 0)).ok()?;
-        socket.connect((other, 1)).ok()?;
-        Some(socket.local_addr().ok()?.ip())
+        let (mut has_failed, mut has_name_server) = (false, true);
+        for other in &self.others {
+            // Each further name would take the resolver's whole timeout.
+            if !has_name_server && other.host().parse::<IpAddr>().is_err() {
+                continue;
+            }
+            let found = other.resolve().inspect_err(|error| {
+                has_failed = true;
+                has_name_server = error.kind() == io::ErrorKind::NotFound;
+            });
+            let ips = found.into_iter().flatten().map(|it| it.ip());
+            if let Some(own) = ips.filter(|ip| !ip.is_loopback()).find_map(source_ip) {
+                return Some(own);
+            }
+        }
+        // Without their addresses, the node keeps its own if the machine still has it.
+        let before: IpAddr = self.before?.peer.host().parse().ok()?;
+        (has_failed && UdpSocket::bind((before, 0)).is_ok()).then_some(before)
     }
+}
+
+/// This machine's address on the route to another one. Nothing is sent.
+fn source_ip(other: IpAddr) -> Option<IpAddr> {
+    let socket = UdpSocket::bind((any_like(other), 0)).ok()?;
+    socket.connect((other, 1)).ok()?;
+    Some(socket.local_addr().ok()?.ip())
 }
 
 fn first_ip(address: &Address) -> Option<IpAddr> {

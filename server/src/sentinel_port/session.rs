@@ -81,7 +81,11 @@ impl<'a> SentinelSession<'a> {
                 out.ok();
             }
             _ if !self.is_authenticated => return Err(NO_AUTH),
-            (b"sentinel", _) => self.view().answer(args, Some(self.local.port()), out)?,
+            (b"sentinel", _) => {
+                let advertised = self.node.settings.load().joining.advertised_sentinel_port();
+                self.view()
+                    .answer(args, advertised.or(Some(self.local.port())), out)?;
+            }
             (b"ping", 1 | 2) => self.ping(args.get(1), out),
             (b"client", 2..) => self.client(args, out)?,
             (b"info", _) => {

@@ -22,6 +22,7 @@ pub mod cores;
 pub mod disk;
 pub mod lines;
 pub mod mutation;
+pub mod name_server;
 pub mod ports;
 pub mod power_cut;
 mod preload;

@@ -1,7 +1,9 @@
 //! The process from an operator's point of view: signals, its log, and the output for monitoring.
 
+mod blocked_log;
 mod databases;
 mod memory;
+mod networks;
 mod redis_conf;
 pub(crate) mod shards;
 mod storage_memory;

@@ -370,6 +370,29 @@ fn cluster_clients_are_sent_to_ports_with_tls() {
 }
 
 #[test]
+fn clients_are_told_the_published_ports_with_tls() {
+    let authority = Authority::new().unwrap();
+    let identity = authority.sign("node", NOW).unwrap();
+    let mut options = Options::direct(1);
+    options.tls = true;
+    options.arguments = identity.arguments(&authority.file());
+    options.arguments.extend(OPEN.map(str::to_owned));
+    let options = options
+        .with("--advertise-tls-port", "7")
+        .with("--advertise-cluster-tls-port", "8");
+    let cluster = Cluster::start(&options).unwrap();
+    let config = authority.client(None).unwrap();
+    for (address, told) in cluster.tls_addresses(1).into_iter().zip([":7@", ":8@"]) {
+        let nodes = connect(address, &config)
+            .unwrap()
+            .run("CLUSTER NODES")
+            .unwrap()
+            .text();
+        assert!(nodes.contains(told), "{nodes}");
+    }
+}
+
+#[test]
 fn redis_rs_works() {
     let node = TlsNode::start(&OPEN).unwrap();
     let certificates = redis::TlsCertificates {

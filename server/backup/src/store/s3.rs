@@ -37,6 +37,10 @@ impl S3Store {
         if let Some(region) = &location.region {
             builder = builder.with_region(region);
         }
+        if std::env::var_os("AWS_CONNECT_TIMEOUT").is_none() {
+            // This timeout includes name resolution, and one silent name server uses up the default.
+            builder = builder.with_config(Key::Client(ClientConfigKey::ConnectTimeout), "20s");
+        }
         check(&builder, location).map_err(io::Error::other)?;
         let builder = builder
             .with_config(Key::Client(ClientConfigKey::AllowHttp), "true")

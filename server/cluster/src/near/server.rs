@@ -193,9 +193,8 @@ impl NearServer {
     }
 
     fn may_send(&self, to: NodeId, outcomes: &[u8]) -> bool {
-        let status = || self.around.cluster_node.host().links().status_of(to);
-        outcomes.len() < LONG_ANSWER_BYTES
-            || status().is_none_or(|it| it.queued_bytes < BUSY_LINK_BYTES)
+        let backlog_bytes = || self.around.cluster_node.host().links().backlog_bytes(to);
+        outcomes.len() < LONG_ANSWER_BYTES || backlog_bytes() < BUSY_LINK_BYTES
     }
 
     /// Copies get the memory that the node's own data leaves, so nothing is evicted for them.

@@ -205,7 +205,7 @@ impl ProxyServer {
         if !busy_links.contains(&node) {
             return false;
         }
-        let queued = self.links.status_of(node).map_or(0, |it| it.queued_bytes);
+        let queued = self.links.backlog_bytes(node);
         let is_busy = queued > proxy_handler::answer_bytes(limits);
         if !is_busy {
             busy_links.remove(&node);

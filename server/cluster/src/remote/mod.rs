@@ -36,7 +36,9 @@ const REPLY: u8 = 2;
 
 /// Maximum number of requests that a node works on for others.
 const SERVED_MAX: usize = 64;
-/// Maximum wait for a link in a large cluster, and for an answer that takes no work.
+/// Maximum wait for a link in a large cluster. Opening one takes about twelve round trips.
+const LINK_PATIENCE: Duration = Duration::from_secs(6);
+/// Maximum wait for an answer that takes no work.
 const PATIENCE: Duration = Duration::from_millis(2500);
 /// Interval for checking whether this node ends.
 const LOOK: Duration = Duration::from_millis(100);
@@ -98,7 +100,7 @@ impl RemoteCalls {
         let reply = if node == host.me().node {
             attached.answer(request, protocol, Vec::new()).into()
         } else {
-            let hello = host.reach(node, Instant::now() + PATIENCE);
+            let hello = host.reach(node, Instant::now() + LINK_PATIENCE);
             hello
                 .filter(|hello| hello.level >= Level::V7)
                 .ok_or(Unanswered::NotDone)?;

@@ -228,7 +228,7 @@ impl RosterService {
 }
 
 fn ask(peer: &Address, own: &LinkSecurity, request: &[u8]) -> Result<Card, JoinError> {
-    let reply = link::call(&peer.to_string(), own, request)?;
+    let reply = link::call(&peer.resolve()?, own, request)?;
     // Control characters could forge lines of logs and replies.
     let printable = |text| String::from_utf8_lossy(text).replace(char::is_control, " ");
     match reply.payload.as_slice() {

@@ -84,7 +84,7 @@ impl Seed {
     /// # Errors
     /// No node of this version answers there, or it does not accept this one.
     pub fn at(address: &Address, own: &LinkSecurity, password: &[u8]) -> Result<Self, JoinError> {
-        match link::call(&address.to_string(), own, &[]) {
+        match link::call(&address.resolve()?, own, &[]) {
             Err(CallError::ClientPort) => {}
             other => return Ok(other.map(|_| Self::Member(address.clone()))?),
         }

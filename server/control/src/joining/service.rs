@@ -218,7 +218,8 @@ impl RosterService {
             }
             state => is_used && matches!(state, LinkState::Connecting | LinkState::Down),
         });
-        if missing.is_empty() {
+        // Searches that wait for a name server must leave room for the calls of other nodes.
+        if missing.is_empty() || Arc::strong_count(&self.calls) > CALLS_MAX / 2 {
             return;
         }
         fastrand::shuffle(&mut missing);

@@ -6,8 +6,12 @@
 
 use std::fmt;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs as _};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
+
+use bailiwick_replication::net::ListeningPort;
+
+use super::resolver;
 
 /// The address of a node.
 ///
@@ -119,26 +123,30 @@ impl Address {
     }
 
     /// Resolves the host. Blocks while the system asks its name servers; never for an IP address.
+    /// If none answers, returns the last known addresses.
     ///
     /// # Errors
     /// The name is unknown or cannot be resolved.
     pub fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
-        let found: Vec<SocketAddr> = (self.host.as_str(), self.port).to_socket_addrs()?.collect();
-        if found.is_empty() {
-            return Err(io::Error::new(
-                io::ErrorKind::NotFound,
-                "the name has no address",
-            ));
-        }
-        Ok(found)
+        let ips = resolver::resolve(&self.host)?.into_iter();
+        Ok(ips.map(|ip| SocketAddr::new(ip, self.port)).collect())
     }
 
-    /// Listens on the first address of the host.
+    /// Resolves a host without which the node cannot start. Waits until a name server answers, and
+    /// calls `report` now and then meanwhile. Starts no thread.
+    ///
+    /// # Errors
+    /// The name stays unknown.
+    pub fn resolve_at_start(&self, report: fn(&io::Error)) -> io::Result<Vec<IpAddr>> {
+        resolver::resolve_at_start(&self.host, report)
+    }
+
+    /// Listens on all addresses of the host that this machine has.
     ///
     /// # Errors
     /// The name cannot be resolved, or the address cannot be bound.
-    pub fn listen(&self) -> io::Result<TcpListener> {
-        TcpListener::bind(self.resolve()?[0])
+    pub fn listen(&self) -> io::Result<ListeningPort> {
+        ListeningPort::bind(&resolver::resolve(&self.host)?, self.port)
     }
 }
 

@@ -12,6 +12,7 @@ mod error;
 mod file;
 mod peer_tls;
 mod port;
+mod resolver;
 mod rule;
 mod secret;
 mod spread_rule;

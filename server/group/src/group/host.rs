@@ -13,7 +13,6 @@ mod repair;
 mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, OnceLock, Weak};
@@ -27,6 +26,7 @@ use bailiwick_replication::link::{
     Certificates, Frame, Gate, Hello, IncomingCall, KEY_BYTES, LinkConfig, LinkEvents, LinkLimits,
     LinkSecurity, LinkStatus, Links, Peer, PeerEncryption, Protection,
 };
+use bailiwick_replication::net::ListeningPort;
 use bailiwick_replication::{DataDir, GroupId, Level, Membership, NodeId, Wal};
 use bailiwick_runtime::{NextTurn, Task, Wait};
 use parking_lot::{Mutex, RwLock};
@@ -129,7 +129,7 @@ impl Host {
         data: Arc<DataDir>,
         config: HostConfig,
         new_key: [u8; KEY_BYTES],
-        mut listener: Option<TcpListener>,
+        mut listener: Option<ListeningPort>,
     ) -> Result<Arc<Self>, RecoverError> {
         let key = open_key(&data, &config, new_key)?;
         let wal = repair::open_log(&data, &config, &key, &mut listener)?;
@@ -155,7 +155,7 @@ impl Host {
         group: &Group,
         config: HostConfig,
         key: NodeKey,
-        listener: TcpListener,
+        listener: ListeningPort,
     ) -> Result<Arc<Self>, RecoverError> {
         let (_, incarnation) = group.incarnation();
         let storage = (group.data().clone(), group.wal().clone());
@@ -166,7 +166,7 @@ impl Host {
         (data, wal): (Arc<DataDir>, Arc<Wal>),
         config: HostConfig,
         (key, incarnation, is_copied): (NodeKey, u64, bool),
-        listener: Option<TcpListener>,
+        listener: Option<ListeningPort>,
     ) -> Result<Arc<Self>, RecoverError> {
         data.settle()?;
         let me = MemberId {
@@ -642,6 +642,22 @@ impl LinkEvents for FrameRouter {
         }
     }
 
+    fn unresolved(&self, peer: NodeId, reason: &str) {
+        tracing::warn!(
+            peer = peer.0,
+            reason,
+            "the name of another node cannot be resolved"
+        );
+    }
+
+    fn unreachable(&self, peer: NodeId, reason: &str) {
+        tracing::info!(
+            peer = peer.0,
+            reason,
+            "cannot connect to another node; retrying"
+        );
+    }
+
     fn refuses(&self, peer: NodeId, reason: &str) {
         tracing::warn!(peer = peer.0, reason, "this node refuses the link");
     }
@@ -657,7 +673,7 @@ fn start_links(
     (me, incarnation): (MemberId, u64),
     key: &NodeKey,
     router: Arc<FrameRouter>,
-    listener: Option<TcpListener>,
+    listener: Option<ListeningPort>,
 ) -> Result<Links, RecoverError> {
     let cluster = &config.cluster;
     let own = cluster.node(config.node);

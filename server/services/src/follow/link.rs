@@ -40,7 +40,7 @@ impl<'a> MasterLink<'a> {
         is_cancelled: &'a dyn Fn() -> bool,
     ) -> Result<Self> {
         let timeout = Duration::from_secs(settings.repl_timeout_s.into());
-        let mut client = RedisClient::connect((address.host(), address.port()), timeout)?;
+        let mut client = RedisClient::connect(address.resolve()?.as_slice(), timeout)?;
         if settings.follow.uses_tls {
             let session = client::session_with_master(settings, address.host());
             let session = session.map_err(|error| FollowError(error.to_string()))?;

@@ -10,7 +10,7 @@ use std::path::Path;
 use bailiwick_directory::cluster_file::{Address, Cluster, NodeEntry};
 use bailiwick_replication::NodeId;
 
-use super::error::ConfigError;
+use super::error::{ConfigError, report_unresolved};
 use super::value::enumerate;
 use super::{BindAddress, Settings};
 
@@ -137,22 +137,21 @@ fn resolve(
     what: &str,
     address: &Address,
 ) -> Result<Vec<BindAddress>, ConfigError> {
-    let found = address.resolve().map_err(|source| {
-        ConfigError::Usage(format!(
-            "--node {}: its {what} address {address} cannot be looked up: {source}",
-            node.id
-        ))
-    })?;
-    let mut bind: Vec<BindAddress> = Vec::new();
-    for address in found {
-        let ip = address.ip();
-        if bind.iter().all(|known| known.ip != ip) {
-            // A name such as localhost may resolve to an address that this machine lacks.
-            let optional = !bind.is_empty();
-            bind.push(BindAddress { ip, optional });
-        }
-    }
-    Ok(bind)
+    let found = address
+        .resolve_at_start(report_unresolved)
+        .map_err(|source| {
+            let place = format!(
+                "--node {}: its {what} address {address} cannot be looked up: ",
+                node.id
+            );
+            ConfigError::Unresolved { place, source }
+        })?;
+    // A name such as localhost may resolve to an address that this machine lacks.
+    let bind = |(index, ip)| BindAddress {
+        ip,
+        optional: index > 0,
+    };
+    Ok(found.into_iter().enumerate().map(bind).collect())
 }
 
 fn ids(cluster: &Cluster) -> String {

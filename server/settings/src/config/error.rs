@@ -1,6 +1,6 @@
 //! Reasons why the node cannot start with a configuration.
 
-use std::io;
+use std::io::{self, Write as _};
 use std::path::PathBuf;
 
 use bailiwick_directory::cluster_file::ClusterError;
@@ -10,7 +10,7 @@ use super::value::Invalid;
 
 /// A configuration that is refused. It displays as one line (for a cluster's file, one for each
 /// fault) that names the place, the key, the value and what is allowed. The binary puts its own
-/// name in front and exits with code 2.
+/// name in front and exits with code 2, unless another start may succeed.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The command line itself: an unknown flag, a flag without its value.
@@ -25,6 +25,13 @@ pub enum ConfigError {
         value: String,
         /// Description of the allowed values.
         expected: String,
+    },
+    /// A host name on which the node has to listen stays unknown. Another start may succeed.
+    #[error("{place}{source}")]
+    Unresolved {
+        /// Where the name is given, as the beginning of the message.
+        place: String,
+        source: io::Error,
     },
     /// The cluster's file is refused.
     #[error(transparent)]
@@ -95,4 +102,12 @@ pub(super) fn expected(parameter: &Parameter, reason: &Invalid) -> String {
         Invalid::Only(value) => format!("{value:?}, the only value there is"),
         _ => parameter.kind.expected(),
     }
+}
+
+/// Tells why the start is delayed, at a time when there is no log yet.
+pub(super) fn report_unresolved(error: &io::Error) {
+    let _ = writeln!(
+        io::stderr(),
+        "bailiwick: {error}; waiting for the name server"
+    );
 }

@@ -5,14 +5,14 @@
 
 use std::{env, io, path};
 
-use bailiwick_directory::cluster_file::{Address, is_name};
+use bailiwick_directory::cluster_file::{Address, Port, is_name};
 use bailiwick_directory::text_file;
 use bailiwick_replication::{DataDir, Error, spare};
 
 use super::Settings;
 use super::error::ConfigError;
 use super::parameter::{Parameter, Section, find, rows};
-use super::value::Kind;
+use super::value::{Kind, PORT};
 
 /// The environment variable that holds the cluster's secret, instead of its file.
 pub const SECRET_VARIABLE: &str = "BAILIWICK_CLUSTER_SECRET";
@@ -20,6 +20,14 @@ pub const SECRET_VARIABLE: &str = "BAILIWICK_CLUSTER_SECRET";
 const FILE: &str = "JOINED";
 /// The same for `zone`, with which builds of level 6 would not start.
 const ZONE_FILE: &str = "ZONE";
+/// The same for advertised ports, with which builds of level 7 would not start.
+const PORTS_FILE: &str = "ADVERTISED";
+/// Settings that also go with a cluster file, which has no keys for these ports.
+const BESIDE_CLUSTER_FILE: [&str; 3] = [
+    "advertise-tls-port",
+    "advertise-cluster-tls-port",
+    "advertise-sentinel-port",
+];
 /// Other settings that are noted. With a configuration file, only that and the flags count.
 const LISTENERS: [&str; 3] = ["port", "bind", "cluster-port"];
 
@@ -33,6 +41,13 @@ pub struct JoinSettings {
     pub zone: String,
     peer: String,
     advertise: String,
+    /// The ports that others are told; 0 for the one on which the node listens.
+    client_port: u16,
+    peer_port: u16,
+    cluster_port: u16,
+    tls_port: u16,
+    cluster_tls_port: u16,
+    sentinel_port: u16,
     pub secret_file: String,
     pub ca_cert_file: String,
     pub cert_file: String,
@@ -75,6 +90,30 @@ impl JoinSettings {
     pub fn advertised(&self, port: u16) -> Option<Address> {
         Address::of(&self.advertise, port)
     }
+
+    /// The port that clients of this kind are told, if it is not the one on which the node listens.
+    #[must_use]
+    pub fn advertised_port(&self, kind: Port) -> Option<u16> {
+        let port = match kind {
+            Port::Plain => self.client_port,
+            Port::Cluster => self.cluster_port,
+            Port::Tls => self.tls_port,
+            Port::ClusterTls => self.cluster_tls_port,
+        };
+        (port > 0).then_some(port)
+    }
+
+    /// The same for other nodes.
+    #[must_use]
+    pub fn advertised_peer_port(&self) -> Option<u16> {
+        (self.peer_port > 0).then_some(self.peer_port)
+    }
+
+    /// The same for clients of Sentinel.
+    #[must_use]
+    pub fn advertised_sentinel_port(&self) -> Option<u16> {
+        (self.sentinel_port > 0).then_some(self.sentinel_port)
+    }
 }
 
 impl Settings {
@@ -84,7 +123,7 @@ impl Settings {
     /// # Errors
     /// The file cannot be written.
     pub fn note_joined(&self, data: &DataDir, is_private: bool) -> Result<(), Error> {
-        let (mut text, mut zone) = (String::new(), String::new());
+        let (mut text, mut zone, mut ports) = (String::new(), String::new(), String::new());
         let listeners = LISTENERS.iter().filter_map(|name| Some(find(name)?.0));
         let listeners = listeners.filter(|_| !is_private);
         for row in listeners.chain(JOINING).filter(|row| row.name != "found") {
@@ -93,10 +132,10 @@ impl Settings {
                 value = path.display().to_string();
             }
             if value != row.default {
-                let lines = if row.name == "zone" {
-                    &mut zone
-                } else {
-                    &mut text
+                let lines = match row.name {
+                    "zone" => &mut zone,
+                    name if name.starts_with("advertise-") => &mut ports,
+                    _ => &mut text,
                 };
                 *lines += &format!("{} {value}\n", row.name);
             }
@@ -104,8 +143,10 @@ impl Settings {
         if env::var(SECRET_VARIABLE).is_ok() {
             text += &format!("{SECRET_VARIABLE}\n");
         }
-        if !zone.is_empty() || is_noted(&data.path().join(ZONE_FILE)) {
-            data.replace_with_spare(ZONE_FILE, zone.as_bytes())?;
+        for (name, lines) in [(ZONE_FILE, zone), (PORTS_FILE, ports)] {
+            if !lines.is_empty() || is_noted(&data.path().join(name)) {
+                data.replace_with_spare(name, lines.as_bytes())?;
+            }
         }
         data.replace_with_spare(FILE, text.as_bytes())
     }
@@ -113,7 +154,9 @@ impl Settings {
 
 /// Refuses settings that contradict each other or `--cluster`.
 pub(super) fn check(settings: &Settings, has_cluster_file: bool) -> Result<(), ConfigError> {
-    let given = JOINING.iter().find(|row| !row.value(settings).is_empty());
+    let given = JOINING
+        .iter()
+        .find(|row| row.value(settings) != row.default && !BESIDE_CLUSTER_FILE.contains(&row.name));
     if let Some(row) = given.filter(|_| has_cluster_file) {
         return Err(ConfigError::Usage(format!(
             "--{} is for nodes without a cluster file; leave it out, or --cluster and --node",
@@ -145,9 +188,10 @@ pub(super) fn recall(
     }
     settings.joining.has_joined = true;
     let text = recall_file(&file, settings, flags, has_file)?;
-    let zone_file = settings.data.join(ZONE_FILE);
-    if is_noted(&zone_file) {
-        recall_file(&zone_file, settings, flags, has_file)?;
+    for file in [ZONE_FILE, PORTS_FILE].map(|name| settings.data.join(name)) {
+        if is_noted(&file) {
+            recall_file(&file, settings, flags, has_file)?;
+        }
     }
     let has_secret = env::var(SECRET_VARIABLE).is_ok() || !settings.joining.secret_file.is_empty();
     if !has_secret && text.lines().any(|line| line == SECRET_VARIABLE) {
@@ -266,6 +310,18 @@ pub(super) static JOINING: &[Parameter] = rows! {
             "Where to listen for other nodes, instead of the port for clients plus 10000";
         joining.advertise "advertise": HOST, "", AtRunTime,
             "Host by which nodes and clients reach this node, instead of the one it listens on";
+        joining.client_port "advertise-port": PORT, "0", AtRunTime,
+            "Port by which clients reach this node from outside, as behind NAT; 0 is the same one";
+        joining.peer_port "advertise-peer-port": PORT, "0", AtRunTime,
+            "The same for the port on which it listens for other nodes";
+        joining.cluster_port "advertise-cluster-port": PORT, "0", AtRunTime,
+            "The same for cluster-port";
+        joining.tls_port "advertise-tls-port": PORT, "0", AtRunTime,
+            "The same for tls-port";
+        joining.cluster_tls_port "advertise-cluster-tls-port": PORT, "0", AtRunTime,
+            "The same for cluster-tls-port";
+        joining.sentinel_port "advertise-sentinel-port": PORT, "0", AtRunTime,
+            "The same for sentinel-port";
         joining.secret_file "cluster-secret-file": PATH, "", AtRunTime,
             "File with the secret that all nodes of the cluster must have";
         joining.ca_cert_file "peer-tls-ca-cert-file": PATH, "", AtRunTime,

@@ -198,6 +198,7 @@ fn read_file(
     flags: &flags::Flags,
 ) -> Result<(DirectiveReader, Option<PathBuf>), ConfigError> {
     let mut reader = DirectiveReader::new(Settings::default());
+    reader.is_starting = true;
     match (&flags.file, line.is_like_redis) {
         (Some(_), true) => {
             let text = "--config: there is a redis.conf already, which can have all settings";

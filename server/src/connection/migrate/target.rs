@@ -4,10 +4,11 @@ use std::io;
 use std::time::Duration;
 
 use bailiwick_frame::{Args, ReplyRef, put_request};
+use bailiwick_replication::net;
 use bailiwick_settings::open_files::Descriptor;
 use bailiwick_state_machine::commands::{CommandError, MigrateOptions, Outcome};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 
 use crate::node::Node;
 
@@ -43,7 +44,11 @@ impl MigrateTarget {
         let (host, port) = (text(1), text(2).parse::<u16>().map_err(|_| NO_CONNECTION)?);
         let timeout = MigrateOptions::timeout(args)?;
         let descriptor = Descriptor::reserve().ok_or(NO_CONNECTION)?;
-        let socket = within(timeout, TcpStream::connect((&*host, port)))
+        // As in Redis, the timeout does not include name resolution.
+        let addresses = lookup_host((&*host, port))
+            .await
+            .map_err(|_| NO_CONNECTION)?;
+        let socket = within(timeout, net::connect(addresses))
             .await
             .ok_or(NO_CONNECTION)?;
         let local = socket.set_nodelay(true).and_then(|()| socket.local_addr());

@@ -7,12 +7,12 @@
 //! No message is needed to ask. A replica introduces itself on each new link once it has loaded its
 //! data, and one that is healing keeps asking for logs.
 
-use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use bailiwick_directory::node_key::NodeKey;
 use bailiwick_replication::consensus::{Configuration, Member as MemberId, Meta, Replica};
 use bailiwick_replication::link::Links;
+use bailiwick_replication::net::ListeningPort;
 use bailiwick_replication::{DataDir, Error, GroupId, LogRebuild, Wal, WalOptions};
 use bailiwick_runtime::wait;
 
@@ -32,7 +32,7 @@ pub(super) fn open_log(
     data: &DataDir,
     config: &HostConfig,
     key: &NodeKey,
-    listener: &mut Option<TcpListener>,
+    listener: &mut Option<ListeningPort>,
 ) -> Result<Wal, RecoverError> {
     let options = WalOptions {
         reserve_bytes: config.reserve_bytes,
@@ -53,7 +53,7 @@ fn rebuild_log(
     data: &DataDir,
     config: &HostConfig,
     key: &NodeKey,
-    listener: &mut Option<TcpListener>,
+    listener: &mut Option<ListeningPort>,
     damage: Error,
 ) -> Result<(), RecoverError> {
     let me = MemberId {

@@ -4,15 +4,17 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read};
-use std::net::{IpAddr, ToSocketAddrs as _};
+use std::net::IpAddr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
+use bailiwick_directory::cluster_file::Address;
 use bailiwick_directory::text_file;
 use bailiwick_state_machine::acl::Rules;
 use bailiwick_state_machine::commands;
 
 use super::{Ignored, include, modules, syntax};
+use crate::config::error::report_unresolved;
 use crate::config::value::Value as _;
 use crate::config::{ConfigError, Invalid, Kind, Parameter, Section, Settings, file, find};
 
@@ -55,6 +57,8 @@ pub(in crate::config) struct DirectiveReader {
     pub(in crate::config) settings: Settings,
     /// The parameters that directives have set.
     pub(in crate::config) subjects: Vec<&'static str>,
+    /// True if the node is starting, and so waits for the host names in `bind`.
+    pub(in crate::config) is_starting: bool,
     /// The values of the `save` lines so far, which add up.
     save_points: Vec<u8>,
     /// The rules of the `user` lines so far, whose meaning a later directive may change.
@@ -69,6 +73,7 @@ impl DirectiveReader {
             subjects: Vec::new(),
             save_points: Vec::new(),
             user_lines: BTreeMap::new(),
+            is_starting: false,
             depth: 0,
         }
     }
@@ -104,6 +109,14 @@ impl DirectiveReader {
         let shown = name.escape_default().to_string();
         let fault = |reason: String| ConfigError::Usage(format!("{place}{shown:.80}: {reason}"));
         let refuse = |reason: &str| Err(reason.to_owned());
+        if name == "bind" && self.is_starting {
+            let text = syntax::name_of(&words.join(&b' '));
+            for host in text.split(' ').filter_map(host_name) {
+                let place = format!("{place}bind: ");
+                host.resolve_at_start(report_unresolved)
+                    .map_err(|source| ConfigError::Unresolved { place, source })?;
+            }
+        }
         let applied = match (name.as_str(), words) {
             ("include", [pattern]) => return self.include(path_of(pattern), &fault),
             ("include", _) => refuse("expected one path"),
@@ -294,16 +307,22 @@ impl DirectiveReader {
     }
 }
 
-/// Replaces a host name in `bind` by its IPv4 address. Any other word is left to the parameter.
+/// The host name in a word of `bind`, with an arbitrary port.
+fn host_name(word: &str) -> Option<Address> {
+    let host = word.strip_prefix('-').unwrap_or(word);
+    Address::of(host, 1).filter(|_| {
+        host != "localhost" && !host.contains(':') && host.contains(char::is_alphabetic)
+    })
+}
+
+/// Replaces a host name in `bind` by its address, preferably IPv4. Any other word is left to the
+/// parameter.
 fn resolve(word: &str) -> String {
-    let (sign, host) = word.split_at(usize::from(word.starts_with('-')));
-    let is_part = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
-    if !host.bytes().all(is_part) || !host.contains(char::is_alphabetic) || host == "localhost" {
-        return word.to_owned();
-    }
-    let addresses = (host, 0).to_socket_addrs().unwrap_or_default();
-    let ip = addresses.map(|address| address.ip()).find(IpAddr::is_ipv4);
-    ip.map_or_else(|| word.to_owned(), |ip| format!("{sign}{ip}"))
+    let sign = if word.starts_with('-') { "-" } else { "" };
+    let addresses = host_name(word).and_then(|host| host.resolve().ok());
+    let ips = addresses.into_iter().flatten().map(|address| address.ip());
+    ips.min_by_key(IpAddr::is_ipv6)
+        .map_or_else(|| word.to_owned(), |ip| format!("{sign}{ip}"))
 }
 
 fn is_old_tls(version: &str) -> bool {

@@ -1,0 +1,12 @@
+//! TCP for hosts with several addresses: resolving a name, connecting and listening.
+//!
+//! Invariant: no connect timeout includes name resolution, which takes several seconds while the
+//! first name server is down. So [`connect`] takes only IP addresses.
+
+mod connecting;
+mod listening;
+mod lookup;
+
+pub use connecting::connect;
+pub use listening::{ListeningPort, is_unavailable};
+pub use lookup::look_up;
