@@ -142,9 +142,9 @@ impl Sim {
                 .insert((a, b), [0, 0, 80, 200, 350][rng.below(5) as usize] * MS);
         }
         // Only the leader's clients pause for long, so that a successor soon has something new.
-        if rng.one_in(700) {
+        if rng.one_in(400) {
             distances.lulls.extend(1..=NODES);
-        } else if rng.one_in(250) {
+        } else if rng.one_in(500) {
             let leads = |node: &u64| {
                 self.nodes[node]
                     .as_ref()
@@ -225,7 +225,9 @@ impl Sim {
 
 fn with_changing_distances(seed: u64) -> Sim {
     let mut sim = Sim::new(seed);
+    // Each of these wakes a quiet group.
     sim.rates.transfer *= 3;
+    sim.rates.change *= 8;
     let distances = Distances {
         timing: Timing {
             tick_ns: 10 * MS,
