@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The parts of `tests/run --long`, which reads this file. The first part that fails ends the run.
 
-PARTS=(change upgrade exchange planner spreading transactions seeds valgrind_keyspace valgrind_scripts parsers scripts pressure tls_records dist)
+PARTS=(change upgrade exchange planner spreading isolation transactions seeds valgrind_keyspace valgrind_scripts parsers scripts pressure tls_records dist)
 
 # The releases to which an upgrade can be taken back.
 RELEASED_COMMITS=(226e82a ec6dd74)
@@ -80,6 +80,11 @@ long_spreading() {
     build
     step "$target/debug/differential" --way spread --seeds 100
     step cargo_test --test system -- --ignored --nocapture spreading::
+}
+
+long_isolation() {
+    build
+    step cargo_test --test system -- --include-ignored isolation::outages::
 }
 
 long_transactions() {

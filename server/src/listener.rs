@@ -295,7 +295,7 @@ async fn accept(worker: Rc<Worker>, listener: Listener) {
 async fn accept_tcp(worker: &Rc<Worker>, listener: StdListener, port: Port) -> io::Result<()> {
     let listener = TcpListener::from_std(listener)?;
     loop {
-        let Some((stream, peer)) = accepted(listener.accept().await).await else {
+        let Some((stream, peer)) = accepted(worker, listener.accept().await).await else {
             continue;
         };
         set_options(&stream, worker.node.settings.load().tcp_keepalive_s);
@@ -323,7 +323,7 @@ async fn accept_delegated(
 ) -> io::Result<()> {
     let listener = TcpListener::from_std(listener)?;
     loop {
-        if let Some((stream, _)) = accepted(listener.accept().await).await {
+        if let Some((stream, _)) = accepted(worker, listener.accept().await).await {
             set_options(&stream, worker.node.settings.load().tcp_keepalive_s);
             acceptor(worker, stream);
         }
@@ -345,7 +345,7 @@ fn encrypted(worker: &Worker, stream: TcpStream) -> Option<Stream> {
 async fn accept_unix(worker: &Rc<Worker>, listener: StdUnixListener) -> io::Result<()> {
     let listener = UnixListener::from_std(listener)?;
     loop {
-        let Some((stream, _)) = accepted(listener.accept().await).await else {
+        let Some((stream, _)) = accepted(worker, listener.accept().await).await else {
             continue;
         };
         // As Redis shows it.
@@ -358,10 +358,14 @@ async fn accept_unix(worker: &Rc<Worker>, listener: StdUnixListener) -> io::Resu
     }
 }
 
-/// Returns the accepted connection; after a failure `None`, following a pause.
-async fn accepted<T>(outcome: io::Result<T>) -> Option<T> {
+/// Makes room for the accepted connection and returns it; after a failure `None`, following a pause.
+async fn accepted<T>(worker: &Worker, outcome: io::Result<T>) -> Option<T> {
     match Task::shared("accept").record(outcome) {
-        Ok(accepted) => Some(accepted),
+        Ok(accepted) => {
+            let max_clients = worker.node.settings.load().max_clients;
+            worker.node.clients.make_room(max_clients).await;
+            Some(accepted)
+        }
         Err(error) => {
             let (now_ms, told_ms) = (clock::now_ms(), TOLD_MS.load(Ordering::Relaxed));
             if now_ms.saturating_sub(told_ms) >= TOLD_EVERY_MS {

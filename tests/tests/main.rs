@@ -19,6 +19,7 @@ mod feeds;
 mod follow;
 mod frameworks;
 mod http;
+mod isolation;
 mod large_values;
 mod limits;
 mod module_types;

@@ -2,6 +2,9 @@
 //! only while there are limits.
 //!
 //! One measures and divides. The other talks to the root group's leader, which may take long.
+//!
+//! Without that leader, each node reports to a *substitute*: the lowest-numbered node that it is
+//! linked to, or itself. Nodes that the substitute does not hear from keep their last rates.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -12,14 +15,13 @@ use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::limits::REPORT_LIFE_NS;
 use bailiwick_cluster::limits::uses::{LimitUses, Resource, fair_share};
 use bailiwick_cluster::remote::RemoteRequest;
-use bailiwick_cluster::routing::internal_request::{self, Reply};
-use bailiwick_frame::Protocol;
+use bailiwick_frame::{Protocol, ReplyRef};
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::clock::boot_ns;
 use bailiwick_group::group::{Group, ROOT_GROUP, TrimmedSize};
 use bailiwick_keyspace::AccountShare;
 use bailiwick_keyspace::codec::{Reader, put_varint};
-use bailiwick_replication::GroupId;
+use bailiwick_replication::{GroupId, Level};
 use bailiwick_runtime::{NextTurn, Task, Wait, threads, wait};
 use bailiwick_state_machine::state::State;
 use parking_lot::Mutex;
@@ -38,6 +40,16 @@ struct UseExchange {
     own: LimitUses,
     heard: LimitUses,
     heard_at_ns: u64,
+    /// The rates in the last answer, and in the last one of the root group's leader. Unlike sizes,
+    /// they do not expire: an old size could count moved keys twice, and evict them.
+    last_rates: LimitUses,
+    last_rates_of_root: LimitUses,
+}
+
+/// What the other nodes use, according to one node.
+struct BoardAnswer {
+    uses: LimitUses,
+    is_from_root: bool,
 }
 
 /// An account that may have keys in other groups.
@@ -81,26 +93,49 @@ fn report(node: &NodeCore, exchange: &Weak<Mutex<UseExchange>>) {
         own.put(&mut report);
         // One empty report takes back the last one.
         if std::mem::replace(&mut had_uses, !own.is_empty()) || had_uses {
-            let heard = ask_root(node, report).ok_or(
-                "the root group does not answer, so limits are not shared with other nodes",
+            let answer = post(node, &report).ok_or(
+                "the root group does not answer, so this node keeps its last shares of rate limits",
             )?;
             let mut exchange = exchange.lock();
-            (exchange.heard, exchange.heard_at_ns) = (heard, asked_at_ns);
+            exchange.last_rates = answer.uses.rates();
+            if answer.is_from_root {
+                exchange.last_rates_of_root = answer.uses.rates();
+            }
+            (exchange.heard, exchange.heard_at_ns) = (answer.uses, asked_at_ns);
         }
         Ok(NextTurn::After(REPORT_EVERY))
     });
 }
 
-/// Sends this node's report, and returns what all nodes use.
-fn ask_root(node: &NodeCore, report: Vec<u8>) -> Option<LimitUses> {
-    if node.cluster_node().is_none() {
-        return Some(LimitUses::default());
+/// Sends this node's report to the root group's leader, or else to the substitute.
+fn post(node: &NodeCore, report: &[u8]) -> Option<BoardAnswer> {
+    let Some(cluster_node) = node.cluster_node() else {
+        return Some(BoardAnswer {
+            uses: LimitUses::default(),
+            is_from_root: true,
+        });
+    };
+    let ask = |peer| {
+        let request = RemoteRequest::Limits(report.to_vec());
+        let reply = node.remote.ask(peer, request, Protocol::Resp2).ok()?;
+        let of_root = ReplyRef::bulk(&reply);
+        let uses = of_root.or_else(|| ReplyRef::bulk(ReplyRef::elements(&reply)?.pop()?))?;
+        Some(BoardAnswer {
+            uses: LimitUses::take(&mut Reader::new(uses)).ok()?,
+            is_from_root: of_root.is_some(),
+        })
+    };
+    let members = cluster_node.members_to_ask(ROOT_GROUP).into_iter();
+    let of_root = members.filter_map(ask).find(|it| it.is_from_root);
+    if of_root.is_some() || node.lasting_level() < Level::V8 {
+        return of_root;
     }
-    let reply = node.ask_member(ROOT_GROUP, RemoteRequest::Limits(report), Protocol::Resp2)?;
-    match internal_request::parse(&reply) {
-        Ok(Reply::Bulk(Some(answer))) => LimitUses::take(&mut Reader::new(&answer)).ok(),
-        _ => None,
-    }
+    let host = cluster_node.host();
+    ask(host
+        .all_linked()
+        .iter()
+        .map(|it| it.node)
+        .fold(host.me().node, Ord::min))
 }
 
 fn divide(node: &NodeCore, exchange: &Mutex<UseExchange>) {
@@ -136,6 +171,8 @@ fn divide(node: &NodeCore, exchange: &Mutex<UseExchange>) {
         if now_ns < exchange.heard_at_ns + REPORT_LIFE_NS {
             uses.complete(&exchange.heard);
         }
+        uses.complete(&exchange.last_rates);
+        uses.complete(&exchange.last_rates_of_root);
         drop(exchange);
         node.limits.rates.lock().divide(id, &uses);
         let until = Instant::now() + DIVIDE_EVERY;

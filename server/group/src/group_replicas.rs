@@ -206,11 +206,13 @@ impl GroupReplicas {
         &self.hooks.memory
     }
 
-    /// Decides which group is to make room, if memory is getting short.
-    pub fn rank_for_eviction(&self) {
+    /// Decides which group is to make room, if memory is getting short. A lost group cannot, even if
+    /// this node still leads it.
+    pub fn rank_for_eviction(&self, is_lost: &dyn Fn(GroupId) -> bool) {
         let groups = self.by_id.load_full();
         let groups = groups.values().map(Arc::as_ref);
-        self.memory().rank(groups, &self.tuning.load_full());
+        self.memory()
+            .rank(groups, &self.tuning.load_full(), is_lost);
     }
 
     /// Whether a write of any group to the log has not ended for long.

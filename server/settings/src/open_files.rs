@@ -167,6 +167,12 @@ fn third_of_spare() -> u64 {
     SPARE.load(Ordering::Relaxed).min(SPARE_FILES) / 3
 }
 
+/// Returns the number of descriptors that the clients of this process hold.
+#[must_use]
+pub fn used() -> usize {
+    CLIENTS.load(Ordering::Relaxed)
+}
+
 /// Counts a new client; false if there is no room for it.
 pub fn admit() -> bool {
     let count = |clients| (clients < room()).then_some(clients + 1);

@@ -2,6 +2,7 @@
 //!
 //! A connection's own thread keeps these fields up to date with plain stores; others read them.
 
+pub(crate) mod hangups;
 pub(crate) mod push_queue;
 mod read_session;
 
@@ -10,7 +11,7 @@ pub use read_session::ReadSession;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::atomic::{
-    AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU32, AtomicU64, Ordering,
+    AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicU16, AtomicU32, AtomicU64, Ordering,
 };
 use std::sync::{Arc, OnceLock};
 
@@ -82,6 +83,8 @@ pub struct Client {
     pub local_address: String,
     /// File descriptor of the socket.
     pub fd: i32,
+    /// The socket that shows whether the client is still connected. For HTTP, it differs from `fd`.
+    pub peer_fd: AtomicI32,
     /// Time when it was accepted, in milliseconds since 1970.
     pub created_ms: i64,
     /// `CLIENT SETNAME`.
@@ -161,6 +164,7 @@ impl Client {
             address,
             local_address,
             fd,
+            peer_fd: AtomicI32::new(fd),
             created_ms: now_ms,
             name: Mutex::default(),
             user: Mutex::new(DEFAULT_USER.to_owned()),
@@ -371,6 +375,7 @@ pub struct Clients {
     /// Ids and labels of the connections that were closed last.
     closed: Mutex<VecDeque<(u64, (String, String))>>,
     next_id: AtomicU64,
+    hangup_search: Mutex<Option<hangups::HangupSearch>>,
     /// Connections accepted since the start.
     pub accepted: AtomicU64,
     /// Connections refused because there were too many.

@@ -147,16 +147,12 @@ fn remove(context: &mut NodeContext<'_>) -> NodeOutcome {
 /// Changes users, and answers once the change holds for waiting requests, too.
 fn carry_out(change: UserChange, context: &mut NodeContext<'_>) -> NodeOutcome {
     let (node, client) = (context.node.clone(), context.session.client.clone());
-    let runs_transaction = context.session.runs_transaction;
     context.blocking(move |out| {
         let removed = node.change_users(&change, Some(&client))?;
         if let (UserChange::Replace(file), Some(cluster)) = (&change, node.cluster_users.get()) {
             cluster.note_imported(acl::definitions_of(file));
         }
-        // A transaction runs on a thread that may be the one that serves the waiting requests.
-        if !runs_transaction {
-            wait_for_checks(&node.clients);
-        }
+        wait_for_checks(&node.clients);
         match change {
             UserChange::Remove(_) => out.integer(removed as i64),
             UserChange::Set(..) | UserChange::Replace(_) => out.ok(),

@@ -9,6 +9,7 @@ use super::info::keyspace::{self, Detail};
 use super::info::state::{Memory, client_bytes};
 use super::info::{human, ratio};
 use super::{Flow, NodeContext, NodeOutcome};
+use crate::node::Node;
 
 /// Below this size there is too little data for meaningful ratios.
 const SMALL_BYTES: u64 = 5 << 20;
@@ -24,8 +25,17 @@ enum Figure {
 }
 
 pub(super) fn stats(context: &mut NodeContext<'_>) -> NodeOutcome {
+    // The figures may have to wait for a group that runs a script.
+    let node = context.node.clone();
+    context.blocking(move |out| {
+        write_stats(&node, out);
+        Ok(())
+    })
+}
+
+fn write_stats(node: &Node, encoder: &mut Encoder<'_>) {
     use Figure::{Double, Integer};
-    let memory = Memory::of(context.node);
+    let memory = Memory::of(node);
     let Memory {
         used,
         peak,
@@ -40,7 +50,7 @@ pub(super) fn stats(context: &mut NodeContext<'_>) -> NodeOutcome {
         ("startup.allocated", Integer(0)),
         ("replication.backlog", Integer(0)),
         ("clients.slaves", Integer(0)),
-        ("clients.normal", Integer(client_bytes(context.node))),
+        ("clients.normal", Integer(client_bytes(node))),
         ("cluster.links", Integer(0)),
         ("aof.buffer", Integer(0)),
         ("lua.caches", Integer(0)),
@@ -80,10 +90,9 @@ pub(super) fn stats(context: &mut NodeContext<'_>) -> NodeOutcome {
             Integer(resident.saturating_sub(memory.needed())),
         ),
     ];
-    let databases = keyspace::databases(context.node, Detail::Structure);
-    let mut encoder = context.encoder();
+    let databases = keyspace::databases(node, Detail::Structure);
     encoder.map(before.len() + databases.len() + after.len());
-    write_figures(&before, &mut encoder);
+    write_figures(&before, encoder);
     for (number, size) in databases {
         encoder.bulk(format!("db.{number}").as_bytes());
         let figures = [
@@ -92,10 +101,9 @@ pub(super) fn stats(context: &mut NodeContext<'_>) -> NodeOutcome {
             ("overhead.hashtable.slot-to-keys", Integer(0)),
         ];
         encoder.map(figures.len());
-        write_figures(&figures, &mut encoder);
+        write_figures(&figures, encoder);
     }
-    write_figures(&after, &mut encoder);
-    Ok(Flow::Continue)
+    write_figures(&after, encoder);
 }
 
 fn write_figures(figures: &[(&str, Figure)], encoder: &mut Encoder<'_>) {
@@ -109,9 +117,11 @@ fn write_figures(figures: &[(&str, Figure)], encoder: &mut Encoder<'_>) {
 }
 
 pub(super) fn doctor(context: &mut NodeContext<'_>) -> NodeOutcome {
-    let report = report(&Memory::of(context.node));
-    context.encoder().verbatim("txt", report.as_bytes());
-    Ok(Flow::Continue)
+    let node = context.node.clone();
+    context.blocking(move |out| {
+        out.verbatim("txt", report(&Memory::of(&node)).as_bytes());
+        Ok(())
+    })
 }
 
 fn report(memory: &Memory) -> String {

@@ -64,6 +64,8 @@ pub enum Pending {
     },
     /// Long work, which runs on a thread of its own and writes the reply.
     Blocking(Work),
+    /// The same for a command inside a transaction, which is proposed afterwards.
+    Exec,
     /// The state of the keys, as their groups report it; they are then watched.
     Watch,
     /// A script that goes to its group separately, with the rights of its client.

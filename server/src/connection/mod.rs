@@ -144,6 +144,7 @@ fn start(worker: &Rc<Worker>, stream: Stream, session: Session, is_relayed: bool
         proposal: Some(proposal),
         database_before_exec: 0,
         exec_ran_admin: false,
+        suspended_exec: None,
         has_pushed: false,
         is_relayed,
         carried_bytes: 0,
@@ -210,6 +211,7 @@ pub(crate) struct Connection {
     database_before_exec: usize,
     /// True if the last EXEC had an administrative command, which runs before its group is asked.
     exec_ran_admin: bool,
+    suspended_exec: Option<Box<execute::ExecProgress>>,
     /// True if the last bytes sent came from the client's push queue.
     has_pushed: bool,
     /// True if the requests come through another protocol.

@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::io;
+use std::os::fd::RawFd;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -51,12 +52,16 @@ impl Bridge {
     pub(super) fn open(
         worker: &Rc<Worker>,
         ends: Ends,
+        peer_fd: RawFd,
         user: &Arc<User>,
     ) -> Result<Self, HttpError> {
+        let max_clients = worker.node.settings.load().max_clients;
+        worker.node.clients.shed_if_short(max_clients);
         let descriptor = Descriptor::reserve().ok_or(NO_ROOM)?;
         let (socket, other) = UnixStream::pair().map_err(|_| NO_ROOM)?;
         let client = connection::spawn_as(worker, Stream::Unix(other), ends, user.clone());
         let client = client.ok_or(NO_ROOM)?;
+        client.peer_fd.store(peer_fd, Ordering::Relaxed);
         "http".clone_into(&mut client.library.lock().0);
         Ok(Self {
             socket,
@@ -143,6 +148,13 @@ impl Bridge {
                 return Poll::Ready(Err(if is_evicted { TOO_LARGE } else { CLOSED }));
             }
         }
+    }
+}
+
+impl Drop for Bridge {
+    fn drop(&mut self) {
+        // The connection may outlive the HTTP socket. Its own socket now shows that nobody waits.
+        self.client.peer_fd.store(self.client.fd, Ordering::Relaxed);
     }
 }
 

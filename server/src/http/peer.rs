@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::os::fd::RawFd;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +42,8 @@ pub(super) struct HttpPeer {
     pub(super) worker: Rc<Worker>,
     pub(super) room: Arc<BodyRoom>,
     pub(super) transport: Transport,
+    /// File descriptor of the socket.
+    fd: RawFd,
     pub(super) address: SocketAddr,
     pub(super) local_address: SocketAddr,
     /// Common name of the client's certificate.
@@ -58,6 +61,7 @@ impl HttpPeer {
         worker: Rc<Worker>,
         room: Arc<BodyRoom>,
         transport: Transport,
+        fd: RawFd,
         (address, local_address): (SocketAddr, SocketAddr),
     ) -> Self {
         Self {
@@ -65,6 +69,7 @@ impl HttpPeer {
             worker,
             room,
             transport,
+            fd,
             address,
             local_address,
             common_name: None,
@@ -172,6 +177,6 @@ impl HttpPeer {
             peer: self.address.to_string(),
             local: self.local_address.to_string(),
         };
-        Bridge::open(&self.worker, ends, user)
+        Bridge::open(&self.worker, ends, self.fd, user)
     }
 }

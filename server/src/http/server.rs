@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::io;
+use std::os::fd::AsRawFd as _;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use super::body::BodyRoom;
 use super::peer::HttpPeer;
 use super::router;
 use super::transport::Transport;
+use crate::clients::hangups;
 use crate::listener::Acceptor;
 use crate::node::Shutdown;
 use crate::worker::Worker;
@@ -48,6 +50,9 @@ pub(crate) fn acceptor() -> Acceptor {
     let room = Arc::<BodyRoom>::default();
     Arc::new(move |worker, stream| {
         let settings = worker.node.settings.load();
+        if hangups::is_nearly_full(Arc::strong_count(&connections), settings.max_clients) {
+            worker.node.clients.shed();
+        }
         let has_room = Arc::strong_count(&connections) <= settings.max_clients;
         let descriptor = Descriptor::reserve().filter(|_| has_room);
         let is_probe = descriptor.is_none();
@@ -80,6 +85,7 @@ async fn run(
         worker.node.settings.load_full(),
         (stream.peer_addr()?, stream.local_addr()?),
     );
+    let fd = stream.as_raw_fd();
     let patience = match is_probe {
         true => PROBE_TIMEOUT,
         false => Duration::from_secs(settings.http.timeout_s.into()),
@@ -87,7 +93,7 @@ async fn run(
     // The kernel ends a connection whose client stops reading.
     let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(patience));
     if !settings.http_uses_tls() {
-        let peer = HttpPeer::new(worker, room, Transport::new(stream), ends);
+        let peer = HttpPeer::new(worker, room, Transport::new(stream), fd, ends);
         return serve(peer, patience, is_probe).await;
     }
     let mut first = [0];
@@ -102,7 +108,13 @@ async fn run(
     let chain = stream.get_ref().1.peer_certificates();
     let common_name = chain.and_then(|chain| tls::common_name(chain.first()?));
     let budget = tls::RecordBudget::of(stream.get_ref().1.negotiated_cipher_suite());
-    let mut peer = HttpPeer::new(worker, room, Transport::with_budget(stream, budget), ends);
+    let mut peer = HttpPeer::new(
+        worker,
+        room,
+        Transport::with_budget(stream, budget),
+        fd,
+        ends,
+    );
     peer.common_name = common_name;
     serve(peer, patience, is_probe).await
 }

@@ -120,13 +120,9 @@ impl ClusterPeers for ClusterView {
             .collect()
     }
 
-    fn settle(&self, group: GroupId) {
-        if let Some(group_replica) = self
-            .node
-            .upgrade()
-            .and_then(|node| node.group_replicas.get(group))
-        {
-            drop(group_replica.state());
-        }
+    fn settle(&self, group: GroupId) -> bool {
+        let node = self.node.upgrade();
+        let group_replica = node.and_then(|node| node.group_replicas.get(group));
+        group_replica.is_none_or(|it| it.state_unless_held().is_some())
     }
 }

@@ -41,8 +41,9 @@ pub trait ClusterPeers: Send + Sync {
     /// `None` unless the node learns of the group's decisions: it leads a majority, or has a link
     /// to the leader.
     fn contacts(&self) -> BTreeMap<GroupId, Option<NodeId>>;
-    /// Waits until all entries whose application has begun are applied.
-    fn settle(&self, group: GroupId);
+    /// Waits until all entries whose application has begun are applied. Returns false instead of
+    /// waiting for a script, because the calling thread serves all groups.
+    fn settle(&self, group: GroupId) -> bool;
 }
 
 /// The members that this node watches, and the nodes that watch this one.
@@ -133,8 +134,11 @@ impl Watching {
         drop(state);
         // Entries whose application began before this are not reported. They were decided before
         // the other node learns that it is watching.
-        cluster_peers.settle(group);
-        true
+        let is_settled = cluster_peers.settle(group);
+        if !is_settled {
+            self.remove_watcher(node, group);
+        }
+        is_settled
     }
 
     pub(super) fn remove_watcher(&self, node: NodeId, group: GroupId) {

@@ -9,6 +9,7 @@
 //! Invariants, for each peer: `heard <= version`; `received <= sent <= received + WINDOW_BYTES`
 //! unless a single message is longer.
 
+mod acks;
 mod distant;
 
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ use super::interest::Interest;
 use super::subscriptions::{SubscriptionKind, SubscriptionTable, Tables};
 use super::wire::{self, InterestChange, PeerMessage};
 use super::{ExchangeObserver, Message, TrackingNote};
+pub use acks::SubscriptionAck;
 use distant::Distant;
 
 /// Maximum number of bytes of messages on their way to a node.
@@ -44,9 +46,6 @@ const NAMES_A_MESSAGE: usize = 1000;
 const TICK: Duration = Duration::from_millis(100);
 /// The same in a large cluster, for a node that has nothing to tend.
 const IDLE_TICK: Duration = Duration::from_millis(500);
-
-/// Completes when every linked node knows of a subscription, or its link has ended.
-pub type SubscriptionAck = oneshot::Receiver<()>;
 
 /// A node's side of the exchange.
 #[derive(Default)]
@@ -72,15 +71,20 @@ struct ExchangeState {
     classes: u32,
     peers: BTreeMap<NodeId, Peer>,
     distant: Distant,
+    /// The last version whose broadcast was not echoed in time.
+    missed_by_ring: u64,
     /// Callers that wait until every node knows a version.
     waiting: Vec<(u64, oneshot::Sender<()>)>,
 }
 
 /// A linked node.
+#[derive(Default)]
 struct Peer {
     session: u64,
     /// The version of this node's interest that the peer has reported.
     heard: u64,
+    /// The last version that it did not report in time.
+    missed: u64,
     /// The version of the peer's interest, and the bytes of its messages, that were handled here.
     handled: (u64, u64),
     /// The last value of `handled` that was sent to the peer.
@@ -235,19 +239,6 @@ impl Exchange {
         }
     }
 
-    /// Returns a receiver that completes when every node knows everything announced so far; `None`
-    /// if every node already does.
-    pub(super) fn heard(&self) -> Option<SubscriptionAck> {
-        let mut state = self.state.lock();
-        let version = state.version;
-        if self.heard_by_all(&state) >= version {
-            return None;
-        }
-        let (sender, receiver) = oneshot::channel();
-        state.waiting.push((version, sender));
-        Some(receiver)
-    }
-
     pub(super) fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
@@ -360,13 +351,7 @@ impl Exchange {
             payloads.push(wire::interest(state.version, false, [classes]));
             let peer = Peer {
                 session: hello.session,
-                heard: 0,
-                handled: (0, 0),
-                confirmed: None,
-                wants: Interest::default(),
-                is_ready: false,
-                sent: 0,
-                received: 0,
+                ..Peer::default()
             };
             state.peers.insert(hello.node, peer);
             if let Some(links) = self.links.get() {
@@ -499,26 +484,6 @@ impl Peer {
         }
         self.sent += bytes;
         true
-    }
-}
-
-impl Exchange {
-    /// The version of this node's interest that every node knows.
-    fn heard_by_all(&self, state: &ExchangeState) -> u64 {
-        let linked = state.peers.values().map(|peer| peer.heard);
-        linked.fold(self.heard_by_ring(&state.distant), u64::min)
-    }
-
-    /// Completes the waits for versions that every node knows.
-    fn release(&self, state: &mut ExchangeState) {
-        let heard = self.heard_by_all(state);
-        for (_, waiting) in state
-            .waiting
-            .extract_if(.., |(version, _)| *version <= heard)
-        {
-            // The caller may have stopped waiting.
-            let _ = waiting.send(());
-        }
     }
 }
 

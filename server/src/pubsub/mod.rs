@@ -130,8 +130,8 @@ impl PubSub {
         received
     }
 
-    /// Subscribes a client. Returns a receiver that completes when all linked nodes know of it;
-    /// `None` if they already do.
+    /// Subscribes a client. Returns what [`PubSub::await_heard`] waits for; `None` if other nodes
+    /// already know of it.
     pub fn subscribe(
         &self,
         kind: SubscriptionKind,
@@ -143,6 +143,11 @@ impl PubSub {
             self.exchange.announce(&tables, kind, name, true);
         }
         self.exchange.heard()
+    }
+
+    /// Waits until other nodes know of a subscription, for at most [`HEARD_WITHIN`].
+    pub async fn await_heard(&self, ack: SubscriptionAck) {
+        self.exchange.await_heard(ack).await;
     }
 
     /// Removes a subscription.

@@ -9,6 +9,7 @@
 //! clients, the thread sleeps for a moment to let more of them become ready (`linger`).
 
 pub(crate) mod abandoned_waiters;
+mod blocking_lanes;
 mod buffer_pool;
 pub mod current_span;
 pub mod linger;
@@ -17,6 +18,7 @@ mod socket_batch;
 pub(crate) mod stream;
 mod ticket;
 pub(crate) mod tls_stream;
+mod upkeep;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -30,14 +32,14 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bailiwick_group::attention::Condition;
-use bailiwick_group::group::Group;
 use bailiwick_group::group::clock::boot_ns;
-use bailiwick_group::proposal::{Item, Mailbox, Proposal};
+use bailiwick_group::proposal::{Mailbox, Proposal};
 use bailiwick_runtime::{NodeScope, ticks};
 use bailiwick_state_machine::commands::release_lua_states;
 use tokio::task::{JoinHandle, LocalSet};
 
 pub use abandoned_waiters::AbandonedWaiters;
+use blocking_lanes::BlockingLanes;
 pub use buffer_pool::BufferPool;
 use slots::Slots;
 pub use socket_batch::{Socket, SocketBatch, SocketEvent};
@@ -45,7 +47,7 @@ pub use stream::{READ_BYTES, Stream};
 pub use ticket::Ticket;
 pub use tls_stream::TlsStream;
 
-use crate::clients::{Client, ClientFlag};
+use crate::clients::{Client, ClientFlag, hangups};
 use crate::memory::thread_caches;
 use crate::node::stats::WorkerStats;
 use crate::node::{Node, Shutdown};
@@ -56,12 +58,6 @@ use bailiwick_settings::clock;
 const HOUSEKEEPING: Duration = Duration::from_secs(1);
 /// Interval at which a node with subscribers to shard channels looks whether slots have moved.
 const REVIEW_SLOTS_EVERY: Duration = Duration::from_millis(50);
-/// Interval at which expired keys are removed.
-const EXPIRE_EVERY: Duration = Duration::from_millis(100);
-/// Maximum number of keys removed by one log entry.
-const EXPIRE_LIMIT: u64 = 2000;
-/// A key that expires within this time keeps the node from being idle, so that its event is punctual.
-const EXPIRY_HORIZON_MS: i64 = 2 * ticks::IDLE_FACTOR as i64 * EXPIRE_EVERY.as_millis() as i64;
 /// Interval at which the counters behind `instantaneous_ops_per_sec` are sampled.
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
 /// Maximum time for which a shutdown waits until clients have received their replies.
@@ -90,6 +86,7 @@ pub struct Worker {
     awaited: Rc<()>,
     /// Waiters that connections have left behind.
     pub abandoned_waiters: AbandonedWaiters,
+    blocking_lanes: BlockingLanes,
     /// Whether scripts may ask the node for something, by their SHA-1, as far as this thread has
     /// checked. Entries stay valid because a digest always stands for the same script.
     pub asking_scripts: RefCell<BTreeMap<Box<[u8]>, bool>>,
@@ -108,6 +105,7 @@ pub fn run(
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()
         .enable_time()
+        .max_blocking_threads(blocking_lanes::THREADS_MAX)
         .on_thread_start(move || scope.enter())
         .on_thread_park(move || {
             let requests = stats.processed.load(Ordering::Relaxed);
@@ -125,7 +123,7 @@ pub fn run(
         tokio::task::spawn_local(disconnect_idle(worker.clone()));
         tokio::task::spawn_local(release_caches(worker.clone()));
         if is_first {
-            tokio::task::spawn_local(remove_expired(worker.clone()));
+            tokio::task::spawn_local(upkeep::run(worker.clone()));
             tokio::task::spawn_local(tend_replicas_and_saves(worker.clone()));
             tokio::task::spawn_local(review_shard_channels(worker.clone()));
             tokio::task::spawn_local(sample_rates(worker.clone()));
@@ -162,6 +160,7 @@ impl Worker {
             clients: RefCell::default(),
             awaited: Rc::default(),
             abandoned_waiters: AbandonedWaiters::default(),
+            blocking_lanes: BlockingLanes::default(),
             asking_scripts: RefCell::default(),
         }
     }
@@ -287,95 +286,6 @@ async fn run_committer(worker: Rc<Worker>) {
     poll_fn(|context| worker.poll_committer(context, &mut batch, &mut answered)).await;
 }
 
-/// Proposes the removal of expired keys, as long as there are any.
-async fn remove_expired(worker: Rc<Worker>) {
-    let ticket = worker.ticket();
-    let mut proposal = ticket.proposal();
-    loop {
-        ticks::next(EXPIRE_EVERY).await;
-        bailiwick_control::limit_sharing::tend(&worker.node.core);
-        let enabled = worker.node.active_expire.load(Ordering::Relaxed);
-        let paused = worker.node.pause.until_ms(true, clock::now_ms()).is_some();
-        if !enabled || paused {
-            continue;
-        }
-        let group_replicas = worker.node.core.group_replicas.all();
-        let groups: Vec<Arc<Group>> = group_replicas.values().cloned().collect();
-        drop(group_replicas);
-        worker.node.core.group_replicas.rank_for_eviction();
-        for group in groups {
-            proposal = remove_expired_of(&group, &ticket, proposal).await;
-            proposal = shrink(&group, &ticket, proposal).await;
-            proposal = keep_limits(&group, &ticket, proposal).await;
-        }
-    }
-}
-
-/// Removes the expired keys of a group, if this node leads it. Other members remove the keys that
-/// the log names.
-async fn remove_expired_of(
-    group: &Group,
-    ticket: &Ticket,
-    mut proposal: Box<Proposal>,
-) -> Box<Proposal> {
-    let is_due = || {
-        // A script that holds the state may do so for long; try again later.
-        let state = group.try_state().filter(|_| group.standing().leads());
-        state.is_some_and(|state| {
-            let next_ms = state.keyspace.next_expiry_ms();
-            if next_ms.is_some_and(|at_ms| at_ms < group.time_ms(&state) + EXPIRY_HORIZON_MS) {
-                ticks::note_activity();
-            }
-            next_ms.is_some_and(|at_ms| at_ms < group.time_ms(&state))
-                && !state.upstream.is_following()
-        })
-    };
-    while is_due() {
-        proposal.request.target = group.id().into();
-        proposal.request.items.push(Item::Expire(EXPIRE_LIMIT));
-        proposal = ticket.submit(proposal).await;
-        proposal.request.items.clear();
-        let is_full = group.totals().refused_commits.load(Ordering::Relaxed);
-        if is_full > 0 {
-            break;
-        }
-        // Other connections get their turn between two entries.
-        tokio::task::yield_now().await;
-    }
-    proposal
-}
-
-/// Evicts keys after `maxmemory` was lowered or other groups have grown, even if this one has no
-/// writes. Every log entry evicts before it does anything else, so one that finds nothing expired is
-/// enough.
-async fn shrink(group: &Group, ticket: &Ticket, mut proposal: Box<Proposal>) -> Box<Proposal> {
-    let target = group.allowance(&group.tuning()).target_bytes;
-    let mut before = u64::MAX;
-    // Without progress it ends for now: writers that keep up with it evict by themselves.
-    while (target.saturating_add(1)..before).contains(&group.memory_bytes()) && group.can_evict() {
-        before = group.memory_bytes();
-        proposal.request.target = group.id().into();
-        proposal.request.items.push(Item::Expire(EXPIRE_LIMIT));
-        proposal = ticket.submit(proposal).await;
-        proposal.request.items.clear();
-        tokio::task::yield_now().await;
-    }
-    proposal
-}
-
-/// Like [`shrink`], for the limits of prefixes. Other groups have their turn after a while.
-async fn keep_limits(group: &Group, ticket: &Ticket, mut proposal: Box<Proposal>) -> Box<Proposal> {
-    let started = tokio::time::Instant::now();
-    while started.elapsed() < EXPIRE_EVERY / 2 && group.has_limits_to_keep() {
-        proposal.request.target = group.id().into();
-        proposal.request.items.push(Item::Expire(EXPIRE_LIMIT));
-        proposal = ticket.submit(proposal).await;
-        proposal.request.items.clear();
-        tokio::task::yield_now().await;
-    }
-    proposal
-}
-
 async fn sample_rates(worker: Rc<Worker>) {
     loop {
         ticks::next(SAMPLE_EVERY).await;
@@ -436,6 +346,7 @@ async fn disconnect_idle(worker: Rc<Worker>) {
             });
         }
         disconnect_slow(&worker);
+        hangups::disconnect_broken(worker.clients.borrow().values());
     }
 }
 

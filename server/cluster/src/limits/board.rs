@@ -1,4 +1,4 @@
-//! [`UseBoard`]: the latest report of each node, on the root group's leader.
+//! [`UseBoard`]: the latest report of each node, on the root group's leader or its substitute.
 //!
 //! ```text
 //! report = node | uses

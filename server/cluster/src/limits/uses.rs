@@ -51,6 +51,16 @@ impl LimitUses {
         )
     }
 
+    /// Returns only the uses of rate limits.
+    #[must_use]
+    pub fn rates(&self) -> Self {
+        let mut rates = self.clone();
+        rates
+            .0
+            .retain(|(resource, _), _| *resource == Resource::Rate);
+        rates
+    }
+
     /// Adds the further users that `other` knows of the limits that are named here.
     pub fn complete(&mut self, other: &Self) {
         for (limit, users) in &mut self.0 {

@@ -27,8 +27,8 @@ use std::sync::Arc;
 use bailiwick_frame::ErrorCode;
 use bailiwick_group::group::batch_clients::{BatchClients, BatchName};
 use bailiwick_group::group::proxy_message::{ProxyMessage, RequestBatch};
-use bailiwick_group::proposal::pack_writes;
 use bailiwick_group::proposal::{Item, Proposal, UNKNOWN_POSITION};
+use bailiwick_group::proposal::{pack_writes, withdraw_abandoned};
 use bailiwick_group::trace::TraceNotice;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::CommandError;
@@ -239,6 +239,14 @@ impl RequestSender {
             }
         }
         proposals
+    }
+
+    /// Drops the requests of disconnected clients that are not in a request batch yet.
+    pub(super) fn drop_abandoned(&mut self, now: u64) {
+        let newest_deadline = now + self.timeouts.request_ns;
+        for kind in self.group_queues.values_mut().flat_map(GroupQueue::kinds) {
+            withdraw_abandoned(&mut kind.waiting, newest_deadline, &mut self.answered);
+        }
     }
 
     /// Takes the messages to be sent.

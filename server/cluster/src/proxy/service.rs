@@ -240,7 +240,7 @@ impl Proxy {
                 }
             }
             self.return_to_own_groups(group_replicas);
-            self.look();
+            self.work(RequestSender::drop_abandoned);
         }
     }
 

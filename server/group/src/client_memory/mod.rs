@@ -86,6 +86,7 @@ pub struct MemoryAccount {
     eviction: OnceLock<Box<dyn Fn() + Send + Sync>>,
     is_exempt: AtomicBool,
     is_evicted: AtomicBool,
+    is_abandoned: AtomicBool,
     /// A limit on its replies besides that of the node; 0 for none.
     replies_bytes: AtomicUsize,
 }
@@ -131,6 +132,7 @@ impl ClientMemory {
             eviction: OnceLock::new(),
             is_exempt: AtomicBool::new(false),
             is_evicted: AtomicBool::new(false),
+            is_abandoned: AtomicBool::new(false),
             replies_bytes: AtomicUsize::new(0),
         })
     }
@@ -178,6 +180,11 @@ impl MemoryAccount {
     pub fn set_eviction(&self, disconnect: impl Fn() + Send + Sync + 'static) {
         // A connection starts once.
         let _ = self.eviction.set(Box::new(disconnect));
+    }
+
+    /// Notes that the client has left, so that its queued requests can be dropped.
+    pub fn abandon(&self) {
+        self.is_abandoned.store(true, Ordering::Relaxed);
     }
 
     /// `CLIENT NO-EVICT`.

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bailiwick_frame::Quota;
 
@@ -47,6 +48,12 @@ impl Reservation {
     #[inline]
     pub fn bytes(&self) -> usize {
         self.bytes.get()
+    }
+
+    /// Whether the client has left or was evicted, and will get no more replies.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        let account = self.account.as_ref();
+        account.is_some_and(|it| it.is_abandoned.load(Ordering::Relaxed) || it.is_evicted())
     }
 
     /// Returns the quota for the next reply. `is_repeatable` is true for a read that can be made

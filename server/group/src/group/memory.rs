@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bailiwick_keyspace::{AccessClock, DefragCursor, DefragStep, Placement};
+use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::Shortage;
 use bailiwick_state_machine::state::State;
 
@@ -210,7 +211,12 @@ impl NodeMemory {
     }
 
     /// Finds the coldest of the node's groups, if memory is getting short.
-    pub(crate) fn rank<'a>(&self, groups: impl Iterator<Item = &'a Group>, tuning: &Tuning) {
+    pub(crate) fn rank<'a>(
+        &self,
+        groups: impl Iterator<Item = &'a Group>,
+        tuning: &Tuning,
+        is_lost: &dyn Fn(GroupId) -> bool,
+    ) {
         let groups: Vec<&Group> = groups.collect();
         let (limit, used) = (tuning.max_memory_bytes, self.used_bytes());
         groups.iter().for_each(|it| it.measure_feeds(limit));
@@ -218,7 +224,7 @@ impl NodeMemory {
         let rank = |group: &&Group| Some((group.coldness()?, group.memory_bytes()));
         let ranks: Vec<_> = groups
             .iter()
-            .map(|it| is_short.then(|| rank(it))?)
+            .map(|it| (is_short && !is_lost(it.id())).then(|| rank(it))?)
             .collect();
         let coldest = (0..ranks.len()).max_by_key(|at| ranks[*at]);
         let able = ranks.iter().flatten().count();

@@ -9,6 +9,7 @@
 //! asks again. So a pipeline of reads pauses for a slow client on every way that it can take. The
 //! connection itself hands back what follows an item that was not served.
 
+mod abandoned;
 mod item;
 mod mailbox;
 mod near;
@@ -23,6 +24,7 @@ use bailiwick_frame::Encoder;
 use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::replace_reply;
 
+pub use abandoned::withdraw_abandoned;
 pub use item::{Item, Transaction, TransactionStep};
 pub use mailbox::Mailbox;
 pub use mailbox::deliver;

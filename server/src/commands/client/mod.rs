@@ -263,10 +263,8 @@ pub(super) fn unblock(context: &mut NodeContext<'_>) -> NodeOutcome {
     let client = u64::try_from(id).ok();
     let client = client.and_then(|id| context.node.clients.get(id));
     let told = client.filter(|client| client.unblock(with_error));
-    let is_told = told.is_some();
-    // Inside a transaction this thread must not wait: it may be the one that serves the client.
-    let Some(client) = told.filter(|_| !context.session.runs_transaction) else {
-        context.encoder().integer(i64::from(is_told));
+    let Some(client) = told else {
+        context.encoder().integer(0);
         return Ok(Flow::Continue);
     };
     context.blocking(move |out| {

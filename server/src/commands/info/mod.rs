@@ -23,6 +23,7 @@ use std::fmt::Display;
 
 use bailiwick_directory::cluster_file::Port;
 use bailiwick_frame::Args;
+use bailiwick_group::attention::Condition;
 use bailiwick_settings::logging::escape_controls;
 
 use super::group::overview::Overview;
@@ -207,25 +208,36 @@ pub(super) const SENTINEL: &str = "sentinel-";
 
 pub(super) fn info(context: &mut NodeContext<'_>) -> NodeOutcome {
     let (node, wanted, port) = (context.node, context.args.from(1), context.session.port);
-    // A transaction runs on the connection's thread, which serves others as well.
+    // A transaction does not wait for a walk over all keys.
     let may_walk = |section: &InfoSection| {
         let is_named = |word: &[u8]| word.eq_ignore_ascii_case(section.title.as_bytes());
         !context.session.runs_transaction && wanted.iter().any(is_named)
     };
     let sections = SECTIONS.iter().filter(|section| is_wanted(section, wanted));
-    let parts: Vec<Part> = sections
-        .map(|section| section.begin(node, port, may_walk(section)))
-        .collect();
+    let sections = Vec::from_iter(sections.map(|section| (section, may_walk(section))));
+    let begin = move |node: &Node| {
+        Vec::from_iter(
+            sections
+                .iter()
+                .map(|(section, may_walk)| section.begin(node, port, *may_walk)),
+        )
+    };
     let is_for_sentinel = context.session.client.name.lock().starts_with(SENTINEL);
+    // Sections wait for a group that runs a long script, which must not stall this thread's clients.
+    let parts = (!node.attention.has(Condition::Scripted)).then(|| begin(node));
     let blocks = |part: &Part| part.walk.is_some() || part.rest.is_some() && Overview::blocks(node);
-    if parts.iter().any(blocks) {
-        let node = node.clone();
-        return context.blocking(move |out| {
-            let text = finish(parts, &node, is_for_sentinel, port);
-            out.verbatim("txt", text.as_bytes());
-            Ok(())
-        });
-    }
+    let parts = match parts {
+        Some(parts) if !parts.iter().any(blocks) => parts,
+        parts => {
+            let node = node.clone();
+            return context.blocking(move |out| {
+                let parts = parts.unwrap_or_else(|| begin(&node));
+                let text = finish(parts, &node, is_for_sentinel, port);
+                out.verbatim("txt", text.as_bytes());
+                Ok(())
+            });
+        }
+    };
     let text = finish(parts, node, is_for_sentinel, port);
     context.encoder().verbatim("txt", text.as_bytes());
     Ok(Flow::Continue)

@@ -16,7 +16,7 @@ use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::group::wakeups::Wakeup;
 use bailiwick_group::proposal::Proposal;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::{Blocked, CommandRef, recheck_of};
+use bailiwick_state_machine::commands::{Blocked, CommandRef, Unblocked, recheck_of};
 use bailiwick_state_machine::waiters::WaiterId;
 use tokio::time::Instant;
 
@@ -108,15 +108,14 @@ impl Waiting {
         self.standing_by = None;
         // The next step looks the waiter up in the state. A script may hold that for long, and this
         // thread must not block, since it serves others.
-        let waits = matches!(
-            Blocked::of_reply(&answered.outcome.replies),
-            Blocked::Waits { .. }
-        );
+        let reply = &answered.outcome.replies;
+        let needs_state = matches!(Blocked::of_reply(reply), Blocked::Waits { .. })
+            || Unblocked::of_reply(reply) == Unblocked::Gone;
         let is_held = || {
             let group_replica = worker.node.core.group_replicas.get(answered.request.target);
             group_replica.is_some_and(|group_replica| group_replica.state_unless_held().is_none())
         };
-        while waits && is_held() {
+        while needs_state && is_held() {
             tokio::time::sleep(LOOK_AGAIN).await;
         }
         let blocked_request = &mut self.blocked_request;
@@ -217,16 +216,21 @@ pub(super) async fn ask_after(
 /// Gives up the waiters that a thread's connections leave behind.
 pub async fn run_abandoned_waiters(worker: Rc<Worker>) {
     loop {
-        let due = worker.abandoned_waiters.take_due().await;
-        let answers = all(due.iter().map(|waiter| give_up(&worker, waiter))).await;
-        let timeout_ms = worker.node.settings.load().request_timeout_ms;
-        let request_timeout = Duration::from_millis(timeout_ms);
-        for (mut waiter, answered) in due.into_iter().zip(answers) {
-            if let Some(rest) = waiter.rest(&answered.outcome.replies, request_timeout) {
-                worker.abandoned_waiters.add(waiter, Instant::now() + rest);
-            }
+        let (group, due) = worker.abandoned_waiters.take_due().await;
+        tokio::task::spawn_local(give_up_batch(worker.clone(), group, due));
+    }
+}
+
+async fn give_up_batch(worker: Rc<Worker>, group: GroupId, due: Vec<AbandonedWaiter>) {
+    let answers = all(due.iter().map(|waiter| give_up(&worker, waiter))).await;
+    let timeout_ms = worker.node.settings.load().request_timeout_ms;
+    let request_timeout = Duration::from_millis(timeout_ms);
+    for (mut waiter, answered) in due.into_iter().zip(answers) {
+        if let Some(rest) = waiter.rest(&answered.outcome.replies, request_timeout) {
+            worker.abandoned_waiters.add(waiter, Instant::now() + rest);
         }
     }
+    worker.abandoned_waiters.end_batch(group);
 }
 
 /// Removes a waiter from the group where it is known to wait, and from the one that has its key

@@ -11,7 +11,6 @@ use bailiwick_state_machine::state::replace_reply;
 use crate::clients::{ClientFlag, bump};
 use crate::commands::{self, Flow, NodeContext, Pending, Work};
 use crate::connection::{Connection, End};
-use crate::pubsub::HEARD_WITHIN;
 use crate::session::ReplyMode;
 
 impl Connection {
@@ -66,8 +65,11 @@ impl Connection {
             flow,
             Flow::Pending(Pending::Blocking(_) | Pending::Watch | Pending::Copies(_))
         );
-        let replies_later =
-            waits || matches!(flow, Flow::Propose(..) | Flow::Pending(Pending::Migrate));
+        let replies_later = waits
+            || matches!(
+                flow,
+                Flow::Propose(..) | Flow::Pending(Pending::Migrate | Pending::Exec)
+            );
         if !waits {
             self.note_run(command, args, started);
         }
@@ -116,15 +118,23 @@ impl Connection {
             .note_duration(command, args, nanos, Some(&self.guard.client));
     }
 
-    /// Does blocking work directly on this thread: inside a transaction nothing may come in
-    /// between.
-    pub(super) fn block(&self, command: CommandRef, args: Args<'_>, run: Work, out: &mut Vec<u8>) {
-        let started = Instant::now();
-        if let Err(error) = run(&mut Encoder::new(out, self.session.protocol)) {
-            out.clear();
-            self.note_failure(command, &error, out);
-        }
+    /// Runs the blocking part of a command on another thread, and returns its reply or error.
+    pub(super) async fn run_work(
+        &self,
+        command: CommandRef,
+        args: Args<'_>,
+        work: Work,
+    ) -> Vec<u8> {
+        let (worker, started) = (&self.guard.worker, Instant::now());
+        let outcome = worker
+            .run_in_lane(command, args, self.session.protocol, work)
+            .await;
         self.note_run(command, args, started);
+        outcome.unwrap_or_else(|error| {
+            let mut reply = Vec::new();
+            self.note_failure(command, &error, &mut reply);
+            reply
+        })
     }
 
     /// Waits for the result of the request at `request`.
@@ -132,10 +142,10 @@ impl Connection {
         let pending = match pending {
             // The reply is written, but must not be sent before it is true on all nodes.
             Pending::Heard(heard) => {
-                // Nodes that stay unreachable for this long learn of it when the link is back.
-                let _ = tokio::time::timeout(HEARD_WITHIN, heard).await;
+                Box::pin(self.guard.worker.node.pubsub.await_heard(heard)).await;
                 return Ok(());
             }
+            Pending::Exec => return Box::pin(self.resume_exec(request)).await,
             pending => pending,
         };
         self.flush().await?;
@@ -169,7 +179,7 @@ impl Connection {
         self.guard.client.set(ClientFlag::Blocked, true);
         match pending {
             Pending::Pause { until_ms } => self.wait_for_pause(until_ms).await,
-            Pending::Blocking(run) => self.wait_for_work(run, request).await?,
+            Pending::Blocking(run) => Box::pin(self.wait_for_work(run, request)).await?,
             Pending::Watch => Box::pin(self.watch_by_asking(request)).await,
             Pending::Limited => {
                 self.run_limited(request).await;
@@ -183,7 +193,7 @@ impl Connection {
             // Boxed, so that the task of every connection stays small.
             Pending::Sync { next } => Box::pin(self.serve_replica(request, next)).await?,
             Pending::Migrate => Box::pin(self.run_migrate(request)).await,
-            Pending::Heard(_) | Pending::Keys { .. } | Pending::Copies(_) => {
+            Pending::Heard(_) | Pending::Exec | Pending::Keys { .. } | Pending::Copies(_) => {
                 unreachable!("it was dealt with above")
             }
         }
@@ -208,24 +218,10 @@ impl Connection {
     }
 
     async fn wait_for_work(&mut self, run: Work, request: usize) -> Result<(), End> {
-        let (protocol, started) = (self.session.protocol, Instant::now());
-        let work = tokio::task::spawn_blocking(move || {
-            let mut reply = Vec::new();
-            let outcome = run(&mut Encoder::new(&mut reply, protocol));
-            (reply, outcome)
-        });
-        // The task does not panic; if it could not even start, there is no reply.
-        let (mut reply, outcome) = work.await.map_err(|_| End::Closed)?;
-        let proposal = self.proposal.take().expect("nothing is under way");
+        let proposal = self.proposal.as_ref().expect("nothing is under way");
         let args = proposal.request.args(request);
-        if let Ok(command) = lookup(args) {
-            self.note_run(command, args, started);
-            if let Err(error) = outcome {
-                reply.clear();
-                self.note_failure(command, &error, &mut reply);
-            }
-        }
-        self.proposal = Some(proposal);
+        let command = lookup(args).expect("the command has begun to run");
+        let reply = self.run_work(command, args, run).await;
         self.reply_later(&reply);
         if self.is_closing() {
             self.flush().await?;

@@ -7,7 +7,7 @@
 //! across them (`across`).
 //!
 //! Commands that concern the connection or the node run when EXEC arrives, before the proposal, and
-//! their replies are inserted in their places.
+//! their replies are inserted in their places (`node_steps`).
 //!
 //! Most transactions of a pipeline need none of this, and are left to `whole_transaction`.
 
@@ -17,15 +17,14 @@ use bailiwick_cluster::routing::Route;
 use bailiwick_cluster::transaction::locks_whole_groups;
 use bailiwick_frame::{Args, Encoder, ErrorCode, RequestBuf};
 use bailiwick_group::attention::Condition;
-use bailiwick_group::client_memory::Reservation;
 use bailiwick_group::group::{Eviction, ROOT_GROUP};
-use bailiwick_group::proposal::{Item, Target, Transaction, TransactionStep};
+use bailiwick_group::proposal::{Item, Target, Transaction};
 use bailiwick_keyspace::WatchState;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Flag, Handler, Shortage};
 use bailiwick_state_machine::state::{State, Watched};
 
 use crate::clients::ClientFlag;
-use crate::commands::{Flow, Pending};
+use crate::commands::Flow;
 use crate::connection::Connection;
 use crate::connection::routing::across::can_span;
 use crate::session::{Queued, QueuedStep};
@@ -190,6 +189,7 @@ impl Connection {
                 })
             }
         };
+        let target = only.unwrap_or(ROOT_GROUP.into());
         if is_unchanged {
             for step in &queued.steps {
                 (self.guard.worker.node).audit_flush(
@@ -200,17 +200,13 @@ impl Connection {
             }
             self.show_queued(&queued.steps, &transaction.arguments);
             self.remember_steps(only, &queued.steps, &transaction.arguments);
-            self.session.runs_transaction = true;
-            transaction.steps = self.resolve_steps(&queued.steps, &transaction.arguments);
-            self.session.runs_transaction = false;
-        } else {
-            // Its node commands must not run. It is still proposed, which gives the reply, and has
-            // to fail there in any case: this node's copy may be older than what WATCH saw, and the
-            // group would then commit a transaction without steps.
-            let watched = transaction.watched.iter_mut();
-            watched.for_each(|watched| watched.state = WatchState::CHANGED);
+            return Ok(self.run_node_steps(target, transaction, queued.steps));
         }
-        let target = only.unwrap_or(ROOT_GROUP.into());
+        // Its node commands must not run. It is still proposed, which gives the reply, and has
+        // to fail there in any case: this node's copy may be older than what WATCH saw, and the
+        // group would then commit a transaction without steps.
+        let watched = transaction.watched.iter_mut();
+        watched.for_each(|watched| watched.state = WatchState::CHANGED);
         Ok(Flow::Propose(target, Item::Transaction(transaction)))
     }
 
@@ -287,51 +283,6 @@ impl Connection {
                 self.show(&step.command, arguments.get(step.request));
             }
         }
-    }
-
-    /// Runs the node commands among the steps; a SELECT among them applies to the later steps.
-    fn resolve_steps(
-        &mut self,
-        queued: &[QueuedStep],
-        arguments: &RequestBuf,
-    ) -> Vec<TransactionStep> {
-        let mut steps = Vec::with_capacity(queued.len());
-        self.exec_ran_admin = queued.iter().any(|step| step.command.has(Flag::Admin));
-        let (room, mut answered_bytes) = (Reservation::new(self.guard.client.memory.clone()), 0);
-        for &QueuedStep { command, request } in queued {
-            if !room.resize(answered_bytes) {
-                // The client has been evicted, so the transaction is not proposed.
-                break;
-            }
-            let Handler::Node(node_command) = command.handler else {
-                let database = self.session.database;
-                steps.push(TransactionStep::Command {
-                    request,
-                    database,
-                    command,
-                });
-                continue;
-            };
-            let mut reply = Vec::new();
-            let args = arguments.get(request);
-            match self.run_node_command(node_command, command, args, &mut reply) {
-                // A transaction does not wait: other nodes learn of a subscription soon after.
-                Flow::Continue | Flow::Pending(Pending::Heard(_)) => {}
-                Flow::Close => {
-                    self.guard.client.closing.store(true, Ordering::Release);
-                }
-                Flow::Pending(Pending::Blocking(run)) => {
-                    self.block(command, args, run, &mut reply);
-                }
-                Flow::Propose(..) | Flow::Pending(_) => {
-                    let text = "ERR Command not allowed inside a transaction";
-                    Encoder::new(&mut reply, self.session.protocol).error(text);
-                }
-            }
-            answered_bytes += reply.capacity();
-            steps.push(TransactionStep::Answered(reply));
-        }
-        steps
     }
 
     /// Takes back what is possible of a transaction that its group did not run. Its reply begins at

@@ -143,14 +143,11 @@ impl Connection {
         let outcome = match commands::run(which, &mut context) {
             Ok(Flow::Continue) => Ok(()),
             Ok(Flow::Pending(Pending::Blocking(work))) => {
-                let work = tokio::task::spawn_blocking(move || {
-                    let mut reply = Vec::new();
-                    let outcome = work(&mut Encoder::new(&mut reply, protocol));
-                    outcome.map(|()| reply)
-                });
-                let worked = work.await;
-                let worked =
-                    worked.unwrap_or(Err(CommandError::text("ERR the node is shutting down")));
+                let worked = self
+                    .guard
+                    .worker
+                    .run_in_lane(command, args, protocol, work)
+                    .await;
                 worked.map(|worked| reply = worked)
             }
             Ok(_) => Err(CommandError::text(

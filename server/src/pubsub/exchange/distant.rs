@@ -26,7 +26,7 @@ pub(super) struct Distant {
     pub(super) overlay: Weak<Overlay>,
     pub(super) own: OwnHashes,
     /// The version of the interest with which the summary last changed, and the one that all have.
-    changed: u64,
+    pub(super) changed: u64,
     spread: u64,
     pub(super) summaries: BTreeMap<NodeId, InterestSummary>,
     held: BTreeMap<NodeId, HeldMessages>,

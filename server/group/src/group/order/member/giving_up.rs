@@ -3,11 +3,13 @@
 use bailiwick_state_machine::commands::CommandError;
 
 use super::Member;
-use crate::proposal::Proposal;
+use crate::proposal::{Proposal, withdraw_abandoned};
 
 impl Member {
     /// Answers requests that have waited for too long.
     pub(super) fn give_up(&mut self, now: u64) {
+        let newest_deadline = now + self.options.request_timeout_ns;
+        withdraw_abandoned(&mut self.waiting, newest_deadline, &mut self.answered);
         let late = self
             .proposal_batches
             .take_if(|_, proposal_batch| now >= proposal_batch.deadline);
