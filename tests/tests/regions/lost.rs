@@ -5,7 +5,7 @@ use std::thread;
 
 use anyhow::ensure;
 use bailiwick_harness::client::Value;
-use bailiwick_harness::regions::{Layout, World};
+use bailiwick_harness::regions::{Layout, World, in_map};
 use bailiwick_harness::relay::Rule;
 
 use super::{expect, expect_error, expect_on, scan};
@@ -174,4 +174,29 @@ fn moves_that_wait_for_a_lost_region_hold_up_no_move_between_others() {
     };
     world.wait_for("the prefix stays in us", has_moved).unwrap();
     world.wait_until_settled(us, "us:z:").unwrap();
+}
+
+#[test]
+fn prefix_info_reports_a_move_whose_destination_hangs_or_is_down() {
+    // No request ends by its timeout during the test.
+    let layout = Layout::three(1).with("--request-timeout", "600000");
+    let mut world = World::start(&layout).unwrap();
+    let (us, ap) = (world.node_in("us"), world.node_in("ap"));
+    // The move is decided with one answer of ap, and needs several more.
+    world.cluster.relay().set_both(us, ap, Rule::slow(300, 0));
+    expect(&world, "us", "PREFIX CREATE us:a: GROUP ap", &Value::ok());
+    let check_report = |world: &World| {
+        let info = world
+            .connect("us")
+            .unwrap()
+            .run("PREFIX INFO us:a:")
+            .unwrap();
+        let handoff = in_map(&info, "handoff").unwrap();
+        assert_eq!(in_map(handoff, "to"), Some(&Value::bytes("ap")));
+        assert_eq!(in_map(handoff, "staged-keys"), Some(&Value::Null));
+    };
+    world.cluster.stop(ap).unwrap();
+    check_report(&world);
+    world.cluster.kill(ap).unwrap();
+    check_report(&world);
 }

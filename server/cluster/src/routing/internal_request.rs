@@ -91,13 +91,36 @@ pub fn run(node: &NodeCore, group: GroupId, args: &[&[u8]]) -> Result<Reply, Fai
 /// order unless links or leaders fail.
 #[must_use]
 pub fn send(node: &NodeCore, group: GroupId, args: &[&[u8]]) -> SentRequest {
-    let mailbox = Arc::new(Mailbox::default());
-    match proposal(group, args, mailbox.clone(), 0) {
-        Ok(proposal) => node.submit(&mut vec![proposal]),
-        Err(failure) => return SentRequest(Err(failure)),
-    }
-    let attention = node.attention.clone();
-    SentRequest(Ok(InFlight { mailbox, attention }))
+    let mut proposals = Vec::new();
+    let sent = prepare(node, group, args, &mut proposals);
+    node.submit(&mut proposals);
+    sent
+}
+
+/// Like [`send`] for several requests, which share request batches on the way to another node.
+#[must_use]
+pub fn send_all(node: &NodeCore, group: GroupId, commands: &[Vec<Vec<u8>>]) -> Vec<SentRequest> {
+    let mut proposals = Vec::new();
+    let sent = Vec::from_iter(commands.iter().map(|command| {
+        let args = Vec::from_iter(command.iter().map(Vec::as_slice));
+        prepare(node, group, &args, &mut proposals)
+    }));
+    node.submit(&mut proposals);
+    sent
+}
+
+/// Adds a request to the proposals that the caller submits.
+fn prepare(
+    node: &NodeCore,
+    group: GroupId,
+    args: &[&[u8]],
+    proposals: &mut Vec<Box<Proposal>>,
+) -> SentRequest {
+    let (mailbox, attention) = (Arc::new(Mailbox::default()), node.attention.clone());
+    SentRequest(proposal(group, args, mailbox.clone(), 0).map(|proposal| {
+        proposals.push(proposal);
+        InFlight { mailbox, attention }
+    }))
 }
 
 /// Makes a proposal of a request; it comes back to a mailbox.
@@ -133,8 +156,16 @@ impl SentRequest {
     /// # Errors
     /// The group does not execute it or replies with an error, or this node ends.
     pub fn wait(self) -> Result<Reply, Failure> {
+        self.wait_unless(|| false)
+    }
+
+    /// Like [`SentRequest::wait`], until a condition that is checked periodically holds.
+    ///
+    /// # Errors
+    /// As for `wait`, or the wait was given up. The request may still be executed.
+    pub fn wait_unless(self, gives_up: impl Fn() -> bool) -> Result<Reply, Failure> {
         let InFlight { mailbox, attention } = self.0?;
-        let answered = mailbox.wait_unless(|| attention.has(Condition::Ended));
+        let answered = mailbox.wait_unless(|| attention.has(Condition::Ended) || gives_up());
         let ended = || Failure::Refused(CommandError::UNCERTAIN.to_string());
         let answered = answered.ok_or_else(ended)?;
         answer(&answered)

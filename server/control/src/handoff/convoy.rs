@@ -1,25 +1,29 @@
-//! [`Convoy`]: the state machines of many children that take their steps together, in one request
-//! for each group and kind of step, and on one thread.
+//! [`Convoy`]: the state machines of many children or small prefixes that take their steps together,
+//! in one request for each group and kind of step, and on one thread.
 
-use bailiwick_authority::authority::{ChildChange, Domain, Moving, Phase};
+use std::collections::BTreeSet;
+
+use bailiwick_authority::authority::{ChildChange, Delegations, Domain, Moving, Phase};
 use bailiwick_cluster::routing::internal_request::Reply;
 use bailiwick_cluster::routing::steps::{pack, unpack};
 use bailiwick_frame::ErrorCode;
+use bailiwick_keyspace::SlotRange;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::carrier_of;
 use bailiwick_state_machine::state::State;
 
+use super::parent::Parent;
 use super::source::{SMALL_CHILD_BYTES, Source};
 use super::step::{Answer, End, Order, Step, code, failed};
 
-/// Maximum number of children in a convoy, and of bytes in their keys.
-const CHILDREN_MAX: usize = 1024;
+/// Maximum number of members of a convoy, and of bytes in their keys.
+const MEMBERS_MAX: usize = 1024;
 const BYTES_MAX: usize = 4 << 20;
 
 /// A command, with the group that is to run it.
 type NextRequest = (GroupId, Vec<Vec<u8>>);
 
-/// Some children on their way.
+/// Some children or prefixes on their way.
 pub struct Convoy {
     /// Each with its next request, once it has one.
     members: Vec<(ConvoyMember, Option<NextRequest>)>,
@@ -28,11 +32,25 @@ pub struct Convoy {
     end: End,
     /// Number of members that are done.
     pub done: u64,
+    /// The unsettled prefixes whose source has confirmed that they leave.
+    pub leaving: BTreeSet<Vec<u8>>,
+}
+
+/// Small prefixes that leave for the same group together.
+#[derive(Debug, Default)]
+pub struct PrefixBatch {
+    /// In byte order.
+    pub prefixes: Vec<Vec<u8>>,
+    pub keys: u64,
+    pub bytes: u64,
+    /// True if an earlier attempt has left the prefixes frozen.
+    pub is_frozen: bool,
 }
 
 enum ConvoyMember {
     Source(Box<Source>),
     Registrar(Registrar),
+    Parent { prefix: Vec<u8>, parent: Parent },
 }
 
 /// The part of the parent's owner in a change of one child.
@@ -57,7 +75,106 @@ pub(super) fn small_departure(state: &State, child: &[u8], domain: &Domain) -> O
     }
 }
 
+/// The destination of a prefix that can leave in a batch. `_RECEIVE` carries no delegations, and a
+/// batch waits neither for locks nor for values on disk.
+pub(super) fn batch_destination(state: &State, prefix: &[u8], domain: &Domain) -> Option<GroupId> {
+    let (Phase::Leaving { to } | Phase::Frozen { to, .. }) = domain.owned?.phase else {
+        return None;
+    };
+    let (authority, keyspace) = (&state.authority, &state.keyspace);
+    let fits = is_plain(prefix, domain)
+        && keyspace.partition_bytes(prefix) <= SMALL_CHILD_BYTES
+        && (keyspace.partition_tables(prefix).iter()).all(|it| it.cold_totals().1 == 0)
+        && authority
+            .transactions
+            .prepared_under(prefix)
+            .next()
+            .is_none()
+        && authority.delegations_of(prefix) == Delegations::default();
+    fits.then_some(to)
+}
+
+/// Whether it is neither a child nor a range of slots.
+pub(super) fn is_plain(prefix: &[u8], domain: &Domain) -> bool {
+    !domain.is_child() && SlotRange::parse(prefix).is_none()
+}
+
+/// Whether a prefix has yet to depart from the group that has delegated it, so that nothing can be
+/// settled.
+pub(super) fn awaits_departure(domain: &Domain) -> bool {
+    let epochs = domain.owned.zip(domain.delegated);
+    epochs.is_some_and(|(owned, it)| owned.phase != Phase::Serving && owned.epoch == it.epoch)
+}
+
+impl PrefixBatch {
+    /// Selects the next prefixes for the group `to`: the frozen ones if there are any, and otherwise
+    /// those that are ready and accepted.
+    pub fn select(state: &State, to: GroupId, mut accepts: impl FnMut(&[u8]) -> bool) -> Self {
+        let candidates = |is_frozen: bool| {
+            state.authority.unsettled().filter(move |(prefix, domain)| {
+                domain.owned.is_some_and(|it| it.is_frozen() == is_frozen)
+                    && Source::is_ready(state, prefix)
+                    && batch_destination(state, prefix, domain) == Some(to)
+            })
+        };
+        let is_frozen = state.authority.frozen().is_some() && candidates(true).next().is_some();
+        let mut batch = Self {
+            is_frozen,
+            ..Self::default()
+        };
+        let accepted = candidates(is_frozen).filter(|it| is_frozen || accepts(it.0));
+        for (prefix, _) in accepted.take(MEMBERS_MAX) {
+            batch.prefixes.push(prefix.to_vec());
+            batch.keys += state.keyspace.partition_len(prefix) as u64;
+            batch.bytes += moved_bytes(state, prefix);
+            if batch.bytes >= BYTES_MAX as u64 {
+                break;
+            }
+        }
+        batch
+    }
+}
+
+/// The size of the keys of a prefix. Empty tables do not count.
+pub(super) fn moved_bytes(state: &State, prefix: &[u8]) -> u64 {
+    match state.keyspace.partition_len(prefix) {
+        0 => 0,
+        _ => state.keyspace.partition_bytes(prefix) as u64,
+    }
+}
+
 impl Convoy {
+    /// Hands over a batch of prefixes from the group `own`, which `node` leads.
+    #[must_use]
+    pub fn of_batch(own: GroupId, node: NodeId, batch: &PrefixBatch) -> Self {
+        let sources = batch.prefixes.iter().map(|it| Source::new(own, node, it));
+        Self::of(sources.map(|it| ConvoyMember::Source(Box::new(it.in_one_message()))))
+    }
+
+    /// Checks the moves of prefixes between two groups that this group has decided. Those that are
+    /// known to be `leaving` come first, and their source is told again only if it `reminds`.
+    #[must_use]
+    pub fn of_parents(
+        state: &State,
+        from: GroupId,
+        to: GroupId,
+        leaving: &BTreeSet<Vec<u8>>,
+        reminds: bool,
+    ) -> Self {
+        let authority = &state.authority;
+        let known = (leaving.iter()).filter_map(|it| Some((&it[..], authority.domain(it)?)));
+        let others = authority.unsettled().filter(|it| !leaving.contains(it.0));
+        Self::of(known.chain(others).filter_map(|(prefix, domain)| {
+            let moving = domain.delegated.filter(|it| it.group == from)?.moving?;
+            let is_due = moving.to == to && is_plain(prefix, domain) && !awaits_departure(domain);
+            let leaves = !reminds && leaving.contains(prefix);
+            is_due.then(|| ConvoyMember::Parent {
+                prefix: prefix.to_vec(),
+                parent: Parent::new(authority.group(), prefix, leaves),
+            })
+        }))
+    }
+
     /// Hands over the small children that are to leave for the group `to`.
     #[must_use]
     pub fn departures(state: &State, node: NodeId, to: GroupId) -> Self {
@@ -91,7 +208,7 @@ impl Convoy {
     }
 
     fn of(members: impl Iterator<Item = ConvoyMember>) -> Self {
-        let members = Vec::from_iter(members.take(CHILDREN_MAX).map(|it| (it, None)));
+        let members = Vec::from_iter(members.take(MEMBERS_MAX).map(|it| (it, None)));
         Self {
             end: if members.is_empty() {
                 End::Later
@@ -101,6 +218,7 @@ impl Convoy {
             members,
             asked: Vec::new(),
             done: 0,
+            leaving: BTreeSet::new(),
         }
     }
 
@@ -116,6 +234,13 @@ impl Convoy {
             let step = match &mut member {
                 ConvoyMember::Source(source) => source.next(state, answer),
                 ConvoyMember::Registrar(registrar) => registrar.next(answer),
+                ConvoyMember::Parent { prefix, parent } => {
+                    let step = parent.next(state, answer);
+                    if step == Step::End(End::Later) && parent.source_leaves() {
+                        self.leaving.insert(std::mem::take(prefix));
+                    }
+                    step
+                }
             };
             match step {
                 Step::Ask { group, command } => self.members.push((member, Some((group, command)))),

@@ -1,6 +1,5 @@
 //! The loops that drive the state machines: one job on a separate thread.
 
-use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use bailiwick_authority::authority::Phase;
@@ -20,8 +19,8 @@ use super::progress::{Progress, Sample};
 use super::room::{self, RoomScope};
 use super::source::Stage;
 use super::step::{Answer, End, Step, code};
-use super::turns::Lane;
-use super::{Convoy, tend_family, upkeep};
+use super::window::ChunkWindow;
+use super::{Convoy, batch, convoy, tend_family, upkeep};
 use super::{
     Handoffs, JobKind, Key, LeaderTask, Parent, Reshaper, Settlement, Source, Yield, bootstrap,
     settlements,
@@ -29,9 +28,9 @@ use super::{
 use crate::databases;
 
 /// Interval for asking the destination whether it serves.
-const POLL: Duration = Duration::from_millis(10);
+pub(super) const POLL: Duration = Duration::from_millis(10);
 /// Maximum time for one delegation before others have their turn.
-const TURN: Duration = Duration::from_secs(2);
+pub(super) const TURN: Duration = Duration::from_secs(2);
 
 /// Maximum number of transactions that one job settles.
 const SETTLED_AT_ONCE: usize = 1024;
@@ -52,6 +51,23 @@ pub(super) fn run(handoffs: &Handoffs, node: &NodeCore, key: &Key, progress: &Pr
         (JobKind::Bootstrap, Some(group)) => bootstrap::run(node, &group),
         (JobKind::Source, Some(group)) => hand_over(handoffs, node, &group, &key.prefix, progress),
         (JobKind::Parent, Some(group)) => look_after(handoffs, node, &group, &key.prefix),
+        (JobKind::Batch(to), Some(group)) => {
+            let end = batch::hand_over(handoffs, node, &group, key, to);
+            let end = end.unwrap_or_else(|it| End::Failed(it.to_string()));
+            if let End::Failed(reason) = &end {
+                let (group, to) = (group.name(), node.group_name(to));
+                tracing::warn!(
+                    group,
+                    to,
+                    reason,
+                    "prefixes were not handed over; trying again"
+                );
+            }
+            end
+        }
+        (JobKind::BatchParent(from, to), Some(group)) => {
+            batch::settle(handoffs, node, &group, from, to)
+        }
         (JobKind::Reshape, Some(group)) => reshape(
             handoffs,
             node,
@@ -145,8 +161,7 @@ fn check_destination(
     group: &Group,
     (key, to): (&Key, GroupId),
 ) -> Result<(), Failure> {
-    let has_failed =
-        (handoffs.jobs.lock().resting.get(key)).is_some_and(|it| it.backoff.failures() > 0);
+    let has_failed = handoffs.has_failed(key);
     let state = group.state();
     let mut phases = state
         .authority
@@ -201,25 +216,19 @@ fn settle(node: &NodeCore, group: &Group, other: GroupId) -> End {
 
 /// Has the functions arrive before the keys: the destination may have been created a moment ago. A
 /// move does not depend on the root group, whose leader makes up for a failure here.
-fn send_libraries_ahead(node: &NodeCore, group: &Group, prefix: &[u8]) {
-    let state = group.state();
-    let lane = Lane::of(&state.authority, LeaderTask::Source, prefix);
-    // The clients of a frozen prefix are waiting.
-    let owned = state.authority.domain(prefix).and_then(|it| it.owned);
-    let is_frozen = owned.is_some_and(|it| it.is_frozen());
-    let is_needed = state.scripts.library_count() > 0 && !is_frozen;
-    drop(state);
+pub(super) fn send_libraries(node: &NodeCore, source: &Group, to: GroupId) {
+    let is_needed = source.state().scripts.library_count() > 0;
     if is_needed
         && !node.seems_lost(ROOT_GROUP)
-        && let Err(failure) = libraries::copy_to(node, lane.to)
+        && let Err(failure) = libraries::copy_to(node, to)
     {
-        let group = node.group_name(lane.to);
+        let group = node.group_name(to);
         tracing::warn!(group, %failure, "the destination of a move may lack functions until the root group sends them");
     }
 }
 
 /// Gives a destination the policies under which the keys are kept here.
-fn send_policies(node: &NodeCore, source: &Group, to: GroupId) -> Result<(), Failure> {
+pub(super) fn send_policies(node: &NodeCore, source: &Group, to: GroupId) -> Result<(), Failure> {
     let logged = source.state().authority.policies().clone();
     policies::copy_to(node, &logged, [to]).map_err(|(_, failure)| failure)
 }
@@ -239,6 +248,15 @@ fn hand_over(
     let Some(host) = node.host() else {
         return End::Done;
     };
+    let owned = group
+        .state()
+        .authority
+        .domain(prefix)
+        .and_then(|it| it.owned);
+    let Some(phase @ (Phase::Leaving { to } | Phase::Frozen { to, .. })) = owned.map(|it| it.phase)
+    else {
+        return End::Later;
+    };
     if !Source::is_ready(&group.state(), prefix) {
         return End::Later;
     }
@@ -251,10 +269,12 @@ fn hand_over(
             "handing a prefix over"
         );
     }
-    send_libraries_ahead(node, group, prefix);
+    // The clients of a frozen prefix are waiting.
+    if matches!(phase, Phase::Leaving { .. }) {
+        send_libraries(node, group, to);
+    }
     let mut source = Source::new(group.id(), host.me().node, prefix);
-    // Requests without an answer yet.
-    let mut sent = VecDeque::new();
+    let mut window = ChunkWindow::new(to);
     let mut _in_memory;
     let mut answer = None;
     let end = loop {
@@ -287,29 +307,32 @@ fn hand_over(
             // Refused like this, the attempt is aborted, and what an earlier one has left behind no
             // longer takes room.
             Step::Ask { group: to, command } if source.stage() == Stage::Arriving => {
-                let room = check_disks(node, group, prefix, to);
+                let bytes = convoy::moved_bytes(&group.state(), prefix);
+                let room = check_disks(node, group, bytes, to);
                 let ready = room.and_then(|()| send_policies(node, group, to));
                 answer = Some(ready.and_then(|()| ask(node, to, &command)));
             }
             // The policies may have changed during the copy. If they cannot be sent, the outcome of
             // the commit counts as unknown.
             Step::Ask { group: to, command } if source.stage() == Stage::Committing => {
-                sent.clear();
+                window.clear();
                 let ready = send_policies(node, group, to);
                 answer = Some(ready.and_then(|()| ask(node, to, &command)));
             }
             Step::Ask { group, command } => {
-                sent.clear();
+                window.clear();
                 answer = Some(ask(node, group, &command));
             }
-            Step::Send { group, command } => {
-                sent.push_back(send(node, group, &command));
-                if !source.sends_ahead() {
-                    answer = sent.pop_front().map(internal_request::SentRequest::wait);
-                }
-            }
-            Step::Await => answer = sent.pop_front().map(internal_request::SentRequest::wait),
+            // Another leader has finished the move for which the window was made.
+            Step::Send { group, .. } if group != to => break End::Later,
+            Step::Send { command, .. } => window.push(node, command),
+            Step::Await if source.is_drained() => window.flush(node),
+            Step::Await => {}
             Step::End(end) => break end,
+        }
+        if answer.is_none() && !source.sends_ahead() {
+            answer = window.pop(node, handoffs.running_copies(to));
+            source.set_window(window.bytes());
         }
     };
     group.state().keyspace.untrack_changes(prefix);
@@ -342,14 +365,13 @@ fn hand_over(
     end
 }
 
-/// Fails if the keys of a prefix would fill the disks of their destination.
-fn check_disks(node: &NodeCore, source: &Group, prefix: &[u8], to: GroupId) -> Result<(), Failure> {
-    let state = source.state();
-    let bytes = match state.keyspace.partition_len(prefix) {
-        0 => 0,
-        _ => state.keyspace.partition_bytes(prefix) as u64,
-    };
-    drop(state);
+/// Fails if keys of this size would fill the disks of their destination.
+pub(super) fn check_disks(
+    node: &NodeCore,
+    source: &Group,
+    bytes: u64,
+    to: GroupId,
+) -> Result<(), Failure> {
     room::check(node, &[(source.id(), bytes)], to, RoomScope::Disks)
         .map_err(|refusal| Failure::Refused(refusal.to_string()))
 }
@@ -459,11 +481,11 @@ fn let_go(handoffs: &Handoffs, node: &NodeCore, group: &Group, prefix: &[u8]) ->
     end
 }
 
-fn may_go_on(handoffs: &Handoffs, group: &Group) -> bool {
+pub(super) fn may_go_on(handoffs: &Handoffs, group: &Group) -> bool {
     group.standing().leads() && !handoffs.is_closed()
 }
 
-fn ask(node: &NodeCore, group: GroupId, command: &[Vec<u8>]) -> Answer {
+pub(super) fn ask(node: &NodeCore, group: GroupId, command: &[Vec<u8>]) -> Answer {
     send(node, group, command).wait()
 }
 

@@ -19,11 +19,15 @@
 //! their coordinators have left ([`Settlement`]). Those whose decider is lost end by an operator's
 //! order ([`Survivors`]).
 //!
+//! Small prefixes whose moves overlap travel in batches (`batch`). A large one keeps a window of
+//! chunks in flight (`window`).
+//!
 //! **Failures.** A job that is refused or cannot reach a group ends, undoes what it can, and is
 //! tried again after a growing pause. A job on a node that no longer leads ends at its next step
 //! and changes nothing more.
 
 mod advice;
+mod batch;
 pub mod bootstrap;
 mod child_audit;
 mod convoy;
@@ -49,6 +53,7 @@ mod supplies;
 mod tests;
 mod turns;
 mod upkeep;
+mod window;
 mod yielding;
 
 use std::collections::BTreeMap;
@@ -61,12 +66,12 @@ use bailiwick_authority::authority::FamilyStage;
 use bailiwick_authority::authority::Phase;
 use bailiwick_keyspace::slot_range::prefix_of;
 use bailiwick_replication::{GroupId, Level};
-use bailiwick_runtime::{Backoff, ChangeSignal, NextTurn, Task, Wait, threads, ticks};
+use bailiwick_runtime::{Backoff, ChangeSignal, NextTurn, Task, Wait, threads, ticks, wait};
 use bailiwick_state_machine::state::State;
 use parking_lot::Mutex;
 
 pub use advice::{Advice, advise};
-pub use convoy::Convoy;
+pub use convoy::{Convoy, PrefixBatch};
 pub use dropping::{AskGroups, DropError, drop_evacuated, drop_group};
 pub use evacuation::Evacuation;
 pub use families::tend_family;
@@ -83,13 +88,20 @@ pub use yielding::{Reclaimed, Yield, reclaimed};
 use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_group::group::{Group, ROOT_GROUP};
 use supplies::Supplies;
-use turns::Lane;
+use turns::{Lane, TurnPools};
+use window::RunningCopies;
 
 /// Interval for looking for work while there is some.
 const BUSY: Duration = Duration::from_millis(20);
 /// Interval for looking for work otherwise. Every decision of a log triggers a look at once, so
 /// this only finds the work that comes with a change of leaders.
 const IDLE: Duration = Duration::from_millis(250);
+/// Minimum pause after a search for work, for each unsettled prefix that it has visited, and its
+/// limit. Without it, a burst of orders would take quadratic CPU time.
+const PAUSE_PER_PREFIX: Duration = Duration::from_micros(10);
+const MAX_PAUSE: Duration = Duration::from_millis(200);
+/// Factor by which that pause is longer if nothing has changed, as when a destination is lost.
+const UNCHANGED_FACTOR: u32 = 10;
 /// The pauses after the failures of a job.
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(3200));
 /// Maximum time that a stopping node waits for jobs to end.
@@ -111,11 +123,25 @@ struct Jobs {
     running: BTreeMap<Key, (Lane, Arc<Progress>)>,
     /// Jobs that were tried before, even if they are running again.
     resting: BTreeMap<Key, JobRetry>,
+    /// The prefixes that running batches have claimed. Invariant: none has a job of its own running.
+    batches: BTreeMap<Key, ClaimedBatch>,
     totals: HandoffTotals,
-
     /// True if there is work for a group as soon as it can be reached.
     awaits_group: bool,
     is_closed: bool,
+}
+
+struct ClaimedBatch {
+    /// In byte order.
+    prefixes: Vec<Vec<u8>>,
+    progress: Arc<Progress>,
+}
+
+/// The result of a search for work.
+struct WantedJobs {
+    jobs: BTreeMap<Key, Lane>,
+    /// Number of unsettled prefixes that were visited, without children.
+    unsettled: usize,
 }
 
 /// Statistics since the node started.
@@ -143,6 +169,10 @@ enum JobKind {
     Source,
     /// Sees to it that a delegation changes hands.
     Parent,
+    /// Hands over small prefixes to this group together.
+    Batch(GroupId),
+    /// Sees to the moves of many prefixes from one group to another.
+    BatchParent(GroupId, GroupId),
     /// Takes the steps of a reshape.
     Reshape,
     /// Brings keys into new partitions.
@@ -185,8 +215,10 @@ impl Handoffs {
     pub fn start(self: &Arc<Self>, node: &Arc<NodeCore>) -> JoinHandle<()> {
         let (handoffs, node) = (self.clone(), node.clone());
         Task::new("handoffs").spawn_early(Wait::unlimited().on(&self.called), move || {
-            look(&handoffs, &node);
-            Ok(handoffs.next_turn())
+            let unsettled = look(&handoffs, &node);
+            let pause = (PAUSE_PER_PREFIX * unsettled as u32).min(MAX_PAUSE);
+            wait::throttle(pause);
+            Ok(handoffs.next_turn(BUSY.max(UNCHANGED_FACTOR * pause)))
         })
     }
 
@@ -205,13 +237,15 @@ impl Handoffs {
         while !self.jobs.lock().running.is_empty() && wait.again() {}
     }
 
-    /// The jobs that copy a prefix away.
+    /// The jobs that copy a prefix away. A batch is shown under its first prefix.
     #[must_use]
     pub fn running(&self) -> Vec<Arc<Progress>> {
         let jobs = self.jobs.lock();
         let sources = jobs.running.iter();
         let sources = sources.filter(|(key, _)| key.kind == JobKind::Source);
-        sources.map(|(_, (_, progress))| progress.clone()).collect()
+        let batches = jobs.batches.values().map(|it| &it.progress);
+        let all = sources.map(|(_, (_, progress))| progress).chain(batches);
+        all.cloned().collect()
     }
 
     /// Statistics so far.
@@ -227,36 +261,78 @@ impl Handoffs {
         prefixes.find(|lost| lost.prefix == prefix).cloned()
     }
 
+    fn has_failed(&self, key: &Key) -> bool {
+        (self.jobs.lock().resting.get(key)).is_some_and(|it| it.backoff.failures() > 0)
+    }
+
     fn is_closed(&self) -> bool {
         self.jobs.lock().is_closed
     }
 
-    fn next_turn(&self) -> NextTurn {
+    fn running_copies(&self, to: GroupId) -> RunningCopies {
+        let jobs = self.jobs.lock();
+        let sources = jobs
+            .running
+            .iter()
+            .filter(|it| it.0.kind == JobKind::Source);
+        let lanes = sources.map(|(_, (lane, _))| lane);
+        RunningCopies {
+            total: lanes.clone().count(),
+            to_destination: lanes.filter(|it| it.to == to).count(),
+        }
+    }
+
+    /// Claims the prefixes of a batch, and removes those that have a job of their own: two attempts
+    /// would abort each other. Returns false if none is left.
+    fn claim(&self, key: &Key, batch: &mut PrefixBatch) -> bool {
+        let mut jobs = self.jobs.lock();
+        let own_job = |prefix: &[u8]| Key::new(JobKind::Source, key.group, prefix);
+        (batch.prefixes).retain(|it| !jobs.running.contains_key(&own_job(it)));
+        let Some(first) = batch.prefixes.first() else {
+            return false;
+        };
+        let progress = Arc::new(Progress::new(key.group, first));
+        progress.note(Sample {
+            phase: Stage::Copying.name(),
+            keys: batch.keys,
+            bytes: batch.bytes,
+        });
+        let prefixes = batch.prefixes.clone();
+        (jobs.batches).insert(key.clone(), ClaimedBatch { prefixes, progress });
+        true
+    }
+
+    /// Releases the prefixes of a batch, of which so many have left.
+    fn release(&self, key: &Key, done: u64) {
+        let mut jobs = self.jobs.lock();
+        jobs.batches.remove(key);
+        jobs.totals.done += done;
+    }
+
+    fn next_turn(&self, busy_interval: Duration) -> NextTurn {
         let jobs = self.jobs.lock();
         let is_brief = |key: &Key| !matches!(key.kind, JobKind::Follow(_) | JobKind::Sweep(_));
         let is_busy =
             jobs.running.keys().any(is_brief) || !jobs.resting.is_empty() || jobs.awaits_group;
-        if is_busy {
+        if jobs.resting.values().any(|it| it.backoff.failures() == 0) {
             NextTurn::After(BUSY)
+        } else if is_busy {
+            NextTurn::After(busy_interval)
         } else {
             NextTurn::Tick(IDLE)
         }
     }
 
-    /// Registers a job, unless it is running or resting, or there are too many.
+    /// Registers a job, unless it is running or resting, or its prefix is in a batch.
     fn take_on(&self, key: &Key, lane: Lane) -> Option<Arc<Progress>> {
         let mut jobs = self.jobs.lock();
         let rests = jobs.resting.get(key);
         let rests = rests.is_some_and(|rest| rest.until > Instant::now());
-        let alike = jobs
-            .running
-            .iter()
-            .filter(|(other, _)| other.kind == key.kind);
-        if jobs.is_closed
-            || rests
-            || !turns::has_room(alike.map(|(_, (lane, _))| *lane), lane)
-            || jobs.running.contains_key(key)
-        {
+        let is_claimed = key.kind == JobKind::Source
+            && jobs.batches.iter().any(|(of, batch)| {
+                of.group == key.group && batch.prefixes.binary_search(&key.prefix).is_ok()
+            });
+        if jobs.is_closed || rests || is_claimed || jobs.running.contains_key(key) {
             return None;
         }
         let progress = Arc::new(Progress::new(key.group, &key.prefix));
@@ -265,7 +341,11 @@ impl Handoffs {
     }
 
     fn note_end(&self, node: &NodeCore, key: &Key, end: &End) {
-        let subject = key.subject(node);
+        let batch = self.jobs.lock().batches.remove(key);
+        let subject = key.subject(
+            node,
+            batch.as_ref().map_or(&key.prefix, |it| &it.progress.prefix),
+        );
         let mut jobs = self.jobs.lock();
         jobs.running.remove(key);
         let mut retry = jobs.resting.remove(key).unwrap_or_else(|| JobRetry {
@@ -282,7 +362,7 @@ impl Handoffs {
             }
             End::Later => Some(BUSY),
             End::Failed(reason) => {
-                jobs.totals.failed += u64::from(is_source);
+                jobs.totals.failed += u64::from(is_source || matches!(key.kind, JobKind::Batch(_)));
                 retry
                     .task
                     .fail(&format_args!("{subject} is waiting for a retry: {reason}"));
@@ -295,6 +375,10 @@ impl Handoffs {
         }
         drop(jobs);
         self.job_ended.notify();
+        // The next move can take its turn.
+        if *end == End::Done && key.kind.is_move() {
+            self.call();
+        }
     }
 
     /// Puts jobs in the order of their turns: those that were tried before come last, the one whose
@@ -308,13 +392,29 @@ impl Handoffs {
     }
 }
 
-/// Starts the jobs that are needed and not running.
-fn look(handoffs: &Arc<Handoffs>, node: &Arc<NodeCore>) {
+/// Starts the jobs that are needed and have a turn. Returns the number of unsettled prefixes.
+fn look(handoffs: &Arc<Handoffs>, node: &Arc<NodeCore>) -> usize {
     node.refresh_child_rules();
-    for (key, lane) in handoffs.line_up(wanted(handoffs, node)) {
+    let mut pools = TurnPools::new(node);
+    let wanted = wanted(handoffs, node, &mut pools);
+    let jobs = handoffs.jobs.lock();
+    let running = Vec::from_iter(jobs.running.iter().map(|(key, it)| (key.clone(), it.0)));
+    drop(jobs);
+    // A running job changes its pool when its group is lost, which frees its turn.
+    let mut pool_of = |key: &Key, lane| (key.kind, pools.of_job(lane, handoffs.has_failed(key)));
+    let mut taken = BTreeMap::<_, Vec<Lane>>::new();
+    for (key, lane) in running {
+        taken.entry(pool_of(&key, lane)).or_default().push(lane);
+    }
+    for (key, lane) in handoffs.line_up(wanted.jobs) {
+        let rivals = taken.entry(pool_of(&key, lane)).or_default();
+        if !turns::has_room(rivals.iter().copied(), lane) {
+            continue;
+        }
         let Some(progress) = handoffs.take_on(&key, lane) else {
             continue;
         };
+        rivals.push(lane);
         let (spawned, jobs, job_node) = (key.clone(), handoffs.clone(), node.clone());
         let started = threads::spawn("handoff", move || {
             let end = job::run(&jobs, &job_node, &spawned, &progress);
@@ -325,12 +425,15 @@ fn look(handoffs: &Arc<Handoffs>, node: &Arc<NodeCore>) {
             handoffs.note_end(node, &key, &End::Failed(reason));
         }
     }
+    wanted.unsettled
 }
 
-/// The jobs for the groups that this node leads.
-fn wanted(handoffs: &Handoffs, node: &NodeCore) -> BTreeMap<Key, Lane> {
+/// The jobs for the groups that this node leads. A group that is busy with a script is skipped, so
+/// that it holds up no other.
+fn wanted(handoffs: &Handoffs, node: &NodeCore, pools: &mut TurnPools<'_>) -> WantedJobs {
+    let mut unsettled = 0;
     let root = node.group_replicas.get(ROOT_GROUP);
-    let led = root.filter(|root| root.standing().leads());
+    let led = root.filter(|root| root.standing().leads() && root.state_unless_held().is_some());
     let due = led.map_or_else(Vec::new, |root| handoffs.supplies.due(node, &root));
     let (away, due): (Vec<_>, Vec<_>) = due.into_iter().partition(|it| node.seems_lost(*it));
     handoffs.jobs.lock().awaits_group = !away.is_empty();
@@ -338,6 +441,10 @@ fn wanted(handoffs: &Handoffs, node: &NodeCore) -> BTreeMap<Key, Lane> {
     let mut wanted: BTreeMap<_, _> = due.into_iter().map(supply).collect();
     for (&id, group) in node.group_replicas.all().iter() {
         if !group.standing().leads() {
+            continue;
+        }
+        if group.state_unless_held().is_none() {
+            handoffs.jobs.lock().awaits_group = true;
             continue;
         }
         if bootstrap::is_due(node, group) {
@@ -375,10 +482,18 @@ fn wanted(handoffs: &Handoffs, node: &NodeCore) -> BTreeMap<Key, Lane> {
             )
             .chain(upkeep::needs_sweep(&state).then(|| Key::new(JobKind::Sweep(id), id, b"")));
         wanted.extend(upkeep.map(|key| (key, Lane::within(id))));
-        for (duty, prefix) in duties(&state) {
+        unsettled += state
+            .authority
+            .unsettled()
+            .filter(|it| !it.1.is_child())
+            .count();
+        // A batch could include a prefix that was reclaimed.
+        for (duty, prefix) in duties(&state, lost.is_empty()) {
             let kind = match duty {
                 LeaderTask::Source => JobKind::Source,
                 LeaderTask::Parent => JobKind::Parent,
+                LeaderTask::Batch(to) => JobKind::Batch(to),
+                LeaderTask::BatchParent(from, to) => JobKind::BatchParent(from, to),
                 LeaderTask::Reshape => JobKind::Reshape,
                 LeaderTask::Sort => JobKind::Sort,
                 LeaderTask::Family | LeaderTask::Departures(_) | LeaderTask::Changes(..) => {
@@ -387,14 +502,17 @@ fn wanted(handoffs: &Handoffs, node: &NodeCore) -> BTreeMap<Key, Lane> {
             };
             // Earlier decisions about it are void.
             if !lost.iter().any(|lost| prefix.starts_with(lost)) {
-                let lane = Lane::of(&state.authority, duty, &prefix);
+                let lane = Lane::of(&state.authority, duty, &prefix, pools);
                 wanted.insert(Key::new(kind, id, &prefix), lane);
             }
         }
         let yields = lost.iter().map(|lost| Key::new(JobKind::Yield, id, lost));
         wanted.extend(yields.map(|key| (key, Lane::within(id))));
     }
-    wanted
+    WantedJobs {
+        jobs: wanted,
+        unsettled,
+    }
 }
 
 /// The prefixes that other groups have taken over although this group has keys of them.
@@ -437,11 +555,16 @@ pub enum LeaderTask {
     Departures(GroupId),
     /// See to the changes of children from one group to another, in the same way.
     Changes(GroupId, GroupId),
+    /// Hand a [`PrefixBatch`] over to this group; the prefix is empty.
+    Batch(GroupId),
+    /// See to the moves of many prefixes from one group to another; the prefix is empty.
+    BatchParent(GroupId, GroupId),
 }
 
-/// All tasks for the leader of the group with this state.
+/// All tasks for the leader of the group with this state. If it `may_batch`, moves that overlap
+/// are combined.
 #[must_use]
-pub fn duties(state: &State) -> Vec<(LeaderTask, Vec<u8>)> {
+pub fn duties(state: &State, may_batch: bool) -> Vec<(LeaderTask, Vec<u8>)> {
     let (authority, mut duties) = (&state.authority, Vec::new());
     duties.extend((state.keyspace.is_sorting()).then(|| (LeaderTask::Sort, Vec::new())));
     duties.extend(
@@ -453,11 +576,14 @@ pub fn duties(state: &State) -> Vec<(LeaderTask, Vec<u8>)> {
         .families()
         .filter(|it| it.1.stage != FamilyStage::Founding);
     duties.extend(families.map(|(it, _)| (LeaderTask::Family, it.to_vec())));
+    let batches = may_batch && state.level >= Level::V8 && authority.unsettled().nth(1).is_some();
     let mut convoys = BTreeSet::new();
     for (prefix, domain) in authority.unsettled() {
         let owned = domain.owned.map(|owned| owned.phase);
         if let Some(to) = convoy::small_departure(state, prefix, domain) {
             convoys.insert(LeaderTask::Departures(to));
+        } else if batches && let Some(to) = convoy::batch_destination(state, prefix, domain) {
+            convoys.insert(LeaderTask::Batch(to));
         } else if owned.is_some_and(|phase| phase != Phase::Serving) {
             duties.push((LeaderTask::Source, prefix.to_vec()));
         }
@@ -466,8 +592,12 @@ pub fn duties(state: &State) -> Vec<(LeaderTask, Vec<u8>)> {
             delegated.and_then(|it| Some((it.group, it.child_change()?)))
         {
             convoys.insert(LeaderTask::Changes(from, moving.to));
-        } else if delegated.is_some_and(|delegated| delegated.moving.is_some()) {
-            duties.push((LeaderTask::Parent, prefix.to_vec()));
+        } else if let Some((from, moving)) = delegated.and_then(|it| Some((it.group, it.moving?))) {
+            if !batches || !convoy::is_plain(prefix, domain) {
+                duties.push((LeaderTask::Parent, prefix.to_vec()));
+            } else if !convoy::awaits_departure(domain) {
+                convoys.insert(LeaderTask::BatchParent(from, moving.to));
+            }
         }
     }
     duties.extend(convoys.into_iter().map(|it| (it, Vec::new())));
@@ -475,10 +605,23 @@ pub fn duties(state: &State) -> Vec<(LeaderTask, Vec<u8>)> {
 }
 
 impl JobKind {
+    fn is_move(self) -> bool {
+        matches!(
+            self,
+            Self::Source
+                | Self::Parent
+                | Self::Batch(_)
+                | Self::BatchParent(..)
+                | Self::Children(_)
+        )
+    }
+
     fn task_name(self) -> &'static str {
         match self {
             Self::Bootstrap => "cluster-file",
-            Self::Source | Self::Parent | Self::Yield => "move",
+            Self::Source | Self::Parent | Self::Batch(_) | Self::BatchParent(..) | Self::Yield => {
+                "move"
+            }
             Self::Reshape | Self::Sort => "reshape",
             Self::Children(_) | Self::Families | Self::Follow(_) | Self::Sweep(_) => "children",
             Self::Supply => "functions",
@@ -490,9 +633,9 @@ impl JobKind {
 
 impl Key {
     /// Names the subject of the job for an operator.
-    fn subject(&self, node: &NodeCore) -> String {
+    fn subject(&self, node: &NodeCore, prefix: &[u8]) -> String {
         let group = node.group_name(self.group);
-        match prefix_of(&self.prefix) {
+        match prefix_of(prefix) {
             b"" => format!("group {group}"),
             prefix => format!("prefix '{}' of group {group}", prefix.escape_ascii()),
         }

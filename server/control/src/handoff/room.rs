@@ -13,6 +13,7 @@ use bailiwick_cluster::routing::internal_request::{self, Reply};
 use bailiwick_directory::directory::membership::Liveness;
 use bailiwick_frame::Protocol;
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_runtime::threads;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use super::order::{cluster_node, parent_owner};
@@ -92,24 +93,41 @@ pub(super) fn check(
     };
     let receivers = members(to);
     let mut dispensable = receivers.len().saturating_sub(1) / 2;
-    for receiver in receivers {
-        if is_silent(cluster_node, receiver) {
-            continue;
-        }
+    let new_bytes = |receiver: NodeId| -> u64 {
         let new = sources
             .iter()
             .filter(|(from, _)| !members(*from).contains(&receiver));
-        let new_bytes: u64 = new.map(|(_, bytes)| bytes).sum();
+        new.map(|(_, bytes)| bytes).sum()
+    };
+    let refusal_of = |receiver| {
         let request = RemoteRequest::Room {
             memory_bytes: match scope {
                 RoomScope::Disks => 0,
-                RoomScope::DisksAndMemory => new_bytes,
+                RoomScope::DisksAndMemory => new_bytes(receiver),
             },
             disk_bytes,
         };
         let reply = node.remote.ask(receiver, request, Protocol::Resp2);
-        if let Ok(Err(refusal)) = reply.map(|it| internal_request::parse(&it)) {
-            if new_bytes > 0 || dispensable == 0 {
+        internal_request::parse(&reply.ok()?).err()
+    };
+    let asked = Vec::from_iter(
+        receivers
+            .into_iter()
+            .filter(|it| !is_silent(cluster_node, *it)),
+    );
+    // All are asked concurrently, so that a distant group costs one round trip.
+    let refusals = std::thread::scope(|threads| {
+        let calls = Vec::from_iter(asked.iter().map(|receiver| {
+            threads::spawn_scoped(threads, "room", || refusal_of(*receiver)).map_err(|_| *receiver)
+        }));
+        Vec::from_iter(calls.into_iter().map(|call| match call {
+            Ok(thread) => thread.join().expect("a remote call does not panic"),
+            Err(receiver) => refusal_of(receiver),
+        }))
+    });
+    for (receiver, refusal) in asked.into_iter().zip(refusals) {
+        if let Some(refusal) = refusal {
+            if new_bytes(receiver) > 0 || dispensable == 0 {
                 return Err(CommandError::composed(refusal.to_string()));
             }
             dispensable -= 1;

@@ -28,7 +28,9 @@
 //!
 //! Not here: threads, waiting, and the choice of the prefixes to move (`super`).
 
-use bailiwick_authority::authority::Phase;
+use std::collections::VecDeque;
+
+use bailiwick_authority::authority::{Delegations, Phase};
 use bailiwick_frame::ErrorCode;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::slot_range::prefix_of;
@@ -40,12 +42,13 @@ use bailiwick_state_machine::state::{ExportPosition, Exported};
 use super::copy::{CHUNK_BYTES, CopyPiece, Copying};
 use super::step::{Answer, End, Order, Step, code, failed};
 
-/// Maximum number of chunks in flight, so that a remote destination is kept busy.
-const MAX_PENDING: usize = 4;
+/// Number of chunks that may be in flight regardless of the window, and their maximum number.
+const MIN_PENDING: usize = 4;
+const MAX_PENDING: usize = 256;
 /// Maximum number of full prefixes that a commit names. The destination finds the others by counting.
 const MAX_FULL_MARKS: usize = 1024;
 
-/// A child with up to so many bytes moves in one message. Its clients wait for that.
+/// A child or a prefix in a batch moves in one message, with up to this many bytes.
 pub(super) const SMALL_CHILD_BYTES: usize = 64 << 10;
 /// Number of low bits of an attempt's number that identify the node.
 const NODE_BITS: u32 = 20;
@@ -64,8 +67,9 @@ pub struct Source {
     stage: Stage,
     copy: Option<Copying>,
     chunk: u64,
-    /// Number of chunks without an answer.
-    pending: usize,
+    /// Sizes of the chunks without an answer, the oldest first.
+    pending: VecDeque<usize>,
+    window_bytes: usize,
     /// True if everything that can be sent at this stage has been sent.
     is_drained: bool,
     /// Reason why the attempt is being given up.
@@ -138,7 +142,8 @@ impl Source {
             stage: Stage::Looking,
             copy: None,
             chunk: 0,
-            pending: 0,
+            pending: VecDeque::new(),
+            window_bytes: 0,
             is_drained: false,
             reason: String::new(),
         }
@@ -152,7 +157,7 @@ impl Source {
         self
     }
 
-    /// Has a small child frozen first, and sent in one message.
+    /// Has a small child or prefix frozen first, and sent in one message.
     #[must_use]
     pub fn in_one_message(mut self) -> Self {
         self.is_one_message = true;
@@ -199,7 +204,23 @@ impl Source {
     pub fn sends_ahead(&self) -> bool {
         matches!(self.stage, Stage::Copying | Stage::Finishing)
             && !self.is_drained
-            && self.pending < MAX_PENDING
+            && self.has_room()
+    }
+
+    /// Whether no further chunk follows until all have been answered.
+    #[must_use]
+    pub fn is_drained(&self) -> bool {
+        self.is_drained
+    }
+
+    /// Sets the number of bytes that may be in flight. The next step must get an answer.
+    pub fn set_window(&mut self, bytes: usize) {
+        self.window_bytes = bytes;
+    }
+
+    fn has_room(&self) -> bool {
+        let (chunks, bytes) = (self.pending.len(), self.pending.iter().sum::<usize>());
+        chunks < MIN_PENDING || chunks < MAX_PENDING && bytes < self.window_bytes
     }
 
     /// The next step, given the answer to the last request, or `None` while it sends ahead. The
@@ -266,11 +287,11 @@ impl Source {
                 self.copy(state)
             }
             Stage::Copying => {
-                self.pending -= 1;
+                self.pending.pop_front();
                 self.copy(state)
             }
             Stage::Finishing => {
-                self.pending -= 1;
+                self.pending.pop_front();
                 self.finish(state, phase)
             }
             Stage::Freezing => {
@@ -306,7 +327,7 @@ impl Source {
     }
 
     fn copy(&mut self, state: &State) -> Step {
-        if self.is_drained && self.pending > 0 {
+        if self.is_drained && !self.pending.is_empty() || !self.has_room() {
             return Step::Await;
         }
         self.is_drained = false;
@@ -316,7 +337,7 @@ impl Source {
             .expect("it was made before the first chunk");
         match copy.next_piece(state) {
             CopyPiece::Chunk(payload) => self.import(state, payload),
-            CopyPiece::Settled if self.pending > 0 => {
+            CopyPiece::Settled if !self.pending.is_empty() => {
                 self.is_drained = true;
                 Step::Await
             }
@@ -339,6 +360,10 @@ impl Source {
         }
         if state.keyspace.partition_bytes(&self.prefix) > 2 * SMALL_CHILD_BYTES {
             return self.give_up("it has grown too large for one message");
+        }
+        let is_child = (state.authority.domain(&self.prefix)).is_some_and(|it| it.is_child());
+        if !is_child && state.authority.delegations_of(&self.prefix) != Delegations::default() {
+            return self.give_up("it has been divided, so it cannot move in one message");
         }
         let (first, mut sent) = (ExportPosition::default(), Exported::default());
         let (payload, _) = state.export_chunk(&self.prefix, first, usize::MAX, &mut sent);
@@ -363,12 +388,11 @@ impl Source {
         if !matches!(phase, Phase::Frozen { attempt: frozen, .. } if frozen == attempt) {
             return self.give_up("another attempt has frozen it");
         }
-        if self.is_drained {
-            return if self.pending > 0 {
-                Step::Await
-            } else {
-                self.commit(state)
-            };
+        if self.is_drained && self.pending.is_empty() {
+            return self.commit(state);
+        }
+        if self.is_drained || !self.has_room() {
+            return Step::Await;
         }
         let copy = self.copy.as_mut().expect("it was made before the freeze");
         match copy.last_piece(state) {
@@ -425,7 +449,7 @@ impl Source {
         let payload = state.label_chunk(&self.prefix, payload);
         let chunk = self.chunk;
         self.chunk += 1;
-        self.pending += 1;
+        self.pending.push_back(payload.len());
         let order = Order::new("_IMPORT", &self.prefix).number(self.target().epoch);
         let order = order.number(self.attempt).number(chunk).bytes(payload);
         order.send(self.target().to)

@@ -24,6 +24,8 @@ pub const SORT_STEP_KEYS: usize = 4096;
 #[derive(Default)]
 pub(super) struct Sorting {
     unsorted: BTreeMap<u32, Unsorted>,
+    /// The sources of all unsorted partitions.
+    split_from: BTreeSet<u32>,
     position: u64,
 }
 
@@ -46,7 +48,7 @@ impl Sorting {
     }
 
     fn involves(&self, slot: u32) -> bool {
-        self.unsorted.contains_key(&slot) || self.unsorted.values().any(|it| it.source == slot)
+        self.unsorted.contains_key(&slot) || self.split_from.contains(&slot)
     }
 
     /// The partitions from which the present pass takes keys.
@@ -83,6 +85,7 @@ impl Keyspace {
                     is_in_pass: self.sorting.position == 0,
                 };
                 self.sorting.unsorted.insert(slot as u32, unsorted);
+                self.sorting.split_from.insert(unsorted.source);
             }
         }
         for source in sources.into_iter().filter(|_| is_at_once) {
@@ -146,8 +149,13 @@ impl Keyspace {
             self.sort_out(source as usize, from..until);
         }
         if until == POSITION_END {
-            let Sorting { unsorted, position } = &mut self.sorting;
+            let Sorting {
+                unsorted,
+                split_from,
+                position,
+            } = &mut self.sorting;
             unsorted.retain(|_, it| !std::mem::replace(&mut it.is_in_pass, true));
+            *split_from = unsorted.values().map(|it| it.source).collect();
             *position = 0;
         }
     }
@@ -204,6 +212,7 @@ impl Keyspace {
                 }
                 let is_in_pass = kind == 2;
                 let unsorted = Unsorted { source, is_in_pass };
+                self.sorting.split_from.insert(source);
                 if self
                     .sorting
                     .unsorted
@@ -224,7 +233,7 @@ impl Keyspace {
     /// Adds the partitions that may hold keys of these.
     pub(crate) fn add_unsorted_sources(&self, slots: &mut Vec<u32>) {
         if self.is_sorting() {
-            slots.extend(self.sorting.unsorted.values().map(|it| it.source));
+            slots.extend(&self.sorting.split_from);
             slots.sort_unstable();
             slots.dedup();
         }

@@ -2,10 +2,10 @@
 //!
 //! If a group cannot be asked, its part is left out; only an unknown prefix is an error.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bailiwick_authority::authority::{Phase, Status};
-use bailiwick_cluster::routing::internal_request::Reply;
+use bailiwick_cluster::routing::internal_request::{self, Reply};
 use bailiwick_control::handoff::order;
 use bailiwick_frame::Encoder;
 use bailiwick_replication::GroupId;
@@ -22,6 +22,9 @@ use crate::node::Node;
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval between two questions meanwhile.
 const ASK_AGAIN: Duration = Duration::from_millis(20);
+/// Maximum wait for the destination of a move: this time, and so many round trips.
+const DESTINATION_TIMEOUT: Duration = Duration::from_secs(1);
+const DESTINATION_ROUND_TRIPS: u32 = 4;
 
 /// Report about a prefix.
 pub(crate) struct Report {
@@ -76,7 +79,9 @@ impl Report {
             None => only_row(),
         };
         let spread = SpreadReport::of(node, prefix, row.group);
-        let served = status(node, row.group, prefix).ok();
+        let is_moving = decided.delegated.is_some_and(|it| it.moving.is_some());
+        let is_lost_source = || is_moving && node.core.seems_lost(row.group);
+        let served = status(node, row.group, prefix, is_lost_source).ok();
         let size = served.and_then(|status| status.owned.map(|_| (status.keys, status.bytes)));
         let mut report = Self {
             row,
@@ -116,7 +121,10 @@ impl Report {
             return;
         };
         let prefix = &self.row.prefix;
-        let arriving = status(node, moving.to, prefix).ok();
+        let round_trip = node.core.round_trip(moving.to).unwrap_or_default();
+        let deadline = Instant::now() + DESTINATION_TIMEOUT + DESTINATION_ROUND_TRIPS * round_trip;
+        let gives_up = || node.core.seems_lost(moving.to) || Instant::now() > deadline;
+        let arriving = status(node, moving.to, prefix, gives_up).ok();
         let has_arrived = arriving.is_some_and(|status| {
             let owned = status.owned;
             owned.is_some_and(|owned| owned.epoch >= moving.epoch)
@@ -230,7 +238,7 @@ pub(super) fn delegation(node: &Node, prefix: &[u8]) -> Result<Status, CommandEr
     loop {
         let cluster_node = order::cluster_node(&node.core)?;
         let owner = order::parent_owner(&cluster_node.directory.view(), prefix);
-        let status = status(node, owner, prefix)?;
+        let status = status(node, owner, prefix, || false)?;
         if status.delegated.is_some() {
             return Ok(status);
         }
@@ -243,10 +251,15 @@ pub(super) fn delegation(node: &Node, prefix: &[u8]) -> Result<Status, CommandEr
     }
 }
 
-/// Returns the status of a prefix in a group.
-fn status(node: &Node, group: GroupId, prefix: &[u8]) -> Result<Status, CommandError> {
-    let command = [b"_STATUS".to_vec(), prefix.to_vec()];
-    let reply = order::run(&node.core, group, &command);
+/// Returns the status of a prefix in a group, unless the caller `gives_up` before the answer.
+fn status(
+    node: &Node,
+    group: GroupId,
+    prefix: &[u8],
+    gives_up: impl Fn() -> bool,
+) -> Result<Status, CommandError> {
+    let reply =
+        internal_request::send(&node.core, group, &[b"_STATUS", prefix]).wait_unless(gives_up);
     let reply = reply.map_err(|failure| order::explain(&node.core, &failure))?;
     let text = match &reply {
         Reply::Bulk(Some(text)) => std::str::from_utf8(text).ok(),

@@ -53,7 +53,7 @@ pub fn carrier_of(step: &[u8]) -> Option<&'static [u8]> {
         b"_CLAIM" | b"_ADOPT" | b"_RECEIVE" => b"_ARRIVALS",
         b"_MOVE" | b"_DROP" | b"_VACATE" | b"_RELEASECHILD" | b"_SETTLECHILD" | b"_LEAVE"
         | b"_FREEZE" | b"_THAW" | b"_ABORT" | b"_DEPART" | b"_RECLAIM" | b"_YIELDCHILD"
-        | b"_ENDCHILD" => b"_STEPS",
+        | b"_ENDCHILD" | b"_SETTLE" => b"_STEPS",
         _ => return None,
     })
 }
@@ -104,7 +104,8 @@ fn run_steps(
         }
         // No leader has examined the steps, and members of an older build reject unknown ones.
         let step = lookup_logged(args.from(at + 1).before(words));
-        if step.is_ok_and(|it| it.since() > level.max(Level::V7)) {
+        let travels_alone = level < Level::V8 && args.arg(at + 1) == b"_SETTLE";
+        if travels_alone || step.is_ok_and(|it| it.since() > level.max(Level::V7)) {
             return Err(MALFORMED);
         }
         steps.push((at + 1, words));
@@ -147,6 +148,8 @@ mod tests {
             let reply = run(&mut fixture, "_STEPS 4 _ENDCHILD room:1: 2 99");
             assert_eq!(reply.contains("malformed"), level == Level::V7, "{reply}");
             assert_eq!(fixture.keyspace.fence(), fence);
+            let reply = run(&mut fixture, "_STEPS 4 _SETTLE eu: 2 1");
+            assert_eq!(reply.contains("malformed"), level == Level::V7, "{reply}");
         }
     }
 }

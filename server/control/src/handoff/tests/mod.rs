@@ -125,3 +125,36 @@ fn a_flush_while_keys_are_copied_does_not_bring_them_back() {
     assert_eq!(world.owner_of(b"a:1"), Some(1));
     world.check_all_keys();
 }
+
+#[test]
+fn batches_leave_one_owner_and_every_write_under_faults() {
+    let mut batches = 0;
+    for seed in seeds(40, 1000) {
+        println!("SIMULATION_FIRST_SEED={seed} SIMULATION_SEEDS=1");
+        let mut world = World::new(Chance::new(seed), Faults::ALL);
+        world.may_batch = true;
+        for _ in 0..2 * STEPS {
+            world.step();
+            world.check();
+        }
+        world.settle();
+        world.check_all_keys();
+        batches += world.batches;
+    }
+    assert!(batches > 0);
+}
+
+#[test]
+fn small_prefixes_are_created_and_moved_in_one_batch_each_time() {
+    let mut world = World::new(Chance::new(7), Faults::NONE);
+    world.may_batch = true;
+    let prefixes = Vec::from_iter((0..50).map(|it| format!("a:{it}:").into_bytes()));
+    prefixes.iter().step_by(2).for_each(|it| world.write(it));
+    for (order, to) in [("_DELEGATE", 1), ("_MOVE", 2)] {
+        (prefixes.iter()).for_each(|it| world.decide(order, it, Some(to)));
+        world.settle();
+        assert!((prefixes.iter()).all(|it| world.owner_of(it) == Some(to as usize)));
+    }
+    assert_eq!((world.batches, world.attempts()), (2, 0));
+    world.check_all_keys();
+}

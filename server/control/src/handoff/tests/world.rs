@@ -21,7 +21,9 @@ use bailiwick_state_machine::state::{
 };
 
 use super::chance::Chance;
-use crate::handoff::{Answer, LeaderTask, Parent, Source, Step, Yield, duties};
+use crate::handoff::{
+    Answer, Convoy, LeaderTask, Parent, PrefixBatch, Source, Step, Yield, duties,
+};
 use lost::Away;
 
 const GROUPS: usize = 3;
@@ -89,6 +91,9 @@ pub struct World {
     told: BTreeMap<Vec<u8>, OwnerClaim>,
     writes: u64,
     attempts: usize,
+    pub may_batch: bool,
+    /// Number of batches that were sent to a destination.
+    pub batches: usize,
     /// Outcomes of the drivers, for people.
     ends: Vec<String>,
 }
@@ -106,6 +111,7 @@ struct Driver {
 enum Job {
     Source(Box<Source>),
     Parent(Parent),
+    Convoy(Convoy),
     Yield(Yield),
 }
 
@@ -125,6 +131,8 @@ impl World {
             told: BTreeMap::new(),
             writes: 0,
             attempts: 0,
+            may_batch: false,
+            batches: 0,
             ends: Vec::new(),
         }
     }
@@ -180,7 +188,7 @@ impl World {
 
     fn is_settled(&self) -> bool {
         let mut groups = self.groups.iter().enumerate();
-        groups.all(|(number, group)| self.is_silent(number) || duties(&group[0]).is_empty())
+        groups.all(|(number, group)| self.is_silent(number) || duties(&group[0], false).is_empty())
             && self.away.as_ref().is_none_or(|away| away.is_silent)
     }
 
@@ -202,6 +210,7 @@ impl World {
             Job::Source(source) if source.sends_ahead() => source.next(state, None),
             Job::Source(source) => source.next(state, driver.answers.pop_front()),
             Job::Parent(parent) => parent.next(state, driver.answers.pop_front()),
+            Job::Convoy(convoy) => convoy.next(state, driver.answers.pop_front()),
             Job::Yield(letting_go) => letting_go.next(&state.authority, driver.answers.pop_front()),
         };
         match step {
@@ -236,7 +245,7 @@ impl World {
         if self.is_silent(group) || self.begin_yielding(group, replica) {
             return;
         }
-        let found = duties(&self.groups[group][replica]);
+        let found = duties(&self.groups[group][replica], self.may_batch);
         if found.is_empty() {
             return;
         }
@@ -252,15 +261,30 @@ impl World {
         };
         // Without faults only one replica leads.
         let is_deposed = replica > 0 && self.faults.kill == 0;
-        if is_deposed || self.drivers.iter().any(is_same) {
+        // A node never makes two attempts for one prefix at the same time.
+        let is_rival = |driver: &Driver| {
+            (driver.group, driver.replica) == (group, replica)
+                && matches!(
+                    (duty, &driver.job),
+                    (LeaderTask::Source, Job::Convoy(_)) | (LeaderTask::Batch(_), Job::Source(_))
+                )
+        };
+        if is_deposed || self.drivers.iter().any(|it| is_same(it) || is_rival(it)) {
             return;
         }
         let id = GroupId(group as u32);
-        let job = if is_source {
-            let node = NodeId((10 * group + replica) as u64);
-            Job::Source(Box::new(Source::new(id, node, &prefix)))
-        } else {
-            Job::Parent(Parent::new(id, &prefix, false))
+        let node = NodeId((10 * group + replica) as u64);
+        let state = &self.groups[group][replica];
+        let job = match duty {
+            LeaderTask::Source => Job::Source(Box::new(Source::new(id, node, &prefix))),
+            LeaderTask::Batch(to) => {
+                let batch = PrefixBatch::select(state, to, |_| true);
+                Job::Convoy(Convoy::of_batch(id, node, &batch))
+            }
+            LeaderTask::BatchParent(from, to) => {
+                Job::Convoy(Convoy::of_parents(state, from, to, &BTreeSet::new(), true))
+            }
+            _ => Job::Parent(Parent::new(id, &prefix, false)),
         };
         self.drivers.push(Driver {
             group,
@@ -277,6 +301,7 @@ impl World {
             return Self::no_answer();
         }
         self.attempts += usize::from(order[0] == b"_ARRIVE");
+        self.batches += usize::from(order[0] == b"_ARRIVALS");
         let lost = || Err(Failure::Refused("UNCERTAIN nobody knows".to_owned()));
         let can_stall = order[0] == b"_DEPART" && self.stalled.is_none();
         if can_stall && self.chance.percent(self.faults.stall) {
