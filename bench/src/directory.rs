@@ -1,14 +1,16 @@
-//! `directory`: how long a node that joins takes to learn of all prefixes.
+//! `directory`: how fast prefixes are created, and how soon running and joining nodes know them.
 //!
 //! Three nodes form the root group, and a fourth one belongs to no group. While the fourth is down,
 //! clients create many prefixes; then it starts with an empty data directory, pulls the signed
 //! records from the others, checks each of them, and the clock stops when it knows all. Shown
-//! beside it is how long after the last order the nodes that were up knew all.
+//! beside it is how long after the last order the nodes that were up knew all. With `--hand-out`,
+//! the prefixes go to a second group, and a client calls `DBSIZE` meanwhile.
 //!
 //! How it fails: nodes that do not know all by `--limit`, or end.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -21,6 +23,8 @@ use crate::node_program::NodeProgram;
 use crate::report::{self, Machine, Table, figure};
 
 const GROUP: &str = "root";
+/// The group that gets the prefixes with `--hand-out`.
+const OTHER_GROUP: &str = "other";
 
 /// The members of the root group, and the node that joins.
 const MEMBERS: usize = 3;
@@ -28,6 +32,8 @@ const JOINER: Place = MEMBERS;
 
 /// Between two looks at how much a node knows.
 const LOOK: Duration = Duration::from_millis(10);
+/// Between two listings, whose cost grows with the number of prefixes.
+const LIST: Duration = Duration::from_millis(200);
 
 /// The arguments of `directory`.
 #[derive(Debug, clap::Args)]
@@ -40,6 +46,9 @@ pub(crate) struct DirectoryArgs {
     /// Connections that create them
     #[arg(long, default_value_t = 32)]
     clients: usize,
+    /// Give the prefixes to another group
+    #[arg(long)]
+    hand_out: bool,
     /// How often the node joins
     #[arg(long, default_value_t = 3)]
     rounds: usize,
@@ -60,7 +69,18 @@ struct Report {
     create_s: f64,
     /// From the last order until all members knew all.
     spread_s: f64,
+    created_per_s: f64,
+    /// Only with `--hand-out`.
+    listings: Option<Listings>,
     rounds: Vec<Round>,
+}
+
+/// The calls of `DBSIZE` while the prefixes moved.
+#[derive(Debug, Default, Serialize)]
+struct Listings {
+    calls: u64,
+    failed: u64,
+    longest_s: f64,
 }
 
 /// One time of joining.
@@ -81,28 +101,41 @@ struct Round {
 pub(crate) fn run(args: &DirectoryArgs) -> Result<()> {
     ensure!(args.rounds > 0, "the node has to join at least once");
     ensure!(args.clients > 0, "somebody has to create the prefixes");
-    let plan = Plan {
+    let mut plan = Plan {
         nodes: MEMBERS + 1,
         groups: vec![(GROUP, (0..MEMBERS).collect())],
         prefixes: Vec::new(),
     };
+    if args.hand_out {
+        plan.groups.push((OTHER_GROUP, (0..MEMBERS).collect()));
+    }
     let mut cluster = Cluster::start_as(&plan, &args.node, &[])?;
     let outcome = measure(args, &mut cluster);
     let report = outcome.map_err(|error| cluster.explain(error))?;
+    println!("{}", creation_table(&report).render());
     report::publish(&table(&report), &report, args.json.as_deref())
 }
 
 fn measure(args: &DirectoryArgs, cluster: &mut Cluster) -> Result<Report> {
     let leader = cluster.wait_for_leader_of(GROUP)?;
-    cluster.kill(JOINER);
-    let creating = Instant::now();
-    create(args, cluster.address(leader))?;
-    let create_s = creating.elapsed().as_secs_f64();
-    let spreading = Instant::now();
-    for place in 0..MEMBERS {
-        wait_until_known(args, cluster, place)?;
+    if args.hand_out {
+        cluster.wait_for_leader_of(OTHER_GROUP)?;
     }
-    let spread_s = spreading.elapsed().as_secs_f64();
+    cluster.kill(JOINER);
+    let (address, is_over) = (cluster.address(leader), AtomicBool::new(false));
+    let (mut create_s, mut spread_s) = (0.0, 0.0);
+    let listings = std::thread::scope(|scope| {
+        let lister = (args.hand_out).then(|| scope.spawn(|| count_keys(address, &is_over)));
+        let begun = Instant::now();
+        let outcome = create(args, address).and_then(|()| {
+            create_s = begun.elapsed().as_secs_f64();
+            (0..MEMBERS).try_for_each(|place| wait_until_known(args, cluster, place))
+        });
+        spread_s = begun.elapsed().as_secs_f64() - create_s;
+        is_over.store(true, Ordering::Relaxed);
+        let listings = lister.map(|it| it.join().expect("counting keys does not panic"));
+        outcome.and(listings.transpose())
+    })?;
     eprintln!(
         "{} prefixes created in {create_s:.1} s, known to {MEMBERS} nodes {spread_s:.1} s later",
         args.prefixes
@@ -125,18 +158,33 @@ fn measure(args: &DirectoryArgs, cluster: &mut Cluster) -> Result<Report> {
         prefixes: args.prefixes,
         create_s,
         spread_s,
+        created_per_s: args.prefixes as f64 / create_s,
+        listings,
         rounds,
     })
 }
 
-/// Creates all prefixes, for the group that has their keys already, so that nothing moves.
+fn count_keys(address: SocketAddr, is_over: &AtomicBool) -> Result<Listings> {
+    let (mut admin, mut listings) = (Admin::connect(address)?, Listings::default());
+    while !is_over.load(Ordering::Relaxed) {
+        let begun = Instant::now();
+        listings.calls += 1;
+        listings.failed += u64::from(admin.ask(&["DBSIZE"]).is_err());
+        listings.longest_s = listings.longest_s.max(begun.elapsed().as_secs_f64());
+        std::thread::sleep(LIST);
+    }
+    Ok(listings)
+}
+
+/// Creates all prefixes.
 fn create(args: &DirectoryArgs, address: SocketAddr) -> Result<()> {
+    let group = if args.hand_out { OTHER_GROUP } else { GROUP };
     let create_some = |first: u64| -> Result<()> {
         let mut admin = Admin::connect(address)?;
         for number in (first..args.prefixes).step_by(args.clients) {
             interrupt::check()?;
             let prefix = format!("tenant:{number}:");
-            admin.ask(&["PREFIX", "CREATE", &prefix, "GROUP", GROUP])?;
+            admin.ask(&["PREFIX", "CREATE", &prefix, "GROUP", group])?;
         }
         Ok(())
     };
@@ -176,7 +224,17 @@ fn wait_until_known(args: &DirectoryArgs, cluster: &mut Cluster, place: Place) -
     while known(cluster, place)? <= args.prefixes {
         pause(args, cluster, begun)?;
     }
+    while args.hand_out && handed_out(cluster, place)? < args.prefixes {
+        pause(args, cluster, begun)?;
+        std::thread::sleep(LIST);
+    }
     Ok(())
+}
+
+/// How many prefixes a node knows to have reached the other group.
+fn handed_out(cluster: &Cluster, place: Place) -> Result<u64> {
+    let list = Admin::connect(cluster.address(place))?.ask(&["PREFIX", "LIST", "tenant:"])?;
+    Ok(list.lines().filter(|line| *line == OTHER_GROUP).count() as u64)
 }
 
 /// How many prefixes a node knows.
@@ -198,6 +256,25 @@ fn pause(args: &DirectoryArgs, cluster: &mut Cluster, begun: Instant) -> Result<
     );
     std::thread::sleep(LOOK);
     Ok(())
+}
+
+fn creation_table(report: &Report) -> Table {
+    let mut table = Table::new(1, &["creating", ""]);
+    let mut row = |name: &str, value| table.row(vec![name.to_owned(), value]);
+    row("prefixes per s", figure(report.created_per_s, 0));
+    row(
+        "s from the last order until all know",
+        figure(report.spread_s, 2),
+    );
+    row("s in total", figure(report.create_s + report.spread_s, 2));
+    if let Some(listings) = &report.listings {
+        row(
+            "failed DBSIZE",
+            format!("{} of {}", listings.failed, listings.calls),
+        );
+        row("s of the longest DBSIZE", figure(listings.longest_s, 2));
+    }
+    table
 }
 
 fn table(report: &Report) -> Table {
@@ -230,6 +307,8 @@ mod tests {
             prefixes: 5,
             create_s: 1.0,
             spread_s: 0.1,
+            created_per_s: 5.0,
+            listings: None,
             rounds: vec![round, round],
         };
         let text = table(&report).render();

@@ -76,6 +76,7 @@ mod tier;
 mod timed;
 mod tls;
 mod transactions;
+mod transfers;
 mod writer;
 
 use std::ffi::OsString;
@@ -148,6 +149,8 @@ enum Command {
     Scale(scale::ScaleCommand),
     /// What clients of one region notice when other regions are far, cut off or down
     Regions(regions::RegionsArgs),
+    /// MB/s of a move, a new member and a read replica over a given round trip
+    Transfers(transfers::TransfersArgs),
     /// How many round trips a write takes in a group across three regions
     RoundTrips(round_trips::RoundTripsArgs),
     /// How many round trips between regions a transaction across groups takes
@@ -160,7 +163,7 @@ enum Command {
     Idle(idle::IdleArgs),
     /// Start time, links, memory and idle processor time of a demo with many nodes
     Ring(ring::RingArgs),
-    /// How long a node that joins takes to learn of all prefixes
+    /// Prefixes created per second, and how soon running and joining nodes know them
     Directory(directory::DirectoryArgs),
     /// Load on a server that is already running
     Load(single::SingleArgs),
@@ -232,6 +235,7 @@ fn run(command: &Command) -> anyhow::Result<()> {
         Command::Open(command) => open::run(command),
         Command::Scale(command) => scale::run(command),
         Command::Regions(args) => regions::run(args),
+        Command::Transfers(args) => transfers::run(args),
         Command::RoundTrips(args) => round_trips::run(args),
         Command::Homes(args) => homes::run(args),
         Command::Transactions(args) => transactions::run(args),

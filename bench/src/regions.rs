@@ -2,15 +2,15 @@
 //!
 //! Three regions of three nodes on this machine, with a relay between them. Clients in the first
 //! region write and read keys that are at home there, at a fixed rate, while the other regions are
-//! near, far away, cut off, or down; the situations alternate within each round. A reader of a
-//! foreign key beside them keeps the paths between regions in use.
+//! near, far away, cut off, hung or down; the situations alternate within each round. A reader of a
+//! foreign key keeps the paths between regions in use, and further clients may retry foreign writes.
 //!
 //! How it fails: an error reply to a client at home, or a region that does not come back.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use bailiwick_harness::regions::{Layout, World};
@@ -29,8 +29,10 @@ const OTHERS: [&str; 2] = ["us", "ap"];
 /// What all keys of the load begin with.
 const PREFIX: &str = "key:";
 
-/// How long a foreign reader waits after an error, and between reads.
 const VALUE_BYTES: usize = 64;
+/// Timeout of a retrying client, and the interval between its attempts.
+const RETRY: Duration = Duration::from_millis(200);
+/// How long a foreign reader waits after an error, and between reads.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// The arguments of `regions`.
@@ -39,9 +41,12 @@ pub(crate) struct RegionsArgs {
     /// Connections at home
     #[arg(long, default_value_t = 20)]
     clients: usize,
-    /// Requests per second of all of them
+    /// Requests per second of all of them; 0 for as fast as replies come
     #[arg(long, default_value_t = 1000.0)]
     rate: f64,
+    /// Clients that write a foreign key every 200 ms, each time on a new connection
+    #[arg(long, default_value_t = 0)]
+    retrying: usize,
     /// Keys
     #[arg(long, default_value_t = 10_000)]
     keys: u64,
@@ -66,13 +71,15 @@ enum Situation {
     Near,
     Far,
     CutOff,
+    Hung,
     Down,
 }
 
-const SITUATIONS: [Situation; 4] = [
+const SITUATIONS: [Situation; 5] = [
     Situation::Near,
     Situation::Far,
     Situation::CutOff,
+    Situation::Hung,
     Situation::Down,
 ];
 
@@ -80,13 +87,14 @@ const SITUATIONS: [Situation; 4] = [
 struct Report {
     machine: Machine,
     clients: usize,
+    retrying: usize,
     rate_per_s: f64,
     delay_ms: u64,
     rows: Vec<Row>,
 }
 
 /// One operation in one situation; medians over rounds.
-#[derive(Debug, Serialize)]
+#[derive(Clone, Debug, Serialize)]
 struct Row {
     operation: &'static str,
     #[serde(skip)]
@@ -99,6 +107,10 @@ struct Row {
     #[serde(skip)]
     p50_runs: Vec<f64>,
     p99_runs: Vec<f64>,
+    operations_per_s: f64,
+    /// Over the same round's run with the others near.
+    rate_ratio: f64,
+    rate_runs: Vec<f64>,
 }
 
 /// Measures, prints and writes what is noticed.
@@ -130,6 +142,7 @@ pub(crate) fn run(args: &RegionsArgs) -> Result<()> {
     let report = Report {
         machine: Machine::this(),
         clients: args.clients,
+        retrying: args.retrying,
         rate_per_s: args.rate,
         delay_ms: args.delay_ms,
         rows,
@@ -142,6 +155,11 @@ fn arrange(world: &mut World, situation: Situation, delay_ms: u64) -> Result<()>
         Situation::Near => {}
         Situation::Far => around_others(world, Rule::slow(delay_ms, 0)),
         Situation::CutOff => around_others(world, Rule::CUT),
+        Situation::Hung => {
+            for node in OTHERS.map(|region| world.nodes_of(region)).concat() {
+                world.cluster.stop(node)?;
+            }
+        }
         Situation::Down => {
             let nodes = OTHERS.map(|region| world.nodes_of(region)).concat();
             for node in nodes {
@@ -177,7 +195,11 @@ fn measure(
     rows: &mut [Row],
 ) -> Result<()> {
     let over = AtomicBool::new(false);
+    let leader = world.wait_for_leader(HOME)?;
     thread::scope(|scope| {
+        for region in OTHERS.iter().cycle().take(args.retrying) {
+            scope.spawn(|| retry_abroad(world, leader, region, &over));
+        }
         scope.spawn(|| read_abroad(world, &over));
         let measured = rows
             .iter_mut()
@@ -187,6 +209,7 @@ fn measure(
                 let stop = Stop::After(Duration::from_secs_f64(args.seconds));
                 let outcome = Generator::connect(spec)?.run(&stop)?;
                 let at = |quantile| outcome.latency.value_at_quantile(quantile) as f64 / 1e3;
+                row.rate_runs.push(outcome.operations_per_s());
                 row.p50_runs.push(at(0.5));
                 row.p99_runs.push(at(0.99));
                 eprintln!(
@@ -215,11 +238,25 @@ fn read_abroad(world: &World, over: &AtomicBool) {
     }
 }
 
+/// A client of `node` with a short timeout. Its pace is the same in all situations, so that they can
+/// be compared.
+fn retry_abroad(world: &World, node: u32, region: &str, over: &AtomicBool) {
+    while !over.load(Ordering::Relaxed) {
+        let begun = Instant::now();
+        if let Ok(mut client) = world.cluster.connect(node)
+            && client.set_timeout(RETRY).is_ok()
+        {
+            let _ = client.call(["SET", &format!("{region}:retried"), "1"]);
+        }
+        thread::sleep(RETRY.saturating_sub(begun.elapsed()));
+    }
+}
+
 fn spec(args: &RegionsArgs, world: &World, mix: Mix, seed: u64) -> Result<LoadSpec> {
     let leader = world.wait_for_leader(HOME)?;
     let address = world.cluster.address(leader);
     let spec = LoadSpec::at_random(address, args.clients, mix, (args.keys, VALUE_BYTES));
-    let rate = Some(args.rate);
+    let rate = Some(args.rate).filter(|rate| *rate > 0.0);
     Ok(LoadSpec { rate, ..spec }.seeded(seed))
 }
 
@@ -234,30 +271,39 @@ impl Row {
             p99_ratio: f64::NAN,
             p50_runs: Vec::new(),
             p99_runs: Vec::new(),
+            operations_per_s: f64::NAN,
+            rate_ratio: f64::NAN,
+            rate_runs: Vec::new(),
         }
     }
 }
 
 fn summarise(rows: &mut [Row]) {
-    let near: Vec<(&str, Vec<f64>)> = rows
-        .iter()
-        .filter(|row| row.situation == Situation::Near)
-        .map(|row| (row.operation, row.p99_runs.clone()))
-        .collect();
+    let near = rows.iter().filter(|row| row.situation == Situation::Near);
+    let near = Vec::from_iter(near.cloned());
+    let ratio =
+        |runs: &[f64], near: &[f64]| median(runs.iter().zip(near).map(|(run, near)| run / near));
     for row in rows {
         row.p50_us = median(row.p50_runs.iter().copied());
         row.p99_us = median(row.p99_runs.iter().copied());
-        let near = near
-            .iter()
-            .find(|(operation, _)| *operation == row.operation);
-        let near = near.map_or(&[][..], |(_, runs)| runs);
-        let ratios = row.p99_runs.iter().zip(near).map(|(run, near)| run / near);
-        row.p99_ratio = median(ratios);
+        row.operations_per_s = median(row.rate_runs.iter().copied());
+        if let Some(near) = near.iter().find(|it| it.operation == row.operation) {
+            row.p99_ratio = ratio(&row.p99_runs, &near.p99_runs);
+            row.rate_ratio = ratio(&row.rate_runs, &near.rate_runs);
+        }
     }
 }
 
 fn table(report: &Report) -> Table {
-    let head = ["test", "others are", "p50 us", "p99 us", "p99 ratio"];
+    let head = [
+        "test",
+        "others are",
+        "p50 us",
+        "p99 us",
+        "p99 ratio",
+        "op/s",
+        "rate ratio",
+    ];
     let mut table = Table::new(2, &head);
     for row in &report.rows {
         table.row(vec![
@@ -266,6 +312,8 @@ fn table(report: &Report) -> Table {
             figure(row.p50_us, 0),
             figure(row.p99_us, 0),
             times(row.p99_ratio),
+            figure(row.operations_per_s, 0),
+            times(row.rate_ratio),
         ]);
     }
     table
