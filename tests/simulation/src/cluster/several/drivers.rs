@@ -5,10 +5,10 @@
 //! stand still, and continue as if nothing had happened. So there may be several drivers of one
 //! prefix on several nodes, each of which assumes that it is the only one.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use bailiwick_control::handoff::{Answer, End, LeaderTask, Parent, Reshaper, Source, Step, duties};
-use bailiwick_control::handoff::{Convoy, PrefixBatch, Stage, tend_family};
+use bailiwick_control::handoff::{Convoy, Stage, tend_family};
 use bailiwick_replication::{GroupId, NodeId};
 
 use crate::cluster::replica::Running;
@@ -29,9 +29,6 @@ const TURN_NS: u64 = 2 * SECOND;
 const CHUNK_BYTES: usize = 600;
 /// Number of keys in a step of sorting, for the same reason.
 const SORT_KEYS: usize = 40;
-/// One in so many clusters moves prefixes in batches. All prefixes are small here, so batches in
-/// every cluster would leave few moves in chunks.
-const BATCHES_ONE_IN: u64 = 4;
 
 /// A job: its group, its duty, and its prefix.
 pub(super) type Key = (GroupId, LeaderTask, Vec<u8>);
@@ -128,7 +125,7 @@ impl Drivers {
     pub(super) fn may_depart(&self, key: &Key) -> bool {
         match self.running.get(key).map(|driver| &driver.job) {
             Some(Job::Source(source)) => source.stage() == Stage::Committing,
-            _ => matches!(key.1, LeaderTask::Departures(_) | LeaderTask::Batch(_)),
+            _ => matches!(key.1, LeaderTask::Departures(_)),
         }
     }
 
@@ -156,14 +153,11 @@ impl Drivers {
                 continue;
             }
             let state = group_replica.shared.state();
-            let may_batch = state.keyspace.seed().is_multiple_of(BATCHES_ONE_IN);
-            for (duty, prefix) in duties(&state, may_batch) {
+            // All prefixes are small here, so batches would leave few moves in chunks.
+            for (duty, prefix) in duties(&state, false) {
                 let key = (group, duty, prefix);
                 let rests = self.resting.get(&key).is_some_and(|rest| rest.0 > look.now);
-                let is_batch = |it: &Key| it.0 == group && matches!(it.1, LeaderTask::Batch(_));
-                let may_be_claimed =
-                    duty == LeaderTask::Source && self.running.keys().any(is_batch);
-                if rests || may_be_claimed || self.running.contains_key(&key) {
+                if rests || self.running.contains_key(&key) {
                     continue;
                 }
                 let job = match duty {
@@ -175,17 +169,8 @@ impl Drivers {
                         parent: Parent::new(group, &key.2, false),
                         leaves: false,
                     },
-                    LeaderTask::Batch(to) => {
-                        let mut batch = PrefixBatch::select(&state, to, |_| true);
-                        batch.prefixes.retain(|it| {
-                            !self
-                                .running
-                                .contains_key(&(group, LeaderTask::Source, it.clone()))
-                        });
-                        Job::Convoy(Convoy::of_batch(group, look.own, &batch))
-                    }
-                    LeaderTask::BatchParent(from, to) => {
-                        Job::Convoy(Convoy::of_parents(&state, from, to, &BTreeSet::new(), true))
+                    LeaderTask::Batch(_) | LeaderTask::BatchParent(..) => {
+                        unreachable!("batches are disabled")
                     }
                     LeaderTask::Family => Job::Family,
                     LeaderTask::Departures(to) => {
@@ -230,10 +215,6 @@ impl Drivers {
                     self.running.insert(key, driver);
                     return;
                 }
-                false
-            }
-            Job::Convoy(convoy) if matches!(key.1, LeaderTask::Batch(_)) => {
-                self.done += convoy.done;
                 false
             }
             Job::Reshaper(_) | Job::Convoy(_) | Job::Family => false,
