@@ -320,6 +320,11 @@ struct KnownGroups {
 }
 
 impl Groups for KnownGroups {
+    fn round_trip_ns(&self, node: NodeId) -> u64 {
+        let round_trip = self.host.links().sustained_round_trip(node);
+        round_trip.unwrap_or_default().as_nanos() as u64
+    }
+
     fn members(&self, group: GroupId) -> Vec<NodeId> {
         let (cluster, own) = (self.host.cluster(), self.host.me().node);
         let region_of = |node: NodeId| cluster.node(node).map(|node| &node.region);

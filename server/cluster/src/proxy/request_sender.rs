@@ -50,6 +50,9 @@ const INCARNATION_SHIFT: u32 = 20;
 /// Delay before another member is asked after a request batch was not taken, in nanoseconds.
 const RETRY_NS: u64 = 10_000_000;
 
+/// Round trips that an answer may take: to a member, to its leader, and to a majority.
+const ANSWER_ROUND_TRIPS: u64 = 3;
+
 /// The members of groups, according to the directory, and their leaders, according to the nodes
 /// themselves.
 pub trait Groups {
@@ -59,6 +62,10 @@ pub trait Groups {
     fn leader(&self, group: GroupId) -> Option<(NodeId, u64)>;
     /// The group's name for people, with the prefix that owns this key.
     fn describe(&self, group: GroupId, key: Option<&[u8]>) -> String;
+    /// The round trip to a node in nanoseconds; 0 if it is unknown.
+    fn round_trip_ns(&self, _node: NodeId) -> u64 {
+        0
+    }
 }
 
 /// Timeouts in nanoseconds.
@@ -469,7 +476,9 @@ impl RequestSender {
             // Backing off spares a slow leader. What went to its predecessor, directly or through a
             // follower, is lost.
             Some(sent) => {
-                now >= pending.resend_at(sent.at, resend_ns) || linked_leader(sender) != sent.leader
+                let travel_ns = ANSWER_ROUND_TRIPS * groups.round_trip_ns(sent.to);
+                now >= pending.resend_at(sent.at, resend_ns) + travel_ns
+                    || linked_leader(sender) != sent.leader
             }
         };
         let has_due = |kind: &BatchQueue| kind.pending.values().any(|it| is_due(self, it));
