@@ -154,9 +154,11 @@ impl Replica {
             catch_up.asked = Some(behind);
         }
         let window_bytes = Some(self.window_bytes(source) as u64).filter(|it| *it > 0);
+        // A far node would wait long for its own bulk connection to open, or for the data in it.
+        let class = window_bytes.map_or(Class::Bulk, |_| Class::Ordered);
         self.push(
             source,
-            Class::Bulk,
+            class,
             &Message::Fetch {
                 behind,
                 window_bytes,

@@ -88,8 +88,9 @@ impl Replica {
             .remove(&to)
             .filter(|it| self.ticks < it.expires_at)
             .unwrap_or_default();
-        if in_flight.behind == behind && in_flight.bytes() >= LARGE_STEPS * STEP_BYTES {
-            // A large answer may take longer than the other side waits, and a second copy would
+        let slow_bytes = window_bytes.map_or(LARGE_STEPS * STEP_BYTES, |_| STEP_BYTES / 2);
+        if in_flight.behind == behind && in_flight.bytes() >= slow_bytes {
+            // A large or far answer may take longer than the other side waits, and copies would
             // overflow the link. An answer to another question shows that this node is still there.
             self.send_step(to, Class::Ordered, decided, decided);
         } else {

@@ -297,13 +297,16 @@ impl Shipping {
             return;
         };
         let end = download.total.unwrap_or(download.received + 1);
+        // A far node would wait long for its own bulk connection to open, or for the data in it.
+        let is_far = download.window_limit_bytes > MIN_WINDOW_BYTES;
+        let class = if is_far { Class::Ordered } else { Class::Bulk };
         let ahead = download.received + download.window_bytes;
         while download.asked < end.min(ahead) || download.asked == download.received {
             let message = Message::PieceWanted {
                 index: download.index,
                 offset: download.asked,
             };
-            self.out.push((download.source, Class::Bulk, message));
+            self.out.push((download.source, class, message));
             download.asked += PIECE_BYTES;
         }
     }
