@@ -14,6 +14,7 @@ use std::{fs, io};
 
 use bailiwick_directory::cluster_file::Port;
 use bailiwick_group::attention::Condition;
+use bailiwick_replication::net::is_unavailable;
 use bailiwick_runtime::Task;
 use bailiwick_settings::clock;
 use bailiwick_settings::config::{BindAddress, Settings};
@@ -235,11 +236,6 @@ pub fn remove_socket(path: &Path) -> io::Result<()> {
         fs::remove_file(path)?;
     }
     Ok(())
-}
-
-fn is_unavailable(error: &io::Error) -> bool {
-    let kind = error.kind();
-    kind == io::ErrorKind::AddrNotAvailable || kind == io::ErrorKind::Unsupported
 }
 
 /// Checks that the address is free, and returns it with the actual port in place of 0. Sockets that

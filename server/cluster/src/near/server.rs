@@ -211,10 +211,7 @@ impl NearServer {
         let reports = Vec::from_iter(readers.iter().filter_map(|(_, it)| it.take_accesses()));
         drop(readers);
         for (leader, report) in reports {
-            let link = self.around.cluster_node.host().linked(leader);
-            if link.is_some_and(|it| it.level >= Level::V8) {
-                self.around.send(leader, &report);
-            }
+            self.around.send(leader, &report);
         }
     }
 

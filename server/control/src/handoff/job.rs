@@ -219,7 +219,7 @@ fn settle(node: &NodeCore, group: &Group, other: GroupId) -> End {
 pub(super) fn send_libraries(node: &NodeCore, source: &Group, to: GroupId) {
     let is_needed = source.state().scripts.library_count() > 0;
     if is_needed
-        && !node.seems_lost(ROOT_GROUP)
+        && !node.seems_down(ROOT_GROUP)
         && let Err(failure) = libraries::copy_to(node, to)
     {
         let group = node.group_name(to);
