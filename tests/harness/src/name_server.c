@@ -22,7 +22,8 @@ int getaddrinfo(const char *name, const char *service, const struct addrinfo *hi
     }
     if (strcmp(text, "down") == 0) return EAI_AGAIN;
     __typeof__(getaddrinfo) *original = dlsym(RTLD_NEXT, "getaddrinfo");
-    struct addrinfo numeric = {.ai_flags = AI_NUMERICHOST, .ai_socktype = SOCK_STREAM};
+    struct addrinfo numeric = {.ai_flags = AI_NUMERICHOST,
+                               .ai_socktype = hints ? hints->ai_socktype : 0};
     for (char *ip = strtok_r(text, " ", &rest); ip; ip = strtok_r(NULL, " ", &rest)) {
         if (original(ip, service, &numeric, list) != 0) abort();
         list = &(*list)->ai_next;
