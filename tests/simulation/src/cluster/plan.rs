@@ -38,6 +38,8 @@ pub(super) struct Plan {
     pub(super) think_ns: u64,
     /// Clients act for this long, and then hardly at all for twice as long; 0 if they always act.
     pub(super) lull_ns: u64,
+    /// True if prefixes move in batches. All are small here, so few then move in chunks.
+    pub(super) batches_prefixes: bool,
     /// Maximum delay of a message, in nanoseconds.
     pub(super) delay_ns: u64,
     /// Further delay of every message, in nanoseconds, which makes entries overlap.

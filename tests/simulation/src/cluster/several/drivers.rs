@@ -5,10 +5,10 @@
 //! stand still, and continue as if nothing had happened. So there may be several drivers of one
 //! prefix on several nodes, each of which assumes that it is the only one.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bailiwick_control::handoff::{Answer, End, LeaderTask, Parent, Reshaper, Source, Step, duties};
-use bailiwick_control::handoff::{Convoy, Stage, tend_family};
+use bailiwick_control::handoff::{Convoy, PrefixBatch, Stage, tend_family};
 use bailiwick_replication::{GroupId, NodeId};
 
 use crate::cluster::replica::Running;
@@ -46,6 +46,7 @@ pub(super) struct Look<'a> {
     pub(super) own: NodeId,
     pub(super) group_replicas: &'a BTreeMap<GroupId, Running>,
     pub(super) now: u64,
+    pub(super) may_batch: bool,
     /// The last number of a request.
     pub(super) last_ticket: &'a mut usize,
 }
@@ -125,7 +126,7 @@ impl Drivers {
     pub(super) fn may_depart(&self, key: &Key) -> bool {
         match self.running.get(key).map(|driver| &driver.job) {
             Some(Job::Source(source)) => source.stage() == Stage::Committing,
-            _ => matches!(key.1, LeaderTask::Departures(_)),
+            _ => matches!(key.1, LeaderTask::Departures(_) | LeaderTask::Batch(_)),
         }
     }
 
@@ -153,11 +154,14 @@ impl Drivers {
                 continue;
             }
             let state = group_replica.shared.state();
-            // All prefixes are small here, so batches would leave few moves in chunks.
-            for (duty, prefix) in duties(&state, false) {
+
+            for (duty, prefix) in duties(&state, look.may_batch) {
                 let key = (group, duty, prefix);
                 let rests = self.resting.get(&key).is_some_and(|rest| rest.0 > look.now);
-                if rests || self.running.contains_key(&key) {
+                let is_batch = |it: &Key| it.0 == group && matches!(it.1, LeaderTask::Batch(_));
+                let may_be_claimed =
+                    duty == LeaderTask::Source && self.running.keys().any(is_batch);
+                if rests || may_be_claimed || self.running.contains_key(&key) {
                     continue;
                 }
                 let job = match duty {
@@ -169,8 +173,17 @@ impl Drivers {
                         parent: Parent::new(group, &key.2, false),
                         leaves: false,
                     },
-                    LeaderTask::Batch(_) | LeaderTask::BatchParent(..) => {
-                        unreachable!("batches are disabled")
+                    LeaderTask::Batch(to) => {
+                        let mut batch = PrefixBatch::select(&state, to, |_| true);
+                        batch.prefixes.retain(|it| {
+                            !self
+                                .running
+                                .contains_key(&(group, LeaderTask::Source, it.clone()))
+                        });
+                        Job::Convoy(Convoy::of_batch(group, look.own, &batch))
+                    }
+                    LeaderTask::BatchParent(from, to) => {
+                        Job::Convoy(Convoy::of_parents(&state, from, to, &BTreeSet::new(), true))
                     }
                     LeaderTask::Family => Job::Family,
                     LeaderTask::Departures(to) => {
@@ -215,6 +228,10 @@ impl Drivers {
                     self.running.insert(key, driver);
                     return;
                 }
+                false
+            }
+            Job::Convoy(convoy) if matches!(key.1, LeaderTask::Batch(_)) => {
+                self.done += convoy.done;
                 false
             }
             Job::Reshaper(_) | Job::Convoy(_) | Job::Family => false,

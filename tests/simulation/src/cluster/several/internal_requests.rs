@@ -157,6 +157,7 @@ impl World {
             own: NodeId(id),
             group_replicas: &process.group_replicas,
             now: self.now,
+            may_batch: self.plan.batches_prefixes,
             last_ticket: &mut self.case.last_ticket,
         };
         let done = process.services.drivers.done;

@@ -207,6 +207,7 @@ pub(in crate::cluster) fn draw(rng: &mut Rng, groups: u32) -> Plan {
         ballast: [0, 20, 200][rng.usize(..3)],
         small_queues: has_faults && rng.u32(..4) == 0,
         stalls_departures: rng.clone().u32(..3) == 0,
+        batches_prefixes: rng.clone().fork().u32(..4) == 0,
         ..Plan::default()
     }
 }
