@@ -14,7 +14,7 @@ use crate::node_core::NodeCore;
 use crate::overlay::ListingCoverage;
 
 /// Maximum wait for the ring; long enough to go around a node that hangs.
-pub const RING_TIMEOUT: Duration = Duration::from_secs(4);
+pub const LOOKUP_TIMEOUT: Duration = Duration::from_secs(4);
 /// Pause before an incomplete listing is repeated.
 const LISTING_PAUSE: Duration = Duration::from_secs(1);
 
@@ -60,7 +60,7 @@ impl NodeCore {
         };
         let wait = Wait::at_most(self.group_replicas.request_timeout()).every(LISTING_PAUSE);
         loop {
-            match overlay.list(head, RING_TIMEOUT) {
+            match overlay.list(head, LOOKUP_TIMEOUT) {
                 ListingCoverage::Complete => return Ok(()),
                 ListingCoverage::Reachable if self.lasting_level() < Level::V8 => return Ok(()),
                 _ if wait.again() => {}

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use bailiwick_authority::authority::MAX_PREFIX_BYTES;
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::overlay::WantedRecords;
-use bailiwick_cluster::routing::partial::RING_TIMEOUT;
+use bailiwick_cluster::routing::partial::LOOKUP_TIMEOUT;
 use bailiwick_frame::Args;
 use bailiwick_group::attention::Condition;
 use bailiwick_replication::GroupId;
@@ -30,7 +30,7 @@ impl Connection {
     pub(crate) async fn resolve_prefixes(&mut self) {
         let node = self.guard.worker.node.clone();
         let is_new = || node.core.may_lack_records() && node.core.partial_directory().is_none();
-        let until = Instant::now() + RING_TIMEOUT;
+        let until = Instant::now() + LOOKUP_TIMEOUT;
         while is_new()
             && !node.attention.has(Condition::Loading)
             && self.writes_abroad()
@@ -50,7 +50,7 @@ impl Connection {
                     };
                     look_up_while_silent(&node.core, keys.clone(), silent).await;
                 } else {
-                    let _ = tokio::time::timeout(RING_TIMEOUT, overlay.fetch(records)).await;
+                    let _ = tokio::time::timeout(LOOKUP_TIMEOUT, overlay.fetch(records)).await;
                 }
             }
         }
@@ -155,7 +155,7 @@ async fn look_up_while_silent(
     };
     let mut done = overlay.fetch(WantedRecords::Unanswered(keys));
     let (until, mut pause) = (
-        Instant::now() + RING_TIMEOUT,
+        Instant::now() + LOOKUP_TIMEOUT,
         Backoff::new(POLL, LONGEST_POLL),
     );
     while Instant::now() < until {
