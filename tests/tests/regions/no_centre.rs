@@ -203,3 +203,22 @@ fn children_are_found_and_listed_from_any_region_without_the_group_of_their_pare
         assert!(reply.starts_with("-CLUSTERDOWN"), "{line}: {reply}");
     }
 }
+
+#[test]
+fn a_node_in_no_group_brings_no_old_records_into_a_rebuilt_cluster() {
+    let mut cluster = start(Options::direct(2));
+    insist(&cluster, 1, "PREFIX CREATE old: GROUP root", "+OK");
+    insist(&cluster, 2, "PREFIX LIST", "|old:|");
+    assert_eq!(cluster.terminate(2).unwrap(), 0);
+    cluster.kill(1).unwrap();
+    cluster.wipe(1).unwrap();
+    for node in [2, 1] {
+        cluster.spawn(node).unwrap();
+    }
+    for node in [1, 2] {
+        cluster.wait_until_ready(node).unwrap();
+    }
+    insist(&cluster, 1, "PREFIX CREATE new: GROUP root", "+OK");
+    insist(&cluster, 2, "PREFIX LIST", "|new:|");
+    assert!(!cluster.lines(2).call("PREFIX LIST").contains("|old:|"));
+}

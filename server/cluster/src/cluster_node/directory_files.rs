@@ -48,7 +48,7 @@ struct BackgroundFile {
 /// Fills a new directory with the records of the node's last run.
 pub(super) fn restore(host: &Host, directory: &Directory) {
     if has_peers(host)
-        && let Some(content) = read(host, RECORDS_FILE)
+        && let Some(content) = read(host, RECORDS_FILE).filter(|it| !it.is_empty())
         && let Err(error) = directory.restore(&content, host.key().public())
     {
         tracing::warn!(%error, "cannot use all of {RECORDS_FILE}; other nodes have the records as well");
@@ -90,8 +90,18 @@ impl DirectoryFiles {
             let records = self.directory.with_store(Store::len) as u64;
             self.records_file.pauses_until_ns = now_ns + PAUSE_NS + records * PAUSE_PER_RECORD_NS;
             let (directory, key) = (self.directory.clone(), self.host.key().public());
+            // A node in no group asks the members instead. Nobody needs to empty its data directory
+            // when a cluster is rebuilt, and it must not bring the former records into the new one.
+            let own = self.host.me().node;
+            let is_member = directory
+                .view()
+                .groups()
+                .any(|group| group.members.iter().any(|it| it.node == own));
             self.records_file
-                .write(&self.host, move || directory.save(key));
+                .write(&self.host, move || match is_member {
+                    true => directory.save(key),
+                    false => Vec::new(),
+                });
         }
     }
 

@@ -190,6 +190,11 @@ impl Directory {
         self.is_informed.load(Ordering::Acquire)
     }
 
+    /// Notes that no peer is linked, so none could correct the restored records.
+    fn await_peers(&self) {
+        self.writer.lock().store.await_peers();
+    }
+
     fn set_informed(&self) {
         self.is_informed.store(true, Ordering::Release);
     }

@@ -179,6 +179,10 @@ mod tests {
     fn a_founder_may_skip_the_saved_root_members_only_shortly_after_the_start() {
         let before = directory_with(&[group_record(0, 3, &[4], 1)]);
         let (early, late) = (restarted(&before), restarted(&before));
+        for _ in 0..2 * RESTORED_ROUNDS {
+            early.grow_older();
+            early.await_peers();
+        }
         let present = group_record(0, 5, &[5], 1);
         let refused = Outcome::Waiting(Refusal::Author);
         assert_eq!(offer(&early, &group_record(0, 5, &[7], 7)), refused);

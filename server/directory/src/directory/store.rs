@@ -274,6 +274,13 @@ impl Store {
         self.restored_rounds = RESTORED_ROUNDS;
     }
 
+    /// Restarts the time for which a restored history can be replaced, unless that is over.
+    pub(super) fn await_peers(&mut self) {
+        if self.restored_rounds > 0 {
+            self.restored_rounds = RESTORED_ROUNDS;
+        }
+    }
+
     /// Lets about a second pass.
     pub(super) fn grow_older(&mut self) {
         self.restored_rounds = self.restored_rounds.saturating_sub(1);

@@ -215,6 +215,9 @@ impl Flood {
         }
         self.compared_ns = self.now_ns;
         self.directory.grow_older();
+        if self.peers.is_empty() {
+            self.directory.await_peers();
+        }
         let lagging = self
             .peers
             .iter_mut()
