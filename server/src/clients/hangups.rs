@@ -19,6 +19,8 @@ use super::{Client, Clients};
 /// Connections are short when at most one in this many is free. Other threads can then still admit
 /// clients while closed connections are ending.
 const RESERVE: usize = 8;
+/// With at most this many free connections, even those with recent requests are ended.
+const LAST_FREE: usize = 8;
 /// Age of a request from which its connection is checked periodically.
 const LONG_WAIT_MS: i64 = 1000;
 /// Pause between two searches, per connection. It bounds the CPU time of a full node.
@@ -71,12 +73,15 @@ impl Clients {
     pub(crate) fn shed_if_short(&self, max_clients: usize) -> bool {
         let is_short = is_nearly_full(self.len(), max_clients)
             || is_nearly_full(open_files::used(), open_files::room());
-        is_short && self.shed()
+        let free = max_clients
+            .saturating_sub(self.len())
+            .min(open_files::room().saturating_sub(open_files::used()));
+        is_short && self.shed(free)
     }
 
     /// Disconnects the older half of the busy connections that their clients have closed; the younger
     /// ones are more likely to be answered soon. Returns whether any connection is closed.
-    pub(crate) fn shed(&self) -> bool {
+    pub(crate) fn shed(&self, free: usize) -> bool {
         let mut last_search = self.hangup_search.lock();
         if let Some(recent) = last_search.filter(|it| Instant::now() < it.valid_until) {
             return recent.has_found;
@@ -89,6 +94,11 @@ impl Clients {
         });
         // The others are about to read their last request, or the end of their input.
         closed.retain(|it| it.busy.load(Ordering::Relaxed));
+        if free > LAST_FREE {
+            // A healthy group is about to answer a recent request.
+            let since_ms = clock::now_ms() - LONG_WAIT_MS;
+            closed.retain(|it| it.active_ms.load(Ordering::Relaxed) < since_ms);
+        }
         closed.sort_by_cached_key(|it| it.active_ms.load(Ordering::Relaxed));
         closed.truncate(closed.len().div_ceil(2));
         closed.iter().for_each(|it| it.abandon());

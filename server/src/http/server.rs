@@ -51,7 +51,11 @@ pub(crate) fn acceptor() -> Acceptor {
     Arc::new(move |worker, stream| {
         let settings = worker.node.settings.load();
         if hangups::is_nearly_full(Arc::strong_count(&connections), settings.max_clients) {
-            worker.node.clients.shed();
+            worker.node.clients.shed(
+                settings
+                    .max_clients
+                    .saturating_sub(Arc::strong_count(&connections)),
+            );
         }
         let has_room = Arc::strong_count(&connections) <= settings.max_clients;
         let descriptor = Descriptor::reserve().filter(|_| has_room);
