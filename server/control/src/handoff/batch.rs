@@ -51,7 +51,7 @@ pub(super) fn hand_over(
         check_disks(node, group, batch.bytes, to)?;
         send_policies(node, group, to)?;
         // The freeze comes first, so the destination must prove that it can log a batch.
-        internal_request::run(node, to, &[level_command(Level::V7)])?;
+        internal_request::run(node, to, &[level_command(Level::V8)])?;
     }
     let started = Instant::now();
     let mut convoy = Convoy::of_batch(group.id(), host.me().node, &batch);
@@ -86,6 +86,7 @@ pub(super) fn settle(
     to: GroupId,
 ) -> End {
     let (mut leaving, mut reminded) = (BTreeSet::new(), Instant::now());
+    let mut has_progressed = false;
     loop {
         let reminds = reminded.elapsed() > TURN;
         if reminds {
@@ -95,6 +96,16 @@ pub(super) fn settle(
         let end = drive(handoffs, group, &mut convoy, |target, command| {
             ask(node, target, command)
         });
+        has_progressed |= convoy.done > 0;
+        // Moves that are stuck must not keep the later ones from starting and settling.
+        if reminds && !std::mem::take(&mut has_progressed) {
+            let further = Convoy::of_further_parents(&group.state(), from, to, &leaving);
+            for mut convoy in further {
+                drive(handoffs, group, &mut convoy, |target, command| {
+                    ask(node, target, command)
+                });
+            }
+        }
         leaving = convoy.leaving;
         let goes_on = end == End::Later && !leaving.is_empty() && may_go_on(handoffs, group);
         // Longer questions are asked less often, which limits their CPU time.

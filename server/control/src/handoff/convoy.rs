@@ -161,10 +161,35 @@ impl Convoy {
         leaving: &BTreeSet<Vec<u8>>,
         reminds: bool,
     ) -> Self {
+        Self::of(Self::parents(state, from, to, leaving, reminds))
+    }
+
+    /// The moves that do not fit into [`Convoy::of_parents`] behind those that are `leaving`.
+    pub(super) fn of_further_parents(
+        state: &State,
+        from: GroupId,
+        to: GroupId,
+        leaving: &BTreeSet<Vec<u8>>,
+    ) -> Vec<Self> {
+        let mut rest = Self::parents(state, from, to, leaving, true)
+            .skip(MEMBERS_MAX)
+            .peekable();
+        Vec::from_iter(std::iter::from_fn(|| {
+            rest.peek().is_some().then(|| Self::of(rest.by_ref()))
+        }))
+    }
+
+    fn parents<'a>(
+        state: &'a State,
+        from: GroupId,
+        to: GroupId,
+        leaving: &'a BTreeSet<Vec<u8>>,
+        reminds: bool,
+    ) -> impl Iterator<Item = ConvoyMember> {
         let authority = &state.authority;
         let known = (leaving.iter()).filter_map(|it| Some((&it[..], authority.domain(it)?)));
         let others = authority.unsettled().filter(|it| !leaving.contains(it.0));
-        Self::of(known.chain(others).filter_map(|(prefix, domain)| {
+        known.chain(others).filter_map(move |(prefix, domain)| {
             let moving = domain.delegated.filter(|it| it.group == from)?.moving?;
             let is_due = moving.to == to && is_plain(prefix, domain) && !awaits_departure(domain);
             let leaves = !reminds && leaving.contains(prefix);
@@ -172,7 +197,7 @@ impl Convoy {
                 prefix: prefix.to_vec(),
                 parent: Parent::new(authority.group(), prefix, leaves),
             })
-        }))
+        })
     }
 
     /// Hands over the small children that are to leave for the group `to`.
