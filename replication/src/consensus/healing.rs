@@ -196,11 +196,25 @@ impl Replica {
             let owed = log.meta.owes.unwrap_or_default();
             ((round, LogIndex(log.end())), log.decided(), owed)
         };
+        let is_far = self.rejoin_allowance_bytes() > 0;
         let Some(healing) = &mut self.healing else {
             return self.finish_catch_up(from, tail);
         };
         let entries = std::mem::take(&mut tail.entries);
-        healing.tails.insert(from, (tail.clone(), ticks));
+        let has_other_source = healing.source.is_some_and(|source| source != from);
+        match healing.tails.get_mut(&from) {
+            // Any answer since the loss is valid. Under load, the newest would always outrank the
+            // source's, whose entries take longer to arrive.
+            Some((earlier, at))
+                if is_far
+                    && has_other_source
+                    && earlier.round == tail.round
+                    && earlier.end <= tail.end =>
+            {
+                *at = ticks
+            }
+            _ => drop(healing.tails.insert(from, (tail.clone(), ticks))),
+        }
         healing
             .tails
             .retain(|_, (_, at)| ticks <= *at + SILENCE_TICKS);
@@ -230,7 +244,7 @@ impl Replica {
         if *best != from || self.catch_up.is_some() {
             return;
         }
-        if tail.behind.0 == u64::MAX && self.rejoin_allowance_bytes() > 0 {
+        if tail.behind.0 == u64::MAX && is_far {
             // At a distance, fetching never reaches the end of a growing log. Only an answer with entries does.
             return;
         }

@@ -345,3 +345,24 @@ fn a_far_member_fetches_many_steps_in_each_round_trip() {
     // The log grows by more than a step in each round trip.
     sim.time_until(|sim| sim.node(1).replica.takes_part());
 }
+
+#[test]
+fn a_far_member_heals_while_the_log_grows() {
+    let mut sim = with_round_trip(1, 1, 200 * MS);
+    sim.crash(1);
+    sim.distances().lulls.clear();
+    sim.time_until(|sim| sim.global.len() >= 300);
+    {
+        let mut files = sim.disks[&1].0.lock();
+        let mut meta = Meta::decode(files.meta.as_ref().unwrap()).unwrap();
+        assert!(meta.suspect(NodeId(1)));
+        files.meta = Some(meta.encode());
+    }
+    sim.restart(1);
+    assert!(sim.node(1).replica.is_healing());
+    let took_ns = sim.time_until(|sim| !sim.node(1).replica.is_healing());
+    assert!(
+        took_ns < 2000 * MS && sim.node(1).replica.end().0 >= 300,
+        "{took_ns} ns"
+    );
+}
