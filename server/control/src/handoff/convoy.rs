@@ -82,7 +82,7 @@ pub(super) fn batch_destination(state: &State, prefix: &[u8], domain: &Domain) -
         return None;
     };
     let (authority, keyspace) = (&state.authority, &state.keyspace);
-    let fits = is_plain(prefix, domain)
+    let fits = is_ordinary_prefix(prefix, domain)
         && keyspace.partition_bytes(prefix) <= SMALL_CHILD_BYTES
         && (keyspace.partition_tables(prefix).iter()).all(|it| it.cold_totals().1 == 0)
         && authority
@@ -95,7 +95,7 @@ pub(super) fn batch_destination(state: &State, prefix: &[u8], domain: &Domain) -
 }
 
 /// Whether it is neither a child nor a range of slots.
-pub(super) fn is_plain(prefix: &[u8], domain: &Domain) -> bool {
+pub(super) fn is_ordinary_prefix(prefix: &[u8], domain: &Domain) -> bool {
     !domain.is_child() && SlotRange::parse(prefix).is_none()
 }
 
@@ -191,7 +191,8 @@ impl Convoy {
         let others = authority.unsettled().filter(|it| !leaving.contains(it.0));
         known.chain(others).filter_map(move |(prefix, domain)| {
             let moving = domain.delegated.filter(|it| it.group == from)?.moving?;
-            let is_due = moving.to == to && is_plain(prefix, domain) && !awaits_departure(domain);
+            let is_due =
+                moving.to == to && is_ordinary_prefix(prefix, domain) && !awaits_departure(domain);
             let leaves = !reminds && leaving.contains(prefix);
             is_due.then(|| ConvoyMember::Parent {
                 prefix: prefix.to_vec(),

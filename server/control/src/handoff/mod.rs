@@ -593,7 +593,7 @@ pub fn duties(state: &State, may_batch: bool) -> Vec<(LeaderTask, Vec<u8>)> {
         {
             convoys.insert(LeaderTask::Changes(from, moving.to));
         } else if let Some((from, moving)) = delegated.and_then(|it| Some((it.group, it.moving?))) {
-            if !batches || !convoy::is_plain(prefix, domain) {
+            if !batches || !convoy::is_ordinary_prefix(prefix, domain) {
                 duties.push((LeaderTask::Parent, prefix.to_vec()));
             } else if !convoy::awaits_departure(domain) {
                 convoys.insert(LeaderTask::BatchParent(from, moving.to));
