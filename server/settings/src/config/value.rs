@@ -94,11 +94,18 @@ pub(super) trait Value: Sized {
 }
 
 /// A period that follows the round trips between nodes, unless the operator has set it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, Eq)]
 pub struct AdaptivePeriod {
     pub ms: u64,
     /// False if `ms` is the default, which is only a minimum.
     pub is_given: bool,
+}
+
+/// Settings are compared by the values that they show.
+impl PartialEq for AdaptivePeriod {
+    fn eq(&self, other: &Self) -> bool {
+        self.ms == other.ms
+    }
 }
 
 impl Value for AdaptivePeriod {
