@@ -82,6 +82,13 @@ impl Lease {
         *known = until.max(*known);
     }
 
+    /// Adds the grants that were received elsewhere in the same ballot.
+    pub(crate) fn receive_all(&mut self, other: Lease) {
+        for (member, until) in other.received {
+            self.receive(member, until);
+        }
+    }
+
     /// Forgets the members' grants when another ballot leads.
     pub(crate) fn forget_received(&mut self) {
         self.received.clear();

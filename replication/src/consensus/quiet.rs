@@ -8,7 +8,7 @@
 //!
 //! A group stays awake while a linked member is below level 7.
 //!
-//! Invariants: a quiet replica has no lease of its own, neither granted nor received, and takes it
+//! Invariants: a quiet replica neither grants nor uses a lease of its own, and takes its lease
 //! back before it proposes, promises or hands over. Its log does not change. To everybody else,
 //! quiet is the same as a slow election clock.
 
@@ -73,7 +73,9 @@ impl Replica {
         if let Some((group, heartbeats, _)) = &self.quiet.shared
             && let Some(lease) = heartbeats.leave(*group)
         {
-            self.lease = lease;
+            // Grants that were in flight when the group fell quiet bridge the time to the next ones.
+            let late = mem::replace(&mut self.lease, lease);
+            self.lease.receive_all(late);
         }
         let linked = self.linked_members();
         for node in &linked {
