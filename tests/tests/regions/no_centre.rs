@@ -1,6 +1,7 @@
 //! A healthy prefix needs no other group: after a restart, with partial directories, and as a child.
 
 use std::fs;
+use std::path::PathBuf;
 
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::wait_until;
@@ -87,18 +88,71 @@ fn start_partial() -> Cluster {
     cluster
 }
 
-#[test]
-fn a_prefix_is_served_and_divided_after_a_restart_without_the_groups_above_it() {
-    let mut cluster = start(Options::direct(4));
+/// Four nodes with a group each, of which `g2` owns `a:`.
+fn start_with_a_parent() -> Cluster {
+    let cluster = start(Options::direct(4));
     create_groups(&cluster);
     insist(&cluster, 1, "GROUP CREATE g4 NODES 4", "+OK");
     hand_out(&cluster, 1, "a:", "g2");
-    hand_out(&cluster, 3, "a:b:", "g3");
-    let [intact, file] = [3, 4].map(|node| cluster.launch(node).data_path().join("DIRECTORY"));
-    for saved in [&intact, &file] {
-        let has_record = |content: Vec<u8>| content.windows(4).any(|it| it == b"a:b:");
-        wait_until("the saved record", || fs::read(saved).is_ok_and(has_record)).unwrap();
+    cluster
+}
+
+/// Waits until a node has saved all groups and a record of a prefix, and returns the file's path.
+fn saved_directory(cluster: &Cluster, node: u32, prefix: &str) -> PathBuf {
+    let path = cluster.launch(node).data_path().join("DIRECTORY");
+    let has_records = |content: Vec<u8>| {
+        let names =
+            ["g2", "g3", "g4", prefix].map(|it| [&[it.len() as u8], it.as_bytes()].concat());
+        names
+            .iter()
+            .all(|name| content.windows(name.len()).any(|it| it == name))
+    };
+    wait_until("the saved records", || {
+        fs::read(&path).is_ok_and(has_records)
+    })
+    .unwrap();
+    path
+}
+
+/// Checks that nodes 3 and 4 can read, list and divide `a:b:`.
+fn check_served_and_divided(cluster: &Cluster) {
+    insist(cluster, 4, "GET a:b:k", "$1|v");
+    hand_out(cluster, 4, "a:b:c:", "g4");
+    for node in [3, 4] {
+        insist(cluster, node, "KEYS a:b:*", "*2|");
+        insist(cluster, node, "PREFIX LIST a:b:", "|a:b:c:|");
     }
+}
+
+#[test]
+fn a_prefix_is_served_and_divided_although_its_record_was_lost_with_the_groups_above_it() {
+    let mut cluster = start_with_a_parent();
+    let files = [3, 4].map(|node| saved_directory(&cluster, node, "a:"));
+    let earlier = files.map(|path| (fs::read(&path).unwrap(), path));
+    hand_out(&cluster, 3, "a:b:", "g3");
+    cluster.nodes().for_each(|node| cluster.kill(node).unwrap());
+    for (content, path) in earlier {
+        fs::write(path, content).unwrap();
+    }
+    for node in [3, 4] {
+        cluster.restart(node).unwrap();
+    }
+    check_served_and_divided(&cluster);
+
+    for node in [1, 2] {
+        cluster.restart(node).unwrap();
+    }
+    for node in cluster.nodes() {
+        insist(&cluster, node, "KEYS *", "*3|");
+        insist(&cluster, node, "PREFIX LIST", "|a:b:c:|");
+    }
+}
+
+#[test]
+fn a_prefix_is_served_and_divided_after_a_restart_without_the_groups_above_it() {
+    let mut cluster = start_with_a_parent();
+    hand_out(&cluster, 3, "a:b:", "g3");
+    let [_, file] = [3, 4].map(|node| saved_directory(&cluster, node, "a:b:"));
     cluster.nodes().for_each(|node| cluster.kill(node).unwrap());
     let content = fs::read(&file).unwrap();
     fs::write(&file, &content[..content.len() - 1]).unwrap();
@@ -109,12 +163,7 @@ fn a_prefix_is_served_and_divided_after_a_restart_without_the_groups_above_it() 
         .wait_for_output(4, "cannot use all of DIRECTORY")
         .unwrap();
 
-    insist(&cluster, 4, "GET a:b:k", "$1|v");
-    hand_out(&cluster, 4, "a:b:c:", "g4");
-    for node in [3, 4] {
-        insist(&cluster, node, "KEYS a:b:*", "*2|");
-        insist(&cluster, node, "PREFIX LIST a:b:", "|a:b:c:|");
-    }
+    check_served_and_divided(&cluster);
 }
 
 #[test]

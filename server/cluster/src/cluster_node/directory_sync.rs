@@ -223,6 +223,7 @@ impl SyncWorker<'_> {
         self.gossip(now);
         let heard = self.directory_sync.cluster_members.members_snapshot();
         self.overlay.find_silent_groups(&heard);
+        self.publisher.share_claims(&heard);
         self.overlay
             .finish(&self.publisher.flood().take_published());
         self.files.turn(now);
@@ -288,6 +289,8 @@ impl SyncWorker<'_> {
     fn send(&mut self) {
         for (to, payload) in self.publisher.take_messages() {
             let payload = match self.directory_sync.host.linked(to) {
+                Some(hello) if hello.level >= Level::V8 => payload,
+                _ if flood::needs_level_8(&payload) => continue,
                 Some(hello) if hello.level >= Level::V6 => payload,
                 _ => flood::for_released(payload),
             };

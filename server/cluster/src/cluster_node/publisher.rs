@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use bailiwick_authority::authority::{Authority, Domain, ROOT_NAME};
 use bailiwick_directory::directory::flood::Flood;
+use bailiwick_directory::directory::membership::MembersSnapshot;
 use bailiwick_directory::directory::record::{DirectoryMember, GroupRecord, PrefixRecord, Record};
 use bailiwick_directory::directory::{Directory, ROOT_GROUP, Store};
 use bailiwick_directory::node_key::NodeKey;
@@ -36,6 +37,8 @@ const MANY_PREFIXES: usize = 512;
 /// Time after which it looks at all nevertheless, for records that a directory has dropped, in
 /// nanoseconds.
 const WALK_NS: u64 = 10_000_000_000;
+/// Interval for passing on claims that nobody can sign, in nanoseconds.
+const CLAIMS_NS: u64 = 1_000_000_000;
 
 /// The last known state of a group's authority.
 struct SeenAuthority {
@@ -64,6 +67,7 @@ pub struct RecordPublisher {
     /// The groups that this node leads, according to the last call of `survey`.
     led: BTreeSet<GroupId>,
     adopts_at_ns: u64,
+    shares_claims_at_ns: u64,
     now_ns: u64,
 }
 
@@ -82,6 +86,7 @@ impl RecordPublisher {
             generation: u64::MAX,
             led: BTreeSet::new(),
             adopts_at_ns: now_ns,
+            shares_claims_at_ns: now_ns + CLAIMS_NS,
             now_ns,
         }
     }
@@ -126,6 +131,18 @@ impl RecordPublisher {
             let pause_ns = if self.adopt_orphans() { 0 } else { ADOPT_NS };
             self.adopts_at_ns = now_ns + pause_ns;
         }
+    }
+
+    /// Passes on the claims that only groups without a majority or a leader could sign, if that is due.
+    pub fn share_claims(&mut self, heard: &MembersSnapshot) {
+        if self.now_ns < self.shares_claims_at_ns {
+            return;
+        }
+        self.shares_claims_at_ns = self.now_ns + CLAIMS_NS;
+        let is_alive = |node| node == self.me.node || heard.is_alive(node);
+        let view = self.directory.snapshot();
+        let silent = heard.silent_groups(&view, |it| self.led.contains(&it), is_alive);
+        self.flood.share_claims(silent);
     }
 
     /// Takes the messages for other nodes' publishers.

@@ -7,7 +7,7 @@ use std::sync::{Arc, mpsc};
 use bailiwick_directory::cluster_file::Cluster;
 use bailiwick_directory::directory::flood::FloodMode;
 use bailiwick_directory::directory::membership::{Bulletins, MembersSnapshot, NodeFacts};
-use bailiwick_directory::directory::record::{DirectoryMember, GroupRecord, SignedRecord};
+use bailiwick_directory::directory::record::{DirectoryMember, SignedRecord};
 use bailiwick_directory::directory::{Directory, Scope};
 use bailiwick_group::group::{DirectoryMode, Host};
 use bailiwick_group::service::Service;
@@ -166,14 +166,9 @@ impl OverlayWorker {
         self.finds_silent_at_ms = self.net.now_ms + SILENCE_MS;
         let me = self.host.me().node;
         let answers = |node| node == me || heard.is_alive(node) && self.host.linked(node).is_some();
-        let is_silent = |group: &GroupRecord| {
-            let answering = group.members.iter().filter(|it| answers(it.node)).count();
-            let has_leader = self.led.contains(&group.id) || heard.leader(group.id).is_some();
-            2 * answering <= group.members.len() || !has_leader
-        };
         let view = self.directory.snapshot();
-        let silent = view.groups().filter(|it| is_silent(it)).map(|it| it.id);
-        self.overlay.silent_groups.store(Arc::new(silent.collect()));
+        let silent = heard.silent_groups(&view, |it| self.led.contains(&it), answers);
+        self.overlay.silent_groups.store(Arc::new(silent));
     }
 
     /// Ends a turn, in which this node has published these records.

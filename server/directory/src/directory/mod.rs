@@ -1,8 +1,8 @@
 //! The directory: each node's copy of the owners of prefixes and the members of groups.
 //!
 //! [`Directory`] combines two sources: signed records that flood from node to node and are checked
-//! up to the root group (`store`), and the knowledge of the node's own replicas, unsigned and never
-//! passed on. For each prefix the higher epoch wins, for each group the higher configuration.
+//! up to the root group (`store`), and the knowledge of the node's own replicas, unsigned (see
+//! `claims`). For each prefix the higher epoch wins, for each group the higher configuration.
 //! Readers get a [`View`] without a lock; writers are serialized.
 //!
 //! **Map.** [`PrefixMap`] finds the longest prefix, `view` is what readers see, [`record`] defines
@@ -18,6 +18,7 @@
 //! Nothing here uses a clock, a random source or I/O.
 
 pub mod child_homes;
+mod claims;
 pub mod digest;
 pub mod flood;
 pub mod keys;
@@ -130,6 +131,7 @@ struct Writer {
     pending_records: PendingRecords,
     /// Claims to prefixes by the node's own replicas: epoch and owner.
     local: PrefixMap<OwnerClaim>,
+    claims: claims::UnsignedClaims,
     /// The newest view, which may not be published to readers yet.
     view: View,
     is_changed: bool,
@@ -163,6 +165,7 @@ impl Directory {
             store: Store::new(anchor, keys),
             pending_records: PendingRecords::default(),
             local: PrefixMap::new(),
+            claims: claims::UnsignedClaims::default(),
             view: view.clone(),
             is_changed: false,
             counters: Counters::default(),
@@ -248,7 +251,7 @@ impl Directory {
     }
 
     /// Records what a replica of this node knows of a prefix: its owner since `epoch`, or that it
-    /// was dropped then. This is used for lookups, and never passed on.
+    /// was dropped then. This is used for lookups, and passed on only while nobody can sign it.
     pub fn learn_prefix(&self, prefix: &[u8], epoch: u64, group: Option<GroupId>) {
         self.change(|writer| {
             if writer
@@ -493,9 +496,13 @@ impl Writer {
     /// Publishes the newer claim of records and replicas to a prefix.
     fn show_prefix(&mut self, prefix: &[u8]) {
         let local = self.local.get(prefix).copied();
-        let best = [self.store.claim(prefix), local].into_iter().flatten();
+        let signed = self.store.claim(prefix);
+        let best = [signed, local, self.claims.relayed(prefix)]
+            .into_iter()
+            .flatten();
         // For equal epochs use the first, which was signed.
         let best = best.reduce(|a, b| if b.0 > a.0 { b } else { a });
+        self.claims.set_confirmed(prefix, best == signed);
         if let Some((epoch, _)) = best {
             self.is_changed |= self.view.open.note_epoch(prefix, epoch);
         }

@@ -485,7 +485,7 @@ impl Store {
     }
 
     /// The group whose members may sign records about a topic.
-    fn entitled_group(&self, topic: &Topic) -> GroupId {
+    pub(super) fn entitled_group(&self, topic: &Topic) -> GroupId {
         let nearest = match topic {
             Topic::Prefix(prefix) => self.prefixes.parent(prefix),
             Topic::Open(prefix) => self.prefixes.longest(prefix),

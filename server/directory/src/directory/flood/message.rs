@@ -8,8 +8,11 @@ use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bailiwick_replication::{GroupId, NodeId};
 use bytes::Bytes;
 
+use crate::directory::claims::PAGE_CLAIMS;
 use crate::directory::digest::{Digests, FAN_OUT};
-use crate::directory::record::{DirectoryMember, RECORD_BYTES_MAX, Topic};
+use crate::directory::record::{
+    DirectoryMember, PREFIX_BYTES_MAX, PrefixRecord, RECORD_BYTES_MAX, Topic,
+};
 
 /// The version that is written, and the only one that can be read.
 pub const FLOOD_VERSION: u8 = 1;
@@ -29,6 +32,7 @@ const PULL: u8 = 6;
 const PULLED: u8 = 7;
 const SCAN: u8 = 8;
 const SCANNED: u8 = 9;
+const CLAIMS: u8 = 10;
 
 /// A message.
 #[derive(Clone, Debug, PartialEq)]
@@ -51,6 +55,14 @@ pub(super) enum FloodMessage {
     Scan(Option<Topic>),
     /// The next records of a scan, and whether there are more.
     Scanned(Vec<Bytes>, bool),
+    /// Owners of prefixes that no signed record confirms; from level 8.
+    Claims(Vec<PrefixRecord>),
+}
+
+/// Whether a message is unknown to nodes below level 8.
+#[must_use]
+pub fn needs_level_8(payload: &[u8]) -> bool {
+    payload.starts_with(&[FLOOD_VERSION, CLAIMS])
 }
 
 impl FloodMessage {
@@ -78,6 +90,7 @@ impl FloodMessage {
                     put_digests(&mut out, digests);
                 }
             }
+            Self::Claims(claims) => put_claims(&mut out, claims),
             Self::Differ(leaves) => put_leaves(&mut out, DIFFER, leaves),
             Self::Pull(leaves) => put_leaves(&mut out, PULL, leaves),
             Self::Pulled(records, rest) => {
@@ -111,6 +124,7 @@ impl FloodMessage {
             COMPARE => Self::Compare(u64::from_le_bytes(reader.array()?)),
             BRANCHES => Self::Branches(reader.varint()?, read_digests(&mut reader)?),
             LEAVES => Self::Leaves(read_branches(&mut reader)?),
+            CLAIMS => Self::Claims(read_claims(&mut reader)?),
             DIFFER => Self::Differ(read_leaves(&mut reader)?),
             PULL => Self::Pull(read_leaves(&mut reader)?),
             PULLED => {
@@ -147,6 +161,33 @@ fn read_records(reader: &mut Reader<'_>, bytes: &Bytes) -> Result<Vec<Bytes>, De
         records.push(bytes.slice(reader.range(len)?));
     }
     Ok(records)
+}
+
+fn put_claims(out: &mut Vec<u8>, claims: &[PrefixRecord]) {
+    out.push(CLAIMS);
+    for claim in claims {
+        if let Some(group) = claim.group {
+            put_bytes(out, &claim.prefix);
+            put_varint(out, claim.epoch);
+            out.extend_from_slice(&group.0.to_le_bytes());
+        }
+    }
+}
+
+fn read_claims(reader: &mut Reader<'_>) -> Result<Vec<PrefixRecord>, DecodeError> {
+    let mut claims = Vec::new();
+    while !reader.is_done() {
+        let prefix = reader.string()?;
+        if claims.len() == PAGE_CLAIMS || !(1..=PREFIX_BYTES_MAX).contains(&prefix.len()) {
+            return Err(DecodeError::Malformed(reader.at()));
+        }
+        claims.push(PrefixRecord {
+            prefix: prefix.to_vec(),
+            epoch: reader.varint()?,
+            group: Some(GroupId(u32::from_le_bytes(reader.array()?))),
+        });
+    }
+    Ok(claims)
 }
 
 fn put_digests(out: &mut Vec<u8>, digests: &Digests) {

@@ -21,7 +21,7 @@ mod peer;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bailiwick_replication::{GroupId, NodeId};
@@ -32,7 +32,7 @@ use super::record::{DirectoryMember, RecordError, SignedRecord, Topic, is_releas
 use super::{Directory, Offered, Outcome};
 use crate::node_key::NodeKey;
 use message::{BRANCHES_MAX, FloodMessage, LEAVES_MAX};
-pub use message::{FLOOD_VERSION, MESSAGE_BYTES_MAX};
+pub use message::{FLOOD_VERSION, MESSAGE_BYTES_MAX, needs_level_8};
 use peer::{ExpectedAnswer, FloodPeer};
 
 /// Interval for comparing with a random peer, in nanoseconds.
@@ -188,6 +188,19 @@ impl Flood {
         Ok(fresh.filter(|outcome| *outcome == Outcome::Fresh).count())
     }
 
+    /// Sends all peers a page of the claims that only the `silent` groups could sign. To be called
+    /// periodically.
+    pub fn share_claims(&mut self, silent: BTreeSet<GroupId>) {
+        self.directory.set_silent_groups(silent);
+        let claims = self.directory.next_claims();
+        if !claims.is_empty() {
+            let message = FloodMessage::Claims(claims).encode();
+            self.peers
+                .values_mut()
+                .for_each(|peer| peer.send(message.clone()));
+        }
+    }
+
     /// Handles a message.
     pub fn receive(&mut self, from: NodeId, bytes: &Bytes) {
         self.counters.received += 1;
@@ -252,6 +265,7 @@ impl Flood {
                 let offered = self.directory.offer_all(records, from);
                 self.push_on(&offered, Some(from));
             }
+            FloodMessage::Claims(claims) => self.directory.offer_claims(claims),
             _ if self.mode.is_partial => {}
             FloodMessage::Compare(root) => self.answer_compare(from, root),
             FloodMessage::Branches(count, digests) => self.repair(from, count, &digests),

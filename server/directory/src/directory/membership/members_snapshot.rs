@@ -12,6 +12,7 @@ use bailiwick_replication::{GroupId, NodeId};
 
 use super::NodeFacts;
 use crate::cluster_file::{Address, TlsAddresses};
+use crate::directory::View;
 
 /// A node's claim to lead a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +35,21 @@ pub struct MembersSnapshot {
 }
 
 impl MembersSnapshot {
+    /// The groups that have no known leader, or no majority of members that answer.
+    pub fn silent_groups(
+        &self,
+        view: &View,
+        is_led_here: impl Fn(GroupId) -> bool,
+        answers: impl Fn(NodeId) -> bool,
+    ) -> BTreeSet<GroupId> {
+        let silent = view.groups().filter(|group| {
+            let answering = group.members.iter().filter(|it| answers(it.node)).count();
+            let has_leader = is_led_here(group.id) || self.leader(group.id).is_some();
+            2 * answering <= group.members.len() || !has_leader
+        });
+        silent.map(|it| it.id).collect()
+    }
+
     /// The snapshot that follows this one, created from nodes and their facts.
     #[must_use]
     pub fn next<'f>(
