@@ -72,6 +72,12 @@ impl TableExchange {
         self.announce();
     }
 
+    /// Notes the root group's version, which can arrive before the first status on a new link.
+    pub(crate) fn note_conflict(&mut self, version: u64) {
+        let lacks_status = self.peers.is_empty() || !self.has_spread(0);
+        self.has_missed |= lacks_status && version > self.table.version;
+    }
+
     pub(crate) fn has_missed(&self) -> bool {
         self.has_missed
     }
@@ -273,5 +279,18 @@ mod tests {
         mesh.nodes[1].set_informed();
         mesh.settle();
         assert!(mesh.nodes[0].is_confirmed());
+    }
+
+    #[test]
+    fn a_version_that_overtakes_the_first_status_counts_as_missed() {
+        for has_status in [false, true] {
+            let mut exchange = TableExchange::default();
+            exchange.link_up(NodeId(2));
+            if has_status {
+                exchange.receive(NodeId(2), &encode(STATUS, &ClusterTable::default()));
+            }
+            exchange.note_conflict(7);
+            assert_eq!(exchange.has_missed(), !has_status);
+        }
     }
 }

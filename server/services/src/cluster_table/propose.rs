@@ -50,7 +50,11 @@ pub fn update(
         let (base, content) = edit()?;
         match copy.compare_and_set(base, content)? {
             CasOutcome::Stored(table) => break table,
-            CasOutcome::Conflict(table) => keeper.install(&mut copy.state.lock(), table),
+            CasOutcome::Conflict(table) => {
+                let mut state = copy.state.lock();
+                state.exchange.note_conflict(table.version);
+                keeper.install(&mut state, table);
+            }
             CasOutcome::Unsupported => return Ok(false),
         }
         if Instant::now() >= deadline {
