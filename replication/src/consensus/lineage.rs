@@ -41,6 +41,10 @@ use super::message::Message;
 use crate::link::Class;
 use crate::{ConfigurationId, LogIndex, NodeId};
 
+/// Election periods for which a candidate waits for the remaining votes if logs differ. A lease, a
+/// long round trip or a short stall must not decide which log is discarded.
+const DOUBT_PERIODS: u64 = 12;
+
 /// A contradiction between a member's log and the group's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Contradiction {
@@ -185,7 +189,7 @@ impl Replica {
         }
         if !choice.wrong.is_empty() || !choice.is_own_right {
             let since = *self.doubted_at.get_or_insert(self.ticks);
-            let is_patient = self.ticks < since + self.options.timing.election_ticks;
+            let is_patient = self.ticks < since + DOUBT_PERIODS * self.election_ticks();
             if self.votes.len() < self.others().len() && is_patient {
                 return;
             }
