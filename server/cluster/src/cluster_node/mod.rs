@@ -320,6 +320,10 @@ struct KnownGroups {
 }
 
 impl Groups for KnownGroups {
+    fn is_dropped(&self, group: GroupId) -> bool {
+        self.directory.view().is_dropped(group)
+    }
+
     fn round_trip_ns(&self, node: NodeId) -> u64 {
         let round_trip = self.host.links().sustained_round_trip(node);
         round_trip.unwrap_or_default().as_nanos() as u64

@@ -24,6 +24,7 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::ErrorCode;
 use bailiwick_group::group::batch_clients::{BatchClients, BatchName};
 use bailiwick_group::group::proxy_message::{ProxyMessage, RequestBatch};
@@ -62,6 +63,10 @@ pub trait Groups {
     fn leader(&self, group: GroupId) -> Option<(NodeId, u64)>;
     /// The group's name for people, with the prefix that owns this key.
     fn describe(&self, group: GroupId, key: Option<&[u8]>) -> String;
+    /// Whether the group is known to have been dropped.
+    fn is_dropped(&self, _group: GroupId) -> bool {
+        false
+    }
     /// The round trip to a node in nanoseconds; 0 if it is unknown.
     fn round_trip_ns(&self, _node: NodeId) -> u64 {
         0
@@ -570,7 +575,11 @@ impl RequestSender {
         now: u64,
     ) {
         let (mut down, mut unknown) = (Vec::new(), Vec::new());
-        let refusals = self.refusals_of_lost(group, group_queue.heard, groups, now);
+        let is_dropped = groups.is_dropped(group);
+        let refusals = match is_dropped {
+            true => Some(0),
+            false => self.refusals_of_lost(group, group_queue.heard, groups, now),
+        };
         for reads in [true, false] {
             let kind = group_queue.kind(reads);
             if refusals == Some(0) {
@@ -601,7 +610,20 @@ impl RequestSender {
                 }
             }
         }
-        for proposal in down {
+        for mut proposal in down {
+            // A dropped group has given all its keys to others.
+            if is_dropped && is_of_client(&proposal) && proposal.request.first_key().is_some() {
+                for at in proposal.outcome.answered..proposal.request.items.len() {
+                    let gone = NotServed::Gone {
+                        prefix: Vec::new(),
+                        group: None,
+                        epoch: 0,
+                    };
+                    proposal.answer_unserved(at, gone);
+                }
+                self.answered.push(proposal);
+                continue;
+            }
             let error = CommandError::composed(format!(
                 "CLUSTERDOWN {} cannot be reached, or has no leader. Nothing was done",
                 groups.describe(group, proposal.request.first_key())

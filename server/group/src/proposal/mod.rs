@@ -20,6 +20,7 @@ mod target;
 
 use std::sync::Arc;
 
+use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::Encoder;
 use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::replace_reply;
@@ -178,6 +179,21 @@ impl Proposal {
             mailbox,
             ticket,
         })
+    }
+
+    /// Answers the next item, which has this index, as not served. Its connection routes it again.
+    pub fn answer_unserved(&mut self, at: usize, not_served: NotServed) {
+        let (item, outcome) = (&self.request.items[at], &mut self.outcome);
+        outcome.is_discarded |= matches!(item, Item::Transaction(_));
+        let start = outcome.replies.len();
+        item.confirm(&mut outcome.replies);
+        Encoder::new(&mut outcome.replies, self.request.protocol).error(&not_served.to_string());
+        outcome.unserved.push(Unserved {
+            item: at,
+            reply: start..outcome.replies.len(),
+            not_served,
+        });
+        outcome.answered = at + 1;
     }
 }
 

@@ -18,6 +18,8 @@ use crate::commands::{NodeContext, NodeOutcome, SHOWN_MAX_BYTES};
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between two looks at its directory.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
+/// Pause before another attempt while the group removes a prefix that has moved.
+const DEPARTURE_PAUSE: Duration = Duration::from_millis(200);
 
 /// `GROUP DROP group [EVACUATE]`.
 pub(crate) fn drop_group(context: &mut NodeContext<'_>) -> NodeOutcome {
@@ -40,11 +42,23 @@ pub(crate) fn drop_named(core: &NodeCore, name: &[u8], evacuates: bool) -> Outco
     };
     let mut evacuation = Evacuation::new(core);
     let mut evacuate = |group| evacuation.pass(group);
-    let dropped = handoff::drop_evacuated(
-        &mut |groups, command| order::ask_groups(core, groups, command),
-        name,
-        evacuates.then_some(&mut evacuate),
-    );
+    // A move can be settled shortly before its source has removed the keys.
+    let is_departing = |it: &GroupUse| {
+        let owner = directory.view().owner_of_prefix(&it.prefix);
+        it.kind == UseKind::Gives && owner.is_none_or(|owner| owner.group != it.group)
+    };
+    let departure = Wait::at_most(TIMEOUT).every(DEPARTURE_PAUSE);
+    let dropped = loop {
+        let dropped = handoff::drop_evacuated(
+            &mut |groups, command| order::ask_groups(core, groups, command),
+            name,
+            evacuates.then_some(&mut evacuate),
+        );
+        match dropped {
+            Err(DropError::InUse(found)) if is_departing(&found) && departure.again() => {}
+            outcome => break outcome,
+        }
+    };
     let id = dropped.map_err(|error| explain(core, &shown(name), &error))?;
     // So the next command on this node does not see the group any more.
     let is_gone = || directory.view().is_dropped(id) && core.group_replicas.get(id).is_none();

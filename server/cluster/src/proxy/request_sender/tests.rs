@@ -78,7 +78,7 @@ fn step(request_sender: &mut RequestSender, now: u64) -> Vec<(NodeId, ProxyMessa
 
 fn step_among(
     request_sender: &mut RequestSender,
-    three: &Three,
+    three: &impl Groups,
     now: u64,
 ) -> Vec<(NodeId, ProxyMessage)> {
     request_sender.advance(three, now);
@@ -757,4 +757,37 @@ fn a_new_leader_ends_the_backoff_of_a_write() {
     assert!(recipients(1, 3200).is_empty());
     assert_eq!(recipients(3, 3201), [3]);
     assert!(recipients(3, 4000).is_empty());
+}
+
+#[test]
+fn requests_for_keys_of_a_dropped_group_are_routed_again() {
+    struct DroppedGroup;
+
+    impl Groups for DroppedGroup {
+        fn members(&self, _: GroupId) -> Vec<NodeId> {
+            Vec::new()
+        }
+
+        fn leader(&self, _: GroupId) -> Option<(NodeId, u64)> {
+            None
+        }
+
+        fn describe(&self, _: GroupId, _: Option<&[u8]>) -> String {
+            String::new()
+        }
+
+        fn is_dropped(&self, _: GroupId) -> bool {
+            true
+        }
+    }
+
+    let mut request_sender = request_sender();
+    request_sender.submit(
+        [proposal(&["SET", "eu:1", "x"]), proposal(&["GET", "eu:2"])],
+        0,
+    );
+    assert!(step_among(&mut request_sender, &DroppedGroup, 0).is_empty());
+    let answered = request_sender.take_answered();
+    assert_eq!(answered.len(), 2);
+    assert!(answered.iter().all(|it| it.outcome.unserved.len() == 1));
 }

@@ -9,7 +9,6 @@
 //! the batches of members, who may be behind, and refuses them as a whole.
 
 use bailiwick_authority::authority::{Authority, NotServed};
-use bailiwick_frame::Encoder;
 use bailiwick_replication::Level;
 use bailiwick_replication::consensus::Replica;
 use bailiwick_state_machine::commands::CommandError;
@@ -22,7 +21,7 @@ use crate::group::order::member::Member;
 use crate::group::order::member::forwarding::Forwarded;
 use crate::group::order::member::proposal_batches::ProposalBatch;
 use crate::group::order::member::residency::LogGuard;
-use crate::proposal::{Item, Proposal, Unserved};
+use crate::proposal::{Item, Proposal};
 
 /// Maximum number of served items that are turned away with an unserved one. Their connection needs
 /// further round trips for them.
@@ -149,18 +148,8 @@ fn turn_away(authority: &Authority, proposal: &mut Proposal, mut reason: Option<
             group: Some(authority.group()),
             epoch: 0,
         });
-        proposal.outcome.is_discarded |= matches!(item, Item::Transaction(_));
-        let start = proposal.outcome.replies.len();
-        item.confirm(&mut proposal.outcome.replies);
-        Encoder::new(&mut proposal.outcome.replies, proposal.request.protocol)
-            .error(&not_served.to_string());
-        proposal.outcome.unserved.push(Unserved {
-            item: at,
-            reply: start..proposal.outcome.replies.len(),
-            not_served,
-        });
+        proposal.answer_unserved(at, not_served);
     }
-    proposal.outcome.answered = proposal.request.items.len();
 }
 
 fn unserved(authority: &Authority, proposal: &Proposal, item: &Item) -> Option<NotServed> {
