@@ -15,7 +15,7 @@ use std::thread;
 use bailiwick_directory::cluster_file::{Address, Cluster, NodeEntry};
 use bailiwick_replication::NodeId;
 use bailiwick_runtime::{NodeScope, threads};
-use bailiwick_settings::config::{self, DemoShape, LogLevel, Regions};
+use bailiwick_settings::config::{self, DemoShape, LogLevel};
 use bailiwick_settings::logging::{self, Logging};
 
 use super::relay::Relay;
@@ -23,9 +23,6 @@ use super::{DemoError, layout, ports};
 use crate::node::{Node, Shutdown};
 use crate::run::Running;
 
-/// Time for which a node waits for a group that it cannot reach. Users of the demo are less patient
-/// than programs.
-const REGIONS_REQUEST_TIMEOUT_MS: u64 = 4000;
 /// Maximum number of times that ports are chosen. It is rare that one is taken at that moment, and
 /// each attempt is independent.
 const CHOICES: usize = 10;
@@ -42,7 +39,6 @@ pub(super) struct Demo {
     relay: Option<Relay>,
     /// The data directory, to start nodes again.
     data: PathBuf,
-    regions: Option<Regions>,
     /// True if the nodes form a ring, even if they are few enough for a mesh.
     is_ring: bool,
     logging: Option<Logging>,
@@ -113,7 +109,6 @@ impl Demo {
             nodes: Vec::new(),
             relay: relay.transpose()?,
             data: data.to_owned(),
-            regions: regions.cloned(),
             is_ring: matches!(shape, DemoShape::Ring(_)),
             logging: None,
         };
@@ -150,9 +145,6 @@ impl Demo {
             settings.http.port = http_port;
             if self.is_ring {
                 settings.ring.mesh_nodes = 0;
-            }
-            if self.regions.is_some() {
-                settings.request_timeout_ms = REGIONS_REQUEST_TIMEOUT_MS;
             }
         })?;
         let logging = match logging {
