@@ -52,6 +52,11 @@ static GROUPS: &[Metric<GroupSample>] = &[
         "New leaders that this node has seen.",
         |it| Some(it.group.standing().leader_changes() as f64),
     ),
+    (
+        "bailiwick_group_election_period_seconds",
+        "Election period, as adjusted to the round trips between members.",
+        |it| Some(it.description.as_ref()?.election_period.as_secs_f64()),
+    ),
     ("bailiwick_group_members", "Members of the group.", |it| {
         Some(it.description.as_ref()?.members.len() as f64)
     }),

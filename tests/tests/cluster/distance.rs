@@ -9,6 +9,7 @@ use bailiwick_harness::server::{bailiwick_program, wait_until};
 use bailiwick_workloads::counting::Counting;
 
 use super::{expect, leader_and_others};
+use crate::monitoring::scrape::Scrape;
 
 fn far_apart(options: &Options, round_trip_ms: u64) -> Cluster {
     let cluster = Cluster::start(options).unwrap();
@@ -57,7 +58,14 @@ fn entries_overlap_and_each_write_counts_once_when_their_leader_dies() {
 
 #[test]
 fn with_default_settings_a_far_group_holds_leases_and_fails_over() {
-    let mut cluster = far_apart(&Options::relayed(3), 200);
+    let options = Options {
+        http: true,
+        ..Options::relayed(3)
+    };
+    let mut cluster = far_apart(&options, 200);
+    let period =
+        || Scrape::of(cluster.http_address(1)).sum("bailiwick_group_election_period_seconds");
+    wait_until("the period exceeds the round trip", || period() > 0.2).unwrap();
     let holds_lease = |cluster: &Cluster| {
         cluster
             .nodes()

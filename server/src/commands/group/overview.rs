@@ -148,6 +148,7 @@ fn unknown(node: NodeId, leader: Option<NodeId>) -> Description {
         members: Vec::new(),
         leader,
         ballot: 0,
+        election_period: std::time::Duration::ZERO,
         lease_left_ms: Some(0),
         end: LogIndex::ZERO,
         trimmed: LogIndex::ZERO,

@@ -1,5 +1,7 @@
 //! Describes a group for people.
 
+use std::time::Duration;
+
 use bailiwick_replication::consensus::Member as MemberId;
 use bailiwick_replication::{ConfigurationId, LogIndex, NodeId};
 
@@ -18,6 +20,8 @@ pub struct Description {
     pub leader: Option<NodeId>,
     /// The number of the highest ballot promised here.
     pub ballot: u32,
+    /// The election period, as adjusted to the round trips to the other members.
+    pub election_period: Duration,
     /// Remaining time during which this node may read without asking, in milliseconds; 0 if it may
     /// not, `None` if it always may, being the only member.
     pub lease_left_ms: Option<u64>,
@@ -76,6 +80,7 @@ impl Member {
                 .collect(),
             leader: replica.leader().filter(|_| !replica.is_idle()),
             ballot: replica.ballot(),
+            election_period: Duration::from_nanos(replica.election_ns()),
             lease_left_ms: lease_left_ms(replica.lease_until(), now),
             end: replica.end(),
             trimmed: replica.trimmed(),
