@@ -1,4 +1,4 @@
-//! Links with default limits over long and narrow paths.
+//! Links over long and narrow paths.
 
 use super::*;
 
@@ -47,7 +47,7 @@ fn the_windows_of_many_groups_neither_cut_the_link_nor_count_as_backlog() {
     assert_eq!(a.links.backlog_bytes(NodeId(2)), 0);
 }
 
-/// Passes one connection on to `target`, at 200 KB/s in that direction.
+/// Passes one connection on to `target`, at 100 KB/s in that direction.
 fn narrow_path(target: SocketAddr) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -62,7 +62,7 @@ fn narrow_path(target: SocketAddr) -> SocketAddr {
             while let Ok(bytes @ 1..) = (&near).read(&mut chunk)
                 && (&far).write_all(&chunk[..bytes]).is_ok()
             {
-                std::thread::sleep(Duration::from_micros(5 * bytes as u64));
+                std::thread::sleep(Duration::from_micros(10 * bytes as u64));
             }
         });
     });
@@ -71,10 +71,15 @@ fn narrow_path(target: SocketAddr) -> SocketAddr {
 
 #[test]
 fn probes_that_wait_behind_data_do_not_cut_the_link() {
-    let a = node(1);
+    let patient = |id| {
+        let mut config = config(id, 1);
+        config.limits.dead_after = Duration::from_secs(2);
+        config
+    };
+    let a = node_with(patient(1));
     let b = node_with(LinkConfig {
         peers: vec![peer(1, a.links.local_address())],
-        ..config(2, 1)
+        ..patient(2)
     });
     a.links
         .set_peers(vec![peer(2, narrow_path(b.links.local_address()))]);

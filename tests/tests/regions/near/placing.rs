@@ -1,6 +1,7 @@
 //! Which copy answers: readers that are replaced, and members.
 
 use bailiwick_harness::regions::in_map;
+use bailiwick_harness::relay::Rule;
 
 use super::*;
 
@@ -76,6 +77,16 @@ fn a_copy_stays_on_its_node_and_keeps_answering_through_changes_of_leader() {
     world.cluster.kill(preferred).unwrap();
     let reader = wait_for_reader(&world, 1, preferred);
     world.cluster.restart(preferred).unwrap();
+    // A new copy that is complete before the old one is found would rightly replace it.
+    for member in world.nodes_of("eu") {
+        let cluster = &world.cluster;
+        cluster
+            .wait_for_link(member, preferred, "state", "up")
+            .unwrap();
+        cluster
+            .relay()
+            .set_both(member, preferred, Rule::slow(300, 0));
+    }
     let mut us = session(&world, reader, LONG_AGE);
     wait_for_near(&world, &mut us, "GET cat:a", &bulk(1));
     for leader in [2, 3, 1] {
