@@ -30,6 +30,8 @@ struct KnownAddresses {
     failures: usize,
     is_resolving: bool,
     lookup_error: Option<String>,
+    /// Why the last check of a changed address has failed.
+    check_error: Option<String>,
 }
 
 impl Destination {
@@ -66,6 +68,19 @@ impl Destination {
     pub(super) fn note_success(&self, address: SocketAddr) {
         self.known
             .send_modify(|known| (known.last_good, known.failures) = (Some(address), 0));
+    }
+
+    pub(super) fn note_check(&self, error: Option<String>) {
+        self.known.send_modify(|known| known.check_error = error);
+    }
+
+    /// The reason why the address is in doubt, unless a handshake has succeeded there.
+    pub(super) fn check_error(&self) -> Option<String> {
+        let known = self.known.borrow();
+        known
+            .check_error
+            .clone()
+            .filter(|_| known.last_good.is_none())
     }
 
     pub(super) fn note_failure(&self) {

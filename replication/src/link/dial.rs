@@ -31,6 +31,8 @@ const LASTING: Duration = Duration::from_millis(100);
 /// Number of overlapping attempts to connect to a silent address. The system repeats a lost packet
 /// only after a second, while clients wait for a network that has recovered.
 const CONNECT_ROUNDS: usize = 7;
+/// Pause between two checks of a changed address.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Turns for opening links that nobody waits for. They are shared by the nodes of a process, as its
 /// processors are: if hundreds of handshakes began at once, all of them would time out.
@@ -61,6 +63,20 @@ pub(super) async fn consensus(hub: Arc<Hub>, peer: Arc<PeerLink>) {
         }
         peer.set_waiting(false);
     }
+}
+
+/// Tries a peer's new address while the session at its previous one lasts. A wrong address would
+/// otherwise go unnoticed until the link breaks.
+pub(super) async fn check_address(hub: Arc<Hub>, peer: Arc<PeerLink>) {
+    let destination = peer.destination();
+    while peer.is_up() && Arc::ptr_eq(&destination, &peer.destination()) {
+        let Err(failure) = connect(&hub, &peer, &destination).await else {
+            break;
+        };
+        destination.note_check(Some(failure.reason));
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+    destination.note_check(None);
 }
 
 /// Opens the bulk connection of the present session, and serves it.
@@ -166,23 +182,20 @@ async fn open(
     purpose: Purpose,
 ) -> Result<Option<(Connection, Stream)>, Failure> {
     let address = &destination.address;
-    let late = |doing: &str| Ended::new(Cause::Timeout, format!("{address}: {doing} timed out"));
     let failed = |error: io::Error| Ended::new(Cause::Closed, format!("{address}: {error}"));
-    let patience = hub.limits.connect_timeout;
-    let candidates = destination
-        .candidates(peer.node, &hub.events, patience)
-        .await;
-    let candidates = candidates.map_err(|reason| Ended::new(Cause::Closed, reason))?;
-    let connect = timeout(patience, net::connect(candidates.repeat(CONNECT_ROUNDS)));
-    let connected = connect.await.map_err(|_| late("connecting"))?;
-    let stream = connected.map_err(failed)?;
+    let stream = connect(hub, peer, destination).await?;
     tune(&stream).map_err(failed)?;
     let reached = stream.peer_addr().map_err(failed)?;
     let (epoch, policy) = (peer.epoch(), hub.policy());
     let talk = greet(hub, &policy, peer, purpose, epoch, stream);
     let talked = timeout(hub.handshake_timeout(), peer.during_epoch(epoch, talk)).await;
     let talked = talked
-        .map_err(|_| late("the handshake"))?
+        .map_err(|_| {
+            Ended::new(
+                Cause::Timeout,
+                format!("{address}: the handshake timed out"),
+            )
+        })?
         .unwrap_or(Ok(None));
     if let Err(Failure::RefusedHere(_) | Failure::RefusedThere(_)) = talked {
         destination.note_refusal(reached);
@@ -197,6 +210,22 @@ async fn open(
     };
     let entered = hub.enter(peer, slot, epoch, &answer.identity, &policy);
     Ok(entered.map(|connection| (connection, stream)))
+}
+
+async fn connect(
+    hub: &Hub,
+    peer: &PeerLink,
+    destination: &Arc<Destination>,
+) -> Result<TcpStream, Ended> {
+    let (address, patience) = (&destination.address, hub.limits.connect_timeout);
+    let candidates = destination
+        .candidates(peer.node, &hub.events, patience)
+        .await;
+    let candidates = candidates.map_err(|reason| Ended::new(Cause::Closed, reason))?;
+    timeout(patience, net::connect(candidates.repeat(CONNECT_ROUNDS)))
+        .await
+        .map_err(|_| Ended::new(Cause::Timeout, format!("{address}: connecting timed out")))?
+        .map_err(|error| Ended::new(Cause::Closed, format!("{address}: {error}")))
 }
 
 async fn greet(

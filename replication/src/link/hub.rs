@@ -374,8 +374,10 @@ impl Hub {
                 continue;
             }
             let peer = old.remove(&node);
-            if let Some(peer) = &peer {
-                peer.set_address(address.clone());
+            if let Some(peer) = &peer
+                && peer.set_address(address.clone())
+            {
+                tokio::spawn(dial::check_address(self.clone(), peer.clone()));
             }
             let peer = peer.unwrap_or_else(|| {
                 let peer = Arc::new(PeerLink::new(node, address, self.first_epoch));

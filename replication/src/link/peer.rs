@@ -117,13 +117,15 @@ impl PeerLink {
         self.state.lock().destination.clone()
     }
 
-    /// Changes the peer's address, which is used from the next attempt on.
-    pub(super) fn set_address(&self, address: String) {
+    /// Changes the peer's address, which is used from the next attempt on; false if it is the same.
+    pub(super) fn set_address(&self, address: String) -> bool {
         let mut state = self.state.lock();
-        if state.destination.address != address {
+        let is_new = state.destination.address != address;
+        if is_new {
             state.destination = Destination::new(address);
             self.retry_now(&state);
         }
+        is_new
     }
 
     pub(super) fn epoch(&self) -> u64 {
@@ -466,6 +468,7 @@ impl PeerLink {
         LinkStatus {
             node: self.node,
             address: state.destination.address.clone(),
+            address_error: state.destination.check_error(),
             state: state.label,
             since: state.since,
             protection: match state.session.is_up() {

@@ -107,6 +107,8 @@ pub struct LinkStatus {
     pub node: NodeId,
     /// The address that is connected to.
     pub address: String,
+    /// Why that address cannot be reached, if the link is still up at a previous one.
+    pub address_error: Option<String>,
     /// Its state.
     pub state: LinkState,
     /// Time at which it entered this state.

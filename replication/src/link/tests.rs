@@ -449,6 +449,17 @@ fn a_peer_with_a_new_address_is_found_there() {
 }
 
 #[test]
+fn a_wrong_new_address_is_reported_while_the_link_stays_up() {
+    let (a, b) = pair();
+    let error = || a.links.status()[0].address_error.clone();
+    a.links.set_peers(vec![peer(2, ([127, 0, 0, 1], 0).into())]);
+    wait_for("the address is not reported", || error().is_some());
+    assert_eq!(a.links.status()[0].connects, 1);
+    a.links.set_peers(vec![peer(2, b.links.local_address())]);
+    wait_for("the report stays", || error().is_none());
+}
+
+#[test]
 fn another_version_is_told_ours() {
     let a = node(1);
     let mut stream = TcpStream::connect(a.links.local_address()).unwrap();

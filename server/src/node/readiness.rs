@@ -122,7 +122,8 @@ impl Node {
         let host = group_replica.host();
         if !host.config().has_file || !host.cluster().root().nodes.contains(&own) {
             return CommandError::composed(format!(
-                "LOADING Node {own} waits for a link to its cluster; see CLUSTER LINKS"
+                "LOADING Node {own} waits for a link to its cluster; see CLUSTER LINKS, also on the \
+                 other nodes, which must be able to connect to its advertised peer address"
             ));
         }
         let missing = self.missing_nodes();

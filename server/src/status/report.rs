@@ -67,6 +67,12 @@ pub(crate) struct NodeReport {
     pub(super) failing_tasks: Vec<FailingTask>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) timing_advice: Vec<String>,
+    /// The `election-period` that the operator has set, or 0; `None` from earlier versions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) fixed_election_period_ms: Option<u64>,
+    /// The errors of linked nodes' new addresses, by the numbers of these nodes.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) address_errors: BTreeMap<u64, String>,
     /// The followed Redis masters with failed commands, skipped values or a refused snapshot.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) incomplete_masters: Vec<String>,
@@ -229,6 +235,11 @@ pub(super) fn of(node: &Node) -> NodeReport {
         breaches: breaches::of(node),
         failing_tasks: tasks::failing(),
         timing_advice: super::timing::advice(node),
+        fixed_election_period_ms: super::timing::fixed_election_period_ms(node),
+        address_errors: (node.core.host().iter())
+            .flat_map(|host| host.link_status())
+            .filter_map(|link| Some((link.node.0, link.address_error?)))
+            .collect(),
         open_obstacle: node.core.open_prefixes.obstacle.lock().clone(),
         incomplete_masters: incomplete_masters(node),
         rules: placement.as_ref().map(|it| rules(node, it)),

@@ -48,3 +48,10 @@ pub(super) fn advice(node: &Node) -> Vec<String> {
     }
     advice
 }
+
+/// The `election-period` that is set on this node, or 0; `None` without a cluster.
+pub(super) fn fixed_election_period_ms(node: &Node) -> Option<u64> {
+    let timing = node.core.host()?.config().timing;
+    let period_ms = (timing.election_ticks * timing.tick_ns).div_ceil(1_000_000);
+    Some(if timing.is_period_fixed { period_ms } else { 0 })
+}

@@ -228,7 +228,12 @@ impl RosterService {
 }
 
 fn ask(peer: &Address, own: &LinkSecurity, request: &[u8]) -> Result<Card, JoinError> {
-    let reply = link::call(&peer.resolve()?, own, request)?;
+    // The operator may have named another address, at which the node has advertised this one.
+    let unreachable = |error| JoinError::Unavailable(format!("peer address {peer}: {error}"));
+    let reply = match link::call(&peer.resolve().map_err(unreachable)?, own, request) {
+        Err(link::CallError::Broken(error)) => return Err(unreachable(error)),
+        other => other?,
+    };
     // Control characters could forge lines of logs and replies.
     let printable = |text| String::from_utf8_lossy(text).replace(char::is_control, " ");
     match reply.payload.as_slice() {

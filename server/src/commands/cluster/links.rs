@@ -166,6 +166,7 @@ mod tests {
             bytes: 10 * frames,
         };
         LinkStatus {
+            address_error: None,
             node: NodeId(2),
             address: "10.0.0.2:7202".to_owned(),
             state,

@@ -4,6 +4,7 @@
 mod backup;
 mod limits;
 mod maintenance;
+mod network;
 mod readers;
 mod redundancy;
 mod tasks;
@@ -100,6 +101,7 @@ pub(crate) fn judge(status: &mut ClusterStatus, gaps: Vec<Problem>) {
     found.extend(limits::problems(status));
     found.extend(maintenance::problems(status));
     found.extend(redundancy::problems(status));
+    found.extend(network::problems(status));
     found.sort_by_key(|problem| problem.severity);
     if let Some(next) = found.get(PROBLEMS_MAX) {
         let more = format!("There are {} more problems.", found.len() - PROBLEMS_MAX);

@@ -30,7 +30,7 @@ pub(super) fn problems(status: &ClusterStatus) -> Vec<Problem> {
     risks.into_iter().filter_map(notice).collect()
 }
 
-/// The commands that give a group more members; `None` if no other node is up.
+/// The commands that give a group more members; `None` if it is down, or no other node is up.
 fn remedy(status: &ClusterStatus, group: &GroupStatus) -> Option<String> {
     let (members, mut spare): (Vec<&NodeStatus>, Vec<_>) =
         (status.nodes.iter()).partition(|node| group.members.contains(&node.id));
@@ -40,7 +40,7 @@ fn remedy(status: &ClusterStatus, group: &GroupStatus) -> Option<String> {
     // Members in other regions make every write slower.
     spare.sort_by_key(|node| node.region != *home);
     spare.truncate(TOLERANT_MEMBERS - group.members.len());
-    if spare.is_empty() {
+    if spare.is_empty() || group.leader.is_none() {
         return None;
     }
     let name = &group.name;
