@@ -255,7 +255,8 @@ fn apply_lines(
         let damaged = || format!("{line:?} is no setting; correct or remove this line");
         let (name, value) = line.split_once(' ').ok_or_else(damaged)?;
         let (row, _) = find(name).ok_or_else(damaged)?;
-        let is_given = flags.contains(&name) || has_file && LISTENERS.contains(&name);
+        let is_listener = LISTENERS.contains(&name) || name.starts_with("advertise-");
+        let is_given = flags.contains(&name) || has_file && is_listener;
         if !is_given && row.value(settings) == row.default {
             row.apply(settings, value).map_err(|_| damaged())?;
         }

@@ -76,3 +76,20 @@ fn nodes_and_clients_are_told_the_published_ports_also_after_a_restart() {
     })
     .unwrap();
 }
+
+#[test]
+fn a_configuration_file_decides_about_published_ports() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("bailiwick.toml");
+    let launch = node(&format!(
+        "--found test --peer {} --config {}",
+        free_address().unwrap(),
+        file.display()
+    ));
+    for (text, port) in [("advertise-port = 30001", "|30001"), ("", "|0")] {
+        fs::write(&file, text).unwrap();
+        let server = launch.clone().start().unwrap();
+        await_reply(&server, "SET k 1", "+OK");
+        await_reply(&server, "CONFIG GET advertise-port", port);
+    }
+}
