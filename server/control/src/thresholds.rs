@@ -4,8 +4,6 @@
 //! A new group gets those of the root group. A group that cannot be reached, or has members that do
 //! not know the command yet, keeps its old ones, and the caller who set them is told so.
 
-use std::collections::BTreeSet;
-
 use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::routing::fan_out::UNEXPECTED_REPLY;
 use bailiwick_cluster::routing::internal_request::{self, Failure, Reply};
@@ -35,12 +33,13 @@ pub fn set(node: &NodeCore, pairs: &[(&'static str, i64)]) -> Result<(), Command
     if pairs.is_empty() {
         return Ok(());
     }
-    let mut groups = BTreeSet::from([ROOT_GROUP]);
-    if let Some(cluster_node) = node.cluster_node() {
-        groups.extend(cluster_node.directory.view().groups().map(|group| group.id));
-    }
+    let mut groups = node.known_groups();
+    groups.remove(&ROOT_GROUP);
     let words = request(pairs.iter().copied());
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+    // New groups copy the root group's values, so no group changes unless that one has.
+    internal_request::run(node, ROOT_GROUP, &words)
+        .map_err(|failure| refused(node, ROOT_GROUP, &failure))?;
     let sent: Vec<_> = groups
         .into_iter()
         .map(|group| (group, internal_request::send(node, group, &words)))

@@ -271,3 +271,34 @@ fn a_node_in_no_group_brings_no_old_records_into_a_rebuilt_cluster() {
     insist(&cluster, 2, "PREFIX LIST", "|new:|");
     assert!(!cluster.lines(2).call("PREFIX LIST").contains("|old:|"));
 }
+
+#[test]
+fn without_the_root_group_a_prefix_is_described_and_refused_commands_change_nothing() {
+    let mut cluster = start_with_a_parent();
+    cluster.kill(1).unwrap();
+    let mut client = cluster.lines(2);
+    for line in [
+        "PREFIX SET a: SPREAD GROUPS g2 g3",
+        "CONFIG SET hash-max-listpack-entries 1",
+    ] {
+        let reply = client.call(line);
+        assert!(reply.starts_with('-'), "{line}: {reply}");
+    }
+    let info = client.call("PREFIX INFO a:");
+    assert!(
+        info.contains("|keys|:1|") && !info.contains("spread"),
+        "{info}"
+    );
+    assert_eq!(client.call("HSET a:h f 1 g 2"), ":2");
+    assert_eq!(client.call("OBJECT ENCODING a:h"), "$8|listpack");
+}
+
+#[test]
+fn a_removed_directory_file_is_written_again() {
+    let cluster = start_with_a_parent();
+    // The first removal may meet a write that was due anyway.
+    for _ in 0..2 {
+        fs::remove_file(saved_directory(&cluster, 3, "a:")).unwrap();
+    }
+    saved_directory(&cluster, 3, "a:");
+}

@@ -17,6 +17,8 @@ const RECORDS_FILE: &str = "DIRECTORY";
 const HISTORY_FILE: &str = "ROOTHISTORY";
 /// Pause after a write has failed, in nanoseconds.
 const RETRY_NS: u64 = 10_000_000_000;
+/// Interval for checking that the file of the records exists, in nanoseconds.
+const CHECK_NS: u64 = 3_000_000_000;
 /// Minimum time between two writes of the records, in nanoseconds.
 const PAUSE_NS: u64 = 50_000_000;
 /// Time that each record adds to it, so that constant changes cost about 0.5 MB/s at any size.
@@ -32,6 +34,8 @@ pub(super) struct DirectoryFiles {
     /// The digest of the records at the last turn.
     digest: u64,
     records_file: BackgroundFile,
+    /// Time of the next check that this file still exists.
+    checks_at_ns: u64,
 }
 
 /// A file that is replaced by one thread at a time.
@@ -70,6 +74,7 @@ impl DirectoryFiles {
             history_content,
             history_file: file(HISTORY_FILE, "root-history"),
             digest: 0,
+            checks_at_ns: now_ns + CHECK_NS,
             records_file: file(RECORDS_FILE, "directory-file"),
         }
     }
@@ -86,6 +91,10 @@ impl DirectoryFiles {
         }
         let digest = self.directory.with_store(|store| store.digest().root());
         self.records_file.is_outdated |= std::mem::replace(&mut self.digest, digest) != digest;
+        if now_ns >= self.checks_at_ns {
+            self.checks_at_ns = now_ns + CHECK_NS;
+            self.records_file.is_outdated |= !self.host.data().path().join(RECORDS_FILE).exists();
+        }
         if self.records_file.is_due(now_ns) && has_peers(&self.host) {
             let records = self.directory.with_store(Store::len) as u64;
             self.records_file.pauses_until_ns = now_ns + PAUSE_NS + records * PAUSE_PER_RECORD_NS;
@@ -111,6 +120,7 @@ impl DirectoryFiles {
             file.finish(now_ns);
             file.pauses_until_ns = 0;
         }
+        self.checks_at_ns = 0;
         self.turn(now_ns);
         self.history_file.finish(now_ns);
         self.records_file.finish(now_ns);

@@ -77,7 +77,7 @@ pub(super) fn is_of_client(proposal: &Proposal) -> bool {
         Item::Command { command, .. } => {
             let is_listing = matches!(
                 command.name,
-                "_scan" | "_count" | "_randomkey" | "_flush" | "_staged"
+                "_scan" | "_count" | "_randomkey" | "_flush" | "_staged" | "_held"
             );
             !command.has(Flag::Internal) || command.keys != Keys::None || is_listing
         }

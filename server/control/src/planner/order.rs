@@ -80,6 +80,9 @@ pub fn set_rule(node: &NodeCore, group: GroupId, rule: Option<&GroupRule>) -> Ou
 /// # Errors
 /// A group or the region does not exist, the prefix cannot be spread, or a group cannot be asked.
 pub fn set_spread(node: &NodeCore, prefix: &[u8], rule: Option<SpreadRule<String>>) -> Outcome {
+    // The root group logs the rule last, so without it the change would be half done.
+    internal_request::run(node, ROOT_GROUP, &[b"_OWNS", b""])
+        .map_err(|failure| explain(node, &failure))?;
     let Some(rule) = rule else {
         ranges::gather(node, prefix)?;
         return forget_spread(node, prefix);

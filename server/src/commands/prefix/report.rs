@@ -4,10 +4,10 @@
 
 use std::time::{Duration, Instant};
 
-use bailiwick_authority::authority::{Phase, Status};
+use bailiwick_authority::authority::{Delegated, Phase, Status};
 use bailiwick_cluster::routing::internal_request::{self, Reply};
 use bailiwick_control::handoff::order;
-use bailiwick_frame::Encoder;
+use bailiwick_frame::{Encoder, ErrorCode};
 use bailiwick_replication::GroupId;
 use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::CommandError;
@@ -67,7 +67,7 @@ impl Report {
         let children = children.collect();
         drop(view);
         let decided = match &parent {
-            Some(_) => delegation(node, prefix)?,
+            Some(parent) => delegation_or_claim(node, prefix, parent.group)?,
             None => Status::default(),
         };
         let row = match decided.delegated {
@@ -230,6 +230,42 @@ pub(super) fn number(number: Option<u64>, out: &mut Encoder<'_>) {
         Some(number) => out.integer(number as i64),
         None => out.null(),
     }
+}
+
+/// Like [`delegation`]. If the parent's owner is lost, a group that serves the prefix is believed.
+fn delegation_or_claim(
+    node: &Node,
+    prefix: &[u8],
+    parent: GroupId,
+) -> Result<Status, CommandError> {
+    let claim = || {
+        let group = node
+            .core
+            .cluster_node()?
+            .directory
+            .view()
+            .owner_of_prefix(prefix)?
+            .group;
+        let is_lost = || group == parent || node.core.seems_lost(group);
+        let owned = status(node, group, prefix, is_lost).ok()?.owned?;
+        (owned.phase == Phase::Serving).then(|| Status {
+            delegated: Some(Delegated {
+                epoch: owned.epoch,
+                group,
+                moving: None,
+            }),
+            ..Status::default()
+        })
+    };
+    if node.core.seems_lost(parent)
+        && let Some(claim) = claim()
+    {
+        return Ok(claim);
+    }
+    delegation(node, prefix).or_else(|error| match error.code() {
+        ErrorCode::ClusterDown => claim().ok_or(error),
+        _ => Err(error),
+    })
 }
 
 /// Returns what the owner of the parent prefix has decided about this one.
