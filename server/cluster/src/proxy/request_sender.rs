@@ -591,7 +591,7 @@ impl RequestSender {
             }
             let is_hopeless = |pending: &PendingBatch| {
                 refusals.is_some_and(|refusals| pending.bounced >= refusals)
-                    && !pending.was_taken()
+                    && (reads && is_dropped || !pending.was_taken())
                     && pending.proposals.iter().all(|it| is_of_client(it))
             };
             while kind.waiting.front().is_some_and(|(until, _)| now >= *until) {

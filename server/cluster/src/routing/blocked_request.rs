@@ -60,6 +60,10 @@ pub trait BlockingContext {
     fn waits_in(&self, group: GroupId, id: WaiterId) -> bool;
     /// Whether this node applies a group's log as its member.
     fn takes_part(&self, group: GroupId) -> bool;
+    /// Whether a group is known to have been dropped.
+    fn is_dropped(&self, _group: GroupId) -> bool {
+        false
+    }
 }
 
 /// The next thing to do.
@@ -311,6 +315,12 @@ impl BlockedRequest {
             BlockOutcome::Gone => return self.gone(group, context),
             BlockOutcome::Refused(reply) | BlockOutcome::Unknown(reply) if is_first => {
                 return WaitStep::Reply(reply);
+            }
+            // A reply that was kept for the client may have gone with the group.
+            BlockOutcome::Refused(_) | BlockOutcome::Unknown(_)
+                if self.doing == WaitOperation::Looking && context.is_dropped(self.group) =>
+            {
+                return self.uncertain();
             }
             BlockOutcome::Refused(_) => look_after = ASK_AGAIN,
             BlockOutcome::Unknown(_) => {

@@ -169,6 +169,13 @@ impl NodeCore {
         known.chain([ROOT_GROUP]).collect()
     }
 
+    /// Whether a group is known to have been dropped.
+    #[must_use]
+    pub fn is_dropped(&self, group: GroupId) -> bool {
+        self.cluster_node()
+            .is_some_and(|it| it.directory.view().is_dropped(group))
+    }
+
     /// The round trip to the nearest majority of a group; `None` if there are no links to one.
     #[must_use]
     pub fn round_trip(&self, group: GroupId) -> Option<Duration> {

@@ -20,6 +20,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 /// Pause before another attempt while the group removes a prefix that has moved.
 const DEPARTURE_PAUSE: Duration = Duration::from_millis(200);
+/// Time for requests that are on their way to the group, in round trips to the farthest node.
+const GRACE_ROUND_TRIPS: u32 = 3;
 
 /// `GROUP DROP group [EVACUATE]`.
 pub(crate) fn drop_group(context: &mut NodeContext<'_>) -> NodeOutcome {
@@ -40,6 +42,7 @@ pub(crate) fn drop_named(core: &NodeCore, name: &[u8], evacuates: bool) -> Outco
         true => ROOT_NAME.as_bytes(),
         false => name,
     };
+    let_requests_finish(core);
     let mut evacuation = Evacuation::new(core);
     let mut evacuate = |group| evacuation.pass(group);
     // A move can be settled shortly before its source has removed the keys.
@@ -65,6 +68,15 @@ pub(crate) fn drop_named(core: &NodeCore, name: &[u8], evacuates: bool) -> Outco
     let wait = Wait::at_most(TIMEOUT).every(LOOK_AGAIN);
     while !is_gone() && wait.again() {}
     Ok(())
+}
+
+/// Gives distant nodes time to hear of a move that has just ended. Once the group is dropped, nobody
+/// can tell them whether their writes and blocked requests were served.
+fn let_requests_finish(core: &NodeCore) {
+    let links = core.host().into_iter().flat_map(|host| host.link_status());
+    let farthest = links.filter_map(|link| link.round_trip).max();
+    let wait = Wait::at_most(TIMEOUT.min(GRACE_ROUND_TRIPS * farthest.unwrap_or_default()));
+    while wait.again() {}
 }
 
 fn shown(name: &[u8]) -> String {

@@ -186,6 +186,10 @@ impl Drop for Waiting {
 }
 
 impl BlockingContext for Worker {
+    fn is_dropped(&self, group: GroupId) -> bool {
+        self.node.core.is_dropped(group)
+    }
+
     fn owner_of(&self, key: &[u8]) -> GroupId {
         let routes = self.node.core.routes();
         routes.map_or(ROOT_GROUP, |routes| routes.group_of(key))
@@ -226,7 +230,9 @@ async fn give_up_batch(worker: Rc<Worker>, group: GroupId, due: Vec<AbandonedWai
     let timeout_ms = worker.node.settings.load().request_timeout_ms;
     let request_timeout = Duration::from_millis(timeout_ms);
     for (mut waiter, answered) in due.into_iter().zip(answers) {
-        if let Some(rest) = waiter.rest(&answered.outcome.replies, request_timeout) {
+        if let Some(rest) = waiter.rest(&answered.outcome.replies, request_timeout)
+            && !worker.is_dropped(group)
+        {
             worker.abandoned_waiters.add(waiter, Instant::now() + rest);
         }
     }

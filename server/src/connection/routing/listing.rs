@@ -226,7 +226,13 @@ impl FanOutRequest {
                     let verdict = own_verdict(&answers);
                     (answers, verdict)
                 }
-                None => self.ask_round(parts, head, &words).await?,
+                None => match self.ask_round(parts.clone(), head, &words).await {
+                    Err(_) if self.has_dropped(&parts) && Instant::now() < self.deadline => {
+                        tokio::time::sleep(backoff.next_delay()).await;
+                        continue;
+                    }
+                    round => round?,
+                },
             };
             let shares = answers.iter().map(|(of, it)| (*of, &it.share));
             let (prefix, group) = match verdict {
@@ -245,6 +251,12 @@ impl FanOutRequest {
             }
             tokio::time::sleep(backoff.next_delay()).await;
         }
+    }
+
+    /// Whether one of these groups was dropped. The directory soon names the new owners of its keys.
+    fn has_dropped(&self, parts: &BTreeSet<Target>) -> bool {
+        let mut groups = parts.iter().filter_map(|it| it.group());
+        groups.any(|it| self.worker.node.core.is_dropped(it))
     }
 
     /// Returns the client's error if a prefix has not stopped moving in time.

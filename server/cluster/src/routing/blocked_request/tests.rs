@@ -13,6 +13,7 @@ use crate::routing::abandoned_waiter::GIVE_UP_AGAIN;
 const WAITS: &[u8] = b"+BLOCKED 17 0\r\n";
 const KEPT: &[u8] = b"+BLOCKED 17 1\r\n";
 const NULL: &[u8] = b"*-1\r\n";
+const DROPPED: GroupId = GroupId(99);
 
 /// All keys belong to one group, of which this node may or may not be a member.
 struct Place {
@@ -22,6 +23,10 @@ struct Place {
 }
 
 impl BlockingContext for Place {
+    fn is_dropped(&self, group: GroupId) -> bool {
+        group == DROPPED
+    }
+
     fn owner_of(&self, _: &[u8]) -> GroupId {
         self.owner
     }
@@ -217,5 +222,17 @@ fn a_read_that_has_found_nothing_or_cannot_does_not_look_again() {
     ] {
         let step = blocked_request(line).begin(has_looked, &MEMBER);
         assert_eq!(shown(&step), format!("None _BLOCK 3 9 1 2 0 {line}"));
+    }
+}
+
+#[test]
+fn a_lost_group_is_asked_again_but_a_dropped_one_is_not() {
+    for (group, step) in [(GroupId(1), "await"), (DROPPED, "-UNCERTAIN")] {
+        let mut blocked_request = blocked_request("BLPOP l 0");
+        blocked_request.begin(false, &STRANGER);
+        blocked_request.answered(group, KEPT, &STRANGER);
+        blocked_request.happened(WaitEvent::Look, &STRANGER);
+        let next = blocked_request.answered(group, b"-CLUSTERDOWN\r\n", &STRANGER);
+        assert!(shown(&next).starts_with(step), "{next:?}");
     }
 }
