@@ -274,9 +274,14 @@ fn a_node_in_no_group_brings_no_old_records_into_a_rebuilt_cluster() {
 
 #[test]
 fn without_the_root_group_a_prefix_is_described_and_refused_commands_change_nothing() {
-    let mut cluster = start_with_a_parent();
+    let mut cluster = start(Options::direct(4));
+    create_groups(&cluster);
+    hand_out(&cluster, 1, "a:", "g2");
+    for node in [2, 4] {
+        insist(&cluster, node, "PREFIX OWNER a:", "|g2");
+    }
     cluster.kill(1).unwrap();
-    let mut client = cluster.lines(2);
+    let [mut client, mut outsider] = [2, 4].map(|node| cluster.lines(node));
     for line in [
         "PREFIX SET a: SPREAD GROUPS g2 g3",
         "CONFIG SET hash-max-listpack-entries 1",
@@ -291,6 +296,13 @@ fn without_the_root_group_a_prefix_is_described_and_refused_commands_change_noth
     );
     assert_eq!(client.call("HSET a:h f 1 g 2"), ":2");
     assert_eq!(client.call("OBJECT ENCODING a:h"), "$8|listpack");
+    for (line, reply) in [
+        ("MULTI", "+OK"),
+        ("PUBLISH c m", "+QUEUED"),
+        ("EXEC", "*1|:0"),
+    ] {
+        assert_eq!(outsider.call(line), reply);
+    }
 }
 
 #[test]

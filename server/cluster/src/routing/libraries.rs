@@ -9,12 +9,10 @@
 //! They may do so at the same time, and one may be slow. So a copy replaces only the libraries that
 //! were seen before the root group was read, and is checked afterwards.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bailiwick_group::group::ROOT_GROUP;
-use bailiwick_replication::link::LinkState;
-use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_replication::{GroupId, Level};
 use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::{CommandError, Outcome, digest_of_dump};
 
@@ -158,46 +156,4 @@ fn replace(node: &NodeCore, group: GroupId, seen: &[u8], dump: &[u8]) -> SentReq
 /// The way for a group whose log cannot take a comparison yet.
 fn restore(node: &NodeCore, group: GroupId, dump: &[u8]) -> SentRequest {
     internal_request::send(node, group, &[b"FUNCTION", b"RESTORE", dump, b"FLUSH"])
-}
-
-impl NodeCore {
-    /// All groups that this node knows, whether they own a prefix or not.
-    #[must_use]
-    pub fn known_groups(&self) -> BTreeSet<GroupId> {
-        let view = self.cluster_node().map(|it| it.directory.snapshot());
-        let known = view.iter().flat_map(|view| view.groups().map(|it| it.id));
-        known.chain([ROOT_GROUP]).collect()
-    }
-
-    /// Whether a group is known to have been dropped.
-    #[must_use]
-    pub fn is_dropped(&self, group: GroupId) -> bool {
-        self.cluster_node()
-            .is_some_and(|it| it.directory.view().is_dropped(group))
-    }
-
-    /// The round trip to the nearest majority of a group; `None` if there are no links to one.
-    #[must_use]
-    pub fn round_trip(&self, group: GroupId) -> Option<Duration> {
-        let cluster_node = self.cluster_node()?;
-        let (host, view) = (cluster_node.host(), cluster_node.directory.snapshot());
-        let to_node = |node: NodeId| match node == host.me().node {
-            true => Some(Duration::ZERO),
-            false => {
-                let link = host.links().status_of(node)?;
-                (link.state == LinkState::Up).then(|| link.round_trip.unwrap_or_default())
-            }
-        };
-        let members = &view.group(group)?.members;
-        let mut times: Vec<_> = members.iter().filter_map(|it| to_node(it.node)).collect();
-        times.sort_unstable();
-        times.get(members.len() / 2).copied()
-    }
-
-    /// Whether a request for this group would most likely wait in vain. Where links are opened on
-    /// demand, only asking can tell.
-    #[must_use]
-    pub fn seems_lost(&self, group: GroupId) -> bool {
-        self.host().is_some_and(|host| host.links().is_mesh()) && self.round_trip(group).is_none()
-    }
 }

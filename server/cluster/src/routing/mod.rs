@@ -18,6 +18,7 @@ pub mod listing;
 pub mod locator;
 pub mod partial;
 pub mod policies;
+mod reachability;
 pub mod redirect;
 pub mod retry_policy;
 pub mod slots;

@@ -45,7 +45,12 @@ impl<'a> Creation<'a> {
         steps(&mut creation).map_err(|error| {
             let text = error.to_string();
             if error.code().is_uncertain() {
-                return error;
+                return match creation.is_new_prefix {
+                    true => CommandError::composed(format!(
+                        "{text} (the prefix may exist without its rules; see PREFIX INFO)"
+                    )),
+                    false => error,
+                };
             }
             // Another client has created it first.
             creation.is_new_prefix &= error.code() != ErrorCode::Exists;

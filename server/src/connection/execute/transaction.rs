@@ -236,11 +236,16 @@ impl Connection {
         }
         match route? {
             Route::To(target) => Ok(Some(target)),
-            // There are only commands about the connection: any group will do, preferably one that
-            // is here.
+            // Any group will do, preferably one that is here. Commands about the connection, such as
+            // PUBLISH, must not depend on a group that is far or lost.
             Route::Keyless => {
-                let here = node.core.group_replicas.first();
-                Ok(Some(here.map_or(ROOT_GROUP, |group| group.id()).into()))
+                let first = node.core.group_replicas.first();
+                let first = first.map_or(ROOT_GROUP, |group| group.id());
+                let group = match commands.count() {
+                    0 => node.core.nearby_group(first),
+                    _ => first,
+                };
+                Ok(Some(group.into()))
             }
             Route::Several => {
                 let named = commands.flat_map(|(command, args)| {

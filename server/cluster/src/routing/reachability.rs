@@ -1,0 +1,67 @@
+//! Which groups a node knows, and how well it reaches them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bailiwick_directory::directory::ROOT_GROUP;
+use bailiwick_replication::link::LinkState;
+use bailiwick_replication::{GroupId, NodeId};
+
+use crate::node_core::NodeCore;
+
+/// Round trips below this count as equal, so that a choice does not change with each measurement.
+const NEARBY: Duration = Duration::from_millis(10);
+
+impl NodeCore {
+    /// All groups that this node knows, whether they own a prefix or not.
+    #[must_use]
+    pub fn known_groups(&self) -> BTreeSet<GroupId> {
+        let view = self.cluster_node().map(|it| it.directory.snapshot());
+        let known = view.iter().flat_map(|view| view.groups().map(|it| it.id));
+        known.chain([ROOT_GROUP]).collect()
+    }
+
+    /// Whether a group is known to have been dropped.
+    #[must_use]
+    pub fn is_dropped(&self, group: GroupId) -> bool {
+        self.cluster_node()
+            .is_some_and(|it| it.directory.view().is_dropped(group))
+    }
+
+    /// The round trip to the nearest majority of a group; `None` if there are no links to one.
+    #[must_use]
+    pub fn round_trip(&self, group: GroupId) -> Option<Duration> {
+        let cluster_node = self.cluster_node()?;
+        let (host, view) = (cluster_node.host(), cluster_node.directory.snapshot());
+        let to_node = |node: NodeId| match node == host.me().node {
+            true => Some(Duration::ZERO),
+            false => {
+                let link = host.links().status_of(node)?;
+                (link.state == LinkState::Up).then(|| link.round_trip.unwrap_or_default())
+            }
+        };
+        let members = &view.group(group)?.members;
+        let mut times: Vec<_> = members.iter().filter_map(|it| to_node(it.node)).collect();
+        times.sort_unstable();
+        times.get(members.len() / 2).copied()
+    }
+
+    /// Whether a request for this group would most likely wait in vain. Where links are opened on
+    /// demand, only asking can tell.
+    #[must_use]
+    pub fn seems_lost(&self, group: GroupId) -> bool {
+        self.host().is_some_and(|host| host.links().is_mesh()) && self.round_trip(group).is_none()
+    }
+
+    /// The `preferred` group if it is nearby, and otherwise the nearest one.
+    #[must_use]
+    pub fn nearby_group(&self, preferred: GroupId) -> GroupId {
+        let distance = |group| Some(self.round_trip(group)?.max(NEARBY));
+        if distance(preferred) == Some(NEARBY) {
+            return preferred;
+        }
+        let groups = self.known_groups().into_iter();
+        let nearest = groups.filter_map(|it| Some((distance(it)?, it))).min();
+        nearest.map_or(preferred, |(_, group)| group)
+    }
+}
