@@ -13,7 +13,7 @@ use bailiwick_authority::authority::{Authority, Domain, ROOT_NAME};
 use bailiwick_directory::directory::flood::Flood;
 use bailiwick_directory::directory::membership::MembersSnapshot;
 use bailiwick_directory::directory::record::{DirectoryMember, GroupRecord, PrefixRecord, Record};
-use bailiwick_directory::directory::{Directory, ROOT_GROUP, Store};
+use bailiwick_directory::directory::{Directory, Outcome, ROOT_GROUP, Store};
 use bailiwick_directory::node_key::NodeKey;
 use bailiwick_replication::consensus::{Configuration, GroupShape, Member as MemberId};
 use bailiwick_replication::{GroupId, NodeId};
@@ -301,7 +301,12 @@ impl RecordPublisher {
     fn publish(&mut self, record: Record) {
         match Task::shared("directory-records").record(record.sign(self.me, &self.key)) {
             Ok(signed) => {
-                self.flood.publish(&signed);
+                // Its author is not entitled while the move of the parent prefix is unconfirmed.
+                if let Outcome::Waiting(_) = self.flood.publish(&signed)
+                    && let Record::Prefix(it) = signed.record()
+                {
+                    self.directory.learn_prefix(&it.prefix, it.epoch, it.group);
+                }
             }
             Err(error) => tracing::error!(%error, "a record cannot be published"),
         }

@@ -74,11 +74,12 @@ impl Directory {
         let claims = prefixes
             .filter(|it| writer.lacks_signer(it))
             .filter_map(|prefix| {
-                let owner = writer.view.owner_of_prefix(prefix)?;
+                let own = writer.local.get(prefix).copied();
+                let (epoch, group) = own.max(writer.claims.relayed(prefix))?;
                 Some(PrefixRecord {
                     prefix: prefix.clone(),
-                    epoch: owner.epoch,
-                    group: Some(owner.group),
+                    epoch,
+                    group,
                 })
             });
         let page = Vec::from_iter(claims.take(PAGE_CLAIMS));
@@ -101,8 +102,8 @@ impl Directory {
                     Some((known, _)) => known < epoch,
                     None => writer.claims.relayed.len() < RELAYED_MAX,
                 };
-                let has_group = group.is_some_and(|it| writer.view.group(it).is_some());
-                if is_new && has_group && writer.lacks_signer(&prefix) {
+                let is_usable = group.is_none_or(|it| writer.view.group(it).is_some());
+                if is_new && is_usable && writer.lacks_signer(&prefix) {
                     writer.claims.relayed.insert(prefix.clone(), (epoch, group));
                     writer.show_prefix(&prefix);
                 }
@@ -112,9 +113,14 @@ impl Directory {
 }
 
 impl Writer {
+    /// Whether the group that could sign a prefix is silent, or that of an unconfirmed one above it.
     fn lacks_signer(&self, prefix: &[u8]) -> bool {
-        let signer = self.store.entitled_group(&Topic::Prefix(prefix.to_vec()));
-        self.claims.silent.contains(&signer)
+        let above = (1..prefix.len()).map(|length| &prefix[..length]);
+        let unconfirmed = above.filter(|it| self.claims.unconfirmed.contains(*it));
+        std::iter::once(prefix).chain(unconfirmed).any(|it| {
+            let signer = self.store.entitled_group(&Topic::Prefix(it.to_vec()));
+            self.claims.silent.contains(&signer)
+        })
     }
 }
 
@@ -157,6 +163,22 @@ mod tests {
         other.offer_claims(owner.next_claims());
         assert_eq!(group_of(&other, "a:b:k"), 1);
         assert_eq!(other.next_claims(), []);
+    }
+
+    #[test]
+    fn prefixes_come_and_go_below_one_that_has_left_a_healthy_group() {
+        let (owner, other) = (before_the_move(), before_the_move());
+        owner.learn_prefix(b"a:", 3, Some(GroupId(2)));
+        silence(&owner, 0);
+        silence(&other, 0);
+        for (epoch, group) in [(1, Some(GroupId(2))), (2, None)] {
+            owner.learn_prefix(b"a:new:", epoch, group);
+            other.offer_claims(owner.next_claims());
+            assert_eq!(
+                other.view().owner_of_prefix(b"a:new:").map(|it| it.group),
+                group
+            );
+        }
     }
 
     #[test]

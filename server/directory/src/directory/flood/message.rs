@@ -166,11 +166,9 @@ fn read_records(reader: &mut Reader<'_>, bytes: &Bytes) -> Result<Vec<Bytes>, De
 fn put_claims(out: &mut Vec<u8>, claims: &[PrefixRecord]) {
     out.push(CLAIMS);
     for claim in claims {
-        if let Some(group) = claim.group {
-            put_bytes(out, &claim.prefix);
-            put_varint(out, claim.epoch);
-            out.extend_from_slice(&group.0.to_le_bytes());
-        }
+        put_bytes(out, &claim.prefix);
+        put_varint(out, claim.epoch);
+        out.extend(claim.group.map_or(0, |group| group.0 + 1).to_le_bytes());
     }
 }
 
@@ -184,7 +182,9 @@ fn read_claims(reader: &mut Reader<'_>) -> Result<Vec<PrefixRecord>, DecodeError
         claims.push(PrefixRecord {
             prefix: prefix.to_vec(),
             epoch: reader.varint()?,
-            group: Some(GroupId(u32::from_le_bytes(reader.array()?))),
+            group: u32::from_le_bytes(reader.array()?)
+                .checked_sub(1)
+                .map(GroupId),
         });
     }
     Ok(claims)
