@@ -20,6 +20,8 @@ use bailiwick_state_machine::state::decode_head;
 use super::content::{OpenContent, SnapshotContent, position_of, refused};
 use super::snapshot::{catch_up, own_groups};
 
+const NO_ENTRY: &str = "the group has no entry yet";
+
 /// A stream that this node has.
 #[derive(Clone)]
 pub(super) enum LocalStream {
@@ -143,6 +145,10 @@ impl TappedStream {
         if lead_ms > CausalClock::MAX_LEAD_MS
             && (groups.len() > 1 || at_least.0 - now_ms == lead_ms)
         {
+            // Only its first entry sets a group's clock.
+            if group.state().keyspace.databases() == 0 {
+                return Err(refused(NO_ENTRY));
+            }
             return Err(refused(
                 "clocks differ by more than a minute, so the groups have no common moment; check the time services",
             ));
@@ -153,7 +159,7 @@ impl TappedStream {
         catch_up(core, std::slice::from_ref(group)).map_err(refused)?;
         let (state, tuning) = (group.state(), group.tuning());
         if state.keyspace.databases() == 0 {
-            return Err(refused("the group has no entry yet"));
+            return Err(refused(NO_ENTRY));
         }
         Ok(Head {
             database: database_id(state.keyspace.seed()),
