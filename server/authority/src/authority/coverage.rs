@@ -23,6 +23,7 @@ const KEY_SET_BYTES: usize = 32 << 10;
 #[derive(Clone, Debug, Default)]
 pub struct Coverage {
     covers: PrefixMap<Cover>,
+    has_fresh: bool,
 }
 
 /// What is covered of the keys whose longest prefix this is.
@@ -52,6 +53,11 @@ pub struct CopyFence {
 }
 
 impl Coverage {
+    fn new(covers: PrefixMap<Cover>) -> Self {
+        let has_fresh = covers.iter().any(|(_, cover)| cover.is_fresh);
+        Self { covers, has_fresh }
+    }
+
     /// Whether no key is covered.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -61,7 +67,7 @@ impl Coverage {
     /// Whether any covered key is `FRESH`.
     #[must_use]
     pub fn has_fresh(&self) -> bool {
-        self.covers.iter().any(|(_, cover)| cover.is_fresh)
+        self.has_fresh
     }
 
     /// Whether a key is covered.
@@ -109,7 +115,7 @@ impl Coverage {
             let is_fresh = reader.array()? != [0];
             covers.insert(prefix, Cover { ranges, is_fresh });
         }
-        Ok(Self { covers })
+        Ok(Self::new(covers))
     }
 
     fn cover_of(&self, key: &[u8]) -> Option<&Cover> {
@@ -252,7 +258,7 @@ impl Authority {
                 covers.insert(prefix, cover);
             }
         }
-        Coverage { covers }
+        Coverage::new(covers)
     }
 
     /// Whether this group owns any key with this head, be it frozen.

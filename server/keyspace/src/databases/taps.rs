@@ -14,6 +14,7 @@ use crate::slot_range::prefix_of;
 
 /// Collects changed keys for one consumer.
 pub struct KeyTap {
+    /// In byte order; none begins with another.
     prefixes: Vec<Box<[u8]>>,
     tracked: Mutex<Tracked>,
 }
@@ -49,7 +50,8 @@ impl Taps {
     #[inline(never)]
     fn note_key(&mut self, database: usize, key: &[u8]) {
         self.each(|tap| {
-            if tap.prefixes.iter().any(|it| key.starts_with(it)) {
+            let before = &tap.prefixes[..tap.prefixes.partition_point(|it| **it <= *key)];
+            if before.last().is_some_and(|it| key.starts_with(it)) {
                 tap.tracked.lock().note(database, key);
             }
         });
@@ -64,7 +66,9 @@ impl Taps {
 impl Keyspace {
     /// Collects the keys under these prefixes that change from now on.
     #[must_use]
-    pub fn tap(&self, prefixes: Vec<Box<[u8]>>) -> Arc<KeyTap> {
+    pub fn tap(&self, mut prefixes: Vec<Box<[u8]>>) -> Arc<KeyTap> {
+        prefixes.sort_unstable();
+        prefixes.dedup_by(|longer, shorter| longer.starts_with(shorter));
         let tap = Arc::new(KeyTap {
             prefixes,
             tracked: Mutex::default(),
@@ -82,5 +86,28 @@ impl Keyspace {
         let taps = self.taps.0.lock();
         let is_own = taps.iter().any(|it| it.as_ptr() == Arc::as_ptr(tap));
         is_own.then(|| tap.tracked.lock().take(max))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tap_matches_keys_under_nested_and_unsorted_prefixes() {
+        let mut keyspace = Keyspace::new(1, 1);
+        let tap = keyspace.tap(["d:", "b:x:", "b:"].map(|it| it.as_bytes().into()).into());
+        let nothing = keyspace.take_tapped(&tap, 1);
+        for (key, matches) in [
+            ("a", false),
+            ("b:", true),
+            ("b:y", true),
+            ("c", false),
+            ("d:1", true),
+            ("e", false),
+        ] {
+            keyspace.taps.note(0, key.as_bytes());
+            assert_eq!(keyspace.take_tapped(&tap, 1) != nothing, matches, "{key}");
+        }
     }
 }

@@ -19,7 +19,10 @@ impl State {
     /// Returns the covered `FRESH` keys that the present waiters may change.
     pub(super) fn waiter_writes(&self, coverage: &Coverage) -> KeySet {
         let mut keys = KeySet::default();
-        for root in coverage.roots().filter(|_| coverage.has_fresh()) {
+        if !coverage.has_fresh() || self.waiters.is_empty() {
+            return keys;
+        }
+        for root in coverage.roots() {
             let destinations = self.waiters.destinations_with(root);
             for key in destinations.filter(|key| coverage.covers_fresh(key)) {
                 keys.insert(key);
