@@ -51,8 +51,15 @@ pub(super) fn remove_seen(edit: &mut Edit<'_>, text: &[u8]) -> Outcome {
 
 /// Replies with the number of deleted keys, so with 0 if an unseen version remains.
 fn delex(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let existed = edit.kind().is_some();
+    let (existed, expiry) = (edit.kind().is_some(), edit.expires_at_ms());
     remove_seen(edit, args.arg(3))?;
+    // The context covers the expiry too, but what remains must not live forever.
+    if let Some(at_ms) = expiry
+        && edit.kind().is_some()
+        && edit.expires_at_ms().is_none()
+    {
+        edit.set_expiry(at_ms);
+    }
     out.integer((existed && edit.kind().is_none()).into());
     Ok(())
 }

@@ -133,6 +133,7 @@ const UNSEEN_WRITES: &str = "\
 SET k a | SET k b | GET k | b
 SET k a EX 900 | SET k b | TTL k | :-1
 INCRBY k 10 | INCR k | GET k | 1
+SET k 1 EXAT 4000000000 | INCR k | EXPIRETIME k | :4000000000
 SADD k a b | SADD k c | SMEMBERS k | c
 HSET k a 1 b 2 | HSET k b 3 | HGETALL k | b 3
 ZADD k 1 a | ZADD k 2 b | ZRANGE k 0 -1 | b";
