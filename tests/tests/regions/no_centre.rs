@@ -279,6 +279,7 @@ fn without_the_root_group_a_prefix_is_described_and_refused_commands_change_noth
     hand_out(&cluster, 1, "a:", "g2");
     for node in [2, 4] {
         insist(&cluster, node, "PREFIX OWNER a:", "|g2");
+        insist(&cluster, node, "GET a:k", "$1|v");
     }
     cluster.kill(1).unwrap();
     let [mut client, mut outsider] = [2, 4].map(|node| cluster.lines(node));

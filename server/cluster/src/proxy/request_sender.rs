@@ -25,6 +25,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bailiwick_authority::authority::NotServed;
+use bailiwick_directory::directory::ROOT_EPOCH;
 use bailiwick_frame::ErrorCode;
 use bailiwick_group::group::batch_clients::{BatchClients, BatchName};
 use bailiwick_group::group::proxy_message::{ProxyMessage, RequestBatch};
@@ -617,7 +618,8 @@ impl RequestSender {
                     let gone = NotServed::Gone {
                         prefix: Vec::new(),
                         group: None,
-                        epoch: 0,
+                        // With a lower one the directory would seem to know better, and be asked without a pause.
+                        epoch: ROOT_EPOCH,
                     };
                     proposal.answer_unserved(at, gone);
                 }

@@ -10,7 +10,7 @@ use bailiwick_replication::{GroupId, NodeId};
 use crate::node_core::NodeCore;
 
 /// Round trips below this count as equal, so that a choice does not change with each measurement.
-const NEARBY: Duration = Duration::from_millis(10);
+const NEARBY: Duration = Duration::from_millis(5);
 
 impl NodeCore {
     /// All groups that this node knows, whether they own a prefix or not.
@@ -53,15 +53,26 @@ impl NodeCore {
         self.host().is_some_and(|host| host.links().is_mesh()) && self.round_trip(group).is_none()
     }
 
-    /// The `preferred` group if it is nearby, and otherwise the nearest one.
+    /// The `preferred` group, unless one that has a leader is clearly nearer.
     #[must_use]
     pub fn nearby_group(&self, preferred: GroupId) -> GroupId {
-        let distance = |group| Some(self.round_trip(group)?.max(NEARBY));
-        if distance(preferred) == Some(NEARBY) {
+        let limit = self.round_trip(preferred).unwrap_or(Duration::MAX) / 2;
+        let Some(cluster_node) = self.cluster_node().filter(|_| limit > NEARBY) else {
             return preferred;
-        }
+        };
+        let heard = cluster_node.cluster_members.members_snapshot();
+        let is_led_here = |group| {
+            self.group_replicas
+                .get(group)
+                .is_some_and(|it| it.standing().leads())
+        };
         let groups = self.known_groups().into_iter();
-        let nearest = groups.filter_map(|it| Some((distance(it)?, it))).min();
-        nearest.map_or(preferred, |(_, group)| group)
+        let led = groups.filter(|it| heard.leader(*it).is_some() || is_led_here(*it));
+        let nearest = led
+            .filter_map(|it| Some((self.round_trip(it)?.max(NEARBY), it)))
+            .min();
+        nearest
+            .filter(|(round_trip, _)| *round_trip < limit)
+            .map_or(preferred, |(_, group)| group)
     }
 }

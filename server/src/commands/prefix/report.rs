@@ -25,6 +25,8 @@ const ASK_AGAIN: Duration = Duration::from_millis(20);
 /// Maximum wait for the destination of a move: this time, and so many round trips.
 const DESTINATION_TIMEOUT: Duration = Duration::from_secs(1);
 const DESTINATION_ROUND_TRIPS: u32 = 4;
+/// Maximum wait for links to the owner of the parent prefix.
+const PARENT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Report about a prefix.
 pub(crate) struct Report {
@@ -257,6 +259,9 @@ fn delegation_or_claim(
             ..Status::default()
         })
     };
+    // Only the parent's owner knows of a move that has not begun, so it gets time to return.
+    let wait = Wait::at_most(PARENT_TIMEOUT).every(ASK_AGAIN);
+    while node.core.seems_lost(parent) && wait.again() {}
     if node.core.seems_lost(parent)
         && let Some(claim) = claim()
     {
