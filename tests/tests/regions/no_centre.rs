@@ -315,3 +315,21 @@ fn a_removed_directory_file_is_written_again() {
     }
     saved_directory(&cluster, 3, "a:");
 }
+
+#[test]
+fn a_listing_of_prefixes_fails_while_no_reachable_node_has_the_records() {
+    let mut cluster = start_with_a_parent();
+    hand_out(&cluster, 1, "b:", "g3");
+    let file = saved_directory(&cluster, 3, "b:");
+    cluster.nodes().for_each(|node| cluster.kill(node).unwrap());
+    fs::remove_file(file).unwrap();
+    cluster.restart(3).unwrap();
+    insist(&cluster, 3, "GET b:k", "$1|v");
+    insist(&cluster, 3, "PREFIX LIST b:", "|b:|");
+    for line in ["PREFIX LIST", "PREFIX LIST a: CURSOR 0"] {
+        let reply = cluster.lines(3).call(line);
+        assert!(reply.starts_with("-TRYAGAIN"), "{line}: {reply}");
+    }
+    cluster.restart(1).unwrap();
+    insist(&cluster, 3, "PREFIX LIST", "|a:|");
+}

@@ -17,7 +17,13 @@ use crate::overlay::ListingCoverage;
 pub const LOOKUP_TIMEOUT: Duration = Duration::from_secs(4);
 /// Pause before an incomplete listing is repeated.
 const LISTING_PAUSE: Duration = Duration::from_secs(1);
+/// Pause between two checks for missing records.
+const RECORDS_PAUSE: Duration = Duration::from_millis(20);
 
+const NO_RECORDS: CommandError = CommandError::text(
+    "TRYAGAIN This node has not received the directory yet, and needs the root group or a node that \
+     has it; see CLUSTER MEMBERS",
+);
 const INCOMPLETE: CommandError = CommandError::text(
     "TRYAGAIN This node has a partial directory, and the nodes that hold some of the prefixes do \
      not answer; see CLUSTER MEMBERS",
@@ -49,11 +55,36 @@ impl NodeCore {
         }
     }
 
-    /// Has a partial directory fetch all prefixes that begin with `head`. Blocks.
+    /// Whether prefixes that begin with `head` may be missing, because this node has started without
+    /// its saved records, and no other node has supplied them yet.
+    #[must_use]
+    pub fn awaits_records(&self, head: &[u8]) -> bool {
+        let Some(directory) = self.cluster_node().map(|it| &it.directory) else {
+            return false;
+        };
+        let (view, replicas) = (directory.snapshot(), self.group_replicas.all());
+        let owners = || view.owners_with(head).map(|(_, owner)| owner.group);
+        let is_unknown = |group: GroupId| view.group(group).is_none() && !view.is_dropped(group);
+        // A replica knows the prefixes that its own group has handed out.
+        owners().any(|group| {
+            !replicas
+                .get(&group)
+                .is_some_and(|it| it.standing().takes_part())
+        }) && (owners().chain(replicas.keys().copied()).any(is_unknown)
+            || directory.with_store(|store| store.root_history().is_empty()))
+    }
+
+    /// Waits until the directory has all prefixes that begin with `head`. Blocks.
     ///
     /// # Errors
     /// Some may still be missing after `request-timeout`.
     pub fn complete_directory(&self, head: &[u8]) -> Outcome {
+        let wait = Wait::at_most(self.group_replicas.request_timeout()).every(RECORDS_PAUSE);
+        while self.awaits_records(head) {
+            if !wait.again() {
+                return Err(NO_RECORDS);
+            }
+        }
         let overlay = self.partial_directory();
         let Some(overlay) = overlay.filter(|_| head.len() <= MAX_PREFIX_BYTES) else {
             return Ok(());

@@ -503,7 +503,8 @@ impl Writer {
         // For equal epochs use the first, which was signed.
         let best = best.reduce(|a, b| if b.0 > a.0 { b } else { a });
         self.claims.set_confirmed(prefix, best == signed);
-        if let Some((epoch, _)) = best {
+        // Closing an open prefix cannot be undone, so another node's unsigned claim is not enough.
+        if let Some((epoch, _)) = signed.max(local) {
             self.is_changed |= self.view.open.note_epoch(prefix, epoch);
         }
         let owner = best.and_then(|(epoch, group)| {

@@ -322,7 +322,7 @@ pub(super) fn list(context: &mut NodeContext<'_>) -> NodeOutcome {
         context.node.clone(),
         args.get(2).unwrap_or_default().to_vec(),
     );
-    if node.core.partial_directory().is_some() {
+    if node.core.partial_directory().is_some() || node.core.awaits_records(&head) {
         return context.blocking(move |out| {
             node.core.complete_directory(&head)?;
             write_list(&node, &head, out);
