@@ -10,6 +10,7 @@
 //! unless a single message is longer.
 
 mod acks;
+mod announcing;
 mod distant;
 
 use std::collections::BTreeMap;
@@ -27,7 +28,8 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::interest::Interest;
-use super::subscriptions::{SubscriptionKind, SubscriptionTable, Tables};
+use super::stems::ChannelStems;
+use super::subscriptions::SubscriptionTable;
 use super::wire::{self, InterestChange, PeerMessage};
 use super::{ExchangeObserver, Message, TrackingNote};
 pub use acks::SubscriptionAck;
@@ -35,13 +37,6 @@ use distant::Distant;
 
 /// Maximum number of bytes of messages on their way to a node.
 pub const WINDOW_BYTES: u64 = 8 << 20;
-/// Maximum number of names that a node announces; beyond it, the node asks for all messages.
-const NAMES_MAX: usize = 100_000;
-/// Maximum total length of these names; beyond it, the node also asks for all messages. Names are
-/// announced again over each new link, and clients must not be able to exceed the link's bound.
-const NAMES_MAX_BYTES: usize = 16 << 20;
-/// Number of names announced in one message.
-const NAMES_A_MESSAGE: usize = 1000;
 /// Interval at which the listener is called if nothing happens.
 const TICK: Duration = Duration::from_millis(100);
 /// The same in a large cluster, for a node that has nothing to tend.
@@ -65,6 +60,9 @@ pub struct Exchange {
 struct ExchangeState {
     /// Version of this node's announced interest.
     version: u64,
+    /// The last version that asked for further messages.
+    widened: u64,
+    stems: ChannelStems,
     /// True if this node has asked for all messages.
     wants_all: bool,
     /// Classes of events that this node wants.
@@ -175,68 +173,9 @@ impl Exchange {
         links.send_in(peer.session, to, wire::frame(payload))
     }
 
-    /// Sets the classes of events that this node wants.
-    pub(super) fn set_classes(&self, classes: u32) {
-        let mut state = self.state.lock();
-        state.classes = classes;
-        let Some(links) = self.links.get() else {
-            return;
-        };
-        state.version += 1;
-        self.note_summary(&mut state);
-        let payload = wire::interest(state.version, false, [InterestChange::Classes(classes)]);
-        for (node, peer) in &state.peers {
-            links.send_in(peer.session, *node, wire::frame(payload.clone()));
-        }
-    }
-
     /// Returns the classes of events that any other node wants.
     pub(super) fn classes_wanted(&self) -> u32 {
         self.classes_wanted.load(Ordering::Relaxed)
-    }
-
-    /// Announces that this node has its first listener for a name, or has lost its last. The caller
-    /// holds the subscription table's lock.
-    pub(super) fn announce(
-        &self,
-        tables: &Tables,
-        kind: SubscriptionKind,
-        name: &[u8],
-        is_wanted: bool,
-    ) {
-        let mut state = self.state.lock();
-        state.version += 1;
-        let version = state.version;
-        if state.distant.own.count(kind, name, is_wanted) {
-            self.note_summary(&mut state);
-        }
-        let was_all = state.wants_all;
-        state.wants_all = wants_all(was_all, tables.len(), tables.bytes());
-        let (Some(links), false) = (self.links.get(), state.peers.is_empty()) else {
-            return;
-        };
-        let payloads = match (was_all, state.wants_all) {
-            (true, true) => vec![wire::interest(version, false, [])],
-            (false, true) => vec![wire::interest(version, false, [InterestChange::All])],
-            (true, false) => everything(tables, version),
-            (false, false) if is_wanted => {
-                vec![wire::interest(
-                    version,
-                    false,
-                    [InterestChange::Add(kind, name)],
-                )]
-            }
-            (false, false) => vec![wire::interest(
-                version,
-                false,
-                [InterestChange::Remove(kind, name)],
-            )],
-        };
-        for (node, peer) in &state.peers {
-            for payload in &payloads {
-                links.send_in(peer.session, *node, wire::frame(payload.clone()));
-            }
-        }
     }
 
     pub(super) fn dropped(&self) -> u64 {
@@ -339,29 +278,6 @@ impl Exchange {
         }
     }
 
-    /// Announces this node's whole interest to a newly linked node.
-    fn greet(&self, hello: &Hello, subscription_table: &SubscriptionTable) {
-        subscription_table.with_tables(|tables| {
-            let mut state = self.state.lock();
-            let mut payloads = match state.wants_all {
-                true => vec![wire::interest(state.version, true, [InterestChange::All])],
-                false => everything(tables, state.version),
-            };
-            let classes = InterestChange::Classes(state.classes);
-            payloads.push(wire::interest(state.version, false, [classes]));
-            let peer = Peer {
-                session: hello.session,
-                ..Peer::default()
-            };
-            state.peers.insert(hello.node, peer);
-            if let Some(links) = self.links.get() {
-                for payload in payloads {
-                    links.send_in(hello.session, hello.node, wire::frame(payload));
-                }
-            }
-        });
-    }
-
     fn take(
         &self,
         from: NodeId,
@@ -448,33 +364,6 @@ impl Exchange {
     }
 }
 
-/// Whether a node with this many names, of this total length, asks for all messages. Once it does,
-/// it continues until it has far fewer, since announcing all of them is costly.
-fn wants_all(was_all: bool, names: usize, bytes: usize) -> bool {
-    let (names_max, bytes_max) = match was_all {
-        true => (NAMES_MAX / 2, NAMES_MAX_BYTES / 2),
-        false => (NAMES_MAX, NAMES_MAX_BYTES),
-    };
-    names > names_max || bytes > bytes_max
-}
-
-/// Returns the node's whole interest, in messages of bounded size.
-fn everything(tables: &Tables, version: u64) -> Vec<Bytes> {
-    let names = SubscriptionKind::ALL.into_iter().flat_map(|kind| {
-        tables
-            .names(kind)
-            .map(move |name| InterestChange::Add(kind, name))
-    });
-    let changes: Vec<InterestChange<'_>> = names.collect();
-    // The first message resets the interest, and the last one completes the version.
-    let mut payloads = vec![wire::interest(0, true, [])];
-    for chunk in changes.chunks(NAMES_A_MESSAGE) {
-        payloads.push(wire::interest(0, false, chunk.iter().copied()));
-    }
-    payloads.push(wire::interest(version, false, []));
-    payloads
-}
-
 impl Peer {
     /// Whether this many bytes may be sent; if so, counts them as sent.
     fn has_room(&mut self, bytes: u64) -> bool {
@@ -484,48 +373,5 @@ impl Peer {
         }
         self.sent += bytes;
         true
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use super::*;
-    use crate::clients::Client;
-
-    #[test]
-    fn a_node_with_names_too_long_to_announce_asks_for_all_messages_until_they_are_gone() {
-        let client = Client::new(1, String::new(), String::new(), 0, 0);
-        let (client, subscription_table, exchange) = (
-            Arc::new(client),
-            SubscriptionTable::default(),
-            Exchange::default(),
-        );
-        let name = |n: usize| [n.to_string().as_bytes(), &vec![b'x'; 1 << 20]].concat();
-        let asks_for_all = || exchange.state.lock().wants_all;
-        for n in 0..16 {
-            assert!(!asks_for_all(), "with {n} names");
-            assert!(
-                subscription_table
-                    .write()
-                    .add(SubscriptionKind::Channel, &name(n), &client)
-            );
-            subscription_table.with_tables(|tables| {
-                exchange.announce(tables, SubscriptionKind::Channel, &name(n), true)
-            });
-        }
-        for n in 0..16 {
-            assert_eq!(asks_for_all(), n < 9, "without {n} names");
-            assert!(subscription_table.write().remove(
-                SubscriptionKind::Channel,
-                &name(n),
-                client.id
-            ));
-            subscription_table.with_tables(|tables| {
-                exchange.announce(tables, SubscriptionKind::Channel, &name(n), false)
-            });
-        }
-        assert_eq!(subscription_table.with_tables(Tables::bytes), 0);
     }
 }

@@ -26,6 +26,7 @@
 mod exchange;
 mod interest;
 mod message;
+mod stems;
 mod subscriptions;
 mod summary;
 mod wire;
@@ -191,6 +192,8 @@ impl PubSub {
                     .handle(event, &self.subscription_table, listener);
             }
             self.exchange.review_held();
+            self.subscription_table
+                .with_tables(|tables| self.exchange.review_stems(tables));
             listener.tick();
             Ok(self.exchange.next_turn(listener.is_idle()))
         });

@@ -162,10 +162,7 @@ impl SubscriptionTable {
     /// Returns the number of clients that subscribe to a name.
     #[must_use]
     pub fn subscribers(&self, kind: SubscriptionKind, name: &[u8]) -> usize {
-        self.tables
-            .read()
-            .listeners(kind, name)
-            .map_or(0, BTreeMap::len)
+        self.tables.read().subscribers(kind, name)
     }
 
     /// Returns the number of names of a kind that have subscribers.
@@ -293,6 +290,11 @@ impl Tables {
         patterns
             .filter(|(pattern, _)| glob_matches(pattern, message.channel))
             .map(|(pattern, listeners)| (&**pattern, listeners))
+    }
+
+    /// Returns the number of clients that subscribe to a name.
+    pub(super) fn subscribers(&self, kind: SubscriptionKind, name: &[u8]) -> usize {
+        self.listeners(kind, name).map_or(0, BTreeMap::len)
     }
 
     fn listeners(&self, kind: SubscriptionKind, name: &[u8]) -> Option<&Subscribers> {

@@ -11,7 +11,7 @@ use bailiwick_workloads::counting::Counting;
 use super::{expect, leader_and_others};
 use crate::monitoring::scrape::Scrape;
 
-fn far_apart(options: &Options, round_trip_ms: u64) -> Cluster {
+pub(crate) fn far_apart(options: &Options, round_trip_ms: u64) -> Cluster {
     let cluster = Cluster::start(options).unwrap();
     let flow = Flow {
         held: false,

@@ -23,7 +23,7 @@ mod chaos;
 mod cluster_port;
 mod copies;
 mod disks;
-mod distance;
+pub(crate) mod distance;
 mod encodings;
 mod encryption;
 mod failures;

@@ -1,6 +1,7 @@
 //! Messages from any node to subscribers on every node.
 
 use bailiwick_harness::client::{Client, Value, request};
+use bailiwick_harness::cluster::Options;
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::relay::Rule;
 
@@ -144,4 +145,22 @@ fn what_a_script_publishes_reaches_the_listeners_on_every_node_once() {
     for listener in &mut listeners {
         assert_eq!(payload(&listener.read().unwrap()), "end");
     }
+}
+
+#[test]
+fn short_subscriptions_of_one_stem_get_messages_from_a_node_that_has_not_heard_of_them() {
+    let cluster = crate::cluster::distance::far_apart(&Options::relayed(3), 60);
+    let (mut listener, mut publisher) = (cluster.connect(1).unwrap(), cluster.connect(2).unwrap());
+    for n in 0..20 {
+        let channel = format!("reply:{n}");
+        listener.call(["SUBSCRIBE", &channel]).unwrap();
+        publisher.call(["PUBLISH", &channel, "done"]).unwrap();
+        assert_eq!(payload(&listener.read().unwrap()), "done");
+        listener.call(["UNSUBSCRIBE", &channel]).unwrap();
+        if n == 10 {
+            listener.run("PSUBSCRIBE reply:*").unwrap();
+            listener.run("PUNSUBSCRIBE reply:*").unwrap();
+        }
+    }
+    assert_eq!(listener.run("PUBSUB NUMPAT").unwrap(), Value::Integer(0));
 }

@@ -24,10 +24,10 @@ pub struct SubscriptionAck {
 }
 
 impl Exchange {
-    /// Returns the confirmation of everything announced so far; `None` if none is needed.
+    /// Returns the confirmation of all subscriptions so far; `None` if none is needed.
     pub(in crate::pubsub) fn heard(&self) -> Option<SubscriptionAck> {
         let mut state = self.state.lock();
-        let version = state.version;
+        let version = state.widened;
         if self
             .heard_by_all(&state)
             .min(self.heard_by_ring(&state.distant))
@@ -112,7 +112,7 @@ mod tests {
             .peers
             .extend([healthy, hung].map(|it| (it, Peer::default())));
         let subscribe = || {
-            exchange.state.lock().version += 1;
+            exchange.state.lock().widened += 1;
             exchange.heard().unwrap()
         };
         let confirm = |node, version| {
