@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use bailiwick_replication::link::{Frame, Hello};
-use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_replication::{GroupId, Level, NodeId};
 
 use crate::overlay::Overlay;
 use crate::proxy::{Groups, Proxy, Timeouts};
@@ -31,7 +31,7 @@ use bailiwick_directory::directory::membership::NodeFacts;
 use bailiwick_directory::directory::record::{DirectoryMember, GroupRecord};
 use bailiwick_directory::directory::{Directory, ROOT_GROUP};
 use bailiwick_directory::node_key::{NodeKey, PublicKey};
-use bailiwick_group::group::{Host, NodeServices, clock};
+use bailiwick_group::group::{ClusterLevel, Host, NodeServices, clock};
 use bailiwick_group::group_replicas::GroupReplicas;
 use bailiwick_group::service::Service;
 use bailiwick_group::trace::TraceNotice;
@@ -87,6 +87,7 @@ impl ClusterNode {
             resend_ns: 4 * config.timing.tick_ns * config.timing.election_ticks,
         };
         let known = KnownGroups {
+            level: upgrade.level.clone(),
             host: host.clone(),
             directory: directory.clone(),
             cluster_members: cluster_members.clone(),
@@ -242,9 +243,7 @@ impl NodeServices for ClusterNode {
         if !ring.is_empty() {
             self.directory_sync.push(SyncEvent::Ring(from, ring));
         }
-        if !requests.is_empty() {
-            self.proxy.received(from, requests);
-        }
+        
         for (service, receiver) in &self.others {
             let own = others.extract_if(.., |frame| frame.configuration == service.id());
             let own: Vec<Frame> = own.collect();
@@ -252,6 +251,8 @@ impl NodeServices for ClusterNode {
                 receiver.received(from, own);
             }
         }
+// After the others, so that a reply does not overtake the invalidations before it.
+if !requests.is_empty() { self.proxy.received(from, requests); }
         if !records.is_empty() {
             self.directory_sync.push(SyncEvent::Records(from, records));
         }
@@ -314,12 +315,17 @@ fn first_facts(host: &Host, key: &NodeKey) -> NodeFacts {
 
 /// The request sender's view of directory and gossip.
 struct KnownGroups {
+    level: Arc<ClusterLevel>,
     host: Arc<Host>,
     directory: Arc<Directory>,
     cluster_members: Arc<ClusterMembers>,
 }
 
 impl Groups for KnownGroups {
+    fn level(&self) -> Level {
+        self.level.get().min(self.host.lowest_level())
+    }
+
     fn is_dropped(&self, group: GroupId) -> bool {
         self.directory.view().is_dropped(group)
     }

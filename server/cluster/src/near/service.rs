@@ -16,7 +16,7 @@ use bailiwick_group::proposal::{
     Freshness, Item, NearCopy, NearRead, Proposal, ProposalRequest, turn_away,
 };
 use bailiwick_replication::link::{Frame, Hello};
-use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_runtime::threads::spawn_early;
 use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::readers::CopyView;
@@ -152,7 +152,8 @@ impl NearReads {
             node: PROXIED,
             incarnation: 0,
         };
-        let packed = pack_writes(std::slice::from_ref(&proposal), origin, 1, 0);
+        // Clients that cache do not read from copies, so nothing of a later level is needed.
+        let packed = pack_writes(std::slice::from_ref(&proposal), origin, 1, 0, || Level::V7);
         let is_own = node == running.around.me;
         // A thread that serves connections does not wait for an update to be applied.
         if let Some(readers) = is_own.then(|| running.readers.try_read()).flatten() {

@@ -1,9 +1,11 @@
 //! Hands requests the replies that came from other nodes.
 
+use std::collections::BTreeMap;
+
 use bailiwick_frame::{Encoder, Protocol, reply};
 use bailiwick_group::proposal::{Item, Proposal, Unserved};
 use bailiwick_keyspace::codec::DecodeError;
-use bailiwick_state_machine::commands::CommandError;
+use bailiwick_state_machine::commands::{CommandError, add_script_reads};
 use bailiwick_state_machine::state::{ProxiedReply, decode_replies};
 
 /// Gives the unanswered requests of a request batch their replies: all of them or, where a part is
@@ -19,7 +21,17 @@ pub(crate) fn distribute(
     proposals: &mut [Box<Proposal>],
     part_is_enough: bool,
 ) -> Result<(), DecodeError> {
-    let outcomes = decode_replies(body)?;
+    let mut outcomes = decode_replies(body)?;
+    // By the number of their outcome, counted from 1.
+    let (mut keys_read, mut number) = (BTreeMap::new(), 0_usize);
+    outcomes.retain_mut(|outcome| {
+        if let ProxiedReply::KeysRead(keys) = outcome {
+            keys_read.insert(number, std::mem::take(keys));
+            return false;
+        }
+        number += 1;
+        true
+    });
     let has_reply = |item: &&Item| matches!(item, Item::Command { .. } | Item::Transaction(_));
     let requests = proposals.iter().flat_map(|proposal| {
         let pending = proposal.request.items[proposal.outcome.answered..].iter();
@@ -37,13 +49,14 @@ pub(crate) fn distribute(
             matches!(item, Item::Transaction(_)) || is_one(reply)
         }
         ProxiedReply::Discarded(reply) => matches!(item, Item::Transaction(_)) && is_one(reply),
-        ProxiedReply::NotServed(_) => true,
+        ProxiedReply::NotServed(_) | ProxiedReply::KeysRead(_) => true,
     };
     if !makes_sense || !outcomes.iter().zip(requests).all(is_reply) {
         return Err(DecodeError::Malformed(body.len()));
     }
-    let mut outcomes = outcomes.into_iter();
+    let mut outcomes = outcomes.into_iter().zip(1..);
     for proposal in proposals {
+        proposal.outcome.begin_script_reads(&proposal.request);
         let pending = proposal.request.items[proposal.outcome.answered..]
             .iter()
             .filter(has_reply);
@@ -51,12 +64,18 @@ pub(crate) fn distribute(
         while !proposal.is_answered() {
             let at = proposal.outcome.answered;
             if has_reply(&&proposal.request.items[at]) {
-                let Some(outcome) = own.next() else {
+                let Some((outcome, number)) = own.next() else {
                     if proposal.has_enough_before(at) {
                         proposal.hand_back(at);
                     }
                     return Ok(());
                 };
+                if proposal.request.reader > 0 && proposal.request.runs_script {
+                    add_script_reads(
+                        &mut proposal.outcome.script_reads,
+                        keys_read.remove(&number),
+                    );
+                }
                 if !give(outcome, proposal, at) {
                     break;
                 }
@@ -114,6 +133,10 @@ fn give(outcome: ProxiedReply<'_>, proposal: &mut Proposal, at: usize) -> bool {
             reply
         }
         ProxiedReply::Done(reply) => reply,
+        ProxiedReply::KeysRead(_) => unreachable!("these were taken out"),
     };
     proposal.add_reply(at, reply)
 }
+
+#[cfg(test)]
+mod tests;

@@ -12,7 +12,7 @@
 //!
 //! [read]: read
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bailiwick_frame::{Encoder, Limits, Parser};
@@ -22,7 +22,7 @@ use bailiwick_group::proposal::{Item, Mailbox, Proposal};
 use bailiwick_keyspace::LOOK_AHEAD;
 use bailiwick_replication::NodeId;
 use bailiwick_state_machine::commands::{
-    self, CommandError, Handler, QUICK_STEPS, ScriptInput, StepBudget,
+    self, ANONYMOUS_READER, CommandError, Handler, QUICK_STEPS, ScriptInput, StepBudget,
 };
 use bailiwick_state_machine::state::{
     Origin, PROXIED, ProxiedReply, ReadView, ReplyLimits, RequestPlace, Stopwatch,
@@ -41,6 +41,7 @@ struct SubmittedBatch {
     /// True if its first read may use all the memory for replies. Only one at a time may, so that
     /// they do not fail for each other; those of the others are asked for again if there is no room.
     insists: bool,
+    limits: ReplyLimits,
     /// For each section the number of its requests.
     counts: Vec<usize>,
     /// For each section its outcomes, whether these are all, and their memory.
@@ -100,6 +101,7 @@ impl ProxyHandler {
             request_batch,
             left: proposals.len(),
             insists,
+            limits,
             counts: proposals.iter().map(|it| it.request.items.len()).collect(),
             outcomes: proposals.iter().map(|_| Default::default()).collect(),
         };
@@ -129,7 +131,7 @@ impl ProxyHandler {
             proposal.outcome.handed_back.is_none(),
             std::mem::take(&mut proposal.outcome.room),
         );
-        let mut outcomes = outcomes_of(proposal);
+        let mut outcomes = outcomes_of(proposal, job.limits);
         if room.missing.get() > self.memory.limits().replies_bytes {
             let error = format!("-{}\r\n", CommandError::REPLY_TOO_LONG);
             ProxiedReply::Failed(error.as_bytes()).put(&mut outcomes);
@@ -215,8 +217,8 @@ pub fn read(
             if outcomes.len() >= answer_bytes(limits) {
                 return true;
             }
-            if command.runs_script() {
-                view.counters.calls.begin(0);
+            if command.runs_script() || asked.reader > 0 {
+                view.counters.calls.begin(asked.reader);
             }
             let args = asked.args(*request);
             let began_ns = timing.and_then(|(stopwatch, _)| stopwatch.start(command, args));
@@ -239,12 +241,15 @@ pub fn read(
                 reply.reserve_exact(cut_bytes);
                 done = run(limits.each_bytes, &mut reply).0;
             }
-            view.counters.calls.end();
             match done {
                 Err(CommandError::StepBudget) => return false,
                 Err(CommandError::NotServed(it)) => ProxiedReply::NotServed(*it).put(outcomes),
                 _ => ProxiedReply::of_reply(&reply).put(outcomes),
             }
+            if asked.reader > 0 {
+                ProxiedReply::put_reads(view.counters.calls.script_reads(), limits, outcomes);
+            }
+            view.counters.calls.end();
             if let Some(((stopwatch, first), began_ns)) = timing.zip(began_ns) {
                 let place = RequestPlace {
                     request: requests,
@@ -264,6 +269,9 @@ fn unpack_section(section: &Section) -> Result<Box<Proposal>, String> {
     proposal.request.buffer.extend_from_slice(&section.resp);
     proposal.request.protocol = section.protocol;
     proposal.request.wants_ends = true;
+    if section.is_tracked {
+        proposal.request.reader = ANONYMOUS_READER;
+    }
     let mut parser = Parser::default();
     // The asking node has parsed them under its client's limits, which may differ from ours.
     let parsed = parser.parse(
@@ -299,7 +307,7 @@ pub fn answer_bytes(limits: ReplyLimits) -> usize {
 }
 
 /// The outcomes of the items of an answered proposal.
-fn outcomes_of(proposal: &Proposal) -> Vec<u8> {
+fn outcomes_of(proposal: &mut Proposal, limits: ReplyLimits) -> Vec<u8> {
     let mut outcomes = Vec::new();
     let (mut start, mut unserved) = (0, proposal.outcome.unserved.iter().peekable());
     for (at, &end) in proposal.outcome.ends.iter().enumerate() {
@@ -310,6 +318,11 @@ fn outcomes_of(proposal: &Proposal) -> Vec<u8> {
             None => {
                 ProxiedReply::of_reply(&proposal.outcome.replies[start..end]).put(&mut outcomes)
             }
+        }
+        if proposal.request.reader > 0 {
+            // The asking node unites the keys of all items, so the first may stand for them.
+            let reads = proposal.outcome.script_reads.replace(BTreeSet::new());
+            ProxiedReply::put_reads(reads, limits, &mut outcomes);
         }
         start = end;
     }

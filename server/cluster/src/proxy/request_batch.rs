@@ -23,14 +23,17 @@ pub(super) fn shares(proposals: &[Box<Proposal>]) -> Vec<(u64, usize)> {
 }
 
 /// Packs the sections of read-only proposals, without the items that are already answered.
-pub(super) fn pack_reads(proposals: &[Box<Proposal>]) -> Bytes {
+pub(super) fn pack_reads(proposals: &[Box<Proposal>], level: impl Fn() -> Level) -> Bytes {
     let bytes: usize = proposals
         .iter()
         .map(|proposal| proposal.request.bytes())
         .sum();
     let mut out = Vec::with_capacity(bytes + 64);
     for proposal in proposals {
-        let mut section = DatabaseRequests::default();
+        let mut section = DatabaseRequests {
+            is_tracked: proposal.request.asks_for_reads(&level),
+            ..DatabaseRequests::default()
+        };
         for item in &proposal.request.items[proposal.outcome.answered..] {
             match item {
                 Item::Command {
@@ -51,6 +54,7 @@ pub(super) fn pack_reads(proposals: &[Box<Proposal>]) -> Bytes {
 /// Consecutive requests for one database.
 #[derive(Default)]
 struct DatabaseRequests {
+    is_tracked: bool,
     database: usize,
     count: usize,
     resp: Vec<u8>,
@@ -59,22 +63,23 @@ struct DatabaseRequests {
 impl DatabaseRequests {
     fn add(&mut self, database: usize, args: Args<'_>, protocol: Protocol, out: &mut Vec<u8>) {
         if self.database != database {
-            std::mem::take(self).finish(protocol, out);
+            self.finish(protocol, out);
             self.database = database;
         }
         self.count += 1;
         put_request(&mut self.resp, args.iter());
     }
 
-    fn finish(self, protocol: Protocol, out: &mut Vec<u8>) {
+    fn finish(&mut self, protocol: Protocol, out: &mut Vec<u8>) {
         if self.count == 0 {
             return;
         }
         let section = Section {
             protocol,
+            is_tracked: self.is_tracked,
             database: self.database,
-            count: self.count,
-            resp: self.resp.into(),
+            count: std::mem::take(&mut self.count),
+            resp: std::mem::take(&mut self.resp).into(),
         };
         section.put(out);
     }

@@ -32,7 +32,7 @@ use bailiwick_group::group::proxy_message::{ProxyMessage, RequestBatch};
 use bailiwick_group::proposal::{Item, Proposal, UNKNOWN_POSITION};
 use bailiwick_group::proposal::{pack_writes, withdraw_abandoned};
 use bailiwick_group::trace::TraceNotice;
-use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::Origin;
 use bytes::Bytes;
@@ -67,6 +67,10 @@ pub trait Groups {
     /// Whether the group is known to have been dropped.
     fn is_dropped(&self, _group: GroupId) -> bool {
         false
+    }
+    /// The highest level that all members have, and will keep.
+    fn level(&self) -> Level {
+        Level::CURRENT
     }
     /// The round trip to a node in nanoseconds; 0 if it is unknown.
     fn round_trip_ns(&self, _node: NodeId) -> u64 {
@@ -221,7 +225,7 @@ impl RequestSender {
         group_queues.retain(|&group, group_queue| {
             if !group_queue.is_idle() {
                 self.give_up(group, group_queue, groups, now);
-                self.pack(group, group_queue);
+                self.pack(group, group_queue, || groups.level());
                 self.send(group, group_queue, groups, now);
             }
             // Sequences count up for as long as the node lives, so a group queue that sent writes
@@ -413,7 +417,7 @@ impl RequestSender {
     }
 
     /// Packs the waiting requests into request batches.
-    fn pack(&mut self, group: GroupId, group_queue: &mut GroupQueue) {
+    fn pack(&mut self, group: GroupId, group_queue: &mut GroupQueue, level: impl Fn() -> Level) {
         for reads in [true, false] {
             let kind = group_queue.kind(reads);
             while !kind.waiting.is_empty() && kind.pending.len() < MAX_PENDING {
@@ -442,9 +446,9 @@ impl RequestSender {
                 };
                 let floor = kind.pending.keys().next().copied().unwrap_or(kind.last) - 1;
                 let body = if reads {
-                    pack_reads(&proposals)
+                    pack_reads(&proposals, &level)
                 } else {
-                    pack_writes(&proposals, self.origin, kind.last, floor)
+                    pack_writes(&proposals, self.origin, kind.last, floor, &level)
                 };
                 let incarnation = if reads { 0 } else { self.origin.incarnation };
                 let name = BatchName {

@@ -131,6 +131,7 @@ pub async fn run_on_all_keys<G: GroupAccess>(
     met: Option<Vec<u8>>,
     take_census: impl AsyncFn() -> Result<Census, CommandError>,
 ) -> Conclusion<G::Sent> {
+    proposal.outcome.begin_script_reads(&proposal.request);
     let request = TransactionRequest::of(&proposal.request);
     let mut coordinator = Coordinator {
         groups,

@@ -75,6 +75,9 @@ pub(super) fn write_reply(
     outcome: &mut ProposalOutcome,
 ) {
     outcome.denied = std::mem::take(&mut answers[0].outcome.denied);
+    if request.runs_script() {
+        outcome.script_reads = answers[0].outcome.script_reads.take();
+    }
     let mut by_step = vec![Vec::<PartReply<&[u8]>>::new(); request.steps.len()];
     for (assignment, answer) in std::iter::once(&plan.decider)
         .chain(&plan.participants)

@@ -8,7 +8,8 @@
 //!          | ELSEWHERE group id leader        not taken; ask the leader, or another member
 //!          | REFUSED group id text            not executed, for this reason
 //!          | WOKEN count (incarnation number)*  the receiver's waiters with replies to fetch
-//! section  = protocol u8 | database | count | bytes of RESP | RESP
+//! section  = protocol u8 | database | count | bytes of RESP | RESP   from level 8, 128 is added to
+//!                                              the protocol to ask for the keys that scripts read
 //! outcome  = status u8 | length | bytes
 //! ```
 //!
@@ -90,6 +91,9 @@ const ELSEWHERE: u8 = 4;
 const REFUSED: u8 = 5;
 const WOKEN: u8 = 6;
 const DONE_AT: u8 = 7;
+
+/// The bit of a section's first byte that stands for [`Section::is_tracked`].
+const TRACKED: u8 = 0x80;
 
 impl ProxyMessage {
     /// The message as a frame.
@@ -219,6 +223,8 @@ impl RequestBatch {
 pub struct Section {
     /// The protocol version of the replies.
     pub protocol: Protocol,
+    /// True if the outcomes are to have the keys that scripts read.
+    pub is_tracked: bool,
     /// The client's database.
     pub database: usize,
     /// The number of requests.
@@ -230,9 +236,10 @@ pub struct Section {
 impl Section {
     /// Appends the section to `out`.
     pub fn put(&self, out: &mut Vec<u8>) {
+        let flags = if self.is_tracked { TRACKED } else { 0 };
         out.push(match self.protocol {
-            Protocol::Resp2 => 2,
-            Protocol::Resp3 => 3,
+            Protocol::Resp2 => 2 | flags,
+            Protocol::Resp3 => 3 | flags,
         });
         put_varint(out, self.database as u64);
         put_varint(out, self.count as u64);
@@ -249,8 +256,8 @@ impl Section {
         let mut sections = Vec::new();
         while reader.at() < body.len() {
             let malformed = DecodeError::Malformed(reader.at());
-            let [protocol] = reader.array()?;
-            let protocol = match protocol {
+            let [first] = reader.array()?;
+            let protocol = match first & !TRACKED {
                 2 => Protocol::Resp2,
                 3 => Protocol::Resp3,
                 _ => return Err(malformed),
@@ -261,6 +268,7 @@ impl Section {
             let resp = body.slice(reader.range(length)?);
             sections.push(Self {
                 protocol,
+                is_tracked: first & TRACKED != 0,
                 database,
                 count,
                 resp,
@@ -348,6 +356,7 @@ mod tests {
         for (protocol, resp) in [(Protocol::Resp2, "one"), (Protocol::Resp3, "")] {
             let section = Section {
                 protocol,
+                is_tracked: resp.is_empty(),
                 database: 15,
                 count: 1,
                 resp: Bytes::from_static(resp.as_bytes()),
@@ -358,6 +367,7 @@ mod tests {
         assert_eq!(read.len(), 2);
         assert_eq!((&read[0].resp[..], read[0].database), (&b"one"[..], 15));
         assert_eq!(read[1].protocol, Protocol::Resp3);
+        assert!(!read[0].is_tracked && read[1].is_tracked);
     }
 
     proptest! {

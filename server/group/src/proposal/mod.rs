@@ -148,6 +148,10 @@ impl Proposal {
             request, outcome, ..
         } = self;
         outcome.is_uncertain |= *error == CommandError::UNCERTAIN;
+        outcome.begin_script_reads(request);
+        if *error == CommandError::UNCERTAIN {
+            outcome.script_reads = None;
+        }
         for item in &request.items[outcome.answered..] {
             item.confirm(&mut outcome.replies);
             let mut out = Encoder::new(&mut outcome.replies, request.protocol);
@@ -184,6 +188,7 @@ impl Proposal {
     /// Answers the next item, which has this index, as not served. Its connection routes it again.
     pub fn answer_unserved(&mut self, at: usize, not_served: NotServed) {
         let (item, outcome) = (&self.request.items[at], &mut self.outcome);
+        outcome.begin_script_reads(&self.request);
         outcome.is_discarded |= matches!(item, Item::Transaction(_));
         let start = outcome.replies.len();
         item.confirm(&mut outcome.replies);

@@ -1,11 +1,13 @@
 //! What became of a proposal.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bailiwick_authority::authority::NotServed;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, DeniedCalls};
 
+use super::ProposalRequest;
 use crate::client_memory::Reservation;
 
 /// The replies to a proposal, and what its connection has to know beside them.
@@ -36,6 +38,8 @@ pub struct ProposalOutcome {
     pub is_uncertain: bool,
     /// True if this node ran it, and so knows what its scripts have read.
     pub ran_here: bool,
+    /// The keys that scripts have read, if the request has a `reader`. `None` if they are unknown.
+    pub script_reads: Option<BTreeSet<Box<[u8]>>>,
     /// If another node or a reader has answered: an entry behind which the replies show nothing.
     pub position: Option<u64>,
     /// The groups of its keys, if it ran as a transaction across groups.
@@ -70,6 +74,14 @@ pub struct Timing {
 }
 
 impl ProposalOutcome {
+    /// Begins the list of `script_reads` before the first item is answered, if there is a reader.
+    #[inline]
+    pub fn begin_script_reads(&mut self, request: &ProposalRequest) {
+        if request.reader > 0 && self.answered == 0 {
+            self.script_reads = Some(BTreeSet::new());
+        }
+    }
+
     /// Clears the results, so that the same can be asked of another group.
     pub fn ask_again(&mut self) {
         self.answered = 0;

@@ -1,17 +1,19 @@
 //! Packs clients' writes for a group of which this node is no member.
 
 use bailiwick_frame::Protocol;
+use bailiwick_replication::Level;
 use bailiwick_state_machine::state::{Origin, ProposalWriter, ProxiedStep};
 use bytes::Bytes;
 
 use super::{Item, Proposal, Transaction, TransactionStep};
 
-/// Packs all of these into one proposal for the log.
+/// Packs all of these into one proposal for the log. `level` returns that of the cluster.
 pub fn pack_writes(
     proposals: &[Box<Proposal>],
     origin: Origin,
     sequence: u64,
     floor: u64,
+    level: impl Fn() -> Level,
 ) -> Bytes {
     let bytes: usize = proposals
         .iter()
@@ -21,7 +23,10 @@ pub fn pack_writes(
     let mut writer = ProposalWriter::new(&mut out, origin, sequence, floor);
     let mut author = 0;
     for proposal in proposals {
-        let head = proposal.request.pipeline_head();
+        let mut head = proposal.request.pipeline_head();
+        if proposal.request.asks_for_reads(&level) {
+            head.get_or_insert_default().tracked = proposal.request.items.len() as u32;
+        }
         if let Some(head) = head {
             writer.pipeline(head);
         }
@@ -63,7 +68,6 @@ fn put_transaction(writer: &mut ProposalWriter<'_>, protocol: Protocol, transact
 
 #[cfg(test)]
 mod tests {
-    use bailiwick_replication::Level;
     use std::sync::Arc;
 
     use bailiwick_frame::RequestBuf;
@@ -110,7 +114,7 @@ mod tests {
             node: 7 | PROXIED,
             incarnation: 3,
         };
-        writer.append_encoded(&pack_writes(&proposals, origin, 1, 0));
+        writer.append_encoded(&pack_writes(&proposals, origin, 1, 0, || Level::CURRENT));
         let counters = Counters::default();
         counters.key_changes.switch_on();
         let (mut state, policy) = (State::empty(), AccessPolicy::default());

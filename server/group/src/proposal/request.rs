@@ -164,7 +164,14 @@ impl ProposalRequest {
             requests: self.items.len() as u32,
             hides_reads: false,
             is_atomic: self.is_atomic,
+            tracked: 0,
         })
+    }
+
+    /// Whether other nodes, which have this level, are asked for the keys that its scripts read.
+    #[must_use]
+    pub fn asks_for_reads(&self, level: impl Fn() -> Level) -> bool {
+        self.reader > 0 && self.runs_script && level() >= Level::V8
     }
 
     /// The first level that knows all of its commands.

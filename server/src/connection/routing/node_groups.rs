@@ -18,7 +18,7 @@ use bailiwick_group::client_memory::{MemoryAccount, Reservation};
 use bailiwick_group::proposal::{ProposalOutcome, ProposalRequest};
 use bailiwick_replication::GroupId;
 use bailiwick_settings::clock;
-use bailiwick_state_machine::commands::{Handler, lookup_logged};
+use bailiwick_state_machine::commands::{ANONYMOUS_READER, Handler, lookup_logged};
 
 use super::ask::prepared;
 use super::reroute::deadline;
@@ -35,6 +35,8 @@ pub(super) struct NodeGroups {
     protocol: Protocol,
     author: u64,
     client: u64,
+    /// True if the client caches what its scripts read.
+    is_tracked: bool,
     deadline: Cell<Instant>,
     turn: Cell<Option<KeyTurn>>,
     memory: Arc<MemoryAccount>,
@@ -48,6 +50,7 @@ impl NodeGroups {
             protocol: request.protocol,
             author: request.author,
             client: request.client,
+            is_tracked: request.reader > 0,
             deadline: Cell::new(deadline(worker)),
             turn: Cell::new(None),
             memory: worker.node.clients.memory.account(),
@@ -100,6 +103,10 @@ impl GroupAccess for NodeGroups {
         proposal.request.target = group.into();
         (proposal.request.author, proposal.request.client) = (self.author, self.client);
         proposal.request.note_scripts();
+        if self.is_tracked && proposal.request.runs_script {
+            // The decider must not register the keys: other groups announce the changes of borrowed ones.
+            proposal.request.reader = ANONYMOUS_READER;
+        }
         let mut sent = Box::pin(async move { ticket.submit(proposal).await.outcome });
         // The first poll submits it.
         match sent.as_mut().poll(&mut Context::from_waker(Waker::noop())) {

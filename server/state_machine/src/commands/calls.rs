@@ -17,6 +17,12 @@ use crate::acl::Reason;
 /// Commands, keys and channels that were denied to scripts.
 pub type DeniedCalls = Vec<(Reason, Vec<u8>)>;
 
+/// The keys that scripts have read; `None` if they are unknown, or too many.
+pub type ScriptReads = Option<BTreeSet<Box<[u8]>>>;
+
+/// A reader that is no client: its keys go back with the replies, and are not left in the records.
+pub const ANONYMOUS_READER: u64 = u64::MAX;
+
 /// Maximum number of denials recorded for one client's scripts at a time.
 const MAX_DENIED: usize = 16;
 /// Maximum size of the calls that monitors are shown for one batch of entries; further calls are
@@ -64,7 +70,7 @@ pub struct ScriptCalls {
     /// The requests with their databases, in order, for monitors.
     pub shown: Vec<(usize, Vec<Box<[u8]>>)>,
     /// Keys read for each client; `None` if there are too many.
-    pub read: BTreeMap<u64, Option<BTreeSet<Box<[u8]>>>>,
+    pub read: BTreeMap<u64, ScriptReads>,
     shown_bytes: usize,
     read_bytes: usize,
     last_error: Option<String>,
@@ -100,6 +106,35 @@ impl Calls {
         let serves = self.wants.get().is_some_and(|wants| wants.serves_others);
         self.is_on.set(serves);
         self.reader.set(0);
+    }
+
+    /// Runs a command after [`Calls::begin_for_others`], and adds the keys that its scripts read to
+    /// `reads`. Replicas that keep no records do so too, because any of them may have to answer.
+    pub(crate) fn list_reads(
+        &self,
+        reads: &mut ScriptReads,
+        run: impl FnOnce() -> Outcome,
+    ) -> Outcome {
+        let keeps_records = self.is_on.replace(true);
+        let before = (!keeps_records).then(|| self.begin_script());
+        self.reader.set(ANONYMOUS_READER);
+        let outcome = run();
+        add_script_reads(reads, self.script_reads());
+        if let Some(before) = before {
+            self.undo(before);
+        }
+        outcome
+    }
+
+    /// Returns the keys of the current reader; to be called once, before [`Calls::end`].
+    #[must_use]
+    pub fn script_reads(&self) -> ScriptReads {
+        let mut called = self.called.borrow_mut();
+        let keys = called.as_mut().and_then(|called| match self.reader.get() {
+            ANONYMOUS_READER => called.read.remove(&ANONYMOUS_READER),
+            client => called.read.get(&client).cloned(),
+        });
+        keys.unwrap_or_else(|| self.are_on().then(BTreeSet::new))
     }
 
     /// Stops recording, and returns what was denied to the client's scripts.
@@ -309,6 +344,14 @@ impl ScriptCalls {
             }
         }
     }
+}
+
+/// Adds the keys that further scripts have read.
+pub fn add_script_reads(all: &mut ScriptReads, more: ScriptReads) {
+    *all = all.take().zip(more).and_then(|(mut all, more)| {
+        all.extend(more);
+        (all.len() <= MAX_READ_KEYS).then_some(all)
+    });
 }
 
 fn first_word(text: &str) -> &str {

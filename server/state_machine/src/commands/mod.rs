@@ -121,7 +121,10 @@ mod write_call;
 mod write_context;
 
 pub use block::{Blocked, Unblocked, run_waiting, timeout_of, wants_only_new};
-pub use calls::{CallRecording, Calls, DeniedCalls, Runs, ScriptCalls};
+pub use calls::{
+    ANONYMOUS_READER, CallRecording, Calls, DeniedCalls, Runs, ScriptCalls, ScriptReads,
+    add_script_reads,
+};
 pub(crate) use categories::is_container_category;
 pub use categories::{categories_of, category_names};
 pub use command::{

@@ -18,6 +18,7 @@ fn section(count: usize, words: &[&[u8]]) -> Vec<u8> {
     (0..count).for_each(|_| put_request(&mut resp, words.iter().copied()));
     let section = Section {
         protocol: Protocol::Resp2,
+        is_tracked: false,
         database: 0,
         count,
         resp: resp.into(),

@@ -11,7 +11,7 @@ use bailiwick_keyspace::{AccessClock, LOOK_AHEAD};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::key_change::ChangeKind;
 use bailiwick_state_machine::commands::{
-    CommandError, Counters, GivenAnswers, Outcome, ScriptInput,
+    CommandError, Counters, GivenAnswers, Outcome, ScriptInput, add_script_reads,
 };
 use bailiwick_state_machine::state::{Ran, ReadView, ReplySink, TransactionRefusal, refuse};
 
@@ -106,6 +106,7 @@ impl<'a> ClientReplies<'a> {
         }
         if outcome.answered == 0 {
             outcome.denied.clear();
+            outcome.begin_script_reads(request);
             if let client @ 1.. = request.listener {
                 key_changes.note(0, b"", ChangeKind::Turn { client });
             }
@@ -119,6 +120,12 @@ impl<'a> ClientReplies<'a> {
         } = &mut *self.current;
         self.timer.stop(outcome);
         if request.runs_script {
+            if request.reader > 0 {
+                add_script_reads(
+                    &mut outcome.script_reads,
+                    self.counters.calls.script_reads(),
+                );
+            }
             outcome.denied.append(&mut self.counters.calls.end());
         }
         self.counters.key_changes.set_author_number(0);

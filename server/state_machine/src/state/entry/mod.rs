@@ -43,7 +43,8 @@
 //! so that their nodes can recognize these changes. No state depends on it.
 //!
 //! **Pipelines** ([`PipelineHead`]) are written as authors that no client has. So they may be proposed
-//! to a group of any level and build, which ignores them below level 7.
+//! to a group of any level and build, which ignores them below level 7. From level 8, bits 34 to 62
+//! hold [`PipelineHead::tracked`].
 //!
 //! **Levels.** An entry's first byte is its version and also the [`Level`] whose rules apply to it:
 //! the effect of a logged command on the state may differ between levels, and a command that was
@@ -108,6 +109,8 @@ const TIER_FULL: u8 = 15;
 
 /// The bit of an author that makes it the head of a pipeline.
 const PIPELINE: u64 = 1 << 63;
+/// The position of [`PipelineHead::tracked`] in such an author.
+const TRACKED_SHIFT: u32 = 34;
 
 const STEP_COMMAND: u8 = 0;
 const STEP_ANSWERED: u8 = 1;
@@ -162,12 +165,15 @@ pub struct PipelineHead {
     pub hides_reads: bool,
     /// True if its transactions may run across groups.
     pub is_atomic: bool,
+    /// From [`Level::V8`] on: the number of following proxied requests whose replies are kept together
+    /// with the keys that their scripts read. `requests` is 0 if they need no order.
+    pub tracked: u32,
 }
 
 impl PipelineHead {
     fn number(self) -> u64 {
         let flags = u64::from(self.hides_reads) << 1 | u64::from(self.is_atomic);
-        PIPELINE | u64::from(self.requests) << 2 | flags
+        PIPELINE | u64::from(self.tracked) << TRACKED_SHIFT | u64::from(self.requests) << 2 | flags
     }
 
     fn of_number(number: u64) -> Self {
@@ -175,6 +181,7 @@ impl PipelineHead {
             requests: (number >> 2) as u32,
             hides_reads: number & 2 != 0,
             is_atomic: number & 1 != 0,
+            tracked: ((number & !PIPELINE) >> TRACKED_SHIFT) as u32,
         }
     }
 }

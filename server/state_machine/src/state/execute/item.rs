@@ -4,7 +4,7 @@ use std::iter::once;
 
 use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{Args, Encoder, Protocol};
-use bailiwick_ids::LogIndex;
+use bailiwick_ids::{Level, LogIndex};
 use bailiwick_keyspace::LOOK_AHEAD;
 
 use super::error::EntryFault;
@@ -75,7 +75,7 @@ impl<'a> Execution<'a> {
             }
             for calls in &batch {
                 if let Some(head) = calls.pipeline {
-                    self.begin_pipeline(head);
+                    self.begin_pipeline(head, sink);
                     at += 1;
                 }
                 if !self.commands(calls, sink) {
@@ -86,7 +86,7 @@ impl<'a> Execution<'a> {
             }
             if let Some(item) = other {
                 if let Some(head) = self.next_pipeline.take() {
-                    self.begin_pipeline(head);
+                    self.begin_pipeline(head, sink);
                     at += 1;
                 }
                 self.other_item(&item, sink)?;
@@ -96,9 +96,12 @@ impl<'a> Execution<'a> {
         }
     }
 
-    fn begin_pipeline(&mut self, head: PipelineHead) {
+    fn begin_pipeline(&mut self, head: PipelineHead, sink: &mut impl ReplySink) {
         let (level, authority) = (self.applier.head.level, &self.applier.state.authority);
         self.applier.progress.pipeline = PipelineProgress::begin(head, level, authority);
+        if level >= Level::V8 {
+            sink.track(head.tracked);
+        }
     }
 
     /// Decodes the next few commands, and fetches their keys into the cache together. Returns the
@@ -292,7 +295,7 @@ impl<'a> Execution<'a> {
                 (applier.progress.budget, self.script.memory_bytes) = (budget, budget.script_bytes);
             }
             LoggedItem::Author(number) => applier.counters.key_changes.set_author_number(number),
-            LoggedItem::Pipeline(head) => self.begin_pipeline(head),
+            LoggedItem::Pipeline(head) => self.begin_pipeline(head, sink),
             LoggedItem::Genesis {
                 databases,
                 hash_seed,

@@ -7,19 +7,22 @@
 //! ```
 //!
 //! with one entry for each item of the proposal; bodies are preceded by their length. The client's
-//! node puts the replies in order, and sends items that were not served to another group.
+//! node puts the replies in order, and sends items that were not served to another group. For a client
+//! that caches, an entry may be followed by [`ProxiedReply::KeysRead`].
 //!
 //! **Limits.** Replies are no part of what replicas must agree on, so each node keeps as much as
 //! its own [`ReplyLimits`] allow. Every command runs, whatever the limits. A reply that does not fit
 //! is replaced by an error, which for a write says that it was executed. Short replies always fit,
 //! since the items may come from many clients.
 
+use std::collections::BTreeSet;
+
 use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{Encoder, Protocol};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes};
 
 use super::{Ran, ReplySink};
-use crate::commands::{Calls, CommandError, Outcome};
+use crate::commands::{Calls, CommandError, Outcome, ScriptReads};
 use crate::state::{ReadView, TransactionRefusal};
 
 /// Size up to which a reply is kept even if there is no room.
@@ -64,6 +67,7 @@ const DONE: u8 = 0;
 const FAILED: u8 = 1;
 const NOT_SERVED: u8 = 2;
 const DISCARDED: u8 = 3;
+const KEYS_READ: u8 = 4;
 
 /// Outcome of one item of a proxied proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,6 +80,9 @@ pub enum ProxiedReply<'a> {
     NotServed(NotServed),
     /// The transaction was not run, because a watched key had changed; contains the reply.
     Discarded(&'a [u8]),
+    /// No outcome, but an addition to the previous one: the keys that its scripts have read. Only
+    /// for a node that has asked for them, and missing if they are unknown.
+    KeysRead(BTreeSet<Box<[u8]>>),
 }
 
 impl<'a> ProxiedReply<'a> {
@@ -89,6 +96,17 @@ impl<'a> ProxiedReply<'a> {
         }
     }
 
+    /// Appends the keys that belong to the last outcome, if they are known and there is room.
+    pub fn put_reads(reads: ScriptReads, limits: ReplyLimits, replies: &mut Vec<u8>) {
+        let (start, room) = (replies.len(), limits.room(replies.len()));
+        if let Some(keys) = reads {
+            Self::KeysRead(keys).put(replies);
+        }
+        if replies.len() - start > room {
+            replies.truncate(start);
+        }
+    }
+
     /// Appends the outcome to `replies`.
     pub fn put(&self, replies: &mut Vec<u8>) {
         match self {
@@ -99,6 +117,11 @@ impl<'a> ProxiedReply<'a> {
                 let mut body = Vec::new();
                 not_served.put(&mut body);
                 put(replies, NOT_SERVED, &body);
+            }
+            Self::KeysRead(keys) => {
+                let mut body = Vec::new();
+                keys.iter().for_each(|key| put_bytes(&mut body, key));
+                put(replies, KEYS_READ, &body);
             }
         }
     }
@@ -118,6 +141,13 @@ pub fn decode_replies(bytes: &[u8]) -> Result<Vec<ProxiedReply<'_>>, DecodeError
             FAILED => ProxiedReply::Failed(body),
             NOT_SERVED => ProxiedReply::NotServed(NotServed::decode(body).map_err(|_| malformed)?),
             DISCARDED => ProxiedReply::Discarded(body),
+            KEYS_READ => {
+                let (mut body, mut keys) = (Reader::new(body), BTreeSet::new());
+                while !body.is_done() {
+                    keys.insert(body.string()?.into());
+                }
+                ProxiedReply::KeysRead(keys)
+            }
             _ => return Err(malformed),
         });
     }
@@ -132,6 +162,9 @@ pub(super) struct KeptReplies<'a> {
     protocol: Protocol,
     /// The reply of the current transaction.
     transaction: Vec<u8>,
+    /// The number of requests whose keys are still to be listed, and those of the current one.
+    tracked: u32,
+    reads: ScriptReads,
 }
 
 impl<'a> KeptReplies<'a> {
@@ -142,23 +175,42 @@ impl<'a> KeptReplies<'a> {
             calls,
             protocol: Protocol::Resp2,
             transaction: Vec::new(),
+            tracked: 0,
+            reads: Some(BTreeSet::new()),
+        }
+    }
+
+    fn keep(&mut self, outcome: &ProxiedReply<'_>) {
+        outcome.put(&mut self.replies);
+        if self.tracked > 0 {
+            self.tracked -= 1;
+            let reads = self.reads.replace(BTreeSet::new());
+            ProxiedReply::put_reads(reads, self.limits, &mut self.replies);
         }
     }
 
     fn reply_of(
-        &self,
+        &mut self,
         room: usize,
         run: impl FnOnce(&mut Encoder<'_>) -> Outcome,
     ) -> (Outcome, Vec<u8>) {
         let mut reply = Vec::new();
         self.calls.begin_for_others();
-        let outcome = run(&mut Encoder::limited(&mut reply, self.protocol, &room));
+        let run = || run(&mut Encoder::limited(&mut reply, self.protocol, &room));
+        let outcome = match self.tracked {
+            0 => run(),
+            _ => self.calls.list_reads(&mut self.reads, run),
+        };
         self.calls.end();
         (outcome, reply)
     }
 }
 
 impl ReplySink for KeptReplies<'_> {
+    fn track(&mut self, requests: u32) {
+        self.tracked = requests;
+    }
+
     fn begin_request(&mut self, _: &ReadView<'_>, protocol: Option<Protocol>) {
         self.protocol = protocol.unwrap_or(Protocol::Resp2);
     }
@@ -171,7 +223,7 @@ impl ReplySink for KeptReplies<'_> {
             Err(CommandError::NotServed(not_served)) => ProxiedReply::NotServed(*not_served),
             Err(_) => ProxiedReply::Failed(&reply),
         };
-        kept.put(&mut self.replies);
+        self.keep(&kept);
     }
 
     fn refuse_transaction(&mut self, refusal: TransactionRefusal) {
@@ -181,7 +233,7 @@ impl ReplySink for KeptReplies<'_> {
             TransactionRefusal::NotServed(not_served) => ProxiedReply::NotServed(not_served),
             _ => ProxiedReply::Discarded(&reply),
         };
-        kept.put(&mut self.replies);
+        self.keep(&kept);
     }
 
     fn begin_transaction(&mut self, steps: usize) {
@@ -205,7 +257,8 @@ impl ReplySink for KeptReplies<'_> {
     }
 
     fn end_transaction(&mut self) {
-        ProxiedReply::Done(&std::mem::take(&mut self.transaction)).put(&mut self.replies);
+        let reply = std::mem::take(&mut self.transaction);
+        self.keep(&ProxiedReply::Done(&reply));
     }
 }
 

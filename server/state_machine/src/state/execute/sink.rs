@@ -50,6 +50,9 @@ pub trait ReplySink {
     /// True if no other node waits for the replies, so that read-only scripts may be killed.
     const IS_LOCAL: bool = false;
 
+    /// The client of so many next requests wants to know the keys that their scripts read.
+    fn track(&mut self, _requests: u32) {}
+
     /// A request is next: a command, a transaction or an expiry. `protocol` is that of a proxied one.
     fn begin_request(&mut self, _view: &ReadView<'_>, _protocol: Option<Protocol>) {}
 

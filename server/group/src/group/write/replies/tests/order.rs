@@ -5,7 +5,7 @@ use crate::proposal::pack_writes;
 use bailiwick_authority::authority::NotServed;
 use bailiwick_authority::transactions::{PartReport, TransactionId, TransactionPart};
 use bailiwick_frame::ReplyRef;
-use bailiwick_state_machine::commands::{CallRecording, lookup_logged};
+use bailiwick_state_machine::commands::{ANONYMOUS_READER, CallRecording, lookup_logged};
 use bailiwick_state_machine::state::{PROXIED, ProxiedReply, decode_replies};
 
 use super::*;
@@ -240,7 +240,7 @@ fn proxied_pipelines_keep_their_order_from_level_7_on() {
         let mut proposals = [ordered(&["GET held:1", "INCR a"]), ordered(&["INCR b"])];
         proposals[0].request.author = 5;
         let mut writer = EntryWriter::new(&mut entry, EntryHead { level, ..head(2) });
-        writer.append_encoded(&pack_writes(&proposals, origin, 1, 0));
+        writer.append_encoded(&pack_writes(&proposals, origin, 1, 0, || level));
         replay(&mut state, &entry);
         let kept = state.origins.reply(origin, 1).expect("they are kept");
         let replies = decode_replies(kept).expect("well formed");
@@ -353,4 +353,24 @@ fn a_decider_reports_keys_that_are_foreign_locked_or_too_deep() {
         assert!(counters.published.borrow().is_empty() && counters.calls.take().is_none());
     }
     assert_eq!(decide_chain(20, "end").0.len(), 1 + 8);
+}
+
+#[test]
+fn the_keys_that_scripts_read_are_in_the_outcome_and_recorded_only_for_clients() {
+    let script = r#"EVAL "redis.call('get', 'a') redis.call('incr', 'b')" 0"#;
+    let mut proposals = [ANONYMOUS_READER, 5, 0].map(|reader| {
+        let mut proposal = proposal_of(&[script, "GET c"]);
+        proposal.request.reader = reader;
+        proposal
+    });
+    let counters = run_both(&mut [state(false), state(false)], &mut proposals);
+    let keys = || Some([Box::from(&b"a"[..])].into());
+    assert_eq!(
+        proposals.map(|it| it.outcome.script_reads),
+        [keys(), keys(), None]
+    );
+    assert_eq!(
+        counters.calls.take().expect("they have called").read,
+        [(5, keys())].into()
+    );
 }
