@@ -54,6 +54,13 @@ impl AbandonedWaiter {
         self.group
     }
 
+    /// Turns to the group of its key if its own group was dropped: waiters move with their keys.
+    pub fn follow_key(&mut self, context: &impl BlockingContext) {
+        if context.is_dropped(self.group) {
+            self.group = context.owner_of(&self.key);
+        }
+    }
+
     /// The group to ask next, after the first one has answered: the waiter may be in the group of
     /// its key.
     pub fn who_else(&self, reply: &[u8], context: &impl BlockingContext) -> Option<GroupId> {
@@ -108,4 +115,41 @@ pub(super) fn about_with<'a>(
         None => rest.next(),
         word => word,
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Group 1 has given its keys to group 2, and was dropped.
+    struct AfterDrop;
+
+    impl BlockingContext for AfterDrop {
+        fn is_dropped(&self, group: GroupId) -> bool {
+            group == GroupId(1)
+        }
+        fn owner_of(&self, _: &[u8]) -> GroupId {
+            GroupId(2)
+        }
+        fn waits_in(&self, _: GroupId, _: WaiterId) -> bool {
+            false
+        }
+        fn takes_part(&self, _: GroupId) -> bool {
+            false
+        }
+    }
+
+    #[test]
+    fn only_the_waiter_of_a_dropped_group_is_removed_from_the_new_owner_first() {
+        let id = WaiterId {
+            node: 1,
+            incarnation: 1,
+            number: 1,
+        };
+        for (last_seen, asked) in [(1, 2), (3, 3)] {
+            let mut waiter = AbandonedWaiter::new(id, GroupId(last_seen), b"queue".to_vec());
+            waiter.follow_key(&AfterDrop);
+            assert_eq!(waiter.group(), GroupId(asked));
+        }
+    }
 }

@@ -175,7 +175,8 @@ impl Waiting {
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        if let Some(abandoned_waiter) = self.blocked_request.left_behind() {
+        if let Some(mut abandoned_waiter) = self.blocked_request.left_behind() {
+            abandoned_waiter.follow_key(&*self.worker);
             let author = self.wakeup().id().author();
             self.worker.node.notifications.tracking.doubt(author.number);
             self.worker
@@ -230,9 +231,8 @@ async fn give_up_batch(worker: Rc<Worker>, group: GroupId, due: Vec<AbandonedWai
     let timeout_ms = worker.node.settings.load().request_timeout_ms;
     let request_timeout = Duration::from_millis(timeout_ms);
     for (mut waiter, answered) in due.into_iter().zip(answers) {
-        if let Some(rest) = waiter.rest(&answered.outcome.replies, request_timeout)
-            && !worker.is_dropped(group)
-        {
+        if let Some(rest) = waiter.rest(&answered.outcome.replies, request_timeout) {
+            waiter.follow_key(&*worker);
             worker.abandoned_waiters.add(waiter, Instant::now() + rest);
         }
     }
