@@ -1,13 +1,19 @@
 //! PUBLISH, PUBSUB, SUBSCRIBE and its variants.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bailiwick_cluster::remote::RemoteRequest;
+use bailiwick_cluster::routing::internal_request::{self, Reply};
+use bailiwick_frame::{Encoder, Protocol};
 use bailiwick_state_machine::commands::{CommandError, NodeCommand};
 
-use super::{Flow, NodeContext, NodeOutcome, Pending};
+use super::{Flow, NodeContext, NodeOutcome};
 use crate::clients::Client;
 use crate::node::Node;
-use crate::pubsub::{Message, Publication, SubscriptionKind, Subscriptions};
+use crate::pubsub::{
+    Message, Publication, SubscriberCounts, SubscriberQuery, SubscriptionKind, Subscriptions,
+};
 
 pub(super) fn subscribe(kind: SubscriptionKind, context: &mut NodeContext<'_>) -> NodeOutcome {
     if kind == SubscriptionKind::Shard && context.session.runs_transaction {
@@ -20,17 +26,28 @@ pub(super) fn subscribe(kind: SubscriptionKind, context: &mut NodeContext<'_>) -
         SubscriptionKind::Pattern => "psubscribe",
         SubscriptionKind::Shard => "ssubscribe",
     };
-    let mut heard = None;
     for name in context.args.from(1).iter() {
         let session = &mut *context.session;
         if session.subscriptions.add(kind, name) {
-            heard = context.node.pubsub.subscribe(kind, name, &session.client);
+            context.node.pubsub.subscribe(kind, name, &session.client);
         }
         write_change(context, word, Some(name), kind);
     }
     context.session.subscriptions.show(&context.session.client);
     // Anyone who learns of this subscription may publish on any node.
-    Ok(heard.map_or(Flow::Continue, |heard| Flow::Pending(Pending::Heard(heard))))
+    await_other_nodes(context);
+    Ok(Flow::Continue)
+}
+
+/// Holds the reply back until other nodes know. A transaction does not wait; they learn soon after.
+fn await_other_nodes(context: &mut NodeContext<'_>) {
+    context.session.awaits_other_nodes |=
+        !context.session.runs_transaction && context.node.core.host().is_some();
+}
+
+/// Whether the client's replies count the subscribers of all nodes.
+fn is_cluster_wide(context: &NodeContext<'_>) -> bool {
+    context.node.shows_standalone(&context.session.client)
 }
 
 pub(super) fn unsubscribe(kind: SubscriptionKind, context: &mut NodeContext<'_>) -> NodeOutcome {
@@ -57,6 +74,9 @@ pub(super) fn unsubscribe(kind: SubscriptionKind, context: &mut NodeContext<'_>)
         write_change(context, word, Some(name), kind);
     }
     context.session.subscriptions.show(&context.session.client);
+    if is_cluster_wide(context) {
+        await_other_nodes(context);
+    }
     Ok(Flow::Continue)
 }
 
@@ -97,54 +117,82 @@ pub(super) fn publish(is_sharded: bool, context: &mut NodeContext<'_>) -> NodeOu
             channel: channel.to_vec(),
             payload: payload.to_vec(),
         });
-        context.node.pubsub.subscription_table().receivers(&message)
+        context.node.pubsub.receivers(&message)
     } else {
         let limits = context.node.settings.load().client_output_buffer_limit;
         context.node.pubsub.publish(&message, &limits)
     };
-    context.encoder().integer(received as i64);
+    let received = received.count(is_cluster_wide(context));
+    context.encoder().integer(received);
     Ok(Flow::Continue)
 }
 
 pub(super) fn look(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
-    let node = context.node;
-    let subscription_table = node.pubsub.subscription_table();
-    match which {
-        NodeCommand::PubsubChannels => channels(SubscriptionKind::Channel, context),
-        NodeCommand::PubsubShardchannels => channels(SubscriptionKind::Shard, context),
-        NodeCommand::PubsubNumsub => subscribers(SubscriptionKind::Channel, context),
-        NodeCommand::PubsubShardnumsub => subscribers(SubscriptionKind::Shard, context),
-        _ => {
-            context
-                .encoder()
-                .integer(subscription_table.len(SubscriptionKind::Pattern) as i64);
-            Ok(Flow::Continue)
-        }
-    }
-}
-
-fn channels(kind: SubscriptionKind, context: &mut NodeContext<'_>) -> NodeOutcome {
-    if context.args.len() > 3 {
+    let (kind, is_listing) = match which {
+        NodeCommand::PubsubChannels => (SubscriptionKind::Channel, true),
+        NodeCommand::PubsubShardchannels => (SubscriptionKind::Shard, true),
+        NodeCommand::PubsubNumsub => (SubscriptionKind::Channel, false),
+        NodeCommand::PubsubShardnumsub => (SubscriptionKind::Shard, false),
+        _ => (SubscriptionKind::Pattern, true),
+    };
+    if is_listing && context.args.len() > 3 {
         return Err(context.subcommand_error());
     }
-    let names = context
-        .node
-        .pubsub
-        .subscription_table()
-        .names(kind, context.args.get(2));
-    let mut out = context.encoder();
-    out.array(names.len());
-    names.iter().for_each(|name| out.bulk(name));
-    Ok(Flow::Continue)
+    let asked: Vec<Box<[u8]>> = context.args.from(2).iter().map(Box::from).collect();
+    let query = SubscriberQuery {
+        kind,
+        is_listing,
+        words: BTreeSet::from_iter(&asked).into_iter().cloned().collect(),
+    };
+    let node = context.node.clone();
+    let mut counts = query.count_in(node.pubsub.subscription_table());
+    let unknown = match is_cluster_wide(context) {
+        true => node.pubsub.count_elsewhere(&query, &mut counts),
+        false => Vec::new(),
+    };
+    if unknown.is_empty() {
+        write_counts(&query, &asked, &counts, &mut context.encoder());
+        return Ok(Flow::Continue);
+    }
+    context.blocking(move |out| {
+        if let Some(host) = node.core.host() {
+            unknown.iter().for_each(|other| host.links().need(*other));
+        }
+        for other in unknown {
+            let request = RemoteRequest::Subscribers(query.encode());
+            let reply = node.core.remote.ask(other, request, Protocol::Resp2);
+            match reply.map(|it| internal_request::parse(&it)) {
+                Ok(Ok(Reply::Bulk(Some(theirs)))) => counts.merge(&theirs),
+                _ if node.core.host().and_then(|it| it.linked(other)).is_some() => {
+                    return Err(CommandError::composed(format!(
+                        "TRYAGAIN Node {other} has not reported its subscribers"
+                    )));
+                }
+                // The subscribers of an unreachable node get no messages from here, and do not count.
+                _ => {}
+            }
+        }
+        write_counts(&query, &asked, &counts, out);
+        Ok(())
+    })
 }
 
-fn subscribers(kind: SubscriptionKind, context: &mut NodeContext<'_>) -> NodeOutcome {
-    let (node, names) = (context.node, context.args.from(2));
-    let mut out = context.encoder();
-    out.array(2 * names.len());
-    for name in names.iter() {
-        out.bulk(name);
-        out.integer(node.pubsub.subscription_table().subscribers(kind, name) as i64);
+fn write_counts(
+    query: &SubscriberQuery,
+    asked: &[Box<[u8]>],
+    SubscriberCounts(counts): &SubscriberCounts,
+    out: &mut Encoder<'_>,
+) {
+    if query.kind == SubscriptionKind::Pattern {
+        out.integer(counts.len() as i64);
+    } else if query.is_listing {
+        out.array(counts.len());
+        counts.keys().for_each(|name| out.bulk(name));
+    } else {
+        out.array(2 * asked.len());
+        for name in asked {
+            out.bulk(name);
+            out.integer(counts.get(name).map_or(0, |it| *it as i64));
+        }
     }
-    Ok(Flow::Continue)
 }

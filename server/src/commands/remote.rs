@@ -14,6 +14,7 @@ use bailiwick_state_machine::commands::{CommandError, Outcome};
 use super::cluster::plan;
 use super::group::{change, info, recover};
 use crate::node::Node;
+use crate::pubsub::SubscriberQuery;
 use crate::residency::{holding, purge, survey};
 
 /// Lets the node answer from now on, and returns the service.
@@ -103,6 +104,11 @@ fn answer(node: &Node, request: RemoteRequest, out: &mut Encoder<'_>) -> Outcome
         RemoteRequest::Value(id, name) => {
             if let Some(answer) = member_of(id).and_then(|it| value_repair::answer(&it, &name)) {
                 out.bulk(&answer);
+            }
+        }
+        RemoteRequest::Subscribers(query) => {
+            if let Some(query) = SubscriberQuery::decode(&query) {
+                out.bulk(&query.count_in(node.pubsub.subscription_table()).encode());
             }
         }
         RemoteRequest::RangeLoads => out.bulk(&loads::report(&node.core)),

@@ -4,14 +4,16 @@
 //! *versions*: each change of this node's subscription table begins a new one, and other nodes
 //! report the version up to which they know it. Messages are counted in bytes. At most
 //! [`WINDOW_BYTES`] are on their way to a node, so a stream of messages cannot fill the queue of a
-//! link, which consensus needs as well.
+//! link, which consensus needs as well. Further messages wait in an outbox.
 //!
-//! Invariants, for each peer: `heard <= version`; `received <= sent <= received + WINDOW_BYTES`
+//! Invariants, for each peer: `heard <= version`; `received <= sent <= received + 2 * WINDOW_BYTES`
 //! unless a single message is longer.
 
 mod acks;
 mod announcing;
+mod counts;
 mod distant;
+mod forwarding;
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -31,9 +33,11 @@ use super::interest::Interest;
 use super::stems::ChannelStems;
 use super::subscriptions::SubscriptionTable;
 use super::wire::{self, InterestChange, PeerMessage};
-use super::{ExchangeObserver, Message, TrackingNote};
-pub use acks::SubscriptionAck;
+use super::{ExchangeObserver, TrackingNote};
+use acks::AwaitedVersions;
+pub use counts::{SubscriberCounts, SubscriberQuery};
 use distant::Distant;
+use forwarding::Correspondent;
 
 /// Maximum number of bytes of messages on their way to a node.
 pub const WINDOW_BYTES: u64 = 8 << 20;
@@ -47,7 +51,7 @@ const IDLE_TICK: Duration = Duration::from_millis(500);
 pub struct Exchange {
     links: OnceLock<Links>,
     /// True if another node wants any message.
-    is_wanted: AtomicBool,
+    pub(super) is_wanted: AtomicBool,
     /// Classes of events that other nodes want.
     classes_wanted: AtomicU32,
     dropped: AtomicU64,
@@ -68,17 +72,21 @@ struct ExchangeState {
     /// Classes of events that this node wants.
     classes: u32,
     peers: BTreeMap<NodeId, Peer>,
+    correspondents: BTreeMap<NodeId, Correspondent>,
+    /// The hard limit of a subscriber's output buffer.
+    channel_limit_bytes: u64,
     distant: Distant,
     /// The last version whose broadcast was not echoed in time.
     missed_by_ring: u64,
     /// Callers that wait until every node knows a version.
-    waiting: Vec<(u64, oneshot::Sender<()>)>,
+    waiting: Vec<(AwaitedVersions, oneshot::Sender<()>)>,
 }
 
 /// A linked node.
 #[derive(Default)]
 struct Peer {
     session: u64,
+    has_level_8: bool,
     /// The version of this node's interest that the peer has reported.
     heard: u64,
     /// The last version that it did not report in time.
@@ -97,6 +105,8 @@ struct Peer {
 #[derive(Default)]
 struct Inbox {
     events: Vec<LinkEvent>,
+    /// True while the thread handles the events that it has taken.
+    is_handling: bool,
     is_closed: bool,
 }
 
@@ -105,57 +115,12 @@ pub(super) enum LinkEvent {
     Up(Hello),
     Down(NodeId),
     Frames(NodeId, Vec<Frame>),
+    /// A connection waits for the events before this one.
+    Barrier(oneshot::Sender<()>),
 }
 
 /// Functions for publishers and subscribers.
 impl Exchange {
-    /// Sends a message to the nodes that want it.
-    pub(super) fn forward(&self, message: &Message<'_>) {
-        if !self.is_wanted.load(Ordering::Relaxed) {
-            return;
-        }
-        self.send_where(message, |_, _| true);
-    }
-
-    /// Sends a message about an event of these classes to the nodes that want it and for which
-    /// `is_meant` holds.
-    pub(super) fn forward_event(
-        &self,
-        message: &Message<'_>,
-        classes: u32,
-        is_meant: impl Fn(NodeId) -> bool,
-    ) {
-        self.send_where(message, |node, wanted| {
-            wanted & classes == classes && is_meant(node)
-        });
-    }
-
-    fn send_where(&self, message: &Message<'_>, is_meant: impl Fn(NodeId, u32) -> bool) {
-        let Some(links) = self.links.get() else {
-            return;
-        };
-        let mut encoded: Option<Bytes> = None;
-        let state = &mut *self.state.lock();
-        self.hold_for_unlinked(state, message, &is_meant);
-        for (node, peer) in &mut state.peers {
-            let has_summary = state.distant.summaries.contains_key(node);
-            let is_held = has_summary && !peer.is_ready;
-            if is_held || !peer.wants.has(message) || !is_meant(*node, peer.wants.classes) {
-                continue;
-            }
-            let payload = encoded.get_or_insert_with(|| wire::publish(message));
-            if !peer.has_room(payload.len() as u64) {
-                self.note_dropped(*node);
-                continue;
-            }
-            links.need(*node);
-            // Messages under way are lost when the link breaks. But it may only be closing as idle.
-            if !links.send_in(peer.session, *node, wire::frame(payload.clone())) && has_summary {
-                self.hold(&mut state.distant, *node, payload);
-            }
-        }
-    }
-
     /// Sends a note to a node; false if the node is too far behind to receive key changes.
     pub(super) fn send_note(&self, to: NodeId, note: &TrackingNote) -> bool {
         let Some(links) = self.links.get() else {
@@ -166,11 +131,13 @@ impl Exchange {
         let Some(peer) = state.peers.get_mut(&to) else {
             return false;
         };
-        let is_counted = matches!(note, TrackingNote::Touched(..));
-        if is_counted && !peer.has_room(payload.len() as u64) {
-            return false;
+        match note {
+            // A burst of messages must not cost the clients there their caches.
+            TrackingNote::Touched(..) => peer
+                .transmit(links, to, &payload, 2 * WINDOW_BYTES)
+                .is_some(),
+            _ => links.send_in(peer.session, to, wire::frame(payload)),
         }
-        links.send_in(peer.session, to, wire::frame(payload))
     }
 
     /// Returns the classes of events that any other node wants.
@@ -182,17 +149,20 @@ impl Exchange {
         self.dropped.load(Ordering::Relaxed)
     }
 
-    fn note_dropped(&self, node: NodeId) {
-        if self
-            .dropped
-            .fetch_add(1, Ordering::Relaxed)
-            .is_power_of_two()
-        {
-            tracing::warn!(
-                peer = node.0,
-                "published messages are dropped: the link is too slow"
-            );
-        }
+    /// Waits until everything that has arrived from other nodes is in the clients' queues.
+    pub(super) async fn catch_up(&self) {
+        let handled = {
+            let mut inbox = self.inbox.lock();
+            if inbox.is_closed || inbox.events.is_empty() && !inbox.is_handling {
+                return;
+            }
+            let (sender, handled) = oneshot::channel();
+            inbox.events.push(LinkEvent::Barrier(sender));
+            handled
+        };
+        self.arrived.notify();
+        // The sender is dropped, never used.
+        let _ = handled.await;
     }
 }
 
@@ -221,7 +191,10 @@ impl Exchange {
     }
 
     pub(super) fn close(&self) {
-        self.inbox.lock().is_closed = true;
+        *self.inbox.lock() = Inbox {
+            is_closed: true,
+            ..Inbox::default()
+        };
         self.arrived.notify();
     }
 }
@@ -240,7 +213,12 @@ impl Exchange {
     /// Takes the events that have arrived; `None` after the exchange was closed.
     pub(super) fn take_events(&self) -> Option<Vec<LinkEvent>> {
         let mut inbox = self.inbox.lock();
+        inbox.is_handling = !inbox.events.is_empty();
         (!inbox.is_closed).then(|| mem::take(&mut inbox.events))
+    }
+
+    pub(super) fn note_events_handled(&self) {
+        self.inbox.lock().is_handling = false;
     }
 
     pub(super) fn handle(
@@ -251,9 +229,10 @@ impl Exchange {
     ) {
         match event {
             LinkEvent::Up(hello) => self.greet(&hello, subscription_table),
+            LinkEvent::Barrier(sender) => drop(sender),
             LinkEvent::Down(node) => {
                 let mut state = self.state.lock();
-                state.peers.remove(&node);
+                self.suspend(&mut state, node);
                 self.note_interest(&state);
                 self.release(&mut state);
                 drop(state);
@@ -286,15 +265,24 @@ impl Exchange {
         listener: &dyn ExchangeObserver,
     ) -> Result<(), bailiwick_keyspace::codec::DecodeError> {
         match wire::decode(payload)? {
+            PeerMessage::Publish(_) | PeerMessage::Missed(_) if !self.admit(from, payload) => {}
             PeerMessage::Publish(message) => {
                 subscription_table.deliver(&message, limits, || listener.is_for_clusters(&message));
-                self.note_handled(from, payload);
+            }
+            PeerMessage::Missed(message) => subscription_table.disconnect(message.as_ref()),
+            PeerMessage::Resume(number) => {
+                self.state
+                    .lock()
+                    .correspondents
+                    .entry(from)
+                    .or_default()
+                    .next_number = number;
             }
             PeerMessage::Note(note) => {
                 let is_counted = matches!(note, TrackingNote::Touched(..));
                 listener.hear(from, note);
                 if is_counted {
-                    self.note_handled(from, payload);
+                    self.state.lock().note_handled(from, payload);
                 }
             }
             PeerMessage::Interest {
@@ -312,8 +300,13 @@ impl Exchange {
                     changes
                         .into_iter()
                         .for_each(|change| peer.wants.change(change));
+                    if version > 0 {
+                        peer.wants.complete();
+                    }
+                    if peer.is_ready {
+                        state.correspondents.entry(from).or_default().former = None;
+                    }
                 }
-                self.send_held(&mut state, from);
                 self.note_interest(&state);
             }
             PeerMessage::Heard { version, bytes } => {
@@ -322,16 +315,11 @@ impl Exchange {
                     peer.heard = version;
                     peer.received = bytes.min(peer.sent);
                 }
+                self.send_waiting(&mut state, from);
                 self.release(&mut state);
             }
         }
         Ok(())
-    }
-
-    fn note_handled(&self, from: NodeId, payload: &Bytes) {
-        if let Some(peer) = self.state.lock().peers.get_mut(&from) {
-            peer.handled.1 += payload.len() as u64;
-        }
     }
 
     /// Reports to a node how far its messages have been handled, if that has changed.
@@ -351,12 +339,16 @@ impl Exchange {
     }
 
     fn note_interest(&self, state: &ExchangeState) {
-        let is_wanted = state.peers.values().any(|peer| !peer.wants.is_empty());
+        let former = state
+            .correspondents
+            .values()
+            .filter_map(|it| Some(&it.former.as_ref()?.wants));
+        let interests = state.peers.values().map(|peer| &peer.wants).chain(former);
+        let is_wanted = interests.clone().any(|wants| !wants.is_empty());
         let summaries = &state.distant.summaries;
         self.is_wanted
             .store(is_wanted || !summaries.is_empty(), Ordering::Relaxed);
-        let wanted = state.peers.values();
-        let wanted = wanted.fold(0, |classes, peer| classes | peer.wants.classes);
+        let wanted = interests.fold(0, |classes, wants| classes | wants.classes);
         let wanted = summaries
             .values()
             .fold(wanted, |classes, it| classes | it.classes);
@@ -364,14 +356,10 @@ impl Exchange {
     }
 }
 
-impl Peer {
-    /// Whether this many bytes may be sent; if so, counts them as sent.
-    fn has_room(&mut self, bytes: u64) -> bool {
-        let under_way = self.sent - self.received;
-        if under_way > 0 && under_way + bytes > WINDOW_BYTES {
-            return false;
+impl ExchangeState {
+    fn note_handled(&mut self, from: NodeId, payload: &Bytes) {
+        if let Some(peer) = self.peers.get_mut(&from) {
+            peer.handled.1 += payload.len() as u64;
         }
-        self.sent += bytes;
-        true
     }
 }

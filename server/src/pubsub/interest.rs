@@ -1,6 +1,6 @@
 //! The interest that another node has announced.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashMap;
 
 use bailiwick_state_machine::commands::glob_matches;
 
@@ -11,21 +11,24 @@ use super::{Message, SubscriptionKind};
 #[derive(Default)]
 pub(super) struct Interest {
     all: bool,
-    channels: HashSet<Box<[u8]>>,
-    patterns: BTreeSet<Box<[u8]>>,
-    shard_channels: HashSet<Box<[u8]>>,
+    /// True while a list of names arrives that will replace `all`.
+    is_narrowing: bool,
+    /// The number of subscribers of each name, by kind.
+    names: [HashMap<Box<[u8]>, u64>; 3],
     /// Classes of events that it wants.
     pub(super) classes: u32,
 }
 
 impl Interest {
-    /// Clears everything except the classes of events, before the node announces its interest
-    /// again.
+    /// Clears the names, before the node announces them again.
     pub(super) fn begin(&mut self) {
-        *self = Self {
-            classes: self.classes,
-            ..Self::default()
-        };
+        self.names = Default::default();
+        self.is_narrowing = true;
+    }
+
+    /// Notes that the names are complete.
+    pub(super) fn complete(&mut self) {
+        self.all &= !std::mem::take(&mut self.is_narrowing);
     }
 
     /// Applies a change that the node has announced.
@@ -39,44 +42,44 @@ impl Interest {
                 };
             }
             InterestChange::Classes(classes) => self.classes = classes,
-            InterestChange::Add(SubscriptionKind::Channel, name) => {
-                self.channels.insert(name.into());
+            InterestChange::Add(kind, name) => self.change(InterestChange::Count(kind, name, 1)),
+            InterestChange::Count(kind, name, subscribers) => {
+                self.names[kind as usize].insert(name.into(), subscribers);
             }
-            InterestChange::Add(SubscriptionKind::Pattern, name) => {
-                self.patterns.insert(name.into());
-            }
-            InterestChange::Add(SubscriptionKind::Shard, name) => {
-                self.shard_channels.insert(name.into());
-            }
-            InterestChange::Remove(SubscriptionKind::Channel, name) => {
-                self.channels.remove(name);
-            }
-            InterestChange::Remove(SubscriptionKind::Pattern, name) => {
-                self.patterns.remove(name);
-            }
-            InterestChange::Remove(SubscriptionKind::Shard, name) => {
-                self.shard_channels.remove(name);
+            InterestChange::Remove(kind, name) => {
+                self.names[kind as usize].remove(name);
             }
         }
     }
 
     /// Whether the node wants no messages.
     pub(super) fn is_empty(&self) -> bool {
-        let is_named = self.channels.is_empty() && self.patterns.is_empty();
-        !self.all && is_named && self.shard_channels.is_empty()
+        !self.all && self.names.iter().all(HashMap::is_empty)
     }
 
-    /// Whether the node wants this message.
-    pub(super) fn has(&self, message: &Message<'_>) -> bool {
+    /// Whether the node has too many names to announce them.
+    pub(super) fn is_unlisted(&self) -> bool {
+        self.all
+    }
+
+    /// The names of a kind, with their numbers of subscribers. The pattern of a stem has none.
+    pub(super) fn names(&self, kind: SubscriptionKind) -> &HashMap<Box<[u8]>, u64> {
+        &self.names[kind as usize]
+    }
+
+    /// The number of subscriptions that match a message; `None` if the node does not want it. A node
+    /// that wants all messages counts as one.
+    pub(super) fn receivers(&self, message: &Message<'_>) -> Option<u64> {
         if self.all {
-            return true;
+            return Some(1);
         }
-        if message.is_sharded {
-            return self.shard_channels.contains(message.channel);
-        }
-        let matches = |pattern: &[u8]| glob_matches(pattern, message.channel);
-        self.channels.contains(message.channel)
-            || self.patterns.iter().any(|pattern| matches(pattern))
+        let patterns = self.names(SubscriptionKind::Pattern).iter();
+        let matching = patterns
+            .take_while(|_| !message.is_sharded)
+            .filter(|(pattern, _)| glob_matches(pattern, message.channel))
+            .map(|(_, subscribers)| subscribers);
+        let exact = self.names(message.kind()).get(message.channel);
+        matching.chain(exact).copied().reduce(u64::saturating_add)
     }
 }
 
@@ -100,7 +103,7 @@ mod tests {
         wants.change(InterestChange::Add(SubscriptionKind::Pattern, b"b*"));
         wants.change(InterestChange::Add(SubscriptionKind::Shard, b"c"));
         let wanted = |wants: &Interest, name: &[u8]| {
-            [false, true].map(|is_sharded| wants.has(&to(name, is_sharded)))
+            [false, true].map(|is_sharded| wants.receivers(&to(name, is_sharded)).is_some())
         };
         assert_eq!(wanted(&wants, b"a"), [true, false]);
         assert_eq!(wanted(&wants, b"bb"), [true, false]);
@@ -111,6 +114,8 @@ mod tests {
         wants.change(InterestChange::All);
         assert_eq!(wanted(&wants, b"z"), [true, true]);
         wants.begin();
+        assert_eq!(wanted(&wants, b"z"), [true, true]);
+        wants.complete();
         assert!(wants.is_empty() && wants.classes == 4);
     }
 }

@@ -3,8 +3,7 @@
 //! [`PubSub`] is a node's part. Its [`SubscriptionTable`] has the subscriptions of the node's
 //! clients, and its [`Exchange`] knows which other nodes have listeners. A message goes at once
 //! into the push queues of the node's own listeners and, over the links, to the nodes that want
-//! it. It is neither logged nor repeated: clients that are not connected at that moment do not get
-//! it.
+//! it. It is not logged: clients that are not connected at that moment do not get it.
 //!
 //! **Interest.** Each node tells all others the names that it has listeners for, so that a message
 //! travels only where it is wanted. A subscription is acknowledged when every linked node knows of
@@ -16,9 +15,8 @@
 //! different publishers have no order.
 //!
 //! **Failures.** Nothing ever waits for a slow listener. A client whose push queue exceeds its
-//! limit is disconnected, and messages for a node that is further behind than
-//! `exchange::WINDOW_BYTES` are dropped and counted. Messages under way are lost when a link
-//! breaks.
+//! limit is disconnected. So are the subscribers of a channel whose messages another node had to
+//! drop, because the link was too slow or down for too long (`outbox`).
 //!
 //! Invariant: a node's subscription table and its announced interest change under one lock, so that
 //! others learn of changes in their order.
@@ -26,12 +24,15 @@
 mod exchange;
 mod interest;
 mod message;
+mod outbox;
 mod stems;
 mod subscriptions;
 mod summary;
 mod wire;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bailiwick_cluster::overlay::Overlay;
@@ -41,9 +42,9 @@ use bailiwick_replication::link::{Frame, Hello, Links};
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_runtime::{NextTurn, Task, Wait};
 
-pub use exchange::{Exchange, SubscriptionAck};
+pub use exchange::{Exchange, SubscriberCounts, SubscriberQuery};
 pub use message::{Message, Publication, Push, limit_of};
-pub use subscriptions::{SubscriptionKind, SubscriptionTable, Subscriptions};
+pub use subscriptions::{SubscriberCount, SubscriptionKind, SubscriptionTable, Subscriptions};
 pub use wire::TrackingNote;
 
 use crate::clients::Client;
@@ -67,6 +68,24 @@ pub trait ExchangeObserver {
     fn tick(&self);
     /// Whether a tick would have nothing to do.
     fn is_idle(&self) -> bool;
+}
+
+/// The number of subscriptions that match a message.
+#[derive(Clone, Copy)]
+pub struct Receivers {
+    /// Those of this node's clients.
+    pub here: u64,
+    /// Those that other nodes have announced.
+    pub elsewhere: u64,
+}
+
+impl Receivers {
+    /// The reply to `PUBLISH`.
+    #[must_use]
+    pub fn count(self, is_cluster_wide: bool) -> i64 {
+        let elsewhere = if is_cluster_wide { self.elsewhere } else { 0 };
+        self.here.saturating_add(elsewhere) as i64
+    }
 }
 
 /// A node's part in publishing.
@@ -122,33 +141,70 @@ impl PubSub {
         &self.subscription_table
     }
 
-    /// Sends a message to all listeners. Returns the number of this node's receivers; a client
-    /// counts once for each subscription that matches.
-    pub fn publish(&self, message: &Message<'_>, limits: &OutputBufferLimits) -> usize {
+    /// Sends a message to all listeners.
+    pub fn publish(&self, message: &Message<'_>, limits: &OutputBufferLimits) -> Receivers {
         let table = &self.subscription_table;
-        let received = table.deliver(message, limits, || !self.is_foreign(message));
-        self.exchange.forward(message);
-        received
-    }
-
-    /// Subscribes a client. Returns what [`PubSub::await_heard`] waits for; `None` if other nodes
-    /// already know of it.
-    pub fn subscribe(
-        &self,
-        kind: SubscriptionKind,
-        name: &[u8],
-        client: &Arc<Client>,
-    ) -> Option<SubscriptionAck> {
-        let mut tables = self.subscription_table.write();
-        if tables.add(kind, name, client) {
-            self.exchange.announce(&tables, kind, name, true);
+        Receivers {
+            here: table.deliver(message, limits, || !self.is_foreign(message)) as u64,
+            elsewhere: self.exchange.forward(message),
         }
-        self.exchange.heard()
     }
 
-    /// Waits until other nodes know of a subscription, for at most [`HEARD_WITHIN`].
-    pub async fn await_heard(&self, ack: SubscriptionAck) {
-        self.exchange.await_heard(ack).await;
+    /// Returns what [`PubSub::publish`] would.
+    #[must_use]
+    pub fn receivers(&self, message: &Message<'_>) -> Receivers {
+        Receivers {
+            here: self.subscription_table.receivers(message) as u64,
+            elsewhere: self.exchange.receivers(message),
+        }
+    }
+
+    /// Whether any node has subscribers.
+    #[must_use]
+    pub fn has_listeners(&self) -> bool {
+        self.subscription_table.has_listeners() || self.exchange.is_wanted.load(Ordering::Relaxed)
+    }
+
+    /// Like [`SubscriptionTable::listeners`], for this node and the linked ones.
+    #[must_use]
+    pub fn listeners(&self, channels: &[&[u8]], max: usize) -> (Vec<SubscriberCount>, bool) {
+        let (here, is_part_here) = self.subscription_table.listeners(channels, max);
+        let (elsewhere, is_part_elsewhere) = self.exchange.listeners(channels, max);
+        let mut sums = BTreeMap::new();
+        for (kind, name, count) in here.into_iter().chain(elsewhere) {
+            *sums.entry((kind, name)).or_default() += count;
+        }
+        let sums = sums
+            .into_iter()
+            .map(|((kind, name), sum)| (kind, name, sum));
+        (sums.collect(), is_part_here || is_part_elsewhere)
+    }
+
+    /// Subscribes a client.
+    pub fn subscribe(&self, kind: SubscriptionKind, name: &[u8], client: &Arc<Client>) {
+        let mut tables = self.subscription_table.write();
+        match tables.add(kind, name, client) {
+            true => self.exchange.announce(&tables, kind, name, true),
+            false => self.exchange.announce_count(&tables, kind, name),
+        }
+    }
+
+    /// Waits until other nodes know of the subscriptions so far, for at most [`HEARD_WITHIN`].
+    /// `with_counts`, nodes that are not far also have to know the numbers of subscribers.
+    pub async fn await_heard(&self, with_counts: bool) {
+        if let Some(ack) = self.exchange.heard(with_counts) {
+            self.exchange.await_heard(ack).await;
+        }
+    }
+
+    /// Waits until everything that has arrived from other nodes is in the clients' queues.
+    pub async fn catch_up(&self) {
+        self.exchange.catch_up().await;
+    }
+
+    /// Has the observer's tick run soon.
+    pub fn wake(&self) {
+        self.exchange.arrived.notify();
     }
 
     /// Removes a subscription.
@@ -156,6 +212,8 @@ impl PubSub {
         let mut tables = self.subscription_table.write();
         if tables.remove(kind, name, client) {
             self.exchange.announce(&tables, kind, name, false);
+        } else {
+            self.exchange.announce_count(&tables, kind, name);
         }
     }
 
@@ -191,7 +249,9 @@ impl PubSub {
                 self.exchange
                     .handle(event, &self.subscription_table, listener);
             }
-            self.exchange.review_held();
+            self.exchange.note_events_handled();
+            self.exchange
+                .review_held(listener.limits().pubsub.hard_bytes);
             self.subscription_table
                 .with_tables(|tables| self.exchange.review_stems(tables));
             listener.tick();

@@ -63,8 +63,10 @@ impl ChannelStems {
 
     /// Removes the patterns that have expired, and returns them.
     pub(super) fn take_expired(&mut self, now: Instant) -> Vec<Vec<u8>> {
-        let expired = self.patterns.extract_if(.., |_, until| *until <= now);
-        expired.map(|(pattern, _)| pattern).collect()
+        let expired = self.patterns.iter().filter(|(_, until)| **until <= now);
+        let expired = expired.map(|(pattern, _)| pattern.clone()).collect();
+        self.patterns.retain(|_, until| *until > now);
+        expired
     }
 
     pub(super) fn has(&self, pattern: &[u8]) -> bool {

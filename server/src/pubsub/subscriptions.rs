@@ -98,6 +98,35 @@ impl SubscriptionTable {
         received
     }
 
+    /// Disconnects the subscribers that have missed a message of a channel, or of unknown channels.
+    pub(super) fn disconnect(&self, missed: Option<&Message<'_>>) {
+        let tables = self.tables.read();
+        let subscribers: Vec<&Subscribers> = match missed {
+            Some(message) => {
+                let exact = tables.exact(message.kind()).get(message.channel);
+                tables
+                    .matching(message)
+                    .map(|it| it.1)
+                    .chain(exact)
+                    .collect()
+            }
+            None => tables
+                .channels
+                .values()
+                .chain(tables.patterns.values())
+                .chain(tables.shard_channels.values())
+                .collect(),
+        };
+        for client in BTreeMap::from_iter(subscribers.into_iter().flatten()).values() {
+            tracing::warn!(
+                client = %client.address,
+                "a subscriber is disconnected: another node has dropped messages for it"
+            );
+            client.push_queue.close();
+            client.kill();
+        }
+    }
+
     /// Returns the number of deliveries that a message would have.
     #[must_use]
     pub fn receivers(&self, message: &Message<'_>) -> usize {

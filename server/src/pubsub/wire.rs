@@ -6,8 +6,11 @@
 //!          | HEARD version | bytes                    how far the sender has handled both
 //!          | WATCH group | UNWATCH group | WATCHING group | LOST group
 //!          | TOUCHED group | touch*                   see `notifications::watching`
+//!          | RESUME number                            of the next PUBLISH or MISSED; level 8
+//!          | MISSED (shard u8 | channel)?             messages were dropped; level 8
 //! change   = what u8 | name                           what: kind, +3 if it is removed, 6 for all,
 //!                                                     7 for the classes of events, as a number
+//!          | what u8 | name | subscribers             what: kind + 9; level 8
 //! touch    = what u8 | author? | key                  what: 0 changed, 1 all cleared,
 //!                                                     2 handed out, 3 changed by the author;
 //!                                                     only 3 has an author
@@ -35,6 +38,8 @@ const UNWATCH: u8 = 5;
 const WATCHING: u8 = 6;
 const LOST: u8 = 7;
 const TOUCHED: u8 = 8;
+const RESUME: u8 = 9;
+const MISSED: u8 = 10;
 
 /// A received message.
 #[derive(Debug, PartialEq, Eq)]
@@ -50,6 +55,10 @@ pub(super) enum PeerMessage<'a> {
         bytes: u64,
     },
     Note(TrackingNote),
+    /// The number of the next `Publish` or `Missed`, in a new session.
+    Resume(u64),
+    /// Messages of this channel, or of unknown channels, were dropped. The payload is empty.
+    Missed(Option<Message<'a>>),
 }
 
 /// A note about the keys of a group, for client-side caching.
@@ -71,6 +80,8 @@ pub enum TrackingNote {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum InterestChange<'a> {
     Add(SubscriptionKind, &'a [u8]),
+    /// Like `Add`, with the number of subscribers.
+    Count(SubscriptionKind, &'a [u8], u64),
     Remove(SubscriptionKind, &'a [u8]),
     /// Everything, because there are too many names to list.
     All,
@@ -130,6 +141,12 @@ pub(super) fn interest<'a>(
         let (what, name) = match change {
             InterestChange::Add(kind, name) => (kind as u8, name),
             InterestChange::Remove(kind, name) => (kind as u8 + 3, name),
+            InterestChange::Count(kind, name, subscribers) => {
+                out.push(kind as u8 + 9);
+                put_bytes(&mut out, name);
+                put_varint(&mut out, subscribers);
+                continue;
+            }
             InterestChange::All => (6, &b""[..]),
             InterestChange::Classes(classes) => {
                 out.push(7);
@@ -147,6 +164,21 @@ pub(super) fn heard(version: u64, bytes: u64) -> Bytes {
     let mut out = vec![HEARD];
     put_varint(&mut out, version);
     put_varint(&mut out, bytes);
+    out.into()
+}
+
+pub(super) fn resume(number: u64) -> Bytes {
+    let mut out = vec![RESUME];
+    put_varint(&mut out, number);
+    out.into()
+}
+
+pub(super) fn missed(message: Option<&Message<'_>>) -> Bytes {
+    let mut out = vec![MISSED];
+    if let Some(message) = message {
+        out.push(u8::from(message.is_sharded));
+        put_bytes(&mut out, message.channel);
+    }
     out.into()
 }
 
@@ -181,6 +213,13 @@ pub(super) fn decode(payload: &[u8]) -> Result<PeerMessage<'_>, DecodeError> {
             version: reader.varint()?,
             bytes: reader.varint()?,
         },
+        RESUME => PeerMessage::Resume(reader.varint()?),
+        MISSED if reader.is_done() => PeerMessage::Missed(None),
+        MISSED => PeerMessage::Missed(Some(Message {
+            is_sharded: flag(&mut reader)?,
+            channel: reader.string()?,
+            payload: b"",
+        })),
         WATCH..=TOUCHED => PeerMessage::Note(take_note(tag, &mut reader)?),
         _ => return Err(DecodeError::Malformed(0)),
     };
@@ -256,6 +295,7 @@ fn change<'a>(reader: &mut Reader<'a>) -> Result<InterestChange<'a>, DecodeError
     match (what, kind) {
         (0..3, Some(kind)) => Ok(InterestChange::Add(*kind, name)),
         (3..6, Some(kind)) => Ok(InterestChange::Remove(*kind, name)),
+        (9..12, Some(kind)) => Ok(InterestChange::Count(*kind, name, reader.varint()?)),
         (6, _) => Ok(InterestChange::All),
         (7, _) => {
             let classes = name.try_into().map_err(|_| DecodeError::Malformed(at))?;
@@ -282,7 +322,15 @@ mod tests {
             decode(&publish(&message)),
             Ok(PeerMessage::Publish(message))
         );
+        assert_eq!(decode(&resume(300)), Ok(PeerMessage::Resume(300)));
+        for channel in [None, Some(message)] {
+            assert_eq!(
+                decode(&missed(channel.as_ref())),
+                Ok(PeerMessage::Missed(channel))
+            );
+        }
         let changes = vec![
+            InterestChange::Count(SubscriptionKind::Shard, b"s", 300),
             InterestChange::Add(SubscriptionKind::Pattern, b"a*"),
             InterestChange::Remove(SubscriptionKind::Shard, b""),
             InterestChange::All,

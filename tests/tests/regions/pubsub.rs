@@ -4,6 +4,7 @@ use bailiwick_harness::client::{Client, Value, request};
 use bailiwick_harness::cluster::Options;
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::relay::Rule;
+use bailiwick_harness::server::wait_until;
 
 fn listen(world: &World, node: u32, line: &str) -> Client {
     let mut client = world.cluster.connect(node).unwrap();
@@ -163,4 +164,104 @@ fn short_subscriptions_of_one_stem_get_messages_from_a_node_that_has_not_heard_o
         }
     }
     assert_eq!(listener.run("PUBSUB NUMPAT").unwrap(), Value::Integer(0));
+}
+
+#[test]
+fn a_burst_beyond_the_window_arrives_once_and_in_order_although_the_link_breaks() {
+    let world = World::start(&Layout::three(1)).unwrap();
+    let (cluster, mut listener) = (&world.cluster, listen(&world, 2, "SUBSCRIBE news"));
+    let mut publisher = cluster.connect(1).unwrap();
+    let text = |n: usize| format!("{n}{}", "x".repeat(100_000));
+    cluster.relay().hold_one_way(2, 1);
+    for n in 0..150 {
+        publisher.call(["PUBLISH", "news", &text(n)]).unwrap();
+        if n == 120 {
+            cluster.relay().set_both(1, 2, Rule::CUT);
+            wait_until("the end of the link", || {
+                cluster.link(1, 2, "state").unwrap() != "up"
+            })
+            .unwrap();
+        }
+    }
+    cluster.relay().heal();
+    for n in 0..150 {
+        assert!(payload(&listener.read().unwrap()) == text(n), "message {n}");
+    }
+    assert_eq!(
+        cluster.lines(1).info("stats", "pubsub_dropped_messages"),
+        "0"
+    );
+}
+
+#[test]
+fn only_the_subscribers_whose_messages_exceed_their_limit_on_another_node_are_disconnected() {
+    let world =
+        World::start(&Layout::three(1).with("--client-output-buffer-limit", "pubsub 1mb 0 0"))
+            .unwrap();
+    let cluster = &world.cluster;
+    let [mut flooded, mut quiet] =
+        ["PSUBSCRIBE fl*", "SUBSCRIBE quiet"].map(|it| listen(&world, 2, it));
+    cluster.relay().set_both(1, 2, Rule::CUT);
+    wait_until("the end of the link", || {
+        cluster.link(1, 2, "state").unwrap() != "up"
+    })
+    .unwrap();
+    let mut publisher = cluster.connect(1).unwrap();
+    publisher.run("PUBLISH quiet kept").unwrap();
+    for _ in 0..12 {
+        publisher
+            .call(["PUBLISH", "flood", &"x".repeat(100_000)])
+            .unwrap();
+    }
+    cluster.relay().heal();
+    assert_eq!(payload(&quiet.read().unwrap()), "kept");
+    assert!(flooded.read_to_end().unwrap().is_empty());
+}
+
+#[test]
+fn pipelined_subscriptions_are_all_in_effect_before_the_first_is_confirmed() {
+    let cluster = crate::cluster::distance::far_apart(&Options::relayed(3), 60);
+    let (mut listener, mut publisher) = (cluster.lines(1), cluster.lines(2));
+    let lines = Vec::from_iter((0..100).map(|n| format!("SUBSCRIBE user{n}\nPING")));
+    listener.call(&lines.join("\n"));
+    publisher.call("PUBLISH user99 hello");
+    let last = (0..200).map(|_| listener.read()).last();
+    assert_eq!(last.unwrap(), "*3|$7|message|$6|user99|$5|hello");
+}
+
+#[test]
+fn the_standalone_view_counts_the_subscribers_of_all_nodes() {
+    for mesh_nodes in ["16", "0"] {
+        let layout = Layout::three(1).with("--client-view", "standalone");
+        let world = World::start(&layout.with("--mesh-nodes", mesh_nodes)).unwrap();
+        let mut listeners =
+            Vec::from([1, 2, 2, 3].map(|node| listen(&world, node, "SUBSCRIBE news")));
+        listeners.extend([2, 3].map(|node| listen(&world, node, "PSUBSCRIBE n*")));
+        listeners.push(listen(&world, 3, "SSUBSCRIBE news"));
+        let mut client = world.cluster.lines(1);
+        let mut expect =
+            |line: &str, reply: &str| wait_until(line, || client.call(line) == reply).unwrap();
+        expect(
+            "PUBSUB NUMSUB news none news",
+            "*6|$4|news|:4|$4|none|:0|$4|news|:4",
+        );
+        expect("PUBSUB NUMPAT", ":1");
+        expect("PUBSUB SHARDCHANNELS n*", "*1|$4|news");
+        expect("PUBLISH news x", ":6");
+        expect("SPUBLISH news x", ":1");
+        expect(
+            "EVAL \"return redis.call('publish', 'news', 'x')\" 1 eu:k",
+            ":6",
+        );
+        listeners.remove(1);
+        expect("PUBLISH news x", ":5");
+        // A node with this much text in its names does not announce them.
+        let mut greedy = listen(&world, 3, "SUBSCRIBE news");
+        for n in 0..17 {
+            greedy
+                .call(["SUBSCRIBE", &format!("{n}{}", "x".repeat(1 << 20))])
+                .unwrap();
+        }
+        assert_eq!(client.call("PUBSUB NUMSUB news"), "*2|$4|news|:4");
+    }
 }

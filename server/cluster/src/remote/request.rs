@@ -47,6 +47,8 @@ pub enum RemoteRequest {
     Capture(Vec<u8>),
     /// The copy of a value, for a member.
     Value(GroupId, ValueName),
+    /// The subscribers among the clients of a node.
+    Subscribers(Vec<u8>),
 }
 
 impl RemoteRequest {
@@ -73,6 +75,7 @@ impl RemoteRequest {
             Self::Readers(group) => (20, vec![group.0.into()]),
             Self::Check(_) => (16, Vec::new()),
             Self::Purge(_) => (17, Vec::new()),
+            Self::Subscribers(_) => (62, Vec::new()),
             Self::Backup => (50, Vec::new()),
             Self::Capture(_) => (51, Vec::new()),
             Self::Limits(_) => (60, Vec::new()),
@@ -85,9 +88,11 @@ impl RemoteRequest {
             .for_each(|number| put_varint(out, number));
         match self {
             Self::Change(_, change, guard) => change.put(*guard, out),
-            Self::Check(it) | Self::Limits(it) | Self::Purge(it) | Self::Capture(it) => {
-                put_bytes(out, it)
-            }
+            Self::Check(it)
+            | Self::Limits(it)
+            | Self::Purge(it)
+            | Self::Capture(it)
+            | Self::Subscribers(it) => put_bytes(out, it),
             Self::Value(_, name) => put_bytes(out, &name.key),
             _ => {}
         }
@@ -119,6 +124,7 @@ impl RemoteRequest {
             [20] => Self::Readers(group(reader)?),
             [16] => Self::Check(reader.string()?.to_vec()),
             [17] => Self::Purge(reader.string()?.to_vec()),
+            [62] => Self::Subscribers(reader.string()?.to_vec()),
             [50] => Self::Backup,
             [51] => Self::Capture(reader.string()?.to_vec()),
             [60] => Self::Limits(reader.string()?.to_vec()),

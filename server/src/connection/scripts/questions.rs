@@ -98,8 +98,11 @@ impl Connection {
                 channel: args.get(1).unwrap_or_default(),
                 payload: b"",
             };
-            let received = node.pubsub.subscription_table().receivers(&message);
-            Encoder::new(&mut reply, protocol).integer(received as i64);
+            let received = node
+                .pubsub
+                .receivers(&message)
+                .count(node.shows_standalone(&self.guard.client));
+            Encoder::new(&mut reply, protocol).integer(received);
             return reply;
         }
         let command = match lookup(args) {
@@ -164,8 +167,8 @@ impl Connection {
 
 /// Like [`Connection::listeners_for`], where the scripts are known to take answers.
 pub(crate) fn listeners_of(worker: &Worker, proposal: &Proposal) -> Option<Arc<Answers>> {
-    let subscription_table = worker.node.pubsub.subscription_table();
-    if !subscription_table.has_listeners() {
+    let pubsub = &worker.node.pubsub;
+    if !pubsub.has_listeners() {
         return None;
     }
     let mut words: Vec<&[u8]> = Vec::new();
@@ -185,7 +188,14 @@ pub(crate) fn listeners_of(worker: &Worker, proposal: &Proposal) -> Option<Arc<A
             Item::Command { .. } | Item::Expire(_) => {}
         }
     }
-    let (names, is_part) = subscription_table.listeners(&words, MAX_TOLD);
+    let client = worker.client(proposal.request.client);
+    let (names, is_part) = match client.is_some_and(|it| worker.node.shows_standalone(&it)) {
+        true => pubsub.listeners(&words, MAX_TOLD),
+        false => pubsub.subscription_table().listeners(&words, MAX_TOLD),
+    };
+    if names.is_empty() && !is_part {
+        return None;
+    }
     let listeners = names.into_iter().map(|(kind, name, count)| {
         let listening = match kind {
             SubscriptionKind::Channel => Listening::Channel,

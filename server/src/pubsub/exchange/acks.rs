@@ -18,37 +18,49 @@ const BROADCAST_ROUND_TRIPS: u32 = 4;
 const BROADCAST_MIN: Duration = Duration::from_millis(50);
 
 /// A subscription that other nodes have yet to confirm.
-pub struct SubscriptionAck {
-    version: u64,
+pub(in crate::pubsub) struct SubscriptionAck {
+    versions: AwaitedVersions,
     confirmed: oneshot::Receiver<()>,
+}
+
+/// The versions of this node's interest that other nodes have to know.
+#[derive(Clone, Copy)]
+pub(super) struct AwaitedVersions {
+    /// For all nodes, so that they send the messages.
+    all: u64,
+    /// For the nodes that are not far, so that they also count the subscribers.
+    near: u64,
 }
 
 impl Exchange {
     /// Returns the confirmation of all subscriptions so far; `None` if none is needed.
-    pub(in crate::pubsub) fn heard(&self) -> Option<SubscriptionAck> {
+    pub(in crate::pubsub) fn heard(&self, with_counts: bool) -> Option<SubscriptionAck> {
         let mut state = self.state.lock();
-        let version = state.widened;
-        if self
-            .heard_by_all(&state)
-            .min(self.heard_by_ring(&state.distant))
-            >= version
-        {
+        let versions = AwaitedVersions {
+            all: state.widened,
+            near: if with_counts { state.version } else { 0 },
+        };
+        let is_heard = self.is_heard(&state, versions);
+        if is_heard && self.heard_by_ring(&state.distant) >= versions.all {
             return None;
         }
         let (sender, confirmed) = oneshot::channel();
-        state.waiting.push((version, sender));
-        if self.heard_by_all(&state) >= version {
+        state.waiting.push((versions, sender));
+        if is_heard {
             self.release(&mut state);
         }
-        Some(SubscriptionAck { version, confirmed })
+        Some(SubscriptionAck {
+            versions,
+            confirmed,
+        })
     }
 
     pub(in crate::pubsub) async fn await_heard(&self, ack: SubscriptionAck) {
         let started = Instant::now();
         if timeout(HEARD_WITHIN, ack.confirmed).await.is_err() {
-            return self.note_overdue(ack.version);
+            return self.note_overdue(ack.versions.all.max(ack.versions.near));
         }
-        let lacks_echo = self.heard_by_ring(&self.state.lock().distant) < ack.version;
+        let lacks_echo = self.heard_by_ring(&self.state.lock().distant) < ack.versions.all;
         if lacks_echo {
             // A hung node withholds the echo, but the broadcast still reaches healthy ones.
             let elapsed = started.elapsed();
@@ -59,10 +71,10 @@ impl Exchange {
 
     /// Completes the waits for versions that every node knows, unless it is overdue.
     pub(super) fn release(&self, state: &mut ExchangeState) {
-        let heard = self.heard_by_all(state);
+        let (all, near) = (self.heard_by_all(state), self.heard_nearby(state));
         for (_, waiting) in state
             .waiting
-            .extract_if(.., |(version, _)| *version <= heard)
+            .extract_if(.., |(it, _)| it.all <= all && it.near <= near)
         {
             // The caller may have stopped waiting.
             let _ = waiting.send(());
@@ -79,6 +91,18 @@ impl Exchange {
             state.missed_by_ring = version.min(state.distant.changed);
         }
         self.release(&mut state);
+    }
+
+    fn is_heard(&self, state: &ExchangeState, versions: AwaitedVersions) -> bool {
+        versions.all <= self.heard_by_all(state) && versions.near <= self.heard_nearby(state)
+    }
+
+    /// Like [`Exchange::heard_by_all`], for the nodes that are not far.
+    fn heard_nearby(&self, state: &ExchangeState) -> u64 {
+        let behind = state.peers.iter().filter(|(node, peer)| {
+            (peer.missed..state.version).contains(&peer.heard) && !self.is_far(**node)
+        });
+        behind.map(|(_, peer)| peer.heard).fold(u64::MAX, u64::min)
     }
 
     /// The version of this node's interest that every node knows, unless it is overdue.
@@ -113,7 +137,7 @@ mod tests {
             .extend([healthy, hung].map(|it| (it, Peer::default())));
         let subscribe = || {
             exchange.state.lock().widened += 1;
-            exchange.heard().unwrap()
+            exchange.heard(false).unwrap()
         };
         let confirm = |node, version| {
             let mut state = exchange.state.lock();

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use bailiwick_replication::NodeId;
 use bailiwick_replication::link::Hello;
+use bailiwick_replication::{Level, NodeId};
 use bytes::Bytes;
 
-use super::{Exchange, ExchangeState, Peer};
+use super::{Exchange, ExchangeState};
 use crate::pubsub::subscriptions::{SubscriptionKind, SubscriptionTable, Tables};
 use crate::pubsub::wire::{self, InterestChange};
 
@@ -32,7 +32,9 @@ impl Exchange {
         state.widened = state.version;
         self.note_summary(state);
         let change = InterestChange::Classes(classes);
-        self.send_to_all(state, &[wire::interest(state.version, false, [change])]);
+        self.send_to_all(state, |_| {
+            vec![wire::interest(state.version, false, [change])]
+        });
     }
 
     /// Announces that this node has its first listener for a name, or has lost its last. The caller
@@ -60,6 +62,26 @@ impl Exchange {
         }
     }
 
+    /// Announces a new number of subscribers for a name that other nodes already know.
+    pub(in crate::pubsub) fn announce_count(
+        &self,
+        tables: &Tables,
+        kind: SubscriptionKind,
+        name: &[u8],
+    ) {
+        let state = &mut *self.state.lock();
+        if !state.wants_all && tables.subscribers(kind, name) > 0 {
+            state.version += 1;
+            self.send_to_all(state, |counts| {
+                vec![wire::interest(
+                    state.version,
+                    false,
+                    [listed(tables, kind, name, counts)],
+                )]
+            });
+        }
+    }
+
     /// Withdraws the patterns of stems that are no longer in use. The channels that they cover
     /// were announced before, so no subscriber misses a message.
     pub(in crate::pubsub) fn review_stems(&self, tables: &Tables) {
@@ -69,7 +91,7 @@ impl Exchange {
         }
     }
 
-    fn is_far(&self, node: NodeId) -> bool {
+    pub(super) fn is_far(&self, node: NodeId) -> bool {
         self.links
             .get()
             .and_then(|it| it.sustained_round_trip(node))
@@ -96,22 +118,27 @@ impl Exchange {
         // A client's pattern can equal that of a stem.
         let is_wanted = tables.subscribers(kind, name) > 0
             || kind == SubscriptionKind::Pattern && state.stems.has(name);
-        let change = match (was_all, state.wants_all) {
-            (true, true) => None,
-            (false, true) => Some(InterestChange::All),
-            (true, false) => return self.send_to_all(state, &everything(tables, state)),
-            (false, false) if is_wanted => Some(InterestChange::Add(kind, name)),
-            (false, false) => Some(InterestChange::Remove(kind, name)),
-        };
-        self.send_to_all(state, &[wire::interest(state.version, false, change)]);
+        self.send_to_all(state, |counts| {
+            let change = match (was_all, state.wants_all) {
+                (true, true) => None,
+                (false, true) => Some(InterestChange::All),
+                (true, false) => return everything(tables, state, counts),
+                (false, false) if is_wanted => Some(listed(tables, kind, name, counts)),
+                (false, false) => Some(InterestChange::Remove(kind, name)),
+            };
+            vec![wire::interest(state.version, false, change)]
+        });
     }
 
-    fn send_to_all(&self, state: &ExchangeState, payloads: &[Bytes]) {
+    /// `encode` is told whether the receivers understand counts.
+    fn send_to_all(&self, state: &ExchangeState, encode: impl Fn(bool) -> Vec<Bytes>) {
         let Some(links) = self.links.get() else {
             return;
         };
+        let mut encoded = [None, None];
         for (node, peer) in &state.peers {
-            for payload in payloads {
+            let counts = peer.has_level_8;
+            for payload in encoded[usize::from(counts)].get_or_insert_with(|| encode(counts)) {
                 links.send_in(peer.session, *node, wire::frame(payload.clone()));
             }
         }
@@ -123,15 +150,11 @@ impl Exchange {
             let mut state = self.state.lock();
             let mut payloads = match state.wants_all {
                 true => vec![wire::interest(state.version, true, [InterestChange::All])],
-                false => everything(tables, &state),
+                false => everything(tables, &state, hello.level >= Level::V8),
             };
             let classes = InterestChange::Classes(state.classes);
             payloads.push(wire::interest(state.version, false, [classes]));
-            let peer = Peer {
-                session: hello.session,
-                ..Peer::default()
-            };
-            state.peers.insert(hello.node, peer);
+            self.resume(&mut state, hello);
             if let Some(links) = self.links.get() {
                 for payload in payloads {
                     links.send_in(hello.session, hello.node, wire::frame(payload));
@@ -151,17 +174,30 @@ fn wants_all(was_all: bool, names: usize, bytes: usize) -> bool {
     names > names_max || bytes > bytes_max
 }
 
+/// The announcement of a name, with its number of subscribers if the receiver understands `counts`.
+fn listed<'a>(
+    tables: &Tables,
+    kind: SubscriptionKind,
+    name: &'a [u8],
+    counts: bool,
+) -> InterestChange<'a> {
+    match counts {
+        true => InterestChange::Count(kind, name, tables.subscribers(kind, name) as u64),
+        false => InterestChange::Add(kind, name),
+    }
+}
+
 /// Returns the node's whole interest, in messages of bounded size.
-fn everything(tables: &Tables, state: &ExchangeState) -> Vec<Bytes> {
+fn everything(tables: &Tables, state: &ExchangeState, counts: bool) -> Vec<Bytes> {
     let names = SubscriptionKind::ALL.into_iter().flat_map(|kind| {
         tables
             .names(kind)
-            .map(move |name| InterestChange::Add(kind, name))
+            .map(move |name| listed(tables, kind, name, counts))
     });
     let stems = state
         .stems
         .patterns()
-        .map(|it| InterestChange::Add(SubscriptionKind::Pattern, it));
+        .map(|it| listed(tables, SubscriptionKind::Pattern, it, counts));
     let changes: Vec<InterestChange<'_>> = names.chain(stems).collect();
     // The first message resets the interest, and the last one completes the version.
     let mut payloads = vec![wire::interest(0, true, [])];

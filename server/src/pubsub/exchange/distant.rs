@@ -1,24 +1,18 @@
 //! Listeners on nodes to which there may be no link.
 //!
 //! The ring carries a summary of each node's interest. A message that matches one opens the link,
-//! and waits until the node has announced its exact interest over it. Messages never take another
-//! way than that link, so they keep their order.
+//! and waits for it. Messages never take another way than that link, so they keep their order.
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
-use std::time::{Duration, Instant};
 
 use bailiwick_cluster::overlay::{InterestExchange, Overlay};
 use bailiwick_replication::NodeId;
 use bailiwick_replication::link::Links;
-use bytes::Bytes;
 
-use super::{Exchange, ExchangeState, WINDOW_BYTES};
-use crate::pubsub::summary::{InterestSummary, OwnHashes, hashes_of};
-use crate::pubsub::{Message, PubSub, wire};
-
-/// Maximum time for which messages wait for a link.
-const HELD_FOR: Duration = Duration::from_secs(10);
+use super::{Exchange, ExchangeState};
+use crate::pubsub::PubSub;
+use crate::pubsub::summary::{InterestSummary, OwnHashes};
 
 /// The exchange's state for a cluster that is no mesh.
 #[derive(Default)]
@@ -29,14 +23,6 @@ pub(super) struct Distant {
     pub(super) changed: u64,
     spread: u64,
     pub(super) summaries: BTreeMap<NodeId, InterestSummary>,
-    held: BTreeMap<NodeId, HeldMessages>,
-}
-
-/// Invariant: `bytes <= WINDOW_BYTES` unless a single message is longer.
-struct HeldMessages {
-    payloads: Vec<Bytes>,
-    bytes: u64,
-    since: Instant,
 }
 
 impl Exchange {
@@ -56,71 +42,6 @@ impl Exchange {
             true => distant.spread,
             false => u64::MAX,
         }
-    }
-
-    /// Holds a message for the nodes that may want it and have not said so over a link.
-    pub(super) fn hold_for_unlinked(
-        &self,
-        state: &mut ExchangeState,
-        message: &Message<'_>,
-        is_meant: &dyn Fn(NodeId, u32) -> bool,
-    ) {
-        let mut hashes = None;
-        let wanting = state.distant.summaries.iter().filter(|(node, summary)| {
-            !state.peers.get(node).is_some_and(|peer| peer.is_ready)
-                && summary.has_any(hashes.get_or_insert_with(|| hashes_of(message)))
-                && is_meant(**node, summary.classes)
-        });
-        let mut encoded = None;
-        for node in wanting.map(|(node, _)| *node).collect::<Vec<_>>() {
-            self.hold(
-                &mut state.distant,
-                node,
-                encoded.get_or_insert_with(|| wire::publish(message)),
-            );
-        }
-    }
-
-    /// Keeps a message for the next session with a node.
-    pub(super) fn hold(&self, distant: &mut Distant, node: NodeId, payload: &Bytes) {
-        self.links.get().inspect(|links| links.need(node));
-        let held = distant.held.entry(node).or_insert_with(|| HeldMessages {
-            payloads: Vec::new(),
-            bytes: 0,
-            since: Instant::now(),
-        });
-        if held.bytes > 0 && held.bytes + payload.len() as u64 > WINDOW_BYTES {
-            return self.note_dropped(node);
-        }
-        held.bytes += payload.len() as u64;
-        held.payloads.push(payload.clone());
-    }
-
-    /// Sends what was held for a node that has become ready.
-    pub(super) fn send_held(&self, state: &mut ExchangeState, node: NodeId) {
-        if let Some(links) = self.links.get()
-            && let Some(peer) = state.peers.get_mut(&node).filter(|peer| peer.is_ready)
-            && let Some(held) = state.distant.held.remove(&node)
-        {
-            peer.sent += held.bytes;
-            for payload in held.payloads {
-                if !links.send_in(peer.session, node, wire::frame(payload.clone())) {
-                    self.hold(&mut state.distant, node, &payload);
-                }
-            }
-        }
-    }
-
-    /// Keeps asking for the links that messages wait for, and drops those that have waited too long.
-    pub(in crate::pubsub) fn review_held(&self) {
-        self.state.lock().distant.held.retain(|node, held| {
-            let stays = held.since.elapsed() < HELD_FOR;
-            match self.links.get().filter(|_| stays) {
-                Some(links) => links.need(*node),
-                None => held.payloads.iter().for_each(|_| self.note_dropped(*node)),
-            }
-            stays
-        });
     }
 
     pub(in crate::pubsub) fn set_overlay(&self, overlay: Weak<Overlay>) {
@@ -147,6 +68,7 @@ impl InterestExchange for PubSub {
 
     fn set_summary(&self, node: NodeId, summary: &[u8]) {
         let mut state = self.exchange.state.lock();
+        state.correspondents.entry(node).or_default();
         match InterestSummary::decode(summary) {
             Some(summary) => state.distant.summaries.insert(node, summary),
             None => state.distant.summaries.remove(&node),

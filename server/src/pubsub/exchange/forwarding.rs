@@ -1,0 +1,236 @@
+//! Sending published messages to the nodes that want them, also across a break of the link.
+
+use std::cell::LazyCell;
+use std::mem;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use bailiwick_replication::link::{Hello, Links};
+use bailiwick_replication::{Level, NodeId};
+use bytes::Bytes;
+
+use super::{Exchange, ExchangeState, Peer, WINDOW_BYTES};
+use crate::pubsub::interest::Interest;
+use crate::pubsub::outbox::Outbox;
+use crate::pubsub::summary::hashes_of;
+use crate::pubsub::{Message, wire};
+
+/// Maximum time for which messages wait for a link.
+const HELD_FOR: Duration = Duration::from_secs(10);
+/// Time for which the interest of an unlinked node is kept.
+const INTEREST_KEPT_FOR: Duration = Duration::from_secs(3600);
+
+/// What is known of another node beyond a session.
+#[derive(Default)]
+pub(super) struct Correspondent {
+    /// Its identity in the last session.
+    hello: Option<Hello>,
+    outbox: Outbox,
+    /// The time since which messages have waited for a link.
+    held_since: Option<Instant>,
+    /// In a mesh, its interest when the link broke, until it announces a new one.
+    pub(super) former: Option<FormerInterest>,
+    /// The number of its next message, and the number of those that were delivered here.
+    pub(super) next_number: u64,
+    delivered: u64,
+}
+
+pub(super) struct FormerInterest {
+    pub(super) wants: Interest,
+    since: Instant,
+}
+
+impl Exchange {
+    /// Sends a message to the nodes that want it. Returns the number of their receivers.
+    pub(in crate::pubsub) fn forward(&self, message: &Message<'_>) -> u64 {
+        match self.is_wanted.load(Ordering::Relaxed) {
+            true => self.forward_event(message, 0, |_| true),
+            false => 0,
+        }
+    }
+
+    /// The same for an event of these classes, and the nodes for which `is_meant` holds.
+    pub(in crate::pubsub) fn forward_event(
+        &self,
+        message: &Message<'_>,
+        classes: u32,
+        is_meant: impl Fn(NodeId) -> bool,
+    ) -> u64 {
+        let Some(links) = self.links.get() else {
+            return 0;
+        };
+        let payload = LazyCell::new(|| wire::publish(message));
+        let state = &mut *self.state.lock();
+        let limit = state.channel_limit_bytes;
+        state.each_recipient(message, classes, |node, outbox, mut peer| {
+            if is_meant(node) {
+                links.need(node);
+                outbox.add(payload.clone(), limit, |it: &Bytes| {
+                    peer.as_mut()?.transmit(links, node, it, WINDOW_BYTES)
+                });
+            }
+        })
+    }
+
+    /// The number that [`Exchange::forward`] would return.
+    pub(in crate::pubsub) fn receivers(&self, message: &Message<'_>) -> u64 {
+        self.state.lock().each_recipient(message, 0, |_, _, _| {})
+    }
+
+    /// Continues the stream of messages to a newly linked node.
+    pub(super) fn resume(&self, state: &mut ExchangeState, hello: &Hello) {
+        let other = state.correspondents.entry(hello.node).or_default();
+        let process = |it: &Hello| (it.disk, it.incarnation);
+        if other.hello.is_some_and(|it| process(&it) != process(hello)) {
+            // On a ring, the waiting messages may be for subscribers of the new process.
+            let earlier = mem::take(other);
+            if self.uses_ring() {
+                other.outbox = earlier.outbox;
+                other.outbox.restart();
+            }
+        }
+        (other.hello, other.held_since) = (Some(*hello), None);
+        let mut peer = Peer {
+            session: hello.session,
+            has_level_8: hello.level >= Level::V8,
+            ..Peer::default()
+        };
+        match self.links.get().filter(|_| peer.has_level_8) {
+            Some(links) => {
+                peer.sent = other.outbox.resume(|payload| {
+                    links.send_in(hello.session, hello.node, wire::frame(payload));
+                });
+            }
+            // An earlier build would deliver repeated messages twice.
+            None => other.outbox.confirm(u64::MAX),
+        }
+        state.peers.insert(hello.node, peer);
+        self.send_waiting(state, hello.node);
+    }
+
+    /// Ends the session with a node.
+    pub(super) fn suspend(&self, state: &mut ExchangeState, node: NodeId) {
+        let peer = state.peers.remove(&node);
+        if let Some(peer) =
+            peer.filter(|it| it.is_ready && !it.wants.is_empty() && !self.uses_ring())
+        {
+            state.correspondents.entry(node).or_default().former = Some(FormerInterest {
+                wants: peer.wants,
+                since: Instant::now(),
+            });
+        }
+    }
+
+    /// Sends the waiting messages for which the window has room.
+    pub(super) fn send_waiting(&self, state: &mut ExchangeState, node: NodeId) {
+        let linked = self.links.get().zip(state.peers.get_mut(&node));
+        let (Some((links, peer)), Some(other)) = (linked, state.correspondents.get_mut(&node))
+        else {
+            return;
+        };
+        other.outbox.confirm(peer.received);
+        other.outbox.drain(peer.has_level_8, |it: &Bytes| {
+            peer.transmit(links, node, it, WINDOW_BYTES)
+        });
+        // Messages for a process that has ended had no subscribers left, and are not counted.
+        if let messages @ 1.. = mem::take(&mut other.outbox.dropped) {
+            self.dropped.fetch_add(messages, Ordering::Relaxed);
+            tracing::warn!(
+                peer = node.0,
+                messages,
+                "published messages are dropped: the link is too slow or was down"
+            );
+        }
+    }
+
+    /// Counts a numbered message of another node. False if it has been delivered before.
+    pub(super) fn admit(&self, from: NodeId, payload: &Bytes) -> bool {
+        let state = &mut *self.state.lock();
+        state.note_handled(from, payload);
+        let other = state.correspondents.entry(from).or_default();
+        let is_new = other.next_number >= other.delivered;
+        other.next_number = other.next_number.saturating_add(1);
+        other.delivered = other.delivered.max(other.next_number);
+        is_new
+    }
+
+    /// Keeps asking for the links that messages wait for, and drops those that have waited too long.
+    pub(in crate::pubsub) fn review_held(&self, channel_limit_bytes: u64) {
+        let state = &mut *self.state.lock();
+        state.channel_limit_bytes = channel_limit_bytes;
+        let others = state.correspondents.iter_mut();
+        for (node, other) in others.filter(|(node, _)| !state.peers.contains_key(node)) {
+            if other
+                .former
+                .take_if(|it| it.since.elapsed() > INTEREST_KEPT_FOR)
+                .is_some()
+            {
+                other.outbox.add_notice(wire::missed(None));
+            }
+            if !other.outbox.has_messages() {
+                other.held_since = None;
+            } else if other.held_since.get_or_insert_with(Instant::now).elapsed() < HELD_FOR {
+                self.links.get().inspect(|links| links.need(*node));
+            } else {
+                other.outbox.give_up();
+                other.held_since = None;
+            }
+        }
+    }
+}
+
+impl ExchangeState {
+    /// Visits the nodes that may want a message, and returns the number of their receivers.
+    fn each_recipient(
+        &mut self,
+        message: &Message<'_>,
+        classes: u32,
+        mut visit: impl FnMut(NodeId, &mut Outbox, Option<&mut Peer>),
+    ) -> u64 {
+        let hashes = LazyCell::new(|| hashes_of(message));
+        let has_classes = |wanted: u32| wanted & classes == classes;
+        let receivers_of = |wants: &Interest| {
+            wants
+                .receivers(message)
+                .filter(|_| has_classes(wants.classes))
+        };
+        let mut total: u64 = 0;
+        for (node, other) in &mut self.correspondents {
+            let peer = self.peers.get_mut(node);
+            let mut receivers = peer.as_ref().and_then(|it| receivers_of(&it.wants));
+            if receivers.is_none() && !peer.as_ref().is_some_and(|it| it.is_ready) {
+                receivers = match (self.distant.summaries.get(node), &other.former) {
+                    (Some(summary), _) => {
+                        (has_classes(summary.classes) && summary.has_any(&hashes)).then_some(1)
+                    }
+                    // The node has probably failed, so its subscribers do not count.
+                    (None, Some(former)) => receivers_of(&former.wants).map(|_| 0),
+                    (None, None) => None,
+                };
+            }
+            if let Some(receivers) = receivers {
+                total = total.saturating_add(receivers);
+                visit(*node, &mut other.outbox, peer);
+            }
+        }
+        total
+    }
+}
+
+impl Peer {
+    /// Sends a payload if the window has room for it. Returns the offset of its end.
+    pub(super) fn transmit(
+        &mut self,
+        links: &Links,
+        node: NodeId,
+        payload: &Bytes,
+        window: u64,
+    ) -> Option<u64> {
+        let (in_flight, bytes) = (self.sent - self.received, payload.len() as u64);
+        let has_room = in_flight == 0 || in_flight + bytes <= window;
+        (has_room && links.send_in(self.session, node, wire::frame(payload.clone()))).then(|| {
+            self.sent += bytes;
+            self.sent
+        })
+    }
+}
