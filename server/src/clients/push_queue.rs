@@ -126,16 +126,23 @@ impl PushQueue {
         inner.ahead = inner.ahead.or(Some(inner.queue.len()));
     }
 
-    /// Leaves all pushes behind the replies that have just been made.
+    /// Leaves all pushes behind the replies that are being made.
+    pub fn hold_all(&self) {
+        self.inner.lock().ahead = Some(0);
+    }
+
+    /// Lets the pushes behind the division go before the replies, too.
     pub fn forget_division(&self) {
         self.inner.lock().ahead = None;
     }
 
-    /// Like [`PushQueue::take`], for the pushes that go before the replies that have just been made.
-    pub fn take_ahead(&self, out: &mut Vec<u8>) -> usize {
+    /// Like [`PushQueue::take`], for the pushes that go before the replies that are being made.
+    pub fn take_ahead(&self, out: &mut Vec<u8>, max_bytes: usize) -> usize {
         let mut inner = self.inner.lock();
-        let count = inner.ahead.unwrap_or(0);
-        self.take_some(&mut inner, count, (out, usize::MAX))
+        let (ahead, queued) = (inner.ahead, inner.queue.len());
+        let taken = self.take_some(&mut inner, ahead.unwrap_or(queued), (out, max_bytes));
+        inner.ahead = ahead.map(|count| count - (queued - inner.queue.len()));
+        taken
     }
 
     fn take_some(

@@ -39,7 +39,7 @@ use bailiwick_state_machine::commands::{
 };
 
 use crate::node::Node;
-use crate::pubsub::{SubscriptionAck, SubscriptionKind};
+use crate::pubsub::SubscriptionKind;
 use crate::session::Session;
 use copies::Copies;
 
@@ -80,7 +80,7 @@ pub enum Pending {
     /// More copies of what the connection wrote.
     Copies(Box<(WantedCopies, Copies)>),
     /// Other nodes have to learn of a subscription, which has been answered.
-    Heard(SubscriptionAck),
+    Heard,
     /// Nothing to wait for; the connection becomes a monitor.
     Monitor,
     /// The connection becomes that of a replica.

@@ -13,6 +13,7 @@ mod routing;
 mod scripts;
 mod wire;
 
+use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::os::fd::AsRawFd;
@@ -150,6 +151,8 @@ fn start(worker: &Rc<Worker>, stream: Stream, session: Session, is_relayed: bool
         carried_bytes: 0,
         splices: Splices::new(),
         resumption: Resumption::new(),
+        cache_checks: RefCell::default(),
+        caching_hints: None,
         unfetched: None,
         last_batch: LastBatch::default(),
         meter: Meter::of(worker),
@@ -222,6 +225,8 @@ pub(crate) struct Connection {
     /// else is done with them.
     splices: Splices,
     resumption: Resumption,
+    cache_checks: RefCell<execute::CacheChecks>,
+    caching_hints: Option<Box<execute::CachingHints>>,
     unfetched: Option<Box<execute::Unfetched>>,
     last_batch: LastBatch,
     /// `None` if the node does not count traffic by prefix.

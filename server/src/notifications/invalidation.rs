@@ -1,11 +1,14 @@
 //! Invalidations for clients with client-side caching: sent as a RESP3 push, or as a message to the
 //! RESP2 client to which they are redirected.
 
+use std::cell::RefCell;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bailiwick_frame::{Encoder, Protocol};
 use bailiwick_settings::config::OutputBufferLimits;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::Mode;
 use crate::clients::{Client, ClientFlag, Clients};
@@ -19,6 +22,37 @@ pub(super) struct Tracked {
     pub(super) client: Arc<Client>,
     redirect: Option<u64>,
     pub(super) broadcast: bool,
+    pub(super) own_writes: RefCell<OwnWrites>,
+}
+
+/// The keys that a client's running request may write. As in Redis, their invalidations follow the
+/// reply, although they may reach this node earlier.
+#[derive(Default)]
+pub struct OwnWrites {
+    hashes: HashSet<u64>,
+    /// True if the request may clear whole groups.
+    has_all_keys: bool,
+    held_keys: BTreeSet<Box<[u8]>>,
+    holds_all_keys: bool,
+}
+
+impl OwnWrites {
+    /// Adds a key.
+    pub fn add_key(&mut self, key: &[u8]) {
+        self.hashes.insert(xxh3_64(key));
+    }
+
+    /// Adds a command such as `FLUSHALL`.
+    pub fn add_all_keys(&mut self) {
+        self.has_all_keys = true;
+    }
+
+    /// Holds back the invalidation of a key if it is one of these.
+    fn hold(&mut self, key: &[u8]) -> bool {
+        let is_own = self.hashes.contains(&xxh3_64(key));
+        self.held_keys.extend(is_own.then(|| key.into()));
+        is_own
+    }
 }
 
 impl Tracked {
@@ -28,6 +62,7 @@ impl Tracked {
             client: client.clone(),
             redirect: mode.redirect,
             broadcast: mode.broadcast,
+            own_writes: RefCell::default(),
         }
     }
 
@@ -39,6 +74,32 @@ impl Tracked {
         clients: &Clients,
         limits: &OutputBufferLimits,
     ) {
+        let mut own = self.own_writes.borrow_mut();
+        match keys {
+            None if own.has_all_keys => own.holds_all_keys = true,
+            Some(keys) if !own.hashes.is_empty() => {
+                let others = Vec::from_iter(keys.iter().copied().filter(|key| !own.hold(key)));
+                if !others.is_empty() {
+                    self.push(Some(&others), clients, limits);
+                }
+            }
+            _ => self.push(keys, clients, limits),
+        }
+    }
+
+    /// Sends the invalidations that were held back for a request.
+    pub(super) fn release(&self, clients: &Clients, limits: &OutputBufferLimits) {
+        let own = self.own_writes.take();
+        let keys = Vec::from_iter(own.held_keys.iter().map(|key| &**key));
+        for keys in keys.chunks(if self.broadcast { usize::MAX } else { 1 }) {
+            self.push(Some(keys), clients, limits);
+        }
+        if own.holds_all_keys {
+            self.push(None, clients, limits);
+        }
+    }
+
+    fn push(&self, keys: Option<&[&[u8]]>, clients: &Clients, limits: &OutputBufferLimits) {
         let own = self.client.protocol();
         let Some(redirect) = self.redirect else {
             // RESP2 has no messages between replies.

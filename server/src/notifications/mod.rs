@@ -15,12 +15,13 @@
 //!
 //! Nothing is collected while nobody listens.
 //!
-//! **Failures.** Notifications are as reliable as messages: they are sent once, are lost with a
-//! link or a leader, and may come twice from two leaders. If an invalidation may have been lost,
+//! **Failures.** Notifications travel like messages. They can be lost with a leader, and may
+//! come twice from two leaders. If an invalidation may have been lost,
 //! all affected copies are invalidated: see [`Tracking`] and `watching`.
 
 mod cluster_view;
 mod invalidation;
+mod recent_changes;
 mod tracking;
 mod watching;
 
@@ -40,6 +41,8 @@ use bailiwick_state_machine::commands::key_change::{ChangeKind, KeyChange, class
 use bailiwick_state_machine::commands::{Published, ScriptCalls, events};
 
 use cluster_view::ClusterView;
+pub use invalidation::OwnWrites;
+pub use recent_changes::ChangeNumber;
 pub use tracking::{Mode, Tracking};
 pub use watching::ClusterPeers;
 use watching::Watching;
@@ -204,23 +207,47 @@ impl Notifications {
         });
     }
 
-    /// Remembers keys of a group that a client with client-side caching is about to read.
-    pub fn remember(&self, client: u64, target: Target, may_be_stale: bool, keys: &[&[u8]]) {
-        self.tracking.remember(client, target, keys);
-        let Target::Group(group) = target else {
-            // Nobody reports the writes of an open prefix.
-            return self.tracking.invalidate(client, keys);
+    /// Remembers a key that a client with client-side caching is about to read. False if a change
+    /// could be missed, so that the key has to be invalidated behind the reply.
+    #[must_use]
+    pub fn remember(&self, client: u64, target: Target, may_be_stale: bool, key: &[u8]) -> bool {
+        self.tracking.remember(client, target, &[key]);
+        // Nobody reports the writes of an open prefix.
+        target.group().is_some_and(|group| {
+            self.is_member(group) || self.watching.is_watched(group) && !may_be_stale
+        })
+    }
+
+    /// Whether this node applies a group's writes itself.
+    #[must_use]
+    pub fn is_member(&self, group: GroupId) -> bool {
+        self.cluster_peers
+            .get()
+            .is_none_or(|it| it.takes_part(group))
+    }
+
+    /// Whether the report of a write arrives before its reply: the leader sends both.
+    #[must_use]
+    pub fn reports_before_replies(&self, group: GroupId) -> bool {
+        let leader = || self.cluster_peers.get()?.reachable(group).first().copied();
+        self.is_member(group) || self.watching.reporter(group) == leader()
+    }
+
+    /// Asks for reports of the reachable groups for which `is_meant` holds. True if all have begun.
+    pub fn watch_groups(&self, is_meant: impl Fn(GroupId) -> bool) -> bool {
+        let Some(peers) = self.cluster_peers.get() else {
+            return true;
         };
-        let Some(cluster_peers) = self.cluster_peers.get() else {
-            return;
-        };
-        if cluster_peers.takes_part(group) {
-            return;
+        let mut are_watched = true;
+        for group in peers.groups() {
+            if !peers.takes_part(group) && is_meant(group) && !peers.reachable(group).is_empty() {
+                are_watched &= self.watching.is_watched(group);
+            }
         }
-        // Until a member reports this group's writes, copies of its keys are invalidated at once.
-        if !self.watching.is_watched(group) || may_be_stale {
-            self.tracking.invalidate(client, keys);
+        if !are_watched {
+            self.pubsub.wake();
         }
+        are_watched
     }
 
     /// Invalidates all copies of a group's keys, because some of its writes may have been missed

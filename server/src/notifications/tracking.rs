@@ -4,10 +4,10 @@
 //! changed, a client is behind only for as long as it takes to apply the write here and to send the
 //! invalidation; none is ever missed. This holds because:
 //!
-//! * A key is remembered before it is read, and pushes are placed behind the reply of the command
-//!   that runs (`connection::wire::push`). A write that the read did not see is applied later and finds
-//!   the key remembered, and its invalidation comes after the reply. A write that the read did see
-//!   may cause an invalidation as well, which costs the copy and nothing else.
+//! * A key is remembered before it is read. A write that the read did not see is applied later and
+//!   finds the key remembered. Its invalidation comes after the reply, or is repeated after it
+//!   (`connection::execute::track`). A write that the read did see may cause an invalidation as
+//!   well, which costs the copy and nothing else.
 //! * Each write to a group that this node is a member of is applied here, or skipped by a
 //!   checkpoint, after which all copies of that group's keys are invalidated. The same happens when
 //!   the group has no linked leader, and when keys begin to leave the group.
@@ -41,7 +41,8 @@ use bailiwick_state_machine::author::Author;
 use bailiwick_state_machine::commands::key_change::{ChangeKind, KeyChange};
 use parking_lot::Mutex;
 
-use super::invalidation::Tracked;
+use super::invalidation::{OwnWrites, Tracked};
+use super::recent_changes::{ChangeNumber, RecentChanges};
 use crate::clients::{Client, Clients};
 
 /// Divisor for the keys of a full table that are invalidated in addition to its excess.
@@ -92,6 +93,7 @@ struct Table {
     keys: HashMap<Box<[u8]>, Readers>,
     prefixes: BTreeMap<Box<[u8]>, BTreeSet<u64>>,
     items: usize,
+    recent: RecentChanges,
 }
 
 /// The clients that have read a key.
@@ -263,31 +265,50 @@ impl Tracking {
         }
     }
 
-    /// Invalidates keys for one client, whether it has read them or not, behind the replies that
-    /// are being made.
-    pub(super) fn invalidate(&self, client: u64, keys: &[&[u8]]) {
+    /// Notes that a client's request begins to wait. Returns the last change before it.
+    pub fn begin_request(&self, client: u64, own_writes: OwnWrites) -> ChangeNumber {
         let table = self.table.lock();
         if let Some(tracked) = table.clients.get(&client) {
-            tracked.client.push_queue.divide();
-            keys.iter().for_each(|key| self.send(tracked, Some(&[key])));
+            tracked.own_writes.replace(own_writes);
+        }
+        table.recent.last()
+    }
+
+    /// Sends the invalidations of the keys that a client's request writes.
+    pub fn release_own_writes(&self, client: u64) {
+        if let Some(tracked) = self.table.lock().clients.get(&client) {
+            tracked.release(&self.clients, &self.limits.load());
         }
     }
 
-    /// Invalidates those of a client's keys that are no longer remembered for it. Their first
-    /// invalidation has gone before the reply with their values.
-    pub fn invalidate_forgotten<'a>(&self, client: u64, keys: impl Iterator<Item = &'a [u8]>) {
+    /// Whether a client would get an invalidation if this key changed.
+    #[must_use]
+    pub fn would_invalidate(&self, client: u64, key: &[u8]) -> bool {
         let table = self.table.lock();
-        let Some(tracked) = table.clients.get(&client) else {
-            return;
-        };
-        for key in keys {
-            if !table
+        match table.clients.get(&client) {
+            Some(tracked) if tracked.broadcast => table
+                .prefixes
+                .iter()
+                .any(|(prefix, clients)| key.starts_with(prefix) && clients.contains(&client)),
+            Some(_) => table
                 .keys
                 .get(key)
-                .is_some_and(|it| it.clients.contains(&client))
-            {
-                self.send(tracked, Some(&[key]));
-            }
+                .is_some_and(|it| it.clients.contains(&client)),
+            None => false,
+        }
+    }
+
+    /// Whether a key may have changed since [`Tracking::begin_request`].
+    #[must_use]
+    pub fn may_have_changed(&self, key: &[u8], since: ChangeNumber) -> bool {
+        self.table.lock().recent.may_have_changed(key, since)
+    }
+
+    /// Invalidates a key for one client, whether it has read the key or not.
+    pub fn invalidate(&self, client: u64, key: &[u8]) {
+        let table = self.table.lock();
+        if let Some(tracked) = table.clients.get(&client) {
+            self.send(tracked, Some(&[key]));
         }
     }
 
@@ -295,7 +316,6 @@ impl Tracking {
     pub fn invalidate_all_of(&self, client: u64) {
         let table = self.table.lock();
         if let Some(tracked) = table.clients.get(&client) {
-            tracked.client.push_queue.divide();
             self.send(tracked, None);
         }
     }
@@ -316,6 +336,7 @@ impl Tracking {
                     self.give_up(&mut table, is_meant);
                 }
                 _ => {
+                    table.recent.note_key(&change.key);
                     let author = self.number_of(change.author);
                     self.tell_readers(&mut table, &change.key, author);
                 }
@@ -337,6 +358,7 @@ impl Tracking {
 
     /// Invalidates the keys for which `is_meant` holds, given the key and its group.
     fn give_up(&self, table: &mut Table, is_meant: impl Fn(&[u8], Target) -> bool) {
+        table.recent.note_gap();
         let meant = table.keys.iter();
         let meant = meant.filter(|(key, readers)| is_meant(key, readers.target));
         let mut keys: Vec<Box<[u8]>> = meant.map(|(key, _)| key.clone()).collect();
@@ -371,6 +393,7 @@ impl Tracking {
 
     /// Invalidates all keys for all clients.
     fn tell_all(&self, table: &mut Table) {
+        table.recent.note_gap();
         table.keys.clear();
         table.items = 0;
         table

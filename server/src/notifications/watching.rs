@@ -74,6 +74,13 @@ impl Watching {
         state.watched.entry(group).or_default().is_confirmed
     }
 
+    /// The member that reports a group's writes.
+    pub(super) fn reporter(&self, group: GroupId) -> Option<NodeId> {
+        let state = self.state.lock();
+        let watched = state.watched.get(&group).filter(|it| it.is_confirmed)?;
+        watched.asked.map(|(node, _)| node)
+    }
+
     /// Notes that a member reports the group's writes from now on. True if it is the one that was
     /// asked.
     pub(super) fn confirm(&self, from: NodeId, group: GroupId) -> bool {
@@ -92,7 +99,12 @@ impl Watching {
         let watched = watched.filter(|watched| watched.asked.is_some_and(|(node, _)| node == from));
         watched.is_some_and(|watched| {
             watched.asked = None;
-            watched.turn += 1;
+            // After a change of leader, the new one is preferred.
+            watched.turn = if watched.is_confirmed {
+                0
+            } else {
+                watched.turn + 1
+            };
             std::mem::take(&mut watched.is_confirmed)
         })
     }

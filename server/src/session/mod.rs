@@ -128,6 +128,8 @@ pub struct Session {
     pub marks: Marks,
     /// Channels and patterns that the client is subscribed to.
     pub subscriptions: Subscriptions,
+    /// True if the replies so far must wait until other nodes know of changed subscriptions.
+    pub awaits_other_nodes: bool,
     /// Mode of client-side caching, if the client uses it.
     pub tracking: Option<Mode>,
     /// True while the commands of a transaction run.
@@ -159,6 +161,7 @@ impl Session {
             weights: Weights::new(),
             marks: Marks::default(),
             subscriptions: Subscriptions::default(),
+            awaits_other_nodes: false,
             tracking: None,
             runs_transaction: false,
             publications: Vec::new(),

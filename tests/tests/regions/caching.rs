@@ -53,18 +53,6 @@ fn who_does_not_want_to_hear_of_its_own_changes_does_not_on_any_node() {
 }
 
 #[test]
-fn a_script_that_runs_in_another_region_costs_all_copies() {
-    let world = World::start(&Layout::three(1)).unwrap();
-    let mut cache = cache(&world, "us", "");
-    for request in ["EVAL", "EVAL_RO"] {
-        cache.keep("us:k").unwrap();
-        let script = "return redis.call('GET', 'eu:unnamed')";
-        cache.ask(&[request, script, "1", "eu:k"]).unwrap();
-        cache.wait_until_told("us:k").unwrap();
-    }
-}
-
-#[test]
 fn what_scripts_call_in_another_region_is_counted_there_once() {
     let world = World::start(&Layout::three(3)).unwrap();
     let script = "return redis.call('STRLEN', KEYS[1])";

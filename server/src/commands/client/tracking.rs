@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bailiwick_keyspace::parse_canonical_int;
+use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::{CommandError, is_option};
 
 use crate::clients::ClientFlag;
@@ -25,11 +27,33 @@ const NO_TRACKING: CommandError = CommandError::text(
      mode enabled",
 );
 
+/// Maximum wait for the first reports of other groups, and the pause between two checks.
+const WATCH_TIMEOUT: Duration = Duration::from_millis(100);
+const WATCH_PAUSE: Duration = Duration::from_millis(2);
+
+/// Has the groups of this region report their writes, so that the first reads can be cached. True
+/// if they do. On a ring, that would open too many links.
+fn watch_region(node: &Node) -> bool {
+    !node.core.host().is_some_and(|host| host.links().is_mesh())
+        || node
+            .notifications
+            .watch_groups(|group| node.core.is_in_region(group) && !node.core.seems_lost(group))
+}
+
 pub(crate) fn track(context: &mut NodeContext<'_>) -> NodeOutcome {
     let (mode, prefixes) = parse(context)?;
     if is_option(context.args, 2, "on") {
         check(&mode, &prefixes, context.session.tracking.as_ref())?;
         enable(context, mode, prefixes);
+        if !watch_region(context.node) && !context.session.runs_transaction {
+            let node = context.node.clone();
+            return context.blocking(move |out| {
+                let wait = Wait::at_most(WATCH_TIMEOUT).every(WATCH_PAUSE);
+                while wait.again() && !watch_region(&node) {}
+                out.ok();
+                Ok(())
+            });
+        }
     } else if is_option(context.args, 2, "off") {
         disable(context.node, context.session);
     } else {

@@ -24,6 +24,7 @@
 
 mod admission;
 mod busy;
+mod caching_hints;
 mod cold_values;
 mod fast_path;
 mod near;
@@ -57,12 +58,14 @@ use super::measure::trace::sets_traceparent;
 use super::wire::foreign::{Foreign, is_http_header};
 use super::wire::push::ends_listening;
 use super::{Connection, End, FLUSH_BYTES, blocking};
+use crate::clients::ClientFlag;
 use crate::clients::bump;
 use crate::commands::{Flow, Pending};
 use crate::session::ReplyMode;
 use crate::worker::Stream;
 use admission::Admission;
 use bailiwick_settings::clock;
+pub(super) use caching_hints::CachingHints;
 pub(super) use cold_values::Unfetched;
 pub(super) use node_steps::ExecProgress;
 use overtaking::TiedKeys;
@@ -70,6 +73,7 @@ pub(super) use reads::Reads;
 pub(super) use resumption::Resumption;
 use scatter::Scatter;
 pub(super) use throttle::Throttled;
+pub(super) use track::CacheChecks;
 use whole_transaction::is_multi;
 
 /// Maximum number of reply bytes that a panic shows.
@@ -146,10 +150,11 @@ impl Connection {
     pub(super) async fn execute(&mut self) -> Result<(), End> {
         let mut next = 0;
         if self.guard.worker.node.core.may_lack_records() {
-            Box::pin(self.resolve_prefixes()).await;
+            Box::pin(self.while_pushing(None, async |it| it.resolve_prefixes().await)).await?;
         }
         if self.may_lack_scripts()
-            && let Err(error) = Box::pin(self.supply_scripts()).await
+            && let Err(error) =
+                Box::pin(self.while_pushing(None, async |it| it.supply_scripts().await)).await?
         {
             let mut proposal = self.proposal.take().expect("nothing is under way");
             self.refuse(
@@ -175,7 +180,8 @@ impl Connection {
             if (std::mem::take(&mut needs_values) || self.lacks_values(next))
                 && let Some(values) = self.find_cold_values(next)
             {
-                Box::pin(self.fetch_values(next, &values)).await;
+                Box::pin(self.while_pushing(None, async |it| it.fetch_values(next, &values).await))
+                    .await?;
                 _fetched = values;
             }
             let (reached, stop) = self.run_here(next, window);
@@ -184,11 +190,15 @@ impl Connection {
             if !self.proposal().request.items.is_empty() {
                 match &stop {
                     Stop::Scatter(scatter) => {
-                        let placed = Box::pin(self.read_scattered(scatter)).await;
+                        let read = async |it: &mut Self| it.read_scattered(scatter).await;
+                        let placed = Box::pin(self.while_pushing(None, read)).await?;
                         window = match self.proposal().outcome.handed_back {
                             Some(_) => 2 * placed,
                             None => window.max(2 * placed),
                         };
+                    }
+                    _ if self.listener() > 0 => {
+                        Box::pin(self.while_pushing(None, Self::propose)).await?
                     }
                     _ => self.propose().await,
                 }
@@ -249,6 +259,9 @@ impl Connection {
         proposal.request.client = self.guard.client.id;
         proposal.request.times_each = self.guard.worker.node.hotkeys.is_on();
         proposal.request.listener = self.listener();
+        if proposal.request.runs_script {
+            self.hold_own_messages();
+        }
         proposal.request.is_atomic = self.session.is_atomic;
         if self.guard.worker.node.core.host().is_some() {
             self.resumption.prepare(&mut proposal.request);
@@ -263,7 +276,7 @@ impl Connection {
         proposal.request.given = told.map(|told| (told, false));
         self.offer_to_copies(&mut proposal);
         let worker = self.guard.worker.clone();
-        let mut before = proposal.outcome.replies.len();
+        let before = proposal.outcome.replies.len();
         let (has_items, began_ns) = (!proposal.request.items.is_empty(), worker.batch_began_ns());
         let mut ended_ns;
         if matches!(&proposal.request.items[..], [Item::Transaction(it)] if it.across.is_some()) {
@@ -279,9 +292,11 @@ impl Connection {
         if let Some(meter) = &mut self.meter {
             meter.count_items(&worker, &proposal, before);
         }
+        if proposal.request.reader > 0 {
+            self.note_script_reads(&mut proposal);
+        }
         if !proposal.outcome.unserved.is_empty() {
             self.reroute_unserved(&mut proposal).await;
-            self.invalidate_all();
             ended_ns = boot_ns();
         }
         if proposal.request.times_each {
@@ -290,11 +305,11 @@ impl Connection {
         if cfg!(debug_assertions) {
             check_replies(&proposal, before);
         }
-        if proposal.request.listener > 0 {
-            before = self.carry_earlier_pushes(&mut proposal, before);
+        if self.caching_hints.is_some() {
+            self.answer_caching_hints(&mut proposal, before);
         }
         self.note_answered(&mut proposal, ended_ns - began_ns);
-        self.note_reader(&mut proposal);
+        (proposal.request.reader, proposal.outcome.ran_here) = (0, false);
         self.clear_items(&mut proposal.request);
         proposal.request.runs_script = false;
         let is_discarded = std::mem::take(&mut proposal.outcome.is_discarded);
@@ -306,7 +321,9 @@ impl Connection {
             proposal.outcome.replies.truncate(before);
             self.after_suppressed_reply();
         }
-        self.carry_pushes(&mut proposal.outcome.replies);
+        if proposal.request.listener == 0 {
+            self.carry_pushes(&mut proposal.outcome.replies);
+        }
         self.proposal = Some(proposal);
     }
 
@@ -351,6 +368,11 @@ impl Connection {
             lacks_memory: None,
         };
         let stop = loop {
+            if self.session.awaits_other_nodes
+                && !self.shares_subscription_wait(&proposal.request, next, out.len())
+            {
+                break Stop::Pending(Pending::Heard);
+            }
             if next >= proposal.request.requests.len() {
                 break Stop::End;
             }
@@ -365,9 +387,8 @@ impl Connection {
                 Step::On => next += 1,
                 Step::SkipTo(behind) => next = behind,
                 Step::Before(Stop::Propose) => {
-                    let scatter = run.routes.as_ref().and_then(|routes| {
-                        self.gather_scattered(routes, &mut proposal.request, &mut next, window)
-                    });
+                    let scatter =
+                        self.gather_scattered(&mut run, &mut proposal.request, &mut next, window);
                     break scatter.map_or(Stop::Propose, |it| Stop::Scatter(Box::new(it)));
                 }
                 Step::Before(stop) => break stop,
@@ -379,7 +400,10 @@ impl Connection {
             if !self.splices.is_empty() {
                 break Stop::Propose;
             }
-            if next < proposal.request.requests.len() && !self.is_held_back() {
+            if next < proposal.request.requests.len()
+                && !self.is_held_back()
+                && !self.session.awaits_other_nodes
+            {
                 next = self.run_fast_path(&mut run, &mut proposal, next, &mut out);
             }
         };
@@ -455,6 +479,7 @@ impl Connection {
                         *runs_script = true;
                         *reader = self.reader().max(*reader);
                     }
+                    self.use_caching_hint(at);
                     items.push(Item::Command {
                         request: at,
                         database,
@@ -504,7 +529,10 @@ impl Connection {
             Disposition::Refused(error) => self.refuse(&error, args, out),
             Disposition::Done => {}
             Disposition::Held(pending) => return Step::Before(Stop::Pending(pending)),
-            Disposition::Later => return Step::Before(Stop::Propose),
+            Disposition::Later => match self.caching_hint(args) {
+                Some(command) => self.run_caching_hint(at, command, args),
+                None => return Step::Before(Stop::Propose),
+            },
             Disposition::Foreign => {
                 self.note_foreign(Foreign::Http);
                 return Step::Behind(Stop::Close);
@@ -635,7 +663,9 @@ impl Connection {
     ) -> bool {
         self.carry_pushes_before(out.len(), out);
         let before = out.len();
-        self.remember(id, command, args);
+        if self.session.tracking.is_some() {
+            self.remember_here(id, command, args);
+        }
         let client = &*self.guard.client;
         let reader = if command.runs_script() {
             self.reader()
@@ -729,6 +759,12 @@ impl Connection {
                 Flow::Continue if ends_listening(which) => self.carry_pushes_before(before, out),
                 Flow::Continue => self.carry_pushes(out),
                 Flow::Propose(id, item) => {
+                    // Messages must not overtake a transaction that subscribes or publishes.
+                    if self.guard.client.has(ClientFlag::Pubsub)
+                        && matches!(&item, Item::Transaction(it) if it.commands().count() < it.steps.len())
+                    {
+                        self.guard.client.push_queue.hold_all();
+                    }
                     self.end_caching(command);
                     *target = id;
                     items.push(item);

@@ -3,13 +3,17 @@
 use std::time::{Duration, Instant};
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_group::attention::Condition;
 use bailiwick_group::proposal::ProposalOutcome;
+use bailiwick_group::proposal::ProposalRequest;
 use bailiwick_settings::clock;
+use bailiwick_state_machine::commands::Handler;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, NodeCommand, lookup};
 use bailiwick_state_machine::state::replace_reply;
 
 use crate::clients::{ClientFlag, bump};
 use crate::commands::{self, Flow, NodeContext, Pending, Work};
+use crate::connection::FLUSH_BYTES;
 use crate::connection::{Connection, End};
 use crate::session::ReplyMode;
 
@@ -141,8 +145,14 @@ impl Connection {
     pub(crate) async fn wait_for(&mut self, pending: Pending, request: usize) -> Result<(), End> {
         let pending = match pending {
             // The reply is written, but must not be sent before it is true on all nodes.
-            Pending::Heard(heard) => {
-                Box::pin(self.guard.worker.node.pubsub.await_heard(heard)).await;
+            Pending::Heard => {
+                let node = &self.guard.worker.node;
+                Box::pin(
+                    node.pubsub
+                        .await_heard(node.shows_standalone(&self.guard.client)),
+                )
+                .await;
+                self.session.awaits_other_nodes = false;
                 return Ok(());
             }
             Pending::Exec => return Box::pin(self.resume_exec(request)).await,
@@ -166,11 +176,13 @@ impl Connection {
         if let Pending::Keys { has_looked } = pending {
             self.run_blocking(request, has_looked).await?;
             self.count_separate(request);
+            self.carry_own_invalidations().await;
             return Ok(());
         }
         if matches!(pending, Pending::FanOut) && self.is_taking(request) {
             Box::pin(self.run_taking(request)).await?;
             self.count_separate(request);
+            self.carry_own_invalidations().await;
             return Ok(());
         }
         if let Pending::Copies(asked) = pending {
@@ -178,8 +190,30 @@ impl Connection {
         }
         self.guard.client.set(ClientFlag::Blocked, true);
         match pending {
+            Pending::Monitor => self.become_monitor(),
+            // Boxed, so that the task of every connection stays small.
+            Pending::Sync { next } => Box::pin(self.serve_replica(request, next)).await?,
+            pending => {
+                let separate =
+                    matches!(pending, Pending::Limited | Pending::FanOut).then_some(request);
+                let may_close = matches!(pending, Pending::Blocking(_));
+                let work = async |it: &mut Self| it.run_pending(pending, request).await;
+                Box::pin(self.while_pushing(separate, work)).await?;
+                if may_close && self.is_closing() {
+                    self.flush().await?;
+                    return Err(End::Closed);
+                }
+            }
+        }
+        self.guard.client.set(ClientFlag::Blocked, false);
+        Ok(())
+    }
+
+    /// The waits that do not use the socket.
+    async fn run_pending(&mut self, pending: Pending, request: usize) {
+        match pending {
             Pending::Pause { until_ms } => self.wait_for_pause(until_ms).await,
-            Pending::Blocking(run) => Box::pin(self.wait_for_work(run, request)).await?,
+            Pending::Blocking(run) => Box::pin(self.wait_for_work(run, request)).await,
             Pending::Watch => Box::pin(self.watch_by_asking(request)).await,
             Pending::Limited => {
                 self.run_limited(request).await;
@@ -189,16 +223,34 @@ impl Connection {
                 self.run_fan_out(request).await;
                 self.count_separate(request);
             }
-            Pending::Monitor => self.become_monitor(),
-            // Boxed, so that the task of every connection stays small.
-            Pending::Sync { next } => Box::pin(self.serve_replica(request, next)).await?,
             Pending::Migrate => Box::pin(self.run_migrate(request)).await,
-            Pending::Heard(_) | Pending::Exec | Pending::Keys { .. } | Pending::Copies(_) => {
-                unreachable!("it was dealt with above")
-            }
+            _ => unreachable!("the caller has dealt with it"),
         }
-        self.guard.client.set(ClientFlag::Blocked, false);
-        Ok(())
+    }
+
+    /// Appends the invalidations that a blocking command has caused to its reply.
+    async fn carry_own_invalidations(&mut self) {
+        if self.session.tracking.is_some() {
+            self.guard.worker.node.pubsub.catch_up().await;
+            self.finish_cache_checks(true);
+            let mut replies = std::mem::take(&mut self.proposal().outcome.replies);
+            self.carry_pushes(&mut replies);
+            self.proposal().outcome.replies = replies;
+        }
+    }
+
+    /// Whether the request at `next` runs before the wait for the subscriptions that precede it. It
+    /// must have no effect that others could answer, and must not cause replies to be sent.
+    #[cold]
+    pub(super) fn shares_subscription_wait(
+        &self,
+        request: &ProposalRequest,
+        next: usize,
+        reply_bytes: usize,
+    ) -> bool {
+        next < request.requests.len() && reply_bytes < FLUSH_BYTES && !self.is_held_back()
+&& !self.guard.worker.node.attention.has(Condition::Paused)
+&& lookup(request.args(next)).is_ok_and(|command| matches!(command.handler, Handler::Node(it) if confirms(it) || it == NodeCommand::Ping))
     }
 
     /// Adds a reply that was not written at once.
@@ -217,17 +269,12 @@ impl Connection {
         }
     }
 
-    async fn wait_for_work(&mut self, run: Work, request: usize) -> Result<(), End> {
+    async fn wait_for_work(&mut self, run: Work, request: usize) {
         let proposal = self.proposal.as_ref().expect("nothing is under way");
         let args = proposal.request.args(request);
         let command = lookup(args).expect("the command has begun to run");
         let reply = self.run_work(command, args, run).await;
         self.reply_later(&reply);
-        if self.is_closing() {
-            self.flush().await?;
-            return Err(End::Closed);
-        }
-        Ok(())
     }
 
     async fn wait_for_pause(&self, until_ms: i64) {

@@ -86,7 +86,7 @@ impl Connection {
         }
         let command = lookup(request.args(at)).expect("the request is an EXEC");
         self.end_caching(command);
-        self.propose().await;
+        self.while_pushing(None, Self::propose).await?;
         if self.is_closing() {
             self.flush().await?;
             return Err(End::Closed);
@@ -112,8 +112,7 @@ impl Connection {
             };
             let (args, mut reply) = (exec.transaction.arguments.get(request), Vec::new());
             match self.run_node_command(node_command, command, args, &mut reply) {
-                // A transaction does not wait: other nodes learn of a subscription soon after.
-                Flow::Continue | Flow::Pending(Pending::Heard(_)) => {}
+                Flow::Continue => {}
                 Flow::Close => self.guard.client.closing.store(true, Ordering::Release),
                 Flow::Pending(Pending::Blocking(work)) => {
                     exec.blocked_on = Some(work);

@@ -8,14 +8,18 @@
 //! first that a part has handed back. Later ones are dropped and asked for again, so no reply is
 //! older than an earlier one of its group.
 
-use bailiwick_cluster::routing::Routes;
-use bailiwick_frame::{Args, reply};
+use std::ops::Range;
+
+use bailiwick_frame::reply;
 use bailiwick_group::client_memory::Reservation;
 use bailiwick_group::group::clock::boot_ns;
-use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Target};
-use bailiwick_state_machine::commands::{self, CommandRef, Handler};
+use bailiwick_group::proposal::{
+    Item, Proposal, ProposalRequest, Target, Transaction, TransactionStep,
+};
+use bailiwick_state_machine::commands::{self, Handler};
 
-use super::Disposition;
+use super::whole_transaction::is_multi;
+use super::{Disposition, Run};
 use crate::connection::Connection;
 use crate::connection::routing::join::all;
 use crate::session::ReplyMode;
@@ -46,19 +50,19 @@ impl Connection {
     /// `next`. `None` if that would save nothing; the proposal is unchanged then.
     #[inline(never)]
     pub(super) fn gather_scattered(
-        &self,
-        routes: &Routes,
+        &mut self,
+        run: &mut Run<'_>,
         request: &mut ProposalRequest,
         next: &mut usize,
         window: usize,
     ) -> Option<Scatter> {
         let session = &self.session;
-        // Pushes about keys keep their order with the replies of one proposal only.
-        if self.listener() > 0
+        if run.routes.is_none()
             || session.needs_attention()
             || self.is_held_back()
             || session.reply_mode != ReplyMode::On
-            || !request.only_reads()
+            || request.items.is_empty()
+            || !request.items.iter().all(Item::is_repeatable)
             || request.runs_script
         {
             return None;
@@ -67,8 +71,14 @@ impl Connection {
         let (mut targets, mut parts) = (vec![request.target], vec![0; gathered]);
         // Reads at the end that this node answers by itself are cheaper afterwards.
         let mut end = gathered;
-        for at in (*next..request.requests.len()).take(window.saturating_sub(gathered)) {
-            let Some((target, command)) = self.scatterable(routes, request.args(at)) else {
+        let (mut at, mut hints) = (*next, Vec::new());
+        while at < request.requests.len() && parts.len() < window {
+            if let Some(command) = self.caching_hint(request.args(at)) {
+                hints.push((at, command));
+                at += 1;
+                continue;
+            }
+            let Some((target, item)) = self.scatterable(run, request, at) else {
                 break;
             };
             let part = targets.iter().position(|it| *it == target);
@@ -79,11 +89,8 @@ impl Connection {
                 targets.push(target);
             }
             parts.push(part);
-            request.items.push(Item::Command {
-                request: at,
-                database: session.database,
-                command,
-            });
+            at = requests_of(&item).end;
+            request.items.push(item);
             let group = self.guard.worker.node.core.group_replicas.get(target);
             if !group.is_some_and(|group| group.standing().leads()) {
                 end = parts.len();
@@ -96,25 +103,59 @@ impl Connection {
             return None;
         }
         request.items.truncate(end);
-        *next += end - gathered;
+        let mut hints = hints.into_iter().peekable();
+        for (item, part) in request.items.iter().zip(&parts).skip(gathered) {
+            let (requests, target) = (requests_of(item), targets[*part]);
+            while let Some((at, command)) = hints.next_if(|(at, _)| *at < requests.start) {
+                self.run_caching_hint(at, command, request.args(at));
+            }
+            match item {
+                Item::Command { command, .. } => {
+                    self.remember(target, *command, request.args(requests.start))
+                }
+                Item::Transaction(it) => it
+                    .commands()
+                    .for_each(|(command, _, args)| self.remember(target, command, args)),
+                Item::Expire(_) => {}
+            }
+            self.use_caching_hint(requests.start);
+            *next = requests.end;
+        }
         if let Some(Item::Command { command, .. }) = request.items.last() {
             self.note_command(*command);
         }
         Some(Scatter { targets, parts })
     }
 
-    /// Returns the target of a request that only reads keys, and needs nothing else.
-    fn scatterable(&self, routes: &Routes, args: Args<'_>) -> Option<(Target, CommandRef)> {
+    /// Returns the request or transaction at `at` if it only reads keys, and needs nothing else.
+    fn scatterable(
+        &self,
+        run: &mut Run<'_>,
+        request: &ProposalRequest,
+        at: usize,
+    ) -> Option<(Target, Item)> {
+        let args = request.args(at);
         let command = commands::lookup(args).ok()?;
-        if !matches!(command.handler, Handler::Read(_))
+        if !(matches!(command.handler, Handler::Read(_)) || is_multi(&command))
             || command.runs_script()
             || self.guard.worker.node.attention.any()
             || self.session.user.denies(command, args).is_some()
         {
             return None;
         }
-        match self.course(Some(routes), command, args) {
-            Disposition::Keyed(target, command) => Some((target, command)),
+        match self.course(run.routes.as_ref(), command, args) {
+            Disposition::Keyed(target, command) => Some((
+                target,
+                Item::Command {
+                    request: at,
+                    database: self.session.database,
+                    command,
+                },
+            )),
+            Disposition::Multi(_) => {
+                let (transaction, _, target) = self.read_transaction(run, request, at)?;
+                Some((target, Item::Transaction(transaction))).filter(|it| it.1.is_repeatable())
+            }
             _ => None,
         }
     }
@@ -163,7 +204,10 @@ impl Connection {
             meter.count_items(&self.guard.worker, &whole, before);
         }
         let placed = whole.request.items.len();
-        whole.request.items.clear();
+        if self.caching_hints.is_some() {
+            self.answer_caching_hints(&mut whole, before);
+        }
+        self.clear_items(&mut whole.request);
         self.proposal = Some(whole);
         placed
     }
@@ -186,22 +230,24 @@ impl Connection {
         };
         let mut parts: Vec<_> = scatter.targets.iter().map(empty).collect();
         for (item, &part) in whole.request.items.iter().zip(&scatter.parts) {
-            let Item::Command {
-                request,
-                database,
-                command,
-            } = *item
-            else {
-                unreachable!("only single reads are scattered");
-            };
             let part = &mut parts[part].1.request;
-            part.items.push(Item::Command {
-                request: part.requests.len(),
-                database,
-                command,
-            });
-            let args = whole.request.args(request);
-            part.requests.push(&mut part.buffer, args.iter());
+            match *item {
+                Item::Command {
+                    request,
+                    database,
+                    command,
+                } => {
+                    part.items.push(Item::Command {
+                        request: part.requests.len(),
+                        database,
+                        command,
+                    });
+                    part.requests
+                        .push(&mut part.buffer, whole.request.args(request).iter());
+                }
+                Item::Transaction(ref it) => part.items.push(Item::Transaction(copy_of(it))),
+                Item::Expire(_) => unreachable!("only reads are scattered"),
+            }
         }
         (parts.iter_mut()).for_each(|(_, part)| self.offer_to_copies(part));
         parts
@@ -212,7 +258,13 @@ impl ScatterPart {
     /// Gives its next reply to the item of `whole` at `at`. False if it has none, or there is no
     /// room; that item and those behind it are handed back then.
     fn place(&mut self, whole: &mut Proposal, at: usize) -> bool {
-        let replies = &self.proposal.outcome.replies[self.placed_bytes..];
+        self.placed_bytes += whole.request.items[at].confirmation_bytes();
+        let replies = self
+            .proposal
+            .outcome
+            .replies
+            .get(self.placed_bytes..)
+            .unwrap_or_default();
         let Ok(Some(bytes)) = reply::extent(replies, whole.request.protocol) else {
             whole.hand_back(at);
             return false;
@@ -224,4 +276,29 @@ impl ScatterPart {
         }
         is_placed
     }
+}
+
+/// The indexes of the requests of a read.
+fn requests_of(item: &Item) -> Range<usize> {
+    let first = item.first_request().expect("a read can be repeated");
+    match item {
+        Item::Transaction(it) => first..first + it.steps.len() + 2,
+        _ => first..first + 1,
+    }
+}
+
+fn copy_of(transaction: &Transaction) -> Box<Transaction> {
+    let mut copy = Box::new(Transaction {
+        multi: transaction.multi,
+        ..Transaction::default()
+    });
+    for (command, database, args) in transaction.commands() {
+        let request = copy.arguments.push(args.iter());
+        copy.steps.push(TransactionStep::Command {
+            request,
+            database,
+            command,
+        });
+    }
+    copy
 }

@@ -133,8 +133,7 @@ impl Connection {
         if !self.proposal().outcome.replies.is_empty() {
             self.flush().await?;
         }
-        turn.await;
-        Ok(())
+        self.while_pushing(None, async |_| turn.await).await
     }
 
     /// Deals with a request that has no turn; `None` if it has one.

@@ -1,29 +1,121 @@
 //! Tracking the keys that a client with client-side caching reads. They are remembered before they
 //! are read, so that no change is missed (`notifications::Tracking` explains why that is enough).
 //!
-//! The keys that a script reads are not known before it runs. Where this node runs scripts, which
-//! it does for all groups of which it is a member, it notes the keys and remembers them before a
-//! later write can be announced: under the lock under which the script has read, or in the thread
-//! that applies the group's log, before it announces the changes of that entry and later ones. If a
-//! script ran elsewhere, the client has to drop its whole cache, behind the reply.
+//! *Invariant: after a reply, each key that it has read is remembered, or is invalidated behind it.*
+//! The latter is needed if an invalidation has overtaken the reply, or nobody reports the key.
+//!
+//! The keys that a script reads are known only after it has run. A local replica remembers them
+//! before it announces a later write. If the script ran elsewhere, they are remembered with its
+//! reply, and invalidated if they may have changed since it was sent.
 
 use bailiwick_frame::{Args, RequestBuf};
-use bailiwick_group::proposal::{Item, Proposal, Target};
-use bailiwick_state_machine::commands::{CommandRef, Flag};
+use bailiwick_group::group::ROOT_GROUP;
+use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Target};
+use bailiwick_state_machine::commands::{CommandRef, Flag, lookup, needs_whole_groups};
 
 use crate::clients::ClientFlag;
 use crate::connection::Connection;
+use crate::notifications::{ChangeNumber, OwnWrites};
 use crate::session::QueuedStep;
 
+/// What has to be checked when the running requests of a tracking client have their replies.
+#[derive(Default)]
+pub(crate) struct CacheChecks {
+    keys: Vec<(Box<[u8]>, KeyCheck)>,
+    /// The last change before the requests were sent.
+    since: ChangeNumber,
+    /// True if a script has read unknown keys.
+    has_unknown_reads: bool,
+    /// True if another group than the expected one may have answered.
+    has_detour: bool,
+}
+
+#[derive(Clone, Copy)]
+enum KeyCheck {
+    /// The key was read, and its changes are reported.
+    Reported,
+    /// The key was read, and its changes are not reported.
+    Unreported,
+    /// A script has read the key on another node.
+    ReadElsewhere(Target),
+    /// The key may have been written, and the report could arrive after the reply.
+    Written,
+}
+
 impl Connection {
-    /// Remembers the keys of a command that is about to run in a group.
+    /// Remembers the keys of a command that is about to be sent to a group.
     #[inline]
     pub(super) fn remember(&self, target: Target, command: CommandRef, args: Args<'_>) {
-        // The keys that a script reads are known after it has run (`Connection::reader`).
-        let reads = command.has(Flag::Readonly) && !command.runs_script();
-        if self.session.tracking.is_some() && reads {
-            self.remember_keys(target, command, args);
+        if self.session.tracking.is_some() {
+            self.remember_keys(Some(target), command, args);
         }
+    }
+
+    /// Remembers the keys of a command that is about to be divided among groups.
+    pub(crate) fn remember_fan_out(&self, command: CommandRef, args: Args<'_>) {
+        self.remember_keys(None, command, args);
+    }
+
+    /// Remembers the keys of a transaction that is about to run in a group, or across groups.
+    pub(super) fn remember_steps(
+        &self,
+        target: Option<Target>,
+        steps: &[QueuedStep],
+        arguments: &RequestBuf,
+    ) {
+        for step in steps.iter().take_while(|_| self.session.tracking.is_some()) {
+            self.remember_keys(target, step.command, arguments.get(step.request));
+        }
+    }
+
+    /// Remembers the keys of a command that runs here and now, so that no push overtakes its reply.
+    pub(super) fn remember_here(&self, target: Target, command: CommandRef, args: Args<'_>) {
+        for key in read_keys(command, args).take_while(|_| self.reader() > 0) {
+            if !self.remember_key(target, key) {
+                let tracking = &self.guard.worker.node.notifications.tracking;
+                tracking.invalidate(self.guard.client.id, key);
+            }
+        }
+    }
+
+    fn remember_keys(&self, target: Option<Target>, command: CommandRef, args: Args<'_>) {
+        let Some(mode) = self
+            .session
+            .tracking
+            .as_ref()
+            .filter(|it| it.broadcast || it.remembers())
+        else {
+            return;
+        };
+        for key in read_keys(command, args) {
+            let is_reported = mode.broadcast
+                || self.remember_key(target.unwrap_or_else(|| self.target_of_key(key)), key);
+            self.check_later(
+                key,
+                if is_reported {
+                    KeyCheck::Reported
+                } else {
+                    KeyCheck::Unreported
+                },
+            );
+        }
+    }
+
+    fn remember_key(&self, target: Target, key: &[u8]) -> bool {
+        let (notifications, client) = (&self.guard.worker.node.notifications, &self.guard.client);
+        notifications.remember(client.id, target, client.has(ClientFlag::Readonly), key)
+    }
+
+    fn check_later(&self, key: &[u8], check: KeyCheck) {
+        self.cache_checks
+            .borrow_mut()
+            .keys
+            .push((key.into(), check));
+    }
+
+    fn target_of_key(&self, key: &[u8]) -> Target {
+        let routes = self.guard.worker.node.core.routes();
+        routes.map_or(ROOT_GROUP.into(), |it| it.target_of(key))
     }
 
     /// Returns the client for which the keys that scripts read are noted: this one if it uses
@@ -34,111 +126,122 @@ impl Connection {
         if remembers { self.guard.client.id } else { 0 }
     }
 
-    /// Checks where scripts ran for a client that uses client-side caching. If they ran elsewhere,
-    /// this node does not know which keys they read, and invalidates the client's whole cache.
-    pub(crate) fn note_reader(&self, proposal: &mut Proposal) {
-        let (reader, ran_here) = (
-            std::mem::take(&mut proposal.request.reader),
-            std::mem::take(&mut proposal.outcome.ran_here),
-        );
-        if reader > 0 && !ran_here {
-            self.invalidate_all();
-        }
-    }
-
-    fn remember_keys(&self, target: Target, command: CommandRef, args: Args<'_>) {
-        let mode = self.session.tracking.as_ref();
-        if !mode.is_some_and(|mode| mode.remembers()) {
+    /// Notes the keys that the scripts of an answered proposal have read.
+    pub(crate) fn note_script_reads(&self, proposal: &mut Proposal) {
+        let Proposal {
+            request, outcome, ..
+        } = proposal;
+        if request.reader == 0 {
             return;
         }
-        let keys = command.keys.indexes(args);
-        let keys: Vec<&[u8]> = keys.map(|index| args.arg(index)).collect();
-        if keys.is_empty() {
-            return;
-        }
-        let (worker, client) = (&self.guard.worker, &self.guard.client);
-        let may_be_stale = client.has(ClientFlag::Readonly);
-        let notifications = &worker.node.notifications;
-        notifications.remember(client.id, target, may_be_stale, &keys);
-    }
-
-    /// Invalidates again those keys of a proposal's reads whose invalidations have been put before
-    /// its replies. They are no longer remembered, so the client must not keep their values.
-    pub(crate) fn repeat_invalidations(&self, proposal: &Proposal) {
-        if self.session.tracking.as_ref().is_none_or(|it| it.broadcast) {
-            return;
-        }
-        let tracking = &self.guard.worker.node.notifications.tracking;
-        let repeat = |command: CommandRef, args: Args<'_>| {
-            if command.has(Flag::Readonly) {
-                let keys = command.keys.indexes(args).map(|index| args.arg(index));
-                tracking.invalidate_forgotten(self.guard.client.id, keys);
-            }
-        };
-        for item in &proposal.request.items {
-            match item {
-                Item::Command {
-                    request, command, ..
-                } => {
-                    repeat(*command, proposal.request.args(*request));
-                }
-                Item::Transaction(transaction) => {
-                    transaction
-                        .commands()
-                        .for_each(|(command, _, args)| repeat(command, args));
-                }
-                Item::Expire(_) => {}
-            }
-        }
-    }
-
-    /// Remembers the keys of a transaction that is about to run in a group, or across groups.
-    pub(super) fn remember_steps(
-        &self,
-        target: Option<Target>,
-        steps: &[QueuedStep],
-        arguments: &RequestBuf,
-    ) {
-        if self.session.tracking.is_some() {
-            for step in steps {
-                let args = arguments.get(step.request);
-                match target {
-                    Some(target) => self.remember(target, step.command, args),
-                    None => self.remember_fan_out(step.command, args),
-                }
-            }
-        }
-    }
-
-    /// Remembers the keys of a command that is about to be divided among groups.
-    pub(crate) fn remember_fan_out(&self, command: CommandRef, args: Args<'_>) {
-        if self.session.tracking.is_none() || !command.has(Flag::Readonly) {
-            return;
-        }
-        let Some(routes) = self.guard.worker.node.core.routes() else {
+        let Some(keys) = outcome.script_reads.take() else {
+            self.cache_checks.borrow_mut().has_unknown_reads = true;
             return;
         };
-        let mode = self.session.tracking.as_ref();
-        if !mode.is_some_and(|mode| mode.remembers()) {
-            return;
-        }
-        let client = &self.guard.client;
-        let may_be_stale = client.has(ClientFlag::Readonly);
-        for index in command.keys.indexes(args) {
-            let key = args.arg(index);
-            let target = routes.target_of(key);
-            let notifications = &self.guard.worker.node.notifications;
-            notifications.remember(client.id, target, may_be_stale, &[key]);
+        for key in keys {
+            let check = match self.target_of_key(&key) {
+                _ if outcome.involved.is_empty() && outcome.ran_here => KeyCheck::Reported,
+                _ if outcome.involved.is_empty() => KeyCheck::ReadElsewhere(request.target),
+                target @ Target::Group(group) if outcome.involved.contains(&group) => {
+                    KeyCheck::ReadElsewhere(target)
+                }
+                _ => KeyCheck::Unreported,
+            };
+            self.check_later(&key, check);
         }
     }
 
-    /// Invalidates the client's whole cache. Keys were not where they were looked for, so it is
-    /// unknown which group announces their changes.
-    pub(crate) fn invalidate_all(&self) {
-        if self.session.tracking.is_some() {
-            let tracking = &self.guard.worker.node.notifications.tracking;
-            tracking.invalidate_all_of(self.guard.client.id);
+    /// Notes that keys were not where they were looked for, so that it is unknown which group
+    /// announces their changes.
+    pub(crate) fn note_moved_keys(&self) {
+        self.cache_checks.borrow_mut().has_detour = self.session.tracking.is_some();
+    }
+
+    /// Prepares the wait for the gathered items, or for the request at the index `separate`.
+    pub(crate) fn begin_cache_checks(&self, separate: Option<usize>) {
+        let Some(mode) = &self.session.tracking else {
+            return;
+        };
+        let request = &self
+            .proposal
+            .as_ref()
+            .expect("nothing is under way")
+            .request;
+        let notifications = &self.guard.worker.node.notifications;
+        let is_across =
+            matches!(&request.items[..], [Item::Transaction(it)] if it.across.is_some());
+        // A local replica divides the push queue where the request begins.
+        let is_local = separate.is_none()
+            && !is_across
+            && request
+                .target
+                .group()
+                .is_none_or(|it| notifications.is_member(it));
+        let mut own_writes = OwnWrites::default();
+        each_command(request, separate, |command, args| {
+            let keys = || command.keys.indexes(args).map(|at| args.arg(at));
+            if mode.broadcast && command.runs_script() {
+                keys().for_each(|key| self.check_later(key, KeyCheck::Reported));
+            }
+            if is_local || !command.is_write() {
+                return;
+            }
+            if needs_whole_groups(&command) {
+                own_writes.add_all_keys();
+            }
+            for key in keys() {
+                own_writes.add_key(key);
+                if !mode.no_loop {
+                    self.check_later(key, KeyCheck::Written);
+                }
+            }
+        });
+        self.cache_checks.borrow_mut().since = notifications
+            .tracking
+            .begin_request(self.guard.client.id, own_writes);
+    }
+
+    /// Queues the invalidations that have to follow the replies. `was_overtaken` is true if any push
+    /// has gone before them.
+    pub(crate) fn finish_cache_checks(&self, was_overtaken: bool) {
+        let (checks, client) = (self.cache_checks.take(), self.guard.client.id);
+        let Some(mode) = &self.session.tracking else {
+            return;
+        };
+        let notifications = &self.guard.worker.node.notifications;
+        let tracking = &notifications.tracking;
+        for (key, check) in &checks.keys {
+            let is_tracked = || tracking.would_invalidate(client, key);
+            let has_changed = || tracking.may_have_changed(key, checks.since);
+            let is_invalid = match *check {
+                KeyCheck::Reported if mode.broadcast => {
+                    was_overtaken && has_changed() && is_tracked()
+                }
+                KeyCheck::Reported => checks.has_detour || was_overtaken && !is_tracked(),
+                KeyCheck::Unreported => true,
+                // Checked again, since a change can arrive before the key is remembered.
+                KeyCheck::ReadElsewhere(target) => {
+                    checks.has_detour
+                        || has_changed()
+                        || !self.remember_key(target, key)
+                        || has_changed()
+                }
+                KeyCheck::Written => {
+                    is_tracked()
+                        && self
+                            .target_of_key(key)
+                            .group()
+                            .is_some_and(|it| !notifications.reports_before_replies(it))
+                }
+            };
+            if is_invalid {
+                tracking.invalidate(client, key);
+            }
         }
+        if checks.has_unknown_reads {
+            tracking.invalidate_all_of(client);
+        }
+        tracking.release_own_writes(client);
     }
 
     /// Ends the effect of CLIENT CACHING after a command has run, unless it was that command.
@@ -150,5 +253,41 @@ impl Connection {
         {
             mode.caching = false;
         }
+    }
+}
+
+/// The keys that a client may cache after a command that is no script.
+fn read_keys(command: CommandRef, args: Args<'_>) -> impl Iterator<Item = &[u8]> {
+    let reads = command.has(Flag::Readonly) && !command.runs_script();
+    command
+        .keys
+        .indexes(args)
+        .take_while(move |_| reads)
+        .map(move |at| args.arg(at))
+}
+
+/// Visits the commands of the gathered items, and that of the request at the index `separate`.
+fn each_command(
+    request: &ProposalRequest,
+    separate: Option<usize>,
+    mut visit: impl FnMut(CommandRef, Args<'_>),
+) {
+    for item in &request.items {
+        match item {
+            Item::Command {
+                request: at,
+                command,
+                ..
+            } => visit(*command, request.args(*at)),
+            Item::Transaction(it) => it
+                .commands()
+                .for_each(|(command, _, args)| visit(command, args)),
+            Item::Expire(_) => {}
+        }
+    }
+    if let Some(args) = separate.map(|at| request.args(at))
+        && let Ok(command) = lookup(args)
+    {
+        visit(command, args);
     }
 }

@@ -49,6 +49,39 @@ impl Connection {
         request: &mut ProposalRequest,
         at: usize,
     ) -> Option<Step> {
+        let (transaction, exec, target) = self.read_transaction(run, request, at)?;
+        let is_other_group = !request.items.is_empty() && request.target != target;
+        let tied = run.tied.as_mut();
+        if is_other_group || tied.is_some_and(|it| !it.admit_transaction(&transaction)) {
+            keep_spare(transaction);
+            return Some(Step::Before(Stop::Propose));
+        }
+        self.note_command(exec);
+        (self.database_before_exec, self.exec_ran_admin) = (self.session.database, false);
+        let behind = at + transaction.steps.len() + 2;
+        if self.session.tracking.is_some() {
+            if transaction.runs_script() {
+                request.reader = request.reader.max(self.reader());
+            }
+            transaction
+                .commands()
+                .for_each(|(command, _, args)| self.remember(target, command, args));
+            self.use_caching_hint(at);
+        }
+        request.target = target;
+        request.runs_script |= transaction.runs_script();
+        request.items.push(Item::Transaction(transaction));
+        Some(Step::SkipTo(behind))
+    }
+
+    /// Returns the transaction whose MULTI is at `at`, its EXEC and its group, if it can be gathered.
+    #[inline]
+    pub(super) fn read_transaction(
+        &self,
+        run: &mut Run<'_>,
+        request: &ProposalRequest,
+        at: usize,
+    ) -> Option<(Box<Transaction>, CommandRef, Target)> {
         if self.is_observed(run) || !self.session.watched.is_empty() {
             return None;
         }
@@ -60,20 +93,8 @@ impl Connection {
             keep_spare(transaction);
             return None;
         };
-        let is_other_group = !request.items.is_empty() && request.target != target;
-        let tied = run.tied.as_mut();
-        if is_other_group || tied.is_some_and(|it| !it.admit_transaction(&transaction)) {
-            keep_spare(transaction);
-            return Some(Step::Before(Stop::Propose));
-        }
-        self.note_command(exec);
-        (self.database_before_exec, self.exec_ran_admin) = (self.session.database, false);
-        let behind = at + transaction.steps.len() + 2;
         transaction.multi = Some(at);
-        request.target = target;
-        request.runs_script |= transaction.runs_script();
-        request.items.push(Item::Transaction(transaction));
-        Some(Step::SkipTo(behind))
+        Some((transaction, exec, target))
     }
 
     /// Whether something has to happen for each request of a transaction.
@@ -81,7 +102,6 @@ impl Connection {
         self.guard.worker.node.attention.any()
             || self.session.needs_attention()
             || self.is_held_back()
-            || self.session.tracking.is_some()
             || run.reads.watches_fast()
     }
 

@@ -98,7 +98,7 @@ impl Meter {
 }
 
 /// Returns the items of an answered proposal, each with its reply. The replies begin at `start`.
-pub(super) fn item_replies(
+pub(in crate::connection) fn item_replies(
     proposal: &Proposal,
     start: usize,
 ) -> impl Iterator<Item = (&Item, &[u8])> {

@@ -1,6 +1,7 @@
 //! Requests whose keys belong to several groups, and run as transactions across them
 //! ([`transaction`]).
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
@@ -119,16 +120,39 @@ pub(super) async fn run(
             client.unreleased.fetch_add(1, Ordering::Relaxed);
         }
         let delay = worker.delay_shutdown();
-        tokio::task::spawn_local(async move {
+        let released = tokio::task::spawn_local(async move {
             releases.finish(&groups).await;
             if let Some(client) = client {
                 client.unreleased.fetch_sub(1, Ordering::Relaxed);
             }
             drop(delay);
         });
+        if changes_cached_keys(worker, &proposal.request, &found) {
+            // The task fails only at shutdown.
+            let _ = released.await;
+        }
     }
     proposal.outcome.is_uncertain = false;
     effort
+}
+
+/// Whether the client of a transaction still has to get invalidations for it. A participant reports
+/// its changes only when it has the verdict.
+fn changes_cached_keys(
+    worker: &Worker,
+    request: &ProposalRequest,
+    found: &BTreeSet<Box<[u8]>>,
+) -> bool {
+    let tracking = &worker.node.notifications.tracking;
+    let keys = || {
+        named_keys(request)
+            .into_iter()
+            .chain(found.iter().map(|key| &**key))
+    };
+    tracking.is_active()
+        && (request.runs_script && request.reader > 0
+            || concerns_all_keys(request)
+            || keys().any(|key| tracking.would_invalidate(request.client, key)))
 }
 
 impl Connection {
@@ -154,10 +178,14 @@ impl Connection {
         let (_, mut proposal, _) = prepared(worker, args, session.database, session.protocol);
         (proposal.request.author, proposal.request.client) =
             (session.client.author(), session.client.id);
+        if command.runs_script() {
+            proposal.request.reader = self.reader();
+            self.hold_own_messages();
+        }
         let effort = run(worker, &mut proposal, None).await;
-        // It is unknown which groups announce the changes of these keys.
-        if effort.detours > 0 || command.runs_script() {
-            self.invalidate_all();
+        self.note_script_reads(&mut proposal);
+        if effort.detours > 0 {
+            self.note_moved_keys();
         }
         proposal
     }
@@ -166,7 +194,7 @@ impl Connection {
     pub(crate) async fn exec_across(&mut self, proposal: &mut Proposal) {
         let effort = run(&self.guard.worker, proposal, None).await;
         if effort.detours > 0 {
-            self.invalidate_all();
+            self.note_moved_keys();
         }
         self.note_involved(&proposal.outcome.involved, !proposal.request.is_read_only());
     }

@@ -95,7 +95,7 @@ impl Connection {
             reply.clear();
         }
         if asking.was_not_served.get() {
-            self.invalidate_all();
+            self.note_moved_keys();
         }
         outcome
     }

@@ -98,10 +98,18 @@ impl Connection {
             .await
             {
                 Ok(found) => found,
-                Err(fan_out) => self.fan_out_unserved(fan_out).await,
+                Err(fan_out) => {
+                    self.note_moved_keys();
+                    self.fan_out_unserved(fan_out).await
+                }
             };
             // One reply replaces one placeholder.
             found.check_answered();
+            self.note_script_reads(&mut found);
+            let is_script = matches!(found.request.items[..], [Item::Command { command, .. }] if command.runs_script());
+            if found.request.target != target || !found.outcome.involved.is_empty() && !is_script {
+                self.note_moved_keys();
+            }
             if found.outcome.replies.starts_with(b"-") && Instant::now() >= deadline {
                 self.resumption.note_stalled(target);
             }
@@ -200,6 +208,9 @@ fn single(ticket: Ticket, of: &Proposal, item: Item) -> (Ticket, Box<Proposal>) 
     };
     proposal.request.items.push(item);
     proposal.request.note_scripts();
+    if proposal.request.runs_script {
+        proposal.request.reader = of.request.reader;
+    }
     (ticket, proposal)
 }
 

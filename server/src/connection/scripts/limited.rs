@@ -134,6 +134,7 @@ impl Connection {
                 copied.get(0)
             }
         };
+        self.hold_own_messages();
         let (mut answers, began) = (None, Instant::now());
         let mut answered = loop {
             let mut asking = prepared(&worker, wrapped, database, protocol);
@@ -176,7 +177,8 @@ impl Connection {
         self.note_denied_calls(&mut answered, command);
         self.session.marks.note_write(answered.request.target);
         self.note_involved(&answered.outcome.involved, true);
-        self.note_reader(&mut answered);
+        self.note_script_reads(&mut answered);
+        self.end_caching(command);
         let (reply, across) = (&answered.outcome.replies, &answered.outcome.involved);
         self.note_blocking(command, request, reply, nanos, across);
         self.reply_later(&answered.outcome.replies);

@@ -1,6 +1,7 @@
 //! A connection's bytes apart from ordinary requests and replies: how it begins, lends its socket,
 //! counts its memory, and sends pushes or the stream of a replica.
 
+mod early_pushes;
 pub(super) mod foreign;
 mod handshake;
 mod lend;

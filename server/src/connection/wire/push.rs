@@ -6,13 +6,11 @@
 //! a request that has waited, take all pushes along first. For a proposal, the group divides the
 //! queue where its requests begin, so that the client's own changes follow the reply, as in Redis.
 //!
-//! Not here: a node outside the group gets replies and pushes on different ways, and orders only
-//! what has arrived.
+//! A node outside the group orders the pushes that have arrived before the reply (`early_pushes`).
 
 use std::sync::atomic::Ordering;
 
 use bailiwick_group::client_memory::Reservation;
-use bailiwick_group::proposal::Proposal;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Handler, NodeCommand};
 
 use crate::clients::{ClientFlag, bump};
@@ -90,32 +88,11 @@ impl Connection {
         }
     }
 
-    /// Inserts the pushes that arose before a proposal ran before its replies, which begin at `at`.
-    /// Returns where these begin then.
-    pub(crate) fn carry_earlier_pushes(&mut self, proposal: &mut Proposal, at: usize) -> usize {
-        let push_queue = &self.guard.client.push_queue;
-        let is_broadcast = self
-            .session
-            .tracking
-            .as_ref()
-            .is_some_and(|it| it.broadcast);
-        // An invalidation must not overtake a value unless it can be repeated behind it, and that
-        // needs to know the keys that the client caches.
-        if proposal.request.reader > 0 {
-            push_queue.forget_division();
-            return at;
+    /// Keeps the messages that a subscriber's scripts publish behind their replies.
+    pub(crate) fn hold_own_messages(&self) {
+        if self.guard.client.has(ClientFlag::Pubsub) {
+            self.guard.client.push_queue.divide();
         }
-        if !proposal.outcome.ran_here && !is_broadcast {
-            push_queue.divide();
-        }
-        let mut pushes = Vec::new();
-        let taken = push_queue.take_ahead(&mut pushes);
-        if taken > 0 {
-            self.carried_bytes += taken;
-            proposal.outcome.replies.splice(at..at, pushes);
-            self.repeat_invalidations(proposal);
-        }
-        at + taken
     }
 
     /// Inserts all pending pushes before the reply that begins at `at`, since they arose earlier.

@@ -1,0 +1,109 @@
+//! Pushes while a request waits.
+//!
+//! A request for a far or lost group must not delay messages, or keep cached values of other keys
+//! alive. So pushes overtake its reply, apart from those that the request itself may have caused.
+
+use std::convert::Infallible;
+use std::future::{pending, poll_fn};
+use std::task::Poll;
+use std::time::Duration;
+
+use bailiwick_frame::Protocol;
+use tokio::io::AsyncWriteExt;
+
+use crate::clients::{Client, bump};
+use crate::connection::{Connection, End, FLUSH_BYTES, stream_of};
+use crate::worker::{Stream, Worker};
+
+/// Maximum time for which pushes wait for the reply to a request that may have caused them.
+const HELD_FOR: Duration = Duration::from_secs(1);
+
+/// The pushes that go before the replies that are being made.
+#[derive(Default)]
+struct EarlyPushes {
+    unsent: Vec<u8>,
+    has_sent: bool,
+}
+
+impl Connection {
+    /// Runs something that may wait, and sends pushes meanwhile. `separate` is the index of its
+    /// request, if that runs apart from the gathered items. `work` has no use of the socket.
+    pub(crate) async fn while_pushing<R>(
+        &mut self,
+        separate: Option<usize>,
+        work: impl AsyncFnOnce(&mut Self) -> R,
+    ) -> Result<R, End> {
+        if self.listener() == 0 {
+            // A transaction may have turned tracking off.
+            self.finish_cache_checks(false);
+            return Ok(work(self).await);
+        }
+        self.flush().await?;
+        self.begin_cache_checks(separate);
+        let (worker, client) = (self.guard.worker.clone(), self.guard.client.clone());
+        // A RESP2 client that waits for a reply cannot tell it from a message.
+        let takes_pushes = self.session.protocol == Protocol::Resp3;
+        let (mut socket, mut early) = (self.socket.take(), EarlyPushes::default());
+        let outcome = tokio::select! {
+            biased;
+            outcome = work(self) => outcome,
+            never = release_held(&worker, &client) => match never {},
+            never = early.send(&worker, &client, stream_of(&mut socket)), if takes_pushes => match never {},
+        };
+        self.socket = socket;
+        worker.node.pubsub.catch_up().await;
+        if takes_pushes {
+            client.push_queue.take_ahead(&mut early.unsent, usize::MAX);
+        }
+        self.finish_cache_checks(early.has_sent || !early.unsent.is_empty());
+        client.push_queue.forget_division();
+        self.carried_bytes += early.unsent.len();
+        let mut replies = std::mem::take(&mut self.proposal().outcome.replies);
+        replies.splice(..0, early.unsent);
+        self.carry_pushes_before(replies.len(), &mut replies);
+        self.proposal().outcome.replies = replies;
+        Ok(outcome)
+    }
+}
+
+impl EarlyPushes {
+    /// Sends pushes as they arrive. It can be cancelled at any time; the rest is then in `unsent`.
+    async fn send(&mut self, worker: &Worker, client: &Client, stream: &mut Stream) -> Infallible {
+        let queue = &client.push_queue;
+        loop {
+            // The queue wakes this task by itself.
+            poll_fn(|_| {
+                if self.unsent.is_empty() && queue.has_pending() {
+                    queue.take_ahead(&mut self.unsent, FLUSH_BYTES);
+                }
+                if self.unsent.is_empty() {
+                    Poll::Pending
+                } else {
+                    Poll::Ready(())
+                }
+            })
+            .await;
+            let Ok(written @ 1..) = stream.write(&self.unsent).await else {
+                // The request is completed, and writing its reply ends the connection.
+                return pending().await;
+            };
+            self.has_sent = true;
+            self.unsent.drain(..written);
+            queue.note_written(written);
+            bump(&worker.stats.sent_bytes, written as u64);
+            bump(&client.sent_bytes, written as u64);
+        }
+    }
+}
+
+async fn release_held(worker: &Worker, client: &Client) -> Infallible {
+    loop {
+        tokio::time::sleep(HELD_FOR).await;
+        worker
+            .node
+            .notifications
+            .tracking
+            .release_own_writes(client.id);
+        client.push_queue.forget_division();
+    }
+}
