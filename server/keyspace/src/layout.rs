@@ -5,8 +5,8 @@
 //! configuration of its node. A threshold is applied when a value is changed; other values stay as
 //! they are, as in Redis.
 //!
-//! The other settings that commands depend on are kept with the thresholds: the defaults of filters,
-//! and the form of dumps.
+//! The other settings that commands depend on are kept with the thresholds: the defaults of filters
+//! and of idempotent producers, and the forms of dumps and of XINFO.
 
 /// A setting that is part of the keyspace. Most limit the size of values in a compact representation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,10 +33,14 @@ pub enum Threshold {
     CuckooMaxExpansions,
     /// 0 for the old form, 1 for the new one.
     ListpackForm,
+    StreamIdmpDuration,
+    StreamIdmpMaxSize,
+    /// 1 if XINFO has the fields of Redis 8.8 even for streams that do not use them.
+    StreamInfoFields,
 }
 
 /// Names of the settings, in the order of [`Threshold`], and Redis's defaults.
-const NAMES: [(&str, i64); 20] = [
+const NAMES: [(&str, i64); 23] = [
     ("hash-max-listpack-entries", 512),
     ("hash-max-listpack-value", 64),
     ("list-max-listpack-size", -2),
@@ -57,6 +61,9 @@ const NAMES: [(&str, i64); 20] = [
     ("cf-expansion-factor", 1),
     ("cf-max-expansions", 32),
     ("rdb-listpack-form", 0),
+    ("stream-idmp-duration", 100),
+    ("stream-idmp-maxsize", 100),
+    ("stream-info-fields", 0),
 ];
 
 /// Number of settings that groups below level 8 know. The others are called *extended*.

@@ -41,6 +41,7 @@ pub(super) fn run(args: &ImportArgs) -> Result<Completion> {
         args,
         node,
         progress: Progress::start("imported"),
+        skips_producers: None,
         selected: None,
         database: 0,
         next: Attributes::default(),
@@ -135,6 +136,8 @@ struct Import<'a> {
     args: &'a ImportArgs,
     node: NodeClient,
     progress: Progress,
+    /// Whether the target may drop the idempotent producers of streams; `None` until that matters.
+    skips_producers: Option<bool>,
     /// The database selected on the connection.
     selected: Option<u64>,
     /// The database of the current place in the file.
@@ -190,6 +193,9 @@ impl Import<'_> {
             self.tally.expired += 1;
             return Ok(());
         }
+        if self.skips_producers.is_none() && rdb::has_producers(kind, value) {
+            self.skips_producers = Some(self.target_level()? < Some(8));
+        }
         let Some(mut dump) = self.kept(key, kind, value, offset) else {
             return Ok(());
         };
@@ -217,6 +223,18 @@ impl Import<'_> {
         Ok(())
     }
 
+    /// Returns the level of the target's cluster, if it tells.
+    fn target_level(&mut self) -> Result<Option<u8>> {
+        self.settle(0)?;
+        let Resp2Frame::BulkString(info) = self.node.call(&[b"INFO", b"server"])? else {
+            return Ok(None);
+        };
+        let info = String::from_utf8_lossy(&info);
+        Ok(info
+            .lines()
+            .find_map(|line| line.strip_prefix("upgrade_level:")?.parse().ok()))
+    }
+
     /// Returns type and value in the form to send, if there is anything to send.
     fn kept(&mut self, key: &[u8], kind: u8, value: &[u8], offset: u64) -> Option<Vec<u8>> {
         let what = || format!("{} (at byte {offset})", shown_key(key));
@@ -239,7 +257,7 @@ impl Import<'_> {
                 return None;
             }
         };
-        if let Some(loss) = loss_of(kind, &value) {
+        if let Some(loss) = loss_of(kind, &value, self.skips_producers == Some(true)) {
             let line = format!("{} {loss}", what());
             complain(&mut self.progress, &mut tally.incomplete, &line);
         }

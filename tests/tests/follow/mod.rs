@@ -7,6 +7,7 @@ mod compare;
 mod dialects;
 mod files;
 mod homes;
+mod producers;
 mod scripted;
 mod sharded;
 mod skipped;

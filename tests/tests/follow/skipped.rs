@@ -19,18 +19,8 @@ fn module_data(count: u8) -> Vec<u8> {
     .concat()
 }
 
-/// An empty stream of Redis 8.6 that remembers the message `i` of the producer `p`.
-fn stream_with_producer() -> Vec<u8> {
-    [
-        &b"\x1a\x03odd"[..],
-        &[0; 10],
-        b"\x09\x09\x01\x01p\x01\x01i\x01\x01\x01\x00",
-    ]
-    .concat()
-}
-
 /// Items of an RDB file, with the words that report them.
-fn losses() -> [(Vec<u8>, &'static str); 4] {
+fn losses() -> [(Vec<u8>, &'static str); 3] {
     [
         (odd_key(UNKNOWN, "x"), "is left out"),
         (
@@ -38,7 +28,6 @@ fn losses() -> [(Vec<u8>, &'static str); 4] {
             "is rounded",
         ),
         (module_data(1), "data of a module"),
-        (stream_with_producer(), "idempotent producers"),
     ]
 }
 

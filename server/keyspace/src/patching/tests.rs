@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::list::{End, PackLimit, Side};
-use crate::stream::{Group, Kept, Pending, Trim};
+use crate::stream::{Group, Kept, Pending, ProducerRecord, Trim};
 use crate::{Aggregate, Fenced, HashField, Layout, Member, Parts, StreamId, Table};
 
 const PATCH_BYTES: usize = 600;
@@ -111,6 +111,14 @@ fn edit_stream(stream: &mut Stream, dice: &mut Dice, name: &[u8]) {
         })),
         12..=30 => drop(stream.delete([some, stream.top_id()][dice.below(2)])),
         31..=90 => stream.append(id(last + 1), &[(b"f", name)], &layout().thresholds),
+        91..=110 => stream
+            .producers_mut(&layout().thresholds)
+            .add(ProducerRecord {
+                id: some,
+                producer: group.into(),
+                message: name.into(),
+            }),
+        111 => stream.remove_expired_records(100_000 + now_ms),
         _ => drop(stream.edit_group(&group, |group, _| {
             let name = dice.word(5);
             let consumer = group.see_consumer(&name, now_ms);
@@ -119,6 +127,7 @@ fn edit_stream(stream: &mut Stream, dice: &mut Dice, name: &[u8]) {
                 1..=3 => group.note_active(consumer, now_ms),
                 4..=6 => (group.last_id, group.entries_read) = (some, Some(last)),
                 7..=12 => drop(group.remove_pending(some)),
+                13..=18 => group.disown(some, last),
                 deliveries => {
                     let pending = Pending {
                         consumer,

@@ -13,7 +13,7 @@ pub enum Edition {
     /// Adds JSON documents as text, and Redis's sketches.
     Modules,
     /// Adds hash templates, dumps without a checksum, JSON documents as CBOR, Valkey's Bloom filters
-    /// and the new form of listpacks.
+    /// and the new form of listpacks. Keeps the producers and the unowned entries of streams.
     Templates,
 }
 

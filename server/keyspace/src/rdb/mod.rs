@@ -39,6 +39,8 @@ mod sink;
 mod sketch;
 mod skip;
 pub mod stream;
+mod stream_producers;
+pub mod stream_scripts;
 mod stream_tail;
 pub mod stream_value;
 mod template;

@@ -107,7 +107,7 @@ impl Recipient {
             ObjectRef::Stream(stream) => {
                 let tail = self.form.is_none().then(|| StreamTail::of(entry)).flatten();
                 let len = tail.map_or(stream.len(), |it| it.start);
-                stream_value::put(stream, len, false, self.form.unwrap_or_default(), out);
+                stream_value::put(stream, len, 2, self.form.unwrap_or_default(), out);
             }
             _ => write::put_value(entry.value(), out),
         }

@@ -139,7 +139,7 @@ fn skip_stream(input: &mut Input<'_>, version: u8) -> Result<(), Stop> {
     })
 }
 
-/// Whether a serialized value is a stream with records of `XADD ... IDMP`, which are not kept.
+/// Whether a serialized value is a stream with records of `XADD ... IDMP`, which need level 8.
 #[must_use]
 pub fn has_producers(kind: u8, value: &[u8]) -> bool {
     let version = match kind {

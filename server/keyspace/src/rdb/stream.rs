@@ -3,8 +3,9 @@
 //! ```text
 //! stream   = nodes ( id16 listpack )* | entries | last id
 //!            [from 2: first id | highest deleted id | entries ever added] | groups group*
+//!            [from 4: producers]
 //! group    = name | last id | [from 2: entries read] | pending ( id16 time8 deliveries )*
-//!            | consumers consumer*
+//!            | consumers consumer* | [from 5: unowned id16 *]
 //! consumer = name | seen8 | [from 3: active8] | pending id16 *
 //! listpack = entries | deleted | fields | field* | 0 | entry*
 //! entry    = flags | ms - node's | seq - node's | [unless SAME: fields] ( [field] value )* | parts
@@ -18,9 +19,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::Edition;
 use super::input::{Input, Stop};
 use super::listpack::{ListpackForm, Writer, elements};
 use super::output::{put_bytes, put_length};
+use super::stream_producers::{self, RdbProducers};
 use crate::list::Element;
 
 const DELETED: i64 = 1;
@@ -28,6 +31,13 @@ const SAME_FIELDS: i64 = 2;
 
 /// Stands for an unknown number of entries.
 const UNKNOWN: u64 = u64::MAX;
+
+/// Where every pending entry needs a consumer, this one has the unowned ones. Its name is empty,
+/// which is also how Redis lists them.
+const STAND_IN: RdbConsumer = RdbConsumer {
+    seen_at_ms: 0,
+    active_at_ms: None,
+};
 
 /// Milliseconds and a number that tells ids of the same millisecond apart.
 pub type Id = (u64, u64);
@@ -45,6 +55,7 @@ pub struct RdbStream {
     pub entries_added: u64,
     /// The consumer groups, by name.
     pub groups: BTreeMap<Vec<u8>, RdbGroup>,
+    pub producers: RdbProducers,
 }
 
 /// A name and a value.
@@ -65,8 +76,11 @@ pub struct RdbGroup {
     pub last_id: Id,
     /// Number of entries read; `None` if unknown.
     pub entries_read: Option<u64>,
-    /// Entries that were delivered and not acknowledged. Each belongs to one of `consumers`.
+    /// Entries that were delivered and not acknowledged. Each belongs to one of `consumers`, or
+    /// is in `unowned` and has an empty name for its consumer.
     pub pending: BTreeMap<Id, RdbPending>,
+    /// Those that were given back with XNACK, in that order.
+    pub unowned: Vec<Id>,
     /// The consumers, by name.
     pub consumers: BTreeMap<Vec<u8>, RdbConsumer>,
 }
@@ -131,7 +145,9 @@ pub(super) fn take(input: &mut Input<'_>, version: u8) -> Result<RdbStream, Stop
             return Err(Stop::Malformed);
         }
     }
-    if version >= 4 {
+    if version >= 4 && input.edition >= Edition::Templates {
+        stream.producers = stream_producers::take(input)?;
+    } else if version >= 4 {
         super::skip::skip_producers(input)?;
     }
     Ok(stream)
@@ -289,8 +305,7 @@ fn take_group(input: &mut Input<'_>, version: u8) -> Result<RdbGroup, Stop> {
     Ok(group)
 }
 
-/// Parses the entries that consumers have given back with XNACK. Every pending entry has a consumer
-/// here, so they go to one with an empty name, which is also how Redis lists them.
+/// Parses the entries that consumers have given back with XNACK.
 fn take_released(
     input: &mut Input<'_>,
     deliveries: &mut BTreeMap<Id, (i64, u64)>,
@@ -307,10 +322,11 @@ fn take_released(
                 deliveries,
             },
         );
-        group.consumers.entry(Vec::new()).or_insert(RdbConsumer {
-            seen_at_ms: 0,
-            active_at_ms: None,
-        });
+        if input.edition >= Edition::Templates {
+            group.unowned.push(id);
+        } else {
+            group.consumers.entry(Vec::new()).or_insert(STAND_IN);
+        }
     }
     Ok(())
 }
@@ -359,7 +375,7 @@ fn id_of(bytes: [u8; 16]) -> Id {
 }
 
 /// Writes a stream in the second version of the format, which Redis 7.0 reads, without its type.
-/// This version does not include when consumers last received an entry.
+/// This version has no producers, and does not include when consumers last received an entry.
 pub fn put(stream: &RdbStream, form: ListpackForm, out: &mut Vec<u8>) {
     put_length(stream.nodes.len() as u64, out);
     for node in &stream.nodes {
@@ -367,7 +383,7 @@ pub fn put(stream: &RdbStream, form: ListpackForm, out: &mut Vec<u8>) {
     }
     let len = stream.nodes.iter().map(Vec::len).sum();
     let first = stream.nodes.first().map(|node| node[0].id);
-    put_rest(stream, (len, first), false, out);
+    put_rest(stream, (len, first), 2, out);
 }
 
 pub(super) fn put_node(node: &[RdbStreamEntry], form: ListpackForm, out: &mut Vec<u8>) {
@@ -375,12 +391,12 @@ pub(super) fn put_node(node: &[RdbStreamEntry], form: ListpackForm, out: &mut Ve
     put_bytes(&node_block(node, form), out);
 }
 
-/// Writes what follows the nodes, which had `len` entries beginning with `first`.
-/// `with_active` selects the third version of the format.
+/// Writes what follows the nodes, which had `len` entries beginning with `first`, up to the
+/// producers.
 pub(super) fn put_rest(
     stream: &RdbStream,
     (len, first): (usize, Option<Id>),
-    with_active: bool,
+    version: u8,
     out: &mut Vec<u8>,
 ) {
     put_length(len as u64, out);
@@ -391,11 +407,11 @@ pub(super) fn put_rest(
     put_length(stream.groups.len() as u64, out);
     for (name, group) in &stream.groups {
         put_bytes(name, out);
-        put_group(group, with_active, out);
+        put_group(group, version, out);
     }
 }
 
-fn put_group(group: &RdbGroup, with_active: bool, out: &mut Vec<u8>) {
+fn put_group(group: &RdbGroup, version: u8, out: &mut Vec<u8>) {
     put_id(group.last_id, out);
     put_length(group.entries_read.unwrap_or(UNKNOWN), out);
     put_length(group.pending.len() as u64, out);
@@ -404,15 +420,21 @@ fn put_group(group: &RdbGroup, with_active: bool, out: &mut Vec<u8>) {
         out.extend_from_slice(&pending.delivered_at_ms.to_le_bytes());
         put_length(pending.deliveries, out);
     }
-    put_length(group.consumers.len() as u64, out);
+    let (mut consumers, mut unowned) = (group.consumers.clone(), BTreeSet::<Id>::new());
+    if version >= 5 {
+        unowned.extend(&group.unowned);
+    } else if !group.unowned.is_empty() {
+        consumers.entry(Vec::new()).or_insert(STAND_IN);
+    }
+    put_length(consumers.len() as u64, out);
     let mut owned: BTreeMap<&[u8], Vec<Id>> = BTreeMap::new();
-    for (id, pending) in &group.pending {
+    for (id, pending) in group.pending.iter().filter(|(id, _)| !unowned.contains(id)) {
         owned.entry(&pending.consumer).or_default().push(*id);
     }
-    for (name, consumer) in &group.consumers {
+    for (name, consumer) in &consumers {
         put_bytes(name, out);
         out.extend_from_slice(&consumer.seen_at_ms.to_le_bytes());
-        if with_active {
+        if version >= 3 {
             out.extend_from_slice(&consumer.active_at_ms.unwrap_or(-1).to_le_bytes());
         }
         let ids = owned.remove(&name[..]).unwrap_or_default();
@@ -420,6 +442,10 @@ fn put_group(group: &RdbGroup, with_active: bool, out: &mut Vec<u8>) {
         for id in ids {
             out.extend_from_slice(&id_bytes(id));
         }
+    }
+    if version >= 5 {
+        put_length(group.unowned.len() as u64, out);
+        out.extend(group.unowned.iter().copied().flat_map(id_bytes));
     }
 }
 

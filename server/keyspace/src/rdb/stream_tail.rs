@@ -3,11 +3,12 @@
 use std::convert::Infallible;
 
 use super::listpack::is_ambiguous;
+use super::stream_scripts;
 use crate::{Entry, ObjectRef, Stream, StreamId, ValueRef};
 
 /// The entries of a stream from the first whose encoding depends on the
-/// [`ListpackForm`](super::ListpackForm). Consumer groups stay with the serialized part, because
-/// commands could not restore them exactly.
+/// [`ListpackForm`](super::ListpackForm), its producers, and which entries are unowned. Consumer
+/// groups stay with the serialized part, because commands could not restore them exactly.
 pub struct StreamTail<'a> {
     key: &'a [u8],
     stream: &'a Stream,
@@ -16,7 +17,7 @@ pub struct StreamTail<'a> {
 }
 
 impl<'a> StreamTail<'a> {
-    /// Returns `None` unless the value is a stream with such an entry.
+    /// Returns `None` unless the value is a stream with any of these.
     #[must_use]
     pub fn of(entry: &'a Entry) -> Option<Self> {
         let ValueRef::Object(ObjectRef::Stream(stream)) = entry.value() else {
@@ -28,7 +29,8 @@ impl<'a> StreamTail<'a> {
                 entry
                     .pairs()
                     .any(|(name, value)| is_ambiguous(name) || is_ambiguous(value))
-            })?;
+            });
+        let start = start.or_else(|| stream.needs_newest_format().then_some(stream.len()))?;
         Some(Self {
             key: entry.key(),
             stream,
@@ -49,6 +51,22 @@ impl<'a> StreamTail<'a> {
     /// # Errors
     /// The first error of `send`.
     pub fn try_send<E>(&self, mut send: impl FnMut(&[&[u8]]) -> Result<(), E>) -> Result<(), E> {
+        let (key, stream) = (self.key, self.stream);
+        if self.start < stream.len() {
+            self.send_entries(&mut send)?;
+        }
+        for (name, group) in stream.groups().filter(|(_, it)| it.unowned_len() > 0) {
+            stream_scripts::for_unowned(key, name, group, group.unowned_ids())
+                .try_for_each(|script| send(&script.words()))?;
+        }
+        if let Some(producers) = stream.producers() {
+            stream_scripts::for_producers(key, producers, StreamId::MIN, StreamId::MAX)
+                .try_for_each(|script| send(&script.words()))?;
+        }
+        Ok(())
+    }
+
+    fn send_entries<E>(&self, mut send: impl FnMut(&[&[u8]]) -> Result<(), E>) -> Result<(), E> {
         let stream = self.stream;
         for entry in stream.range(StreamId::MIN, StreamId::MAX).skip(self.start) {
             let id = entry.id.to_string();

@@ -5,14 +5,15 @@
 //! one) and duplicate names are rejected. So is a stream that would take too much memory: in a dump
 //! the entries of a node share their field names, which may not be possible here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::output::put_length;
 use super::sink::Sink;
 use super::stream::{self, Id};
+use super::stream_producers::{self, RdbProducers};
 use super::{ListpackForm, kind, put_footer};
 use crate::Thresholds;
-use crate::stream::{Group, Pending, Stream, StreamId};
+use crate::stream::{Group, Pending, Producers, Stream, StreamId};
 
 /// Number of entries per written node.
 const NODE_ENTRIES: usize = 100;
@@ -48,6 +49,15 @@ pub fn from_rdb(rdb: &stream::RdbStream, thresholds: &Thresholds) -> Option<Stre
     for (name, group) in &rdb.groups {
         value.add_group(name, group_from_rdb(group)?);
     }
+    if rdb.producers != RdbProducers::default() {
+        let producers = value.producers_mut(thresholds);
+        producers.set_limits(rdb.producers.head.limits);
+        for record in &rdb.producers.records {
+            room = room.checked_sub(record.producer.len() + record.message.len())?;
+            producers.add(record.clone());
+        }
+        producers.head = rdb.producers.head;
+    }
     Some(value)
 }
 
@@ -59,7 +69,11 @@ fn group_from_rdb(rdb: &stream::RdbGroup) -> Option<Group> {
             group.note_active(slot, active_ms);
         }
     }
-    for (at, pending) in &rdb.pending {
+    for at in &rdb.unowned {
+        group.disown(id(*at), rdb.pending.get(at)?.deliveries);
+    }
+    let unowned: BTreeSet<_> = rdb.unowned.iter().collect();
+    for (at, pending) in rdb.pending.iter().filter(|(at, _)| !unowned.contains(at)) {
         let pending = Pending {
             consumer: group.slot(&pending.consumer)?,
             delivered_ms: pending.delivered_at_ms,
@@ -70,15 +84,30 @@ fn group_from_rdb(rdb: &stream::RdbGroup) -> Option<Group> {
     Some(group)
 }
 
-/// Returns a dump in the oldest version that keeps the time when each consumer last received an
-/// entry.
+/// Returns a dump in the oldest version that keeps everything.
 pub(super) fn dump(value: &Stream, form: ListpackForm) -> Vec<u8> {
     let mut consumers = value.groups().flat_map(|(_, group)| group.consumers());
     let with_active = consumers.any(|consumer| consumer.active_ms != Some(consumer.seen_ms));
     let mut out = Vec::new();
-    put(value, value.len(), with_active, form, &mut out);
+    put_whole(value, with_active, form, &mut out);
     put_footer(&mut out);
     out
+}
+
+/// Writes the type and the stream with its producers and unowned entries. `with_active` asks for the
+/// time when each consumer last received an entry.
+pub(super) fn put_whole(
+    value: &Stream,
+    with_active: bool,
+    form: ListpackForm,
+    out: &mut impl Sink,
+) {
+    let version = if value.needs_newest_format() {
+        5
+    } else {
+        2 + u8::from(with_active)
+    };
+    put(value, value.len(), version, form, out);
 }
 
 /// Writes the type, the first `len` entries and all consumer groups, with one node in its plain form
@@ -86,14 +115,15 @@ pub(super) fn dump(value: &Stream, form: ListpackForm) -> Vec<u8> {
 pub(super) fn put(
     value: &Stream,
     len: usize,
-    with_active: bool,
+    version: u8,
     form: ListpackForm,
     out: &mut impl Sink,
 ) {
-    out.kind(if with_active {
-        kind::STREAM_3
-    } else {
-        kind::STREAM_2
+    out.kind(match version {
+        ..=2 => kind::STREAM_2,
+        3 => kind::STREAM_3,
+        4 => kind::STREAM_4,
+        5.. => kind::STREAM_5,
     });
     put_length(len.div_ceil(NODE_ENTRIES) as u64, out.buffer());
     let (mut first, mut last) = (None, Id::default());
@@ -107,7 +137,11 @@ pub(super) fn put(
         rest.last_id = last;
         rest.max_deleted_id = Id::default();
     }
-    stream::put_rest(&rest, (len, first), with_active, out.buffer());
+    stream::put_rest(&rest, (len, first), version, out.buffer());
+    if version >= 4 {
+        let none = Producers::default();
+        stream_producers::put(value.producers().unwrap_or(&none), out.buffer());
+    }
 }
 
 fn rdb_nodes(value: &Stream, len: usize) -> impl Iterator<Item = Vec<stream::RdbStreamEntry>> {
@@ -133,6 +167,7 @@ fn without_nodes(value: &Stream) -> stream::RdbStream {
     let groups = value.groups();
     stream::RdbStream {
         nodes: Vec::new(),
+        producers: RdbProducers::default(),
         last_id: rdb_id(value.last_id()),
         max_deleted_id: rdb_id(value.max_deleted_id()),
         entries_added: value.entries_added(),
@@ -152,8 +187,8 @@ fn group_to_rdb(group: &Group) -> stream::RdbGroup {
     });
     let pending = group.pending_from(StreamId::MIN).map(|(id, pending)| {
         let rdb = stream::RdbPending {
-            consumer: group.consumer(pending.consumer).name().to_vec(),
-            delivered_at_ms: pending.delivered_ms,
+            consumer: group.owner(pending).unwrap_or_default().to_vec(),
+            delivered_at_ms: pending.shown_ms(),
             deliveries: pending.deliveries,
         };
         (rdb_id(id), rdb)
@@ -162,6 +197,7 @@ fn group_to_rdb(group: &Group) -> stream::RdbGroup {
         last_id: rdb_id(group.last_id),
         entries_read: group.entries_read,
         pending: pending.collect(),
+        unowned: group.unowned_ids().map(rdb_id).collect(),
         consumers: consumers.collect::<BTreeMap<_, _>>(),
     }
 }

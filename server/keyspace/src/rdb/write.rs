@@ -39,7 +39,7 @@ pub(super) fn put_value(value: ValueRef<'_>, out: &mut impl Sink) {
         ValueRef::Object(ObjectRef::Sketch(value)) => sketch::put(value, out),
         ValueRef::Object(ObjectRef::Json(value)) => json::put(value, out),
         ValueRef::Object(ObjectRef::Stream(value)) => {
-            stream_value::put(value, value.len(), false, ListpackForm::Old, out);
+            stream_value::put_whole(value, false, ListpackForm::Old, out);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Steps between versions of a stream: for its nodes, its head, and each group that has changed.
+//! Steps between versions of a stream: for its nodes, head and producers, and each changed group.
 //!
 //! Their order keeps the stream valid: nodes go before others come that might overlap them, and a
 //! consumer exists as long as it has pending entries. The name of a step is that of its group.
@@ -7,9 +7,10 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use super::bytes::{SliceReader, put_id, put_signed, put_string};
-use super::group::{Consumer, Group, Pending};
+use super::group::{Consumer, Group, NOBODY, Pending};
+use super::id_map::IdCursor;
 use super::node::StreamNode;
-use super::{Stream, StreamId};
+use super::{ProducerRecord, Producers, ProducersHead, Stream, StreamId};
 use crate::layout::Layout;
 use crate::patch::{
     self, COMPARISON_BYTES, DiffProgress, OWN_ACTIONS, PUT, PatchStep, PatchWriter, Patchable,
@@ -23,15 +24,24 @@ const PUT_CONSUMER: u8 = OWN_ACTIONS + 3;
 const REMOVE_CONSUMER: u8 = OWN_ACTIONS + 4;
 const PUT_PENDING: u8 = OWN_ACTIONS + 5;
 const REMOVE_PENDING: u8 = OWN_ACTIONS + 6;
+// From level 8.
+const PUT_UNOWNED: u8 = OWN_ACTIONS + 7;
+const PUT_PRODUCERS: u8 = OWN_ACTIONS + 8;
+const REMOVE_PRODUCERS: u8 = OWN_ACTIONS + 9;
+const PUT_RECORD: u8 = OWN_ACTIONS + 10;
+const REMOVE_RECORD: u8 = OWN_ACTIONS + 11;
 
 /// The walks of a comparison, in order. Those from `NEXT_GROUP` on are repeated for each group.
 const OLD_NODES: u8 = 0;
 const NEW_NODES: u8 = 1;
-const OLD_GROUPS: u8 = 2;
-const NEXT_GROUP: u8 = 3;
-const NEW_CONSUMERS: u8 = 4;
-const PENDING: u8 = 5;
-const OLD_CONSUMERS: u8 = 6;
+const PRODUCERS: u8 = 2;
+const OLD_RECORDS: u8 = 3;
+const NEW_RECORDS: u8 = 4;
+const OLD_GROUPS: u8 = 5;
+const NEXT_GROUP: u8 = 6;
+const NEW_CONSUMERS: u8 = 7;
+const PENDING: u8 = 8;
+const OLD_CONSUMERS: u8 = 9;
 
 /// Cost of finding a group or consumer by its name.
 const LOOKUP_BYTES: usize = 8 * COMPARISON_BYTES;
@@ -48,8 +58,12 @@ enum StreamChange<'a> {
     PutConsumer(&'a [u8], i64, Option<i64>),
     RemoveConsumer(&'a [u8]),
     /// The ID, the consumer, and the time of delivery.
-    PutPending(StreamId, &'a [u8], i64),
+    PutPending(StreamId, Option<&'a [u8]>, i64),
     RemovePending(StreamId),
+    PutProducers(ProducersHead),
+    RemoveProducers,
+    PutRecord(ProducerRecord),
+    RemoveRecord(ProducerRecord),
 }
 
 impl<'a> StreamChange<'a> {
@@ -70,8 +84,13 @@ impl<'a> StreamChange<'a> {
                 Self::PutConsumer(name, seen_ms, (step.number > 0).then_some(active_ms))
             }
             REMOVE_CONSUMER => return Some(Self::RemoveConsumer(step.value)),
-            PUT_PENDING => Self::PutPending(value.id()?, value.string()?, value.signed()?),
+            PUT_PENDING => Self::PutPending(value.id()?, Some(value.string()?), value.signed()?),
+            PUT_UNOWNED => Self::PutPending(value.id()?, None, value.signed()?),
             REMOVE_PENDING => Self::RemovePending(value.id()?),
+            PUT_PRODUCERS => Self::PutProducers(ProducersHead::take(&mut value)?),
+            REMOVE_PRODUCERS => Self::RemoveProducers,
+            PUT_RECORD => Self::PutRecord(ProducerRecord::take(&mut value)?),
+            REMOVE_RECORD => Self::RemoveRecord(ProducerRecord::take(&mut value)?),
             _ => return None,
         };
         value.rest.is_empty().then_some(change)
@@ -87,6 +106,7 @@ impl Patchable for Stream {
         while !out.is_full() {
             match at.walk {
                 OLD_NODES | NEW_NODES => self.diff_nodes(old, at, out),
+                PRODUCERS..=NEW_RECORDS => self.diff_producers(old, at, out),
                 OLD_GROUPS => match old.next_group(at, out) {
                     Some((name, _)) if self.group(name).is_none() => {
                         out.step(REMOVE_GROUP, 0, name, b"");
@@ -136,6 +156,18 @@ impl Patchable for Stream {
                 true
             }
             Some(StreamChange::RemoveGroup) => self.remove_group(step.name),
+            Some(StreamChange::PutProducers(head)) => {
+                self.body.producers.get_or_insert_default().head = head;
+                true
+            }
+            Some(StreamChange::RemoveProducers) => self.body.producers.take().is_some(),
+            Some(StreamChange::PutRecord(record)) => {
+                self.body.producers.get_or_insert_default().insert(record);
+                true
+            }
+            Some(StreamChange::RemoveRecord(record)) => {
+                (self.body.producers.as_mut()).is_some_and(|it| it.remove(record.key()))
+            }
             Some(change) => {
                 if let StreamChange::PutGroup(last_id) = change {
                     self.add_group(step.name, Group::new(last_id, None));
@@ -169,6 +201,39 @@ impl Stream {
             let ids = [self.last_id(), self.max_deleted_id()].map(StreamId::to_bytes);
             out.step(HEAD, self.entries_added(), b"", ids.as_flattened());
         }
+        if is_done {
+            at.begin_walk(walk + 1);
+        }
+    }
+
+    /// Old records go first, because a new one for the same message would replace them.
+    fn diff_producers(&self, old: &Self, at: &mut DiffProgress, out: &mut PatchWriter) {
+        let Some(new) = self.producers() else {
+            if old.producers().is_some() {
+                out.step(REMOVE_PRODUCERS, 0, b"", b"");
+            }
+            return at.begin_walk(OLD_GROUPS);
+        };
+        let (walk, none, mut value) = (at.walk, Producers::default(), Vec::new());
+        if walk == PRODUCERS {
+            new.head.put(&mut value);
+            out.step(PUT_PRODUCERS, 0, b"", &value);
+            return at.begin_walk(OLD_RECORDS);
+        }
+        let cursors = (
+            IdCursor(&old.producers().unwrap_or(&none).records, &mut at.old),
+            IdCursor(&new.records, &mut at.new),
+        );
+        let is_done = patch::merge(cursors, out, |old, new, out| {
+            let (action, record) = match (walk, old, new) {
+                (OLD_RECORDS, Some((_, record)), None) => (REMOVE_RECORD, record),
+                (NEW_RECORDS, None, Some((_, record))) => (PUT_RECORD, record),
+                _ => return,
+            };
+            value.clear();
+            record.put(&mut value);
+            out.step(action, 0, b"", &value);
+        });
         if is_done {
             at.begin_walk(walk + 1);
         }
@@ -226,8 +291,8 @@ fn diff_pending(
     out: &mut PatchWriter,
 ) -> bool {
     // Slots mean nothing outside one version of a group.
-    fn content(group: &Group, pending: Pending) -> (&[u8], i64, u64) {
-        let consumer = group.consumer(pending.consumer).name();
+    fn content(group: &Group, pending: Pending) -> (Option<&[u8]>, i64, u64) {
+        let consumer = group.owner(pending);
         (consumer, pending.delivered_ms, pending.deliveries)
     }
     let cursors = (
@@ -237,13 +302,16 @@ fn diff_pending(
     let mut value = Vec::new();
     patch::merge(cursors, out, |before, after, out| match (before, after) {
         (Some(before), Some(after)) if content(old, before.1) == content(new, after.1) => {}
-        (_, Some((id, pending))) => {
+        (_, Some(&(id, pending))) => {
             let (consumer, delivered_ms, deliveries) = content(new, pending);
             value.clear();
             put_id(&mut value, id);
-            put_string(&mut value, consumer);
+            if let Some(consumer) = consumer {
+                put_string(&mut value, consumer);
+            }
             put_signed(&mut value, delivered_ms);
-            out.step(PUT_PENDING, deliveries, name, &value);
+            let action = consumer.map_or(PUT_UNOWNED, |_| PUT_PENDING);
+            out.step(action, deliveries, name, &value);
         }
         (Some((id, _)), None) => out.step(REMOVE_PENDING, 0, name, &id.to_bytes()),
         (None, None) => {}
@@ -263,7 +331,7 @@ fn change_group(group: &mut Group, change: &StreamChange<'_>, number: u64) -> bo
         }
         StreamChange::RemoveConsumer(name) => group.remove_consumer(name) == Some(0),
         StreamChange::PutPending(id, name, delivered_ms) => {
-            let Some(consumer) = group.slot(name) else {
+            let Some(consumer) = name.map_or(Some(NOBODY), |name| group.slot(name)) else {
                 return false;
             };
             let pending = Pending {

@@ -5,6 +5,8 @@
 //! for that consumer. Pending entries refer to consumers by slot number, which has no meaning
 //! outside: consumers are ordered by name.
 //!
+//! An entry that was given back with XNACK is *unowned*: it stays pending without a consumer.
+//!
 //! An index by the time of delivery finds idle entries without a walk over the others. It is not
 //! part of the content: replicas may differ in which deleted entries it still has.
 
@@ -24,14 +26,36 @@ const NAME_BYTES: usize = 32;
 /// Number of a consumer within its group.
 pub type Slot = u32;
 
+/// Stands for the consumer of an unowned entry.
+pub(super) const NOBODY: Slot = Slot::MAX;
+
 /// A delivered entry that has not been acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pending {
     /// The consumer that owns it.
     pub consumer: Slot,
-    /// Time of the last delivery, in milliseconds of log time.
+    /// Time of the last delivery, in milliseconds of log time. Unowned entries count up from
+    /// `i64::MIN` instead, so they are claimed first, in the order in which they were given back.
     pub delivered_ms: i64,
     pub deliveries: u64,
+}
+
+impl Pending {
+    /// Whether it has a consumer.
+    #[must_use]
+    pub fn is_owned(&self) -> bool {
+        self.consumer != NOBODY
+    }
+
+    /// Returns the time of delivery as Redis has it: 0 if it is unowned.
+    #[must_use]
+    pub fn shown_ms(&self) -> i64 {
+        if self.is_owned() {
+            self.delivered_ms
+        } else {
+            0
+        }
+    }
 }
 
 /// One consumer.
@@ -82,7 +106,7 @@ impl Consumer {
 
 /// A consumer group.
 ///
-/// Invariants: the ID of every pending entry is in the map of its consumer, and of no other;
+/// Invariants: the ID of every pending entry is in the map of its consumer or in `unowned`, once;
 /// `by_time` has only pending entries, and all of them that the stream has or may get;
 /// `consumer_bytes` is the sum over all consumers.
 #[derive(Clone, Debug)]
@@ -93,6 +117,7 @@ pub struct Group {
     pub entries_read: Option<u64>,
     pending: IdMap<Pending>,
     by_time: IdMap<(), (i64, StreamId)>,
+    unowned: IdMap<(), (i64, StreamId)>,
     /// Collects the entries that stop being pending, while the stream asks for them.
     pub(super) released: Option<Vec<StreamId>>,
     slots: Vec<Option<Arc<Consumer>>>,
@@ -111,6 +136,7 @@ impl Group {
             entries_read,
             pending: IdMap::default(),
             by_time: IdMap::default(),
+            unowned: IdMap::default(),
             released: None,
             slots: Vec::new(),
             free: Vec::new(),
@@ -227,17 +253,50 @@ impl Group {
     /// Makes an entry pending, or updates a pending one.
     pub fn set_pending(&mut self, id: StreamId, pending: Pending) {
         let before = self.pending.get(id);
-        if before.is_none_or(|before| before.consumer != pending.consumer) {
-            if let Some(before) = before {
-                self.edit(before.consumer, |consumer| consumer.pending.remove(id));
-            }
-            self.edit(pending.consumer, |consumer| consumer.pending.insert(id, ()));
-        }
+        let has_new_owner = before.is_none_or(|before| before.consumer != pending.consumer);
         if let Some(before) = before {
+            if has_new_owner || !before.is_owned() {
+                self.take_from_owner(id, before);
+            }
             self.by_time.remove((before.delivered_ms, id));
+        }
+        if !pending.is_owned() {
+            self.unowned.insert((pending.delivered_ms, id), ());
+        } else if has_new_owner {
+            self.edit(pending.consumer, |consumer| consumer.pending.insert(id, ()));
         }
         self.by_time.insert((pending.delivered_ms, id), ());
         self.pending.insert(id, pending);
+    }
+
+    /// Makes an entry the last of the unowned ones.
+    pub fn disown(&mut self, id: StreamId, deliveries: u64) {
+        let last = self.unowned.ends().map(|(_, (place, _))| place);
+        let pending = Pending {
+            consumer: NOBODY,
+            delivered_ms: last.map_or(i64::MIN, |place| place.saturating_add(1)),
+            deliveries,
+        };
+        self.set_pending(id, pending);
+    }
+
+    /// Number of unowned entries.
+    #[must_use]
+    pub fn unowned_len(&self) -> usize {
+        self.unowned.len()
+    }
+
+    /// Returns the unowned entries in the order in which they were given back.
+    pub fn unowned_ids(&self) -> impl Iterator<Item = StreamId> {
+        self.unowned.skip(0).map(|((_, id), ())| id)
+    }
+
+    /// Returns the name of a pending entry's consumer, if it has one.
+    #[must_use]
+    pub fn owner(&self, pending: Pending) -> Option<&[u8]> {
+        pending
+            .is_owned()
+            .then(|| self.consumer(pending.consumer).name())
     }
 
     /// Returns up to `count` pending entries that were delivered by `latest_ms` and still exist,
@@ -284,7 +343,7 @@ impl Group {
         let Some(removed) = self.take_pending(id) else {
             return false;
         };
-        self.edit(removed.consumer, |consumer| consumer.pending.remove(id));
+        self.take_from_owner(id, removed);
         true
     }
 
@@ -294,6 +353,7 @@ impl Group {
             + size_of::<Self>()
             + self.pending.heap_bytes()
             + self.by_time.heap_bytes()
+            + self.unowned.heap_bytes()
             + self.slots.capacity() * size_of::<Option<Arc<Consumer>>>()
             + self.free.capacity() * size_of::<Slot>()
             + self.consumer_bytes
@@ -310,7 +370,7 @@ impl Group {
                 Some(delivered_ms)
             );
         }
-        let mut count = 0;
+        let mut count = self.unowned_len();
         for (name, &slot) in &self.names {
             let consumer = self.consumer(slot);
             assert_eq!(consumer.name, *name);
@@ -336,6 +396,13 @@ impl Group {
             released.push(id);
         }
         Some(removed)
+    }
+
+    fn take_from_owner(&mut self, id: StreamId, pending: Pending) {
+        match pending.consumer {
+            NOBODY => self.unowned.remove((pending.delivered_ms, id)),
+            slot => self.edit(slot, |consumer| consumer.pending.remove(id)),
+        };
     }
 
     /// Assigns a slot to a consumer with a new name.

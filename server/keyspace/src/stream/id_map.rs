@@ -21,7 +21,7 @@ const JOINED_MAX: usize = PAGE_MAX / 2;
 
 type IdPage<V, K> = Vec<(K, V)>;
 
-/// A map ordered by ID, or by a key `K` that contains the ID.
+/// A map ordered by ID, or by another key `K`.
 ///
 /// Invariants: no page is empty or has more than [`PAGE_MAX`] records; IDs are ascending within
 /// pages and from page to page; `len` and `page_bytes` are sums over all pages.
@@ -32,7 +32,7 @@ pub(super) struct IdMap<V, K = StreamId> {
     page_bytes: usize,
 }
 
-impl<V: Copy, K: Copy + Ord> IdMap<V, K> {
+impl<V: Clone, K: Copy + Ord> IdMap<V, K> {
     /// Number of records.
     pub(super) fn len(&self) -> usize {
         self.len
@@ -47,7 +47,7 @@ impl<V: Copy, K: Copy + Ord> IdMap<V, K> {
     pub(super) fn get(&self, id: K) -> Option<V> {
         let page = self.pages.get(self.page_of(id)?)?;
         let at = page.binary_search_by_key(&id, |record| record.0).ok()?;
-        Some(page[at].1)
+        Some(page[at].1.clone())
     }
 
     /// Sets the value of an ID.
@@ -93,7 +93,7 @@ impl<V: Copy, K: Copy + Ord> IdMap<V, K> {
     pub(super) fn range(&self, start: K) -> impl Iterator<Item = (K, V)> {
         let from = self.page_of(start).unwrap_or(0).min(self.pages.len());
         let records = self.pages.range(from..).flat_map(|page| page.iter());
-        records.copied().skip_while(move |&(id, _)| id < start)
+        records.skip_while(move |(id, _)| *id < start).cloned()
     }
 
     /// Returns the records in order, starting at number `from`.
@@ -106,7 +106,7 @@ impl<V: Copy, K: Copy + Ord> IdMap<V, K> {
             number += 1;
         }
         let records = self.pages.range(number..).flat_map(|page| page.iter());
-        records.copied().skip(left)
+        records.skip(left).cloned()
     }
 
     /// Returns the lowest and the highest ID.
@@ -199,13 +199,16 @@ impl<V, K> Default for IdMap<V, K> {
 }
 
 /// A position among the records, for comparing two versions of a map.
-pub(super) struct IdCursor<'a, V>(pub(super) &'a IdMap<V>, pub(super) &'a mut DiffPlace);
+pub(super) struct IdCursor<'a, V, K = StreamId>(
+    pub(super) &'a IdMap<V, K>,
+    pub(super) &'a mut DiffPlace,
+);
 
-impl<V: Copy> DiffCursor for IdCursor<'_, V> {
-    type Item = (StreamId, V);
+impl<'a, V, K: Ord> DiffCursor for IdCursor<'a, V, K> {
+    type Item = &'a (K, V);
 
     fn item(&mut self) -> Option<Self::Item> {
-        Some(self.0.pages.get(self.1.page)?[self.1.element])
+        Some(&self.0.pages.get(self.1.page)?[self.1.element])
     }
 
     fn advance(&mut self) {

@@ -17,6 +17,7 @@ mod id_map;
 mod log;
 mod node;
 mod pieces;
+mod producers;
 mod radix;
 mod references;
 #[cfg(test)]
@@ -36,6 +37,7 @@ pub use group::{Consumer, Group, Pending, Slot};
 pub use id::StreamId;
 pub use log::{Kept, Trim};
 pub use node::{Pairs, StreamEntry};
+pub use producers::{ProducerLimits, ProducerRecord, Producers, ProducersHead};
 pub use references::{References, Trimmed};
 
 /// Estimated memory for a group's name, without its bytes.
@@ -60,6 +62,7 @@ struct Body {
     entries_added: u64,
     groups: BTreeMap<Box<[u8]>, Arc<Group>>,
     group_bytes: usize,
+    producers: Option<Box<Producers>>,
 }
 
 impl Stream {
@@ -258,6 +261,33 @@ impl Stream {
         Some(result)
     }
 
+    /// Returns the idempotent producers; `None` if the stream never had any, nor limits for them.
+    #[must_use]
+    pub fn producers(&self) -> Option<&Producers> {
+        self.body.producers.as_deref()
+    }
+
+    /// Returns the producers for a change. The first call takes their limits from the settings.
+    pub fn producers_mut(&mut self, settings: &Thresholds) -> &mut Producers {
+        self.body.producers.get_or_insert_with(|| {
+            let mut producers = Box::<Producers>::default();
+            producers.head.limits = ProducerLimits::of(settings);
+            producers
+        })
+    }
+
+    /// Removes a limited number of the producers' expired records.
+    pub fn remove_expired_records(&mut self, now_ms: i64) {
+        if let Some(producers) = &mut self.body.producers {
+            producers.remove_expired(now_ms);
+        }
+    }
+
+    /// Whether it has producers or unowned entries, which only the format of Redis 8.8 can hold.
+    pub(crate) fn needs_newest_format(&self) -> bool {
+        self.producers().is_some() || self.groups().any(|(_, group)| group.unowned_len() > 0)
+    }
+
     /// Returns the entries without the groups.
     #[must_use]
     pub fn entries(&self) -> Entries<'_> {
@@ -400,7 +430,8 @@ impl Elements for Stream {
     }
 
     fn heap_bytes(&self) -> usize {
-        size_of::<Body>() + self.body.log.heap_bytes() + self.body.group_bytes
+        let producers = self.producers().map_or(0, Producers::heap_bytes);
+        size_of::<Body>() + self.body.log.heap_bytes() + self.body.group_bytes + producers
     }
 
     fn representation(&self) -> u8 {

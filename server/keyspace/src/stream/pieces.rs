@@ -2,33 +2,42 @@
 //! another group.
 //!
 //! ```text
-//! pieces   = head | node * | (group | deliveries *) *
+//! pieces   = head | node * | (group | deliveries *) * | records *
 //! head     = last ID | greatest deleted ID | entries added | nodes | groups
+//!          | [duration | maximum records | records added | duplicates | records]
 //! group    = name | last ID | entries read + 1, or 0 | pending | consumers
 //!          | (name | seen i64 | 0, or 1 and active i64) *
 //! deliveries = (ID | consumer | delivered i64 | deliveries) *
+//! records  = (ID | producer | message) *
 //! ```
 //!
 //! Nodes are encoded by `node`. Groups and consumers are in the order of their names, and a pending
 //! entry refers to its consumer by its position in that order. All pieces of deliveries are full
 //! except the last one of a group. So the bytes depend only on the content, not on how it grew.
+//!
+//! Only entries of level 8 create producers, which add the end of the head and the records, and
+//! unowned entries, whose consumer is the position behind the last one.
 
 use std::collections::HashMap;
 
 use super::bytes::{SliceReader, put_id, put_number, put_signed, put_string};
-use super::group::{Group, Pending, Slot};
+use super::group::{Group, NOBODY, Pending, Slot};
 use super::node::StreamNode;
-use super::{Parts, Stream, StreamId};
+use super::{Parts, ProducerRecord, Producers, ProducersHead, Stream, StreamId};
 use crate::layout::Thresholds;
 
 /// Number of pending entries in a piece.
 const DELIVERIES: usize = 256;
 
+/// Number of producers' records in a piece.
+const RECORDS: usize = 256;
+
 impl Stream {
     /// Number of pieces.
     pub(super) fn piece_count(&self) -> usize {
         let groups = self.groups().map(|(_, group)| group_pieces(group));
-        1 + self.body.log.node_count() + groups.sum::<usize>()
+        let records = self.producers().map_or(0, |it| it.records.len());
+        1 + self.body.log.node_count() + groups.sum::<usize>() + records.div_ceil(RECORDS)
     }
 
     /// Calls `visit` with up to `count` pieces, starting at number `from`.
@@ -66,6 +75,15 @@ impl Stream {
             }
             first = end;
         }
+        if let Some(producers) = self.producers() {
+            for number in numbers {
+                let mut records = producers
+                    .records
+                    .skip((number - first) * RECORDS)
+                    .take(RECORDS);
+                write(&mut |out| records.by_ref().for_each(|(_, record)| record.put(out)));
+            }
+        }
     }
 
     fn put_head(&self, out: &mut Vec<u8>) {
@@ -74,6 +92,10 @@ impl Stream {
         put_number(out, self.body.entries_added);
         put_number(out, self.body.log.node_count() as u64);
         put_number(out, self.body.groups.len() as u64);
+        if let Some(producers) = self.producers() {
+            producers.head.put(out);
+            put_number(out, producers.records.len() as u64);
+        }
     }
 
     /// Restores a stream from its pieces; `None` if they are invalid.
@@ -98,6 +120,9 @@ impl Stream {
             if !stream.add_group(name, group) {
                 return None;
             }
+        }
+        if !head.rest.is_empty() {
+            stream.body.producers = Some(take_producers(&mut head, pieces)?);
         }
         let is_sound = head.rest.is_empty() && stream.top_id() <= stream.last_id();
         is_sound.then_some(stream)
@@ -132,7 +157,7 @@ fn consumer_places(group: &Group) -> HashMap<Slot, u64> {
     let slots = group
         .consumers()
         .map(|consumer| group.slot(consumer.name()));
-    slots.flatten().zip(0..).collect()
+    slots.flatten().chain([NOBODY]).zip(0..).collect()
 }
 
 fn put_deliveries(out: &mut Vec<u8>, group: &Group, from: usize, places: &HashMap<Slot, u64>) {
@@ -161,6 +186,7 @@ fn take_group<'a>(pieces: &mut Parts<'a>) -> Option<(&'a [u8], Group)> {
         };
         slots.push(group.restore_consumer(consumer, seen_ms, active_ms)?);
     }
+    slots.push(NOBODY);
     for _ in 0..pending.div_ceil(DELIVERIES) {
         take_deliveries(pieces.next()?, &slots, &mut group)?;
     }
@@ -179,4 +205,17 @@ fn take_deliveries(piece: &[u8], slots: &[Slot], group: &mut Group) -> Option<()
         group.set_pending(id, pending);
     }
     Some(())
+}
+
+fn take_producers(head: &mut SliceReader<'_>, pieces: &mut Parts<'_>) -> Option<Box<Producers>> {
+    let mut producers = Box::<Producers>::default();
+    producers.head = ProducersHead::take(head)?;
+    let records = head.size()?;
+    for _ in 0..records.div_ceil(RECORDS) {
+        let mut piece = SliceReader::new(pieces.next()?);
+        while !piece.rest.is_empty() {
+            producers.insert(ProducerRecord::take(&mut piece)?);
+        }
+    }
+    (producers.records.len() == records).then_some(producers)
 }

@@ -25,6 +25,8 @@ pub(super) struct Shard {
     pub(super) skips_functions: bool,
     /// True until an upgrade is finished, since members may lack JSON and sketches.
     pub(super) skips_module_types: bool,
+    /// The same for the idempotent producers of streams.
+    pub(super) skips_producers: bool,
 }
 
 /// Commands and messages.
@@ -150,12 +152,13 @@ impl StreamDecoder {
         let mut name = [0; NAME_MAX_BYTES];
         let name = lower_case(args.arg(0), &mut name);
         let (database, slots) = (self.selected, &self.shard.slots[..]);
+        let skips_producers = self.shard.skips_producers;
         let into = self.transaction.as_mut().unwrap_or(&mut self.ready);
         match (name, args.len()) {
             (b"ping", _) => {}
             // It only configures the records of idempotent producers, whose loss is reported.
-            (b"xcfgset", _) => {}
-            (b"xidmprecord", 2..) => self.note_lost_producers(args.arg(1)),
+            (b"xcfgset", _) if skips_producers => {}
+            (b"xidmprecord", 2..) if skips_producers => self.note_lost_producers(args.arg(1)),
             (b"replconf", _) => self.ready.wants_ack = true,
             (b"select", 2) => {
                 let number = String::from_utf8_lossy(args.arg(1)).parse::<u32>();
@@ -186,7 +189,7 @@ impl StreamDecoder {
                     self.ready.failures.push(RESHARDING.to_owned());
                 }
                 if let Some([kind, value @ ..]) = args.get(3)
-                    && let Some(loss) = loss_of(*kind, value)
+                    && let Some(loss) = loss_of(*kind, value, skips_producers)
                 {
                     let key = shown_key(args.arg(1));
                     self.ready
@@ -195,9 +198,11 @@ impl StreamDecoder {
                 }
             }
             (b"xadd" | b"xtrim", _) => {
-                let (words, names_producer) = without_spent_options(args);
-                put_command(&mut into.batch, database, words);
-                if names_producer {
+                let (words, names_producer) = without_spent_options(args, skips_producers);
+                if !words.is_empty() {
+                    put_command(&mut into.batch, database, words);
+                }
+                if names_producer && skips_producers {
                     self.note_lost_producers(args.arg(1));
                 }
             }
@@ -238,8 +243,9 @@ fn lower_case<'a>(name: &[u8], room: &'a mut [u8]) -> &'a [u8] {
 
 /// Removes options of XADD and XTRIM that have had their effect on the master. It makes an
 /// approximate trim exact but keeps its LIMIT, which no client may do. Also returns whether an option
-/// has named an idempotent producer.
-fn without_spent_options(args: Args<'_>) -> (Vec<&[u8]>, bool) {
+/// has named an idempotent producer. If those are skipped, nothing is left of a duplicate, which the
+/// master sends without an ID.
+fn without_spent_options(args: Args<'_>, skips_producers: bool) -> (Vec<&[u8]>, bool) {
     let mut names_producer = false;
     let (mut words, mut at) = (args.iter().collect::<Vec<_>>(), 2);
     while at + 1 < words.len() {
@@ -249,6 +255,9 @@ fn without_spent_options(args: Args<'_>) -> (Vec<&[u8]>, bool) {
         match option {
             b"maxlen" | b"minid" => at += 2 + usize::from(matches!(words[at + 1], b"=" | b"~")),
             b"nomkstream" | b"keepref" | b"delref" | b"acked" => at += 1,
+            b"idmpauto" if !skips_producers => at += 2,
+            b"idmp" if !skips_producers => at += 3,
+            b"*" if skips_producers && names_producer => words.clear(),
             b"limit" | b"idmpauto" => drop(words.drain(at..at + 2)),
             b"idmp" if at + 2 < words.len() => drop(words.drain(at..at + 3)),
             _ => break,
@@ -272,13 +281,16 @@ mod tests {
         for (line, failures) in [
             ("XADD s MAXLEN = 5 IDMP p i 1-1 f v", 1),
             ("XADD s idmpauto p 1-1 f v", 1),
+            ("XADD s IDMP p i * f v", 1),
             ("XIDMPRECORD s p i 1-1", 1),
             ("XADD idmp 1-1 idmp v", 0),
         ] {
             let (mut stream, mut decoder) = (Vec::new(), StreamDecoder::default());
+            decoder.shard.skips_producers = true;
             (0..2).for_each(|_| put_request(&mut stream, words(line).into_iter()));
             decoder.decode(&mut stream).unwrap();
             assert_eq!(decoder.ready.failures.len(), failures, "{line}");
+            assert_eq!(decoder.ready.batch.is_empty(), !line.contains("1-1 "));
         }
     }
 
@@ -303,6 +315,8 @@ mod tests {
             (0, "INCR a"),
             (0, "INCR b"),
             (3, "XADD s MAXLEN = 5 1-1 limit 2"),
+            (3, "XCFGSET s IDMP-DURATION 9"),
+            (3, "XIDMPRECORD s p i 1-1"),
             (3, "INCR c"),
         ] {
             put_command(&mut expected, database, words(line));

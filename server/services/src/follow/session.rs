@@ -386,6 +386,7 @@ impl MasterSession<'_> {
             slots: self.master().slots,
             skips_functions: self.index > 0,
             skips_module_types: self.host.core().lasting_level() < Level::V7,
+            skips_producers: self.host.core().lasting_level() < Level::V8,
         }
     }
 

@@ -150,7 +150,7 @@ impl SnapshotLoader {
                 "{key} is left out: its type needs CLUSTER UPGRADE FINISH"
             ));
         }
-        if let Some(loss) = loss_of(kind, value) {
+        if let Some(loss) = loss_of(kind, value, shard.skips_producers) {
             self.summary
                 .note_skipped(format!("{} {loss}", shown_key(key)));
         }

@@ -134,6 +134,6 @@ impl DumpedValue {
     /// Describes what it loses here, if anything.
     pub fn loss(&self) -> Option<&'static str> {
         let (kind, value) = self.dump.split_first()?;
-        loss_of(*kind, value)
+        loss_of(*kind, value, false)
     }
 }

@@ -12,14 +12,14 @@ const PRINTED_DIGITS: usize = 17;
 const ROUNDED: &str = "has a number with more digits than a double, which is rounded";
 /// Describes a stream that could get a message twice if its producer retries.
 pub(crate) const LOSES_PRODUCERS: &str =
-    "has records of idempotent producers (IDMP), which are left out";
+    "has records of idempotent producers (IDMP), which are left out below level 8";
 
 /// Describes what a serialized value of this type loses when it is restored, if anything.
-pub fn loss_of(kind: u8, value: &[u8]) -> Option<&'static str> {
+pub fn loss_of(kind: u8, value: &[u8], skips_producers: bool) -> Option<&'static str> {
     if rdb::document_text(kind, value).is_some_and(|json| has_long_number(&json)) {
         return Some(ROUNDED);
     }
-    rdb::has_producers(kind, value).then_some(LOSES_PRODUCERS)
+    (skips_producers && rdb::has_producers(kind, value)).then_some(LOSES_PRODUCERS)
 }
 
 /// Whether a JSON text has a number that loses digits.

@@ -1,5 +1,5 @@
-//! The thresholds up to which values are kept in a compact form, the defaults of filters, and the
-//! form of dumps.
+//! The thresholds up to which values are kept in a compact form, the defaults of filters and of
+//! idempotent producers, and the forms of dumps and of XINFO.
 //!
 //! They are settings of the groups, not of a node, because all replicas have to encode a value
 //! alike. The node proposes to all groups the thresholds that it was given at the start, by flags
@@ -18,6 +18,7 @@ const ERROR_RATE: Kind = Kind::Checked {
     check: |text| error_rate(text).map(|rate| rate.to_string()),
 };
 const LISTPACK_FORMS: &[&str] = &["old", "new"];
+const STREAM_FIELDS: &[&str] = &["used", "all"];
 
 /// The rows.
 pub(super) static ENCODINGS: &[Parameter] = rows! {
@@ -45,7 +46,7 @@ pub(super) static ENCODINGS: &[Parameter] = rows! {
         "hll-sparse-max-bytes": SIZE, "3000", AtRunTime,
             "Bytes up to which a HyperLogLog is kept compact";
     }
-    FILTER => {
+    ONCE_INERT => {
         "bf-error-rate": ERROR_RATE, "0.01", AtRunTime,
             "Default error rate of a new Bloom filter"
             {
@@ -73,8 +74,24 @@ pub(super) static ENCODINGS: &[Parameter] = rows! {
             "Default factor by which a new cuckoo filter grows; 0 for a fixed size";
         "cf-max-expansions": range(1, 65_536), "32", AtRunTime,
             "Number of tables at which a cuckoo filter refuses further items";
+        "stream-idmp-duration": range(1, 86_400), "100", AtRunTime,
+            "Default seconds for which a stream remembers a message of an idempotent producer";
+        "stream-idmp-maxsize": range(1, 10_000), "100", AtRunTime,
+            "Default number of messages that a stream remembers of each idempotent producer";
     }
     THRESHOLD => {
+        "stream-info-fields": Kind::Choice(STREAM_FIELDS), "used", AtRunTime,
+            "Which fields of Redis 8.6 and 8.8 XINFO STREAM has: those that a stream uses, or all"
+            {
+                get: |settings, _| {
+                    let is_all = settings.encodings.thresholds.get(Threshold::StreamInfoFields) != 0;
+                    STREAM_FIELDS[usize::from(is_all)].to_owned()
+                },
+                set: |settings, row, text| {
+                    settings.encodings.set(row.name, choose(text, STREAM_FIELDS)? as i64);
+                    Ok(())
+                },
+            };
         "rdb-listpack-form": Kind::Choice(LISTPACK_FORMS), "old", AtRunTime,
             "Encoding of certain streams in DUMP and RDB files: old for Redis 7.2, new for Redis 8.8 \
              and Valkey 9.1"
@@ -105,8 +122,8 @@ const THRESHOLD: Parameter = Parameter {
     ..Section::Encodings.row()
 };
 
-/// The same for the settings of filters.
-const FILTER: Parameter = Parameter {
+/// The same for settings that earlier releases accept without an effect.
+const ONCE_INERT: Parameter = Parameter {
     set: |settings, row, text| {
         let text = settings.encodings.usable(row, text);
         (THRESHOLD.set)(settings, row, text)
@@ -139,7 +156,7 @@ pub struct Encodings {
 }
 
 impl Encodings {
-    /// Replaces an invalid value with the default. Earlier releases accept such values for filters,
+    /// Replaces an invalid value with the default. Earlier releases accept such values,
     /// and their configurations must still start. CONFIG SET checks values before they get here.
     fn usable<'a>(&mut self, row: &Parameter, text: &'a str) -> &'a str {
         self.replaced.retain(|name| *name != row.name);

@@ -143,12 +143,10 @@ pub(super) static ROWS: &[Parameter] = rows! {
         "slowlog-entry-max-argc": COUNT, "32", AtRunTime;
         "slowlog-entry-max-string-len": SIZE, "128", AtRunTime;
     }
-    inert("There are no arrays, vector sets or idempotent producers of streams") => {
+    inert("There are no arrays or vector sets") => {
         "array-slice-size": COUNT, "4096", AtRunTime;
         "array-sparse-kmax": COUNT, "10", AtRunTime;
         "array-sparse-kmin": COUNT, "5", AtRunTime;
-        "stream-idmp-duration": COUNT, "100", AtRunTime;
-        "stream-idmp-maxsize": COUNT, "100", AtRunTime;
         "vset-force-single-threaded-execution": SWITCH, "no", AtRunTime;
     }
     inert("Replies are always those of Redis") => {

@@ -21,7 +21,7 @@ const PREFIX_AT: usize = 2;
 /// change nothing. Other unknown names are refused: a misspelled FLUSHALL would stay allowed.
 const ABSENT: &str = "@array @search @timeseries \
     client|capa client|import-source clusterscan commandlog failover module|load \
-    module|loadex module|unload restore-asking script|show trimslots xcfgset xidmprecord xnack";
+    module|loadex module|unload restore-asking script|show trimslots";
 
 /// A pattern of keys that may be used.
 #[derive(Clone, Debug, PartialEq, Eq)]

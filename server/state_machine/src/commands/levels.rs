@@ -80,6 +80,14 @@ pub fn names_new_command(rules: &[u8], level: Level) -> bool {
                 // Builds of level 6 accept and drop these.
                 return level < Level::V6 && is_module_category(category);
             }
+            // Builds from level 6 on accept and drop these names.
+            let dropped = ["xnack", "xcfgset", "xidmprecord"];
+            if dropped
+                .iter()
+                .any(|it| name.eq_ignore_ascii_case(it.as_bytes()))
+            {
+                return level < Level::V6;
+            }
             let mut words = name.split(|byte| *byte == b'|');
             is_newer(words.next().unwrap_or_default(), words.next(), level)
         })

@@ -45,6 +45,8 @@ static TABLES: &[&[Command]] = &[
     super::stream::add::COMMANDS,
     super::stream::edit::COMMANDS,
     super::stream::delete::COMMANDS,
+    super::stream::nack::COMMANDS,
+    super::stream::producers::COMMANDS,
     super::stream::idle::COMMANDS,
     super::stream::range::COMMANDS,
     super::stream::read::COMMANDS,

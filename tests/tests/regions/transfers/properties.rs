@@ -60,6 +60,10 @@ impl Cell<'_> {
                 fill("'XADD', KEYS[1], i, 'field'");
                 self.run("XGROUP CREATE @k group 0");
                 self.run("XREADGROUP GROUP group me COUNT 3 STREAMS @k >");
+                self.run("XNACK @k group SILENT IDS 1 1");
+                self.run("XCFGSET @k IDMP-DURATION 9000");
+                self.run("XADD @k IDMP producer message * field value");
+                self.run("XREADGROUP GROUP group me COUNT 1 STREAMS @k >");
                 self.same_reply("XINFO STREAM @k FULL COUNT 3")
             }
             KeyProperty::Waiters => self.waiter(),

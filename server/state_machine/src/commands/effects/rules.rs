@@ -95,6 +95,9 @@ impl<'a> Executed<'a> {
             }
             "xadd" => self.add(),
             "xtrim" => self.trim(),
+            "xnack" => self.nack(),
+            "xcfgset" => self.producers(None),
+            "xidmprecord" => self.producers(args.get(4)),
             "xdelex" | "xackdel" => self.delete_entries(),
             _ => self.all_values(),
         }

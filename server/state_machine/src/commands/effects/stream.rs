@@ -6,10 +6,12 @@
 use std::collections::BTreeSet;
 
 use bailiwick_frame::Args;
+use bailiwick_keyspace::rdb::stream_scripts;
 use bailiwick_keyspace::{Stream, StreamId};
 
 use super::rules::Executed;
 use crate::commands::stream::id;
+use crate::commands::stream::nack::NackRequest;
 use crate::commands::{Command, WriteContext, is_option};
 
 /// Maximum number of IDs in one request; servers limit the number of arguments.
@@ -28,9 +30,32 @@ pub(super) fn adds_consumer(ctx: &WriteContext<'_>, command: &Command, args: Arg
 impl Executed<'_> {
     /// XADD, with the ID that was chosen.
     pub(super) fn add(&self) {
-        let fields = self.args.iter().skip(id_position(self.args) + 1);
+        let (id_at, names_producer) = id_position(self.args);
+        let fields = self.args.iter().skip(id_at + 1);
         self.send_with(&[b"XADD", self.args.arg(1)], self.replied().chain(fields));
+        if names_producer {
+            self.producers(self.replied().next());
+        }
         self.trim();
+    }
+
+    /// The limits of the producers, and their records of one entry.
+    pub(super) fn producers(&self, entry: Option<&[u8]>) {
+        let key = self.args.arg(1);
+        let id = ids_among(entry.into_iter()).pop_first().unwrap_or_default();
+        if let Some(producers) = stream_at(self.ctx, key).and_then(Stream::producers) {
+            stream_scripts::for_producers(key, producers, id, id)
+                .for_each(|script| self.send(&script.words()));
+        }
+    }
+
+    pub(super) fn nack(&self) {
+        let (key, name) = (self.args.arg(1), self.args.arg(2));
+        let group = stream_at(self.ctx, key).and_then(|stream| stream.group(name));
+        if let (Some(group), Ok(request)) = (group, NackRequest::parse(self.args)) {
+            stream_scripts::for_unowned(key, name, group, request.ids.into_iter())
+                .for_each(|script| self.send(&script.words()));
+        }
     }
 
     /// A trim, with the length that was left, and what it did because of consumer groups.
@@ -170,16 +195,19 @@ fn reader(args: Args<'_>) -> Option<(&[u8], &[u8])> {
     found
 }
 
-/// Returns the index of the ID in a valid XADD.
-fn id_position(args: Args<'_>) -> usize {
-    let mut at = 2;
+/// Returns the index of the ID in a valid XADD, and whether an option names a producer.
+fn id_position(args: Args<'_>) -> (usize, bool) {
+    let (mut at, mut names_producer) = (2, false);
     let is_word = |word: &[u8]| word.first().is_some_and(u8::is_ascii_alphabetic);
     while args.get(at).is_some_and(is_word) {
         let is = |option| is_option(args, at, option);
         if is("maxlen") || is("minid") || is("limit") {
             at += 1 + usize::from(matches!(args.get(at + 1), Some(b"~" | b"=")));
+        } else if is("idmp") || is("idmpauto") {
+            at += 1 + usize::from(is("idmp"));
+            names_producer = true;
         }
         at += 1;
     }
-    at
+    (at, names_producer)
 }

@@ -2,7 +2,7 @@
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Level;
-use bailiwick_keyspace::stream::{Kept, References, Stream, Trim, Trimmed};
+use bailiwick_keyspace::stream::{Kept, ProducerRecord, References, Stream, Trim, Trimmed};
 use bailiwick_keyspace::{StreamId, Threshold, Thresholds};
 
 use super::super::parse::integer;
@@ -11,6 +11,7 @@ use super::ROW;
 use super::delete::references_at;
 use super::group::announce;
 use super::id::{self, NewId};
+use super::producers::{ProducerOption, is_from_master, note_duplicate};
 use super::reply::write_id;
 use crate::commands::flags::{DENYOOM, FAST, WRITE};
 use crate::commands::key_uses;
@@ -32,6 +33,10 @@ const NO_STRATEGY: CommandError = CommandError::text(
 );
 const EXACT_LIMIT: CommandError =
     CommandError::text("ERR syntax error, LIMIT cannot be used without the special ~ option");
+const TWO_PRODUCERS: CommandError =
+    CommandError::text("ERR syntax error, IDMP/IDMPAUTO specified multiple times");
+const EXPLICIT_ID: CommandError =
+    CommandError::text("ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs");
 const NO_TRIM: CommandError =
     CommandError::text("ERR syntax error, XTRIM must be called with a trimming strategy");
 
@@ -55,8 +60,9 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         flags: WRITE | DENYOOM | FAST,
         complexity: "O(1), and O(N) where entries are trimmed, N being how many.",
         summary: "Adds an entry to the end of a stream.",
-        syntax: "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [<MAXLEN | MINID> [= | ~] threshold \
-                 [LIMIT count]] <* | id> field value [field value ...]",
+        syntax: "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [IDMPAUTO pid | IDMP pid iid] \
+                 [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] \
+                 <* | id> field value [field value ...]",
         handler: Handler::Write(xadd),
         tips: &["nondeterministic_output"],
         key_uses: &[key_uses::UPDATE],
@@ -77,7 +83,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
 ];
 
 /// The arguments of XADD and XTRIM.
-struct AddOptions {
+struct AddOptions<'a> {
+    producer: Option<ProducerOption<'a>>,
     trim: Option<Trim>,
     references: Option<References>,
     create: bool,
@@ -88,9 +95,10 @@ struct AddOptions {
     default_limit: u64,
 }
 
-impl AddOptions {
-    fn parse(args: Args<'_>, is_add: bool, ctx: &WriteContext<'_>) -> Result<Self, CommandError> {
+impl<'a> AddOptions<'a> {
+    fn parse(args: Args<'a>, is_add: bool, ctx: &WriteContext<'_>) -> Result<Self, CommandError> {
         let mut options = Self {
+            producer: None,
             trim: None,
             references: None,
             create: true,
@@ -121,8 +129,19 @@ impl AddOptions {
                 && ctx.level >= Level::V6
             {
                 options.references = Some(given);
+            } else if is_add
+                && ctx.level >= Level::V8
+                && let Some(given) = ProducerOption::at(args, at)
+            {
+                if options.producer.replace(given).is_some() {
+                    return Err(TWO_PRODUCERS);
+                }
+                options.end += given.check()?;
             } else if is_add {
                 options.id = id::new_id(args.arg(at))?;
+                if options.producer.is_some() && !is_from_master(ctx) {
+                    return Err(EXPLICIT_ID);
+                }
                 break;
             } else {
                 return Err(CommandError::Syntax);
@@ -187,18 +206,31 @@ fn xadd(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
         return Ok(());
     }
     let last_id = stream.map_or(StreamId::MIN, Stream::last_id);
-    let id = choose_id(options.id, last_id, ctx.now_ms)?;
     let words = args.from(options.end);
     let pairs: Vec<(&[u8], &[u8])> = (0..words.len())
         .step_by(2)
         .map(|at| (words.arg(at), words.arg(at + 1)))
         .collect();
+    let record = options.producer.map(|it| it.record(&pairs));
+    if let Some(record) = &record
+        && let Some(original) = note_duplicate(ctx, key, record, options.id)?
+    {
+        write_id(original, out);
+        return Ok(());
+    }
+    let id = choose_id(options.id, last_id, ctx.now_ms)?;
     if words.iter().map(<[u8]>::len).sum::<usize>() > ENTRY_MAX_BYTES {
         return Err(TOO_LARGE);
     }
-    let thresholds = ctx.keyspace.thresholds;
+    let (thresholds, now_ms) = (ctx.keyspace.thresholds, ctx.now_ms);
     let trimmed = ctx.edit_or_create(key, |stream: &mut Stream| {
         stream.append(id, &pairs, &thresholds);
+        stream.remove_expired_records(now_ms);
+        if let Some(record) = record {
+            stream
+                .producers_mut(&thresholds)
+                .add(ProducerRecord { id, ..record });
+        }
         let trimmed = options.trim.map_or_else(Trimmed::default, |trim| {
             stream.trim_with(trim, options.references.unwrap_or_default())
         });
@@ -239,7 +271,9 @@ fn xtrim(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
     let trim = options
         .trim
         .expect("options without a strategy were refused");
+    let now_ms = ctx.now_ms;
     let trimmed = ctx.edit(args.arg(1), |stream: &mut Stream| {
+        stream.remove_expired_records(now_ms);
         let trimmed = stream.trim_with(trim, options.references.unwrap_or_default());
         let changes = trimmed.count;
         (trimmed, changes)

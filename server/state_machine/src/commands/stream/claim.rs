@@ -1,6 +1,7 @@
 //! XCLAIM and XAUTOCLAIM: transfer of pending entries to another consumer.
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::{Entries, Group, Pending, Slot, Stream};
 
@@ -20,6 +21,9 @@ const DEFAULT_COUNT: u64 = 100;
 
 /// Maximum number of entries that Redis considers to fit into memory.
 const MAX_COUNT: u64 = i64::MAX as u64 / 16;
+
+/// The number of deliveries that marks an entry as failed for good.
+pub(super) const MAX_DELIVERIES: u64 = i64::MAX as u64;
 
 /// The rows of this module.
 pub(in crate::commands) static COMMANDS: &[Command] = &[
@@ -52,6 +56,11 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
     },
 ];
 
+/// Returns the number of deliveries after another one.
+pub(super) fn redelivered(deliveries: u64, level: Level) -> u64 {
+    deliveries.wrapping_add(u64::from(deliveries != MAX_DELIVERIES || level < Level::V8))
+}
+
 /// Parameters of a claim.
 struct Claim {
     min_idle_ms: i64,
@@ -61,6 +70,7 @@ struct Claim {
     force: bool,
     just_id: bool,
     now_ms: i64,
+    level: Level,
 }
 
 impl Claim {
@@ -76,7 +86,7 @@ impl Claim {
         let deliveries = match group.pending(id) {
             Some(held) => {
                 let idle_ms = self.now_ms.wrapping_sub(held.delivered_ms);
-                if self.min_idle_ms != 0 && idle_ms < self.min_idle_ms {
+                if held.is_owned() && self.min_idle_ms != 0 && idle_ms < self.min_idle_ms {
                     return false;
                 }
                 held.deliveries
@@ -84,7 +94,10 @@ impl Claim {
             None if self.force => 1,
             None => return false,
         };
-        let counted = deliveries.wrapping_add(u64::from(!self.just_id));
+        let counted = match self.just_id {
+            true => deliveries,
+            false => redelivered(deliveries, self.level),
+        };
         let pending = Pending {
             consumer: slot,
             delivered_ms: self.delivered_ms,
@@ -108,7 +121,7 @@ struct ClaimOptions {
 }
 
 impl ClaimOptions {
-    fn parse(args: Args<'_>, now_ms: i64) -> Result<Self, CommandError> {
+    fn parse(args: Args<'_>, now_ms: i64, level: Level) -> Result<Self, CommandError> {
         let words = args.iter().skip(5);
         let ids: Vec<_> = words.map_while(|arg| id::strict(arg, 0).ok()).collect();
         let mut options = Self {
@@ -120,6 +133,7 @@ impl ClaimOptions {
                 force: false,
                 just_id: false,
                 now_ms,
+                level,
             },
             ids,
         };
@@ -183,7 +197,7 @@ fn min_idle(args: Args<'_>, command: &str) -> Result<i64, CommandError> {
 }
 
 /// Refuses a group that does not exist.
-fn check_group(ctx: &WriteContext<'_>, key: &[u8], name: &[u8]) -> Outcome {
+pub(super) fn check_group(ctx: &WriteContext<'_>, key: &[u8], name: &[u8]) -> Outcome {
     let stream = ctx.object::<Stream>(key)?;
     match stream.and_then(|stream| stream.group(name)) {
         Some(_) => Ok(()),
@@ -194,7 +208,7 @@ fn check_group(ctx: &WriteContext<'_>, key: &[u8], name: &[u8]) -> Outcome {
 fn xclaim(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let (key, name, consumer) = (args.arg(1), args.arg(2), args.arg(3));
     check_group(ctx, key, name)?;
-    let options = ClaimOptions::parse(args, ctx.now_ms)?;
+    let options = ClaimOptions::parse(args, ctx.now_ms, ctx.level)?;
     let claim = &options.claim;
     let mut is_new = false;
     let run = |group: &mut Group, entries: &Entries<'_>| {
@@ -230,6 +244,7 @@ fn xautoclaim(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>)
         force: false,
         just_id: false,
         now_ms: ctx.now_ms,
+        level: ctx.level,
     };
     let start = id::start(args.arg(5))?;
     let mut count = DEFAULT_COUNT;

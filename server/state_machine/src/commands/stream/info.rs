@@ -2,8 +2,8 @@
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Level;
-use bailiwick_keyspace::StreamId;
-use bailiwick_keyspace::stream::{Consumer, Group, Stream};
+use bailiwick_keyspace::stream::{Consumer, Group, ProducerLimits, Stream};
+use bailiwick_keyspace::{StreamId, Threshold};
 
 use super::super::parse::integer;
 use super::super::{
@@ -133,7 +133,8 @@ fn stream(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outco
     let stream = find(ctx, args)?;
     let full = parse_full(args)?;
     let (keys, nodes) = stream.tree_sizes();
-    out.map(if full.is_some() { 9 } else { 10 });
+    let has_producers = stream.producers().is_some() || shows_all_fields(ctx);
+    out.map(9 + usize::from(full.is_none()) + 6 * usize::from(has_producers));
     number("length", stream.len() as i64, out);
     number("radix-tree-keys", keys as i64, out);
     number("radix-tree-nodes", nodes as i64, out);
@@ -147,11 +148,33 @@ fn stream(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outco
     number("entries-added", stream.entries_added() as i64, out);
     out.bulk(b"recorded-first-entry-id");
     write_id(stream.first_id(), out);
+    if has_producers {
+        write_producers(ctx, stream, out);
+    }
     match full {
-        Some(count) => write_full(stream, count, ctx.level, out),
+        Some(count) => write_full(ctx, stream, count, out),
         None => write_ends(stream, out),
     }
     Ok(())
+}
+
+/// Older clients fail on fields that they do not know, so by default a stream has those of Redis 8.6
+/// and 8.8 only if it uses their features.
+fn shows_all_fields(ctx: &ReadContext<'_>) -> bool {
+    ctx.keyspace.thresholds.get(Threshold::StreamInfoFields) != 0
+}
+
+fn write_producers(ctx: &ReadContext<'_>, stream: &Stream, out: &mut Encoder<'_>) {
+    let head = stream.producers().map(|it| it.head);
+    let limits = head.map_or(ProducerLimits::of(&ctx.keyspace.thresholds), |it| it.limits);
+    let tracked = stream.producers().map(|it| it.tracked(ctx.now_ms));
+    let (head, (producers, records)) = head.zip(tracked).unwrap_or_default();
+    number("idmp-duration", limits.duration_s as i64, out);
+    number("idmp-maxsize", limits.max_records as i64, out);
+    number("pids-tracked", producers as i64, out);
+    number("iids-tracked", records as i64, out);
+    number("iids-added", head.added as i64, out);
+    number("iids-duplicates", head.duplicates as i64, out);
 }
 
 /// Parses the number of entries shown by FULL, 0 for all; `None` without FULL.
@@ -190,24 +213,28 @@ fn write_ends(stream: &Stream, out: &mut Encoder<'_>) {
     }
 }
 
-fn write_full(stream: &Stream, count: u64, level: Level, out: &mut Encoder<'_>) {
+fn write_full(ctx: &ReadContext<'_>, stream: &Stream, count: u64, out: &mut Encoder<'_>) {
     out.bulk(b"entries");
     write_entries(stream.range(StreamId::MIN, StreamId::MAX), count, out);
     out.bulk(b"groups");
     out.array(stream.groups().len());
     for (name, group) in stream.groups() {
-        out.map(7);
+        let has_unowned = group.unowned_len() > 0 || shows_all_fields(ctx);
+        out.map(7 + usize::from(has_unowned));
         out.bulk(b"name");
         out.bulk(name);
-        write_progress(stream, group, level, out);
+        write_progress(stream, group, ctx.level, out);
         number("pel-count", group.pending_len() as i64, out);
+        if has_unowned {
+            number("nacked-count", group.unowned_len() as i64, out);
+        }
         out.bulk(b"pending");
         out.array(group.pending_len().min(at_most(count)));
         for (id, pending) in group.pending_from(StreamId::MIN).take(at_most(count)) {
             out.array(4);
             write_id(id, out);
-            out.bulk(group.consumer(pending.consumer).name());
-            out.integer(pending.delivered_ms);
+            out.bulk(group.owner(pending).unwrap_or_default());
+            out.integer(pending.shown_ms());
             out.integer(pending.deliveries as i64);
         }
         out.bulk(b"consumers");

@@ -117,13 +117,18 @@ fn write_pending(
     let idle_ms = |pending: &Pending| now_ms.wrapping_sub(pending.delivered_ms);
     let found = found
         .take_while(|&(id, _)| id <= query.end)
-        .filter(|(_, held)| query.min_idle_ms == 0 || idle_ms(held) >= query.min_idle_ms);
+        .filter(|(_, held)| {
+            query.min_idle_ms == 0 || !held.is_owned() || idle_ms(held) >= query.min_idle_ms
+        });
     let (list, mut count) = (out.deferred_array(), 0);
     for (id, pending) in found.take(usize::try_from(query.count).unwrap_or(usize::MAX)) {
         out.array(4);
         write_id(id, out);
-        out.bulk(group.consumer(pending.consumer).name());
-        out.integer(idle_ms(&pending).max(0));
+        out.bulk(group.owner(pending).unwrap_or_default());
+        out.integer(match pending.is_owned() {
+            true => idle_ms(&pending).max(0),
+            false => -1,
+        });
         out.integer(pending.deliveries as i64);
         count += 1;
     }

@@ -13,6 +13,7 @@ use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::{Entries, Group, Pending, Slot, Stream};
 
 use super::super::{CommandError, Outcome, ReadContext, WriteContext, feeds};
+use super::claim::redelivered;
 use super::group::{CONSUMER_CREATED, announce};
 use super::read::{ReadRequest, nothing_new, write_stream_header};
 use super::reply::{at_most, write_entry, write_entry_with, write_id};
@@ -210,12 +211,12 @@ impl Delivery<'_> {
             .entries
             .get(id)
             .expect("only existing entries are claimable");
-        let idle_ms = self.now_ms.saturating_sub(before.delivered_ms);
+        let idle_ms = self.now_ms.saturating_sub(before.shown_ms());
         write_entry_with(entry, &[idle_ms, before.deliveries as i64], out);
         let pending = Pending {
             consumer: self.slot,
             delivered_ms: self.now_ms,
-            deliveries: before.deliveries.wrapping_add(1),
+            deliveries: redelivered(before.deliveries, self.level),
         };
         self.group.set_pending(id, pending);
     }
@@ -238,7 +239,7 @@ impl Delivery<'_> {
             if let Some(pending) = self.group.pending(id) {
                 let again = Pending {
                     delivered_ms: self.now_ms,
-                    deliveries: pending.deliveries.wrapping_add(1),
+                    deliveries: redelivered(pending.deliveries, self.level),
                     ..pending
                 };
                 self.group.set_pending(id, again);

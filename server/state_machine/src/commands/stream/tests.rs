@@ -334,3 +334,38 @@ fn a_dump_keeps_when_consumers_were_last_active() {
     assert!(copy.contains(r#""idle" 20 "inactive" 30"#), "{copy}");
     assert_eq!(copy, run(&mut fixture, "XINFO CONSUMERS s g"));
 }
+
+#[test]
+fn records_of_producers_take_memory_until_they_expire() {
+    let mut fixture = Fixture::default();
+    let add = format!("XADD s IDMP p {} * f v", "i".repeat(9000));
+    let bytes = |fixture: &mut Fixture| run(fixture, "MEMORY USAGE s").parse::<u64>().unwrap();
+    run(&mut fixture, "_SETTHRESHOLDS stream-idmp-duration 2");
+    let original = run(&mut fixture, &add);
+    fixture.now_ms += 1999;
+    assert_eq!(run(&mut fixture, &add), original);
+    fixture.now_ms += 1;
+    let info = run(&mut fixture, "XINFO STREAM s");
+    assert!(
+        info.contains(r#""pids-tracked" 0 "iids-tracked" 0"#),
+        "{info}"
+    );
+    assert_ne!(run(&mut fixture, &add), original);
+    assert!(bytes(&mut fixture) > 9000);
+    fixture.now_ms += 2000;
+    run(&mut fixture, "XADD s * f v");
+    assert!(bytes(&mut fixture) < 9000);
+}
+
+#[test]
+fn unused_fields_of_xinfo_are_shown_only_if_asked_for() {
+    let mut fixture = Fixture::default();
+    run(&mut fixture, "XGROUP CREATE s g $ MKSTREAM");
+    for is_shown in [false, true] {
+        let info = run(&mut fixture, "XINFO STREAM s FULL");
+        for field in [r#""idmp-maxsize" 100"#, r#""nacked-count" 0"#] {
+            assert_eq!(info.contains(field), is_shown, "{info}");
+        }
+        run(&mut fixture, "_SETTHRESHOLDS stream-info-fields 1");
+    }
+}

@@ -148,3 +148,32 @@ fn filters_of_valkey_and_settings_of_filters_need_the_level() {
     );
     check(&mut fixture, &[("DUMP k", &dump)]);
 }
+
+#[test]
+fn producers_and_unowned_entries_are_restored_only_from_level_8() {
+    let mut fixture = after_new(
+        "XADD s IDMP p i * f v",
+        "-ERR Invalid stream ID specified as stream command argument",
+    );
+    run(&mut fixture, "XADD s * f v");
+    run(&mut fixture, "XGROUP CREATE s g $");
+    let nack = "XNACK s g FAIL FORCE IDS 2 1700000000123-1 1700000000123-0";
+    assert_eq!(run(&mut fixture, nack), "2");
+    let reply = run_raw(&mut fixture, "DUMP s");
+    let request = restore(bailiwick_frame::ReplyRef::bulk(&reply).unwrap());
+    assert_eq!(run(&mut fixture, &request), "+OK");
+    let claim = run(
+        &mut fixture,
+        "XREADGROUP GROUP g c COUNT 1 CLAIM 9 STREAMS k >",
+    );
+    assert!(claim.contains("123-1"), "{claim}");
+    run(&mut fixture, &request);
+    assert_eq!(
+        run(&mut fixture, "XINFO STREAM k FULL"),
+        run(&mut fixture, "XINFO STREAM s FULL")
+    );
+    fixture.level = Level::V7;
+    assert_eq!(run(&mut fixture, &request), "+OK");
+    assert!(!run(&mut fixture, "XINFO STREAM k").contains("idmp"));
+    assert_eq!(run(&mut fixture, "XGROUP DELCONSUMER k g \"\""), "2");
+}

@@ -129,3 +129,15 @@ fn who_asks_for_history_or_may_not_wait_is_answered_at_once() {
     replicas.transaction(&["XREAD BLOCK 0 STREAMS s $"]);
     assert!(replicas.state.waiters.is_empty());
 }
+
+#[test]
+fn an_entry_that_is_given_back_goes_to_a_consumer_that_waits_with_claim() {
+    let mut replicas = with_group();
+    replicas.wait(1, "XREADGROUP GROUP g a BLOCK 0 STREAMS s >");
+    replicas.wait(2, "XREADGROUP GROUP g b BLOCK 0 CLAIM 900000 STREAMS s >");
+    let served = replicas.run(&["XNACK s g FAIL IDS 1 1-0 FORCE"]);
+    assert!(
+        matches!(&served[..], [(2, reply)] if reply.contains("1-0")),
+        "{served:?}"
+    );
+}

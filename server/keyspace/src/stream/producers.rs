@@ -1,0 +1,253 @@
+//! The records by which a stream recognizes a message that its producer sends again.
+//!
+//! A record expires by the time in the ID of its entry. Invariant: expired records are removed only
+//! by writes, so replicas hold the same ones, and commands treat them as absent until then.
+
+use std::mem::size_of;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::bytes::{SliceReader, put_id, put_number, put_string};
+use super::id::StreamId;
+use super::id_map::IdMap;
+use crate::{Threshold, Thresholds};
+
+/// Maximum number of expired records that one command removes.
+const EXPIRED_AT_ONCE: usize = 256;
+
+/// How long, and how many, messages of each producer are remembered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProducerLimits {
+    pub duration_s: u64,
+    pub max_records: u64,
+}
+
+impl ProducerLimits {
+    /// The valid durations.
+    pub const DURATIONS: RangeInclusive<u64> = 1..=86_400;
+    /// The valid numbers of records.
+    pub const SIZES: RangeInclusive<u64> = 1..=10_000;
+
+    /// Returns the limits of a stream that has none of its own.
+    #[must_use]
+    pub fn of(settings: &Thresholds) -> Self {
+        Self {
+            duration_s: settings.get(Threshold::StreamIdmpDuration).unsigned_abs(),
+            max_records: settings.get(Threshold::StreamIdmpMaxSize).unsigned_abs(),
+        }
+    }
+
+    fn has_expired(self, id: StreamId, now_ms: i64) -> bool {
+        let end_ms = id.ms.saturating_add(self.duration_s.saturating_mul(1000));
+        u64::try_from(now_ms).is_ok_and(|now_ms| end_ms <= now_ms)
+    }
+}
+
+impl Default for ProducerLimits {
+    fn default() -> Self {
+        Self::of(&Thresholds::DEFAULT)
+    }
+}
+
+/// Everything about a stream's producers but their records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ProducersHead {
+    pub limits: ProducerLimits,
+    /// Number of records ever added.
+    pub added: u64,
+    /// Number of repeated messages ever recognized.
+    pub duplicates: u64,
+}
+
+impl ProducersHead {
+    pub(super) fn put(self, out: &mut Vec<u8>) {
+        put_number(out, self.limits.duration_s);
+        put_number(out, self.limits.max_records);
+        put_number(out, self.added);
+        put_number(out, self.duplicates);
+    }
+
+    pub(super) fn take(reader: &mut SliceReader<'_>) -> Option<Self> {
+        Some(Self {
+            limits: ProducerLimits {
+                duration_s: reader.number()?,
+                max_records: reader.number()?,
+            },
+            added: reader.number()?,
+            duplicates: reader.number()?,
+        })
+    }
+}
+
+/// A message of a producer, and the entry that it became.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProducerRecord {
+    pub id: StreamId,
+    pub producer: Arc<[u8]>,
+    pub message: Box<[u8]>,
+}
+
+impl ProducerRecord {
+    pub(super) fn put(&self, out: &mut Vec<u8>) {
+        put_id(out, self.id);
+        put_string(out, &self.producer);
+        put_string(out, &self.message);
+    }
+
+    pub(super) fn take(reader: &mut SliceReader<'_>) -> Option<Self> {
+        Some(Self {
+            id: reader.id()?,
+            producer: reader.string()?.into(),
+            message: reader.string()?.into(),
+        })
+    }
+
+    pub(super) fn key(&self) -> ProducerKey {
+        ProducerKey {
+            id: self.id,
+            digest: digest_of(&self.producer, &self.message),
+        }
+    }
+
+    fn heap_bytes(&self) -> usize {
+        4 * size_of::<usize>() + size_of::<Self>() + self.producer.len() + self.message.len()
+    }
+}
+
+/// Orders records by age. Several may refer to one entry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ProducerKey {
+    id: StreamId,
+    digest: u128,
+}
+
+/// The idempotent producers of a stream. The indexes have digests in place of names.
+///
+/// Invariant: the indexes and `record_bytes` follow from `records`.
+#[derive(Clone, Debug, Default)]
+pub struct Producers {
+    pub head: ProducersHead,
+    pub(super) records: IdMap<Arc<ProducerRecord>, ProducerKey>,
+    by_message: IdMap<StreamId, u128>,
+    by_producer: IdMap<(), (u128, ProducerKey)>,
+    /// Number of records of each producer that has any.
+    counts: IdMap<u64, u128>,
+    record_bytes: usize,
+}
+
+impl Producers {
+    /// Returns the entry that a message became, if that is still remembered.
+    #[must_use]
+    pub fn find(&self, producer: &[u8], message: &[u8], now_ms: i64) -> Option<StreamId> {
+        let id = self.by_message.get(digest_of(producer, message));
+        id.filter(|&id| !self.head.limits.has_expired(id, now_ms))
+    }
+
+    /// Remembers a message, and forgets the oldest one of a producer that then has too many.
+    pub fn add(&mut self, record: ProducerRecord) {
+        let producer = xxh3_128(&record.producer);
+        self.insert(record);
+        self.head.added = self.head.added.wrapping_add(1);
+        if self.counts.get(producer) > Some(self.head.limits.max_records) {
+            let oldest = self
+                .by_producer
+                .range((producer, ProducerKey::default()))
+                .next();
+            let ((_, key), ()) = oldest.expect("counted records are indexed");
+            self.remove(key);
+        }
+    }
+
+    /// Sets the limits. As in Redis, a change discards all records.
+    pub fn set_limits(&mut self, limits: ProducerLimits) {
+        if limits != self.head.limits {
+            *self = Self {
+                head: ProducersHead {
+                    limits,
+                    ..self.head
+                },
+                ..Self::default()
+            };
+        }
+    }
+
+    /// Returns the records of the entries from `start` on, including expired ones.
+    pub fn records_from(&self, start: StreamId) -> impl Iterator<Item = Arc<ProducerRecord>> {
+        let start = ProducerKey {
+            id: start,
+            digest: 0,
+        };
+        self.records.range(start).map(|(_, record)| record)
+    }
+
+    /// Returns the numbers of producers and of records, without expired ones.
+    #[must_use]
+    pub fn tracked(&self, now_ms: i64) -> (usize, usize) {
+        let has_expired = |key: &ProducerKey| self.head.limits.has_expired(key.id, now_ms);
+        let (mut counts, mut records) = (self.counts.clone(), self.records.len());
+        for (_, record) in self.records.skip(0).take_while(|(key, _)| has_expired(key)) {
+            count_down(&mut counts, xxh3_128(&record.producer));
+            records -= 1;
+        }
+        (counts.len(), records)
+    }
+
+    pub(super) fn remove_expired(&mut self, now_ms: i64) {
+        for _ in 0..EXPIRED_AT_ONCE {
+            match self.records.ends() {
+                Some((key, _)) if self.head.limits.has_expired(key.id, now_ms) => self.remove(key),
+                _ => return,
+            };
+        }
+    }
+
+    /// Adds a record in place of any other for its message, whatever the limits are.
+    pub(super) fn insert(&mut self, record: ProducerRecord) {
+        let (key, producer) = (record.key(), xxh3_128(&record.producer));
+        if let Some(id) = self.by_message.get(key.digest) {
+            self.remove(ProducerKey { id, ..key });
+        }
+        self.by_message.insert(key.digest, key.id);
+        self.by_producer.insert((producer, key), ());
+        self.counts
+            .insert(producer, self.counts.get(producer).unwrap_or(0) + 1);
+        self.record_bytes += record.heap_bytes();
+        self.records.insert(key, Arc::new(record));
+    }
+
+    /// Removes a record; false if there is none.
+    pub(super) fn remove(&mut self, key: ProducerKey) -> bool {
+        let Some(record) = self.records.remove(key) else {
+            return false;
+        };
+        let producer = xxh3_128(&record.producer);
+        self.by_message.remove(key.digest);
+        self.by_producer.remove((producer, key));
+        count_down(&mut self.counts, producer);
+        self.record_bytes -= record.heap_bytes();
+        true
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        size_of::<Self>()
+            + self.records.heap_bytes()
+            + self.by_message.heap_bytes()
+            + self.by_producer.heap_bytes()
+            + self.counts.heap_bytes()
+            + self.record_bytes
+    }
+}
+
+fn count_down(counts: &mut IdMap<u64, u128>, producer: u128) {
+    match counts.get(producer) {
+        Some(count @ 2..) => counts.insert(producer, count - 1),
+        _ => _ = counts.remove(producer),
+    }
+}
+
+fn digest_of(producer: &[u8], message: &[u8]) -> u128 {
+    let digests = [producer, message].map(|name| xxh3_128(name).to_le_bytes());
+    xxh3_128(digests.as_flattened())
+}
