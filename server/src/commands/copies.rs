@@ -4,7 +4,7 @@
 //! costs nothing. For the rest, members tell each other how much they have on disk
 //! (`state_machine::copies`). The connection reads that, or asks the group where this node has no
 //! group replica, until there are enough copies or time is up. If it wrote to several groups, the
-//! lowest count is the answer.
+//! lowest count is the answer, until [`Marks`] lets a group stop counting.
 //!
 //! Redis replicas of this node count as well, once they have acknowledged the changes so far.
 //!
@@ -20,7 +20,7 @@ use bailiwick_cluster::routing::internal_request::{self, Reply};
 use bailiwick_frame::{Encoder, ErrorCode};
 use bailiwick_group::group::{Group, ROOT_GROUP};
 use bailiwick_group::proposal::Target;
-use bailiwick_replication::LogIndex;
+use bailiwick_replication::{GroupId, LogIndex};
 use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{NodeCommand, WantedCopies};
 use bailiwick_state_machine::copies::majority;
@@ -29,6 +29,7 @@ use super::{Flow, NodeContext, NodeOutcome, Pending};
 use crate::node::Node;
 use crate::replicas::ReplicationStream;
 use crate::session::Session;
+use crate::session::marks::Marks;
 
 /// Known copies in a group.
 pub(crate) struct KnownCopies {
@@ -45,8 +46,8 @@ pub(crate) struct KnownCopies {
 /// Known copies in all groups that a connection wrote to, and on this node's disk.
 pub struct Copies {
     pub(crate) seen: Vec<KnownCopies>,
-    /// Bytes of the log that were written when the command arrived.
-    written_bytes: u64,
+    /// Bytes that each group of this node had logged when WAITAOF arrived.
+    written_bytes: Vec<(GroupId, u64)>,
     pub(crate) local: u64,
     /// The stream to Redis replicas if it has the connection's writes, and the offset behind them.
     pub(crate) feed: Option<(Arc<ReplicationStream>, u64)>,
@@ -66,9 +67,11 @@ impl Copies {
         let seen = groups
             .chain(first)
             .map(|group| KnownCopies::of(node, group, is_early));
+        let replicas = node.core.group_replicas.all();
+        let logging = replicas.values().take_while(|_| wanted.local.is_some());
         let mut copies = Self {
             seen: seen.collect(),
-            written_bytes: node.core.group().map_or(0, |group| group.written_bytes()),
+            written_bytes: logging.map(|it| (it.id(), it.written_bytes())).collect(),
             local: 0,
             feed: None,
             replicas: 0,
@@ -94,6 +97,14 @@ impl Copies {
             seen.others + self.replicas >= wanted.others.min(total)
         };
         self.local >= wanted.local.unwrap_or(0) && self.seen.iter().all(has_enough)
+    }
+
+    /// Notes the groups for which the client is told of every copy that there can be.
+    pub(crate) fn note_reported(&self, marks: &mut Marks) {
+        if self.replicas >= self.total_replicas {
+            let complete = self.seen.iter().filter(|seen| seen.is_complete());
+            complete.for_each(|seen| marks.note_reported(seen.target));
+        }
     }
 
     /// Asks Redis replicas for their offsets. A node answers writes to its own groups after it has
@@ -126,10 +137,10 @@ impl Copies {
     }
 
     pub(crate) fn look_at_disk(&mut self, node: &Node, wanted: &mut WantedCopies) {
-        let Some(group) = node.core.group() else {
-            return;
-        };
-        match group.is_synced(self.written_bytes) {
+        let mut synced = self.written_bytes.iter().filter_map(|&(group, bytes)| {
+            Some(node.core.group_replicas.get(group)?.is_synced(bytes))
+        });
+        match synced.try_fold(node.core.group().is_some(), |all, it| Some(all & it?)) {
             Some(is_synced) => self.local = u64::from(is_synced),
             // Waiting would be pointless.
             None => wanted.local = wanted.local.map(|_| 0),
@@ -156,6 +167,10 @@ impl KnownCopies {
             seen.others = majority(members).saturating_sub(1) as u64;
         }
         seen
+    }
+
+    pub(crate) fn is_complete(&self) -> bool {
+        self.others >= self.total
     }
 
     /// Reads the copies that this node's group replica knows of.
@@ -199,6 +214,10 @@ pub(super) fn wait(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOut
     let mut wanted = WantedCopies::parse(which, context.args, clock::now_ms())?;
     let copies = Copies::of(context.node, context.session, &mut wanted);
     if copies.suffice(&wanted) || context.session.runs_transaction {
+        // The reply of a transaction may never be sent.
+        if !context.session.runs_transaction {
+            copies.note_reported(&mut context.session.marks);
+        }
         let mut out = Encoder::new(context.out, context.session.protocol);
         wanted.reply(copies.local, copies.others(), &mut out);
         return Ok(Flow::Continue);

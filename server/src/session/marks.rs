@@ -12,17 +12,26 @@ pub struct Marks {
     pub(crate) ahead: BTreeSet<Target>,
     /// Groups that have logged something for the client.
     written: BTreeSet<Target>,
+    /// Groups that have left `written`, since WAIT has reported every copy that they can have. They
+    /// count until the next write: on a pooled connection, that may be somebody else's.
+    reported: BTreeSet<Target>,
 }
 
 impl Marks {
     /// Notes that a group has logged something for the client, or may have.
     pub fn note_write(&mut self, target: Target) {
+        self.reported.clear();
         self.written.insert(target);
     }
 
-    /// Returns the groups that have logged something for the client.
+    /// Notes that WAIT has reported every copy that the writes to a group can have.
+    pub fn note_reported(&mut self, target: Target) {
+        self.reported.extend(self.written.take(&target));
+    }
+
+    /// Returns the groups whose copies WAIT counts.
     pub fn written(&self) -> impl Iterator<Item = Target> {
-        self.written.iter().copied()
+        self.written.union(&self.reported).copied()
     }
 
     /// Notes that a group has answered. `was_here` is true if this node had applied everything that

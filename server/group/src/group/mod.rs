@@ -49,10 +49,11 @@ mod write;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread;
+use std::time::Duration;
 
 use arc_swap::Guard;
 use bailiwick_replication::{ConfigurationId, DataDir, GroupId, Level, NodeId, SyncTimes, Wal};
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{Wait, threads};
 use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
 
@@ -480,6 +481,7 @@ impl Group {
         self.alone.iter().for_each(|alone| alone.queue.close());
         self.replica.get().into_iter().for_each(GroupReplica::close);
         self.checkpoints.close();
+        self.request_sync();
         self.shared.stall.close();
         self.disk_space().call();
         if let Some(Err(error)) = self.files.as_ref().map(|it| it.wal.sync()) {
@@ -518,7 +520,10 @@ impl Group {
 
     /// Syncs the log for all groups of the node, until this one is closed.
     fn run_syncs(&self) {
-        while !self.checkpoints.wait_closed(SYNC_INTERVAL) {
+        let requests = &self.disk_space().sync_requests;
+        let wait = Wait::unlimited().despite_shutdown().on(requests);
+        let is_open = || !self.checkpoints.wait_closed(Duration::ZERO);
+        while is_open() && wait.again_within(SYNC_INTERVAL) && is_open() {
             if matches!(self.engine(), Engine::Alone(_)) {
                 // Reads follow the clock even without writes.
                 self.shared.own_time_ms();

@@ -20,8 +20,13 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 const LOOK_SOON: Duration = Duration::from_millis(1);
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
-/// Has the members of this node's groups say soon what they have.
-fn hurry(node: &Node, copies: &Copies) {
+/// Has the members of this node's groups say soon what they have, and this node sync its log.
+fn hurry(node: &Node, copies: &Copies, wanted: &WantedCopies) {
+    if copies.local < wanted.local.unwrap_or(0)
+        && let Some(group) = node.core.group()
+    {
+        group.request_sync();
+    }
     let groups = copies.seen.iter().filter(|_| !copies.is_early);
     for group in groups.filter_map(|seen| group_replica(node, seen.target)) {
         if let Some(replica) = group.group_replica() {
@@ -41,7 +46,7 @@ impl Connection {
         let started = std::time::Instant::now();
         let deadline = WaitDeadline::after(&worker.node, wanted.timeout_ms);
         let mut unblocked = false;
-        hurry(&worker.node, &copies);
+        hurry(&worker.node, &copies, &wanted);
         if let Some(wakeup) = worker
             .node
             .core
@@ -55,7 +60,7 @@ impl Connection {
                     |seen: &KnownCopies| group_replica(&worker.node, seen.target).is_none();
                 let pause = match copies.seen.iter().any(is_elsewhere) {
                     _ if copies.is_early => LOOK_SOON,
-                    true => ASK_EVERY,
+                    true => started.elapsed().clamp(LOOK_SOON, ASK_EVERY),
                     false if copies.feed.is_some() || started.elapsed() < LOOK_EVERY => LOOK_SOON,
                     false => LOOK_EVERY,
                 };
@@ -80,7 +85,7 @@ impl Connection {
                 }
                 if copies.is_early {
                     copies = Copies::of(&worker.node, &self.session, &mut wanted);
-                    hurry(&worker.node, &copies);
+                    hurry(&worker.node, &copies, &wanted);
                     continue;
                 }
                 copies.look_at_replicas(&wanted);
@@ -88,6 +93,7 @@ impl Connection {
                 for seen in &mut copies.seen {
                     match group_replica(&worker.node, seen.target) {
                         Some(group_replica) => seen.look(&group_replica),
+                        None if seen.is_complete() => {}
                         None => self.ask_for_copies(seen, deadline).await,
                     }
                 }
@@ -99,6 +105,7 @@ impl Connection {
         if unblocked {
             out.error("UNBLOCKED client unblocked via CLIENT UNBLOCK");
         } else {
+            copies.note_reported(&mut self.session.marks);
             wanted.reply(copies.local, copies.others(), &mut out);
         }
         let proposal = self.proposal.as_ref().expect("nothing is under way");

@@ -27,7 +27,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bailiwick_replication::Wal;
-use bailiwick_runtime::{ticks, wait};
+use bailiwick_runtime::{ChangeSignal, ticks, wait};
 use parking_lot::{Condvar, Mutex};
 
 use super::presence::FileWatch;
@@ -56,6 +56,8 @@ pub struct DiskSpace {
     /// Held while room is made.
     making_room: Mutex<()>,
     pub(super) lacks_files: AtomicBool,
+    /// Wakes the thread that syncs the log of these groups.
+    pub(crate) sync_requests: ChangeSignal,
 }
 
 #[derive(Default)]

@@ -11,6 +11,12 @@ impl Group {
         self.shared.totals.log_bytes.load(Ordering::Acquire)
     }
 
+    /// Has the node's log synced now instead of at the end of the interval. Requests that arrive
+    /// during a sync share the next one.
+    pub fn request_sync(&self) {
+        self.disk_space().sync_requests.notify();
+    }
+
     /// Whether the log up to a mark is on disk, and not only in the system's cache; `None` if that
     /// is never known.
     #[must_use]
