@@ -213,6 +213,8 @@ pub enum KnownError {
     /// The S3 client has no variant for a timeout.
     TimedOut,
     LuaOutOfMemory,
+    LibraryExists,
+    LibraryNotFound,
 }
 
 impl KnownError {
@@ -236,6 +238,10 @@ impl KnownError {
             Self::AuthorityAsCertificate => text.contains("CaUsedAsEndEntity"),
             Self::TimedOut => text.contains("timed out"),
             Self::LuaOutOfMemory => text.starts_with("not enough memory"),
+            Self::LibraryExists => {
+                text.starts_with("ERR Library ") && text.ends_with(" already exists")
+            }
+            Self::LibraryNotFound => text == "ERR Library not found",
             Self::NodeFull => {
                 text.starts_with("OOM command not allowed when used memory > 'maxmemory'.")
             }

@@ -75,6 +75,7 @@ use bailiwick_settings::config;
 use bailiwick_settings::logging::Logging;
 use bailiwick_settings::system;
 use bailiwick_settings::tls::{Tls, TlsError, peers};
+use bailiwick_state_machine::removals::RecentDeletions;
 use key_sizes::KeySizes;
 use rates::Rates;
 use stats::WorkerStats;
@@ -143,6 +144,8 @@ pub struct Node {
     pub following: Following,
     /// The last count of keys by size.
     pub key_sizes: KeySizes,
+    /// The deletions of libraries for which a cluster client has had its `OK` from this node.
+    pub(crate) confirmed_deletions: Mutex<RecentDeletions>,
     /// Slow commands.
     pub slowlog: Mutex<Slowlog>,
     /// What the nodes have said of themselves lately.
@@ -324,6 +327,7 @@ impl Node {
         })));
         let node = Self {
             key_sizes: KeySizes::default(),
+            confirmed_deletions: Mutex::default(),
             slowlog: Mutex::default(),
             settings,
             rates: Mutex::default(),

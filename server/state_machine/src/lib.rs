@@ -27,6 +27,7 @@ pub mod author;
 pub mod commands;
 pub mod copies;
 pub mod node_numbers;
+pub mod removals;
 pub mod state;
 pub mod upstream;
 pub mod waiters;

@@ -118,3 +118,86 @@ fn a_group_that_returns_never_runs_a_function_that_was_replaced_meanwhile() {
         assert_eq!(caller.read(), format!(":{version}"));
     }
 }
+
+#[test]
+fn a_cluster_client_changes_libraries_on_every_master() {
+    let layout = Layout {
+        redirects: true,
+        root: vec![2],
+        ..Layout::three(1)
+    };
+    let world = World::start(&layout).unwrap();
+    let mut masters = [1, 2, 3].map(|node| world.cluster.redirecting_lines(node));
+    let load = |result: u8| {
+        format!(
+            "FUNCTION LOAD \"#!lua name=app\\nredis.register_function('f', function() return {result} end)\""
+        )
+    };
+    let (exists, not_found) = (
+        "-ERR Library 'app' already exists",
+        "-ERR Library not found",
+    );
+    let mut plain = world.cluster.lines(1);
+    assert_eq!(plain.call(&load(1)), "$3|app");
+    assert_eq!(plain.call(&load(1)), exists);
+    let Value::Bytes(dump) = world.connect("eu").unwrap().run("FUNCTION DUMP").unwrap() else {
+        panic!("a dump is a string");
+    };
+    let restore = format!("FUNCTION RESTORE \"{}\"", dump.escape_ascii());
+    for at_once in [1, 3] {
+        for (line, wanted) in [
+            ("FUNCTION DELETE app", "+OK"),
+            ("FUNCTION DELETE app", not_found),
+            ("FUNCTION DELETE other", not_found),
+            (&load(2), "$3|app"),
+            (&load(3), exists),
+            (&restore, "-ERR Library app already exists"),
+            ("FCALL f 1 ap:k", ":2"),
+            ("FUNCTION FLUSH", "+OK"),
+            ("FUNCTION DELETE app", not_found),
+            (&restore, "+OK"),
+            ("FCALL f 1 ap:k", ":1"),
+        ] {
+            for some in masters.chunks_mut(at_once) {
+                some.iter_mut().for_each(|it| it.send(line));
+                some.iter_mut()
+                    .for_each(|it| assert_eq!(it.read(), wanted, "{line}"));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_script_that_eval_has_left_in_one_group_runs_in_the_others() {
+    let world = World::start(&Layout::three(1)).unwrap();
+    let (mut client, mut other) = (world.cluster.lines(1), world.cluster.lines(2));
+    let name = client.call("SCRIPT LOAD return(5)").replace("$40|", "");
+    assert_eq!(other.call("PREFIX CREATE us:user: GROUP us EACH :"), "+OK");
+    for (lines, wanted) in [
+        (
+            "EVAL return(5) 1 us:k\nEVALSHA @ 1 eu:k\nEVALSHA @ 1 ap:k",
+            ":5 :5 :5",
+        ),
+        // The node has seen it in that group before the flush.
+        (
+            "GET k\nEVAL return(5) 1 us:k\nEVALSHA @ 1 ap:k",
+            "$-1 :5 :5",
+        ),
+        (
+            "EVAL return(5) 0\nSCRIPT EXISTS @\nEVALSHA @ 1 ap:k",
+            ":5 *1|:1 :5",
+        ),
+        (
+            "EVAL return(5) 0\nMULTI\nEVALSHA @ 0\nDEL ap:k\nEXEC",
+            ":5 +OK +QUEUED +QUEUED *2|:5|:0",
+        ),
+        // Only its parent's group knows where this child lives.
+        ("EVAL return(5) 0\nEVALSHA @ 1 us:user:7:k", ":5 :5"),
+    ] {
+        assert_eq!(world.cluster.lines(3).call("SET us:user:7:k v"), "+OK");
+        assert_eq!(other.call("SCRIPT FLUSH"), "+OK");
+        client.send(&lines.replace('@', &name));
+        let replies = Vec::from_iter(lines.lines().map(|_| client.read()));
+        assert_eq!(replies.join(" "), wanted, "{lines}");
+    }
+}

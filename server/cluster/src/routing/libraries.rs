@@ -89,7 +89,7 @@ fn copy(node: &NodeCore, mut groups: Vec<GroupId>) -> Result<Unsupplied, Failure
         if seen.is_empty() {
             break;
         }
-        let dump = wait_for_dump(node, ROOT_GROUP, ask_for_dump(node, ROOT_GROUP))?;
+        let dump = root_dump(node)?;
         let wanted = digest_of_dump(&dump);
         seen.retain(|(_, digest)| *digest != wanted);
         let sent = seen
@@ -110,6 +110,14 @@ fn copy(node: &NodeCore, mut groups: Vec<GroupId>) -> Result<Unsupplied, Failure
     }
     unsupplied.is_overtaken = !groups.is_empty();
     Ok(unsupplied)
+}
+
+/// The root group's libraries, as FUNCTION DUMP gives them. Blocks.
+///
+/// # Errors
+/// The group does not answer.
+pub fn root_dump(node: &NodeCore) -> Result<Vec<u8>, Failure> {
+    wait_for_dump(node, ROOT_GROUP, ask_for_dump(node, ROOT_GROUP))
 }
 
 fn ask_for_dump(node: &NodeCore, group: GroupId) -> SentRequest {

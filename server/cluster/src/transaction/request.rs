@@ -59,12 +59,7 @@ impl<'a> RequestStep<'a> {
 
     /// The SHA-1 of the script that it calls by that name.
     pub(super) fn script_name(self) -> Option<&'a [u8]> {
-        // The rights of a limited user come first: `_AS user rules`.
-        let args = self
-            .args
-            .from(if self.command.name == "_as" { 3 } else { 0 });
-        let is_called = args.get(0)?.get(..7)?.eq_ignore_ascii_case(b"evalsha");
-        args.get(1).filter(|_| is_called)
+        self.command.script_name(self.args)
     }
 }
 

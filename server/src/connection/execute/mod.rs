@@ -152,7 +152,8 @@ impl Connection {
         if self.guard.worker.node.core.may_lack_records() {
             Box::pin(self.while_pushing(None, async |it| it.resolve_prefixes().await)).await?;
         }
-        if self.may_lack_scripts()
+        let may_lack_scripts = self.may_lack_scripts();
+        if may_lack_scripts
             && let Err(error) =
                 Box::pin(self.while_pushing(None, async |it| it.supply_scripts().await)).await?
         {
@@ -185,7 +186,7 @@ impl Connection {
                 _fetched = values;
             }
             let (reached, stop) = self.run_here(next, window);
-            next = reached;
+            let first = std::mem::replace(&mut next, reached);
             self.check_evicted()?;
             if !self.proposal().request.items.is_empty() {
                 match &stop {
@@ -218,6 +219,11 @@ impl Connection {
                     self.flush().await?;
                     return Err(End::Closed);
                 }
+            }
+            // Requests that were handed back may go to another group now.
+            if may_lack_scripts && (next < reached || self.may_change_scripts(first..next)) {
+                let supply = async |it: &mut Self| it.supply_scripts_from(next).await;
+                Box::pin(self.while_pushing(None, supply)).await?;
             }
             if self.proposal().outcome.room.missing.get() > 0 {
                 Box::pin(self.wait_to_reply()).await?;
@@ -283,6 +289,9 @@ impl Connection {
             Box::pin(self.exec_across(&mut proposal)).await;
             ended_ns = boot_ns();
         } else {
+            if super::scripts::has_queued_scripts(&proposal.request) {
+                Box::pin(super::scripts::supply_proposal(&worker, &proposal.request)).await;
+            }
             proposal = worker.submit(proposal).await;
             ended_ns = worker.answered_ns();
             if has_items {

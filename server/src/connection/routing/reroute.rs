@@ -331,7 +331,13 @@ async fn pursue(
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
-        proposal.request.target = target;
+        if std::mem::replace(&mut proposal.request.target, target) != target {
+            Box::pin(crate::connection::scripts::supply_proposal(
+                worker,
+                &proposal.request,
+            ))
+            .await;
+        }
         proposal = ticket.submit(proposal).await;
         match take_lost(&mut proposal) {
             Some(lost) if !is_too_late(&lost, deadline) => not_served = lost,

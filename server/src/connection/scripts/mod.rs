@@ -12,10 +12,12 @@
 mod functions;
 mod limited;
 mod questions;
+mod repeats;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::future::poll_fn;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -23,7 +25,7 @@ use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::routing::{Route, fan_out, internal_request, libraries};
 use bailiwick_frame::{Args, Encoder, ErrorCode, ReplyRef, RequestBuf};
 use bailiwick_group::group::ROOT_GROUP;
-use bailiwick_group::proposal::{Mailbox, Proposal, Target};
+use bailiwick_group::proposal::{Item, Mailbox, Proposal, ProposalRequest, Target};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Outcome, lookup};
 
@@ -38,7 +40,7 @@ use crate::worker::Worker;
 const NEAR: Duration = Duration::from_millis(20);
 /// Maximum wait for a group whose answer is welcome, but not needed.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Maximum number of scripts that are looked for before one batch.
+/// Maximum number of scripts that are looked for at the same time.
 const SOUGHT_MAX: usize = 64;
 /// Maximum number of scripts in [`PLACED`].
 const REMEMBERED_MAX: usize = 4096;
@@ -49,9 +51,11 @@ const DIGITS: usize = 40;
 type ScriptPlace = (GroupId, [u8; DIGITS]);
 
 thread_local! {
-    /// Scripts that this thread has found in groups of which its node is no member. If one is
-    /// flushed later, the client gets `NOSCRIPT`, which is right.
+    /// Scripts that this thread has found in groups whose state it cannot look at. They are forgotten
+    /// at each sign of a flush or an eviction, since an `EVAL` may bring them back to other groups.
     static PLACED: RefCell<BTreeSet<ScriptPlace>> = RefCell::default();
+    /// The flushes that the node's first group had seen when [`PLACED`] was last used.
+    static FLUSHES: Cell<u64> = const { Cell::new(0) };
 }
 
 impl FanOutRequest {
@@ -64,7 +68,11 @@ impl FanOutRequest {
     ) -> Outcome {
         let core = &self.worker.node.core;
         if command.parent == "function" {
-            let reply = self.ask(ROOT_GROUP, &RequestBuf::of(args.iter())).await?;
+            let answer = self.ask(ROOT_GROUP, &RequestBuf::of(args.iter())).await;
+            let reply = match self.only {
+                Some(_) => self.accept_repeat(args, answer).await?,
+                None => answer?,
+            };
             let core = core.clone();
             let copied = tokio::task::spawn_blocking(move || libraries::distribute(&core)).await;
             copied.map_err(|_| CommandError::UNCERTAIN)??;
@@ -74,6 +82,7 @@ impl FanOutRequest {
         let mut groups = core.known_groups();
         let round = Round::begin(core, &groups, &Vec::from_iter(args.iter()));
         let replies = if command.name == "flush" {
+            PLACED.take();
             groups.retain(|group| !core.seems_lost(*group));
             self.gather(round, groups, None).await?
         } else {
@@ -81,18 +90,24 @@ impl FanOutRequest {
             self.gather(round, groups, Some(PATIENCE)).await?
         };
         if command.name != "exists" {
-            out.raw(&replies[0]);
+            out.raw(&replies[0].1);
             return Ok(());
         }
         let lists: Vec<_> = replies
             .iter()
-            .filter_map(|it| ReplyRef::elements(it))
+            .filter_map(|(group, reply)| Some((*group, ReplyRef::elements(reply)?)))
             .collect();
         out.array(args.len() - 2);
-        for at in 0..args.len() - 2 {
-            let has_it =
-                |list: &Vec<&[u8]>| list.get(at).and_then(|it| ReplyRef::integer(it)) == Some(1);
-            out.integer(lists.iter().any(has_it).into());
+        for (at, name) in args.from(2).iter().enumerate() {
+            let mut exists = false;
+            for (group, list) in &lists {
+                if list.get(at).and_then(|it| ReplyRef::integer(it)) == Some(1) {
+                    exists = true;
+                } else if let Ok(name) = name.try_into() {
+                    PLACED.with_borrow_mut(|placed| placed.remove(&(*group, name)));
+                }
+            }
+            out.integer(exists.into());
         }
         Ok(())
     }
@@ -104,7 +119,7 @@ impl FanOutRequest {
         mut round: Round,
         mut awaited: BTreeSet<GroupId>,
         patience: Option<Duration>,
-    ) -> Result<Vec<Vec<u8>>, CommandError> {
+    ) -> Result<Vec<(GroupId, Vec<u8>)>, CommandError> {
         let (mut replies, mut failure) = (Vec::new(), None);
         // Each group fails by itself at the deadline, with a better reason.
         let mut until = self.deadline + PATIENCE;
@@ -122,7 +137,7 @@ impl FanOutRequest {
                 Some(error) => failure = failure.or(Some(error)),
                 None => {
                     until = patience.map_or(until, |it| until.min(Instant::now() + it));
-                    replies.push(reply);
+                    replies.push((group, reply));
                 }
             }
         }
@@ -153,14 +168,24 @@ impl Connection {
     /// Gives groups the scripts that the batch is going to call there, as far as they can be found.
     /// An error is the reply to the batch's only request.
     pub(super) async fn supply_scripts(&mut self) -> Outcome {
-        let worker = self.guard.worker.clone();
-        let doubtful = self.doubtful_scripts(&worker).into_iter().take(SOUGHT_MAX);
-        all(doubtful.map(|place| supply(&worker, place))).await;
+        self.supply_scripts_from(0).await;
         self.supply_libraries().await
     }
 
-    fn doubtful_scripts(&self, worker: &Worker) -> BTreeSet<ScriptPlace> {
-        let core = &worker.node.core;
+    /// Whether these requests of the batch may have left a script in one group only.
+    pub(super) fn may_change_scripts(&mut self, requests: Range<usize>) -> bool {
+        let batch = &self.proposal().request;
+        let mut names = requests.filter_map(|request| batch.args(request).get(0));
+        names.any(|it| it.eq_ignore_ascii_case(b"eval"))
+    }
+
+    /// Supplies the scripts for the batch from this request on.
+    pub(super) async fn supply_scripts_from(&self, first: usize) {
+        supply_all(&self.guard.worker, self.doubtful_scripts(first)).await;
+    }
+
+    fn doubtful_scripts(&self, first: usize) -> BTreeSet<ScriptPlace> {
+        let core = &self.guard.worker.node.core;
         let routes = core.routes().filter(|_| self.session.is_authenticated);
         let (Some(routes), Some(proposal)) = (routes, &self.proposal) else {
             return BTreeSet::new();
@@ -174,31 +199,83 @@ impl Connection {
                 return None;
             };
             let place: ScriptPlace = (group, args.arg(1).try_into().ok()?);
-            let is_there = is_placed(core, &place)?;
+            let is_there = is_placed(core, &place);
             let may_run = || self.session.user.denies(command, args).is_none();
             (!is_there && may_run()).then_some(place)
         };
-        (0..proposal.request.requests.len())
+        (first..proposal.request.requests.len())
             .filter_map(place_of)
             .collect()
     }
 }
 
-/// Whether a group is known to have a script; `None` while a script runs in it.
-fn is_placed(core: &NodeCore, place: &ScriptPlace) -> Option<bool> {
+/// Whether a group is known to have a script.
+fn is_placed(core: &NodeCore, place: &ScriptPlace) -> bool {
     let replica = core.group_replicas.get(place.0);
-    Some(match replica.filter(|it| it.standing().serves()) {
-        Some(replica) => (replica.state_unless_held()?.scripts)
-            .script_may_ask(&place.1)
-            .is_some(),
-        None => PLACED.with_borrow(|placed| placed.contains(place)),
-    })
+    let replica = replica.filter(|it| it.standing().serves());
+    if let Some(state) = replica.as_ref().and_then(|it| it.state_unless_held()) {
+        return state.scripts.script_may_ask(&place.1).is_some();
+    }
+    let first = core.group().and_then(|it| it.state_unless_held());
+    let flushes = first.map(|state| state.scripts.flushes());
+    if flushes.is_some_and(|it| FLUSHES.replace(it) != it) {
+        PLACED.take();
+    }
+    PLACED.with_borrow(|placed| placed.contains(place))
+}
+
+/// Whether a proposal has a transaction with a script. That runs where the keys of the whole
+/// transaction are, which was not known when it was queued.
+#[inline]
+pub(super) fn has_queued_scripts(request: &ProposalRequest) -> bool {
+    request.runs_script
+        && request
+            .items
+            .iter()
+            .any(|it| matches!(it, Item::Transaction(_)))
+}
+
+/// Supplies the scripts of a proposal whose group may not be the one that its batch expected.
+pub(super) async fn supply_proposal(worker: &Worker, request: &ProposalRequest) {
+    let core = &worker.node.core;
+    let Some(group) = request.target.group().filter(|_| core.routes().is_some()) else {
+        return;
+    };
+    let place_of =
+        |command: CommandRef, args| Some((group, command.script_name(args)?.try_into().ok()?));
+    let mut places = BTreeSet::new();
+    for item in &request.items {
+        match item {
+            Item::Command {
+                request: at,
+                command,
+                ..
+            } => places.extend(place_of(*command, request.args(*at))),
+            Item::Transaction(transaction) => {
+                let steps = transaction.commands();
+                places.extend(steps.filter_map(|(command, _, args)| place_of(command, args)));
+            }
+            Item::Expire(_) => {}
+        }
+    }
+    places.retain(|place| !is_placed(core, place));
+    supply_all(worker, places).await;
+}
+
+async fn supply_all(worker: &Worker, places: BTreeSet<ScriptPlace>) {
+    for some in Vec::from_iter(places).chunks(SOUGHT_MAX) {
+        let supplied = all(some.iter().map(|place| supply(worker, *place))).await;
+        // A batch of unknown names must not cost a search for each.
+        if supplied.iter().all(Option::is_none) {
+            break;
+        }
+    }
 }
 
 /// Gives a group the script with this name, unless it is known to have it.
 pub(super) async fn supply_script(worker: &Worker, group: GroupId, name: &[u8]) {
     if let Ok(name) = name.try_into()
-        && is_placed(&worker.node.core, &(group, name)) != Some(true)
+        && !is_placed(&worker.node.core, &(group, name))
     {
         supply(worker, (group, name)).await;
     }

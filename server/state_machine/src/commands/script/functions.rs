@@ -306,6 +306,7 @@ fn delete(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     if !ctx.scripts.delete_library(&name) {
         return Err(CommandError::text("ERR Library not found"));
     }
+    ctx.scripts.removals.libraries.note(args.arg(2), ctx.now_ms);
     out.ok();
     Ok(())
 }

@@ -1,13 +1,17 @@
 //! The internal commands with which nodes copy scripts and libraries from one group to another.
 
-use bailiwick_frame::{Args, Encoder};
+use bailiwick_frame::{Args, Encoder, Protocol};
+use bailiwick_ids::Level;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::eval::parse_digest;
 use super::functions::{dump_libraries, restore};
 use super::store::Scripts;
+use super::{flags, payload};
 use crate::commands::flags::{INTERNAL, READONLY, WRITE};
-use crate::commands::{Command, DEFAULT, Flag, Group, Handler, Outcome, ReadContext, WriteContext};
+use crate::commands::{
+    Command, DEFAULT, Flag, Group, Handler, Outcome, ReadContext, WriteContext, is_option,
+};
 
 /// Size of the version and the checksum with which a dump ends.
 const TRAILER_BYTES: usize = 10;
@@ -32,6 +36,20 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         }),
         ..DEFAULT
     },
+    // library -> the time of its last FUNCTION DELETE, or null if this replica remembers none.
+    Command {
+        name: "_deletedat",
+        arity: 2,
+        flags: INTERNAL | READONLY | Flag::Level8 as u32,
+        handler: Handler::Read(|ctx, args, out| {
+            match ctx.scripts.removals.libraries.time_ms(args.arg(1)) {
+                Some(time_ms) => out.integer(time_ms),
+                None => out.null(),
+            }
+            Ok(())
+        }),
+        ..DEFAULT
+    },
     // digest dump FLUSH -> OK, as for FUNCTION RESTORE; 0 if the present dump has another digest.
     Command {
         name: "_setlibraries",
@@ -49,7 +67,44 @@ pub fn digest_of_dump(dump: &[u8]) -> [u8; 8] {
     xxh3_64(&dump[..dump.len().saturating_sub(TRAILER_BYTES)]).to_le_bytes()
 }
 
+impl Command {
+    /// The SHA-1 of the script that a request calls by that name.
+    #[must_use]
+    pub fn script_name<'a>(&self, args: Args<'a>) -> Option<&'a [u8]> {
+        // The rights of a limited user come first: `_AS user rules`.
+        let args = args.from(if self.name == "_as" { 3 } else { 0 });
+        let is_called = args.get(0)?.get(..7)?.eq_ignore_ascii_case(b"evalsha");
+        args.get(1).filter(|_| is_called)
+    }
+}
+
 impl Scripts {
+    /// The reply to a FUNCTION LOAD or RESTORE, if a dump has all of its libraries with the same code.
+    #[must_use]
+    pub fn reply_if_loaded(args: Args<'_>, dump: &[u8]) -> Option<Vec<u8>> {
+        let present = payload::read(dump, Level::CURRENT).ok()?;
+        let mut reply = Vec::new();
+        let mut out = Encoder::new(&mut reply, Protocol::Resp2);
+        let wanted = if is_option(args, 1, "load") {
+            let (_, name) = flags::of_library(args.arg(2)).ok()?;
+            out.bulk(name.as_bytes());
+            vec![args.arg(2).to_vec()]
+        } else {
+            out.ok();
+            payload::read(args.arg(2), Level::CURRENT).ok()?
+        };
+        wanted
+            .iter()
+            .all(|it| present.contains(it))
+            .then_some(reply)
+    }
+
+    /// A number that changes with each SCRIPT FLUSH, and means nothing to other replicas.
+    #[must_use]
+    pub fn flushes(&self) -> u64 {
+        self.removals.script_flushes
+    }
+
     /// A number that changes with the libraries, and costs less than a dump.
     #[must_use]
     pub fn libraries_digest(&self) -> u64 {

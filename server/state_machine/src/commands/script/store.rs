@@ -21,6 +21,7 @@ use super::eval::parse_digest;
 use super::mentions::names_question;
 use super::{flags, limited};
 use crate::commands::{Command, lookup_logged};
+use crate::removals::{RecentDeletions, Removals};
 
 /// Maximum number of scripts kept from EVAL.
 const MAX_EVALUATED: usize = 500;
@@ -36,6 +37,7 @@ pub struct Scripts {
     /// Invariant: it strictly increases from script to script.
     told_us: i64,
     libraries: BTreeMap<String, Arc<Library>>,
+    pub(super) removals: Removals,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -191,6 +193,12 @@ impl Scripts {
     /// Forgets all scripts.
     pub(super) fn flush(&mut self) {
         self.scripts.clear();
+        self.removals.script_flushes += 1;
+    }
+
+    /// The names of the scripts.
+    pub fn names(&self) -> impl Iterator<Item = Digest> {
+        self.scripts.keys().copied()
     }
 
     /// Number of scripts.
@@ -267,6 +275,7 @@ impl Scripts {
 
     pub(super) fn flush_libraries(&mut self) {
         self.libraries.clear();
+        self.removals.libraries = RecentDeletions::default();
     }
 
     /// The libraries and the loaded scripts, which all groups have. The text of an EVAL is left out: it
