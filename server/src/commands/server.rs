@@ -5,7 +5,7 @@ use bailiwick_frame::Args;
 use bailiwick_group::group::Kill;
 use bailiwick_keyspace::parse_canonical_int;
 use bailiwick_runtime::threads;
-use bailiwick_services::backup::{Saving, check_open_keys};
+use bailiwick_services::backup::{Saving, check_open_keys, own_groups};
 use bailiwick_settings::clock;
 use bailiwick_settings::config::{Storage, is_writable};
 use bailiwick_state_machine::commands::{CommandError, is_option};
@@ -137,6 +137,13 @@ pub(super) fn rewrite_log(context: &mut NodeContext<'_>) -> NodeOutcome {
         ));
     }
     let (_, idle) = group.checkpoints().request();
+    // The groups share the log's files, so each of them can keep these from being removed.
+    for other in own_groups(&context.node.core)
+        .iter()
+        .filter(|it| it.id() != group.id())
+    {
+        other.checkpoints().request();
+    }
     context.encoder().simple(if idle {
         "Background append only file rewriting started"
     } else {

@@ -119,3 +119,49 @@ fn a_number_of_shards_that_has_no_effect_is_not_shown() {
     })
     .unwrap();
 }
+
+#[test]
+fn commands_about_the_node_cover_all_shards() {
+    let digests = ["1", "2"].map(|shards| {
+        let holder = directory().unwrap();
+        let launch =
+            Launch::bailiwick_in(&holder).args(["--shards", shards, "--fsync", "interval"]);
+        let server = launch
+            .args(["--enable-debug-command", "yes"])
+            .start()
+            .unwrap();
+        let is_divided = || shards == "1" || groups(&server).1 == ["shard-1", "shard-2"];
+        wait_until("the slots have reached the shards", is_divided).unwrap();
+        let mut client = server.lines();
+        let figure = |name| server.lines().info("all", name).parse::<u64>().unwrap();
+        let before = figure("rdb_changes_since_last_save");
+        assert_eq!(client.call("SELECT 1"), "+OK");
+        assert_eq!(client.call("DEBUG POPULATE 100"), "+OK");
+        assert!(figure("rdb_changes_since_last_save") >= before + 100);
+        assert!(client.call("DEBUG HTSTATS 1").contains("elements: 100\n"));
+        assert!(client.call("DEBUG OBJECT key:7").starts_with("+Value at:"));
+        for line in [
+            "EVAL return(1) 1 a",
+            "EVAL return(1) 1 b",
+            "EVAL return(1); 1 b",
+        ] {
+            assert_eq!(client.call(line), ":1");
+        }
+        assert_eq!(figure("number_of_cached_scripts"), 2);
+        wait_until("all shards are saved", || {
+            client.call("BGREWRITEAOF");
+            figure("rdb_changes_since_last_save") == 0
+        })
+        .unwrap();
+        // The periodic sync alone cannot be in time three times in a row.
+        for (wait, wanted) in [
+            ("WAITAOF 1 0 300", "*2|:1|:0"),
+            ("WAITAOF 0 0 0", "*2|:0|:0"),
+        ] {
+            let mut is_right = || client.call("SET k v") == "+OK" && client.call(wait) == wanted;
+            wait_until(wait, || (0..3).all(|_| is_right())).unwrap();
+        }
+        client.call("DEBUG DIGEST")
+    });
+    assert_eq!(digests[0], digests[1]);
+}

@@ -278,3 +278,103 @@ fn what_clients_wait_for_another_region_is_in_all_figures() {
     let is_cause = |event: &Value| event.list().first() == Some(&Value::bytes("other-group"));
     assert!(latest.list().iter().any(is_cause), "{latest:?}");
 }
+
+#[test]
+fn wait_stops_counting_earlier_writes_once_it_has_reported_all_their_copies() {
+    let mut world = World::start(&Layout::three(1)).unwrap();
+    let mut client = world.cluster.lines(1);
+    assert_eq!(client.call("PREFIX CREATE cart: OPEN"), "+OK");
+    assert_eq!(client.call("PREFIX CREATE pair: NODES 1 2 AS pair"), "+OK");
+    let mut wait_after = |keys: &[&str], timeout_ms: u32| {
+        for key in keys {
+            assert_eq!(client.call(&format!("SET {key} v")), "+OK");
+        }
+        client.call(&format!("WAIT 2 {timeout_ms}"))
+    };
+    for (key, copies) in [
+        ("eu:k", ":0"),
+        ("us:k", ":0"),
+        ("cart:k", ":0"),
+        ("pair:k", ":1"),
+    ] {
+        assert_eq!(wait_after(&[key, "lock"], 0), copies, "{key}");
+        assert_eq!(wait_after(&[], 0), copies, "{key}");
+        assert_eq!(wait_after(&["lock"], 0), ":2", "{key}");
+    }
+    world.cluster.kill(3).unwrap();
+    assert_eq!(wait_after(&["lock"], 1), ":1");
+    // The pair has all its copies at once, so only the lock can make this wait.
+    assert_eq!(client.call("SET pair:k v"), "+OK");
+    client.send("WAIT 2 0");
+    let is_blocked = || world.cluster.lines(1).info("clients", "blocked_clients") == "1";
+    bailiwick_harness::server::wait_until("WAIT waits", is_blocked).unwrap();
+}
+
+#[test]
+fn debug_reaches_the_keys_of_all_groups_and_open_prefixes() {
+    let world = World::start(&Layout::three(1)).unwrap();
+    let mut client = world.cluster.lines(1);
+    for line in [
+        "PREFIX CREATE cart: OPEN",
+        "PREFIX CREATE user: GROUP us EACH :",
+    ] {
+        assert_eq!(client.call(line), "+OK");
+    }
+    let digests = ["root", "eu", "us", "cart", "user:7"].map(|head| {
+        let (node, fill) = match head {
+            "cart" => (1, "MSET cart:0 value:0 cart:1 value:1".to_owned()),
+            _ => (3, format!("DEBUG POPULATE 2 {head}")),
+        };
+        assert_eq!(world.cluster.lines(node).call(&fill), "+OK");
+        let mut call = |line: &str| client.call(&line.replace('@', head));
+        // A member looks at its own replica, which a read brings up to date.
+        assert_eq!(call("GET @:1"), "$7|value:1");
+        assert_eq!(call("EXPIRE @:1 9999"), ":1");
+        assert_eq!(call("HSET @:hash a 1"), ":1");
+        let object = call("DEBUG OBJECT @:0");
+        assert!(
+            object.contains("encoding:embstr serializedlength:8 "),
+            "{head}: {object}"
+        );
+        assert_eq!(call("DEBUG OBJECT @:2"), "-ERR no such key");
+        call("DEBUG DIGEST-VALUE @:0 @:1 @:2 @:hash")
+    });
+    assert!(digests.iter().all(|it| *it == digests[0]), "{digests:?}");
+}
+
+/// The recipe of the clients guide, with the keys of Redisson's scripts for a lock and a map cache.
+#[test]
+fn prefixes_for_its_helper_keys_keep_the_objects_of_redisson_in_their_region() {
+    let layout = Layout {
+        root: vec![1],
+        ..Layout::three(1)
+    };
+    let mut world = World::start(&layout).unwrap();
+    let mut client = world.cluster.lines(2);
+    let heads = [
+        "",
+        "redisson_lock__channel:",
+        "redisson_unlock_latch:",
+        "redisson__timeout__set:",
+        "redisson__idle__set:",
+        "redisson__map_cache__last_access__set:",
+    ];
+    for head in heads {
+        let created = client.call(&format!("PREFIX CREATE {head}{{us: GROUP us WITHIN us"));
+        assert_eq!(created, "+OK");
+        world.wait_for_owner(&format!("{head}{{us:"), "us").unwrap();
+    }
+    let moved = client.call("PREFIX MOVE redisson__timeout__set:{us: GROUP eu");
+    assert!(moved.contains("outside WITHIN us"), "{moved}");
+    for node in [1, 3] {
+        world.cluster.kill(node).unwrap();
+    }
+    let script = "for _, key in ipairs(KEYS) do redis.call('incr', key) end return 1";
+    for keys in [
+        "3 us:lock redisson_lock__channel:{us:lock} redisson_unlock_latch:{us:lock}:7",
+        "5 us:users redisson__timeout__set:{us:users} redisson__idle__set:{us:users} \
+         redisson__map_cache__last_access__set:{us:users} {us:users}:redisson_options",
+    ] {
+        assert_eq!(client.call(&format!("EVAL \"{script}\" {keys}")), ":1");
+    }
+}

@@ -4,6 +4,7 @@
 //! suites only switch them and go on ([`WITHOUT_EFFECT`]), and are unknown otherwise.
 
 mod digest;
+mod keys;
 mod populate;
 mod protocol;
 
@@ -18,13 +19,16 @@ use bailiwick_keyspace::{
     parse_canonical_int,
 };
 use bailiwick_runtime::wait;
+use bailiwick_services::backup::{at_one_instant, own_groups};
 use bailiwick_settings::clock;
 use bailiwick_settings::config::DebugAccess;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
+use bailiwick_state_machine::state::State;
 
 use super::{Flow, NodeContext, NodeOutcome, config};
 use crate::random::random_id;
 use digest::{Digest, DigestStyle};
+use keys::AllKeys;
 use populate::Populate;
 
 const NOT_ALLOWED: CommandError = CommandError::text(
@@ -109,7 +113,10 @@ pub(super) fn debug(context: &mut NodeContext<'_>) -> NodeOutcome {
         ("set-disable-deny-scripts", 3) => switch(&context.node.debug_in_scripts, context),
         ("reload", _) => reload(context),
         ("loadaof", 2) => load_back(context, false),
-        ("populate", 3..=5) => Populate::parse(args, context.session.database)?.start(context),
+        ("populate", 3..=5) => {
+            let populate = Populate::parse(args)?;
+            with_keys(context, move |keys, out| populate.run(keys, out))
+        }
         ("protocol", 3) => {
             protocol::write(args.arg(2), &mut context.encoder())?;
             Ok(Flow::Continue)
@@ -168,24 +175,29 @@ fn sleep(context: &mut NodeContext<'_>) -> NodeOutcome {
     })
 }
 
+/// Runs `work` on a thread that may wait for other groups.
+fn with_keys(
+    context: &NodeContext<'_>,
+    work: impl FnOnce(&AllKeys, &mut Encoder<'_>) -> Outcome + Send + 'static,
+) -> NodeOutcome {
+    let (node, database) = (context.node.clone(), context.session.database);
+    context.blocking(move |out| work(&AllKeys { node, database }, out))
+}
+
 /// Calls `tell` with the entry of the requested key, which may have expired.
 fn with_key(
-    context: &mut NodeContext<'_>,
-    tell: impl FnOnce(&Entry, &mut Encoder<'_>) -> Outcome,
+    context: &NodeContext<'_>,
+    tell: impl FnOnce(&Entry, &mut Encoder<'_>) -> Outcome + Send + 'static,
 ) -> NodeOutcome {
-    let (group, key) = (context.group()?, context.args.arg(2));
-    let state = group.glance().ok_or_else(|| group.busy_error())?;
-    let entry = state.keyspace.entry(context.session.database, key);
-    tell(
-        entry.ok_or(CommandError::NoSuchKey)?,
-        &mut context.encoder(),
-    )?;
-    Ok(Flow::Continue)
+    let key = context.args.arg(2).to_vec();
+    with_keys(context, move |keys, out| {
+        tell(&keys.find(&key)?.entry.ok_or(CommandError::NoSuchKey)?, out)
+    })
 }
 
 fn object(context: &mut NodeContext<'_>) -> NodeOutcome {
-    let clock = AccessClock::new(Default::default(), clock::now_ms(), 1);
     with_key(context, |entry, out| {
+        let clock = AccessClock::new(Default::default(), clock::now_ms(), 1);
         let (address, value) = (entry.key().as_ptr(), entry.value());
         let access = entry.access() & 0xff_ffff;
         out.simple(&format!(
@@ -242,16 +254,26 @@ fn serialized_len(value: ValueRef<'_>) -> usize {
 fn digest(context: &mut NodeContext<'_>) -> NodeOutcome {
     let style = digest_style(context);
     let group = context.group()?;
+    // Members of the root group compare their digests, whatever other groups each of them has.
+    let core = &context.node.core;
+    let is_alone = core.host().is_some_and(|it| it.cluster().nodes.len() == 1);
+    let shards = Some(own_groups(core)).filter(|groups| is_alone && groups.len() > 1);
     context.blocking(move |out| {
-        let (now_ms, tables) = {
-            let state = group.state();
-            let databases = 0..state.keyspace.databases();
-            let freeze = |database| {
-                let tables = state.keyspace.tables_of(database).map(Table::freeze);
-                tables.collect::<Vec<_>>()
+        let freeze = |states: &[&State]| {
+            let tables_of = |database| {
+                let keyspaces = states.iter().map(|state| &state.keyspace);
+                let keyspaces = keyspaces.filter(|it| database < it.databases());
+                keyspaces
+                    .flat_map(|it| it.tables_of(database).map(Table::freeze))
+                    .collect()
             };
-            let tables: Vec<Vec<Frozen>> = databases.map(freeze).collect();
-            (group.time_ms(&state), tables)
+            let tables: Vec<Vec<Frozen>> =
+                (0..states[0].keyspace.databases()).map(tables_of).collect();
+            (group.time_ms(states[0]), tables)
+        };
+        let (now_ms, tables) = match shards {
+            Some(groups) => at_one_instant(&groups, freeze)?,
+            None => freeze(&[&group.state()]),
         };
         let mut digest = Digest::default();
         for (number, tables) in (0..).zip(tables) {
@@ -272,17 +294,16 @@ fn digest(context: &mut NodeContext<'_>) -> NodeOutcome {
 
 fn digest_value(context: &mut NodeContext<'_>) -> NodeOutcome {
     let style = digest_style(context);
-    let (group, keys) = (context.group()?, context.args.from(2));
-    let database = context.session.database;
-    let state = group.glance().ok_or_else(|| group.busy_error())?;
-    let now_ms = group.time_ms(&state);
-    let mut encoder = context.encoder();
-    encoder.array(keys.len());
-    for key in keys.iter() {
-        let digest = Digest::of_value(state.keyspace.get(database, key, now_ms), style, now_ms);
-        encoder.simple(&digest.to_string());
-    }
-    Ok(Flow::Continue)
+    let names = Vec::from_iter(context.args.from(2).iter().map(<[u8]>::to_vec));
+    with_keys(context, move |keys, out| {
+        out.array(names.len());
+        for name in names {
+            let found = keys.find(&name)?;
+            let entry = found.entry.filter(|it| !it.is_expired(found.now_ms));
+            out.simple(&Digest::of_value(entry.as_ref(), style, found.now_ms).to_string());
+        }
+        Ok(())
+    })
 }
 
 fn digest_like(context: &mut NodeContext<'_>) -> NodeOutcome {
@@ -336,21 +357,27 @@ fn load_back(context: &mut NodeContext<'_>, save: bool) -> NodeOutcome {
 fn table_stats(context: &mut NodeContext<'_>) -> NodeOutcome {
     let group = context.group()?;
     let number = parse_canonical_int(context.args.arg(2)).ok_or(CommandError::NotInteger)?;
-    let state = group.glance().ok_or_else(|| group.busy_error())?;
-    let table = usize::try_from(number)
-        .ok()
-        .filter(|&number| number < state.keyspace.databases());
+    let databases = group.databases().ok_or_else(|| group.busy_error())?;
+    let table = usize::try_from(number).ok().filter(|&it| it < databases);
     let table = table.ok_or(CommandError::text("ERR Out of range database"))?;
-    let keyspace = &state.keyspace;
-    let segments: usize = keyspace.tables_of(table).map(Table::segment_count).sum();
+    let (mut segments, mut keys, mut bytes, mut expiring) = (0, 0, 0, 0);
+    for group in own_groups(&context.node.core) {
+        let keyspace = &group.glance().ok_or_else(|| group.busy_error())?.keyspace;
+        if table < keyspace.databases() {
+            segments += keyspace
+                .tables_of(table)
+                .map(Table::segment_count)
+                .sum::<usize>();
+            keys += keyspace.len_of(table);
+            bytes += keyspace.structure_bytes_of(table);
+            expiring += keyspace.expiring_len_of(table);
+        }
+    }
     let text = format!(
         "[Dictionary HT]\nHash table 0 stats (main hash table):\n table size: {}\n \
-         number of elements: {}\n segments: {segments}\n bytes without entries: {}\n[Expires HT]\n\
-         Ordered by time:\n number of elements: {}\n",
-        segments * SEGMENT_MAX_ENTRIES,
-        keyspace.len_of(table),
-        keyspace.structure_bytes_of(table),
-        keyspace.expiring_len_of(table)
+         number of elements: {keys}\n segments: {segments}\n bytes without entries: {bytes}\n\
+         [Expires HT]\nOrdered by time:\n number of elements: {expiring}\n",
+        segments * SEGMENT_MAX_ENTRIES
     );
     context.encoder().verbatim("txt", text.as_bytes());
     Ok(Flow::Continue)

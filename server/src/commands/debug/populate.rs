@@ -1,22 +1,17 @@
 //! DEBUG POPULATE: creates many keys for a test, through the log like any other write.
 
-use std::sync::Arc;
-
 use bailiwick_frame::{ArgRange, Args, Encoder};
-use bailiwick_group::group::Group;
-use bailiwick_group::proposal::{Item, Mailbox, Proposal, Transaction, TransactionStep};
 use bailiwick_keyspace::parse_canonical_int;
-use bailiwick_state_machine::commands::{self, CommandError, Outcome};
+use bailiwick_state_machine::commands::{CommandError, Outcome};
 
-use crate::commands::{NodeContext, NodeOutcome};
+use super::keys::AllKeys;
 
-/// Number of keys that one log entry creates, so that others get their turn in between.
-const KEYS_AN_ENTRY: u64 = 1000;
+/// Number of keys that are created at once, so that others get their turn in between.
+const KEYS_AT_ONCE: u64 = 1000;
 
 /// Arguments of the command.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Populate {
-    database: usize,
     count: u64,
     prefix: Vec<u8>,
     /// Length of the values; `None` leaves them as they are.
@@ -24,56 +19,26 @@ pub(crate) struct Populate {
 }
 
 impl Populate {
-    pub(crate) fn parse(args: Args<'_>, database: usize) -> Result<Self, CommandError> {
+    pub(crate) fn parse(args: Args<'_>) -> Result<Self, CommandError> {
         let size = args.get(4).map(positive).transpose()?.unwrap_or(0);
         Ok(Self {
-            database,
             count: positive(args.arg(2))?,
             prefix: args.get(3).unwrap_or(b"key").to_vec(),
             size: usize::try_from(size).ok().filter(|&size| size > 0),
         })
     }
 
-    pub(crate) fn start(self, context: &NodeContext<'_>) -> NodeOutcome {
-        let group = context.group()?;
-        context.blocking(move |out| self.run(&group, out))
-    }
-
-    fn run(&self, group: &Group, out: &mut Encoder<'_>) -> Outcome {
-        let mut proposal = Proposal::new(Arc::new(Mailbox::default()), 0);
-        let mut next = 0;
-        while next < self.count {
-            let end = self.count.min(next + KEYS_AN_ENTRY);
-            proposal.request.items.clear();
-            proposal.outcome.replies.clear();
-            proposal
-                .request
-                .items
-                .push(Item::Transaction(Box::new(self.transaction(next, end)?)));
-            proposal = group.run(proposal);
-            if let Some(refusal) = proposal.outcome.replies.strip_prefix(b"-") {
-                let text = String::from_utf8_lossy(refusal);
-                return Err(CommandError::composed(text.trim_end().to_owned()));
-            }
-            next = end;
+    pub(super) fn run(&self, keys: &AllKeys, out: &mut Encoder<'_>) -> Outcome {
+        for start in (0..self.count).step_by(KEYS_AT_ONCE as usize) {
+            let numbers = start..self.count.min(start + KEYS_AT_ONCE);
+            let commands = Vec::from_iter(numbers.map(|number| self.command(number)));
+            let words = commands
+                .iter()
+                .map(|(buffer, ranges)| Args::new(buffer, ranges).iter().collect());
+            keys.run(&Vec::from_iter(words))?;
         }
         out.ok();
         Ok(())
-    }
-
-    /// Returns a transaction that creates those keys from `start` to `end` that do not exist.
-    fn transaction(&self, start: u64, end: u64) -> Result<Transaction, CommandError> {
-        let mut transaction = Transaction::default();
-        for number in start..end {
-            let (buffer, ranges) = self.command(number);
-            let args = Args::new(&buffer, &ranges);
-            transaction.steps.push(TransactionStep::Command {
-                request: transaction.arguments.push(args.iter()),
-                database: self.database,
-                command: commands::lookup(args)?,
-            });
-        }
-        Ok(transaction)
     }
 
     /// Returns `SETNX prefix:number value:number`, with the value cut or padded with zeros.
@@ -106,7 +71,6 @@ mod tests {
 
     fn populate(size: Option<usize>) -> Populate {
         Populate {
-            database: 0,
             count: 1,
             prefix: b"p".to_vec(),
             size,

@@ -1,12 +1,13 @@
 //! Sections of INFO about the current state: server, clients, memory, persistence, cluster.
 
-use std::sync::atomic::Ordering;
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bailiwick_cluster::cluster_node::ClusterNode;
 use bailiwick_control::upgrade::UpgradeStatus;
 use bailiwick_directory::cluster_file::Port;
 use bailiwick_group::attention::Condition;
-use bailiwick_group::group::Group;
+use bailiwick_group::group::{Group, Totals};
 use bailiwick_keyspace::slot_range::{SlotRange, prefix_of};
 use bailiwick_replication::Level;
 use bailiwick_replication::link::LinkState;
@@ -176,10 +177,10 @@ pub(crate) fn memory(node: &Node, lines: &mut Lines) {
     lines.bytes(MACHINE.info_name, (MACHINE.read)(node));
     lines.bytes("used_memory_lua", 0);
     lines.bytes("used_memory_scripts", 0);
+    lines.field("number_of_cached_scripts", cached_scripts(node));
     let state = node.core.group().and_then(|group| group.glance());
     let scripts = state.as_ref().map(|state| &state.scripts);
     let count = |of: fn(&Scripts) -> usize| scripts.map_or(0, of);
-    lines.field("number_of_cached_scripts", count(Scripts::len));
     lines.field("number_of_functions", count(Scripts::functions));
     lines.field("number_of_libraries", count(Scripts::library_count));
     drop(state);
@@ -208,6 +209,15 @@ pub(crate) fn memory(node: &Node, lines: &mut Lines) {
     lines.field("active_defrag_running", u8::from(is_defragmenting));
     lines.field("lazyfree_pending_objects", 0);
     lines.field("lazyfreed_objects", 0);
+}
+
+/// Counts the different scripts in this node's groups.
+fn cached_scripts(node: &Node) -> usize {
+    let (groups, mut names) = (node.core.group_replicas.all(), BTreeSet::new());
+    for state in groups.values().filter_map(|group| group.glance()) {
+        names.extend(state.scripts.names());
+    }
+    names.len()
 }
 
 /// Returns the memory of connections, including buffers in use.
@@ -281,11 +291,19 @@ fn download(overview: &Overview<'_>, lines: &mut Lines) {
     lines.field("checkpoint_transfer_perc", percent(received, total));
 }
 
+/// Adds up a counter of all groups of this node.
+fn total(node: &Node, counter: fn(&Totals) -> &AtomicU64) -> u64 {
+    let groups = node.core.group_replicas.all();
+    groups
+        .values()
+        .map(|it| counter(it.totals()).load(Ordering::Relaxed))
+        .sum()
+}
+
 fn checkpoints(node: &Node, group: &Group, lines: &mut Lines) {
     let status = group.checkpoints().status();
-    let totals = group.totals();
-    let changes = totals.changes.load(Ordering::Relaxed);
-    let saved = totals.changes_at_checkpoint.load(Ordering::Relaxed);
+    let changes = total(node, |it| &it.changes);
+    let saved = total(node, |it| &it.changes_at_checkpoint);
     let last_time_ms = last_save_ms(node, group);
     let last_s = if status.completed == 0 {
         -1
@@ -343,22 +361,23 @@ pub(crate) fn last_save_ms(node: &Node, group: &Group) -> i64 {
 /// Writes the fields of Redis's append-only file, whose place the log takes; a checkpoint takes
 /// that of its rewrite.
 fn log(node: &Node, group: &Group, lines: &mut Lines) {
-    let status = group.checkpoints().status();
-    let totals = group.totals();
-    let load = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
-    let refused = load(&totals.refused_commits) > 0;
-    let since = load(&totals.log_bytes)
-        - load(&totals.log_bytes_at_checkpoint).min(load(&totals.log_bytes));
+    let groups = node.core.group_replicas.all();
+    let statuses = || groups.values().map(|it| it.checkpoints().status());
+    let is_rewriting = statuses().any(|it| it.in_progress);
+    let has_failed = statuses().any(|it| it.last_failed);
+    let refused = total(node, |it| &it.refused_commits) > 0;
+    let bytes = total(node, |it| &it.log_bytes);
+    let since = bytes.saturating_sub(total(node, |it| &it.log_bytes_at_checkpoint));
     let is_on_disk = node.settings.load().storage != Storage::Memory;
     lines.field("storage", if is_on_disk { "disk" } else { "memory" });
     lines.field("aof_enabled", u8::from(is_on_disk));
-    lines.field("aof_rewrite_in_progress", u8::from(status.in_progress));
+    lines.field("aof_rewrite_in_progress", u8::from(is_rewriting));
     lines.field("aof_rewrite_scheduled", 0);
     lines.field("aof_last_rewrite_time_sec", -1);
     lines.field("aof_current_rewrite_time_sec", -1);
     lines.field(
         "aof_last_bgrewrite_status",
-        if status.last_failed { "err" } else { "ok" },
+        if has_failed { "err" } else { "ok" },
     );
     lines.field("aof_last_write_status", if refused { "err" } else { "ok" });
     lines.field("aof_last_cow_size", 0);
@@ -367,8 +386,8 @@ fn log(node: &Node, group: &Group, lines: &mut Lines) {
     lines.field("aof_buffer_length", 0);
     lines.field("aof_pending_bio_fsync", 0);
     lines.field("aof_delayed_fsync", 0);
-    lines.field("log_entries_appended", load(&totals.entries));
-    lines.field("log_bytes_appended", load(&totals.log_bytes));
+    lines.field("log_entries_appended", total(node, |it| &it.entries));
+    lines.field("log_bytes_appended", bytes);
     lines.field("log_bytes_since_checkpoint", since);
     if let Some((free, total)) = group.disk_bytes() {
         lines.field("disk_free_bytes", free);
@@ -380,7 +399,7 @@ fn log(node: &Node, group: &Group, lines: &mut Lines) {
 
 fn loading(node: &Node, lines: &mut Lines) {
     let progress = &node.core.group_replicas.loading;
-    let load = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
+    let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     let (total, loaded) = (load(&progress.total_bytes), load(&progress.loaded_bytes));
     let elapsed_s = node.started.elapsed().as_secs();
     let share = ratio(loaded, total);
