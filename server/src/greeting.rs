@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use bailiwick_directory::cluster_file::Port;
-use bailiwick_settings::config::{Fsync, Settings, Storage};
+use bailiwick_settings::config::{ClientView, Fsync, Settings, Storage};
 
 use crate::node::Node;
 
@@ -44,6 +44,12 @@ pub(crate) fn greet(node: &Node, settings: &Settings) {
         tracing::warn!(
             reason,
             "storage memory: no log is written, so a restart loses all that is not in the RDB file"
+        );
+    }
+    if settings.client_view != ClientView::Standalone {
+        tracing::info!(
+            "client-view is member, so some libraries take this node for a replica, a Redis Cluster \
+             or a Sentinel; client-view standalone shows them one Redis"
         );
     }
     settings.log_ignored();

@@ -439,11 +439,17 @@ fn start_member(
     node.core
         .group_replicas
         .keep(vec![listen_to_nodes(node, &host)]);
+    let settings = node.settings.load_full();
+    let sentinel = settings
+        .joining
+        .advertised_sentinel_port()
+        .unwrap_or(settings.sentinel.port);
     let ports = core
         .place()
         .map_or_else(OwnPorts::default, |place| OwnPorts {
             cluster: place.cluster_address.clone(),
             tls: place.tls.clone(),
+            sentinel: (settings.sentinel.port > 0).then_some(sentinel),
         });
     let open_prefixes = open::start(core, &cluster_node)?;
     let mut threads = cluster_node.start(&core.group_replicas, ports);

@@ -1,6 +1,7 @@
 //! Commands about the connection itself: PING, ECHO, HELLO, AUTH, SELECT, QUIT, RESET and the
 //! cluster modes.
 
+use bailiwick_cluster::routing::topology::Role;
 use bailiwick_directory::cluster_file::Port;
 use bailiwick_frame::{Args, Protocol};
 use bailiwick_state_machine::acl::DEFAULT_USER;
@@ -10,6 +11,7 @@ use bailiwick_state_machine::commands::{
 
 use super::acl::note_failed_login;
 use super::client::tracking;
+use super::cluster::links::NO_CLUSTER;
 use super::{Flow, NodeContext, NodeOutcome, pubsub};
 use crate::clients::{ClientFlag, ReadSession};
 use crate::session::ReplyMode;
@@ -111,6 +113,11 @@ fn write_hello(context: &mut NodeContext<'_>) {
     let id = context.session.client.id as i64;
     let protocol = context.session.protocol;
     let mode = mode_name(context.session.port);
+    let role = if is_replica(context) {
+        "replica"
+    } else {
+        "master"
+    };
     let mut encoder = context.encoder();
     encoder.map(7);
     for (field, value) in [("server", "redis"), ("version", REDIS_VERSION)] {
@@ -121,12 +128,23 @@ fn write_hello(context: &mut NodeContext<'_>) {
     encoder.integer(if protocol == Protocol::Resp3 { 3 } else { 2 });
     encoder.bulk(b"id");
     encoder.integer(id);
-    for (field, value) in [("mode", mode), ("role", "master")] {
+    for (field, value) in [("mode", mode), ("role", role)] {
         encoder.bulk(field.as_bytes());
         encoder.bulk(value.as_bytes());
     }
     encoder.bulk(b"modules");
     write_modules(&mut encoder);
+}
+
+/// Whether HELLO calls the node a replica. With `client-view member`, the plain port never does.
+fn is_replica(context: &NodeContext<'_>) -> bool {
+    let node = context.node;
+    if context.session.port.is_for_clusters() {
+        return node
+            .topology()
+            .is_some_and(|it| it.role(it.me) != Role::Master);
+    }
+    node.has_standalone_view() && !node.following.masters().is_empty()
 }
 
 /// Returns the server's mode, in the words of HELLO and INFO.
@@ -254,6 +272,7 @@ pub(super) fn cluster_mode(which: NodeCommand, context: &mut NodeContext<'_>) ->
             client.set(ClientFlag::Readonly, is_unbounded);
             client.reads.lock().max_age_ms = max_age_ms;
         }
+        _ if context.node.shows_standalone(client) => return Err(NO_CLUSTER),
         // ASKING matters while a slot migrates, together with a redirect that does not exist here.
         // Requests wait while a prefix moves, so there is nothing to remember.
         _ => {}

@@ -12,6 +12,7 @@ use bailiwick_settings::config::{Parameter, Section};
 use bailiwick_state_machine::commands::{CommandError, glob_matches, is_option, lookup};
 
 use super::{Flow, NodeContext, NodeOutcome};
+use crate::clients::Client;
 use crate::node::{Node, thresholds};
 
 const SECRET_FILE: &str = "cluster-secret-file";
@@ -44,7 +45,7 @@ pub(super) fn set(context: &mut NodeContext<'_>) -> NodeOutcome {
     let thresholds = context.node.settings.thresholds_in(context.args.from(2))?;
     let password = shared_password(context.node, context.args.from(2));
     if thresholds.is_empty() && password.is_none() {
-        change(context.node, context.args.from(2))?;
+        change_for(context.node, &context.session.client, context.args.from(2))?;
         return context.ok();
     }
     // These are settings of the groups, which have to be asked.
@@ -54,7 +55,7 @@ pub(super) fn set(context: &mut NodeContext<'_>) -> NodeOutcome {
         if !thresholds.is_empty() {
             bailiwick_control::thresholds::set(&node.core, &thresholds)?;
         }
-        change(&node, words.get(0))?;
+        change_for(&node, &client, words.get(0))?;
         if let Some(password) = password {
             node.change_users(&password, Some(&client))?;
         }
@@ -69,6 +70,18 @@ fn shared_password(node: &Node, settings: Args<'_>) -> Option<UserChange> {
     let at = names.find(|at| settings.arg(*at).eq_ignore_ascii_case(b"requirepass"))?;
     let password = settings.get(at + 1).filter(|_| node.users.shares_default());
     password.map(UserChange::of_requirepass)
+}
+
+/// Changes settings for a client. One that takes all nodes for one server may subscribe to events on
+/// any of them.
+fn change_for(node: &Node, client: &Client, args: Args<'_>) -> Result<(), CommandError> {
+    let names_events = (0..args.len())
+        .step_by(2)
+        .any(|at| is_option(args, at, "notify-keyspace-events"));
+    match names_events && node.shows_standalone(client) {
+        true => node.share_event_classes(|| change(node, args)),
+        false => change(node, args),
+    }
 }
 
 /// Changes settings and what depends on them. If a file for TLS cannot be used, nothing changes.

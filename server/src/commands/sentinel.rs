@@ -4,6 +4,7 @@
 //! out of date does no harm: any node runs any command. A node that reaches no majority names no
 //! master, so that clients ask the next Sentinel.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use bailiwick_directory::cluster_file::Port;
@@ -15,6 +16,9 @@ use bailiwick_state_machine::commands::{CommandError, Outcome};
 use super::{Flow, NodeContext, NodeOutcome};
 use crate::node::Node;
 
+const NO_SENTINEL: CommandError = CommandError::text(
+    "ERR unknown command 'SENTINEL', with client-view standalone; see sentinel-port",
+);
 const NO_MASTER: CommandError = CommandError::text("ERR No such master with that name");
 const NO_LEADER: CommandError =
     CommandError::text("NOQUORUM This node reaches no leader with a majority; see GROUP INFO");
@@ -51,10 +55,16 @@ pub struct SentinelView {
     replicas: Vec<Instance>,
     /// The members besides this node.
     others: Vec<Instance>,
+    /// Their Sentinel ports by their ids, as far as they are known to differ from this node's.
+    sentinel_ports: BTreeMap<String, u16>,
     epoch: u64,
+    quorum: usize,
 }
 
 pub(super) fn sentinel(context: &mut NodeContext<'_>) -> NodeOutcome {
+    if context.node.shows_standalone(&context.session.client) {
+        return Err(NO_SENTINEL);
+    }
     let local = context.session.client.local_address.parse().ok();
     let view = SentinelView::of(context.node, local, context.session.port.uses_tls());
     view.answer(context.args, None, &mut context.encoder())?;
@@ -74,18 +84,26 @@ impl SentinelView {
             own,
             replicas: Vec::new(),
             others: Vec::new(),
+            sentinel_ports: BTreeMap::new(),
             epoch: 0,
+            quorum: 1,
         };
         let Some(topology) = node.topology() else {
             // Until REPLICAOF NO ONE, writes belong to the server that the node follows.
             if let Some(followed) = Instance::followed(node) {
                 view.replicas.extend(view.master.replace(followed));
+                view.quorum = 2;
             }
             return view;
         };
         let root = topology.groups.get(&ROOT_GROUP);
         (view.master, view.epoch) = (None, root.map_or(0, |root| root.configuration));
+        view.quorum += root.map_or(0, |root| root.members.len() / 2);
         let leader = root.and_then(|root| topology.working_leader(root));
+        let gossip = node
+            .core
+            .cluster_node()
+            .map(|it| it.cluster_members.members_snapshot());
         for (id, info) in &topology.nodes {
             let address = topology.address(info, port);
             let instance = Instance {
@@ -99,11 +117,16 @@ impl SentinelView {
                 view.own = instance.clone();
             } else if group.is_some() {
                 view.others.push(instance.clone());
+                let told = gossip.as_ref().and_then(|it| it.sentinel_port(*id));
+                if let Some(port) = told.filter(|it| *it != node.settings.load().sentinel.port) {
+                    view.sentinel_ports.insert(info.name.clone(), port);
+                }
             }
             match group {
                 Some(_) if leader == Some(*id) => view.master = Some(instance),
-                Some(_) => view.replicas.push(instance),
-                None => {}
+                // Clients check that a replica calls itself one.
+                Some(_) if !node.has_standalone_view() => view.replicas.push(instance),
+                _ => {}
             }
         }
         view
@@ -205,12 +228,11 @@ impl SentinelView {
             is_up: false,
             ..self.own.clone()
         };
-        let members = self.replicas.len() + usize::from(self.master.is_some());
         let more = [
             ("config-epoch", self.epoch.to_string()),
             ("num-slaves", self.replicas.len().to_string()),
             ("num-other-sentinels", self.others.len().to_string()),
-            ("quorum", (members / 2 + 1).to_string()),
+            ("quorum", self.quorum.to_string()),
         ];
         self.master
             .clone()
@@ -241,16 +263,18 @@ impl SentinelView {
         }
     }
 
-    /// Nodes do not tell each other their Sentinel ports. Those on other hosts are taken to have the
-    /// same one; those on this host cannot, and are left out.
+    /// A member that has told of no other Sentinel port is taken to have the same one. On this host it
+    /// cannot, and is left out.
     fn write_sentinels(&self, port: Option<u16>, out: &mut Encoder<'_>) {
-        let listed = self
-            .others
-            .iter()
-            .filter(|other| port.is_none() || other.host != self.own.host);
+        let listed = self.others.iter().cloned().filter_map(|mut other| {
+            if port.is_some() {
+                let told = self.sentinel_ports.get(&other.id).copied();
+                other.port = told.or(port.filter(|_| other.host != self.own.host))?;
+            }
+            Some(other)
+        });
         out.array(listed.clone().count());
-        for mut other in listed.cloned() {
-            other.port = port.unwrap_or(other.port);
+        for other in listed {
             other.write(&other.id, "sentinel", &[], out);
         }
     }

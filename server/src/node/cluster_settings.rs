@@ -5,11 +5,14 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bailiwick_authority::cluster_table::ClusterTable;
+use bailiwick_frame::RequestBuf;
 use bailiwick_group::service::Service;
 use bailiwick_replication::Level;
+use bailiwick_runtime::{NextTurn, Task};
 use bailiwick_services::cluster_table::{self, CopyState, TableCopy, TableKeeper, TableKind};
-use bailiwick_settings::config::ClusterValues;
+use bailiwick_settings::config::{self, ClusterValues};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
+use parking_lot::Mutex;
 
 use super::Node;
 
@@ -31,10 +34,23 @@ const OUTDATED: CommandError = CommandError::text(
      UPGRADE FINISH",
 );
 
+/// The parameter that applications set over one connection, and rely on over another.
+const EVENT_CLASSES: &str = "notify-keyspace-events";
+
+/// How far this node's last `CONFIG SET` of [`EVENT_CLASSES`] has come on its way to the cluster.
+#[derive(Default)]
+struct UnsharedEvents {
+    /// The value, until it comes back in a table. Earlier tables must not undo it.
+    classes: Option<String>,
+    is_proposed: bool,
+    has_task: bool,
+}
+
 /// A node's part in the settings of its cluster.
 pub struct ClusterSettings {
     node: Weak<Node>,
     copy: TableCopy<()>,
+    unshared: Mutex<UnsharedEvents>,
 }
 
 impl TableKeeper for ClusterSettings {
@@ -53,20 +69,75 @@ impl TableKeeper for ClusterSettings {
             return;
         };
         let settings = values.to_string();
-        for (setting, reason) in node.settings.set_cluster_values(values) {
+        let mut unshared = self.unshared.lock();
+        if unshared.is_proposed && unshared.classes.as_deref() == values.text(EVENT_CLASSES) {
+            unshared.classes = None;
+        }
+        let kept = unshared.classes.as_ref().map(|_| EVENT_CLASSES);
+        for (setting, reason) in node.settings.set_cluster_values(values, kept) {
             tracing::error!(
                 setting,
                 reason,
                 "this node cannot apply a setting of the cluster, and keeps its own value"
             );
         }
+        drop(unshared);
         tracing::info!(version, settings, "the cluster's settings are in force");
         node.apply_settings();
         state.exchange.set_table(table);
     }
 }
 
+impl ClusterSettings {
+    fn propose_event_classes(&self) -> Result<NextTurn, String> {
+        let mut unshared = self.unshared.lock();
+        let Some((classes, node)) = unshared.classes.clone().zip(self.node.upgrade()) else {
+            unshared.has_task = false;
+            return Ok(NextTurn::Never);
+        };
+        unshared.is_proposed = true;
+        drop(unshared);
+        let words = RequestBuf::of([EVENT_CLASSES.as_bytes(), classes.as_bytes()]);
+        node.change_cluster_settings(|values, revision| {
+            values.set(words.get(0), &node.settings.load_full(), revision)
+        })
+        .map_err(|error| format!("{EVENT_CLASSES} is in force only on this node: {error}"))?;
+        Ok(NextTurn::After(Duration::ZERO))
+    }
+}
+
 impl Node {
+    /// Changes `notify-keyspace-events` on this node, and then on all others in the background, so that an
+    /// application can start while the root group is out of reach.
+    ///
+    /// # Errors
+    /// Those of `change`.
+    pub fn share_event_classes(&self, change: impl FnOnce() -> Outcome) -> Outcome {
+        let has_peers = self
+            .settings
+            .cluster()
+            .is_some_and(|it| it.0.nodes.len() > 1);
+        let Some(keeper) = self.cluster_settings.get().filter(|_| has_peers) else {
+            return change();
+        };
+        let mut unshared = keeper.unshared.lock();
+        change()?;
+        unshared.classes = config::find(EVENT_CLASSES).map(|it| it.0.value(&self.settings.load()));
+        unshared.is_proposed = false;
+        if !unshared.has_task {
+            let keeper = keeper.clone();
+            let task = Task::new("event-classes").spawn(move || keeper.propose_event_classes());
+            if let Err(error) = task {
+                unshared.classes = None;
+                return Err(CommandError::composed(format!(
+                    "ERR {EVENT_CLASSES} is in force only on this node: {error}"
+                )));
+            }
+            unshared.has_task = true;
+        }
+        Ok(())
+    }
+
     /// Makes this node one that has the settings of a cluster, beginning with the copy in its data
     /// directory.
     pub fn keep_cluster_settings(self: &Arc<Self>, data: &Path) {
@@ -74,6 +145,7 @@ impl Node {
             Arc::new(ClusterSettings {
                 node: Arc::downgrade(self),
                 copy: TableCopy::new(&KIND, self.core.clone(), data),
+                unshared: Mutex::default(),
             })
         });
         let mut state = keeper.copy.state.lock();

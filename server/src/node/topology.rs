@@ -3,25 +3,46 @@
 //! of other nodes, and their gossip.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
 use bailiwick_cluster::cluster_node::ClusterNode;
-use bailiwick_cluster::routing::slots::{SlotMap, slot_of};
+use bailiwick_cluster::routing::slots::{SLOTS, SlotMap, slot_of};
 use bailiwick_cluster::routing::topology::{GroupInfo, NodeInfo, Topology};
 use bailiwick_directory::cluster_file::{Address, Cluster, NodeEntry, Port, TlsAddresses};
 use bailiwick_directory::directory::View;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::link::LinkState;
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_settings::config::ClientView;
 use sha1::{Digest as _, Sha1};
 
 use super::Node;
+use crate::clients::{Client, ClientFlag};
 
 /// The slot map, cached until the directory changes.
 #[derive(Default)]
 pub struct SlotCache {
     kept: ArcSwapOption<CachedSlots>,
+    subscribed: SubscribedSlots,
+}
+
+/// For each slot, the group that had it when this node last accepted its shard subscribers. They stay
+/// while the slot is in that group, whoever leads it, as on a Redis master that becomes a replica.
+#[derive(Default)]
+struct SubscribedSlots(OnceLock<Box<[AtomicU32]>>);
+
+impl SubscribedSlots {
+    fn note(&self, slot: u16, group: GroupId) {
+        let none = || (0..SLOTS).map(|_| AtomicU32::new(u32::MAX)).collect();
+        self.0.get_or_init(none)[usize::from(slot)].store(group.0, Ordering::Relaxed);
+    }
+
+    fn has(&self, slot: u16, group: GroupId) -> bool {
+        let groups = self.0.get();
+        groups.is_some_and(|it| it[usize::from(slot)].load(Ordering::Relaxed) == group.0)
+    }
 }
 
 struct CachedSlots {
@@ -31,19 +52,11 @@ struct CachedSlots {
     holders: BTreeSet<GroupId>,
 }
 
-/// The slots whose master is another node.
+/// The slots whose master is another node. While they are the same, no channel becomes foreign.
 #[derive(PartialEq, Eq)]
 pub struct ForeignSlots {
     map: Arc<SlotMap>,
     groups: BTreeSet<GroupId>,
-}
-
-impl ForeignSlots {
-    /// Whether the slot of a shard channel is among them.
-    #[must_use]
-    pub fn has(&self, channel: &[u8]) -> bool {
-        self.groups.contains(&self.map.group(slot_of(channel)))
-    }
 }
 
 impl SlotCache {
@@ -73,6 +86,18 @@ impl SlotCache {
 }
 
 impl Node {
+    /// Whether this client is to take the cluster for one standalone Redis.
+    #[must_use]
+    pub fn shows_standalone(&self, client: &Client) -> bool {
+        !client.has(ClientFlag::ClusterPort) && self.has_standalone_view()
+    }
+
+    /// The same for any client that is not on a cluster port.
+    #[must_use]
+    pub fn has_standalone_view(&self) -> bool {
+        self.settings.load().client_view == ClientView::Standalone
+    }
+
     /// Returns the group of each Redis Cluster slot.
     #[must_use]
     pub fn slots(&self) -> Arc<SlotMap> {
@@ -171,11 +196,40 @@ impl Node {
     #[must_use]
     pub fn is_foreign_channel(&self, channel: &[u8]) -> bool {
         let cluster_node = self.core.cluster_node();
-        cluster_node.is_some_and(|it| it.directory.view().is_spread(b""))
-            && self.is_led_elsewhere(self.slots().group(slot_of(channel)))
+        if !cluster_node.is_some_and(|it| it.directory.view().is_spread(b""))
+            || self.keeps_channel(channel)
+        {
+            return false;
+        }
+        let leader = self.leader_of(self.slots().group(slot_of(channel)));
+        let leads = leader
+            .zip(self.core.place())
+            .map(|(leader, place)| leader == place.node);
+        if leads == Some(true) {
+            // The slot has moved between two groups of this master, which clients cannot see.
+            self.keep_channel(channel);
+        }
+        leads == Some(false)
     }
 
-    /// The same for all channels; `None` unless the empty prefix is spread.
+    /// Lets cluster clients listen to a shard channel here until its slot moves to another group.
+    pub fn keep_channel(&self, channel: &[u8]) {
+        let slot = slot_of(channel);
+        self.slot_cache
+            .subscribed
+            .note(slot, self.slots().group(slot));
+    }
+
+    /// Whether that is so for this channel.
+    #[must_use]
+    pub fn keeps_channel(&self, channel: &[u8]) -> bool {
+        let slot = slot_of(channel);
+        self.slot_cache
+            .subscribed
+            .has(slot, self.slots().group(slot))
+    }
+
+    /// Returns the slots of other masters; `None` unless the empty prefix is spread.
     #[must_use]
     pub fn foreign_slots(&self) -> Option<ForeignSlots> {
         let view = self.core.cluster_node()?.directory.snapshot();

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use bailiwick_frame::{Args, Encoder, Protocol};
-use bailiwick_state_machine::commands::{CommandError, Outcome};
+use bailiwick_state_machine::commands::{CommandError, Outcome, is_option};
 use sha2::{Digest as _, Sha256};
 
 use super::events::SentinelEvents;
@@ -182,6 +182,13 @@ impl<'a> SentinelSession<'a> {
             (b"getname", 2, Some(name)) => out.bulk(name),
             (b"getname", 2, None) => out.null(),
             (b"setinfo", 4, _) => out.ok(),
+            // Libraries prepare all their connections alike. Without keys, these have no effect.
+            (b"tracking", 3.., _) | (b"no-evict" | b"no-touch", 3, _) => {
+                if !is_option(args, 2, "on") && !is_option(args, 2, "off") {
+                    return Err(CommandError::Syntax);
+                }
+                out.ok();
+            }
             (b"id", 2, _) => out.integer(self.id),
             _ => return Err(UNKNOWN),
         }

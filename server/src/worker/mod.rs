@@ -314,10 +314,8 @@ async fn review_shard_channels(worker: Rc<Worker>) {
         let foreign = table.has_shard_channels().then(|| node.foreign_slots());
         let foreign = foreign.flatten();
         // There may be many channels. Without a change, only a new subscription can be misplaced.
-        if let Some(slots) = &foreign
-            && (foreign != known || reviewed_at.elapsed() >= HOUSEKEEPING)
-        {
-            table.alert_to_moved(|channel| slots.has(channel));
+        if foreign.is_some() && (foreign != known || reviewed_at.elapsed() >= HOUSEKEEPING) {
+            table.alert_to_moved(|channel| node.is_foreign_channel(channel));
             reviewed_at = tokio::time::Instant::now();
         }
         known = foreign;

@@ -112,12 +112,11 @@ fn every_node_lists_the_keys_of_all_groups() {
             "{random}"
         );
     }
-    // Cluster clients ask every node, and add up.
-    let counts = spread.0.nodes().map(|node| {
+    // The only master lists everything, and so do its replicas.
+    for node in spread.0.nodes() {
         let count = spread.0.redirecting_lines(node).call("DBSIZE");
-        count[1..].parse::<usize>().expect("a number")
-    });
-    assert_eq!(counts.sum::<usize>(), keys.len());
+        assert_eq!(count, format!(":{}", keys.len()));
+    }
     let mut client = spread.0.lines(2);
     assert_eq!(client.call("FLUSHALL now"), "-ERR syntax error");
     assert_eq!(client.call("SELECT 1"), "+OK");

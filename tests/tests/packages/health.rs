@@ -76,6 +76,13 @@ impl Pod {
         self.expect_health_with(Some(PASSWORD), code, text);
     }
 
+    fn show_standalone(&self) {
+        let mut client = self.node.connect().unwrap();
+        client.call(["AUTH", PASSWORD]).unwrap();
+        let reply = client.run("CONFIG SET client-view standalone").unwrap();
+        assert_eq!(reply.text(), "OK");
+    }
+
     fn expect_health_with(&self, password: Option<&str>, code: i32, text: &str) {
         let mut check = Command::new(packaging("container/bailiwick-health"));
         check
@@ -110,6 +117,8 @@ fn a_node_is_healthy_from_the_beginning_of_its_cluster_until_it_ends() {
     first.expect_health_with(None, 0, "NOAUTH");
     second.node.kill().unwrap();
     first.expect_health(1, "CLUSTERDOWN");
+    first.show_standalone();
+    first.expect_health(1, "CLUSTERDOWN");
     first.node.kill().unwrap();
     first.expect_health(1, "Could not connect");
 }
@@ -134,6 +143,8 @@ fn a_pod_may_not_stop_while_the_majority_depends_on_it() {
     wait_until("any node may stop", may_stop).unwrap();
     pods[2].node.kill().unwrap();
     wait_until("the others have to stay", || !may_stop()).unwrap();
+    pods[0].show_standalone();
+    wait_until("that holds in either view", || !may_stop()).unwrap();
     pods[1].node.kill().unwrap();
     wait_until("there is no majority to keep", may_stop).unwrap();
 }

@@ -361,8 +361,10 @@ impl SyncWorker<'_> {
         let mut facts = super::first_facts(&self.directory_sync.host, &self.directory_sync.key);
         facts.group_replicas = group_replicas.collect();
         facts.directory = self.digest.1;
-        // Older builds would show the mark as a part of the address.
+        // Older builds would show these marks as parts of addresses.
         facts.is_full = is_full && self.directory_sync.host.lowest_level() >= Level::V7;
+        facts.sentinel_port =
+            (self.ports.sentinel).filter(|_| self.directory_sync.host.lowest_level() >= Level::V8);
         // Ports that are only set by flags are not in the cluster's file.
         let shown = |address: &Option<Address>| {
             address

@@ -46,6 +46,8 @@ pub struct OwnPorts {
     pub cluster: Option<Address>,
     /// For clients that use TLS.
     pub tls: TlsAddresses,
+    /// For clients of Sentinel.
+    pub sentinel: Option<u16>,
 }
 
 /// A node's view of its cluster, and its part in it.
@@ -243,7 +245,7 @@ impl NodeServices for ClusterNode {
         if !ring.is_empty() {
             self.directory_sync.push(SyncEvent::Ring(from, ring));
         }
-        
+
         for (service, receiver) in &self.others {
             let own = others.extract_if(.., |frame| frame.configuration == service.id());
             let own: Vec<Frame> = own.collect();
@@ -251,8 +253,10 @@ impl NodeServices for ClusterNode {
                 receiver.received(from, own);
             }
         }
-// After the others, so that a reply does not overtake the invalidations before it.
-if !requests.is_empty() { self.proxy.received(from, requests); }
+        // After the others, so that a reply does not overtake the invalidations before it.
+        if !requests.is_empty() {
+            self.proxy.received(from, requests);
+        }
         if !records.is_empty() {
             self.directory_sync.push(SyncEvent::Records(from, records));
         }
@@ -304,6 +308,7 @@ fn first_facts(host: &Host, key: &NodeKey) -> NodeFacts {
             .map_or_else(String::new, ToString::to_string),
         tls: String::new(),
         cluster_tls: String::new(),
+        sentinel_port: None,
         is_full: false,
         peer: own.peer.to_string(),
         key: key.public(),

@@ -19,6 +19,9 @@ use super::slots::SlotMap;
 /// The group that owns the empty prefix.
 const ROOT: GroupId = GroupId(0);
 
+/// The beginning of the names of the groups that the planner makes, such as `spread-eu-1`.
+pub const SPREAD_GROUP: &str = "spread-";
+
 /// Nodes, groups and slots.
 #[derive(Clone, Debug)]
 pub struct Topology {
@@ -64,10 +67,17 @@ pub struct GroupInfo {
 /// The role in which a cluster client sees a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It has slots, or no relation to any.
+    /// It has slots, or stands in for no single master.
     Master,
     /// It keeps a copy for this master.
     ReplicaOf(NodeId),
+}
+
+/// A master and its replicas.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Shard {
+    pub master: NodeId,
+    pub replicas: Vec<NodeId>,
 }
 
 /// Consecutive slots with the nodes that serve them.
@@ -129,34 +139,88 @@ impl Topology {
         leader.or_else(|| group.members.iter().copied().find(known))
     }
 
-    /// The nodes that keep copies for a group, as far as clients can use them.
-    fn replicas_of(&self, group: GroupId) -> Vec<NodeId> {
-        let masters = self.masters();
-        let members = self.groups.get(&group).map(|group| &group.members);
-        let members = members.into_iter().flatten().copied();
-        members
-            .filter(|node| !masters.contains(node))
-            .filter(|node| self.nodes.get(node).is_some_and(|node| node.is_connected))
+    /// The replicas of each master, including those without slots. Each node appears once.
+    #[must_use]
+    pub fn shards(&self) -> BTreeMap<NodeId, Vec<NodeId>> {
+        let mut shards: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        let holders = self.holders();
+        for &node in self.nodes.keys() {
+            let master = self.replicated_by(node, &holders);
+            shards
+                .entry(master.unwrap_or(node))
+                .or_default()
+                .extend(master.map(|_| node));
+        }
+        shards
+    }
+
+    /// The shard that this node is in.
+    #[must_use]
+    pub fn own_shard(&self) -> Shard {
+        let master = self.own_master();
+        let replicas = self.shards().remove(&master).unwrap_or_default();
+        Shard { master, replicas }
+    }
+
+    /// The first group with slots of this node's shard.
+    #[must_use]
+    pub fn own_group(&self) -> Option<GroupId> {
+        let master = self.own_master();
+        self.holders()
+            .into_iter()
+            .find_map(|(group, of)| (of == master).then_some(group))
+    }
+
+    fn own_master(&self) -> NodeId {
+        self.replicated_by(self.me, &self.holders())
+            .unwrap_or(self.me)
+    }
+
+    /// The groups that have slots, with their masters.
+    fn holders(&self) -> BTreeMap<GroupId, NodeId> {
+        let groups = self.slots.ranges().into_keys();
+        groups
+            .filter_map(|group| Some((group, self.master_of(group)?)))
             .collect()
+    }
+
+    /// The master of which a node is shown as a replica.
+    ///
+    /// In Redis, a replica only ever takes over all slots of a master, and clients break on any other
+    /// step. So a node that may get a part is a master without slots: one whose leader has several
+    /// groups, or one for which the planner will make a group.
+    fn replicated_by(&self, node: NodeId, holders: &BTreeMap<GroupId, NodeId>) -> Option<NodeId> {
+        let led_by = |node: NodeId| holders.values().filter(|it| **it == node).count();
+        let mut first = None;
+        for (group, &master) in holders {
+            let group = &self.groups[group];
+            if group.members.contains(&node) {
+                if led_by(master) > 1 || group.name.starts_with(SPREAD_GROUP) {
+                    return None;
+                }
+                first.get_or_insert(master);
+            }
+        }
+        first.filter(|_| led_by(node) == 0)
     }
 
     /// The nodes that have slots.
     #[must_use]
     pub fn masters(&self) -> BTreeSet<NodeId> {
-        let groups = self.slots.ranges().into_keys();
-        groups.filter_map(|group| self.master_of(group)).collect()
+        self.holders().into_values().collect()
     }
 
     /// All slots in ascending order. The slots of a group that this node does not know are served
     /// by the root group.
     #[must_use]
     pub fn ranges(&self) -> Vec<Range> {
-        let mut all = Vec::new();
+        let (mut all, shards) = (Vec::new(), self.shards());
         for (group, ranges) in self.slots.ranges() {
             let Some(master) = self.master_of(group).or_else(|| self.master_of(ROOT)) else {
                 continue;
             };
-            let replicas = self.replicas_of(group);
+            let mut replicas = shards.get(&master).cloned().unwrap_or_default();
+            replicas.retain(|node| self.nodes[node].is_connected);
             all.extend(ranges.into_iter().map(|slots| Range {
                 slots,
                 group,
@@ -188,23 +252,17 @@ impl Topology {
     /// The role of a node.
     #[must_use]
     pub fn role(&self, node: NodeId) -> Role {
-        if self.masters().contains(&node) {
-            return Role::Master;
-        }
-        let groups = self.slots.ranges().into_keys();
-        let mut member_of = groups.filter(|group| {
-            let group = self.groups.get(group);
-            group.is_some_and(|group| group.members.contains(&node))
-        });
-        let master = member_of.find_map(|group| self.master_of(group));
+        let master = self.replicated_by(node, &self.holders());
         master.map_or(Role::Master, Role::ReplicaOf)
     }
 
     /// The groups whose keys this node lists to cluster clients. Such clients ask every master and
     /// add up the results. So a group is listed by the master of its slots; a group without slots
-    /// is listed by the master of the root group, or if that has none, of the first slot.
+    /// is listed by the master of the root group, or if that has none, of the first slot. A replica
+    /// lists the keys of its master.
     #[must_use]
     pub fn share(&self) -> BTreeSet<GroupId> {
+        let master = self.own_master();
         let lists = |group: &GroupId| {
             let by = if self.slots.has_slot(*group) {
                 *group
@@ -213,7 +271,7 @@ impl Topology {
             } else {
                 self.slots.group(0)
             };
-            self.master_of(by) == Some(self.me)
+            self.master_of(by) == Some(master)
         };
         self.groups.keys().copied().filter(lists).collect()
     }
@@ -309,7 +367,8 @@ mod tests {
             shown,
             [((0, eu - 1), 1), ((eu, eu), 2), ((eu + 1, SLOTS - 1), 1)]
         );
-        assert!(ranges.iter().all(|range| range.replicas == [NodeId(3)]));
+        let replicas = Vec::from_iter(ranges.iter().map(|range| &range.replicas[..]));
+        assert_eq!(replicas, [&[NodeId(3)][..], &[], &[NodeId(3)]]);
         let roles = [1, 2, 3].map(|node| topology.role(NodeId(node)));
         assert_eq!(
             roles,
@@ -328,11 +387,28 @@ mod tests {
     }
 
     #[test]
+    fn a_node_that_may_get_a_part_of_the_slots_of_a_master_is_no_replica() {
+        let changes: [fn(&mut GroupInfo); 2] = [
+            |eu| eu.leader = Some(NodeId(1)),
+            |eu| eu.name = "spread-eu-1".to_owned(),
+        ];
+        for change in changes {
+            let mut topology = topology(3);
+            change(topology.groups.get_mut(&GroupId(1)).expect("eu"));
+            assert_eq!(
+                topology.shards(),
+                [1, 2, 3].map(|node| (NodeId(node), Vec::new())).into()
+            );
+            assert!(topology.share().is_empty());
+        }
+    }
+
+    #[test]
     fn the_shares_of_all_masters_are_everything_once() {
         let shares: Vec<_> = (1..=3).map(|me| topology(me).share()).collect();
         assert_eq!(shares[0], [GroupId(0), GroupId(2)].into());
         assert_eq!(shares[1], [GroupId(1)].into());
-        assert!(shares[2].is_empty());
+        assert_eq!(shares[2], shares[0], "a replica");
     }
 
     #[test]

@@ -4,14 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bailiwick_authority::policy::{Policies, Within};
+pub(super) use bailiwick_cluster::routing::topology::SPREAD_GROUP;
 use bailiwick_directory::cluster_file::{GroupRule, SpreadRule};
 use bailiwick_directory::directory::range_traffic::RangeSamples;
 use bailiwick_directory::directory::record::DirectoryMember;
 use bailiwick_keyspace::SlotRange;
 use bailiwick_replication::{GroupId, NodeId};
-
-/// The beginning of the names of the groups that the planner makes, such as `spread-eu-1`.
-pub(super) const SPREAD_GROUP: &str = "spread-";
 
 /// The cluster at one moment.
 ///

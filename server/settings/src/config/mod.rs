@@ -66,7 +66,7 @@ pub use process::ProcessSettings;
 pub use redis_conf::{Directives, Ignored, Renamed, Renames};
 pub use sentinel::SentinelSettings;
 pub use settings::{
-    BindAddress, BufferLimit, DebugAccess, EvictionPolicy, Fsync, LogFormat, LogLevel,
+    BindAddress, BufferLimit, ClientView, DebugAccess, EvictionPolicy, Fsync, LogFormat, LogLevel,
     OutputBufferLimits, PeerEncryption, Settings, Storage,
 };
 pub use status::StatusArgs;

@@ -38,6 +38,9 @@ pub struct Settings {
     pub port: u16,
     /// TCP port for Redis Cluster clients; 0 for none.
     pub cluster_port: u16,
+    /// False if the cluster port forwards requests instead of answering `-MOVED`.
+    pub cluster_redirects: bool,
+    pub client_view: ClientView,
     /// Addresses for that port, if they differ from `bind`.
     pub cluster_bind: Vec<BindAddress>,
     /// Path of the Unix socket; empty for none.
@@ -249,6 +252,8 @@ impl Settings {
             bind: Vec::new(),
             port: 0,
             cluster_port: 0,
+            cluster_redirects: true,
+            client_view: ClientView::Member,
             cluster_bind: Vec::new(),
             unixsocket: String::new(),
             unixsocketperm: 0,
@@ -339,6 +344,15 @@ pub struct BindAddress {
     pub ip: IpAddr,
     /// Written with a leading `-`: it is not an error if this machine lacks the address.
     pub optional: bool,
+}
+
+/// How a node describes itself on the ports that are not for Redis Cluster clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientView {
+    /// With its role in its group, and the other nodes.
+    Member,
+    /// As one Redis master.
+    Standalone,
 }
 
 /// Where a node keeps its data.

@@ -11,7 +11,8 @@ use super::encodings::Encodings;
 use super::inert;
 use super::parameter::{Parameter, Section, all, rows};
 use super::settings::{
-    DebugAccess, EvictionPolicy, Fsync, LogFormat, LogLevel, PeerEncryption, Settings, Storage,
+    ClientView, DebugAccess, EvictionPolicy, Fsync, LogFormat, LogLevel, PeerEncryption, Settings,
+    Storage,
 };
 use super::traces;
 use super::value::{
@@ -31,6 +32,12 @@ pub(super) static WORKING: &[Parameter] = rows! {
             "TCP port for clients that know Redis Cluster, which are redirected there; 0 is none. \
              Other nodes learn of it by gossip; in a cluster's file it is the node's cluster = \
              \"host:port\"";
+        cluster_redirects "cluster-redirects": SWITCH, "yes", AtRunTime,
+            "Whether cluster-port answers MOVED for the slots of other nodes; with no, it forwards \
+             the request";
+        client_view "client-view": ClientView::WORDS.kind(), "member", AtRunTime,
+            "What clients see on the other ports: standalone is one Redis master, which suits all \
+             libraries; member shows the node's role and its cluster";
         unixsocket "unixsocket": TEXT, "", AtStart,
             "Path of a Unix socket to listen on besides; empty for none";
         "unixsocketperm": PERMISSIONS, "0", AtStart,

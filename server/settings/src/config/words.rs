@@ -4,7 +4,7 @@ use bailiwick_group::group::DirectoryMode;
 use bailiwick_state_machine::acl::DefaultChannels;
 
 use super::settings::{
-    DebugAccess, EvictionPolicy, Fsync, LogFormat, LogLevel, PeerEncryption, Storage,
+    ClientView, DebugAccess, EvictionPolicy, Fsync, LogFormat, LogLevel, PeerEncryption, Storage,
 };
 use super::value::{Invalid, Kind, Value, choose};
 
@@ -61,6 +61,8 @@ macro_rules! words {
 pub(super) use words;
 
 words!(DefaultChannels { "allchannels" => All, "resetchannels" => None });
+
+words!(ClientView { "member" => Member, "standalone" => Standalone });
 
 words!(Storage { "disk" => Disk, "tiered" => Tiered, "memory" => Memory });
 

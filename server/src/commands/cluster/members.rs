@@ -167,6 +167,7 @@ mod tests {
             cluster: String::new(),
             tls: String::new(),
             cluster_tls: String::new(),
+            sentinel_port: None,
             is_full: false,
             peer: "10.0.0.2:7379".to_owned(),
             key: PublicKey::new([0xab; 32]),

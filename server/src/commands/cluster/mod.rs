@@ -2,7 +2,8 @@
 //!
 //! Slots follow from prefixes, and roles from the leaders of groups ([`Topology`]). So Redis's
 //! commands that change nodes and slots are refused, with a hint at what to use instead. A node
-//! without a cluster answers as Redis does when its cluster support is disabled.
+//! without a cluster, or with `client-view standalone`, answers as Redis does when its cluster
+//! support is disabled.
 
 pub(super) mod joining;
 pub(super) mod links;
@@ -38,11 +39,17 @@ const INVALID_SLOT: CommandError = CommandError::text("ERR Invalid slot");
 /// Runs all subcommands except LINKS, MEMBERS and HELP.
 pub(super) fn cluster(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
     use NodeCommand as C;
-    let topology = context.node.topology().ok_or(NO_CLUSTER)?;
+    let topology = match which {
+        // No client probes with it, and operators need it for spread prefixes.
+        C::ClusterKeyslot => context.node.topology().ok_or(NO_CLUSTER)?,
+        _ => shown_topology(context)?,
+    };
     let port = context.session.port;
     match which {
         C::ClusterInfo => {
-            let text = info(&topology) + &health(context.node);
+            let mut lines = Lines::default();
+            write_health(context.node, &mut lines);
+            let text = info(&topology) + &lines.into_text();
             verbatim(context, &text);
         }
         C::ClusterMyid => {
@@ -51,9 +58,9 @@ pub(super) fn cluster(which: NodeCommand, context: &mut NodeContext<'_>) -> Node
             context.encoder().bulk(name.as_bytes());
         }
         C::ClusterMyshardid => {
-            let group = shard_of(&topology, topology.me);
+            let group = topology.own_group();
             let name = group.and_then(|group| shard_name(context.node, group));
-            // A node that serves no slots and has no copies of any is a shard by itself.
+            // A master without slots is a shard by itself.
             let me = topology.nodes.get(&topology.me);
             let name = name.or_else(|| me.map(|node| node.name.clone()));
             context.encoder().bulk(name.unwrap_or_default().as_bytes());
@@ -82,6 +89,13 @@ pub(super) fn cluster(which: NodeCommand, context: &mut NodeContext<'_>) -> Node
         _ => return Err(refusal(context)),
     }
     Ok(Flow::Continue)
+}
+
+fn shown_topology(context: &NodeContext<'_>) -> Result<Topology, CommandError> {
+    match context.node.shows_standalone(&context.session.client) {
+        true => Err(NO_CLUSTER),
+        false => context.node.topology().ok_or(NO_CLUSTER),
+    }
 }
 
 fn verbatim(context: &mut NodeContext<'_>, text: &str) {
@@ -132,15 +146,14 @@ fn info(topology: &Topology) -> String {
     lines.into_text()
 }
 
-/// Returns the fields of CLUSTER INFO that are about this node.
-fn health(node: &Node) -> String {
-    let (mut lines, readiness) = (Lines::default(), node.readiness());
+/// Writes the fields of CLUSTER INFO that are about this node.
+pub(super) fn write_health(node: &Node, lines: &mut Lines) {
+    let readiness = node.readiness();
     lines.field("node_ready", u8::from(readiness.is_ok()));
     if let Err(reason) = readiness {
         lines.field("node_not_ready_reason", reason);
     }
     lines.field("node_may_stop", u8::from(node.may_stop()));
-    lines.into_text()
 }
 
 /// Returns a line of CLUSTER NODES, without its line end.
@@ -217,13 +230,10 @@ fn write_slots(topology: &Topology, port: Port, out: &mut Encoder<'_>) {
 }
 
 fn write_shards(topology: &Topology, port: Port, out: &mut Encoder<'_>) {
-    let mut ranges = topology.slots.ranges();
-    out.array(topology.groups.len());
-    for (group, info) in &topology.groups {
-        let ranges = ranges.remove(group).unwrap_or_default();
-        let master = topology.master_of(*group);
-        let known = |id: &&NodeId| topology.nodes.contains_key(id);
-        let members: Vec<&NodeId> = info.members.iter().filter(known).collect();
+    let shards = topology.shards();
+    out.array(shards.len());
+    for (master, replicas) in shards {
+        let ranges = topology.slots_of(master);
         out.map(2);
         out.bulk(b"slots");
         out.array(2 * ranges.len());
@@ -232,14 +242,10 @@ fn write_shards(topology: &Topology, port: Port, out: &mut Encoder<'_>) {
             out.integer(last.into());
         }
         out.bulk(b"nodes");
-        out.array(members.len());
-        for id in members {
-            let role = if master == Some(*id) {
-                "master"
-            } else {
-                "replica"
-            };
-            write_shard_node(topology, *id, role, port, out);
+        out.array(1 + replicas.len());
+        write_shard_node(topology, master, "master", port, out);
+        for replica in replicas {
+            write_shard_node(topology, replica, "replica", port, out);
         }
     }
 }
@@ -284,19 +290,6 @@ fn find(topology: &Topology, name: &[u8]) -> Result<NodeId, CommandError> {
         let shown = String::from_utf8_lossy(&name[..name.len().min(super::SHOWN_MAX_BYTES)]);
         CommandError::composed(format!("ERR Unknown node {shown}"))
     })
-}
-
-/// Returns the group whose slots a node serves, or of which it has a copy.
-fn shard_of(topology: &Topology, node: NodeId) -> Option<GroupId> {
-    let groups = || topology.slots.ranges().into_keys();
-    let leads = |group: &GroupId| topology.master_of(*group) == Some(node);
-    let is_in = |group: &GroupId| {
-        topology
-            .groups
-            .get(group)
-            .is_some_and(|group| group.members.contains(&node))
-    };
-    groups().find(leads).or_else(|| groups().find(is_in))
 }
 
 fn shard_name(node: &Node, group: GroupId) -> Option<String> {
@@ -441,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn shards_are_groups_with_all_their_members() {
+    fn each_node_is_in_one_shard() {
         let mut reply = Vec::new();
         write_shards(
             &topology(1),
@@ -449,9 +442,9 @@ mod tests {
             &mut Encoder::new(&mut reply, Protocol::Resp2),
         );
         let text = String::from_utf8(reply).expect("text").replace("\r\n", " ");
-        assert!(text.starts_with("*3 *4 $5 slots *4 :0 "), "{text}");
-        assert_eq!(text.matches("$6 master").count(), 3);
-        assert_eq!(text.matches("$7 replica").count(), 4);
+        assert!(text.starts_with("*2 *4 $5 slots *4 :0 "), "{text}");
+        assert_eq!(text.matches("$6 master").count(), 2);
+        assert_eq!(text.matches("$7 replica").count(), 1);
     }
 
     #[test]

@@ -10,7 +10,6 @@ use bailiwick_frame::Args;
 use bailiwick_keyspace::parse_canonical_int;
 use bailiwick_state_machine::commands::CommandError;
 
-use super::links::NO_CLUSTER;
 use super::visit_keys;
 use crate::commands::{NodeContext, NodeOutcome};
 
@@ -24,7 +23,7 @@ enum SlotSelection {
 }
 
 pub(crate) fn slot_stats(context: &mut NodeContext<'_>) -> NodeOutcome {
-    let (topology, args) = (context.node.topology().ok_or(NO_CLUSTER)?, context.args);
+    let (topology, args) = (super::shown_topology(context)?, context.args);
     let selection = match &*args.arg(2).to_ascii_lowercase() {
         b"slotsrange" if args.len() == 5 => range(args)?,
         b"orderby" => order(args)?,

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bailiwick_cluster::routing::topology::Shard;
 use bailiwick_directory::cluster_file::{Address, Cluster, DEFAULT_GROUP, Port};
 use bailiwick_group::group::{Description, Group, MemberDescription};
 use bailiwick_replication::{ConfigurationId, LogIndex, NodeId};
@@ -35,8 +36,10 @@ pub(crate) struct Overview<'a> {
     /// True if Redis Sentinel asks. It learns of the members only from the node that it takes for
     /// the master.
     pub(crate) is_for_sentinel: bool,
-    /// Addresses of nodes for clients that use TLS, if one of them asks.
-    pub(crate) tls: BTreeMap<NodeId, Address>,
+    /// The roles that the client is shown, unless they are those in the group.
+    pub(crate) shard: Option<Shard>,
+    /// Addresses of nodes for the client, unless it uses the plain port.
+    addresses: BTreeMap<NodeId, Address>,
 }
 
 impl<'a> Overview<'a> {
@@ -53,12 +56,44 @@ impl<'a> Overview<'a> {
     }
 
     /// Takes the same overview for a client that came in by this port.
-    pub(crate) fn for_client(node: &'a Node, port: Port) -> Self {
-        let tls = port.uses_tls().then(|| node.all_tls_addresses());
-        Self {
-            tls: tls.unwrap_or_default(),
-            ..Self::of(node)
+    pub(crate) fn for_client(node: &'a Node, port: Port, is_for_sentinel: bool) -> Self {
+        if port.is_for_clusters()
+            && let Some(topology) = node.topology()
+        {
+            let group = topology.own_group().filter(|_| Self::blocks(node));
+            let group = group.and_then(|id| node.core.group_replicas.get(id));
+            let nodes = topology.nodes.iter();
+            return Self {
+                shard: Some(topology.own_shard()),
+                addresses: nodes
+                    .map(|(id, it)| (*id, topology.address(it, port)))
+                    .collect(),
+                ..Self::of_group(node, group.as_ref().or(node.core.group()))
+            };
         }
+        let (overview, tls) = (
+            Self::of(node),
+            port.uses_tls().then(|| node.all_tls_addresses()),
+        );
+        // Clients would connect to members that are listed as replicas, and find more masters.
+        let alone = Shard {
+            master: overview.description.node,
+            replicas: Vec::new(),
+        };
+        Self {
+            is_for_sentinel,
+            shard: (node.has_standalone_view() && !is_for_sentinel).then_some(alone),
+            addresses: tls.unwrap_or_default(),
+            ..overview
+        }
+    }
+
+    /// Returns the node that the client is shown as the master.
+    pub(crate) fn master(&self) -> Option<NodeId> {
+        self.shard
+            .as_ref()
+            .map(|it| it.master)
+            .or(self.description.leader)
     }
 
     /// Takes an overview of one of this node's groups; `None` is the root group before it is
@@ -77,7 +112,8 @@ impl<'a> Overview<'a> {
                 waiters,
                 feed: node.replicas.feed(),
                 is_for_sentinel: false,
-                tls: BTreeMap::new(),
+                shard: None,
+                addresses: BTreeMap::new(),
             };
         };
         let described = group.and_then(|group| group.group_replica()?.describe());
@@ -96,7 +132,8 @@ impl<'a> Overview<'a> {
             description,
             feed: node.replicas.feed(),
             is_for_sentinel: false,
-            tls: BTreeMap::new(),
+            shard: None,
+            addresses: BTreeMap::new(),
         }
     }
 
@@ -113,7 +150,7 @@ impl<'a> Overview<'a> {
     /// Returns the client address of a node: host and port, or `?` and 0 if it is unknown.
     pub(crate) fn client_address(&self, node: NodeId) -> (&str, u16) {
         let in_file = || Some(&self.cluster.as_ref()?.node(node)?.client);
-        let address = self.tls.get(&node).or_else(in_file);
+        let address = self.addresses.get(&node).or_else(in_file);
         address.map_or(("?", 0), |address| (address.host(), address.port()))
     }
 
@@ -251,7 +288,8 @@ nodes = [1, 2, 3]
             description,
             feed: None,
             is_for_sentinel: false,
-            tls: BTreeMap::new(),
+            shard: None,
+            addresses: BTreeMap::new(),
         }
     }
 }

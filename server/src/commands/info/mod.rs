@@ -164,7 +164,7 @@ static SECTIONS: &[InfoSection] = &[
     InfoSection {
         title: "Cluster",
         by_default: true,
-        content: Content::Port(state::cluster),
+        content: Content::Port(cluster),
     },
     InfoSection {
         title: "Transactions",
@@ -202,6 +202,14 @@ static SECTIONS: &[InfoSection] = &[
         content: Content::Walk(newer::key_sizes, newer::recent_key_sizes),
     },
 ];
+
+/// Writes the section Cluster. Where CLUSTER INFO is refused, probes find the node's health here.
+fn cluster(node: &Node, port: Port, lines: &mut Lines) {
+    state::cluster(node, port, lines);
+    if node.has_standalone_view() && node.settings.cluster().is_some() {
+        super::cluster::write_health(node, lines);
+    }
+}
 
 /// Prefix of the connection names that a Sentinel uses for its commands.
 pub(super) const SENTINEL: &str = "sentinel-";
@@ -274,10 +282,8 @@ fn finish(parts: Vec<Part>, node: &Node, is_for_sentinel: bool, port: Port) -> S
     let mut overview = None;
     let texts = parts.into_iter().map(|mut part| {
         if let Some(write) = part.rest {
-            let overview = overview.get_or_insert_with(|| Overview {
-                is_for_sentinel,
-                ..Overview::for_client(node, port)
-            });
+            let overview =
+                overview.get_or_insert_with(|| Overview::for_client(node, port, is_for_sentinel));
             write(node, overview, &mut part.lines);
         }
         if let Some(write) = part.walk {

@@ -4,6 +4,8 @@
 //! command. One that knows no leader shows `?` as its master, and the link as down. Offsets are
 //! indexes of applied entries. While Redis replicas follow, a master's offsets count the bytes of
 //! their stream instead.
+//!
+//! The cluster port and `client-view standalone` show other roles: see [`Overview::for_client`].
 
 use bailiwick_frame::Encoder;
 use bailiwick_group::group::MemberDescription;
@@ -27,11 +29,11 @@ pub(crate) fn role(context: &mut NodeContext<'_>) -> NodeOutcome {
     if Overview::blocks(context.node) {
         let node = context.node.clone();
         return context.blocking(move |out| {
-            write_role(&Overview::for_client(&node, port), out);
+            write_role(&Overview::for_client(&node, port, false), out);
             Ok(())
         });
     }
-    let overview = Overview::for_client(context.node, port);
+    let overview = Overview::for_client(context.node, port, false);
     write_role(&overview, &mut context.encoder());
     Ok(Flow::Continue)
 }
@@ -191,25 +193,28 @@ fn master_offset(overview: &Overview<'_>) -> u64 {
 }
 
 fn leads(overview: &Overview<'_>) -> bool {
-    overview.description.leader == Some(overview.description.node)
+    overview.master() == Some(overview.description.node)
 }
 
 /// Returns the other members to which a leader has links.
 fn replicas<'a>(overview: &'a Overview<'_>) -> impl Iterator<Item = &'a MemberDescription> {
     let has_replicas = leads(overview) || overview.is_for_sentinel;
     let own = overview.description.node;
+    let shard = overview.shard.as_ref();
     let members = overview.description.members.iter();
+    let members =
+        members.filter(move |member| shard.is_none_or(|it| it.replicas.contains(&member.node)));
     members.filter(move |member| has_replicas && member.node != own && member.is_connected)
 }
 
 /// Returns the leader, if there is a link to it.
 fn master<'a>(overview: &'a Overview<'_>) -> Option<&'a MemberDescription> {
-    let leader = overview.member(overview.description.leader?)?;
+    let leader = overview.member(overview.master()?)?;
     leader.is_connected.then_some(leader)
 }
 
 fn master_address<'a>(overview: &'a Overview<'_>) -> (&'a str, u16) {
-    let leader: Option<NodeId> = overview.description.leader;
+    let leader: Option<NodeId> = overview.master();
     leader.map_or(("?", 0), |leader| overview.client_address(leader))
 }
 
@@ -219,7 +224,7 @@ fn link_state(overview: &Overview<'_>) -> &'static str {
         "sync"
     } else if master(overview).is_some() {
         "connected"
-    } else if overview.description.leader.is_some() {
+    } else if overview.master().is_some() {
         "connecting"
     } else {
         "connect"

@@ -83,7 +83,10 @@ impl Connection {
         weights: &mut Weights,
         reply: &mut Vec<u8>,
     ) -> Outcome {
-        let asking = FanOutRequest::new(self, command);
+        let mut asking = FanOutRequest::new(self, command);
+        if self.session.port.is_for_clusters() {
+            asking.limit_to_share(command, args)?;
+        }
         let room = Reservation::new(self.guard.client.memory.clone());
         let quota = room.quota(false);
         let mut out = Encoder::limited(reply, self.session.protocol, &quota);
@@ -114,6 +117,8 @@ pub(crate) struct FanOutRequest {
     client: u64,
     /// The groups of this node's share, if the request is limited to that.
     pub(crate) only: Option<BTreeSet<GroupId>>,
+    /// The [mark](super::share) of the next cursor, for a SCAN on the cluster port.
+    pub(super) cursor_mark: Option<u64>,
     pub(crate) deadline: Instant,
     /// Consequence for the client if not every group can answer.
     pub(crate) shortfall: &'static str,
@@ -126,13 +131,6 @@ pub(crate) struct FanOutRequest {
 impl FanOutRequest {
     fn new(connection: &Connection, command: CommandRef) -> Self {
         let (worker, session) = (&connection.guard.worker, &connection.session);
-        let topology = session
-            .port
-            .is_for_clusters()
-            .then(|| worker.node.topology());
-        let only = topology.flatten().map(|topology| topology.share());
-        // A restore is about the cluster, on whichever port.
-        let only = only.filter(|_| command.fan_out != FanOut::Stage);
         let timeout_ms = worker.node.settings.load().request_timeout_ms;
         Self {
             worker: worker.clone(),
@@ -140,7 +138,8 @@ impl FanOutRequest {
             database: session.database,
             author: session.client.author(),
             client: session.client.id,
-            only,
+            only: None,
+            cursor_mark: None,
             deadline: Instant::now() + Duration::from_millis(timeout_ms),
             shortfall: match command.fan_out {
                 FanOut::Flush => "not all keys were removed, but some may have been",
@@ -164,6 +163,7 @@ impl FanOutRequest {
             author: request.author,
             client: request.client,
             only: None,
+            cursor_mark: None,
             deadline: reroute::deadline(worker),
             shortfall: "nothing was done",
             was_not_served: Cell::new(false),

@@ -9,9 +9,9 @@
 //! first time have ended. The flushes here are the ones that are not atomic; the others are in
 //! [`census`](super::census).
 //!
-//! On the cluster port a listing covers only this node's share, because cluster clients ask every
-//! node and combine the answers. As in Redis Cluster, they have to deal with keys that move between
-//! nodes meanwhile.
+//! On the cluster port a listing covers only this node's [share](super::share), because cluster
+//! clients ask every master and combine the answers. As in Redis Cluster, they have to deal with keys
+//! that move between nodes meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -34,6 +34,7 @@ use super::fan_out::{FanOutRequest, targets};
 use super::join::all;
 use super::reroute;
 use super::resolve::bypass_silent;
+use super::share::MARK_BITS;
 use crate::session::Weights;
 
 /// Shortest and longest wait before a listing is tried again.
@@ -55,10 +56,28 @@ impl FanOutRequest {
     ) -> Outcome {
         let request = scan_request(args)?;
         let options: Vec<&[u8]> = args.from(2).iter().collect();
-        let (from, count) = (request.cursor, request.count);
-        let page = self
-            .page(from, count, request.head, &options, weights)
-            .await?;
+        let position_bits = self.cursor_mark.map_or(u64::MAX, |_| !MARK_BITS);
+        let (from, count) = (request.cursor & position_bits, request.count);
+        let mut page = Page {
+            next: from,
+            keys: Vec::new(),
+        };
+        // A mark rounds the position down, which must not undo the whole step.
+        loop {
+            let more = self
+                .page(page.next, count, request.head, &options, weights)
+                .await?;
+            page.keys.extend(more.keys);
+            page.next = more.next;
+            if page.next == 0 || page.next & position_bits != from {
+                break;
+            }
+        }
+        if let Some(mark) = self.cursor_mark.filter(|_| page.next != 0) {
+            let end = page.next & position_bits;
+            page.keys.retain(|(position, _)| *position < end);
+            page.next = end | mark;
+        }
         out.array(2);
         out.bulk_display(page.next);
         out.array(page.keys.len());

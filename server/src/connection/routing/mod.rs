@@ -15,4 +15,5 @@ mod open_listing;
 mod redirect;
 pub(super) mod reroute;
 mod resolve;
+mod share;
 mod staging;

@@ -5,7 +5,9 @@ use bailiwick_cluster::routing::redirect::{RedirectContext, decide};
 use bailiwick_frame::Args;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::{GroupId, NodeId};
-use bailiwick_state_machine::commands::{CommandError, CommandRef, Flag, Keys};
+use bailiwick_state_machine::commands::{
+    CommandError, CommandRef, Flag, Handler, Keys, NodeCommand,
+};
 
 use crate::clients::ClientFlag;
 use crate::connection::Connection;
@@ -31,7 +33,20 @@ impl Connection {
             .map(|index| args.arg(index))
             .collect();
         let keys = keys.iter().copied();
-        let (slot, leader) = decide(self.session.redirects_all, keys, &node.slots(), &context)?;
+        let asks_for_all = self.session.redirects_all;
+        let mut elsewhere = decide(asks_for_all, keys.clone(), &node.slots(), &context)
+            .filter(|_| asks_for_all || node.settings.load().cluster_redirects);
+        if let Handler::Node(NodeCommand::Ssubscribe | NodeCommand::Sunsubscribe) = command.handler
+            && self.session.port.is_for_clusters()
+        {
+            elsewhere.take_if(|_| keys.clone().all(|channel| node.keeps_channel(channel)));
+            if elsewhere.is_none()
+                && matches!(command.handler, Handler::Node(NodeCommand::Ssubscribe))
+            {
+                keys.for_each(|channel| node.keep_channel(channel));
+            }
+        }
+        let (slot, leader) = elsewhere?;
         let address = node.address_of(leader, self.session.port)?;
         let address = address.bare();
         Some(CommandError::composed(format!("MOVED {slot} {address}")))

@@ -15,6 +15,8 @@ const GROUP_REPLICAS_MAX: usize = 1 << 14;
 /// it is, and pass it on unchanged.
 const TLS: &str = " tls=";
 const CLUSTER_TLS: &str = " cluster-tls=";
+/// Mark of the Sentinel port. It comes before those, whose addresses earlier builds have to read.
+const SENTINEL: &str = " sentinel=";
 /// Mark of the zone, which follows the address for other nodes in the same way.
 const ZONE: &str = " zone=";
 /// Mark of a full disk, which comes last in that text.
@@ -44,6 +46,8 @@ pub struct NodeFacts {
     pub tls: String,
     /// Address for Redis Cluster clients that use TLS; empty if it has no port for them.
     pub cluster_tls: String,
+    /// Port for clients of Sentinel.
+    pub sentinel_port: Option<u16>,
     /// Address for other nodes.
     pub peer: String,
     /// The key with which it signs.
@@ -79,6 +83,9 @@ impl NodeFacts {
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let mut client = self.client.clone();
+        if let Some(port) = self.sentinel_port {
+            client += &format!("{SENTINEL}{port}");
+        }
         for (mark, address) in [(TLS, &self.tls), (CLUSTER_TLS, &self.cluster_tls)] {
             if !address.is_empty() {
                 client = client + mark + address;
@@ -113,6 +120,7 @@ impl NodeFacts {
         let (region, client) = (read_text(reader)?, read_text(reader)?);
         let (client, cluster_tls) = split(client, CLUSTER_TLS);
         let (client, tls) = split(client, TLS);
+        let (client, sentinel_port) = split(client, SENTINEL);
         let (cluster, peer) = (read_text(reader)?, read_text(reader)?);
         let is_full = peer.ends_with(DISK_FULL);
         let (peer, zone) = split(split(peer, DISK_FULL).0, ZONE);
@@ -135,6 +143,7 @@ impl NodeFacts {
             cluster,
             tls,
             cluster_tls,
+            sentinel_port: sentinel_port.parse().ok(),
             peer,
             key,
             disk,

@@ -31,6 +31,7 @@ pub struct MembersSnapshot {
     leaders: BTreeMap<GroupId, LeaderClaim>,
     cluster: BTreeMap<NodeId, Address>,
     tls: BTreeMap<NodeId, TlsAddresses>,
+    sentinel_ports: BTreeMap<NodeId, u16>,
     full: BTreeSet<NodeId>,
 }
 
@@ -67,6 +68,8 @@ impl MembersSnapshot {
                 cluster: facts.cluster_tls.parse().ok(),
             };
             next.tls.insert(node, tls);
+            next.sentinel_ports
+                .extend(facts.sentinel_port.map(|port| (node, port)));
             next.full.extend(facts.is_full.then_some(node));
             for group_replica in &facts.group_replicas {
                 if let Some(leadership) = group_replica.leads_since {
@@ -107,6 +110,12 @@ impl MembersSnapshot {
         self.tls.get(&node).cloned().unwrap_or_default()
     }
 
+    /// A node's port for clients of Sentinel, according to the node itself.
+    #[must_use]
+    pub fn sentinel_port(&self, node: NodeId) -> Option<u16> {
+        self.sentinel_ports.get(&node).copied()
+    }
+
     fn note(&self, next: &mut Self, group: GroupId, claim: (u64, NodeId), now_ns: u64) {
         let (leadership, node) = claim;
         let is_later = |known: &LeaderClaim| (known.leadership, known.node) > claim;
@@ -141,6 +150,7 @@ mod tests {
             cluster: cluster.to_owned(),
             tls: String::new(),
             cluster_tls: String::new(),
+            sentinel_port: None,
             is_full: false,
             peer: String::new(),
             key: key(1).public(),

@@ -197,6 +197,7 @@ mod tests {
                 cluster,
                 tls,
                 cluster_tls,
+                sentinel_port: Some(26379),
                 peer,
                 key: PublicKey::new(key),
                 disk,

@@ -25,6 +25,7 @@ fn facts(node: u64) -> NodeFacts {
         cluster: String::new(),
         tls: String::new(),
         cluster_tls: String::new(),
+        sentinel_port: None,
         is_full: false,
         peer: format!("host{node}:7379"),
         key: key(node).public(),

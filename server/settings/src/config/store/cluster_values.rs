@@ -149,11 +149,17 @@ impl ClusterValues {
         found
     }
 
+    /// Returns the value of a parameter, if the cluster has one.
+    #[must_use]
+    pub fn text(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(|it| &*it.text)
+    }
+
     /// Returns a value in the words of a parameter, which may be a view of another.
     fn shown_by(&self, row: &Parameter) -> Option<String> {
-        let text = &self.0.get(row.subject())?.text;
+        let text = self.text(row.subject())?;
         let Some((subject, _)) = row.view_of.and_then(find) else {
-            return Some(text.clone());
+            return Some(text.to_owned());
         };
         let mut settings = Settings::default();
         subject.apply(&mut settings, text).ok()?;
@@ -207,8 +213,13 @@ impl ClusterLayer {
 
 impl Store {
     /// Puts the cluster's values in force, as far as they have changed. Returns those that this
-    /// node cannot apply, with the reason; it has its own for them.
-    pub fn set_cluster_values(&self, values: ClusterValues) -> Vec<(String, String)> {
+    /// node cannot apply, with the reason; it has its own for them. `kept` names a parameter that
+    /// `CONFIG SET` has changed here since, and that stays as it is.
+    pub fn set_cluster_values(
+        &self,
+        values: ClusterValues,
+        kept: Option<&str>,
+    ) -> Vec<(String, String)> {
         let _writer = self.writer.lock();
         let (mut layer, mut settings) = (self.layer.lock(), Settings::clone(&self.load()));
         let before = std::mem::take(&mut layer.values);
@@ -216,7 +227,7 @@ impl Store {
         let mut failures = Vec::new();
         for name in names {
             let value = values.0.get(name);
-            if value == before.0.get(name) {
+            if value == before.0.get(name) || kept == Some(name) {
                 continue;
             }
             layer.failed.remove(name);
@@ -314,7 +325,7 @@ mod tests {
     fn edit(store: &Store, change: impl FnOnce(&mut ClusterValues)) -> Vec<(String, String)> {
         let mut values = store.cluster_values();
         change(&mut values);
-        store.set_cluster_values(ClusterValues::decode(&values.encode()).unwrap())
+        store.set_cluster_values(ClusterValues::decode(&values.encode()).unwrap(), None)
     }
 
     fn set(store: &Store, line: &str) {

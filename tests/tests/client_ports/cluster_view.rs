@@ -1,0 +1,149 @@
+//! The cluster port while leaders change.
+
+use std::collections::BTreeSet;
+
+use bailiwick_harness::cluster::Cluster;
+use bailiwick_harness::server::wait_until;
+
+use super::three_nodes;
+use crate::spreading::{await_reply, move_range, order, three_groups};
+
+/// Has a node lead the group of a key, and waits until all know.
+fn transfer(cluster: &Cluster, group: &str, key: &str, leader: u32) {
+    let shown = format!("|leader|:{leader}|");
+    wait_until("all know the leader", || {
+        cluster
+            .lines(1)
+            .call(&format!("GROUP TRANSFER {group} {leader}"));
+        let explain = |node| cluster.lines(node).call(&format!("ROUTE EXPLAIN {key}"));
+        cluster
+            .nodes()
+            .map(explain)
+            .all(|it| it.contains(&format!("|{group}|")) && it.contains(&shown))
+    })
+    .unwrap();
+}
+
+/// Node 1 leads both the root group and `jobs`, which has this prefix.
+fn two_groups(prefix: &str) -> Cluster {
+    let cluster = three_nodes("member");
+    order(
+        &cluster,
+        &format!("PREFIX CREATE {prefix} NODES 1 2 3 AS jobs"),
+    );
+    transfer(&cluster, "jobs", prefix, 1);
+    transfer(&cluster, "root", "k", 1);
+    cluster
+}
+
+/// Writes 300 keys of the root group, and checks that a SCAN on node 1 finds them across a change.
+fn scan_across(cluster: &Cluster, change: impl FnOnce()) {
+    let pairs = String::from_iter((0..300).map(|it| format!(" key{it} 1")));
+    order(cluster, &format!("MSET{pairs}"));
+    let (mut cursor, mut found, mut change) = ("0".to_owned(), Vec::new(), Some(change));
+    while cursor != "0" || change.is_some() {
+        // As from a pool, each step has another connection.
+        let page = cluster
+            .redirecting_lines(1)
+            .call(&format!("SCAN {cursor} COUNT 20"));
+        cursor = page.split('|').nth(2).expect(&page).to_owned();
+        found.extend(
+            page.split('|')
+                .filter(|it| it.starts_with("key"))
+                .map(str::to_owned),
+        );
+        if let Some(change) = change.take() {
+            assert_ne!(cursor, "0");
+            change();
+        }
+    }
+    assert_eq!((found.len(), BTreeSet::from_iter(&found).len()), (300, 300));
+}
+
+#[track_caller]
+fn assert_masters(cluster: &Cluster, masters: &[u32]) {
+    for node in cluster.nodes() {
+        let mut client = cluster.redirecting_lines(node);
+        let (role, in_hello) = match masters.contains(&node) {
+            true => ("master", "|master|"),
+            false => ("slave", "|replica|"),
+        };
+        assert_eq!(client.info("replication", "role"), role);
+        assert_eq!(client.call("ROLE").split('|').nth(2), Some(role));
+        assert!(client.call("HELLO").contains(in_hello));
+        assert!(
+            client
+                .call("CLUSTER NODES")
+                .contains(&format!("myself,{role}"))
+        );
+        let shards = client.call("CLUSTER SHARDS");
+        let counts = ["|slots|", "|master|", "|id|"].map(|it| shards.matches(it).count());
+        assert_eq!(counts, [masters.len(), masters.len(), 3], "{shards}");
+    }
+}
+
+#[test]
+fn a_former_master_lists_the_keys_of_the_new_one_and_refuses_to_flush() {
+    let cluster = two_groups("jobs:");
+    assert_masters(&cluster, &[1]);
+    scan_across(&cluster, || transfer(&cluster, "root", "k", 2));
+    assert_masters(&cluster, &[2]);
+    let mut old = cluster.redirecting_lines(1);
+    assert_eq!(
+        old.info("replication", "master_port"),
+        cluster.redirecting_address(2).port().to_string()
+    );
+    assert!(old.call("FLUSHALL").starts_with("-READONLY "));
+    assert_eq!(old.call("DBSIZE"), ":300");
+    assert_eq!(cluster.redirecting_lines(2).call("FLUSHALL"), "+OK");
+    assert_eq!(old.call("DBSIZE"), ":0");
+}
+
+#[test]
+fn a_part_of_the_slots_goes_to_an_empty_master_and_a_scan_stays_complete() {
+    let cluster = two_groups("{jobs}");
+    assert_masters(&cluster, &[1, 2, 3]);
+    scan_across(&cluster, || transfer(&cluster, "root", "k", 2));
+    assert_masters(&cluster, &[1, 2]);
+}
+
+#[test]
+fn shard_subscribers_stay_when_only_the_leader_changes() {
+    let cluster = two_groups("jobs:");
+    order(&cluster, "PREFIX SET '' SPREAD GROUPS root jobs");
+    move_range(&cluster, "", "news", "jobs");
+    let mut listener = cluster.redirecting_lines(1);
+    assert_eq!(
+        listener.call("SSUBSCRIBE news"),
+        "*3|$10|ssubscribe|$4|news|:1"
+    );
+    transfer(&cluster, "jobs", "news", 2);
+    for node in [1, 2] {
+        cluster.lines(node).call("SPUBLISH news 1");
+        assert_eq!(listener.read(), "*3|$8|smessage|$4|news|$1|1");
+    }
+    assert_eq!(
+        listener.call("SUNSUBSCRIBE news"),
+        "*3|$12|sunsubscribe|$4|news|:0"
+    );
+}
+
+#[test]
+fn without_redirects_requests_are_forwarded() {
+    let cluster = three_groups();
+    order(&cluster, "PREFIX SET '' SPREAD GROUPS root a");
+    let mut client = cluster.redirecting_lines(2);
+    let moved = format!("-MOVED 12182 {}", cluster.redirecting_address(1));
+    await_reply(&mut client, "SET foo 1", &moved);
+    assert_eq!(client.call("CONFIG SET cluster-redirects no"), "+OK");
+    assert_eq!(client.call("SET foo 2"), "+OK");
+    let mut listener = cluster.redirecting_lines(2);
+    assert_eq!(
+        listener.call("SSUBSCRIBE foo"),
+        "*3|$10|ssubscribe|$3|foo|:1"
+    );
+    client.call("SPUBLISH foo 1");
+    assert_eq!(listener.read(), "*3|$8|smessage|$3|foo|$1|1");
+    assert_eq!(client.call("ROUTE MODE redirect"), "+OK");
+    assert_eq!(client.call("GET foo"), moved);
+}
