@@ -99,13 +99,13 @@ impl AllKeys {
         let mailboxes = Vec::from_iter(proposals.iter().map(|it| it.mailbox.clone()));
         core.submit(&mut proposals);
         let answer = |mailbox: &Arc<Mailbox>| {
-            internal_request::answer(&*self.follow(mailbox)?).map_err(error_of)
+            internal_request::answer(&*self.pursue(mailbox)?).map_err(error_of)
         };
         mailboxes.iter().map(answer).collect()
     }
 
     /// Waits for a proposal, and sends it after its key until it is served or time is up.
-    fn follow(&self, mailbox: &Mailbox) -> Result<Box<Proposal>, CommandError> {
+    fn pursue(&self, mailbox: &Mailbox) -> Result<Box<Proposal>, CommandError> {
         let core = &self.node.core;
         let timeout_ms = self.node.settings.load().request_timeout_ms;
         let (wait, mut policy) = (Wait::at_most(Duration::from_millis(timeout_ms)), None);

@@ -115,6 +115,8 @@ pub(crate) struct FanOutRequest {
     database: usize,
     author: u64,
     client: u64,
+    /// True if it came by a port for cluster clients.
+    pub(crate) is_for_clusters: bool,
     /// The groups of this node's share, if the request is limited to that.
     pub(crate) only: Option<BTreeSet<GroupId>>,
     /// The [mark](super::share) of the next cursor, for a SCAN on the cluster port.
@@ -138,6 +140,7 @@ impl FanOutRequest {
             database: session.database,
             author: session.client.author(),
             client: session.client.id,
+            is_for_clusters: session.port.is_for_clusters(),
             only: None,
             cursor_mark: None,
             deadline: Instant::now() + Duration::from_millis(timeout_ms),
@@ -162,6 +165,7 @@ impl FanOutRequest {
             },
             author: request.author,
             client: request.client,
+            is_for_clusters: false,
             only: None,
             cursor_mark: None,
             deadline: reroute::deadline(worker),

@@ -69,9 +69,9 @@ impl FanOutRequest {
         let core = &self.worker.node.core;
         if command.parent == "function" {
             let answer = self.ask(ROOT_GROUP, &RequestBuf::of(args.iter())).await;
-            let reply = match self.only {
-                Some(_) => self.accept_repeat(args, answer).await?,
-                None => answer?,
+            let reply = match self.is_for_clusters {
+                true => self.accept_repeat(args, answer).await?,
+                false => answer?,
             };
             let core = core.clone();
             let copied = tokio::task::spawn_blocking(move || libraries::distribute(&core)).await;
