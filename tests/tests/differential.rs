@@ -4,7 +4,7 @@ use std::thread;
 
 use bailiwick_frame::Protocol;
 use bailiwick_harness::seeds::seeds;
-use bailiwick_workloads::differential::{Pair, WAYS, Way, run_seed};
+use bailiwick_workloads::differential::{Pair, WAYS, Way, run_push_seed, run_seed};
 
 const STEPS: usize = 300;
 
@@ -29,9 +29,20 @@ fn every_way_gives_the_replies_that_redis_gives() {
                 for (seed, protocol) in seeds(8, 200).zip(pair.protocols().iter().cycle()) {
                     check(&pair, offset + seed, *protocol);
                 }
+                if pair.compares_pushes() {
+                    compare_pushes(&pair, offset);
+                }
             });
         }
     });
+}
+
+fn compare_pushes(pair: &Pair, offset: u64) {
+    for (seed, protocol) in seeds(2, 40).zip(pair.protocols().iter().cycle()) {
+        if let Some((_, text)) = run_push_seed(pair, offset + seed, STEPS, *protocol).unwrap() {
+            panic!("{text}");
+        }
+    }
 }
 
 fn compare(seeds: std::ops::Range<u64>, protocol: Protocol) {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use bailiwick_workloads::differential::{Pair, WAYS, Way, run_seed};
+use bailiwick_workloads::differential::{Pair, WAYS, Way, run_push_seed, run_seed};
 use clap::Parser;
 
 /// Compares Bailiwick with redis-server on random commands.
@@ -24,6 +24,9 @@ struct Arguments {
     /// Number of commands in a sequence
     #[arg(long, default_value_t = 300)]
     steps: usize,
+    /// Compare pushes, pub/sub and server commands instead
+    #[arg(long)]
+    pushes: bool,
     /// Go on after a difference, and show each kind once
     #[arg(long)]
     keep_going: bool,
@@ -51,6 +54,14 @@ fn main() -> Result<ExitCode> {
 /// Returns whether the servers agree.
 fn compare(way: &'static Way, arguments: &Arguments) -> Result<bool> {
     let pair = Pair::start(way)?;
+    let run = match arguments.pushes {
+        true if !pair.compares_pushes() => {
+            println!("{}: takes no sequences with pushes", way.name);
+            return Ok(true);
+        }
+        true => run_push_seed,
+        false => run_seed,
+    };
     println!(
         "{}: comparing with Redis {}",
         way.name,
@@ -60,7 +71,7 @@ fn compare(way: &'static Way, arguments: &Arguments) -> Result<bool> {
     let mut count = 0;
     for seed in arguments.first..arguments.first + arguments.seeds {
         for protocol in pair.protocols() {
-            let Some((signature, text)) = run_seed(&pair, seed, arguments.steps, *protocol)? else {
+            let Some((signature, text)) = run(&pair, seed, arguments.steps, *protocol)? else {
                 continue;
             };
             count += 1;

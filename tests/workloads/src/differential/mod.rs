@@ -7,9 +7,12 @@
 //!
 //! *Joined* steps are sent in one write, so that reads behind writes in the same batch are tested,
 //! too. The same sequences go each of the `ways` that a command can take.
+//!
+//! `pushes` compares other sequences, with client tracking, pub/sub and server commands.
 
 mod generate;
 mod pair;
+mod pushes;
 mod rules;
 mod ways;
 
@@ -20,6 +23,7 @@ use bailiwick_frame::Protocol;
 
 pub use generate::{DATABASES, sequence};
 pub use pair::Pair;
+pub use pushes::run_push_seed;
 pub use ways::{WAYS, Way};
 
 /// Number of connections in a sequence.
@@ -54,11 +58,28 @@ impl Step {
     fn is(&self, command: &str) -> bool {
         self.words[0].eq_ignore_ascii_case(command.as_bytes())
     }
+
+    fn has(&self, word: &str) -> bool {
+        self.words
+            .iter()
+            .any(|it| it.eq_ignore_ascii_case(word.as_bytes()))
+    }
+
+    /// The commands of a step that is a whole pipeline.
+    fn commands(&self) -> impl Iterator<Item = &[Vec<u8>]> {
+        self.words
+            .split(|it| it == b";")
+            .filter(|it| !it.is_empty())
+    }
+}
+
+fn letter_of(connection: usize) -> char {
+    char::from(b'a' + connection as u8)
 }
 
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}>", ["a", "b"][self.connection])?;
+        write!(f, "{}>", letter_of(self.connection))?;
         for word in &self.words {
             let plain = !word.is_empty() && word.iter().all(u8::is_ascii_graphic);
             match (plain, word.len()) {
@@ -134,10 +155,9 @@ impl fmt::Display for Difference {
 /// # Errors
 /// A connection broke.
 pub fn minimise(
-    pair: &Pair,
-    protocol: Protocol,
     steps: &[Step],
     found: Difference,
+    run: impl Fn(&[Step]) -> Result<Option<Difference>>,
 ) -> Result<(Vec<Step>, Difference)> {
     let mut steps = steps.to_vec();
     let mut found = found;
@@ -150,7 +170,7 @@ pub fn minimise(
             let mut shorter = steps.clone();
             shorter.drain(at..(at + chunk).min(steps.len()));
             trials += 1;
-            match pair.run(protocol, &shorter)? {
+            match run(&shorter)? {
                 Some(difference) => {
                     (steps, found, shortened) = (shorter, difference, true);
                 }
@@ -190,19 +210,26 @@ pub fn run_seed(
     }
     // The difference comes first: logs are cut, and one that depends on timing does not come again.
     let mut text = format!("{run}: the servers differ at\n{found}\n");
-    let (shorter, found) = minimise(pair, protocol, &steps, found).context(text.clone())?;
+    let (shorter, found) =
+        minimise(&steps, found, |steps| pair.run(protocol, steps)).context(text.clone())?;
     // SETBIT converts a short string to the form that is edited in place, even if the bit was set
     // already. WATCH considers that a change, and Redis does not.
     if found.is_retry() && shorter.iter().any(|step| step.is("SETBIT")) {
         return Ok(None);
     }
+    text.push_str(&describe_shorter(&steps, &shorter, &found));
+    Ok(Some((found.signature(), text)))
+}
+
+fn describe_shorter(steps: &[Step], shorter: &[Step], found: &Difference) -> String {
+    let mut text = String::new();
     if shorter.len() < steps.len() {
         text.push_str(&format!("a shorter sequence differs at\n{found}\nafter\n"));
     } else {
         text.push_str("no shorter sequence differs, so it may depend on timing; the steps are\n");
     }
-    for step in &shorter {
+    for step in shorter {
         text.push_str(&format!("  {step}\n"));
     }
-    Ok(Some((found.signature(), text)))
+    text
 }

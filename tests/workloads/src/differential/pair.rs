@@ -26,8 +26,8 @@ const LOOKS: [&[&str]; 9] = [
 /// The two servers.
 pub struct Pair {
     pub(super) way: &'static Way,
-    ours: Box<dyn Deployment>,
-    theirs: Server,
+    pub(super) ours: Box<dyn Deployment>,
+    pub(super) theirs: Server,
 }
 
 impl Pair {
@@ -47,6 +47,12 @@ impl Pair {
     #[must_use]
     pub fn protocols(&self) -> &'static [Protocol] {
         self.ours.protocols()
+    }
+
+    /// Whether the way takes the sequences with pushes.
+    #[must_use]
+    pub fn compares_pushes(&self) -> bool {
+        !self.ours.nodes().is_empty()
     }
 
     /// The version that Redis reports.

@@ -26,6 +26,7 @@ const CLOCK_TOLERANCE_MS: i64 = 20_000;
 const CLOCKS: &str = "relative times are counted from when a server ran the command";
 const ORDER: &str = "the keyspace has no order that a client may rely on";
 const ELEMENTS: &str = "a hash or a set has no order that a client may rely on";
+const CHANNELS: &str = "channels have no order that a client may rely on";
 const CHANCE: &str = "any key will do";
 const APPROXIMATE: &str = "how long ago is measured in steps of the server's own clock";
 
@@ -58,6 +59,16 @@ static RULES: &[Rule] = &[
     Rule {
         command: "KEYS",
         reason: ORDER,
+        same: same_elements,
+    },
+    Rule {
+        command: "PUBSUB CHANNELS",
+        reason: CHANNELS,
+        same: same_elements,
+    },
+    Rule {
+        command: "PUBSUB SHARDCHANNELS",
+        reason: CHANNELS,
         same: same_elements,
     },
     Rule {

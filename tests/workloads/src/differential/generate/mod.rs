@@ -16,6 +16,7 @@ mod geo;
 mod hash;
 mod hyperloglog;
 mod list;
+pub(super) mod pushes;
 mod set;
 mod sort;
 mod sorted_set;
@@ -200,7 +201,7 @@ fn expand_into(rng: &mut Rng, template: &str, words: &mut Vec<Vec<u8>>) {
 
 /// The words for `%kind`; the kinds of lists begin with an L, those of sorted sets with a Z, those
 /// of places with a G, those of SORT with a Q, those of streams with an X, those of sketches with a
-/// P.
+/// P, those of sequences with pushes with a U.
 fn words_of(rng: &mut Rng, kind: &str) -> Vec<Vec<u8>> {
     match kind.split_at(1) {
         ("L", kind) => list::words(rng, kind),
@@ -209,6 +210,7 @@ fn words_of(rng: &mut Rng, kind: &str) -> Vec<Vec<u8>> {
         ("Q", kind) => sort::words(rng, kind),
         ("X", kind) => stream::words(rng, kind),
         ("P", kind) => hyperloglog::words(rng, kind),
+        ("U", kind) => pushes::words(rng, kind),
         _ => vec![word(rng, kind)],
     }
 }

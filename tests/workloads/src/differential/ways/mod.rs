@@ -7,10 +7,11 @@ mod http;
 mod moving;
 mod nodes;
 mod scattered;
+mod shards;
 
 use anyhow::Result;
 use bailiwick_frame::Protocol;
-use bailiwick_harness::client::{Client, request};
+use bailiwick_harness::client::{Address, Client, request};
 
 use super::Step;
 
@@ -26,6 +27,7 @@ pub static WAYS: &[Way] = &[
     Way::new("scattered", scattered::start).without(scattered::LEFT_OUT),
     Way::new("http", http::start).without(http::LEFT_OUT),
     Way::new("cold", nodes::cold),
+    Way::new("shards", shards::start).without(scattered::LEFT_OUT),
 ];
 
 /// A way that a command can take.
@@ -80,6 +82,17 @@ pub(super) trait Deployment {
     /// Connects to a node that has all keys in its own copy, which is what `DEBUG` looks at; `None` if
     /// there is none.
     fn connect_to_copy(&self) -> Result<Option<Client>>;
+
+    /// The nodes for the sequences with pushes, first the one that makes this way; none if it does
+    /// not take them.
+    fn nodes(&self) -> Vec<Address> {
+        Vec::new()
+    }
+
+    /// Whether any of these is no member of a group that has keys.
+    fn has_outsiders(&self) -> bool {
+        false
+    }
 
     /// Fails unless the last sequence went this way.
     fn confirm(&self) -> Result<()>;

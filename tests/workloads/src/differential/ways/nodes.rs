@@ -9,7 +9,7 @@ use bailiwick_harness::server::{ALL_COLD, Launch, Server, wait_until};
 use super::{Connection, Deployment, speaking};
 
 /// Settings of all nodes.
-const FLAGS: [&str; 4] = ["--fsync", "never", "--threads", "1"];
+pub(super) const FLAGS: [&str; 4] = ["--fsync", "never", "--threads", "1"];
 
 /// Options of a cluster with the settings of all nodes.
 pub(super) fn options(nodes: u32) -> Options {
@@ -44,6 +44,10 @@ impl Deployment for Alone {
 
     fn connect_to_copy(&self) -> Result<Option<Client>> {
         self.0.connect().map(Some)
+    }
+
+    fn nodes(&self) -> Vec<Address> {
+        vec![self.0.address().clone()]
     }
 
     fn confirm(&self) -> Result<()> {
@@ -148,6 +152,23 @@ impl Deployment for OneGroup {
         // After a read, the follower has applied all that was acknowledged.
         client.run("EXISTS a")?;
         Ok(Some(client))
+    }
+
+    fn nodes(&self) -> Vec<Address> {
+        let nodes = match self.role {
+            Role::Follower => vec![self.follower, self.leader],
+            Role::Outside => vec![OUTSIDER, self.follower, self.leader],
+            Role::Leader | Role::Master => Vec::new(),
+        };
+        Vec::from_iter(
+            nodes
+                .into_iter()
+                .map(|it| Address::Tcp(self.cluster.address(it))),
+        )
+    }
+
+    fn has_outsiders(&self) -> bool {
+        self.role == Role::Outside
     }
 
     fn confirm(&self) -> Result<()> {

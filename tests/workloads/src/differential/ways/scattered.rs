@@ -6,7 +6,7 @@ use std::cell::Cell;
 
 use anyhow::{Result, ensure};
 use bailiwick_frame::Protocol;
-use bailiwick_harness::client::Client;
+use bailiwick_harness::client::{Address, Client};
 use bailiwick_harness::cluster::Cluster;
 use bailiwick_harness::slots::{held_slots, scattered};
 
@@ -45,6 +45,16 @@ impl Deployment for Scattered {
 
     fn connect_to_copy(&self) -> Result<Option<Client>> {
         Ok(None)
+    }
+
+    fn nodes(&self) -> Vec<Address> {
+        [3, 2, 1]
+            .map(|node| Address::Tcp(self.cluster.address(node)))
+            .into()
+    }
+
+    fn has_outsiders(&self) -> bool {
+        true
     }
 
     fn confirm(&self) -> Result<()> {
