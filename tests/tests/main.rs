@@ -10,6 +10,8 @@
 mod backup;
 mod blocking;
 mod busy;
+mod caching_pipelines;
+mod client_ports;
 mod clients;
 mod cluster;
 mod compatibility;

@@ -55,7 +55,7 @@ impl AbandonedWaiter {
     }
 
     /// Turns to the group of its key if its own group was dropped: waiters move with their keys.
-    pub fn follow_key(&mut self, context: &impl BlockingContext) {
+    pub fn leave_dropped_group(&mut self, context: &impl BlockingContext) {
         if context.is_dropped(self.group) {
             self.group = context.owner_of(&self.key);
         }
@@ -148,7 +148,7 @@ mod tests {
         };
         for (last_seen, asked) in [(1, 2), (3, 3)] {
             let mut waiter = AbandonedWaiter::new(id, GroupId(last_seen), b"queue".to_vec());
-            waiter.follow_key(&AfterDrop);
+            waiter.leave_dropped_group(&AfterDrop);
             assert_eq!(waiter.group(), GroupId(asked));
         }
     }

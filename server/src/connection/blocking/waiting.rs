@@ -176,7 +176,7 @@ impl Waiting {
 impl Drop for Waiting {
     fn drop(&mut self) {
         if let Some(mut abandoned_waiter) = self.blocked_request.left_behind() {
-            abandoned_waiter.follow_key(&*self.worker);
+            abandoned_waiter.leave_dropped_group(&*self.worker);
             let author = self.wakeup().id().author();
             self.worker.node.notifications.tracking.doubt(author.number);
             self.worker
@@ -232,7 +232,7 @@ async fn give_up_batch(worker: Rc<Worker>, group: GroupId, due: Vec<AbandonedWai
     let request_timeout = Duration::from_millis(timeout_ms);
     for (mut waiter, answered) in due.into_iter().zip(answers) {
         if let Some(rest) = waiter.rest(&answered.outcome.replies, request_timeout) {
-            waiter.follow_key(&*worker);
+            waiter.leave_dropped_group(&*worker);
             worker.abandoned_waiters.add(waiter, Instant::now() + rest);
         }
     }
