@@ -44,8 +44,11 @@ fn shards_in_force(node: &Node) -> Option<usize> {
 pub(super) fn set(context: &mut NodeContext<'_>) -> NodeOutcome {
     let thresholds = context.node.settings.thresholds_in(context.args.from(2))?;
     let password = shared_password(context.node, context.args.from(2));
-    if thresholds.is_empty() && password.is_none() {
-        change_for(context.node, &context.session.client, context.args.from(2))?;
+    if thresholds.is_empty()
+        && password.is_none()
+        && !shares_events(context.node, &context.session.client, context.args.from(2))
+    {
+        change(context.node, context.args.from(2))?;
         return context.ok();
     }
     // These are settings of the groups, which have to be asked.
@@ -55,7 +58,10 @@ pub(super) fn set(context: &mut NodeContext<'_>) -> NodeOutcome {
         if !thresholds.is_empty() {
             bailiwick_control::thresholds::set(&node.core, &thresholds)?;
         }
-        change_for(&node, &client, words.get(0))?;
+        match shares_events(&node, &client, words.get(0)) {
+            true => node.share_event_classes(|| change(&node, words.get(0)))?,
+            false => change(&node, words.get(0))?,
+        }
         if let Some(password) = password {
             node.change_users(&password, Some(&client))?;
         }
@@ -72,16 +78,13 @@ fn shared_password(node: &Node, settings: Args<'_>) -> Option<UserChange> {
     password.map(UserChange::of_requirepass)
 }
 
-/// Changes settings for a client. One that takes all nodes for one server may subscribe to events on
-/// any of them.
-fn change_for(node: &Node, client: &Client, args: Args<'_>) -> Result<(), CommandError> {
-    let names_events = (0..args.len())
-        .step_by(2)
-        .any(|at| is_option(args, at, "notify-keyspace-events"));
-    match names_events && node.shows_standalone(client) {
-        true => node.share_event_classes(|| change(node, args)),
-        false => change(node, args),
-    }
+/// Whether the settings have event classes for all nodes. A client that takes them for one server may
+/// subscribe on any of them.
+fn shares_events(node: &Node, client: &Client, args: Args<'_>) -> bool {
+    node.shows_standalone(client)
+        && (0..args.len())
+            .step_by(2)
+            .any(|at| is_option(args, at, "notify-keyspace-events"))
 }
 
 /// Changes settings and what depends on them. If a file for TLS cannot be used, nothing changes.

@@ -87,7 +87,7 @@ pub struct Ends {
 /// Starts the task of a newly accepted connection.
 pub fn spawn(worker: &Rc<Worker>, stream: Stream, ends: Ends, port: Port) {
     let node = &worker.node;
-    let (id, fd) = (node.clients.next_id(), stream.as_raw_fd());
+    let (id, fd) = (node.next_client_id(), stream.as_raw_fd());
     let client = Client::new(id, ends.peer, ends.local, fd, clock::now_ms());
     let client = client.counted_in(&node.clients.memory);
     client.set(ClientFlag::ClusterPort, port.is_for_clusters());
@@ -113,7 +113,7 @@ pub fn spawn_as(
     ends: Ends,
     user: Arc<User>,
 ) -> Option<Arc<Client>> {
-    let (id, fd) = (worker.node.clients.next_id(), stream.as_raw_fd());
+    let (id, fd) = (worker.node.next_client_id(), stream.as_raw_fd());
     let client = Client::new(id, ends.peer, ends.local, fd, clock::now_ms());
     let client = client.counted_in(&worker.node.clients.memory);
     if refuse(worker, &client).is_some() {

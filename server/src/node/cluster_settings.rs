@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 
 use bailiwick_authority::cluster_table::ClusterTable;
 use bailiwick_frame::RequestBuf;
+use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::service::Service;
 use bailiwick_replication::Level;
-use bailiwick_runtime::{NextTurn, Task};
+use bailiwick_runtime::{NextTurn, Task, Wait};
 use bailiwick_services::cluster_table::{self, CopyState, TableCopy, TableKeeper, TableKind};
 use bailiwick_settings::config::{self, ClusterValues};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
@@ -36,6 +37,9 @@ const OUTDATED: CommandError = CommandError::text(
 
 /// The parameter that applications set over one connection, and rely on over another.
 const EVENT_CLASSES: &str = "notify-keyspace-events";
+/// Maximum wait of a `CONFIG SET` for the cluster to have it, and the pause between two checks.
+const SHARING_TIMEOUT: Duration = Duration::from_secs(1);
+const SHARING_PAUSE: Duration = Duration::from_millis(2);
 
 /// How far this node's last `CONFIG SET` of [`EVENT_CLASSES`] has come on its way to the cluster.
 #[derive(Default)]
@@ -108,7 +112,7 @@ impl ClusterSettings {
 
 impl Node {
     /// Changes `notify-keyspace-events` on this node, and then on all others in the background, so that an
-    /// application can start while the root group is out of reach.
+    /// application can start while the root group is out of reach. Blocks briefly.
     ///
     /// # Errors
     /// Those of `change`.
@@ -134,6 +138,11 @@ impl Node {
                 )));
             }
             unshared.has_task = true;
+        }
+        drop(unshared);
+        // Otherwise this value could overwrite a later one that is set through another node.
+        let wait = Wait::at_most(SHARING_TIMEOUT).every(SHARING_PAUSE);
+        while keeper.unshared.lock().has_task && !self.core.seems_lost(ROOT_GROUP) && wait.again() {
         }
         Ok(())
     }

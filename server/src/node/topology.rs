@@ -21,6 +21,10 @@ use sha1::{Digest as _, Sha1};
 use super::Node;
 use crate::clients::{Client, ClientFlag};
 
+/// The blocks of client IDs. Their product stays within the exact integers of JavaScript.
+const CLIENT_IDS_PER_NODE: u64 = 100_000_000_000;
+const CLIENT_ID_BLOCKS: u64 = 90_000;
+
 /// The slot map, cached until the directory changes.
 #[derive(Default)]
 pub struct SlotCache {
@@ -96,6 +100,15 @@ impl Node {
     #[must_use]
     pub fn has_standalone_view(&self) -> bool {
         self.settings.load().client_view == ClientView::Standalone
+    }
+
+    /// Returns the ID of a new client. Where clients cannot tell nodes apart, it includes the node's, so
+    /// that `REDIRECT` or `CLIENT KILL ID` through another node cannot reach an unrelated client.
+    #[must_use]
+    pub fn next_client_id(&self) -> u64 {
+        let host = self.core.host().filter(|_| self.has_standalone_view());
+        let node = host.map_or(0, |it| it.me().node.0.saturating_sub(1) % CLIENT_ID_BLOCKS);
+        node * CLIENT_IDS_PER_NODE + self.clients.next_id()
     }
 
     /// Returns the group of each Redis Cluster slot.

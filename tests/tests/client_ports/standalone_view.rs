@@ -110,3 +110,14 @@ fn event_classes_take_effect_without_the_root_group_and_then_spread() {
     order(&cluster, "CONFIG CLUSTER SET notify-keyspace-events lK");
     await_reply(&mut client, GET_CLASSES, &classes("lK"));
 }
+
+#[test]
+fn the_id_of_a_client_names_nobody_on_another_node() {
+    let cluster = three_nodes("standalone");
+    let id = cluster.lines(2).call("CLIENT ID").replace(':', "");
+    assert_eq!(id.parse::<u64>().unwrap() / 100_000_000_000, 1);
+    let refusal = cluster
+        .lines(1)
+        .call(&format!("CLIENT TRACKING ON REDIRECT {id}"));
+    assert!(refusal.contains("does not exist"), "{refusal}");
+}

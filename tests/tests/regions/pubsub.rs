@@ -253,6 +253,10 @@ fn the_standalone_view_counts_the_subscribers_of_all_nodes() {
             "EVAL \"return redis.call('publish', 'news', 'x')\" 1 eu:k",
             ":6",
         );
+        expect(
+            "EVAL \"return redis.call('publish', 'news', 'x')\" 1 us:k",
+            ":6",
+        );
         listeners.remove(1);
         expect("PUBLISH news x", ":5");
         // A node with this much text in its names does not announce them.

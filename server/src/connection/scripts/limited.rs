@@ -152,6 +152,8 @@ impl Connection {
                     listeners.unwrap_or_default()
                 });
                 proposal.request.given = Some((answers.clone(), true));
+            } else {
+                proposal.request.given = self.listeners_for(proposal).map(|told| (told, false));
             }
             if let Some(summoned) = blocking::summon(&worker, &asking.1.request) {
                 blocking::await_summoned(summoned).await;

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 use bailiwick_frame::{Args, Encoder, RequestBuf};
 use bailiwick_group::proposal::{Item, Proposal, Target};
-use bailiwick_replication::GroupId;
+use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{
     Answers, CommandError, CommandRef, Flag, Handler, Keys, Listening, NodeCommand, Question,
     is_question, lookup, text_may_ask,
@@ -77,7 +77,13 @@ impl Connection {
 
     /// Returns the listeners to send along with a proposal's scripts; `None` if there are none.
     pub(crate) fn listeners_for(&self, proposal: &Proposal) -> Option<Arc<Answers>> {
-        let is_told = proposal.request.runs_script && self.tells(proposal.request.target);
+        let (node, target) = (&self.guard.worker.node, proposal.request.target);
+        let tells_any_group = || {
+            target.group().is_some()
+                && node.shows_standalone(&self.guard.client)
+                && node.core.lasting_level() >= Level::V7
+        };
+        let is_told = proposal.request.runs_script && (self.tells(target) || tells_any_group());
         is_told.then(|| listeners_of(&self.guard.worker, proposal))?
     }
 

@@ -6,7 +6,7 @@
 use std::convert::Infallible;
 use std::future::{pending, poll_fn};
 use std::task::Poll;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bailiwick_frame::Protocol;
 use tokio::io::AsyncWriteExt;
@@ -17,6 +17,8 @@ use crate::worker::{Stream, Worker};
 
 /// Maximum time for which pushes wait for the reply to a request that may have caused them.
 const HELD_FOR: Duration = Duration::from_secs(1);
+/// The same for the keys that it writes, which takes several round trips across regions.
+const OWN_WRITES_HELD_FOR: Duration = Duration::from_secs(5);
 
 /// The pushes that go before the replies that are being made.
 #[derive(Default)]
@@ -97,13 +99,16 @@ impl EarlyPushes {
 }
 
 async fn release_held(worker: &Worker, client: &Client) -> Infallible {
+    let started = Instant::now();
     loop {
         tokio::time::sleep(HELD_FOR).await;
-        worker
-            .node
-            .notifications
-            .tracking
-            .release_own_writes(client.id);
         client.push_queue.forget_division();
+        if started.elapsed() >= OWN_WRITES_HELD_FOR {
+            worker
+                .node
+                .notifications
+                .tracking
+                .release_own_writes(client.id);
+        }
     }
 }
