@@ -8,7 +8,7 @@
 //! * Scripts that read other keys than they declare. Redis 7.0 tracks the declared ones.
 //! * Writing scripts with `BCAST` and `NOLOOP`. Redis takes their writes for another client's.
 //! * `CLIENT CACHING` for one of several scripts in a pipeline. Bailiwick tracks the reads of all.
-//! * `CONFIG SET` through several nodes. It spreads in the background, so an earlier one can win.
+//! * `CONFIG SET` through several nodes. Without a timely root group, an earlier one can win.
 
 use fastrand::Rng;
 
@@ -28,7 +28,7 @@ pub const LISTENER_ID: &[u8] = b"listener-id";
 /// A script that reads its keys.
 pub const READING_SCRIPT: &str = "return redis.call('MGET', unpack(KEYS))";
 /// A script that returns the number of receivers of its message.
-pub const PUBLISHING_SCRIPT: &str = "return redis.call('PUBLISH', ARGV[1], 'script')";
+const PUBLISHING_SCRIPT: &str = "return redis.call('PUBLISH', ARGV[1], 'script')";
 const WRITING_SCRIPT: &str = "for _, key in ipairs(KEYS) do redis.call('SET', key, 1) end";
 
 /// The word that marks the only steps with a read behind a write. Another connection then writes

@@ -10,7 +10,7 @@ mod replies;
 mod side;
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use bailiwick_frame::Protocol;
@@ -24,11 +24,6 @@ use side::Side;
 const PATIENCE: Duration = Duration::from_secs(10);
 const SHORT_PATIENCE: Duration = Duration::from_millis(200);
 
-/// After a step of this duration, nodes may have stopped waiting for each other. They then invalidate
-/// more and may lose messages, so a sequence that differs is run again, a limited number of times.
-const STALL: Duration = Duration::from_millis(500);
-const MAX_REPEATS: usize = 3;
-
 /// Like [`run_seed`](super::run_seed), for the sequences with pushes.
 ///
 /// # Errors
@@ -41,18 +36,12 @@ pub fn run_push_seed(
 ) -> Result<Option<(String, String)>> {
     let name = format!("pushes, way {}, seed {seed}, {protocol:?}", pair.way.name);
     let mut steps = sequence(seed, count);
-    let mut repeats = 0;
-    let found = loop {
-        let mut run = Run::start(pair, protocol, PATIENCE).context(name.clone())?;
-        match run.compare(&steps).context(name.clone())? {
-            None => return pair.ours.confirm().map(|()| None),
-            Some(_) if run.has_stalled && repeats < MAX_REPEATS => repeats += 1,
-            Some(found) => {
-                steps.truncate(run.steps_begun);
-                break found;
-            }
-        }
+    let mut run = Run::start(pair, protocol, PATIENCE).context(name.clone())?;
+    let Some(found) = run.compare(&steps).context(name.clone())? else {
+        return pair.ours.confirm().map(|()| None);
     };
+    steps.truncate(run.steps_begun);
+    drop(run);
     let mut text = format!("{name}: the servers differ at\n{found}\n");
     let run = |steps: &[Step]| Run::start(pair, protocol, SHORT_PATIENCE)?.compare(steps);
     let (shorter, found) = minimise(&steps, found, run).context(text.clone())?;
@@ -76,12 +65,10 @@ struct Run {
     /// remembered before the write. These are the connections and keys for which Redis has yet to do so.
     invalidated_ahead: Vec<(usize, String)>,
     steps_begun: usize,
-    has_stalled: bool,
 }
 
 impl Run {
     fn start(pair: &Pair, protocol: Protocol, patience: Duration) -> Result<Self> {
-        let start = Instant::now();
         let mut ours = Side::connect(&pair.ours.nodes(), protocol)?;
         ours.show_standalone()?;
         let mut theirs = Side::connect(&[pair.theirs.address().clone()], protocol)?;
@@ -97,7 +84,6 @@ impl Run {
             has_no_loop: Default::default(),
             invalidated_ahead: Vec::new(),
             steps_begun: 0,
-            has_stalled: start.elapsed() > STALL,
         })
     }
 
@@ -115,12 +101,10 @@ impl Run {
     }
 
     fn compare_step(&mut self, step: &Step) -> Result<Option<Difference>> {
-        let start = Instant::now();
         let mut expected = self.theirs.record(step).context("Redis")?;
         let mut excused = self.excuse_caught_up(step, &mut expected);
         let theirs = &expected[step.connection];
         let own = self.ours.exchange(step, theirs.replies.len())?;
-        self.has_stalled |= start.elapsed() > STALL;
         // All queued pushes go before the reply to a command that may block.
         let may_be_early = step.has("BLPOP") || step.has("BRPOPLPUSH");
         // An expiry is no change of the client's own.
@@ -130,7 +114,6 @@ impl Run {
             return Ok(Some(difference(step, step.connection, &own, theirs)));
         }
         self.ours.settle_like(&mut self.theirs, step)?;
-        self.has_stalled |= start.elapsed() > STALL;
         let mut received = Vec::from_iter(expected.iter().map(|_| Received::default()));
         received[step.connection] = own;
         if let Some(at) = self
@@ -140,7 +123,6 @@ impl Run {
             return Ok(Some(difference(step, at, &received[at], &expected[at])));
         }
         self.ours.drain(&mut received)?;
-        self.has_stalled |= start.elapsed() > STALL;
         if step.has(READS_BACK) {
             let keys = received[step.connection]
                 .invalidated_last()

@@ -6,7 +6,6 @@ use bailiwick_harness::client::Value;
 use bailiwick_harness::regions::in_map;
 
 use super::received::Frame;
-use crate::differential::generate::pushes::PUBLISHING_SCRIPT;
 use crate::differential::{Step, rules};
 
 /// The fields that tell a client what it is connected to, and in which state. The others are
@@ -29,10 +28,7 @@ pub(super) fn agree(step: &Step, ours: &[Frame], theirs: &[Frame], has_outsiders
     if ours.len() != theirs.len() {
         return false;
     }
-    // Only a member of the script's group puts the number of subscribers into the log.
-    if has_outsiders && step.has(PUBLISHING_SCRIPT) && ours[0].value == Value::Integer(0) {
-        return true;
-    }
+
     // It counts the keys that the node stores.
     if has_outsiders && step.is("INFO") && step.has("keyspace") {
         return ours[0].text.contains("# Keyspace");
