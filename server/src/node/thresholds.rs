@@ -33,7 +33,16 @@ pub fn refresh(node: &Node) {
             (state.keyspace.databases() > 0).then_some(state.keyspace.thresholds)
         })
     };
-    if let Some(thresholds) = current.or_else(applied) {
+    if let Some(mut thresholds) = current.or_else(applied) {
+        if node.core.lasting_level() < Level::V8 {
+            // These wait for the upgrade, and CONFIG REWRITE must not replace them with the defaults.
+            for (name, value) in node.settings.load().encodings.given() {
+                if Thresholds::is_extended(name) {
+                    let is_known = thresholds.set(name, value);
+                    debug_assert!(is_known);
+                }
+            }
+        }
         node.settings.note_thresholds(thresholds);
     }
 }

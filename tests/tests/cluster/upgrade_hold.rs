@@ -181,3 +181,17 @@ fn a_new_group_begins_at_the_level_of_its_cluster_without_hearing_all_its_member
     assert_eq!(cluster.lines(2).call("MSET a 1 g:a 2"), "+OK");
     assert_eq!(cluster.lines(2).call("MGET a g:a"), "*2|$1|1|$1|2");
 }
+
+#[test]
+fn rewriting_the_configuration_keeps_settings_that_wait_for_the_new_level() {
+    let launch = released_node();
+    let file = launch.data_path().with_file_name("node.toml");
+    fs::write(&file, "stream-idmp-duration = 3600\n").unwrap();
+    let server = launch
+        .clone()
+        .args(["--config", file.to_str().unwrap()])
+        .start()
+        .unwrap();
+    assert_eq!(server.lines().call("CONFIG REWRITE"), "+OK");
+    assert!(fs::read_to_string(file).unwrap().contains("3600"));
+}
