@@ -142,3 +142,24 @@ fn pushes_overtake_a_waiting_request_and_its_keys_are_invalidated_again() {
         );
     }
 }
+
+#[test]
+fn a_caching_hint_applies_to_the_next_command_or_the_rest_of_its_transaction() {
+    let (world, _watching) = start();
+    let mut writer = world.cluster.lines(world.node_in("us"));
+    writer.call("XADD us:s * f v");
+    for (mode, lines) in [
+        ("OPTIN", "MULTI\nCLIENT CACHING YES\nXLEN us:s\nEXEC"),
+        ("OPTIN", "CLIENT CACHING YES\nXREAD BLOCK 0 STREAMS us:s 0"),
+        ("OPTOUT", "CLIENT CACHING NO\nWATCH us:k\nXLEN us:s"),
+        ("OPTOUT", "CLIENT CACHING NO\nGET\nXLEN us:s"),
+    ] {
+        let mut client = world.cluster.lines(world.node_in("eu")).resp3();
+        exchange(
+            &mut client,
+            &format!("CLIENT TRACKING ON {mode}\nEXISTS us:first\n{lines}"),
+        );
+        writer.call("XADD us:s * f v");
+        assert_eq!(client.read(), invalidation("us:s"), "{lines}");
+    }
+}

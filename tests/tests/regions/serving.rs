@@ -301,6 +301,9 @@ fn wait_stops_counting_earlier_writes_once_it_has_reported_all_their_copies() {
         assert_eq!(wait_after(&[], 0), copies, "{key}");
         assert_eq!(wait_after(&["lock"], 0), ":2", "{key}");
     }
+    let mut reader = world.cluster.lines(1);
+    reader.send("SET eu:k v\nWAIT 2 0\nXREAD BLOCK 1 STREAMS none 0\nWAIT 2 0");
+    assert_eq!([(); 4].map(|()| reader.read()), ["+OK", ":0", "*-1", ":0"]);
     world.cluster.kill(3).unwrap();
     assert_eq!(wait_after(&["lock"], 1), ":1");
     // The pair has all its copies at once, so only the lock can make this wait.

@@ -58,7 +58,6 @@ use super::measure::trace::sets_traceparent;
 use super::wire::foreign::{Foreign, is_http_header};
 use super::wire::push::ends_listening;
 use super::{Connection, End, FLUSH_BYTES, blocking};
-use crate::clients::ClientFlag;
 use crate::clients::bump;
 use crate::commands::{Flow, Pending};
 use crate::session::ReplyMode;
@@ -149,6 +148,7 @@ impl Connection {
     /// Runs all requests of the batch.
     pub(super) async fn execute(&mut self) -> Result<(), End> {
         let mut next = 0;
+        self.leave_moved_channels();
         if self.guard.worker.node.core.may_lack_records() {
             Box::pin(self.while_pushing(None, async |it| it.resolve_prefixes().await)).await?;
         }
@@ -503,19 +503,23 @@ impl Connection {
             }
             Disposition::Own(command) => {
                 run.reads.finish();
+                // A transaction may have a CLIENT CACHING among its steps.
                 let reader = self.reader();
                 let step = self.run_own(command, args, (target, items), out);
                 run.reads.renew(&self.session);
                 if matches!(step, Step::Behind(Stop::Propose)) {
                     proposal.request.note_scripts();
                     if proposal.request.runs_script {
-                        proposal.request.reader = reader;
+                        proposal.request.reader = reader.max(self.reader());
                     }
+                    self.end_caching(command);
                 }
                 return step;
             }
             Disposition::Blocking(id, command) => {
-                self.session.marks.note_write(id.into());
+                if command.is_write() {
+                    self.session.marks.note_write(id.into());
+                }
                 // A read first checks whether it has to wait.
                 let handler = match command.handler {
                     Handler::Read(_) => run.reads.handler(id, (database, command, args)),
@@ -526,6 +530,9 @@ impl Connection {
                 });
                 if room.missing.get() > 0 {
                     return Step::Before(Stop::Propose);
+                }
+                if !is_read {
+                    self.remember(id.into(), command, args);
                 }
                 self.end_caching(command);
                 if !is_read {
@@ -768,18 +775,16 @@ impl Connection {
                 Flow::Continue if ends_listening(which) => self.carry_pushes_before(before, out),
                 Flow::Continue => self.carry_pushes(out),
                 Flow::Propose(id, item) => {
-                    // Messages must not overtake a transaction that subscribes or publishes.
-                    if self.guard.client.has(ClientFlag::Pubsub)
-                        && matches!(&item, Item::Transaction(it) if it.commands().count() < it.steps.len())
-                    {
-                        self.guard.client.push_queue.hold_all();
-                    }
-                    self.end_caching(command);
                     *target = id;
                     items.push(item);
                     return Step::Behind(Stop::Propose);
                 }
-                Flow::Pending(pending) => return Step::Behind(Stop::Pending(pending)),
+                Flow::Pending(pending) => {
+                    if !matches!(pending, Pending::Exec) {
+                        self.end_caching(command);
+                    }
+                    return Step::Behind(Stop::Pending(pending));
+                }
                 Flow::Close => return Step::Behind(Stop::Close),
             },
             _ => self.refuse(&CommandError::arity(command.name), args, out),
@@ -805,6 +810,9 @@ impl Connection {
             renaming::unmarked(&error.to_string())
         };
         Encoder::new(out, self.session.protocol).error(&text);
+        if command.is_none_or(|it| it.name != "client") {
+            self.clear_caching();
+        }
         let worker = &self.guard.worker;
         worker.node.note_error(&text);
         if let Some(command) = command {

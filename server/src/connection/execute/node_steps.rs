@@ -10,6 +10,7 @@ use bailiwick_group::client_memory::Reservation;
 use bailiwick_group::proposal::{Item, Target, Transaction, TransactionStep};
 use bailiwick_state_machine::commands::{Flag, Handler, lookup};
 
+use crate::clients::ClientFlag;
 use crate::commands::{Flow, Pending, Work};
 use crate::connection::{Connection, End};
 use crate::session::QueuedStep;
@@ -77,12 +78,13 @@ impl Connection {
         }
         self.check_evicted()?;
         exec.room.release();
+        let reader = exec.reader.max(self.reader());
         let request = &mut self.proposal().request;
         request.target = exec.target;
         request.items.push(Item::Transaction(exec.transaction));
         request.note_scripts();
         if request.runs_script {
-            request.reader = exec.reader;
+            request.reader = reader;
         }
         let command = lookup(request.args(at)).expect("the request is an EXEC");
         self.end_caching(command);
@@ -103,6 +105,11 @@ impl Connection {
             && exec.room.resize(exec.answered_bytes)
         {
             let Handler::Node(node_command) = command.handler else {
+                let args = exec.transaction.arguments.get(request);
+                match exec.transaction.across {
+                    None => self.remember(exec.target, command, args),
+                    Some(_) => self.remember_fan_out(command, args),
+                }
                 exec.transaction.steps.push(TransactionStep::Command {
                     request,
                     database: self.session.database,
@@ -122,6 +129,10 @@ impl Connection {
                     let text = "ERR Command not allowed inside a transaction";
                     Encoder::new(&mut reply, self.session.protocol).error(text);
                 }
+            }
+            // Messages must not overtake a transaction that subscribes or publishes.
+            if self.guard.client.has(ClientFlag::Pubsub) {
+                self.guard.client.push_queue.hold_all();
             }
             exec.add_reply(reply);
         }

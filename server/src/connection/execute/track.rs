@@ -8,7 +8,7 @@
 //! before it announces a later write. If the script ran elsewhere, they are remembered with its
 //! reply, and invalidated if they may have changed since it was sent.
 
-use bailiwick_frame::{Args, RequestBuf};
+use bailiwick_frame::Args;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Target};
 use bailiwick_state_machine::commands::{CommandRef, Flag, lookup, needs_whole_groups};
@@ -16,7 +16,6 @@ use bailiwick_state_machine::commands::{CommandRef, Flag, lookup, needs_whole_gr
 use crate::clients::ClientFlag;
 use crate::connection::Connection;
 use crate::notifications::{ChangeNumber, OwnWrites};
-use crate::session::QueuedStep;
 
 /// What has to be checked when the running requests of a tracking client have their replies.
 #[derive(Default)]
@@ -54,18 +53,6 @@ impl Connection {
     /// Remembers the keys of a command that is about to be divided among groups.
     pub(crate) fn remember_fan_out(&self, command: CommandRef, args: Args<'_>) {
         self.remember_keys(None, command, args);
-    }
-
-    /// Remembers the keys of a transaction that is about to run in a group, or across groups.
-    pub(super) fn remember_steps(
-        &self,
-        target: Option<Target>,
-        steps: &[QueuedStep],
-        arguments: &RequestBuf,
-    ) {
-        for step in steps.iter().take_while(|_| self.session.tracking.is_some()) {
-            self.remember_keys(target, step.command, arguments.get(step.request));
-        }
     }
 
     /// Remembers the keys of a command that runs here and now, so that no push overtakes its reply.
@@ -247,9 +234,15 @@ impl Connection {
     /// Ends the effect of CLIENT CACHING after a command has run, unless it was that command.
     #[inline]
     pub(crate) fn end_caching(&mut self, command: CommandRef) {
+        if self.session.tracking.is_some() && command.parent != "client" {
+            self.clear_caching();
+        }
+    }
+
+    /// Ends the effect of CLIENT CACHING, except in a transaction.
+    pub(super) fn clear_caching(&mut self) {
         if let Some(mode) = &mut self.session.tracking
             && self.session.queued.is_none()
-            && command.parent != "client"
         {
             mode.caching = false;
         }

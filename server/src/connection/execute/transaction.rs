@@ -199,7 +199,7 @@ impl Connection {
                 );
             }
             self.show_queued(&queued.steps, &transaction.arguments);
-            self.remember_steps(only, &queued.steps, &transaction.arguments);
+
             return Ok(self.run_node_steps(target, transaction, queued.steps));
         }
         // Its node commands must not run. It is still proposed, which gives the reply, and has

@@ -177,8 +177,10 @@ impl Connection {
         let args = proposal.request.args(request);
         self.count_keys((command, args), nanos_of(&answered), reply_bytes, read_in);
         self.note_denied_calls(&mut answered, command);
-        self.session.marks.note_write(answered.request.target);
-        self.note_involved(&answered.outcome.involved, true);
+        if command.is_write() {
+            self.session.marks.note_write(answered.request.target);
+        }
+        self.note_involved(&answered.outcome.involved, command.is_write());
         self.note_script_reads(&mut answered);
         self.end_caching(command);
         let (reply, across) = (&answered.outcome.replies, &answered.outcome.involved);

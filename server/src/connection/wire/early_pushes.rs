@@ -59,6 +59,7 @@ impl Connection {
         }
         self.finish_cache_checks(early.has_sent || !early.unsent.is_empty());
         client.push_queue.forget_division();
+        self.leave_moved_channels();
         self.carried_bytes += early.unsent.len();
         let mut replies = std::mem::take(&mut self.proposal().outcome.replies);
         replies.splice(..0, early.unsent);

@@ -22,9 +22,7 @@ impl Connection {
     pub(crate) async fn send_pushes(&mut self) -> Result<(), End> {
         let worker = self.guard.worker.clone();
         let client = self.guard.client.clone();
-        if client.has_moved_channels.load(Ordering::Relaxed) {
-            self.leave_moved_channels();
-        }
+        self.leave_moved_channels();
         let mut pushes = worker.reply_buffers.take();
         let taken = client.push_queue.take(&mut pushes, FLUSH_BYTES);
         if taken == 0 {
@@ -48,8 +46,15 @@ impl Connection {
     }
 
     /// Ends the subscriptions to shard channels that have another master, and says so as Redis does.
+    #[inline]
+    pub(crate) fn leave_moved_channels(&mut self) {
+        if self.guard.client.has_moved_channels.load(Ordering::Relaxed) {
+            self.leave_foreign_channels();
+        }
+    }
+
     #[cold]
-    fn leave_moved_channels(&mut self) {
+    fn leave_foreign_channels(&mut self) {
         let (node, client) = (&self.guard.worker.node, &self.guard.client);
         client.has_moved_channels.store(false, Ordering::Relaxed);
         let (kind, subscriptions) = (SubscriptionKind::Shard, &mut self.session.subscriptions);
