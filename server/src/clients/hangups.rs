@@ -107,6 +107,24 @@ impl Clients {
 }
 
 impl Client {
+    /// Notes the start or the end of a blocking command that takes elements.
+    pub(crate) fn set_taking(&self, is_taking: bool) {
+        let since_ms = if is_taking { clock::now_ms() } else { 0 };
+        self.taking_since_ms.store(since_ms, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_taking(&self) -> bool {
+        self.taking_since_ms.load(Ordering::Relaxed) != 0
+    }
+
+    /// Whether such a command has lasted long, and its client has closed the connection. As for any
+    /// blocked client, closing the sending side is enough.
+    pub(crate) fn has_given_up(self: &Arc<Self>) -> bool {
+        self.is_taking()
+            && self.taking_since_ms.load(Ordering::Relaxed) < clock::now_ms() - LONG_WAIT_MS
+            && !with_events(vec![self.clone()], CLOSED).is_empty()
+    }
+
     /// Ends the connection, and withdraws its requests that are still queued on this node.
     fn abandon(&self) {
         self.memory.abandon();

@@ -234,6 +234,11 @@ impl Worker {
         self.clients.borrow().get(&id).cloned()
     }
 
+    /// See [`Client::has_given_up`].
+    pub(crate) fn has_given_up(&self, client: u64) -> bool {
+        self.client(client).is_some_and(|it| it.has_given_up())
+    }
+
     /// Makes a shutdown wait, as for a busy client, until the result is dropped.
     #[must_use]
     pub fn delay_shutdown(&self) -> Rc<()> {

@@ -2,6 +2,7 @@
 //! reaches exactly one live client, or stays in its key.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bailiwick_harness::client::{Client, Value};
 use bailiwick_harness::cluster::{Cluster, Options};
@@ -221,4 +222,44 @@ fn workers_of_a_member_without_a_link_to_the_leader_are_served() {
     let mut jobs = all.each_mut().map(|it| it.read().unwrap().list()[1].text());
     jobs.sort();
     assert_eq!(jobs, ["a", "b", "c"]);
+}
+
+#[test]
+fn workers_that_leave_while_their_node_reaches_no_leader_take_no_job() {
+    let cluster = start(Options::relayed(4));
+    let (leader, followers) = leader_and_others(&cluster);
+    push_jobs(&cluster, leader);
+    let (mut leaving, mut patient) = (Vec::new(), Vec::new());
+    for node in [NON_MEMBER, followers[0]] {
+        cluster.relay().set_all_of(node, Rule::CUT);
+        let is_down = |peer| peer == node || cluster.link(node, peer, "state").unwrap() != "up";
+        wait_until("the links are down", || cluster.nodes().all(is_down)).unwrap();
+        let mut observer = cluster.lines(node);
+        let leads_other = format!("leader:{node}");
+        let has_resigned = || !observer.call("GROUP INFO other").contains(&leads_other);
+        wait_until("the node leads no group", has_resigned).unwrap();
+        let mut begin = |queue: Queue| {
+            let mut worker = connect(&cluster, node);
+            let id = worker.run("CLIENT ID").unwrap().as_integer().unwrap();
+            let line = queue.command.replace('%', &queue.key) + "\r\n";
+            worker.send(line.as_bytes()).unwrap();
+            let list = format!("CLIENT LIST ID {id}");
+            wait_until(&line, || !observer.call(&list).contains("cmd=client|id")).unwrap();
+            worker
+        };
+        leaving.extend(Queue::all().map(&mut begin));
+        patient.extend(Queue::all().map(&mut begin));
+    }
+    // To the node this looks like a disconnect, but the test can see the requests end.
+    for worker in &mut leaving {
+        worker.finish_writing().unwrap();
+    }
+    // Requests that are younger than a second would still run.
+    std::thread::sleep(Duration::from_millis(1200));
+    cluster.relay().heal();
+    for (mut worker, command) in leaving.into_iter().zip(COMMANDS.iter().cycle()) {
+        let reply = String::from_utf8(worker.read_to_end().unwrap()).unwrap();
+        assert!(!reply.contains("job:"), "{command}: {reply}");
+    }
+    check_jobs(&cluster, leader, patient);
 }

@@ -13,7 +13,8 @@ use super::Proposal;
 /// up spends no CPU time on it.
 const STALLED_NS: u64 = 100_000_000;
 
-const WITHDRAWN: CommandError =
+/// The reply to a request that was withdrawn.
+pub const WITHDRAWN: CommandError =
     CommandError::text("ERR The client has disconnected. Nothing was done");
 
 /// Moves abandoned proposals from a queue of unsent ones to `answered`. The queue is ordered by

@@ -25,7 +25,7 @@ use bailiwick_frame::Encoder;
 use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::replace_reply;
 
-pub use abandoned::withdraw_abandoned;
+pub use abandoned::{WITHDRAWN, withdraw_abandoned};
 pub use item::{Item, Transaction, TransactionStep};
 pub use mailbox::Mailbox;
 pub use mailbox::deliver;

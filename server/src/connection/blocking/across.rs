@@ -66,7 +66,9 @@ impl Connection {
         let end = match timeout_ms {
             Some(timeout_ms) => {
                 let deadline = WaitDeadline::after(&self.guard.worker.node, timeout_ms);
+                self.guard.client.set_taking(command.is_write());
                 let end = self.wait_across(taking, deadline).await;
+                self.guard.client.set_taking(false);
                 self.guard.client.end_blocking();
                 end?
             }

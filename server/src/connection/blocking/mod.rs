@@ -38,6 +38,7 @@ mod lookout;
 mod standby;
 mod taking;
 mod waiting;
+mod withholding;
 
 pub(super) use standby::{await_summoned, summon};
 pub use waiting::run_abandoned_waiters;
@@ -119,7 +120,9 @@ impl Connection {
             (Some(Ok(timeout_ms)), Some(key), Some(wakeup)) => {
                 let session = (self.guard.client.id, database, protocol);
                 let wait = Waiting::new(&worker, wakeup, session, command, (args, key));
+                self.guard.client.set_taking(command.is_write());
                 let done = self.wait_for_keys(wait, timeout_ms, has_looked).await;
+                self.guard.client.set_taking(false);
                 self.guard.client.end_blocking();
                 done?
             }

@@ -23,7 +23,8 @@ use bailiwick_state_machine::commands::{
 use bailiwick_state_machine::state::ReadView;
 
 use super::waiting::{RECHECK_MAX, RECHECK_MIN};
-use crate::connection::routing::ask::{ask, ask_for, nanos_of, prepared};
+use super::withholding::ask_to_take;
+use crate::connection::routing::ask::{ask, nanos_of, prepared};
 use crate::connection::routing::join::leading;
 use crate::connection::routing::reroute::deadline;
 use crate::node::wait_lines::LineName;
@@ -149,7 +150,7 @@ impl Taking {
         let mut asking = prepared(&self.worker, words.get(0), self.database, self.protocol);
         let request = &mut asking.1.request;
         (request.author, request.client, request.is_atomic) = (self.author, self.client, true);
-        let answered = Box::pin(ask_for(&self.worker, asking, words.get(0))).await;
+        let answered = Box::pin(ask_to_take(&self.worker, asking, words.get(0))).await;
         self.nanos += nanos_of(&answered);
         let (reply, sources) = (answered.outcome.replies, self.sources());
         let is_of_group = matches!(sources.usage, SourceUse::ReadGroup { .. });

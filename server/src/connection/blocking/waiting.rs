@@ -21,7 +21,8 @@ use bailiwick_state_machine::waiters::WaiterId;
 use tokio::time::Instant;
 
 use super::standby::StandingBy;
-use crate::connection::routing::ask::{ask, ask_for, nanos_of, prepared};
+use super::withholding::ask_to_take;
+use crate::connection::routing::ask::{ask, nanos_of, prepared};
 use crate::connection::routing::join::all;
 use crate::worker::Worker;
 
@@ -100,7 +101,7 @@ impl Waiting {
             None => {
                 let mut asking = prepared(&worker, words.get(0), self.database, self.protocol);
                 asking.1.request.client = self.client;
-                let answered = ask_for(&worker, asking, words.get(0)).await;
+                let answered = ask_to_take(&worker, asking, words.get(0)).await;
                 self.nanos += nanos_of(&answered);
                 answered
             }

@@ -165,7 +165,7 @@ impl GroupAccess for NodeGroups {
     }
 
     fn is_late(&self) -> bool {
-        Instant::now() >= self.deadline.get()
+        Instant::now() >= self.deadline.get() || self.worker.has_given_up(self.client)
     }
 
     async fn pause(&self, pause: Duration) {

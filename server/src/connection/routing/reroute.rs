@@ -23,7 +23,7 @@ use bailiwick_cluster::routing::internal_request;
 use bailiwick_cluster::routing::locator::Locator;
 use bailiwick_cluster::routing::retry_policy::{Next, RetryPolicy};
 use bailiwick_frame::{Encoder, Protocol, RequestBuf};
-use bailiwick_group::proposal::{Item, Proposal, Unserved};
+use bailiwick_group::proposal::{Item, Proposal, Unserved, WITHDRAWN};
 use bailiwick_state_machine::commands::CommandError;
 
 use super::across;
@@ -121,8 +121,11 @@ impl Connection {
             self.session
                 .marks
                 .note_answer(found.request.target, found.outcome.ran_here);
-            self.session.marks.note_write(found.request.target);
-            self.note_involved(&found.outcome.involved, true);
+            let is_write = proposal.request.items[lost.item].is_write();
+            if is_write {
+                self.session.marks.note_write(found.request.target);
+            }
+            self.note_involved(&found.outcome.involved, is_write);
             if proposal.outcome.involved.is_empty() {
                 proposal.outcome.involved = std::mem::take(&mut found.outcome.involved);
             }
@@ -337,6 +340,10 @@ async fn pursue(
                 &proposal.request,
             ))
             .await;
+        }
+        if worker.has_given_up(proposal.request.client) {
+            proposal.fail(&WITHDRAWN);
+            return Ok(proposal);
         }
         proposal = ticket.submit(proposal).await;
         match take_lost(&mut proposal) {
