@@ -3,26 +3,9 @@
 use std::collections::BTreeSet;
 
 use bailiwick_harness::cluster::Cluster;
-use bailiwick_harness::server::wait_until;
 
-use super::three_nodes;
+use super::{three_nodes, transfer};
 use crate::spreading::{await_reply, move_range, order, three_groups};
-
-/// Has a node lead the group of a key, and waits until all know.
-fn transfer(cluster: &Cluster, group: &str, key: &str, leader: u32) {
-    let shown = format!("|leader|:{leader}|");
-    wait_until("all know the leader", || {
-        cluster
-            .lines(1)
-            .call(&format!("GROUP TRANSFER {group} {leader}"));
-        let explain = |node| cluster.lines(node).call(&format!("ROUTE EXPLAIN {key}"));
-        cluster
-            .nodes()
-            .map(explain)
-            .all(|it| it.contains(&format!("|{group}|")) && it.contains(&shown))
-    })
-    .unwrap();
-}
 
 /// Node 1 leads both the root group and `jobs`, which has this prefix.
 fn two_groups(prefix: &str) -> Cluster {

@@ -6,17 +6,13 @@ use bailiwick_harness::client::{Address, Client, Value};
 use bailiwick_harness::regions::in_map;
 use bailiwick_harness::server::wait_until;
 
+use super::Port;
+
 #[test]
 fn sentinels_on_one_host_name_each_other_and_accept_tracking() {
     let cluster = super::three_nodes("standalone");
-    let port = |node| {
-        let reply = cluster
-            .connect(node)
-            .unwrap()
-            .run("CONFIG GET sentinel-port");
-        reply.unwrap().list()[1].text()
-    };
-    let address = format!("127.0.0.1:{}", port(1)).parse().unwrap();
+    let port = |node| Port::Sentinel.of(&cluster, node).port().to_string();
+    let address = Port::Sentinel.of(&cluster, 1);
     let mut client = Client::connect(&Address::Tcp(address)).unwrap();
     for line in [
         "CLIENT TRACKING ON OPTIN",
