@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 use bailiwick_lua::Call;
 use bailiwick_lua::Job;
 use bailiwick_lua::flags::{ALLOW_OOM, NO_WRITES};
@@ -249,6 +250,12 @@ fn too_many(subcommand: &str) -> CommandError {
 /// Builds a library by running its code, which registers its functions.
 fn library_of(ctx: &WriteContext<'_>, code: &[u8]) -> Result<Library, CommandError> {
     let (body, name) = flags::of_library(code)?;
+    // Each change of one library is copied to the other groups as a restore of all.
+    if ctx.level >= Level::V8
+        && let Some(loaded) = ctx.scripts.library(&name).filter(|it| it.code == code)
+    {
+        return Ok(Library::clone(loaded));
+    }
     let digest = digest_of(code);
     let source = ScriptSource {
         kind: SourceKind::Library,
