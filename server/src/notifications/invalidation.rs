@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bailiwick_frame::{Encoder, Protocol};
+use bailiwick_replication::GroupId;
 use bailiwick_settings::config::OutputBufferLimits;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Mode;
+use super::{ChangeNumber, Mode};
 use crate::clients::{Client, ClientFlag, Clients};
 use crate::pubsub::Push;
 
@@ -23,6 +24,8 @@ pub(super) struct Tracked {
     redirect: Option<u64>,
     pub(super) broadcast: bool,
     pub(super) own_writes: RefCell<OwnWrites>,
+    /// The local replica that has begun its running request, and the last change before that.
+    pub(super) turn: Option<(GroupId, ChangeNumber)>,
 }
 
 /// The keys that a client's running request may write. As in Redis, their invalidations follow the
@@ -63,6 +66,7 @@ impl Tracked {
             redirect: mode.redirect,
             broadcast: mode.broadcast,
             own_writes: RefCell::default(),
+            turn: None,
         }
     }
 

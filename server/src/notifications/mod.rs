@@ -380,6 +380,7 @@ impl Observer for Notifications {
         for (at, change) in key_changes.iter().enumerate() {
             if let ChangeKind::Turn { client } = change.what {
                 self.report(group, leads, &key_changes[from..at]);
+                self.tracking.note_turn(client, group);
                 if let Some(client) = self.clients.get(client) {
                     client.push_queue.divide();
                 }

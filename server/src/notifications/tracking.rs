@@ -267,11 +267,38 @@ impl Tracking {
 
     /// Notes that a client's request begins to wait. Returns the last change before it.
     pub fn begin_request(&self, client: u64, own_writes: OwnWrites) -> ChangeNumber {
-        let table = self.table.lock();
-        if let Some(tracked) = table.clients.get(&client) {
+        let mut table = self.table.lock();
+        if let Some(tracked) = table.clients.get_mut(&client) {
             tracked.own_writes.replace(own_writes);
+            tracked.turn = None;
         }
         table.recent.last()
+    }
+
+    /// Notes that a local replica begins a client's request, which sees all changes so far.
+    pub(super) fn note_turn(&self, client: u64, group: GroupId) {
+        let table = &mut *self.table.lock();
+        if let Some(tracked) = table.clients.get_mut(&client) {
+            tracked.turn.get_or_insert((group, table.recent.last()));
+        }
+    }
+
+    /// Remembers a key again if it was invalidated only before the client's request read it. False
+    /// if the value in the reply may be out of date.
+    #[must_use]
+    pub fn renew(&self, client: u64, key: &[u8]) -> bool {
+        let turn = self
+            .table
+            .lock()
+            .clients
+            .get(&client)
+            .and_then(|it| it.turn);
+        let Some((group, since)) = turn.filter(|(_, since)| !self.may_have_changed(key, *since))
+        else {
+            return false;
+        };
+        self.remember(client, group, &[key]);
+        !self.may_have_changed(key, since)
     }
 
     /// Sends the invalidations of the keys that a client's request writes.
@@ -510,6 +537,18 @@ mod tests {
         world.change("a", CHANGED);
         assert_eq!(world.told(), "");
         assert_eq!(world.tracking.counts().items, 1);
+    }
+
+    #[test]
+    fn a_key_is_renewed_only_if_the_read_has_seen_its_last_change() {
+        let world = world(&Mode::default());
+        world.change("a", CHANGED);
+        assert!(!world.tracking.renew(1, b"a"));
+        world.tracking.note_turn(1, GROUP);
+        world.change("b", CHANGED);
+        assert!(world.tracking.renew(1, b"a") && !world.tracking.renew(1, b"b"));
+        world.change("a", CHANGED);
+        assert_eq!(world.told(), ">*1 $1 a");
     }
 
     #[test]

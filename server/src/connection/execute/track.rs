@@ -204,7 +204,10 @@ impl Connection {
                 KeyCheck::Reported if mode.broadcast => {
                     was_overtaken && has_changed() && is_tracked()
                 }
-                KeyCheck::Reported => checks.has_detour || was_overtaken && !is_tracked(),
+                KeyCheck::Reported => {
+                    checks.has_detour
+                        || was_overtaken && !is_tracked() && !tracking.renew(client, key)
+                }
                 KeyCheck::Unreported => true,
                 // Checked again, since a change can arrive before the key is remembered.
                 KeyCheck::ReadElsewhere(target) => {
