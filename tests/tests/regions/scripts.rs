@@ -178,7 +178,6 @@ fn a_script_that_eval_has_left_in_one_group_runs_in_the_others() {
             "EVAL return(5) 1 us:k\nEVALSHA @ 1 eu:k\nEVALSHA @ 1 ap:k",
             ":5 :5 :5",
         ),
-        ("EVAL_RO return(5) 1 us:k\nEVALSHA @ 1 eu:k", ":5 :5"),
         // The node has seen it in that group before the flush.
         (
             "GET k\nEVAL return(5) 1 us:k\nEVALSHA @ 1 ap:k",

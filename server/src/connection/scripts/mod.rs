@@ -176,7 +176,7 @@ impl Connection {
     pub(super) fn may_change_scripts(&mut self, requests: Range<usize>) -> bool {
         let batch = &self.proposal().request;
         let mut names = requests.filter_map(|request| batch.args(request).get(0));
-        names.any(|it| it.eq_ignore_ascii_case(b"eval") || it.eq_ignore_ascii_case(b"eval_ro"))
+        names.any(|it| it.eq_ignore_ascii_case(b"eval"))
     }
 
     /// Supplies the scripts for the batch from this request on.
