@@ -4,7 +4,7 @@
 //! costs nothing. For the rest, members tell each other how much they have on disk
 //! (`state_machine::copies`). The connection reads that, or asks the group where this node has no
 //! group replica, until there are enough copies or time is up. If it wrote to several groups, the
-//! lowest count is the answer, until [`Marks`] lets a group stop counting.
+//! lowest count is the answer, until `Marks` lets a group stop counting.
 //!
 //! Redis replicas of this node count as well, once they have acknowledged the changes so far.
 //!
