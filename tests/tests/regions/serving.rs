@@ -315,7 +315,7 @@ fn wait_stops_counting_earlier_writes_once_it_has_reported_all_their_copies() {
 
 #[test]
 fn debug_reaches_the_keys_of_all_groups_and_open_prefixes() {
-    let world = World::start(&Layout::three(1)).unwrap();
+    let world = World::start(&Layout::three(1).with("--client-view", "standalone")).unwrap();
     let mut client = world.cluster.lines(1);
     for line in [
         "PREFIX CREATE cart: OPEN",
@@ -343,6 +343,11 @@ fn debug_reaches_the_keys_of_all_groups_and_open_prefixes() {
         call("DEBUG DIGEST-VALUE @:0 @:1 @:2 @:hash")
     });
     assert!(digests.iter().all(|it| *it == digests[0]), "{digests:?}");
+    assert_eq!(client.call("CONFIG SET client-view member"), "+OK");
+    assert_eq!(
+        client.call("DEBUG DIGEST-VALUE us:0"),
+        format!("*1|+{}", "0".repeat(40))
+    );
 }
 
 /// The recipe of the clients guide, with the keys of Redisson's scripts for a lock and a map cache.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bailiwick_cluster::routing::internal_request::{self, Failure, Reply};
 use bailiwick_cluster::routing::retry_policy::{Next, RetryPolicy};
 use bailiwick_group::attention::Condition;
+use bailiwick_group::group::Group;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Item, Mailbox, Proposal};
 use bailiwick_keyspace::rdb::{self, Value, stream_value};
@@ -43,6 +44,15 @@ impl AllKeys {
             Some(target) if target.group().is_some_and(serves) => core.group_replicas.get(target),
             Some(_) => return self.fetch(key),
         };
+        self.find_in(replica.as_deref(), key)
+    }
+
+    /// Finds a key in one replica.
+    pub(super) fn find_in(
+        &self,
+        replica: Option<&Group>,
+        key: &[u8],
+    ) -> Result<FoundKey, CommandError> {
         let group = replica.ok_or(CommandError::Loading)?;
         let state = group.glance().ok_or_else(|| group.busy_error())?;
         Ok(FoundKey {

@@ -298,7 +298,11 @@ fn digest_value(context: &mut NodeContext<'_>) -> NodeOutcome {
     with_keys(context, move |keys, out| {
         out.array(names.len());
         for name in names {
-            let found = keys.find(&name)?;
+            // Digests that were recorded with earlier releases cover only the root group.
+            let found = match keys.node.has_standalone_view() {
+                true => keys.find(&name)?,
+                false => keys.find_in(keys.node.core.group().map(|it| &**it), &name)?,
+            };
             let entry = found.entry.filter(|it| !it.is_expired(found.now_ms));
             out.simple(&Digest::of_value(entry.as_ref(), style, found.now_ms).to_string());
         }
