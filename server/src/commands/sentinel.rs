@@ -62,7 +62,7 @@ pub struct SentinelView {
 }
 
 pub(super) fn sentinel(context: &mut NodeContext<'_>) -> NodeOutcome {
-    if context.node.shows_standalone(&context.session.client) {
+    if context.node.has_standalone_view() {
         return Err(NO_SENTINEL);
     }
     let local = context.session.client.local_address.parse().ok();

@@ -14,6 +14,7 @@ mod scripts;
 mod wire;
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::os::fd::AsRawFd;
@@ -29,6 +30,7 @@ use bailiwick_group::attention::Condition;
 use bailiwick_group::client_memory::Reservation;
 use bailiwick_group::group::clock::boot_ns;
 use bailiwick_group::proposal::Proposal;
+use bailiwick_replication::NodeId;
 use bailiwick_state_machine::acl::User;
 
 pub use blocking::run_abandoned_waiters;
@@ -151,6 +153,7 @@ fn start(worker: &Rc<Worker>, stream: Stream, session: Session, is_relayed: bool
         carried_bytes: 0,
         splices: Splices::new(),
         resumption: Resumption::new(),
+        redirected_writes: RefCell::default(),
         cache_checks: RefCell::default(),
         caching_hints: None,
         unfetched: None,
@@ -225,6 +228,8 @@ pub(crate) struct Connection {
     /// else is done with them.
     splices: Splices,
     resumption: Resumption,
+    /// The slots of the writes of this batch that were redirected, and where to.
+    redirected_writes: RefCell<BTreeMap<u16, NodeId>>,
     cache_checks: RefCell<execute::CacheChecks>,
     caching_hints: Option<Box<execute::CachingHints>>,
     unfetched: Option<Box<execute::Unfetched>>,
@@ -429,6 +434,9 @@ impl Connection {
             }
             self.sample(0, sample_ratio);
             self.execute().await?;
+            if !self.redirected_writes.get_mut().is_empty() {
+                self.redirected_writes.take();
+            }
         } else if foreign::begins_with_tls(&self.proposal().request.buffer) {
             self.note_foreign(foreign::Foreign::Tls);
             return Err(End::Closed);

@@ -20,6 +20,7 @@ pub mod prefix_stats;
 pub mod rates;
 pub(crate) mod readiness;
 pub mod redact;
+mod shard_channels;
 pub mod stats;
 pub(crate) mod status_reports;
 pub mod thresholds;

@@ -3,12 +3,11 @@
 //! of other nodes, and their gossip.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 use bailiwick_cluster::cluster_node::ClusterNode;
-use bailiwick_cluster::routing::slots::{SLOTS, SlotMap, slot_of};
+use bailiwick_cluster::routing::slots::SlotMap;
 use bailiwick_cluster::routing::topology::{GroupInfo, NodeInfo, Topology};
 use bailiwick_directory::cluster_file::{Address, Cluster, NodeEntry, Port, TlsAddresses};
 use bailiwick_directory::directory::View;
@@ -19,6 +18,7 @@ use bailiwick_settings::config::ClientView;
 use sha1::{Digest as _, Sha1};
 
 use super::Node;
+use super::shard_channels::SubscribedSlots;
 use crate::clients::{Client, ClientFlag};
 
 /// The blocks of client IDs. Their product stays within the exact integers of JavaScript.
@@ -29,24 +29,7 @@ const CLIENT_ID_BLOCKS: u64 = 90_000;
 #[derive(Default)]
 pub struct SlotCache {
     kept: ArcSwapOption<CachedSlots>,
-    subscribed: SubscribedSlots,
-}
-
-/// For each slot, the group that had it when this node last accepted its shard subscribers. They stay
-/// while the slot is in that group, whoever leads it, as on a Redis master that becomes a replica.
-#[derive(Default)]
-struct SubscribedSlots(OnceLock<Box<[AtomicU32]>>);
-
-impl SubscribedSlots {
-    fn note(&self, slot: u16, group: GroupId) {
-        let none = || (0..SLOTS).map(|_| AtomicU32::new(u32::MAX)).collect();
-        self.0.get_or_init(none)[usize::from(slot)].store(group.0, Ordering::Relaxed);
-    }
-
-    fn has(&self, slot: u16, group: GroupId) -> bool {
-        let groups = self.0.get();
-        groups.is_some_and(|it| it[usize::from(slot)].load(Ordering::Relaxed) == group.0)
-    }
+    pub(super) subscribed: SubscribedSlots,
 }
 
 struct CachedSlots {
@@ -203,43 +186,6 @@ impl Node {
         };
         let first = || Some(view.group(by)?.members.first()?.node);
         Some(self.leader_of(by).or_else(first) == Some(self.core.place()?.node))
-    }
-
-    /// Whether cluster clients have to get the messages of a shard channel from another node.
-    #[must_use]
-    pub fn is_foreign_channel(&self, channel: &[u8]) -> bool {
-        let cluster_node = self.core.cluster_node();
-        if !cluster_node.is_some_and(|it| it.directory.view().is_spread(b""))
-            || self.keeps_channel(channel)
-        {
-            return false;
-        }
-        let leader = self.leader_of(self.slots().group(slot_of(channel)));
-        let leads = leader
-            .zip(self.core.place())
-            .map(|(leader, place)| leader == place.node);
-        if leads == Some(true) {
-            // The slot has moved between two groups of this master, which clients cannot see.
-            self.keep_channel(channel);
-        }
-        leads == Some(false)
-    }
-
-    /// Lets cluster clients listen to a shard channel here until its slot moves to another group.
-    pub fn keep_channel(&self, channel: &[u8]) {
-        let slot = slot_of(channel);
-        self.slot_cache
-            .subscribed
-            .note(slot, self.slots().group(slot));
-    }
-
-    /// Whether that is so for this channel.
-    #[must_use]
-    pub fn keeps_channel(&self, channel: &[u8]) -> bool {
-        let slot = slot_of(channel);
-        self.slot_cache
-            .subscribed
-            .has(slot, self.slots().group(slot))
     }
 
     /// Returns the slots of other masters; `None` unless the empty prefix is spread.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bailiwick_harness::cluster::Cluster;
 
-use super::{three_nodes, transfer};
+use super::{spread_cluster, three_nodes, transfer};
 use crate::spreading::{await_reply, move_range, order, three_groups};
 
 /// Node 1 leads both the root group and `jobs`, which has this prefix.
@@ -118,7 +118,12 @@ fn without_redirects_requests_are_forwarded() {
     let mut client = cluster.redirecting_lines(2);
     let moved = format!("-MOVED 12182 {}", cluster.redirecting_address(1));
     await_reply(&mut client, "SET foo 1", &moved);
-    assert_eq!(client.call("CONFIG SET cluster-redirects no"), "+OK");
+    // The read must not overtake the write that the client will resend.
+    client.send("SET foo 1\r\nCONFIG SET cluster-redirects no\r\nGET foo");
+    assert_eq!(
+        [client.read(), client.read(), client.read()],
+        [&moved, "+OK", &moved]
+    );
     assert_eq!(client.call("SET foo 2"), "+OK");
     let mut listener = cluster.redirecting_lines(2);
     assert_eq!(
@@ -129,4 +134,47 @@ fn without_redirects_requests_are_forwarded() {
     assert_eq!(listener.read(), "*3|$8|smessage|$3|foo|$1|1");
     assert_eq!(client.call("ROUTE MODE redirect"), "+OK");
     assert_eq!(client.call("GET foo"), moved);
+}
+
+#[test]
+fn shard_subscribers_return_to_a_restarted_master() {
+    let mut cluster = spread_cluster();
+    assert!(
+        cluster
+            .redirecting_lines(3)
+            .call("SSUBSCRIBE b")
+            .starts_with("-MOVED ")
+    );
+    cluster.terminate(2).unwrap();
+    cluster.restart(2).unwrap();
+    transfer(&cluster, "b", "{b}", 1);
+    let mut listener = cluster.redirecting_lines(2);
+    assert_eq!(listener.call("SSUBSCRIBE b"), "*3|$10|ssubscribe|$1|b|:1");
+    cluster.lines(1).call("SPUBLISH b 1");
+    assert_eq!(listener.read(), "*3|$8|smessage|$1|b|$1|1");
+}
+
+#[test]
+fn shard_subscribers_stay_through_a_move_if_only_keys_are_redirected() {
+    let cluster = spread_cluster();
+    let mut client = cluster.redirecting_lines(2);
+    assert_eq!(client.call("CONFIG SET cluster-redirects keys"), "+OK");
+    let mut listener = cluster.redirecting_lines(2);
+    assert_eq!(listener.call("SSUBSCRIBE b"), "*3|$10|ssubscribe|$1|b|:1");
+    move_range(&cluster, "", "{b}", "a");
+    let moved = format!("-MOVED 3300 {}", cluster.redirecting_address(1));
+    await_reply(&mut client, "GET b", &moved);
+    cluster.lines(1).call("SPUBLISH b 1");
+    assert_eq!(listener.read(), "*3|$8|smessage|$1|b|$1|1");
+}
+
+#[test]
+fn on_request_the_slot_map_lists_nodes_that_are_down_or_have_no_slots() {
+    let mut cluster = spread_cluster();
+    let port = format!("|:{}|", cluster.redirecting_address(3).port());
+    cluster.terminate(3).unwrap();
+    let mut client = cluster.redirecting_lines(1);
+    assert!(!client.call("CLUSTER SLOTS").contains(&port));
+    assert_eq!(client.call("CONFIG SET cluster-slots-all-nodes yes"), "+OK");
+    assert!(client.call("CLUSTER SLOTS").contains(&port));
 }

@@ -232,6 +232,23 @@ impl Topology {
         all
     }
 
+    /// Like [`ranges`](Self::ranges), with every node. Replicas that are down stay with their master,
+    /// and masters without slots appear as replicas of the first one.
+    #[must_use]
+    pub fn ranges_with_all_nodes(&self) -> Vec<Range> {
+        let (mut ranges, shards) = (self.ranges(), self.shards());
+        let masters = BTreeSet::from_iter(ranges.iter().map(|range| range.master));
+        for range in &mut ranges {
+            range.replicas = shards.get(&range.master).cloned().unwrap_or_default();
+            if masters.first() == Some(&range.master) {
+                range
+                    .replicas
+                    .extend(shards.keys().filter(|node| !masters.contains(node)));
+            }
+        }
+        ranges
+    }
+
     /// The slots that a node serves, as ranges without gaps, in ascending order.
     #[must_use]
     pub fn slots_of(&self, node: NodeId) -> Vec<(u16, u16)> {

@@ -116,6 +116,8 @@ pub struct Host {
     incarnation: u64,
     /// True if the data directory was copied or restored before this start.
     pub is_copied: bool,
+    /// True if the log had groups before this start.
+    pub had_groups: bool,
     key: Arc<NodeKey>,
 }
 
@@ -173,12 +175,14 @@ impl Host {
             node: config.node,
             disk: data.identity().disk_id(),
         };
-        let router = FrameRouter::new(&data, &config, wal.regions().is_empty());
+        let had_groups = !wal.regions().is_empty();
+        let router = FrameRouter::new(&data, &config, !had_groups);
         let links = start_links(&config, (me, incarnation), &key, router.clone(), listener)?;
         keep_place(&data);
         let host = Arc::new(Self {
             scheduler: Arc::default(),
             is_closed: AtomicBool::new(false),
+            had_groups,
             cluster: ArcSwap::from_pointee(config.cluster.clone()),
             config,
             data,

@@ -66,8 +66,8 @@ pub use process::ProcessSettings;
 pub use redis_conf::{Directives, Ignored, Renamed, Renames};
 pub use sentinel::SentinelSettings;
 pub use settings::{
-    BindAddress, BufferLimit, ClientView, DebugAccess, EvictionPolicy, Fsync, LogFormat, LogLevel,
-    OutputBufferLimits, PeerEncryption, Settings, Storage,
+    BindAddress, BufferLimit, ClientView, ClusterRedirects, DebugAccess, EvictionPolicy, Fsync,
+    LogFormat, LogLevel, OutputBufferLimits, PeerEncryption, Settings, Storage,
 };
 pub use status::StatusArgs;
 pub use storage::is_writable;

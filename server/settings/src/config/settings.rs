@@ -38,8 +38,9 @@ pub struct Settings {
     pub port: u16,
     /// TCP port for Redis Cluster clients; 0 for none.
     pub cluster_port: u16,
-    /// False if the cluster port forwards requests instead of answering `-MOVED`.
-    pub cluster_redirects: bool,
+    pub cluster_redirects: ClusterRedirects,
+    /// True if `CLUSTER SLOTS` also lists the nodes that serve no slots or are down.
+    pub cluster_slots_all_nodes: bool,
     pub client_view: ClientView,
     /// Addresses for that port, if they differ from `bind`.
     pub cluster_bind: Vec<BindAddress>,
@@ -252,7 +253,8 @@ impl Settings {
             bind: Vec::new(),
             port: 0,
             cluster_port: 0,
-            cluster_redirects: true,
+            cluster_redirects: ClusterRedirects::All,
+            cluster_slots_all_nodes: false,
             client_view: ClientView::Member,
             cluster_bind: Vec::new(),
             unixsocket: String::new(),
@@ -353,6 +355,15 @@ pub enum ClientView {
     Member,
     /// As one Redis master.
     Standalone,
+}
+
+/// The requests that the cluster port answers with `-MOVED`. It forwards the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClusterRedirects {
+    All,
+    /// Shard subscribers are served on any node.
+    Keys,
+    None,
 }
 
 /// Where a node keeps its data.

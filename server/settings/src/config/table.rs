@@ -11,8 +11,8 @@ use super::encodings::Encodings;
 use super::inert;
 use super::parameter::{Parameter, Section, all, rows};
 use super::settings::{
-    ClientView, DebugAccess, EvictionPolicy, Fsync, LogFormat, LogLevel, PeerEncryption, Settings,
-    Storage,
+    ClientView, ClusterRedirects, DebugAccess, EvictionPolicy, Fsync, LogFormat, LogLevel,
+    PeerEncryption, Settings, Storage,
 };
 use super::traces;
 use super::value::{
@@ -32,9 +32,12 @@ pub(super) static WORKING: &[Parameter] = rows! {
             "TCP port for clients that know Redis Cluster, which are redirected there; 0 is none. \
              Other nodes learn of it by gossip; in a cluster's file it is the node's cluster = \
              \"host:port\"";
-        cluster_redirects "cluster-redirects": SWITCH, "yes", AtRunTime,
-            "Whether cluster-port answers MOVED for the slots of other nodes; with no, it forwards \
-             the request";
+        cluster_redirects "cluster-redirects": ClusterRedirects::WORDS.kind(), "yes", AtRunTime,
+            "Whether cluster-port answers MOVED for the slots of other nodes; with keys, it serves \
+             any shard subscriber; with no, it also forwards requests";
+        cluster_slots_all_nodes "cluster-slots-all-nodes": SWITCH, "no", AtRunTime,
+            "Whether CLUSTER SLOTS lists nodes that have no slots or are down, as replicas; Jedis \
+             needs this to survive the restart of a node";
         client_view "client-view": ClientView::WORDS.kind(), "member", AtRunTime,
             "What clients see on the other ports: standalone is one Redis master, which suits all \
              libraries; member shows the node's role and its cluster";

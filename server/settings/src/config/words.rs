@@ -4,7 +4,8 @@ use bailiwick_group::group::DirectoryMode;
 use bailiwick_state_machine::acl::DefaultChannels;
 
 use super::settings::{
-    ClientView, DebugAccess, EvictionPolicy, Fsync, LogFormat, LogLevel, PeerEncryption, Storage,
+    ClientView, ClusterRedirects, DebugAccess, EvictionPolicy, Fsync, LogFormat, LogLevel,
+    PeerEncryption, Storage,
 };
 use super::value::{Invalid, Kind, Value, choose};
 
@@ -63,6 +64,8 @@ pub(super) use words;
 words!(DefaultChannels { "allchannels" => All, "resetchannels" => None });
 
 words!(ClientView { "member" => Member, "standalone" => Standalone });
+
+words!(ClusterRedirects { "yes" => All, "keys" => Keys, "no" => None });
 
 words!(Storage { "disk" => Disk, "tiered" => Tiered, "memory" => Memory });
 

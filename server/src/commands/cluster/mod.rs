@@ -18,7 +18,7 @@ pub(super) mod upgrade;
 use std::fmt::Write as _;
 
 use bailiwick_cluster::routing::slots::{SLOTS, slot_of};
-use bailiwick_cluster::routing::topology::{Role, Topology};
+use bailiwick_cluster::routing::topology::{Range, Role, Topology};
 use bailiwick_directory::cluster_file::Port;
 use bailiwick_frame::Encoder;
 use bailiwick_keyspace::parse_canonical_int;
@@ -73,7 +73,13 @@ pub(super) fn cluster(which: NodeCommand, context: &mut NodeContext<'_>) -> Node
             verbatim(context, &lines.collect::<String>());
         }
         C::ClusterReplicas => replicas(context, &topology, port)?,
-        C::ClusterSlots => write_slots(&topology, port, &mut context.encoder()),
+        C::ClusterSlots => {
+            let ranges = match context.node.settings.load().cluster_slots_all_nodes {
+                true => topology.ranges_with_all_nodes(),
+                false => topology.ranges(),
+            };
+            write_slots(&topology, &ranges, port, &mut context.encoder());
+        }
         C::ClusterShards => write_shards(&topology, port, &mut context.encoder()),
         C::ClusterKeyslot => {
             let slot = slot_of(context.args.arg(2));
@@ -210,8 +216,7 @@ fn replicas(
     Ok(())
 }
 
-fn write_slots(topology: &Topology, port: Port, out: &mut Encoder<'_>) {
-    let ranges = topology.ranges();
+fn write_slots(topology: &Topology, ranges: &[Range], port: Port, out: &mut Encoder<'_>) {
     out.array(ranges.len());
     for range in ranges {
         out.array(3 + range.replicas.len());
@@ -420,6 +425,7 @@ mod tests {
         let mut reply = Vec::new();
         write_slots(
             &topology(1),
+            &topology(1).ranges(),
             Port::Cluster,
             &mut Encoder::new(&mut reply, Protocol::Resp3),
         );

@@ -1,10 +1,15 @@
 //! Redirects, for clients that use the cluster port or asked for them.
+//!
+//! *Invariant: behind a write that the cluster port redirects, it runs no request of the same batch
+//! and slot, except reads of a copy.* The client resends the write, and they would overtake it.
 
 use bailiwick_cluster::routing::Routes;
 use bailiwick_cluster::routing::redirect::{RedirectContext, decide};
+use bailiwick_cluster::routing::slots::slot_of;
 use bailiwick_frame::Args;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_settings::config::ClusterRedirects;
 use bailiwick_state_machine::commands::{
     CommandError, CommandRef, Flag, Handler, Keys, NodeCommand,
 };
@@ -34,8 +39,10 @@ impl Connection {
             .collect();
         let keys = keys.iter().copied();
         let asks_for_all = self.session.redirects_all;
-        let mut elsewhere = decide(asks_for_all, keys.clone(), &node.slots(), &context)
-            .filter(|_| asks_for_all || node.settings.load().cluster_redirects);
+        let mut elsewhere =
+            decide(asks_for_all, keys.clone(), &node.slots(), &context).filter(|_| {
+                asks_for_all || node.settings.load().cluster_redirects != ClusterRedirects::None
+            });
         if let Handler::Node(NodeCommand::Ssubscribe | NodeCommand::Sunsubscribe) = command.handler
             && self.session.port.is_for_clusters()
         {
@@ -45,6 +52,14 @@ impl Connection {
             {
                 keys.for_each(|channel| node.keep_channel(channel));
             }
+        } else if !asks_for_all && !context.reads_copies {
+            let mut redirected = self.redirected_writes.borrow_mut();
+            if elsewhere.is_none() && !redirected.is_empty() {
+                let slot = keys.clone().next().map(slot_of);
+                let slot = slot.filter(|slot| keys.map(slot_of).all(|it| it == *slot));
+                elsewhere = slot.and_then(|slot| Some((slot, *redirected.get(&slot)?)));
+            }
+            redirected.extend(elsewhere.filter(|_| !command.has(Flag::Readonly)));
         }
         let (slot, leader) = elsewhere?;
         let address = node.address_of(leader, self.session.port)?;

@@ -56,7 +56,7 @@ impl Target<'_> {
         let is_error = matches!(reply, Value::Error(_));
         Some(match need {
             Need::AnyReply => true,
-            Need::NoSentinel => is_error || self.port == Port::Cluster,
+            Need::NoSentinel => is_error,
             Need::Text(wanted) => text == *wanted,
             Need::Integer => reply.as_integer().is_some(),
             Need::List | Need::Commands => !list.is_empty(),
