@@ -167,7 +167,7 @@ impl Export<'_> {
                     .into());
             }
         };
-        let Some(value) = writable(&dump, &mut self.out) else {
+        let Some(value) = writable(key, &dump, &mut self.out, &mut self.progress) else {
             self.refused += 1;
             if self.refused <= SHOWN_REFUSALS {
                 let line = format!(
@@ -211,14 +211,23 @@ impl Export<'_> {
 
 /// Converts a dump to type and value in the version of the file; `None` if that lacks the type.
 /// Dumps of a later Redis are decoded and encoded again. Empty if all fields have expired.
-fn writable(dump: &[u8], out: &mut ExportFile) -> Option<Vec<u8>> {
+fn writable(
+    key: &[u8],
+    dump: &[u8],
+    out: &mut ExportFile,
+    progress: &mut Progress,
+) -> Option<Vec<u8>> {
     let value = rdb::without_footer(dump).ok()?;
     let form = portable::form_in(value);
     if rdb::is_written(*value.first()?) && form.is_none() {
         return Some(value.to_vec());
     }
     match rdb::restore(dump, &Layout::new(0)).ok()? {
+        Value::Stream(_) if out.recipient().keeps_producers() => Some(value.to_vec()),
         Value::Stream(held) => {
+            if held.needs_newest_format() {
+                out.warn_of_stream_loss(key, progress);
+            }
             let mut value = vec![rdb::STREAM_TYPE];
             stream::put(&held, form.unwrap_or_default(), &mut value);
             Some(value)

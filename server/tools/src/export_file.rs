@@ -13,7 +13,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result};
 use bailiwick_keyspace::Entry;
 use bailiwick_keyspace::rdb::file::put;
-use bailiwick_keyspace::rdb::portable::{self, Recipient};
+use bailiwick_keyspace::rdb::portable::{self, Recipient, STREAM_LOSS};
 use bailiwick_keyspace::rdb::{self, Crc, ListpackForm};
 use bailiwick_replication::durable;
 use bailiwick_services::rdb_input::shown_key;
@@ -38,6 +38,8 @@ pub(super) struct ExportFile {
     pub(super) form: ListpackForm,
     /// Number of streams that depend on the form.
     ambiguous: u64,
+    /// Number of streams that the version cannot hold completely.
+    reduced: u64,
     is_done: bool,
 }
 
@@ -57,6 +59,7 @@ impl ExportFile {
             has_expiring_fields: false,
             form: ListpackForm::default(),
             ambiguous: 0,
+            reduced: 0,
             is_done: false,
         })
     }
@@ -75,11 +78,24 @@ impl ExportFile {
             return Vec::new();
         }
         self.has_expiring_fields |= entry.next_field_expiry_ms().is_some();
-        let recipient = Recipient {
+        self.recipient().value(entry, now_ms)
+    }
+
+    pub(super) fn recipient(&self) -> Recipient {
+        Recipient {
             version: self.version.unwrap_or(rdb::FIELD_EXPIRY_VERSION),
             form: Some(self.form),
-        };
-        recipient.value(entry, now_ms)
+        }
+    }
+
+    pub(super) fn warn_of_stream_loss(&mut self, key: &[u8], progress: &mut Progress) {
+        self.reduced += 1;
+        if self.reduced <= SHOWN_WARNINGS {
+            progress.say(&format!(
+                "warning: in the stream {}, {STREAM_LOSS}",
+                shown_key(key)
+            ));
+        }
     }
 
     /// Warns if not every server can read this serialized value.
@@ -119,6 +135,9 @@ impl ExportFile {
                 continue;
             }
             self.check_form(entry.key(), &value, progress);
+            if self.recipient().has_stream_loss(&entry) {
+                self.warn_of_stream_loss(entry.key(), progress);
+            }
             bytes.clear();
             if selected.replace(database) != Some(database) {
                 put::select(database as u64, &mut bytes);

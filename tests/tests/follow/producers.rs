@@ -1,5 +1,7 @@
 //! Idempotent producers and unowned entries of streams, on their ways in and out.
 
+use bailiwick_harness::server::wait_until;
+
 use super::scripted::{ScriptedMaster, file_with};
 use super::{Redis, assert_same, node, run, wait_for_info};
 use crate::backup::expect_tool;
@@ -33,6 +35,34 @@ fn records_come_from_an_import_and_from_a_master_which_decides_what_is_new() {
     assert!(client.call("XADD s IDMPAUTO p * f v").ends_with("0-2"));
     assert_eq!(client.call("XLEN s"), ":3");
     assert_eq!(client.call("XACK s g 1-1"), ":1");
+}
+
+#[test]
+fn a_file_keeps_the_records_or_its_writer_warns() {
+    let launch = node();
+    let (ours, path) = (launch.start().unwrap(), launch.data_path().join("out.rdb"));
+    let (mut client, port) = (ours.lines(), ours.port().to_string());
+    let (path, add) = (path.to_str().unwrap(), "XADD s IDMP p i * f v");
+    run(
+        &mut client,
+        "XADD plain 1 f v; XADD s 1 f v; XCFGSET s IDMP-DURATION 9000; XGROUP CREATE s g 0; \
+         XNACK s g FAIL IDS 1 1 FORCE",
+    );
+    let original = client.call(add);
+    for way in [&[][..], &["--scan"]] {
+        let export = [&["export", path, "--from", &port], way].concat();
+        let output = expect_tool(&export, 0, "(IDMP) are left out");
+        assert_eq!(output.matches("warning").count(), 1, "{output}");
+        let output = expect_tool(&[&export[..], &["--rdb-version", "14"]].concat(), 0, "");
+        assert!(!output.contains("warning"), "{output}");
+        run(&mut client, "FLUSHALL");
+        expect_tool(&["import", path, "--to", &port], 0, "");
+        assert_eq!(client.call(add), original);
+        assert_eq!(client.call("XINFO CONSUMERS s g"), "*0");
+        assert!(client.call("XPENDING s g").starts_with("*4|:1|"));
+    }
+    run(&mut client, "SAVE");
+    wait_until("the node warns", || ours.output().contains("streams=1")).unwrap();
 }
 
 #[test]

@@ -7,8 +7,8 @@ use super::input::Input;
 use super::listpack::{self, is_ambiguous};
 use super::sink::Sink;
 use super::{
-    FIELD_EXPIRY_VERSION, ListpackForm, StreamTail, expiring_hash, kind, put_footer, stream_value,
-    write,
+    FIELD_EXPIRY_VERSION, ListpackForm, StreamTail, VALKEY_VERSION, VERSION_OF_8_8, expiring_hash,
+    kind, put_footer, stream_value, write,
 };
 use crate::list::Element;
 use crate::{Elements, Entry, HashRef, ObjectRef, ValueRef};
@@ -21,6 +21,11 @@ pub struct Recipient {
     /// `None` leaves out the [`StreamTail`] of each stream, which the caller must send afterwards.
     pub form: Option<ListpackForm>,
 }
+
+/// What a stream loses if its recipient does not [keep producers](Recipient::keeps_producers).
+pub const STREAM_LOSS: &str = "the records and limits of idempotent producers (IDMP) are left out, and \
+    entries that XNACK gave back go to a consumer with an empty name; bailiwick export \
+    --rdb-version 14 keeps both, for Redis 8.8 or Bailiwick";
 
 /// Returns the reply of DUMP.
 #[must_use]
@@ -66,6 +71,20 @@ pub fn form_in(value: &[u8]) -> Option<ListpackForm> {
 }
 
 impl Recipient {
+    /// Whether its version holds the producers and the unowned entries of streams.
+    #[must_use]
+    pub fn keeps_producers(self) -> bool {
+        (VERSION_OF_8_8..VALKEY_VERSION).contains(&self.version)
+    }
+
+    /// Whether [`STREAM_LOSS`] applies to an entry. A [`StreamTail`] makes up for it.
+    #[must_use]
+    pub fn has_stream_loss(self, entry: &Entry) -> bool {
+        matches!(entry.value(), ValueRef::Object(ObjectRef::Stream(it)) if it.needs_newest_format())
+            && self.form.is_some()
+            && !self.keeps_producers()
+    }
+
     /// Returns type and value of an entry that has not expired at `now_ms`, without expired fields.
     #[must_use]
     pub fn value(self, entry: &Entry, now_ms: i64) -> Vec<u8> {
@@ -103,6 +122,9 @@ impl Recipient {
             }
             ObjectRef::List(list) if list.packs().any(|it| listpack::form_of(it).is_some()) => {
                 write::put_unpacked_list(list, out)
+            }
+            ObjectRef::Stream(stream) if self.keeps_producers() && self.form.is_some() => {
+                stream_value::put_whole(stream, true, self.form.unwrap_or_default(), out);
             }
             ObjectRef::Stream(stream) => {
                 let tail = self.form.is_none().then(|| StreamTail::of(entry)).flatten();

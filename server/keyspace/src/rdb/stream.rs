@@ -58,6 +58,15 @@ pub struct RdbStream {
     pub producers: RdbProducers,
 }
 
+impl RdbStream {
+    /// Whether it has producers or unowned entries, which [`put`] does not keep.
+    #[must_use]
+    pub fn needs_newest_format(&self) -> bool {
+        self.producers != RdbProducers::default()
+            || self.groups.values().any(|it| !it.unowned.is_empty())
+    }
+}
+
 /// A name and a value.
 pub type Field = (Arc<[u8]>, Box<[u8]>);
 

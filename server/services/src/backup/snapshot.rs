@@ -12,7 +12,7 @@ use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::routing::internal_request;
 use bailiwick_group::group::Group;
 use bailiwick_keyspace::rdb::file::put;
-use bailiwick_keyspace::rdb::portable::Recipient;
+use bailiwick_keyspace::rdb::portable::{Recipient, STREAM_LOSS};
 use bailiwick_keyspace::rdb::{self, Crc, ListpackForm};
 use bailiwick_keyspace::{Frozen, SharedSegment, SlotRange};
 use bailiwick_replication::Level;
@@ -199,7 +199,7 @@ impl Snapshot {
         put::aux("ctime", &self.taken_s.to_string(), &mut out);
         put::aux(WRITER_FIELD, env!("CARGO_PKG_VERSION"), &mut out);
         out.extend_from_slice(&self.functions);
-        let mut selected = None;
+        let (mut selected, mut reduced_streams) = (None, 0);
         for (database, table) in self
             .tables
             .into_iter()
@@ -212,6 +212,7 @@ impl Snapshot {
                 segment.prefetch_all();
                 for entry in segment.iter() {
                     entry.load().map_err(io::Error::other)?;
+                    reduced_streams += u64::from(recipient.has_stream_loss(&entry));
                     let mut written = Ok(());
                     // Expired keys and fields are included: the reader decides.
                     put::entry_in_pieces(recipient, &entry, &mut out, &mut |out| match written {
@@ -221,6 +222,9 @@ impl Snapshot {
                     written?;
                 }
             }
+        }
+        if reduced_streams > 0 {
+            tracing::warn!(streams = reduced_streams, "in this RDB file, {STREAM_LOSS}");
         }
         flush(&mut out)?;
         put::end(crc, &mut out);

@@ -187,7 +187,8 @@ pub(super) fn import() -> Command {
 pub(super) fn export() -> Command {
     let usage = "bailiwick export FILE [--from [HOST:]PORT | --from-data DIR] [--match PATTERN] \
                  [--db N,N...]";
-    let versions = "10 for Redis 7.0, without the expiries of hash fields; 12 for Redis 7.4; 80 \
+    let versions = "10 for Redis 7.0, without the expiries of hash fields; 12 for Redis 7.4; 14 \
+                    for Redis 8.8, with the idempotent producers of streams; 80 \
                     for Valkey 9 [default: 10, or 12 if fields expire]";
     with_file(subcommand("export", ABOUT_EXPORT, usage)).args([
         node("from"),
@@ -195,7 +196,7 @@ pub(super) fn export() -> Command {
             "scan",
             "Reads key by key, with little memory, but not of one instant",
         ),
-        flag("rdb-version", "VERSION", versions).value_parser(["10", "12", "80"]),
+        flag("rdb-version", "VERSION", versions).value_parser(["10", "12", "14", "80"]),
         directory(
             "from-data",
             "Data directory of a stopped node, to be read instead",
