@@ -6,6 +6,7 @@
 //! read count, so a nightly SIGHUP does not undo what `CONFIG SET` has changed.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use bailiwick_services::acl::UserChange;
 use bailiwick_settings::config::Settings;
@@ -13,7 +14,7 @@ use bailiwick_settings::config::Settings;
 use crate::node::{Node, thresholds};
 
 /// Reads all files again, and logs the results.
-pub(crate) fn reload(node: &Node) {
+pub(crate) fn reload(node: &Arc<Node>) {
     let has_log_file = reopen_log(node);
     let has_settings = reload_settings(node);
     let has_users = reload_users(node);
@@ -40,7 +41,7 @@ fn reopen_log(node: &Node) -> bool {
 }
 
 /// Reads the configuration file again; false if there is none.
-fn reload_settings(node: &Node) -> bool {
+fn reload_settings(node: &Arc<Node>) -> bool {
     let Some(file) = node.settings.file() else {
         return false;
     };

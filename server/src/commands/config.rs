@@ -55,9 +55,7 @@ pub(super) fn set(context: &mut NodeContext<'_>) -> NodeOutcome {
     let (node, client) = (context.node.clone(), context.session.client.clone());
     let words = RequestBuf::of(context.args.from(2).iter());
     context.blocking(move |out| {
-        if !thresholds.is_empty() {
-            bailiwick_control::thresholds::set(&node.core, &thresholds)?;
-        }
+        thresholds::change(&node, thresholds)?;
         match shares_events(&node, &client, words.get(0)) {
             true => node.share_event_classes(|| change(&node, words.get(0)))?,
             false => change(&node, words.get(0))?,

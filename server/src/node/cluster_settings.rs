@@ -11,6 +11,7 @@ use bailiwick_group::service::Service;
 use bailiwick_replication::Level;
 use bailiwick_runtime::{NextTurn, Task, Wait};
 use bailiwick_services::cluster_table::{self, CopyState, TableCopy, TableKeeper, TableKind};
+use bailiwick_settings::clock;
 use bailiwick_settings::config::{self, ClusterValues};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 use parking_lot::Mutex;
@@ -34,6 +35,7 @@ const OUTDATED: CommandError = CommandError::text(
     "ERR Settings for the whole cluster need level 7; upgrade all nodes, and run CLUSTER \
      UPGRADE FINISH",
 );
+const SUPERSEDED: CommandError = CommandError::text("ERR The cluster has a later value");
 
 /// The parameter that applications set over one connection, and rely on over another.
 const EVENT_CLASSES: &str = "notify-keyspace-events";
@@ -44,10 +46,15 @@ const SHARING_PAUSE: Duration = Duration::from_millis(2);
 /// How far this node's last `CONFIG SET` of [`EVENT_CLASSES`] has come on its way to the cluster.
 #[derive(Default)]
 struct UnsharedEvents {
-    /// The value, until it comes back in a table. Earlier tables must not undo it.
-    classes: Option<String>,
-    is_proposed: bool,
+    /// Kept until a table has this change or a later one. Earlier changes must not undo it.
+    change: Option<EventsChange>,
     has_task: bool,
+}
+
+#[derive(Clone)]
+struct EventsChange {
+    classes: String,
+    revision: u64,
 }
 
 /// A node's part in the settings of its cluster.
@@ -74,10 +81,14 @@ impl TableKeeper for ClusterSettings {
         };
         let settings = values.to_string();
         let mut unshared = self.unshared.lock();
-        if unshared.is_proposed && unshared.classes.as_deref() == values.text(EVENT_CLASSES) {
-            unshared.classes = None;
+        let revision = values.revision(EVENT_CLASSES);
+        if revision != node.settings.cluster_values().revision(EVENT_CLASSES) {
+            // UNSET and earlier releases record no time, but versions follow the log's milliseconds.
+            let recorded_us = revision.filter(|it| *it > version);
+            let changed_us = recorded_us.unwrap_or(version.saturating_mul(1000));
+            unshared.change.take_if(|it| it.revision <= changed_us);
         }
-        let kept = unshared.classes.as_ref().map(|_| EVENT_CLASSES);
+        let kept = unshared.change.as_ref().map(|_| EVENT_CLASSES);
         for (setting, reason) in node.settings.set_cluster_values(values, kept) {
             tracing::error!(
                 setting,
@@ -95,18 +106,22 @@ impl TableKeeper for ClusterSettings {
 impl ClusterSettings {
     fn propose_event_classes(&self) -> Result<NextTurn, String> {
         let mut unshared = self.unshared.lock();
-        let Some((classes, node)) = unshared.classes.clone().zip(self.node.upgrade()) else {
+        let Some(node) = self.node.upgrade().filter(|_| unshared.change.is_some()) else {
             unshared.has_task = false;
             return Ok(NextTurn::Never);
         };
-        unshared.is_proposed = true;
         drop(unshared);
-        let words = RequestBuf::of([EVENT_CLASSES.as_bytes(), classes.as_bytes()]);
-        node.change_cluster_settings(|values, revision| {
-            values.set(words.get(0), &node.settings.load_full(), revision)
-        })
-        .map_err(|error| format!("{EVENT_CLASSES} is in force only on this node: {error}"))?;
-        Ok(NextTurn::After(Duration::ZERO))
+        let outcome = node.change_cluster_settings(|values, _| {
+            let change = self.unshared.lock().change.clone().ok_or(SUPERSEDED)?;
+            let words = RequestBuf::of([EVENT_CLASSES.as_bytes(), change.classes.as_bytes()]);
+            values.set(words.get(0), &node.settings.load_full(), change.revision)
+        });
+        match outcome {
+            Err(error) if self.unshared.lock().change.is_some() => Err(format!(
+                "{EVENT_CLASSES} is in force only on this node: {error}"
+            )),
+            _ => Ok(NextTurn::After(Duration::ZERO)),
+        }
     }
 }
 
@@ -126,13 +141,20 @@ impl Node {
         };
         let mut unshared = keeper.unshared.lock();
         change()?;
-        unshared.classes = config::find(EVENT_CLASSES).map(|it| it.0.value(&self.settings.load()));
-        unshared.is_proposed = false;
+        let revision = self
+            .settings
+            .cluster_values()
+            .next_revision(clock::now_us());
+        let previous = unshared.change.as_ref().map_or(0, |it| it.revision);
+        unshared.change = config::find(EVENT_CLASSES).map(|(row, _)| EventsChange {
+            classes: row.value(&self.settings.load()),
+            revision: revision.max(previous + 1),
+        });
         if !unshared.has_task {
             let keeper = keeper.clone();
             let task = Task::new("event-classes").spawn(move || keeper.propose_event_classes());
             if let Err(error) = task {
-                unshared.classes = None;
+                unshared.change = None;
                 return Err(CommandError::composed(format!(
                     "ERR {EVENT_CLASSES} is in force only on this node: {error}"
                 )));
@@ -140,7 +162,7 @@ impl Node {
             unshared.has_task = true;
         }
         drop(unshared);
-        // Otherwise this value could overwrite a later one that is set through another node.
+        // The client may rely on another node next, and clocks need not order its changes.
         let wait = Wait::at_most(SHARING_TIMEOUT).every(SHARING_PAUSE);
         while keeper.unshared.lock().has_task && !self.core.seems_lost(ROOT_GROUP) && wait.again() {
         }
@@ -181,7 +203,8 @@ impl Node {
                 self.settings.cluster_values(),
             );
             drop(state);
-            edit(&mut values, base)?;
+            let revision = values.next_revision(clock::now_us());
+            edit(&mut values, revision)?;
             Ok((base, values.encode()))
         })?;
         is_stored.then_some(()).ok_or(OUTDATED)

@@ -9,12 +9,42 @@ use std::time::Duration;
 use bailiwick_control::thresholds::set;
 use bailiwick_keyspace::Thresholds;
 use bailiwick_replication::Level;
-use bailiwick_runtime::{NextTurn, Task, Wait};
+use bailiwick_runtime::{NextTurn, Task};
+use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use super::Node;
 
 /// Time before a node proposes its given thresholds again.
 const RETRY: Duration = Duration::from_secs(2);
+
+/// Adds pending thresholds. A task proposes them for as long as there are any.
+fn defer(node: &Arc<Node>, pairs: Vec<(&'static str, i64)>) -> Outcome {
+    let (mut values, node) = (
+        node.settings.pending_thresholds.lock(),
+        Arc::downgrade(node),
+    );
+    if values.is_empty() && !pairs.is_empty() {
+        let turn = move || {
+            node.upgrade()
+                .map_or(Ok(NextTurn::Never), |it| propose_pending(&it))
+        };
+        let task = Task::new("thresholds").spawn(turn);
+        task.map_err(|error| CommandError::composed(format!("ERR {error}")))?;
+    }
+    values.extend(pairs);
+    Ok(())
+}
+
+/// Whether releases below level 8 accept an extended setting without an effect.
+fn was_inert(name: &str) -> bool {
+    ["bf-", "cf-", "stream-idmp-"]
+        .iter()
+        .any(|it| name.starts_with(it))
+}
+
+fn awaits_upgrade(node: &Node, name: &str) -> bool {
+    Thresholds::is_extended(name) && node.core.lasting_level() < Level::V8
+}
 
 /// Updates the node's settings with the thresholds that are in force, as far as the node knows them
 /// without asking.
@@ -55,47 +85,55 @@ pub fn propose_given(node: &Arc<Node>) {
     if given.is_empty() {
         return refresh(node);
     }
-    // A held upgrade delays only the settings that need the new level.
-    let (extended, basic): (Vec<_>, Vec<_>) = given
+    let is_alone = node.core.host().is_none();
+    let (due, later): (Vec<_>, Vec<_>) = given
         .into_iter()
-        .partition(|(name, _)| Thresholds::is_extended(name));
-    for (pairs, level) in [(basic, Level::V5), (extended, Level::V8)] {
-        if pairs.is_empty() {
-            continue;
-        }
-        let is_alone = node.core.host().is_none();
-        if !is_alone || node.core.lasting_level() < level {
-            propose_until_set(node, pairs, level);
-        } else if let Err(error) = set(&node.core, &pairs) {
-            tracing::warn!(%error, "the thresholds of encodings stay as they were");
-        }
-        if is_alone {
-            refresh(node);
-        }
+        .partition(|(name, _)| is_alone && !awaits_upgrade(node, name));
+    if let Err(error) = set(&node.core, &due).and(defer(node, later)) {
+        tracing::warn!(%error, "the thresholds of encodings stay as they were");
+    }
+    if is_alone {
+        refresh(node);
     }
 }
 
-fn propose_until_set(node: &Arc<Node>, given: Vec<(&'static str, i64)>, level: Level) {
-    let node = Arc::downgrade(node);
-    Task::new("thresholds").spawn_early(Wait::unlimited(), move || {
-        let Some(node) = node.upgrade() else {
-            return Ok(NextTurn::Never);
-        };
-        // Below the level, a default is accepted without asking the groups.
-        let has_level = node.core.lasting_level() >= level;
-        set(&node.core, &given).map_err(|error| {
-            format!("the thresholds of encodings given to this node are not in force yet: {error}")
-        })?;
-        if !has_level {
-            return Ok(NextTurn::After(RETRY));
-        }
-        refresh(&node);
-        Ok(NextTurn::Never)
-    });
+fn propose_pending(node: &Node) -> Result<NextTurn, String> {
+    let mut due = Vec::from_iter(node.settings.pending_thresholds.lock().clone());
+    due.retain(|(name, _)| !awaits_upgrade(node, name));
+    set(&node.core, &due).map_err(|error| {
+        format!("the thresholds of encodings given to this node are not in force yet: {error}")
+    })?;
+    if !due.is_empty() {
+        refresh(node);
+    }
+    let mut pending = node.settings.pending_thresholds.lock();
+    pending.retain(|name, value| !due.contains(&(*name, *value)));
+    Ok(match pending.is_empty() {
+        true => NextTurn::Never,
+        false => NextTurn::After(RETRY),
+    })
+}
+
+/// Sets thresholds in all groups, and blocks until they have them. Those that earlier releases accept
+/// wait for the end of a held upgrade instead of being refused.
+///
+/// # Errors
+/// A group does not take them.
+pub fn change(node: &Arc<Node>, pairs: Vec<(&'static str, i64)>) -> Outcome {
+    let (later, due): (Vec<_>, Vec<_>) = pairs
+        .into_iter()
+        .partition(|(name, _)| awaits_upgrade(node, name) && was_inert(name));
+    // An earlier value must not follow this one, even if it is being proposed now.
+    for &(name, value) in due.iter().filter(|(name, _)| !awaits_upgrade(node, name)) {
+        let mut pending = node.settings.pending_thresholds.lock();
+        pending.entry(name).and_modify(|it| *it = value);
+    }
+    set(&node.core, &due)?;
+    defer(node, later)
 }
 
 /// Proposes those of the changed settings that are thresholds. Blocks until all groups have them.
-pub fn propose(node: &Node, changed: &[&'static str]) {
+pub fn propose(node: &Arc<Node>, changed: &[&'static str]) {
     warn_of_invalid(node);
     let settings = node.settings.load_full();
     let given = settings.encodings.given();
@@ -103,7 +141,7 @@ pub fn propose(node: &Node, changed: &[&'static str]) {
     if pairs.is_empty() {
         return;
     }
-    if let Err(error) = set(&node.core, &pairs) {
+    if let Err(error) = change(node, pairs) {
         tracing::warn!(%error, "the thresholds of encodings stay as they were");
     }
     refresh(node);

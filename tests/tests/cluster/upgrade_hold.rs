@@ -183,7 +183,7 @@ fn a_new_group_begins_at_the_level_of_its_cluster_without_hearing_all_its_member
 }
 
 #[test]
-fn rewriting_the_configuration_keeps_settings_that_wait_for_the_new_level() {
+fn settings_of_the_new_level_are_accepted_and_rewritten_and_take_effect_with_it() {
     let launch = released_node();
     let file = launch.data_path().with_file_name("node.toml");
     fs::write(&file, "stream-idmp-duration = 3600\n").unwrap();
@@ -192,6 +192,33 @@ fn rewriting_the_configuration_keeps_settings_that_wait_for_the_new_level() {
         .args(["--config", file.to_str().unwrap()])
         .start()
         .unwrap();
-    assert_eq!(server.lines().call("CONFIG REWRITE"), "+OK");
+    let mut client = server.lines();
+    for size in [6, 7] {
+        let line = format!("CONFIG SET stream-idmp-maxsize {size} bf-initial-size 55");
+        assert_eq!(client.call(&line), "+OK");
+    }
+    assert!(
+        client
+            .call("CONFIG GET stream-idmp-maxsize")
+            .ends_with("|7")
+    );
+    assert!(
+        client
+            .call("CONFIG SET rdb-listpack-form new")
+            .contains("needs level 8")
+    );
+    assert_eq!(client.call("CONFIG REWRITE"), "+OK");
     assert!(fs::read_to_string(file).unwrap().contains("3600"));
+
+    eventually(&server, "CLUSTER UPGRADE FINISH", "+OK");
+    assert_eq!(client.call("CONFIG SET bf-initial-size 66"), "+OK");
+    wait_until("new streams have the limits", || {
+        client.call("DEL s");
+        client.call("XADD s IDMP p i * f v");
+        client
+            .call("XINFO STREAM s")
+            .contains("|:3600|$12|idmp-maxsize|:7|")
+    })
+    .unwrap();
+    assert!(client.call("CONFIG GET bf-initial-size").ends_with("|66"));
 }

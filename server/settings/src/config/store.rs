@@ -36,6 +36,8 @@ pub struct Store {
     databases: AtomicUsize,
     /// True while the setting `shards` has no effect.
     pub ignores_shards: AtomicBool,
+    /// Thresholds that the node has accepted, and that wait for the groups or for their level.
+    pub pending_thresholds: Mutex<BTreeMap<&'static str, i64>>,
     /// The number of shards in force while it has none; otherwise 0.
     shards: AtomicUsize,
     /// Held during a change or a rewrite.
@@ -80,6 +82,7 @@ impl Store {
             current: ArcSwap::from_pointee(settings),
             version: AtomicU64::new(0),
             databases: AtomicUsize::new(0),
+            pending_thresholds: Mutex::default(),
             ignores_shards: AtomicBool::new(false),
             shards: AtomicUsize::new(0),
             writer: Mutex::new(()),

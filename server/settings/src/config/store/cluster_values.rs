@@ -32,7 +32,8 @@ pub struct ClusterValues(BTreeMap<String, ClusterValue>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct ClusterValue {
     text: String,
-    /// Differs each time that it is set, even to the same text.
+    /// Differs each time that it is set, even to the same text. It is the time of the request in
+    /// microseconds; earlier releases use the previous version of the table.
     revision: u64,
 }
 
@@ -149,15 +150,22 @@ impl ClusterValues {
         found
     }
 
-    /// Returns the value of a parameter, if the cluster has one.
+    /// Returns the revision of a parameter's value, if the cluster has one.
     #[must_use]
-    pub fn text(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(|it| &*it.text)
+    pub fn revision(&self, name: &str) -> Option<u64> {
+        self.0.get(name).map(|it| it.revision)
+    }
+
+    /// Returns the revision of a request at this time. It is above all others, whatever their clocks were.
+    #[must_use]
+    pub fn next_revision(&self, now_us: i64) -> u64 {
+        let following = self.0.values().map(|it| it.revision.saturating_add(1));
+        following.fold(now_us.unsigned_abs(), u64::max)
     }
 
     /// Returns a value in the words of a parameter, which may be a view of another.
     fn shown_by(&self, row: &Parameter) -> Option<String> {
-        let text = self.text(row.subject())?;
+        let text = &self.0.get(row.subject())?.text;
         let Some((subject, _)) = row.view_of.and_then(find) else {
             return Some(text.to_owned());
         };
