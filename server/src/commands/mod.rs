@@ -29,6 +29,7 @@ use std::sync::Arc;
 
 pub use basic::REDIS_VERSION;
 pub use client::line::line as client_line;
+pub(crate) use debug::RoutedBatch;
 pub use sentinel::SentinelView;
 
 use bailiwick_frame::{Args, Encoder};
@@ -102,6 +103,8 @@ pub struct NodeContext<'a> {
     pub session: &'a mut Session,
     pub command: CommandRef,
     pub args: Args<'a>,
+    /// Starts a task that routes requests for blocking work, until the sender is dropped.
+    pub(crate) start_router: &'a dyn Fn() -> tokio::sync::mpsc::Sender<RoutedBatch>,
     /// Buffer for the reply.
     pub out: &'a mut Vec<u8>,
 }

@@ -7,6 +7,7 @@ use bailiwick_frame::Protocol;
 use bailiwick_harness::client::{Value, request};
 use bailiwick_harness::regions::{Layout, World, in_map};
 use bailiwick_harness::relay::Rule;
+use bailiwick_harness::server::Launch;
 
 use super::{expect, expect_on};
 
@@ -323,13 +324,23 @@ fn debug_reaches_the_keys_of_all_groups_and_open_prefixes() {
     ] {
         assert_eq!(client.call(line), "+OK");
     }
+    let launch = Launch::unsynced()
+        .unwrap()
+        .args(["--enable-debug-command", "yes"]);
+    let server = launch.start().unwrap();
+    let mut alone = server.lines();
     let digests = ["root", "eu", "us", "cart", "user:7"].map(|head| {
         let (node, fill) = match head {
             "cart" => (1, "MSET cart:0 value:0 cart:1 value:1".to_owned()),
             _ => (3, format!("DEBUG POPULATE 2 {head}")),
         };
         assert_eq!(world.cluster.lines(node).call(&fill), "+OK");
-        let mut call = |line: &str| client.call(&line.replace('@', head));
+        assert_eq!(alone.call(&fill), "+OK");
+        let mut call = |line: &str| {
+            let line = line.replace('@', head);
+            alone.call(&line);
+            client.call(&line)
+        };
         // A member looks at its own replica, which a read brings up to date.
         assert_eq!(call("GET @:1"), "$7|value:1");
         assert_eq!(call("EXPIRE @:1 9999"), ":1");
@@ -343,7 +354,21 @@ fn debug_reaches_the_keys_of_all_groups_and_open_prefixes() {
         call("DEBUG DIGEST-VALUE @:0 @:1 @:2 @:hash")
     });
     assert!(digests.iter().all(|it| *it == digests[0]), "{digests:?}");
+    for line in [
+        "SELECT 3",
+        "DEBUG POPULATE 1500 us",
+        "XADD ap:s 1 f v",
+        "ZADD us:z 0.1 m",
+        "SELECT 0",
+        "DEBUG DIGEST",
+        "MULTI",
+        "DEBUG DIGEST",
+        "EXEC",
+    ] {
+        assert_eq!(client.call(line), alone.call(line), "{line}");
+    }
     assert_eq!(client.call("CONFIG SET client-view member"), "+OK");
+    assert_ne!(client.call("DEBUG DIGEST"), alone.call("DEBUG DIGEST"));
     assert_eq!(
         client.call("DEBUG DIGEST-VALUE us:0"),
         format!("*1|+{}", "0".repeat(40))

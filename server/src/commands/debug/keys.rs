@@ -1,24 +1,32 @@
 //! Reaches the keys of all groups and open prefixes for DEBUG, which is not routed by key.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use bailiwick_cluster::routing::internal_request::{self, Failure, Reply};
-use bailiwick_cluster::routing::retry_policy::{Next, RetryPolicy};
-use bailiwick_group::attention::Condition;
+use bailiwick_cluster::routing::fan_out::UNEXPECTED_REPLY;
+use bailiwick_cluster::routing::listing::parse_scan_reply;
+use bailiwick_frame::{ReplyRef, RequestBuf};
 use bailiwick_group::group::Group;
-use bailiwick_group::group::ROOT_GROUP;
-use bailiwick_group::proposal::{Item, Mailbox, Proposal};
 use bailiwick_keyspace::rdb::{self, Value, stream_value};
 use bailiwick_keyspace::{AccessClock, Entry, NewValue, Object, Stamp};
-use bailiwick_runtime::Wait;
 use bailiwick_settings::clock;
-use bailiwick_state_machine::commands::CommandError;
+use bailiwick_state_machine::commands::{CommandError, Outcome};
+use tokio::sync::{mpsc, oneshot};
 
 use crate::node::Node;
 
 const UNREADABLE: CommandError =
     CommandError::text("ERR This node cannot read the value; ask a member of its group");
+
+/// Number of keys whose values are fetched together, so that few are in memory at a time.
+const FETCHED_KEYS: usize = 64;
+
+/// Requests that run at the same time. Each is a SCAN, or has its only key as its first argument.
+pub(crate) struct RoutedBatch {
+    pub(crate) database: usize,
+    pub(crate) requests: Vec<RequestBuf>,
+    /// Gets the replies in RESP2, or the first error.
+    pub(crate) replies: oneshot::Sender<Result<Vec<Vec<u8>>, CommandError>>,
+}
 
 /// A key as its group has it.
 pub(super) struct FoundKey {
@@ -31,6 +39,7 @@ pub(super) struct FoundKey {
 pub(super) struct AllKeys {
     pub(super) node: Arc<Node>,
     pub(super) database: usize,
+    pub(super) router: mpsc::Sender<RoutedBatch>,
 }
 
 impl AllKeys {
@@ -42,7 +51,7 @@ impl AllKeys {
         let replica = match target {
             None => core.group().cloned(),
             Some(target) if target.group().is_some_and(serves) => core.group_replicas.get(target),
-            Some(_) => return self.fetch(key),
+            Some(_) => return self.decode(key, &self.run(&Self::reads_of(key))?),
         };
         self.find_in(replica.as_deref(), key)
     }
@@ -61,10 +70,35 @@ impl AllKeys {
         })
     }
 
-    fn fetch(&self, key: &[u8]) -> Result<FoundKey, CommandError> {
-        let replies = self.run(&[vec![b"DUMP", key], vec![b"PTTL", key]])?;
+    /// Visits a copy of each key, as it is at its turn. Blocks.
+    pub(super) fn visit(&self, mut visit: impl FnMut(&Entry, i64)) -> Outcome {
+        let mut cursor = "0".to_owned();
+        loop {
+            let page = self.run(&[vec![b"SCAN", cursor.as_bytes(), b"COUNT", b"1000"]])?;
+            let (next, keys) = parse_scan_reply(&page[0]).ok_or(UNEXPECTED_REPLY)?;
+            for keys in keys.chunks(FETCHED_KEYS) {
+                let reads = Vec::from_iter(keys.iter().copied().flat_map(Self::reads_of));
+                for (key, replies) in keys.iter().zip(self.run(&reads)?.chunks(2)) {
+                    let found = self.decode(key, replies)?;
+                    found.entry.iter().for_each(|it| visit(it, found.now_ms));
+                }
+            }
+            if next == 0 {
+                return Ok(());
+            }
+            cursor = next.to_string();
+        }
+    }
+
+    fn reads_of(key: &[u8]) -> [Vec<&[u8]>; 2] {
+        [vec![b"DUMP", key], vec![b"PTTL", key]]
+    }
+
+    /// Builds a key from the replies to [`Self::reads_of`].
+    fn decode(&self, key: &[u8], replies: &[Vec<u8>]) -> Result<FoundKey, CommandError> {
         let now_ms = clock::now_ms();
-        let [Reply::Bulk(Some(dump)), Reply::Integer(ttl_ms @ -1..)] = &replies[..] else {
+        let (dump, ttl) = (ReplyRef::bulk(&replies[0]), ReplyRef::only(&replies[1]));
+        let (Some(dump), Some(ReplyRef::Integer(ttl_ms @ -1..))) = (dump, ttl) else {
             return Ok(FoundKey {
                 entry: None,
                 now_ms,
@@ -72,7 +106,7 @@ impl AllKeys {
         };
         let group = self.node.core.group().ok_or(CommandError::Loading)?;
         let layout = group.state().keyspace.layout();
-        let expires_at_ms = (*ttl_ms >= 0).then(|| now_ms.saturating_add(*ttl_ms));
+        let expires_at_ms = (ttl_ms >= 0).then(|| now_ms.saturating_add(ttl_ms));
         let entry_of =
             |value: NewValue<'_>| Entry::new(key, value, expires_at_ms, Stamp::default());
         let entry = match rdb::restore(dump, &layout).map_err(|_| UNREADABLE)? {
@@ -90,61 +124,19 @@ impl AllKeys {
         })
     }
 
-    /// Runs commands, whose first argument is their only key, at the same time. Blocks.
-    pub(super) fn run(&self, commands: &[Vec<&[u8]>]) -> Result<Vec<Reply>, CommandError> {
-        let core = &self.node.core;
-        let error_of = |failure: Failure| CommandError::composed(failure.to_string());
-        let mut proposals = Vec::new();
-        for words in commands {
-            let target = core
-                .routes()
-                .map_or(ROOT_GROUP.into(), |it| it.target_of(words[1]));
-            let mut proposal =
-                internal_request::proposal(target, words, Arc::default(), 0).map_err(error_of)?;
-            if let Item::Command { database, .. } = &mut proposal.request.items[0] {
-                *database = self.database;
-            }
-            proposals.push(proposal);
-        }
-        let mailboxes = Vec::from_iter(proposals.iter().map(|it| it.mailbox.clone()));
-        core.submit(&mut proposals);
-        let answer = |mailbox: &Arc<Mailbox>| {
-            internal_request::answer(&*self.pursue(mailbox)?).map_err(error_of)
-        };
-        mailboxes.iter().map(answer).collect()
-    }
-
-    /// Waits for a proposal, and sends it after its key until it is served or time is up.
-    fn pursue(&self, mailbox: &Mailbox) -> Result<Box<Proposal>, CommandError> {
-        let core = &self.node.core;
-        let timeout_ms = self.node.settings.load().request_timeout_ms;
-        let (wait, mut policy) = (Wait::at_most(Duration::from_millis(timeout_ms)), None);
-        loop {
-            let answered = mailbox.wait_unless(|| core.attention.has(Condition::Ended));
-            let mut proposal = answered.ok_or(CommandError::UNCERTAIN)?;
-            let Some(lost) = proposal.outcome.unserved.first() else {
-                return Ok(proposal);
-            };
-            let policy = policy.get_or_insert_with(|| RetryPolicy::new(&proposal));
-            let routes = core.routes();
-            let mut next = policy.next(routes.as_ref(), &proposal, &lost.not_served);
-            if let (Next::Locate { locator, pause }, Some(routes)) = (&mut next, &routes)
-                && wait.again_within(*pause)
-            {
-                while let Some((group, words)) = locator.request(routes.view()) {
-                    let words = Vec::from_iter(words.iter().map(Vec::as_slice));
-                    locator.answered(routes.view(), internal_request::run(core, group, &words));
-                }
-                next = policy.located(routes, &proposal, locator);
-            }
-            proposal.request.target = match next {
-                Next::Ask { target, pause } if wait.again_within(pause) => target,
-                Next::Refused(error) => return Err(error),
-                _ => return Ok(proposal),
-            };
-            proposal.outcome.unserved.clear();
-            proposal.outcome.ask_again();
-            core.submit(&mut vec![proposal]);
-        }
+    /// Runs commands as a [`RoutedBatch`]. Blocks.
+    pub(super) fn run(&self, commands: &[Vec<&[u8]>]) -> Result<Vec<Vec<u8>>, CommandError> {
+        let (replies, answer) = oneshot::channel();
+        let requests = commands.iter().map(|it| RequestBuf::of(it.iter().copied()));
+        let sent = self.router.blocking_send(RoutedBatch {
+            database: self.database,
+            requests: requests.collect(),
+            replies,
+        });
+        // The router ends with its worker.
+        sent.map_err(|_| CommandError::UNCERTAIN)?;
+        answer
+            .blocking_recv()
+            .map_err(|_| CommandError::UNCERTAIN)?
     }
 }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bailiwick_control::databases;
 use bailiwick_frame::Encoder;
 use bailiwick_group::group::Group;
 use bailiwick_keyspace::{
@@ -29,6 +30,7 @@ use super::{Flow, NodeContext, NodeOutcome, config};
 use crate::random::random_id;
 use digest::{Digest, DigestStyle};
 use keys::AllKeys;
+pub(crate) use keys::RoutedBatch;
 use populate::Populate;
 
 const NOT_ALLOWED: CommandError = CommandError::text(
@@ -178,10 +180,20 @@ fn sleep(context: &mut NodeContext<'_>) -> NodeOutcome {
 /// Runs `work` on a thread that may wait for other groups.
 fn with_keys(
     context: &NodeContext<'_>,
-    work: impl FnOnce(&AllKeys, &mut Encoder<'_>) -> Outcome + Send + 'static,
+    work: impl FnOnce(&mut AllKeys, &mut Encoder<'_>) -> Outcome + Send + 'static,
 ) -> NodeOutcome {
     let (node, database) = (context.node.clone(), context.session.database);
-    context.blocking(move |out| work(&AllKeys { node, database }, out))
+    let router = (context.start_router)();
+    context.blocking(move |out| {
+        work(
+            &mut AllKeys {
+                node,
+                database,
+                router,
+            },
+            out,
+        )
+    })
 }
 
 /// Calls `tell` with the entry of the requested key, which may have expired.
@@ -254,9 +266,13 @@ fn serialized_len(value: ValueRef<'_>) -> usize {
 fn digest(context: &mut NodeContext<'_>) -> NodeOutcome {
     let style = digest_style(context);
     let group = context.group()?;
-    // Members of the root group compare their digests, whatever other groups each of them has.
     let core = &context.node.core;
-    let is_alone = core.host().is_some_and(|it| it.cluster().nodes.len() == 1);
+    let is_alone = core.host().is_none_or(|it| it.cluster().nodes.len() == 1);
+    let has_all_keys = || is_alone && core.open_prefixes.keys_by_database().is_empty();
+    if context.node.shows_standalone(&context.session.client) && !has_all_keys() {
+        return with_keys(context, move |keys, out| digest_cluster(keys, style, out));
+    }
+    // Members of the root group compare their digests, whatever other groups each of them has.
     let shards = Some(own_groups(core)).filter(|groups| is_alone && groups.len() > 1);
     context.blocking(move |out| {
         let freeze = |states: &[&State]| {
@@ -290,6 +306,22 @@ fn digest(context: &mut NodeContext<'_>) -> NodeOutcome {
         out.simple(&digest.to_string());
         Ok(())
     })
+}
+
+fn digest_cluster(keys: &mut AllKeys, style: DigestStyle, out: &mut Encoder<'_>) -> Outcome {
+    let mut digest = Digest::default();
+    for database in 0..databases::in_force(&keys.node.core) {
+        keys.database = database;
+        let mut is_empty = true;
+        keys.visit(|entry, now_ms| {
+            if std::mem::take(&mut is_empty) {
+                digest.begin_database(database as u32);
+            }
+            digest.add_key(entry, style, now_ms);
+        })?;
+    }
+    out.simple(&digest.to_string());
+    Ok(())
 }
 
 fn digest_value(context: &mut NodeContext<'_>) -> NodeOutcome {

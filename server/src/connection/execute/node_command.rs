@@ -14,6 +14,7 @@ use bailiwick_state_machine::state::replace_reply;
 use crate::clients::{ClientFlag, bump};
 use crate::commands::{self, Flow, NodeContext, Pending, Work};
 use crate::connection::FLUSH_BYTES;
+use crate::connection::routing::batches;
 use crate::connection::{Connection, End};
 use crate::session::ReplyMode;
 
@@ -39,6 +40,7 @@ impl Connection {
             }
             _ => {
                 let mut context = NodeContext {
+                    start_router: &|| batches::start_router(self.guard.worker.clone()),
                     node: &self.guard.worker.node,
                     session: &mut self.session,
                     command,

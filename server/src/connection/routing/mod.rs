@@ -3,6 +3,7 @@
 
 pub(super) mod across;
 pub(super) mod ask;
+pub(super) mod batches;
 mod census;
 mod child_listing;
 mod companions;

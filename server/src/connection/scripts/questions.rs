@@ -19,6 +19,7 @@ use bailiwick_state_machine::commands::{
 use crate::commands::{self, Flow, NodeContext, Pending};
 use crate::connection::Connection;
 use crate::connection::routing::ask::ask;
+use crate::connection::routing::batches;
 use crate::pubsub::{Message, SubscriptionKind};
 use crate::session::Session;
 use crate::worker::Worker;
@@ -143,6 +144,7 @@ impl Connection {
             (session.marks, session.runs_transaction) = (self.session.marks.clone(), true);
         }
         let mut context = NodeContext {
+            start_router: &|| batches::start_router(self.guard.worker.clone()),
             node: &node,
             session: &mut session,
             command,
