@@ -98,7 +98,7 @@ fn run_in(args: &DemoArgs, data: &Path) -> Result<(), DemoError> {
         DemoShape::Group(_) | DemoShape::Ring(_) => None,
         DemoShape::Regions(regions) => Some(regions),
     };
-    let mut demo = Demo::start(data, &args.shape, args.console)?;
+    let mut demo = Demo::start(data, args)?;
     let interrupted = Arc::new(AtomicBool::new(false));
     let noted = interrupted.clone();
     signals::listen(move |_| {

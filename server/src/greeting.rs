@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use bailiwick_directory::cluster_file::Port;
-use bailiwick_settings::config::{ClientView, Fsync, Settings, Storage};
+use bailiwick_settings::config::{Fsync, Settings, Storage};
 
 use crate::node::Node;
 
@@ -46,12 +46,6 @@ pub(crate) fn greet(node: &Node, settings: &Settings) {
             "storage memory: no log is written, so a restart loses all that is not in the RDB file"
         );
     }
-    if settings.client_view != ClientView::Standalone {
-        tracing::info!(
-            "client-view is member, so some libraries take this node for a replica, a Redis Cluster \
-             or a Sentinel; client-view standalone shows them one Redis"
-        );
-    }
     settings.log_ignored();
     if let Some(address) = node.http_addresses().first() {
         let scheme = if settings.http_uses_tls() {
@@ -77,6 +71,16 @@ pub(crate) fn greet(node: &Node, settings: &Settings) {
     };
     if let Some(command) = plain.or_else(over_tls) {
         tracing::info!(to_paste = %command, "connect with:");
+    }
+}
+
+/// Recommends the standalone view. The node must know the settings of its cluster by now.
+pub(crate) fn recommend_view(node: &Node) {
+    if !node.has_standalone_view() {
+        tracing::info!(
+            "client-view is member, so some libraries take this node for a replica, a Redis Cluster \
+             or a Sentinel; client-view standalone shows them one Redis"
+        );
     }
 }
 

@@ -515,6 +515,7 @@ fn opener(node: &Arc<Node>, parts: usize) -> impl Fn() + Clone + Send + 'static 
         if missing.fetch_sub(1, Ordering::AcqRel) > 1 {
             return;
         }
+        greeting::recommend_view(&node);
         thresholds::propose_given(&node);
         databases::apply_then(&node, |node| {
             let groups = Vec::from_iter(node.core.group_replicas.all().values().cloned());

@@ -15,7 +15,7 @@ use std::thread;
 use bailiwick_directory::cluster_file::{Address, Cluster, NodeEntry};
 use bailiwick_replication::NodeId;
 use bailiwick_runtime::{NodeScope, threads};
-use bailiwick_settings::config::{self, DemoShape, LogLevel};
+use bailiwick_settings::config::{self, ClientView, DemoArgs, DemoShape, LogLevel};
 use bailiwick_settings::logging::{self, Logging};
 
 use super::relay::Relay;
@@ -41,6 +41,7 @@ pub(super) struct Demo {
     data: PathBuf,
     /// True if the nodes form a ring, even if they are few enough for a mesh.
     is_ring: bool,
+    client_view: ClientView,
     logging: Option<Logging>,
 }
 
@@ -55,29 +56,29 @@ impl Demo {
     ///
     /// # Errors
     /// It cannot be started; then none of its nodes runs.
-    pub(super) fn start(data: &Path, shape: &DemoShape, has_http: bool) -> Result<Self, DemoError> {
+    pub(super) fn start(data: &Path, args: &DemoArgs) -> Result<Self, DemoError> {
         let mut logging = None;
-        Self::start_at(data, shape, has_http, &mut logging, ports::free_pairs)
+        Self::start_at(data, args, &mut logging, ports::free_pairs)
     }
 
     /// Like `start`, with ports from `choose`, which is called with the number of nodes for each
     /// attempt.
     fn start_at(
         data: &Path,
-        shape: &DemoShape,
-        has_http: bool,
+        args: &DemoArgs,
         logging: &mut Option<Logging>,
         mut choose: impl FnMut(usize) -> io::Result<Vec<(Address, Address)>>,
     ) -> Result<Self, DemoError> {
+        let shape = &args.shape;
         if let Some(cluster) = layout::cluster_in(data)? {
             layout::check(data, &cluster, shape)?;
-            return Self::start_nodes(&cluster, data, shape, has_http, logging);
+            return Self::start_nodes(&cluster, data, args, logging);
         }
         let mut choices = 1;
         loop {
             let addresses = choose(layout::nodes_of(shape))?;
             let cluster = layout::settle(data, shape, addresses)?;
-            match Self::start_nodes(&cluster, data, shape, has_http, logging) {
+            match Self::start_nodes(&cluster, data, args, logging) {
                 Err(error) if choices < CHOICES && is_port_taken(&error) => {
                     tracing::warn!(%error, "the demo chooses other ports");
                     layout::clear(data, &cluster)?;
@@ -91,25 +92,25 @@ impl Demo {
     fn start_nodes(
         cluster: &Cluster,
         data: &Path,
-        shape: &DemoShape,
-        has_http: bool,
+        args: &DemoArgs,
         logging: &mut Option<Logging>,
     ) -> Result<Self, DemoError> {
-        let regions = match shape {
+        let regions = match &args.shape {
             DemoShape::Group(_) | DemoShape::Ring(_) => None,
             DemoShape::Regions(regions) => Some(regions),
         };
         let relay = regions.map(|regions| layout::relay(cluster, regions.round_trip));
         let mut demo = Self {
             cluster: cluster.clone(),
-            http_ports: match has_http {
+            http_ports: match args.console {
                 true => ports::for_http(cluster)?,
                 false => Vec::new(),
             },
             nodes: Vec::new(),
             relay: relay.transpose()?,
             data: data.to_owned(),
-            is_ring: matches!(shape, DemoShape::Ring(_)),
+            client_view: args.client_view,
+            is_ring: matches!(args.shape, DemoShape::Ring(_)),
             logging: None,
         };
         for entry in &cluster.nodes {
@@ -143,6 +144,7 @@ impl Demo {
             settings.log_level = LogLevel::Warn;
             settings.threads = 1;
             settings.http.port = http_port;
+            settings.client_view = self.client_view;
             if self.is_ring {
                 settings.ring.mesh_nodes = 0;
             }
@@ -245,6 +247,15 @@ mod tests {
         other
     }
 
+    fn args(shape: DemoShape) -> DemoArgs {
+        DemoArgs {
+            shape,
+            data: None,
+            console: false,
+            client_view: ClientView::Standalone,
+        }
+    }
+
     fn quiet() -> (Option<Logging>, impl Drop) {
         let (logging, guard) = Logging::scoped(&Settings::default(), io::sink);
         (Some(logging), guard)
@@ -270,9 +281,10 @@ mod tests {
             choices += 1;
             Ok(pairs)
         };
-        let demo = Demo::start_at(data.path(), &SHAPE, false, &mut logging, choose).unwrap();
+        let demo = Demo::start_at(data.path(), &args(SHAPE), &mut logging, choose).unwrap();
         assert!(choices > 2, "the first two had a port of somebody else's");
         assert_eq!(demo.running().len(), NODES);
+        assert!(demo.running().iter().all(|it| it.has_standalone_view()));
         for node in &demo.cluster.nodes {
             for address in [&node.client, &node.peer] {
                 TcpStream::connect(address.resolve().unwrap()[0]).unwrap();
@@ -289,7 +301,7 @@ mod tests {
         let (data, shape) = (tempfile::tempdir().unwrap(), DemoShape::Ring(4));
         let (mut logging, _guard) = quiet();
         let demo =
-            Demo::start_at(data.path(), &shape, false, &mut logging, ports::free_pairs).unwrap();
+            Demo::start_at(data.path(), &args(shape), &mut logging, ports::free_pairs).unwrap();
         assert!(demo.running()[0].settings.load().ring.mesh_nodes < 4);
         demo.end();
     }
@@ -302,7 +314,7 @@ mod tests {
         let _other = take(&mut pairs, 1, false);
         let cluster = layout::settle(data.path(), &SHAPE, pairs).unwrap();
         let choose = |_| panic!("it has ports");
-        let outcome = Demo::start_at(data.path(), &SHAPE, false, &mut logging, choose);
+        let outcome = Demo::start_at(data.path(), &args(SHAPE), &mut logging, choose);
         assert!(is_port_taken(&outcome.err().unwrap()));
         let kept = layout::cluster_in(data.path()).unwrap();
         assert_eq!(kept, Some(cluster));

@@ -70,6 +70,8 @@ pub(crate) struct NodeReport {
     /// The `election-period` that the operator has set, or 0; `None` from earlier versions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) fixed_election_period_ms: Option<u64>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) standalone_view: bool,
     /// The errors of linked nodes' new addresses, by the numbers of these nodes.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) address_errors: BTreeMap<u64, String>,
@@ -236,6 +238,7 @@ pub(super) fn of(node: &Node) -> NodeReport {
         failing_tasks: tasks::failing(),
         timing_advice: super::timing::advice(node),
         fixed_election_period_ms: super::timing::fixed_election_period_ms(node),
+        standalone_view: node.has_standalone_view(),
         address_errors: (node.core.host().iter())
             .flat_map(|host| host.link_status())
             .filter_map(|link| Some((link.node.0, link.address_error?)))

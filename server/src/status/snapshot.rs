@@ -31,6 +31,9 @@ pub(crate) struct ClusterStatus {
     pub(crate) health: Verdict,
     /// The worst first.
     pub(crate) problems: Vec<Problem>,
+    /// Apart from the problems, since each of those makes `bailiwick status --strict` fail.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) advice: Vec<String>,
     pub(crate) nodes: Vec<NodeStatus>,
     pub(crate) groups: Vec<GroupStatus>,
     /// The number of all prefixes, of which only the first are listed.

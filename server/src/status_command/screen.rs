@@ -116,6 +116,7 @@ fn verdict(status: &ClusterStatus, shows_all: bool) -> Vec<String> {
         lines.push(format!("  {label:8} {}", problem.text));
     }
     lines.extend(table::left_out(status.problems.len().saturating_sub(most)));
+    lines.extend(status.advice.iter().map(|it| format!("  advice   {it}")));
     lines.iter().map(|it| printable(it.as_bytes())).collect()
 }
 

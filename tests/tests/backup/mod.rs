@@ -18,7 +18,7 @@ use bailiwick_harness::lines::Lines;
 use bailiwick_harness::server::{self, Directory, Launch, Server, bailiwick_program, wait_until};
 
 /// Runs the program, and returns its exit code and all its output.
-fn tool(words: &[&str]) -> (i32, String) {
+pub(crate) fn tool(words: &[&str]) -> (i32, String) {
     let mut command = Command::new("env");
     command
         .args(s3::ENVIRONMENT)

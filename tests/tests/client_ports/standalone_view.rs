@@ -4,6 +4,7 @@ use bailiwick_harness::ports::free_address;
 use bailiwick_harness::server::{Launch, wait_until};
 
 use super::three_nodes;
+use crate::backup::tool;
 use crate::spreading::{await_reply, order, three_groups};
 
 const DISABLED: &str = "-ERR This instance has cluster support disabled";
@@ -109,6 +110,60 @@ fn event_classes_take_effect_without_the_root_group_and_then_spread() {
     await_reply(&mut client, "CONFIG CLUSTER GET *", &classes("gxE"));
     order(&cluster, "CONFIG CLUSTER SET notify-keyspace-events lK");
     await_reply(&mut client, GET_CLASSES, &classes("lK"));
+}
+
+#[test]
+fn the_later_event_classes_win_whichever_reach_the_root_group_first() {
+    let mut cluster = three_groups();
+    order(&cluster, "CONFIG CLUSTER SET client-view standalone");
+    for (slow, fast, letters) in [(2, 3, ["gK", "lK"]), (3, 2, ["gE", "lE"])] {
+        let values = "CONFIG CLUSTER GET notify*";
+        for node in [2, 3] {
+            await_reply(&mut cluster.lines(node), "ASKING", DISABLED);
+        }
+        cluster.kill(1).unwrap();
+        for (node, letters) in (2..).zip(letters) {
+            let line = format!("CONFIG SET notify-keyspace-events {letters}");
+            assert_eq!(cluster.lines(node).call(&line), "+OK");
+        }
+        cluster.stop(slow).unwrap();
+        cluster.restart(1).unwrap();
+        await_reply(&mut cluster.lines(1), values, &classes(letters[fast - 2]));
+        cluster.cont(slow).unwrap();
+        for node in [2, 3, 1] {
+            await_reply(&mut cluster.lines(node), GET_CLASSES, &classes(letters[1]));
+        }
+    }
+}
+
+#[test]
+fn a_joining_node_takes_the_view_of_its_cluster_and_another_view_is_only_advised_against() {
+    let start = |flags: [&str; 2]| {
+        let launch = Launch::unsynced().unwrap().at(free_address().unwrap());
+        launch.args(flags).start().unwrap()
+    };
+    let founder = start(["--found", "shop"]);
+    let mut client = founder.lines();
+    await_reply(
+        &mut client,
+        "CONFIG CLUSTER SET client-view standalone",
+        "+OK",
+    );
+    let address = format!("127.0.0.1:{}", founder.port());
+    let joiner = start(["--join", &address]);
+    wait_until("it is ready", || {
+        joiner.output().contains("ready for commands")
+    })
+    .unwrap();
+    assert!(!joiner.output().contains(NOTICE));
+    assert!(!client.call("CLUSTER STATUS").contains("client-view"));
+
+    assert_eq!(joiner.lines().call("CONFIG SET client-view member"), "+OK");
+    wait_until("the status has advice", || {
+        let (code, screen) = tool(&["status", "--from", &address]);
+        code == 0 && screen.contains("advice   Nodes differ in client-view: it is member on 2,")
+    })
+    .unwrap();
 }
 
 #[test]

@@ -9,9 +9,10 @@ use std::time::Duration;
 use bailiwick_directory::cluster_file::{DEFAULT_GROUP, GROUP_MEMBERS_MAX};
 use clap::{ArgMatches, Command};
 
-use super::Startup;
 use super::error::ConfigError;
 use super::subcommand::{directory, flag, subcommand, switch};
+use super::words::Word as _;
+use super::{ClientView, Startup};
 
 const ABOUT: &str = "\
 Starts a small cluster inside this process, on free ports of this machine, and prints how to
@@ -39,6 +40,8 @@ pub struct DemoArgs {
     pub data: Option<PathBuf>,
     /// True if the nodes have HTTP ports.
     pub console: bool,
+    /// The setting `client-view` of all nodes.
+    pub client_view: ClientView,
 }
 
 /// Shape of the cluster to demonstrate.
@@ -76,10 +79,13 @@ pub(super) fn read(given: &ArgMatches) -> Result<Startup, ConfigError> {
     };
     let data = given.get_one::<PathBuf>("data").cloned();
     let console = given.get_flag("console");
+    let view = given.get_one::<String>("client-view");
+    let view = view.map_or(Ok(ClientView::Member), |it| ClientView::WORDS.value(it));
     Ok(Startup::Demo(DemoArgs {
         shape,
         data,
         console,
+        client_view: view.map_err(|it| ConfigError::Usage(format!("--client-view: {it}")))?,
     }))
 }
 
@@ -180,6 +186,11 @@ pub(super) fn command() -> Command {
             "console",
             "Serve the web console and REST, each node on a free port",
         ),
+        flag(
+            "client-view",
+            "VIEW",
+            "standalone makes each node look like one Redis [default: member]",
+        ),
         directory(
             "data",
             "Directory of the nodes' data [default: a temporary one, removed at the end]",
@@ -208,17 +219,26 @@ mod tests {
             Ok(DemoArgs {
                 shape,
                 data,
-                console: false
+                console: false,
+                client_view: ClientView::Member
             })
         );
         let (shape, data) = (DemoShape::Group(5), Some("d".into()));
-        let words = ["--nodes", "5", "--data", "d", "--console"];
+        let words = [
+            "--nodes",
+            "5",
+            "--data",
+            "d",
+            "--console",
+            "--client-view=standalone",
+        ];
         assert_eq!(
             asked(&words),
             Ok(DemoArgs {
                 shape,
                 data,
-                console: true
+                console: true,
+                client_view: ClientView::Standalone
             })
         );
     }

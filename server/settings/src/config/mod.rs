@@ -405,7 +405,7 @@ mod tests {
         let asked = start(&["demo", "--nodes", "5"]).unwrap_err();
         assert_eq!(
             asked,
-            "DemoArgs { shape: Group(5), data: None, console: false }"
+            "DemoArgs { shape: Group(5), data: None, console: false, client_view: Member }"
         );
         let help = start(&["demo", "--help"]).unwrap_err();
         assert!(help.contains("--nodes"), "{help}");

@@ -42,7 +42,9 @@ async function poll() {
 }
 
 function show(model) {
-  showHealth(...HEALTH[model.health], model.problems.map(({ severity, text }) => ({ level: LEVELS[severity], text })));
+  const problems = model.problems.map(({ severity, text }) => ({ level: LEVELS[severity], text }));
+  const advice = (model.advice ?? []).map((text) => ({ level: LEVELS.notice, text }));
+  showHealth(...HEALTH[model.health], [...problems, ...advice]);
   render(byId("identity"), model.cluster === null ? "Single node" : `${model.cluster}, seen from node ${model.node}`);
   byId("cluster-page").classList.add("live", "loaded");
   showCluster(model);

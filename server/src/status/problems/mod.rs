@@ -67,7 +67,7 @@ impl Severity {
     }
 }
 
-/// Fills in `problems` and `health`. `gaps` say what could not be learned.
+/// Fills in `problems`, `advice` and `health`. `gaps` say what could not be learned.
 pub(crate) fn judge(status: &mut ClusterStatus, gaps: Vec<Problem>) {
     let mut found = unreachable(status);
     found.extend(without_leader(status));
@@ -115,6 +115,26 @@ pub(crate) fn judge(status: &mut ClusterStatus, gaps: Vec<Problem>) {
         Some(Severity::Notice) | None => Verdict::Healthy,
     };
     status.problems = found;
+    status.advice = Vec::from_iter(differing_views(status));
+}
+
+fn differing_views(status: &ClusterStatus) -> Option<String> {
+    let [member, standalone] = [false, true].map(|view| {
+        let has_view = |node: &&NodeStatus| {
+            node.report
+                .as_ref()
+                .is_some_and(|it| it.standalone_view == view)
+        };
+        Vec::from_iter(status.nodes.iter().filter(has_view).map(|it| it.id))
+    });
+    (!member.is_empty() && !standalone.is_empty()).then(|| {
+        format!(
+            "Nodes differ in client-view: it is member on {}, and standalone on {}. A library may \
+             work with only some of them. Choose one view with CONFIG CLUSTER SET client-view.",
+            list(&member),
+            list(&standalone)
+        )
+    })
 }
 
 /// Names the nodes that are within reach, but have not reported.
