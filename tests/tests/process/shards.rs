@@ -1,5 +1,7 @@
 //! A node that runs alone and divides its keys among several groups.
 
+use std::time::Instant;
+
 use bailiwick_harness::client::Value;
 use bailiwick_harness::server::{Launch, Server, directory, wait_until};
 
@@ -153,8 +155,15 @@ fn commands_about_the_node_cover_all_shards() {
             figure("rdb_changes_since_last_save") == 0
         })
         .unwrap();
-        assert_eq!(client.call("SET k v"), "+OK");
-        assert_eq!(client.call("WAITAOF 1 0 0"), "*2|:1|:0");
+        // Each round needs a sync of its own, and periodic ones are at least a second apart.
+        let (start, mut syncs) = (Instant::now(), 0);
+        wait_until("there were more syncs than periodic ones", || {
+            assert_eq!(client.call("SET k v"), "+OK");
+            assert_eq!(client.call("WAITAOF 1 0 0"), "*2|:1|:0");
+            syncs += 1;
+            syncs > start.elapsed().as_secs() + 2
+        })
+        .unwrap();
         client.call("DEBUG DIGEST")
     });
     assert_eq!(digests[0], digests[1]);

@@ -201,3 +201,25 @@ fn a_script_that_eval_has_left_in_one_group_runs_in_the_others() {
         assert_eq!(replies.join(" "), wanted, "{lines}");
     }
 }
+
+#[test]
+fn loading_a_library_does_not_run_the_others_again() {
+    let cluster = crate::spreading::three_groups();
+    let mut client = cluster.lines(1);
+    assert_eq!(client.call("PREFIX CREATE a: GROUP a"), "+OK");
+    // A restore goes by name, so the line of the new library is its last.
+    let runs_of_first = ["first", "second", "third"].map(|name| {
+        let code = format!(
+            "#!lua name={name}\nredis.log(redis.LOG_WARNING, '{name} runs') \
+             redis.register_function('{name}', function() end)"
+        );
+        let reply = cluster
+            .connect(1)
+            .unwrap()
+            .call(["FUNCTION", "LOAD", &code]);
+        assert_eq!(reply.unwrap(), Value::bytes(name));
+        cluster.wait_for_output(2, &format!("{name} runs")).unwrap();
+        cluster.output(2).matches("first runs").count()
+    });
+    assert_eq!(runs_of_first, [1, 1, 1]);
+}
