@@ -8,10 +8,13 @@
 //! and still expects replies. *Invariant: such a connection is kept while there is room, and never
 //! keeps a new client out.*
 
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use bailiwick_group::group::clock::boot_ns;
+use bailiwick_group::proposal::Recipient;
 use bailiwick_settings::{clock, open_files};
 
 use super::{Client, Clients};
@@ -23,6 +26,8 @@ const RESERVE: usize = 8;
 const LAST_FREE: usize = 8;
 /// Age of a request from which its connection is checked periodically.
 const LONG_WAIT_MS: i64 = 1000;
+/// Replaces the start of a blocking command once its client is known to have left.
+const HAS_LEFT: u64 = u64::MAX;
 /// Pause between two searches, per connection. It bounds the CPU time of a full node.
 const PAUSE_PER_CLIENT: Duration = Duration::from_micros(10);
 /// Number and interval of the checks for which a new client waits while closed connections end.
@@ -109,20 +114,12 @@ impl Clients {
 impl Client {
     /// Notes the start or the end of a blocking command that takes elements.
     pub(crate) fn set_taking(&self, is_taking: bool) {
-        let since_ms = if is_taking { clock::now_ms() } else { 0 };
-        self.taking_since_ms.store(since_ms, Ordering::Relaxed);
+        let since_ns = if is_taking { boot_ns() } else { 0 };
+        self.taking_since_ns.store(since_ns, Ordering::Relaxed);
     }
 
     pub(crate) fn is_taking(&self) -> bool {
-        self.taking_since_ms.load(Ordering::Relaxed) != 0
-    }
-
-    /// Whether such a command has lasted long, and its client has closed the connection. As for any
-    /// blocked client, closing the sending side is enough.
-    pub(crate) fn has_given_up(self: &Arc<Self>) -> bool {
-        self.is_taking()
-            && self.taking_since_ms.load(Ordering::Relaxed) < clock::now_ms() - LONG_WAIT_MS
-            && !with_events(vec![self.clone()], CLOSED).is_empty()
+        self.taking_since_ns.load(Ordering::Relaxed) != 0
     }
 
     /// Ends the connection, and withdraws its requests that are still queued on this node.
@@ -132,11 +129,35 @@ impl Client {
     }
 }
 
+impl Recipient for Client {
+    /// As for any blocked client, closing the sending side is enough. But a recent command still runs,
+    /// for clients that do so right behind their requests.
+    fn has_left(&self) -> bool {
+        let taking = &self.taking_since_ns;
+        let since_ns = taking.load(Ordering::Relaxed);
+        let has_left = match since_ns {
+            0 => false,
+            HAS_LEFT => true,
+            _ if self.closing.load(Ordering::Acquire) => true,
+            _ => {
+                boot_ns() > since_ns + LONG_WAIT_MS as u64 * 1_000_000
+                    && !with_events(vec![self], CLOSED).is_empty()
+            }
+        };
+        if has_left {
+            // It fails if the command has ended meanwhile.
+            let _ =
+                taking.compare_exchange(since_ns, HAS_LEFT, Ordering::Relaxed, Ordering::Relaxed);
+        }
+        has_left
+    }
+}
+
 /// Returns the clients that have one of these events on their socket.
 ///
 /// Another thread may close a socket meanwhile, and reuse its number. The result is then wrong only
 /// about a client that has disconnected anyway.
-fn with_events(clients: Vec<Arc<Client>>, events: i16) -> Vec<Arc<Client>> {
+fn with_events<C: Deref<Target = Client>>(clients: Vec<C>, events: i16) -> Vec<C> {
     let mut sockets = Vec::from_iter(clients.iter().map(|client| libc::pollfd {
         fd: client.peer_fd.load(Ordering::Relaxed),
         events,

@@ -105,8 +105,8 @@ pub struct Client {
     pub flags: AtomicU32,
     /// Time when a request last arrived, in milliseconds since 1970.
     pub active_ms: AtomicI64,
-    /// Start of its blocking command, if that takes elements; otherwise 0.
-    taking_since_ms: AtomicI64,
+    /// Start of its blocking command, on the monotonic clock, if that takes elements; otherwise 0.
+    taking_since_ns: AtomicU64,
     /// Number of the last command; `u16::MAX` before the first.
     pub last_command: AtomicU16,
     /// Commands queued by MULTI.
@@ -177,7 +177,7 @@ impl Client {
             protocol: AtomicU32::new(2),
             flags: AtomicU32::new(0),
             active_ms: AtomicI64::new(now_ms),
-            taking_since_ms: AtomicI64::new(0),
+            taking_since_ns: AtomicU64::new(0),
             last_command: AtomicU16::new(u16::MAX),
             queued: AtomicU32::new(0),
             queued_bytes: AtomicU64::new(0),

@@ -33,7 +33,7 @@ use std::time::Duration;
 
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::clock::boot_ns;
-use bailiwick_group::proposal::{Mailbox, Proposal};
+use bailiwick_group::proposal::{Mailbox, Proposal, Recipient};
 use bailiwick_runtime::{NodeScope, ticks};
 use bailiwick_state_machine::commands::release_lua_states;
 use tokio::task::{JoinHandle, LocalSet};
@@ -234,9 +234,9 @@ impl Worker {
         self.clients.borrow().get(&id).cloned()
     }
 
-    /// See [`Client::has_given_up`].
-    pub(crate) fn has_given_up(&self, client: u64) -> bool {
-        self.client(client).is_some_and(|it| it.has_given_up())
+    /// Returns a client of this thread, if it runs a blocking command that takes elements.
+    pub(crate) fn recipient(&self, id: u64) -> Option<Arc<dyn Recipient>> {
+        Some(self.client(id).filter(|it| it.is_taking())?)
     }
 
     /// Makes a shutdown wait, as for a busy client, until the result is dropped.

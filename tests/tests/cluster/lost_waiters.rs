@@ -224,6 +224,45 @@ fn workers_of_a_member_without_a_link_to_the_leader_are_served() {
     assert_eq!(jobs, ["a", "b", "c"]);
 }
 
+/// Sends requests on a new connection, and returns once the node has read them.
+fn begin(cluster: &Cluster, node: u32, lines: &str) -> Client {
+    let (mut client, mut observer) = (connect(cluster, node), cluster.lines(node));
+    let id = client.run("CLIENT ID").unwrap().as_integer().unwrap();
+    client.send(format!("{lines}\r\n").as_bytes()).unwrap();
+    let list = format!("CLIENT LIST ID {id}");
+    wait_until(lines, || !observer.call(&list).contains("cmd=client|id")).unwrap();
+    client
+}
+
+/// Like [`workers`], while the group does not answer.
+fn held_workers(cluster: &Cluster, node: u32) -> Vec<Client> {
+    let lines = Queue::all().map(|queue| queue.command.replace('%', &queue.key));
+    lines.map(|line| begin(cluster, node, &line)).collect()
+}
+
+fn wait_until_cut_off(cluster: &Cluster, node: u32, peers: &[u32]) {
+    let is_down = |peer: &u32| *peer == node || cluster.link(node, *peer, "state").unwrap() != "up";
+    wait_until("the links are down", || peers.iter().all(is_down)).unwrap();
+}
+
+/// Lets workers leave before an outage ends, and waits until their requests are over.
+fn leave(mut workers: Vec<Client>, end_outage: impl FnOnce()) {
+    // To the node this looks like a disconnect, but the test can see the requests end.
+    for worker in &mut workers {
+        worker.finish_writing().unwrap();
+    }
+    // Requests that are younger than a second would still run.
+    std::thread::sleep(Duration::from_millis(1500));
+    end_outage();
+    for (mut worker, command) in workers.into_iter().zip(COMMANDS.iter().cycle()) {
+        let reply = String::from_utf8(worker.read_to_end().unwrap()).unwrap();
+        assert!(
+            !reply.contains("job:") && !reply.contains("GONE"),
+            "{command}: {reply}"
+        );
+    }
+}
+
 #[test]
 fn workers_that_leave_while_their_node_reaches_no_leader_take_no_job() {
     let cluster = start(Options::relayed(4));
@@ -231,35 +270,62 @@ fn workers_that_leave_while_their_node_reaches_no_leader_take_no_job() {
     push_jobs(&cluster, leader);
     let (mut leaving, mut patient) = (Vec::new(), Vec::new());
     for node in [NON_MEMBER, followers[0]] {
+        // These are sent to the leader, and lost on the way.
+        cluster.relay().set_all_of(node, Rule::HELD);
+        leaving.extend(held_workers(&cluster, node));
+        patient.extend(held_workers(&cluster, node));
         cluster.relay().set_all_of(node, Rule::CUT);
-        let is_down = |peer| peer == node || cluster.link(node, peer, "state").unwrap() != "up";
-        wait_until("the links are down", || cluster.nodes().all(is_down)).unwrap();
-        let mut observer = cluster.lines(node);
-        let leads_other = format!("leader:{node}");
-        let has_resigned = || !observer.call("GROUP INFO other").contains(&leads_other);
-        wait_until("the node leads no group", has_resigned).unwrap();
-        let mut begin = |queue: Queue| {
-            let mut worker = connect(&cluster, node);
-            let id = worker.run("CLIENT ID").unwrap().as_integer().unwrap();
-            let line = queue.command.replace('%', &queue.key) + "\r\n";
-            worker.send(line.as_bytes()).unwrap();
-            let list = format!("CLIENT LIST ID {id}");
-            wait_until(&line, || !observer.call(&list).contains("cmd=client|id")).unwrap();
-            worker
-        };
-        leaving.extend(Queue::all().map(&mut begin));
-        patient.extend(Queue::all().map(&mut begin));
+        wait_until_cut_off(&cluster, node, &[1, 2, 3, NON_MEMBER]);
+        leaving.extend(held_workers(&cluster, node));
     }
-    // To the node this looks like a disconnect, but the test can see the requests end.
-    for worker in &mut leaving {
-        worker.finish_writing().unwrap();
-    }
-    // Requests that are younger than a second would still run.
-    std::thread::sleep(Duration::from_millis(1200));
-    cluster.relay().heal();
-    for (mut worker, command) in leaving.into_iter().zip(COMMANDS.iter().cycle()) {
-        let reply = String::from_utf8(worker.read_to_end().unwrap()).unwrap();
-        assert!(!reply.contains("job:"), "{command}: {reply}");
-    }
+    leave(leaving, || cluster.relay().heal());
     check_jobs(&cluster, leader, patient);
+}
+
+/// Stops all members but one. Workers of that one and of the non-member leave meanwhile, behind pushes
+/// that wait for the group.
+fn leave_without_majority(mut cluster: Cluster, survivor: u32) {
+    let (nodes, mut leaving, mut patient) = ([survivor, NON_MEMBER], Vec::new(), Vec::new());
+    for node in nodes {
+        leaving.extend(workers(&cluster, node));
+        patient.extend(workers(&cluster, node));
+    }
+    let stopped = Vec::from_iter(cluster.group().filter(|it| *it != survivor));
+    stopped.iter().for_each(|it| cluster.stop(*it).unwrap());
+    // A leader logs nothing behind this entry.
+    let mut counter = begin(&cluster, survivor, "INCR counter");
+    for node in nodes {
+        wait_until_cut_off(&cluster, node, &stopped);
+    }
+    let mut pushes = Vec::new();
+    for queue in Queue::all() {
+        pushes.extend(queue.jobs().map(|job| queue.push(&job)));
+    }
+    let mut producer = begin(&cluster, survivor, &pushes.join("\r\n"));
+    for node in nodes {
+        leaving.extend(held_workers(&cluster, node));
+    }
+    leave(leaving, || {
+        stopped.iter().for_each(|it| cluster.cont(*it).unwrap())
+    });
+    assert_eq!(counter.read().unwrap(), Value::Integer(1));
+    for push in pushes {
+        let reply = producer.read().unwrap();
+        assert!(!matches!(reply, Value::Error(_)), "{push}: {reply:?}");
+    }
+    check_jobs(&cluster, survivor, patient);
+}
+
+#[test]
+fn workers_that_leave_while_the_leader_has_no_majority_take_no_job() {
+    let cluster = start(Options::direct(4));
+    let leader = cluster.wait_for_leader().unwrap();
+    leave_without_majority(cluster, leader);
+}
+
+#[test]
+fn workers_that_leave_while_only_a_follower_runs_take_no_job() {
+    let cluster = start(Options::direct(4));
+    let (_, followers) = leader_and_others(&cluster);
+    leave_without_majority(cluster, followers[0]);
 }

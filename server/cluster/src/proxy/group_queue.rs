@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bailiwick_group::group::batch_clients::NotedBatch;
-use bailiwick_group::proposal::Proposal;
+use bailiwick_group::proposal::{Proposal, Withdrawals};
 use bailiwick_replication::NodeId;
 use bytes::Bytes;
 
@@ -52,6 +52,7 @@ pub(super) struct PendingBatch {
     /// times`. While a group elects a leader this happens every few milliseconds, and says nothing
     /// about how long an answer takes.
     pub(super) bounced: u32,
+    withdrawals: Withdrawals,
     _noted: Option<NotedBatch>,
 }
 
@@ -71,7 +72,15 @@ impl PendingBatch {
             not_before: 0,
             times: 0,
             bounced: 0,
+            withdrawals: Withdrawals::default(),
             _noted: noted,
+        }
+    }
+
+    /// Makes it due if pops were withdrawn from it.
+    pub(super) fn note_withdrawals(&mut self, now: u64) {
+        if self.withdrawals.have_grown(&self.proposals, now) {
+            self.sent = None;
         }
     }
 

@@ -213,8 +213,11 @@ impl RequestSender {
                 };
                 self.fail(pending.proposals, &error);
             }
-            ProxyMessage::Read { .. } | ProxyMessage::Write { .. } | ProxyMessage::Woken { .. } => {
-            }
+            ProxyMessage::Read { .. }
+            | ProxyMessage::Write { .. }
+            | ProxyMessage::Woken { .. }
+            | ProxyMessage::RollCall(_)
+            | ProxyMessage::Absent(_) => {}
         }
     }
 
@@ -258,11 +261,15 @@ impl RequestSender {
         proposals
     }
 
-    /// Drops the requests of disconnected clients that are not in a request batch yet.
+    /// Drops the requests of disconnected clients that are not in a request batch yet, and their
+    /// pops that are.
     pub(super) fn drop_abandoned(&mut self, now: u64) {
         let newest_deadline = now + self.timeouts.request_ns;
         for kind in self.group_queues.values_mut().flat_map(GroupQueue::kinds) {
             withdraw_abandoned(&mut kind.waiting, newest_deadline, &mut self.answered);
+            kind.pending
+                .values_mut()
+                .for_each(|it| it.note_withdrawals(now));
         }
     }
 
@@ -507,6 +514,12 @@ impl RequestSender {
             return;
         }
         let turn = group_queue.turn;
+        let floor = group_queue
+            .writes
+            .pending
+            .keys()
+            .next()
+            .map_or(0, |it| it - 1);
         for reads in [true, false] {
             for (&id, pending) in &mut group_queue.kind(reads).pending {
                 if !is_due(self, pending) {
@@ -519,6 +532,11 @@ impl RequestSender {
                     Some(leader) if is_new || pending.times % 3 < 2 => leader,
                     _ => reachable[turn % reachable.len()],
                 };
+                if !reads && pending.proposals.iter().any(|it| it.request.is_withdrawn()) {
+                    pending.body = pack_writes(&pending.proposals, self.origin, id, floor, || {
+                        groups.level()
+                    });
+                }
                 let body = pending.body.clone();
                 let message = if reads {
                     ProxyMessage::Read { group, id, body }

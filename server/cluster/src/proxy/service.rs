@@ -144,6 +144,14 @@ impl Proxy {
                     self.queue.push_writes(from, group, body)
                 }
                 Ok(ProxyMessage::Woken { waiters }) => self.wake(&waiters),
+                Ok(ProxyMessage::RollCall(mut roll)) => {
+                    let wakeups = self.wakeups.get();
+                    roll.retain(self.node, |id| wakeups.is_some_and(|it| it.is_absent(id)));
+                    self.host
+                        .links()
+                        .send(from, ProxyMessage::Absent(roll).frame());
+                }
+                Ok(ProxyMessage::Absent(roll)) => self.host.note_absent(from, roll),
                 Ok(message) => {
                     self.work(|request_sender, now| request_sender.receive(from, message, now))
                 }

@@ -6,7 +6,7 @@
 
 use bailiwick_authority::transactions::{PartReport, TransactionId, Verdict, delivery};
 use bailiwick_frame::{ErrorCode, ErrorEffect, RequestBuf};
-use bailiwick_group::proposal::ProposalOutcome;
+use bailiwick_group::proposal::{ProposalOutcome, WITHDRAWN};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandError, PartCommand};
@@ -128,7 +128,8 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
 }
 
 fn may_have_committed(setback: &Setback) -> bool {
-    matches!(setback, Setback::Failed(error) if error.code().effect() != ErrorEffect::None)
+    matches!(setback, Setback::Failed(error)
+        if error.code().effect() != ErrorEffect::None && error.to_string() != WITHDRAWN.to_string())
 }
 
 /// Whatever a participant has done, the transaction has not happened if the decider was not asked.

@@ -36,6 +36,7 @@ use super::clock::boot_ns;
 use super::order::replica::inbox::{Event, Inbox};
 use super::order::replica::scheduler::Scheduler;
 use super::{Group, RecoverError};
+use crate::group::proxy_message::Roll;
 use crate::service::{NODE_SERVICES, Service};
 use bailiwick_directory::cluster_file::Cluster;
 use bailiwick_directory::node_key::{KeyError, NodeKey, PublicKey};
@@ -281,6 +282,18 @@ impl Host {
     #[must_use]
     pub fn continuity(&self) -> Option<&Continuity> {
         self.links.is_mesh().then_some(&self.router.continuity)
+    }
+
+    /// The last time at which the process has started, or continued after a pause.
+    pub(crate) fn resumed_at(&self, now: u64) -> u64 {
+        self.router.continuity.resumed_at(now)
+    }
+
+    /// Gives a group another node's answer to its roll call.
+    pub fn note_absent(&self, from: NodeId, roll: Roll) {
+        let group = roll.group;
+        let call = Event::Call(Box::new(move |member, _| member.note_absent(from, &roll)));
+        self.router.push(group, call);
     }
 
     /// The identities of all nodes whose links are up.

@@ -8,6 +8,8 @@
 //!          | ELSEWHERE group id leader        not taken; ask the leader, or another member
 //!          | REFUSED group id text            not executed, for this reason
 //!          | WOKEN count (incarnation number)*  the receiver's waiters with replies to fetch
+//!          | ROLL_CALL group round count (incarnation number)*  all its waiters; from level 8
+//!          | ABSENT group round count (incarnation number)*     those whose clients have left
 //! section  = protocol u8 | database | count | bytes of RESP | RESP   from level 8, 128 is added to
 //!                                              the protocol to ask for the keys that scripts read
 //! outcome  = status u8 | length | bytes
@@ -23,6 +25,7 @@ use bailiwick_frame::Protocol;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_tagged, put_varint};
 use bailiwick_replication::link::Frame;
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_state_machine::waiters::WaiterId;
 use bytes::Bytes;
 
 /// A message between an asking node and a serving one.
@@ -71,6 +74,46 @@ pub enum ProxyMessage {
         /// Incarnations and numbers of the receiving node's waiters.
         waiters: Vec<(u64, u64)>,
     },
+    /// A leader asks which of the receiver's waiters have lost their clients.
+    RollCall(Roll),
+    /// The answer.
+    Absent(Roll),
+}
+
+/// Waiters of one node in one group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Roll {
+    pub group: GroupId,
+    /// Tells the leader's roll calls apart.
+    pub round: u64,
+    /// Their incarnations and numbers.
+    pub waiters: Vec<(u64, u64)>,
+}
+
+impl Roll {
+    /// Keeps the waiters, which are those of `node`, for which `is_kept` holds.
+    pub fn retain(&mut self, node: u32, is_kept: impl Fn(WaiterId) -> bool) {
+        self.waiters.retain(|&(incarnation, number)| {
+            is_kept(WaiterId {
+                node,
+                incarnation,
+                number,
+            })
+        });
+    }
+
+    fn put(&self, out: &mut Vec<u8>, tag: u8) {
+        put_tagged(out, tag, &[u64::from(self.group.0), self.round]);
+        put_waiters(out, &self.waiters);
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            group: group(reader)?,
+            round: reader.varint()?,
+            waiters: waiters(reader)?,
+        })
+    }
 }
 
 /// Identifies a request from one node to another.
@@ -91,6 +134,8 @@ const ELSEWHERE: u8 = 4;
 const REFUSED: u8 = 5;
 const WOKEN: u8 = 6;
 const DONE_AT: u8 = 7;
+const ROLL_CALL: u8 = 8;
+const ABSENT: u8 = 9;
 
 /// The bit of a section's first byte that stands for [`Section::is_tracked`].
 const TRACKED: u8 = 0x80;
@@ -139,12 +184,11 @@ impl ProxyMessage {
                 out.extend_from_slice(reason.as_bytes());
             }
             Self::Woken { waiters } => {
-                put_tagged(&mut out, WOKEN, &[waiters.len() as u64]);
-                for (incarnation, number) in waiters {
-                    put_varint(&mut out, *incarnation);
-                    put_varint(&mut out, *number);
-                }
+                out.push(WOKEN);
+                put_waiters(&mut out, waiters);
             }
+            Self::RollCall(roll) => roll.put(&mut out, ROLL_CALL),
+            Self::Absent(roll) => roll.put(&mut out, ABSENT),
         }
         out.into()
     }
@@ -157,6 +201,7 @@ impl ProxyMessage {
             Self::Elsewhere { .. } => 0,
             Self::Refused { reason, .. } => reason.len(),
             Self::Woken { waiters } => waiters.len() * 10,
+            Self::RollCall(roll) | Self::Absent(roll) => roll.waiters.len() * 10,
         }
     }
 
@@ -192,8 +237,10 @@ impl ProxyMessage {
                 reason: String::from_utf8_lossy(&payload[reader.at()..]).into_owned(),
             },
             WOKEN => Self::Woken {
-                waiters: woken(&mut reader)?,
+                waiters: waiters(&mut reader)?,
             },
+            ROLL_CALL => Self::RollCall(Roll::take(&mut reader)?),
+            ABSENT => Self::Absent(Roll::take(&mut reader)?),
             _ => return Err(DecodeError::Malformed(0)),
         };
         Ok(message)
@@ -289,7 +336,15 @@ fn node(reader: &mut Reader<'_>) -> Result<Option<NodeId>, DecodeError> {
     Ok((number > 0).then_some(NodeId(number)))
 }
 
-fn woken(reader: &mut Reader<'_>) -> Result<Vec<(u64, u64)>, DecodeError> {
+fn put_waiters(out: &mut Vec<u8>, waiters: &[(u64, u64)]) {
+    put_varint(out, waiters.len() as u64);
+    for (incarnation, number) in waiters {
+        put_varint(out, *incarnation);
+        put_varint(out, *number);
+    }
+}
+
+fn waiters(reader: &mut Reader<'_>) -> Result<Vec<(u64, u64)>, DecodeError> {
     let mut waiters = Vec::new();
     for _ in 0..reader.length()? {
         waiters.push((reader.varint()?, reader.varint()?));
@@ -311,7 +366,14 @@ mod tests {
             reads: true,
             id: 1 << 40,
         };
+        let roll = Roll {
+            group: GroupId(7),
+            round: 1 << 60,
+            waiters: vec![(3, 300)],
+        };
         let messages = [
+            ProxyMessage::RollCall(roll.clone()),
+            ProxyMessage::Absent(roll),
             ProxyMessage::Read {
                 group: GroupId(300),
                 id: 5,

@@ -10,7 +10,7 @@
 //! handles a wake-up.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bailiwick_replication::GroupId;
@@ -19,6 +19,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use bailiwick_state_machine::waiters::{WaiterId, Woken};
+
+use crate::proposal::Recipient;
 
 /// Interval at which a blocked request checks for a notice that it has missed.
 pub const LOOK_AGAIN: Duration = Duration::from_secs(10);
@@ -53,6 +55,7 @@ struct WakeupSlots {
 struct Slot {
     state: Mutex<SlotState>,
     woken: Notify,
+    recipient: OnceLock<Arc<dyn Recipient>>,
 }
 
 #[derive(Default)]
@@ -114,6 +117,14 @@ impl Wakeups {
         is_ours && !self.inner.lock().registered.contains_key(&id.number)
     }
 
+    /// Like [`Wakeups::has_gone`], but also true if the connection has yet to notice it.
+    #[must_use]
+    pub fn is_absent(&self, id: WaiterId) -> bool {
+        let is_ours = *self.incarnation.lock() == Some((id.node, id.incarnation));
+        let slot = self.inner.lock().registered.get(&id.number).cloned();
+        is_ours && slot.is_none_or(|slot| slot.recipient.get().is_some_and(|it| it.has_left()))
+    }
+
     /// Wakes a waiter, if it belongs to this incarnation of this node and is still
     /// registered.
     pub fn wake(&self, id: WaiterId, reason: WakeReason) {
@@ -164,6 +175,11 @@ impl Wakeup {
     #[must_use]
     pub fn id(&self) -> WaiterId {
         self.id
+    }
+
+    /// Names the client of the request.
+    pub fn set_recipient(&self, recipient: Arc<dyn Recipient>) {
+        self.slot.recipient.get_or_init(|| recipient);
     }
 
     pub(super) fn waker(&self) -> Waker {

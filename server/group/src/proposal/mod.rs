@@ -15,6 +15,7 @@ mod mailbox;
 mod near;
 mod outcome;
 mod packing;
+mod recipient;
 mod request;
 mod target;
 
@@ -32,6 +33,8 @@ pub use mailbox::deliver;
 pub use near::{Freshness, NearCopy, NearRead, ReadBound, UNKNOWN_POSITION};
 pub use outcome::{ProposalOutcome, Timing, Unserved};
 pub use packing::pack_writes;
+pub(crate) use recipient::has_more_blanks;
+pub use recipient::{Recipient, Withdrawals};
 pub use request::ProposalRequest;
 pub use target::Target;
 

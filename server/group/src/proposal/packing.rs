@@ -41,7 +41,7 @@ pub fn pack_writes(
                 Item::Command {
                     request, database, ..
                 } => {
-                    let args = proposal.request.args(*request);
+                    let args = proposal.request.logged_args(*request);
                     writer.proxied(proposal.request.protocol, *database, args);
                 }
                 Item::Transaction(transaction) => {

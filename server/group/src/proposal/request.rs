@@ -8,7 +8,7 @@ use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{Answers, CommandRef, Flag, Handler, finds_keys};
 use bailiwick_state_machine::state::PipelineHead;
 
-use super::{Item, Target};
+use super::{Item, Recipient, Target};
 use crate::trace::SpanContext;
 
 /// Requests of one connection, in pipeline order.
@@ -30,6 +30,8 @@ pub struct ProposalRequest {
     pub times_each: bool,
     /// The id of its client, for the slow logs of other nodes; 0 if there is none.
     pub client: u64,
+    /// Its client, if the only item takes elements for a blocking command.
+    pub recipient: Option<Arc<dyn Recipient>>,
     /// The author of these changes, for a client that does not want to be notified of its own
     /// ([`Author::number`](bailiwick_state_machine::author::Author::number)); 0
     /// otherwise.
@@ -72,6 +74,7 @@ impl Default for ProposalRequest {
             wants_ends: false,
             times_each: false,
             client: 0,
+            recipient: None,
             author: 0,
             reader: 0,
             listener: 0,

@@ -38,7 +38,6 @@ mod lookout;
 mod standby;
 mod taking;
 mod waiting;
-mod withholding;
 
 pub(super) use standby::{await_summoned, summon};
 pub use waiting::run_abandoned_waiters;
@@ -119,6 +118,7 @@ impl Connection {
         let end = match (timeout_ms, key, wakeup) {
             (Some(Ok(timeout_ms)), Some(key), Some(wakeup)) => {
                 let session = (self.guard.client.id, database, protocol);
+                wakeup.set_recipient(self.guard.client.clone());
                 let wait = Waiting::new(&worker, wakeup, session, command, (args, key));
                 self.guard.client.set_taking(command.is_write());
                 let done = self.wait_for_keys(wait, timeout_ms, has_looked).await;

@@ -23,8 +23,7 @@ use bailiwick_state_machine::commands::{
 use bailiwick_state_machine::state::ReadView;
 
 use super::waiting::{RECHECK_MAX, RECHECK_MIN};
-use super::withholding::ask_to_take;
-use crate::connection::routing::ask::{ask, nanos_of, prepared};
+use crate::connection::routing::ask::{ask, ask_to_take, nanos_of, prepared};
 use crate::connection::routing::join::leading;
 use crate::connection::routing::reroute::deadline;
 use crate::node::wait_lines::LineName;

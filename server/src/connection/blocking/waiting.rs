@@ -21,8 +21,7 @@ use bailiwick_state_machine::waiters::WaiterId;
 use tokio::time::Instant;
 
 use super::standby::StandingBy;
-use super::withholding::ask_to_take;
-use crate::connection::routing::ask::{ask, nanos_of, prepared};
+use crate::connection::routing::ask::{ask, ask_to_take, nanos_of, prepared};
 use crate::connection::routing::join::all;
 use crate::worker::Worker;
 

@@ -63,6 +63,18 @@ pub(crate) async fn ask_for(
     ask_on(worker, (ticket, asking)).await
 }
 
+/// Like [`ask_for`], for a request that may take an element. It is withdrawn if its client leaves.
+pub(crate) async fn ask_to_take(
+    worker: &Rc<Worker>,
+    (ticket, mut asking, command): (Ticket, Box<Proposal>, CommandRef),
+    args: Args<'_>,
+) -> Box<Proposal> {
+    asking.request.recipient = worker.recipient(asking.request.client);
+    let mut answered = ask_for(worker, (ticket, asking, command), args).await;
+    answered.fail_if_blank();
+    answered
+}
+
 /// Executes a request in the group that the proposal names, or follows its keys if they are
 /// elsewhere.
 pub(crate) async fn ask_on(

@@ -15,10 +15,10 @@ use bailiwick_cluster::routing::Routes;
 use bailiwick_cluster::transaction::{Distance, GroupAccess};
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_group::client_memory::{MemoryAccount, Reservation};
-use bailiwick_group::proposal::{ProposalOutcome, ProposalRequest};
+use bailiwick_group::proposal::{ProposalOutcome, ProposalRequest, Recipient};
 use bailiwick_replication::GroupId;
 use bailiwick_settings::clock;
-use bailiwick_state_machine::commands::{ANONYMOUS_READER, Handler, lookup_logged};
+use bailiwick_state_machine::commands::{ANONYMOUS_READER, Handler, PartCommand, lookup_logged};
 
 use super::ask::prepared;
 use super::reroute::deadline;
@@ -35,6 +35,7 @@ pub(super) struct NodeGroups {
     protocol: Protocol,
     author: u64,
     client: u64,
+    recipient: Option<Arc<dyn Recipient>>,
     /// True if the client caches what its scripts read.
     is_tracked: bool,
     deadline: Cell<Instant>,
@@ -50,6 +51,7 @@ impl NodeGroups {
             protocol: request.protocol,
             author: request.author,
             client: request.client,
+            recipient: request.recipient.clone(),
             is_tracked: request.reader > 0,
             deadline: Cell::new(deadline(worker)),
             turn: Cell::new(None),
@@ -107,7 +109,16 @@ impl GroupAccess for NodeGroups {
             // The decider must not register the keys: other groups announce the changes of borrowed ones.
             proposal.request.reader = ANONYMOUS_READER;
         }
-        let mut sent = Box::pin(async move { ticket.submit(proposal).await.outcome });
+        // Only the decision takes anything, and locks have to be released in any case.
+        let decisions = [PartCommand::Decide, PartCommand::DecideRemoval].map(PartCommand::name);
+        if decisions.contains(&words.get(0).arg(0)) {
+            proposal.request.recipient.clone_from(&self.recipient);
+        }
+        let mut sent = Box::pin(async move {
+            let mut answered = ticket.submit(proposal).await;
+            answered.fail_if_blank();
+            answered.outcome
+        });
         // The first poll submits it.
         match sent.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(outcome) => Box::pin(ready(outcome)),
@@ -165,7 +176,8 @@ impl GroupAccess for NodeGroups {
     }
 
     fn is_late(&self) -> bool {
-        Instant::now() >= self.deadline.get() || self.worker.has_given_up(self.client)
+        Instant::now() >= self.deadline.get()
+            || self.recipient.as_ref().is_some_and(|it| it.has_left())
     }
 
     async fn pause(&self, pause: Duration) {

@@ -341,7 +341,7 @@ async fn pursue(
             ))
             .await;
         }
-        if worker.has_given_up(proposal.request.client) {
+        if proposal.request.is_withdrawn() {
             proposal.fail(&WITHDRAWN);
             return Ok(proposal);
         }

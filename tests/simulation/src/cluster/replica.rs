@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bailiwick_group::group::proxy_message::Roll;
 use bailiwick_group::group::{
     GroupHooks, Member, MemberOptions, NodeTier, Shared, Standing, Tuning, Work,
 };
@@ -59,6 +60,8 @@ pub(super) enum Input {
         from: u64,
         proposal: Bytes,
     },
+    /// An answer to a roll call.
+    Absent(NodeId, Roll),
     /// Entries up to this one are no longer needed.
     Covered(LogIndex),
 }
@@ -376,6 +379,7 @@ impl Running {
                 .map_err(|error| {
                     format!("a request batch of node {from} makes no sense: {error}")
                 })?,
+            Input::Absent(from, roll) => self.member.note_absent(from, &roll),
             Input::Covered(index) => self.member.trim(index),
         }
         Ok(())

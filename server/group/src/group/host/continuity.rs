@@ -31,6 +31,11 @@ impl Continuity {
         Duration::from_nanos(until_ns.saturating_sub(boot_ns()))
     }
 
+    pub(super) fn resumed_at(&self, now_ns: u64) -> u64 {
+        self.note_pause(now_ns);
+        self.resumed_ns.load(Ordering::Relaxed)
+    }
+
     pub(super) fn note_link(&self) {
         self.interruptions.fetch_add(1, Ordering::Release);
     }

@@ -29,7 +29,7 @@ pub(crate) fn logged_requests(proposal: &Proposal, refusals: &Refusals) -> usize
 }
 
 /// Writes the parts of the proposals that belong in the log. The same proposals and refusals give
-/// the same bytes.
+/// the same bytes, except for pops that were withdrawn in between.
 pub(crate) fn encode_items(
     writer: &mut ProposalWriter<'_>,
     proposals: &[Box<Proposal>],
@@ -46,7 +46,7 @@ pub(crate) fn encode_items(
             match item {
                 Item::Command {
                     request, database, ..
-                } => writer.command(*database, asked.args(*request)),
+                } => writer.command(*database, asked.logged_args(*request)),
                 Item::Transaction(transaction) => {
                     // Reads are written too: the whole transaction depends on whether all keys are
                     // served here, and every replica has to come to the same decision.

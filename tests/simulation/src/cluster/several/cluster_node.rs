@@ -14,7 +14,7 @@ use bailiwick_cluster::proxy::{Groups, RequestSender, Timeouts};
 use bailiwick_directory::directory::record::GroupRecord;
 use bailiwick_directory::directory::{Directory, ROOT_GROUP, View};
 use bailiwick_directory::node_key::NodeKey;
-use bailiwick_group::group::proxy_message::{ProxyMessage, RequestBatch};
+use bailiwick_group::group::proxy_message::{ProxyMessage, RequestBatch, Roll};
 use bailiwick_group::group::wakeups::WakeReason;
 use bailiwick_group::proposal::{Mailbox, Proposal};
 use bailiwick_group::service::Service;
@@ -61,6 +61,8 @@ pub(super) struct Outbox {
     pub(super) vacancies: Vec<Arc<GroupRecord>>,
     /// Requests that have replies to fetch, by start of the node and number.
     pub(super) called: Vec<(u64, u64)>,
+    /// Roll calls to be answered, each with its leader.
+    roll_calls: Vec<(u64, Roll)>,
     /// New content of the file with the root group's records.
     pub(super) root_history: Option<Vec<u8>>,
 }
@@ -211,6 +213,13 @@ impl SimClusterNode {
                         self.serve(from, message, group_replicas, (proxy_server, moment), out)?;
                     }
                     ProxyMessage::Woken { waiters } => out.called.extend(waiters),
+                    ProxyMessage::RollCall(roll) => out.roll_calls.push((from, roll)),
+                    ProxyMessage::Absent(roll) => {
+                        if let Some(group_replica) = group_replicas.get_mut(&roll.group) {
+                            out.woken.push(roll.group);
+                            group_replica.inputs.push(Input::Absent(NodeId(from), roll));
+                        }
+                    }
                     message => self
                         .request_sender
                         .receive(NodeId(from), message, moment.clock),
@@ -270,7 +279,9 @@ impl SimClusterNode {
             ProxyMessage::Done { .. }
             | ProxyMessage::Elsewhere { .. }
             | ProxyMessage::Refused { .. }
-            | ProxyMessage::Woken { .. } => {}
+            | ProxyMessage::Woken { .. }
+            | ProxyMessage::RollCall(_)
+            | ProxyMessage::Absent(_) => {}
         }
         Ok(())
     }
@@ -444,10 +455,15 @@ impl World {
             moment,
             random,
         );
-        let outbox = match turn {
+        let mut outbox = match turn {
             Ok(outbox) => outbox,
             Err(text) => return self.fail(format!("node {id}: {text}")),
         };
+        for (leader, mut roll) in outbox.roll_calls {
+            roll.retain(id as u32, |it| process.services.wakeups.is_absent(it));
+            let answer = ProxyMessage::Absent(roll);
+            outbox.frames.push((leader, answer.frame()));
+        }
         if let Some(content) = outbox.root_history {
             node.root_history = content;
         }

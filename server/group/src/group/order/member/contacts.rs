@@ -85,8 +85,10 @@ impl Member {
     /// Notes that the link to a node is down.
     pub(super) fn note_silence(&mut self, node: NodeId) {
         self.contacts.link_down(node);
-        self.forwarded
-            .retain(|it| node_of(it.head.origin) != node || !may_block(&it.proposal));
+        let may_be_old = self.roll_calls.link_down(node);
+        self.forwarded.retain(|it| {
+            node_of(it.head.origin) != node || !may_be_old && !may_block(&it.proposal)
+        });
     }
 
     /// Whether the applied state shows all waiters of the nodes without a link.
@@ -138,7 +140,7 @@ pub(super) fn may_block(proposal: &[u8]) -> bool {
     proposal.windows(NAME.len()).any(|window| window == NAME)
 }
 
-fn node_of(origin: Origin) -> NodeId {
+pub(super) fn node_of(origin: Origin) -> NodeId {
     NodeId((origin.node & !PROXIED).into())
 }
 

@@ -18,7 +18,7 @@ use super::proposal_batches::{LeaderTerm, ProposalBatch};
 use crate::group::batch_clients::{BatchName, NotedBatch};
 use crate::group::write::encode::logged_requests;
 use crate::group::write::refusal::Refusals;
-use crate::proposal::{Item, Proposal};
+use crate::proposal::{Item, Proposal, has_more_blanks};
 use crate::trace::TraceNotice;
 
 /// Size of the requests in all pending proposal batches, beyond which further ones wait. It bounds
@@ -68,6 +68,10 @@ impl Member {
         let is_known = |known: &Forwarded| {
             (known.head.origin, known.head.sequence) == (head.origin, head.sequence)
         };
+        self.forwarded.retain(|known| {
+            let known_items = &known.proposal[PROPOSAL_HEAD_BYTES..];
+            !is_known(known) || !has_more_blanks(&proposal[PROPOSAL_HEAD_BYTES..], known_items)
+        });
         if leads && !self.forwarded.iter().any(is_known) {
             self.forwarded.push(Forwarded {
                 configuration,
@@ -107,6 +111,7 @@ impl Member {
             self.form_batches(now);
         }
         let post = self.post(leader, self.replica.ballot());
+        self.proposal_batches.note_withdrawals(now);
         for sequence in self.proposal_batches.due(post, now) {
             let proposal = self.proposal_batches.encoded(sequence);
             self.send(leader, Class::Ordered, &Message::Forward { proposal });

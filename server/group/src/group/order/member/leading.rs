@@ -20,6 +20,7 @@ use super::Member;
 use super::in_flight::{EntriesInFlight, Proposed};
 use super::message::Message;
 use super::proposal_batches::{LeaderTerm, ProposalBatch};
+use super::roll_call::RollCalls;
 use crate::group::ROOT_GROUP;
 use crate::group::write::build::{Draft, EntryBuilder, Genesis, Housekeeping};
 use crate::group::write::refusal::Refusals;
@@ -140,6 +141,7 @@ impl Member {
         } else if self.leading.since.is_none_or(|(of, _)| of != ballot) {
             self.leading.since = Some((ballot, self.replica.end()));
             self.leading.level = Level::V5;
+            self.roll_calls = RollCalls::of_new_leader();
             self.leading.in_flight = EntriesInFlight::default();
             self.leading.linger = None;
             tracing::info!(
@@ -186,7 +188,7 @@ impl Member {
         if end == LogIndex::ZERO && self.options.databases == 0 {
             return;
         }
-        if self.leading.lingers(waiting).is_some() {
+        if !self.knows_absent_waiters(now) || self.leading.lingers(waiting).is_some() {
             return;
         }
         if self.options.group == ROOT_GROUP && self.replica.end() == LogIndex::ZERO {
@@ -205,7 +207,8 @@ impl Member {
         self.forwarded.extend(unfetched);
         let has_requests = admitted.forwarded > 0 || !admitted.own.is_empty();
         let mut due = admitted.own.iter().copied();
-        let commands = self.forsake_commands();
+        let mut commands = self.forsake_commands();
+        commands.append(&mut self.roll_calls.removals);
         let (last_ms, digest, last_level) = {
             let state = self.shared.state.read();
             (state.time_ms, state.last_digest(), state.level)

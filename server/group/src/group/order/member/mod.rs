@@ -14,9 +14,10 @@
 //! (`succession`, `heavy_writes`), checkpoints for members that lag behind (`shipping`,
 //! `catching_up`), the founding of the group (`bootstrap`), changes of members and leader
 //! (`changes`), full disks (`room`), the limit of memory (`memory`), values on disk
-//! (`cold_values`), idleness (`quiet`), blocked clients (`contacts`, `waiter_notices`), and
-//! clients' requests when there is no answer (`giving_up`), no link to the leader (`cut_off`), or
-//! when this node is no longer a member (`leaving`), after which its data goes (`retiring`).
+//! (`cold_values`), idleness (`quiet`), blocked clients (`contacts`, `roll_call`,
+//! `waiter_notices`), and clients' requests when there is no answer (`giving_up`), no link to the
+//! leader (`cut_off`), or when this node is no longer a member (`leaving`), after which
+//! its data goes (`retiring`).
 //!
 //! The thread around it (`runtime`), or the simulator, first passes in the input
 //! ([`submit`](Member::submit), [`receive`](Member::receive), links) and calls
@@ -58,6 +59,7 @@ mod quiet;
 mod reads;
 mod residency;
 mod retiring;
+mod roll_call;
 mod room;
 mod round_trips;
 mod shipping;
@@ -186,6 +188,9 @@ pub struct Member {
     bootstrap: Bootstrap,
     peers: BTreeMap<NodeId, Peer>,
     contacts: Contacts,
+    roll_calls: roll_call::RollCalls,
+    /// The last time at which the process has continued after a pause.
+    resumed_at: u64,
     reminders: waiter_notices::Reminders,
     reports: Reports,
     memory: MemoryReports,
@@ -247,6 +252,8 @@ impl Member {
             bootstrap: Bootstrap::new(options.founders.clone(), options.others.clone()),
             peers: BTreeMap::new(),
             contacts: Contacts::default(),
+            roll_calls: roll_call::RollCalls::default(),
+            resumed_at: 0,
             reminders: waiter_notices::Reminders::default(),
             reports: Reports::default(),
             memory: MemoryReports::default(),
@@ -410,6 +417,7 @@ impl Member {
             self.send(to, class, &message);
         }
         let ready = self.replica.ready(now);
+        self.roll_calls.end_turn(self.replica.is_quiet(), now);
         self.publish();
         Work {
             messages: ready.messages,

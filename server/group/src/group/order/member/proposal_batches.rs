@@ -5,8 +5,8 @@
 //! then its clients are answered. However often it is sent, it is applied once (`state::origins`).
 //!
 //! Invariants: pending sequences are `<= last`. A proposal batch is encoded the same way each time,
-//! apart from the floor. A pending batch was sent in the present configuration, or never, or is
-//! sent again in it before anything else happens to it.
+//! apart from the floor and withdrawn pops. A pending batch was sent in the present configuration, or
+//! never, or is sent again in it before anything else happens to it.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use super::heavy_writes::NS_PER_BYTE;
 use crate::group::batch_clients::NotedBatch;
 use crate::group::write::encode::encode_items;
 use crate::group::write::refusal::Refusals;
-use crate::proposal::Proposal;
+use crate::proposal::{Proposal, Withdrawals};
 
 /// One proposal of the log.
 pub(super) struct ProposalBatch {
@@ -33,6 +33,7 @@ pub(super) struct ProposalBatch {
     pub(super) times_sent: u32,
     /// True if it is expected to wait for readers.
     is_announced: bool,
+    withdrawals: Withdrawals,
     _noted: Option<NotedBatch>,
 }
 
@@ -145,6 +146,7 @@ impl ProposalBatches {
             sent: None,
             times_sent: 0,
             is_announced: false,
+            withdrawals: Withdrawals::default(),
             _noted: noted,
         };
         self.pending.insert(sequence, proposal_batch);
@@ -202,6 +204,15 @@ impl ProposalBatches {
                 .is_some_and(|sent| sent.to.leader == node)
             {
                 proposal_batch.sent = None;
+            }
+        }
+    }
+
+    /// Makes the batches due from which pops were withdrawn.
+    pub(super) fn note_withdrawals(&mut self, now: u64) {
+        for batch in self.pending.values_mut() {
+            if batch.withdrawals.have_grown(&batch.proposals, now) {
+                batch.sent = None;
             }
         }
     }
