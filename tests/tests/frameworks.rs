@@ -1,9 +1,9 @@
 //! Frameworks as their users have them, at the versions pinned in `clients/`: job queues (BullMQ,
-//! Celery, RQ) and caches (Django's own, django-redis). None of them supports clusters; each is
-//! used through a node that runs alone, through followers, with its keys in another region than the
-//! clients, and with its keys scattered over three groups.
+//! Celery, RQ, Sidekiq) and caches (Django's own, django-redis). None of them supports clusters; each
+//! is used through a node that runs alone, through followers, with its keys in another region than
+//! the clients, and with its keys scattered over three groups.
 //!
-//! The scripts in `clients/` define the tests. Only RQ has key names that cannot be configured.
+//! The scripts in `clients/` define the tests. The key names of RQ and Sidekiq cannot be configured.
 
 use std::path::Path;
 use std::process::Command;
@@ -36,7 +36,7 @@ fn everywhere(mut script: impl FnMut(&[String])) {
     drop(cluster);
 
     // Jobs are added in the region of their keys, and processed in another one.
-    let layout = Layout::three(1).owning("rq:", "eu");
+    let layout = Layout::three(1).owning("rq:", "eu").owning("queue:", "eu");
     let world = World::start(&layout).unwrap();
     let ports = ["eu", "us"].map(|region| world.cluster.address(world.node_in(region)).port());
     script(&ports.map(|port| port.to_string()));
@@ -75,6 +75,12 @@ fn celery_works() {
 #[test]
 fn rq_works() {
     python("rq_py.py", &[]);
+}
+
+#[test]
+fn sidekiq_works() {
+    let script = format!("{SCRIPTS}/sidekiq_rb.rb");
+    everywhere(|ports| run(Command::new("ruby").arg(&script).args(ports)).unwrap());
 }
 
 #[test]
