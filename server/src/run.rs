@@ -634,6 +634,7 @@ fn finish(node: &Node) {
         }
     }
     drop(group_replicas);
+    node.pubsub.drain(&*node.notifications);
     // Other nodes send requests for as long as their links are up, so the services close afterwards.
     if node
         .core

@@ -13,6 +13,7 @@ use crate::clients::Client;
 use crate::node::Node;
 use crate::pubsub::{
     Message, Publication, SubscriberCounts, SubscriberQuery, SubscriptionKind, Subscriptions,
+    UnconfirmedSubscriptions,
 };
 
 pub(super) fn subscribe(kind: SubscriptionKind, context: &mut NodeContext<'_>) -> NodeOutcome {
@@ -26,23 +27,35 @@ pub(super) fn subscribe(kind: SubscriptionKind, context: &mut NodeContext<'_>) -
         SubscriptionKind::Pattern => "psubscribe",
         SubscriptionKind::Shard => "ssubscribe",
     };
+    // Anyone who learns of this subscription may publish on any node.
+    await_other_nodes(context);
     for name in context.args.from(1).iter() {
         let session = &mut *context.session;
         if session.subscriptions.add(kind, name) {
             context.node.pubsub.subscribe(kind, name, &session.client);
+            if let Some(unconfirmed) = &mut session.unconfirmed {
+                unconfirmed.names.insert(name.into());
+            }
         }
         write_change(context, word, Some(name), kind);
     }
     context.session.subscriptions.show(&context.session.client);
-    // Anyone who learns of this subscription may publish on any node.
-    await_other_nodes(context);
     Ok(Flow::Continue)
 }
 
 /// Holds the reply back until other nodes know. A transaction does not wait; they learn soon after.
 fn await_other_nodes(context: &mut NodeContext<'_>) {
-    context.session.awaits_other_nodes |=
-        !context.session.runs_transaction && context.node.core.host().is_some();
+    let session = &mut *context.session;
+    if session.unconfirmed.is_none()
+        && !session.runs_transaction
+        && context.node.core.host().is_some()
+    {
+        session.unconfirmed = Some(Box::new(UnconfirmedSubscriptions {
+            reply_offset: context.out.len(),
+            names: BTreeSet::new(),
+            holds_messages: session.subscriptions.is_empty(),
+        }));
+    }
 }
 
 /// Whether the client's replies count the subscribers of all nodes.
@@ -56,6 +69,9 @@ pub(super) fn unsubscribe(kind: SubscriptionKind, context: &mut NodeContext<'_>)
         SubscriptionKind::Pattern => "punsubscribe",
         SubscriptionKind::Shard => "sunsubscribe",
     };
+    if is_cluster_wide(context) {
+        await_other_nodes(context);
+    }
     let named = context.args.from(1);
     let names: Vec<Box<[u8]>> = if named.is_empty() {
         context.session.subscriptions.names(kind)
@@ -74,9 +90,6 @@ pub(super) fn unsubscribe(kind: SubscriptionKind, context: &mut NodeContext<'_>)
         write_change(context, word, Some(name), kind);
     }
     context.session.subscriptions.show(&context.session.client);
-    if is_cluster_wide(context) {
-        await_other_nodes(context);
-    }
     Ok(Flow::Continue)
 }
 
@@ -158,9 +171,12 @@ pub(super) fn look(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOut
         if let Some(host) = node.core.host() {
             unknown.iter().for_each(|other| host.links().need(*other));
         }
-        for other in unknown {
-            let request = RemoteRequest::Subscribers(query.encode());
-            let reply = node.core.remote.ask(other, request, Protocol::Resp2);
+        let request = RemoteRequest::Subscribers(query.encode());
+        for (other, reply) in node
+            .core
+            .remote
+            .ask_each(&unknown, &request, Protocol::Resp2)
+        {
             match reply.map(|it| internal_request::parse(&it)) {
                 Ok(Ok(Reply::Bulk(Some(theirs)))) => counts.merge(&theirs),
                 _ if node.core.host().and_then(|it| it.linked(other)).is_some() => {

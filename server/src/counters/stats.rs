@@ -125,6 +125,20 @@ pub(crate) static PUBSUB: &[Counter<Node>] = &[
     Counter::new("pubsub_dropped_messages", |node: &Node| {
         node.pubsub.dropped()
     }),
+    Counter::new("pubsub_backlog_bytes", |node: &Node| {
+        node.pubsub.backlog_bytes()
+    })
+    .metric(
+        "bailiwick_pubsub_backlog_bytes",
+        "Published messages that other nodes have yet to confirm.",
+    ),
+    Counter::new("pubsub_history_bytes", |node: &Node| {
+        node.pubsub.history_bytes()
+    })
+    .metric(
+        "bailiwick_pubsub_history_bytes",
+        "Events and messages that are kept for a change of leader.",
+    ),
     Counter::new("log_dropped_lines", |_: &Node| {
         bailiwick_settings::logging::dropped_lines()
     })

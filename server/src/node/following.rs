@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use bailiwick_cluster::NodeCore;
 use bailiwick_directory::cluster_file::{Address, Port};
-use bailiwick_group::group::Observer as _;
 use bailiwick_replication::NodeId;
 use bailiwick_services::follow::{FollowError, FollowHost, Following};
 use bailiwick_settings::config::Settings;
@@ -75,6 +74,6 @@ impl FollowHost for Node {
     }
 
     fn publish(&self, messages: Vec<Published>) {
-        self.notifications.published(messages);
+        self.notifications.publish(&messages);
     }
 }

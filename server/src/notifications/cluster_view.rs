@@ -8,6 +8,7 @@ use bailiwick_group::group::Host;
 use bailiwick_replication::{GroupId, NodeId};
 
 use super::ClusterPeers;
+use crate::pubsub::GroupRole;
 
 /// The node and its groups, as long as the node exists.
 pub(super) struct ClusterView {
@@ -32,6 +33,18 @@ impl ClusterView {
     pub(super) fn is_of_empty_prefix(&self, key: &[u8]) -> bool {
         let routes = self.node.upgrade().and_then(|node| node.routes());
         routes.is_none_or(|routes| routes.view().home(key).0.is_empty())
+    }
+
+    pub(super) fn role(&self, group: GroupId) -> GroupRole {
+        let replica = self
+            .node
+            .upgrade()
+            .and_then(|it| it.group_replicas.get(group));
+        replica.map_or_else(GroupRole::default, |it| GroupRole {
+            leads: it.standing().leads(),
+            takes_part: it.standing().takes_part(),
+            members: self.members(group),
+        })
     }
 
     fn is_linked(&self, node: NodeId) -> bool {

@@ -15,12 +15,13 @@
 //!
 //! Nothing is collected while nobody listens.
 //!
-//! **Failures.** Notifications travel like messages. They can be lost with a leader, and may
-//! come twice from two leaders. If an invalidation may have been lost,
+//! **Failures.** `pubsub::relay` covers changes of leader. If an invalidation may have been lost,
 //! all affected copies are invalidated: see [`Tracking`] and `watching`.
 
 mod cluster_view;
+mod former_readers;
 mod invalidation;
+mod publishing;
 mod recent_changes;
 mod tracking;
 mod watching;
@@ -32,13 +33,13 @@ use arc_swap::ArcSwap;
 use bailiwick_cluster::NodeCore;
 use bailiwick_group::attention::{Attention, Condition};
 use bailiwick_group::group::profiler::Profiler;
-use bailiwick_group::group::{Host, Observer};
+use bailiwick_group::group::{GroupEvents, Host, Observer};
 use bailiwick_group::health::GroupHealth;
 use bailiwick_group::proposal::Target;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_runtime::ticks;
-use bailiwick_state_machine::commands::key_change::{ChangeKind, KeyChange, class};
-use bailiwick_state_machine::commands::{Published, ScriptCalls, events};
+use bailiwick_state_machine::commands::ScriptCalls;
+use bailiwick_state_machine::commands::key_change::{KeyChange, class};
 
 use cluster_view::ClusterView;
 pub use invalidation::OwnWrites;
@@ -50,7 +51,7 @@ use watching::Watching;
 use crate::clients::Clients;
 use bailiwick_settings::config::{OutputBufferLimits, Settings};
 
-use crate::pubsub::{ExchangeObserver, Message, PubSub, TrackingNote};
+use crate::pubsub::{ExchangeObserver, GroupRole, Message, PubSub, TrackingNote};
 
 /// A node's observer of its groups.
 pub struct Notifications {
@@ -140,18 +141,11 @@ impl Notifications {
         self.classes.load(Ordering::Relaxed) & class::MISSED != 0
     }
 
-    /// Reports key misses, which come from reads that did not go through the log.
-    pub fn missed(&self, key_changes: &[KeyChange]) {
-        self.notify(key_changes, self.classes.load(Ordering::Relaxed), |_| true);
-    }
-
-    /// Tells everybody who is interested of changes to a group's keys.
-    fn report(&self, group: GroupId, leads: bool, key_changes: &[KeyChange]) {
+    /// Invalidates the copies of changed keys, here and on watching nodes.
+    fn invalidate(&self, group: GroupId, key_changes: &[KeyChange]) {
         if key_changes.is_empty() {
             return;
         }
-        // Invalidate copies first. Otherwise a client that receives an event and reads its copy
-        // would get the old value.
         self.tracking.touched(group, key_changes);
         let watchers = self.watching.watchers(group);
         if !watchers.is_empty() {
@@ -163,48 +157,6 @@ impl Notifications {
                 }
             }
         }
-        let classes = self.classes.load(Ordering::Relaxed);
-        if classes != 0 {
-            self.notify(key_changes, classes, |it| self.reports(group, leads, it));
-        }
-        let theirs = self.pubsub.classes_wanted();
-        if leads && theirs != 0 {
-            self.notify_others(group, key_changes, theirs);
-        }
-    }
-
-    /// Sends this node's listeners the messages for these classes.
-    fn notify(
-        &self,
-        key_changes: &[KeyChange],
-        classes: u32,
-        is_reporter: impl Fn(&Message<'_>) -> bool,
-    ) {
-        if !self.pubsub.subscription_table().has_listeners() {
-            return;
-        }
-        let limits = self.limits.load();
-        each_event(key_changes, classes, |event, message| {
-            let is_for_clusters = || event & class::MISSED != 0 || is_reporter(message);
-            self.pubsub
-                .subscription_table()
-                .deliver(message, &limits, is_for_clusters);
-        });
-    }
-
-    /// Sends the listeners on nodes that are not members the messages that those nodes want.
-    fn notify_others(&self, group: GroupId, key_changes: &[KeyChange], classes: u32) {
-        let Some(cluster_peers) = self.cluster_peers.get() else {
-            return;
-        };
-        let members = cluster_peers.members(group);
-        each_event(key_changes, classes, |event, message| {
-            // Key misses are reported on this node only.
-            if event & class::MISSED == 0 {
-                let is_other = |node: NodeId| !members.contains(&node);
-                self.pubsub.forward_event(message, event, is_other);
-            }
-        });
     }
 
     /// Remembers a key that a client with client-side caching is about to read. False if a change
@@ -268,6 +220,24 @@ impl ExchangeObserver for Notifications {
 
     fn limits(&self) -> OutputBufferLimits {
         **self.limits.load()
+    }
+
+    fn role(&self, group: GroupId) -> GroupRole {
+        self.cluster_peers
+            .get()
+            .map(|it| it.role(group))
+            .unwrap_or_default()
+    }
+
+    fn review(&self) {
+        let Some(view) = self.cluster_peers.get() else {
+            return;
+        };
+        for group in self.tracking.locate_former(|key| view.group_of(key)) {
+            if !view.takes_part(group) {
+                self.watching.is_watched(group);
+            }
+        }
     }
 
     fn hear(&self, from: NodeId, note: TrackingNote) {
@@ -375,31 +345,8 @@ impl Observer for Notifications {
         (self.on_calls)(called);
     }
 
-    fn touched(&self, group: GroupId, leads: bool, key_changes: Vec<KeyChange>) {
-        let mut from = 0;
-        for (at, change) in key_changes.iter().enumerate() {
-            if let ChangeKind::Turn { client } = change.what {
-                self.report(group, leads, &key_changes[from..at]);
-                self.tracking.note_turn(client, group);
-                if let Some(client) = self.clients.get(client) {
-                    client.push_queue.divide();
-                }
-                from = at + 1;
-            }
-        }
-        self.report(group, leads, &key_changes[from..]);
-    }
-
-    fn published(&self, messages: Vec<Published>) {
-        let limits = self.limits.load();
-        for published in messages {
-            let message = Message {
-                is_sharded: published.is_sharded,
-                channel: &published.channel,
-                payload: &published.payload,
-            };
-            self.pubsub.publish(&message, &limits);
-        }
+    fn touched(&self, events: &GroupEvents) {
+        self.report_events(events);
     }
 
     fn replaced(&self, group: GroupId) {
@@ -418,36 +365,4 @@ fn key_of_event<'a>(message: &Message<'a>) -> Option<&'a [u8]> {
     }
     let rest = message.channel.strip_prefix(b"__keyspace@")?;
     rest.splitn(2, |byte| *byte == b':').nth(1)
-}
-
-/// Calls `tell` with the messages for key changes, each with the classes that a listener must want.
-fn each_event(key_changes: &[KeyChange], classes: u32, mut tell: impl FnMut(u32, &Message<'_>)) {
-    for change in key_changes {
-        for (class, name) in events::of(change) {
-            if class & classes == 0
-                || matches!(change.what, ChangeKind::Cleared | ChangeKind::HandedOut)
-            {
-                continue;
-            }
-            let (database, key) = (change.database, &*change.key);
-            if classes & class::KEYSPACE != 0 {
-                let channel = [format!("__keyspace@{database}__:").as_bytes(), key].concat();
-                let message = Message {
-                    is_sharded: false,
-                    channel: &channel,
-                    payload: name.as_bytes(),
-                };
-                tell(class | class::KEYSPACE, &message);
-            }
-            if classes & class::KEYEVENT != 0 {
-                let channel = format!("__keyevent@{database}__:{name}");
-                let message = Message {
-                    is_sharded: false,
-                    channel: channel.as_bytes(),
-                    payload: key,
-                };
-                tell(class | class::KEYEVENT, &message);
-            }
-        }
-    }
 }

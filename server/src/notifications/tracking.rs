@@ -41,6 +41,7 @@ use bailiwick_state_machine::author::Author;
 use bailiwick_state_machine::commands::key_change::{ChangeKind, KeyChange};
 use parking_lot::Mutex;
 
+use super::former_readers::{FormerReaders, Readers};
 use super::invalidation::{OwnWrites, Tracked};
 use super::recent_changes::{ChangeNumber, RecentChanges};
 use crate::clients::{Client, Clients};
@@ -94,12 +95,22 @@ struct Table {
     prefixes: BTreeMap<Box<[u8]>, BTreeSet<u64>>,
     items: usize,
     recent: RecentChanges,
+    former: FormerReaders,
 }
 
-/// The clients that have read a key.
-struct Readers {
-    target: Target,
-    clients: BTreeSet<u64>,
+impl Table {
+    /// Makes the former readers of a key readers again.
+    fn restore_former(&mut self, key: &[u8]) {
+        if let Some((key, Readers { target, clients })) = self.former.keys.remove_entry(key) {
+            let readers = self.keys.entry(key).or_insert_with(|| Readers {
+                target,
+                clients: BTreeSet::new(),
+            });
+            for client in clients {
+                self.items += usize::from(readers.clients.insert(client));
+            }
+        }
+    }
 }
 
 /// Counts for INFO.
@@ -240,8 +251,9 @@ impl Tracking {
             {
                 // The key has moved to another group, and copies from the former one may be out of
                 // date.
-                self.tell_readers(table, key, 0);
+                self.warn_readers(table, key);
             }
+            table.former.remove(key, client);
             let readers = table.keys.entry((*key).into());
             let readers = readers.or_insert_with(|| Readers {
                 target,
@@ -254,6 +266,10 @@ impl Tracking {
 
     fn give_up_excess(&self, table: &mut Table) {
         let max_keys = self.max_keys.load(Ordering::Relaxed);
+        while max_keys > 0
+            && table.keys.len() + table.former.keys.len() > max_keys
+            && table.former.keys.pop_first().is_some()
+        {}
         if max_keys > 0 && table.keys.len() > max_keys {
             // Iterating has to pass the slots of removed keys, so it is done seldom, for many keys
             // at once.
@@ -331,6 +347,27 @@ impl Tracking {
         self.table.lock().recent.may_have_changed(key, since)
     }
 
+    /// Whether changes may have been missed since [`Tracking::begin_request`].
+    #[must_use]
+    pub fn has_gap(&self, since: ChangeNumber) -> bool {
+        self.table.lock().recent.has_gap(since)
+    }
+
+    /// Has a client told of the next write to a key, although its copy was invalidated.
+    pub fn add_former(&self, client: u64, target: Target, key: &[u8]) {
+        let table = &mut *self.table.lock();
+        table.former.add(key, target, [client]);
+        self.give_up_excess(table);
+    }
+
+    /// Returns some of the groups whose writes former readers need; over time, all.
+    pub(super) fn locate_former(
+        &self,
+        group_of: impl Fn(&[u8]) -> Option<GroupId>,
+    ) -> BTreeSet<GroupId> {
+        self.table.lock().former.locate(group_of)
+    }
+
     /// Invalidates a key for one client, whether it has read the key or not.
     pub fn invalidate(&self, client: u64, key: &[u8]) {
         let table = self.table.lock();
@@ -378,6 +415,14 @@ impl Tracking {
             return;
         }
         let mut table = self.table.lock();
+        let former = table
+            .former
+            .keys
+            .iter()
+            .filter(|(_, it)| it.target == Target::Group(group));
+        for key in Vec::from_iter(former.map(|(key, _)| key.clone())) {
+            table.restore_former(&key);
+        }
         self.give_up(&mut table, |_, of| of == Target::Group(group));
         let broadcast = table.clients.values().filter(|tracked| tracked.broadcast);
         broadcast.for_each(|tracked| self.send(tracked, None));
@@ -390,12 +435,30 @@ impl Tracking {
         let meant = meant.filter(|(key, readers)| is_meant(key, readers.target));
         let mut keys: Vec<Box<[u8]>> = meant.map(|(key, _)| key.clone()).collect();
         keys.sort_unstable();
-        keys.iter().for_each(|key| self.tell_readers(table, key, 0));
+        keys.iter().for_each(|key| self.warn_readers(table, key));
+    }
+
+    /// Invalidates a key that is not known to have changed. Its readers become former readers.
+    fn warn_readers(&self, table: &mut Table, key: &[u8]) {
+        table.restore_former(key);
+        if let Some(mut readers) = table.keys.remove(key) {
+            table.items -= readers.clients.len();
+            readers
+                .clients
+                .retain(|id| table.clients.get(id).is_some_and(|it| !it.broadcast));
+            for id in &readers.clients {
+                self.send(&table.clients[id], Some(&[key]));
+            }
+            if !readers.clients.is_empty() {
+                table.former.keys.insert(key.into(), readers);
+            }
+        }
     }
 
     /// Invalidates a key for its readers, except for `author`, who made the change and remains a
     /// reader.
     fn tell_readers(&self, table: &mut Table, key: &[u8], author: u64) {
+        table.restore_former(key);
         let Some(readers) = table.keys.get_mut(key) else {
             return;
         };
@@ -422,6 +485,7 @@ impl Tracking {
     fn tell_all(&self, table: &mut Table) {
         table.recent.note_gap();
         table.keys.clear();
+        table.former.keys.clear();
         table.items = 0;
         table
             .clients
@@ -562,6 +626,11 @@ mod tests {
         assert_eq!(world.told(), ">*1 $4 eu:a >*1 $4 eu:b");
         world.tracking.forget_group(GroupId(2));
         assert_eq!(world.told(), ">*1 $4 eu:c");
+        for told in [">*1 $4 eu:a >*1 $4 eu:c", ""] {
+            world.change("eu:a", CHANGED);
+            world.change("eu:c", CHANGED);
+            assert_eq!(world.told(), told, "only the next write is reported");
+        }
         assert_eq!(world.tracking.counts().keys, 1);
     }
 

@@ -1,6 +1,9 @@
 //! The exchange with other nodes: each node's interest in channels, and the messages for it.
 //!
-//! All reports from links are queued and handled by one thread, in order. Interest is counted in
+//! All reports from links are queued and handled by one thread, in order. Only key changes overtake
+//! the rest, since replies to tracking clients wait for them.
+//!
+//! Interest is counted in
 //! *versions*: each change of this node's subscription table begins a new one, and other nodes
 //! report the version up to which they know it. Messages are counted in bytes. At most
 //! [`WINDOW_BYTES`] are on their way to a node, so a stream of messages cannot fill the queue of a
@@ -21,6 +24,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
+use bailiwick_keyspace::codec::DecodeError;
 use bailiwick_replication::NodeId;
 use bailiwick_replication::link::{Frame, Hello, Links};
 use bailiwick_runtime::{ChangeSignal, NextTurn};
@@ -30,10 +34,10 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::interest::Interest;
+use super::series::SeriesSource;
 use super::stems::ChannelStems;
-use super::subscriptions::SubscriptionTable;
-use super::wire::{self, InterestChange, PeerMessage};
-use super::{ExchangeObserver, TrackingNote};
+use super::wire::{self, InterestChange, PeerMessage, SeriesNote};
+use super::{ExchangeObserver, PubSub, TrackingNote};
 use acks::AwaitedVersions;
 pub use counts::{SubscriberCounts, SubscriberQuery};
 use distant::Distant;
@@ -42,7 +46,7 @@ use forwarding::Correspondent;
 /// Maximum number of bytes of messages on their way to a node.
 pub const WINDOW_BYTES: u64 = 8 << 20;
 /// Interval at which the listener is called if nothing happens.
-const TICK: Duration = Duration::from_millis(100);
+pub(super) const TICK: Duration = Duration::from_millis(100);
 /// The same in a large cluster, for a node that has nothing to tend.
 const IDLE_TICK: Duration = Duration::from_millis(500);
 
@@ -55,6 +59,8 @@ pub struct Exchange {
     /// Classes of events that other nodes want.
     classes_wanted: AtomicU32,
     dropped: AtomicU64,
+    /// Number of times that this node's interest has ceased to be empty.
+    period: AtomicU64,
     state: Mutex<ExchangeState>,
     inbox: Mutex<Inbox>,
     pub(super) arrived: ChangeSignal,
@@ -104,10 +110,23 @@ struct Peer {
 
 #[derive(Default)]
 struct Inbox {
+    ordered: InboxLane,
+    key_changes: InboxLane,
+    is_closed: bool,
+}
+
+#[derive(Default)]
+struct InboxLane {
     events: Vec<LinkEvent>,
     /// True while the thread handles the events that it has taken.
     is_handling: bool,
-    is_closed: bool,
+}
+
+impl InboxLane {
+    fn take(&mut self) -> Vec<LinkEvent> {
+        self.is_handling = !self.events.is_empty();
+        mem::take(&mut self.events)
+    }
 }
 
 /// A report from the links.
@@ -115,6 +134,7 @@ pub(super) enum LinkEvent {
     Up(Hello),
     Down(NodeId),
     Frames(NodeId, Vec<Frame>),
+    KeyChanges(NodeId, Bytes),
     /// A connection waits for the events before this one.
     Barrier(oneshot::Sender<()>),
 }
@@ -149,15 +169,28 @@ impl Exchange {
         self.dropped.load(Ordering::Relaxed)
     }
 
-    /// Waits until everything that has arrived from other nodes is in the clients' queues.
-    pub(super) async fn catch_up(&self) {
+    pub(super) fn period(&self) -> u64 {
+        self.period.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn wants_events(&self) -> bool {
+        self.state.lock().classes != 0
+    }
+
+    /// Waits until the key changes that have arrived are handled; `with_messages`, everything.
+    pub(super) async fn catch_up(&self, with_messages: bool) {
         let handled = {
-            let mut inbox = self.inbox.lock();
-            if inbox.is_closed || inbox.events.is_empty() && !inbox.is_handling {
+            let inbox = &mut *self.inbox.lock();
+            let lane = if with_messages {
+                &mut inbox.ordered
+            } else {
+                &mut inbox.key_changes
+            };
+            if inbox.is_closed || lane.events.is_empty() && !lane.is_handling {
                 return;
             }
             let (sender, handled) = oneshot::channel();
-            inbox.events.push(LinkEvent::Barrier(sender));
+            lane.events.push(LinkEvent::Barrier(sender));
             handled
         };
         self.arrived.notify();
@@ -182,11 +215,15 @@ impl Exchange {
     }
 
     pub(super) fn received(&self, from: NodeId, frames: Vec<Frame>) {
+        for frame in frames.iter().filter(|it| wire::is_touched(&it.payload)) {
+            let event = LinkEvent::KeyChanges(from, frame.payload.clone());
+            self.inbox.lock().key_changes.events.push(event);
+        }
         self.push(LinkEvent::Frames(from, frames));
     }
 
     fn push(&self, event: LinkEvent) {
-        self.inbox.lock().events.push(event);
+        self.inbox.lock().ordered.events.push(event);
         self.arrived.notify();
     }
 
@@ -213,22 +250,41 @@ impl Exchange {
     /// Takes the events that have arrived; `None` after the exchange was closed.
     pub(super) fn take_events(&self) -> Option<Vec<LinkEvent>> {
         let mut inbox = self.inbox.lock();
-        inbox.is_handling = !inbox.events.is_empty();
-        (!inbox.is_closed).then(|| mem::take(&mut inbox.events))
+        (!inbox.is_closed).then(|| inbox.ordered.take())
     }
 
     pub(super) fn note_events_handled(&self) {
-        self.inbox.lock().is_handling = false;
+        self.inbox.lock().ordered.is_handling = false;
+    }
+
+    pub(super) fn handle_key_changes(&self, pubsub: &PubSub, listener: &dyn ExchangeObserver) {
+        let events = self.inbox.lock().key_changes.take();
+        if !events.is_empty() {
+            events
+                .into_iter()
+                .for_each(|it| self.handle(it, pubsub, listener));
+            self.inbox.lock().key_changes.is_handling = false;
+        }
+    }
+
+    fn cut(&self, node: NodeId, error: &DecodeError) {
+        tracing::error!(peer = node.0, %error, "malformed message; closing the link");
+        self.links.get().inspect(|links| links.cut(node));
     }
 
     pub(super) fn handle(
         &self,
         event: LinkEvent,
-        subscription_table: &SubscriptionTable,
+        pubsub: &PubSub,
         listener: &dyn ExchangeObserver,
     ) {
         match event {
-            LinkEvent::Up(hello) => self.greet(&hello, subscription_table),
+            LinkEvent::Up(hello) => self.greet(&hello, pubsub.subscription_table()),
+            LinkEvent::KeyChanges(from, payload) => match wire::decode(&payload) {
+                Ok(PeerMessage::Note(note)) => listener.hear(from, note),
+                Ok(_) => unreachable!("it has the tag of a note"),
+                Err(error) => self.cut(from, &error),
+            },
             LinkEvent::Barrier(sender) => drop(sender),
             LinkEvent::Down(node) => {
                 let mut state = self.state.lock();
@@ -236,20 +292,16 @@ impl Exchange {
                 self.note_interest(&state);
                 self.release(&mut state);
                 drop(state);
+                pubsub.each_series(listener, |it| it.note_unlinked(node));
                 listener.down(node);
             }
             LinkEvent::Frames(from, frames) => {
                 let limits = listener.limits();
                 for frame in &frames {
-                    if let Err(error) = self.take(
-                        from,
-                        &frame.payload,
-                        (subscription_table, &limits),
-                        listener,
-                    ) {
-                        tracing::error!(peer = from.0, %error, "malformed message; closing the link");
-                        self.links.get().inspect(|links| links.cut(from));
-                        return;
+                    self.handle_key_changes(pubsub, listener);
+                    if let Err(error) = self.take(from, &frame.payload, (pubsub, &limits), listener)
+                    {
+                        return self.cut(from, &error);
                     }
                 }
                 self.confirm(from);
@@ -261,9 +313,15 @@ impl Exchange {
         &self,
         from: NodeId,
         payload: &Bytes,
-        (subscription_table, limits): (&SubscriptionTable, &OutputBufferLimits),
+        (pubsub, limits): (&PubSub, &OutputBufferLimits),
         listener: &dyn ExchangeObserver,
-    ) -> Result<(), bailiwick_keyspace::codec::DecodeError> {
+    ) -> Result<(), DecodeError> {
+        if wire::is_touched(payload) {
+            // It was handled ahead, but bytes are confirmed in order.
+            self.state.lock().note_handled(from, payload);
+            return Ok(());
+        }
+        let subscription_table = pubsub.subscription_table();
         match wire::decode(payload)? {
             PeerMessage::Publish(_) | PeerMessage::Missed(_) if !self.admit(from, payload) => {}
             PeerMessage::Publish(message) => {
@@ -278,11 +336,12 @@ impl Exchange {
                     .or_default()
                     .next_number = number;
             }
-            PeerMessage::Note(note) => {
-                let is_counted = matches!(note, TrackingNote::Touched(..));
-                listener.hear(from, note);
-                if is_counted {
-                    self.state.lock().note_handled(from, payload);
+            PeerMessage::Note(note) => listener.hear(from, note),
+            PeerMessage::Series(id, note) => {
+                if matches!(note, SeriesNote::Progress(_)) || self.admit(from, payload) {
+                    pubsub.with_series(id, listener, |it| {
+                        it.receive(SeriesSource::Peer(from), note)
+                    });
                 }
             }
             PeerMessage::Interest {
@@ -308,6 +367,9 @@ impl Exchange {
                     }
                 }
                 self.note_interest(&state);
+                let has_interest = state.peers.get(&from).is_some_and(Peer::has_interest);
+                drop(state);
+                pubsub.each_series(listener, |it| it.note_interest(from, has_interest));
             }
             PeerMessage::Heard { version, bytes } => {
                 let mut state = self.state.lock();
@@ -361,5 +423,30 @@ impl ExchangeState {
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.handled.1 += payload.len() as u64;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use bailiwick_replication::GroupId;
+
+    use super::*;
+
+    #[test]
+    fn a_tracking_client_waits_for_key_changes_but_not_for_messages() {
+        let exchange = Exchange::default();
+        let waits = |with_messages| {
+            pin!(exchange.catch_up(with_messages))
+                .poll(&mut Context::from_waker(Waker::noop()))
+                .is_pending()
+        };
+        exchange.received(NodeId(2), vec![wire::frame(wire::missed(None))]);
+        assert!(waits(true) && !waits(false));
+        let note = wire::note(&TrackingNote::Touched(GroupId(1), Vec::new()));
+        exchange.received(NodeId(2), vec![wire::frame(note)]);
+        assert!(waits(false));
     }
 }

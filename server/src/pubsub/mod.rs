@@ -25,15 +25,18 @@ mod exchange;
 mod interest;
 mod message;
 mod outbox;
+mod relay;
+mod series;
 mod stems;
 mod subscriptions;
 mod summary;
+mod unconfirmed;
 mod wire;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bailiwick_cluster::overlay::Overlay;
 use bailiwick_directory::node_key::PublicKey;
@@ -44,7 +47,10 @@ use bailiwick_runtime::{NextTurn, Task, Wait};
 
 pub use exchange::{Exchange, SubscriberCounts, SubscriberQuery};
 pub use message::{Message, Publication, Push, limit_of};
+pub use relay::{GroupRole, SeriesRelay};
+pub use series::SeriesId;
 pub use subscriptions::{SubscriberCount, SubscriptionKind, SubscriptionTable, Subscriptions};
+pub use unconfirmed::UnconfirmedSubscriptions;
 pub use wire::TrackingNote;
 
 use crate::clients::Client;
@@ -52,6 +58,9 @@ use bailiwick_settings::config::OutputBufferLimits;
 
 /// Maximum time for which a subscription waits until other nodes know of it.
 pub const HEARD_WITHIN: Duration = Duration::from_secs(1);
+/// Maximum time for which a shutdown waits for the outboxes, and the interval of its checks.
+const DRAINED_WITHIN: Duration = Duration::from_secs(2);
+const DRAIN_POLL: Duration = Duration::from_millis(5);
 
 /// The part of the node that handles what the exchange does not. The exchange's thread calls it, so
 /// it must not block.
@@ -60,12 +69,16 @@ pub trait ExchangeObserver {
     fn is_for_clusters(&self, message: &Message<'_>) -> bool;
     /// Returns the limits for data that waits for clients.
     fn limits(&self) -> OutputBufferLimits;
+    /// Returns this node's part in a group.
+    fn role(&self, group: GroupId) -> GroupRole;
     /// Handles a note about keys from another node.
     fn hear(&self, from: NodeId, note: TrackingNote);
     /// Handles the end of a link.
     fn down(&self, node: NodeId);
     /// Called after each batch of events, and regularly if there are none.
     fn tick(&self);
+    /// Like `tick`, but at most every 50 ms.
+    fn review(&self);
     /// Whether a tick would have nothing to do.
     fn is_idle(&self) -> bool;
 }
@@ -92,6 +105,7 @@ impl Receivers {
 pub struct PubSub {
     subscription_table: SubscriptionTable,
     exchange: Exchange,
+    series: relay::SeriesTable,
     is_foreign: Box<IsForeignChannel>,
 }
 
@@ -125,6 +139,7 @@ impl PubSub {
         Self {
             subscription_table: SubscriptionTable::default(),
             exchange: Exchange::default(),
+            series: relay::SeriesTable::default(),
             is_foreign,
         }
     }
@@ -197,9 +212,14 @@ impl PubSub {
         }
     }
 
-    /// Waits until everything that has arrived from other nodes is in the clients' queues.
+    /// Waits until the invalidations that have arrived from other nodes are in the clients' queues.
     pub async fn catch_up(&self) {
-        self.exchange.catch_up().await;
+        self.exchange.catch_up(false).await;
+    }
+
+    /// The same for messages, too.
+    pub async fn catch_up_with_messages(&self) {
+        self.exchange.catch_up(true).await;
     }
 
     /// Has the observer's tick run soon.
@@ -241,19 +261,25 @@ impl PubSub {
         let wait = Wait::unlimited()
             .on(&self.exchange.arrived)
             .despite_shutdown();
+        let mut reviewed = Instant::now();
         Task::new("pubsub").run(&wait, &mut || {
             let Some(events) = self.exchange.take_events() else {
                 return Ok(NextTurn::Never);
             };
+            self.exchange.handle_key_changes(self, listener);
             for event in events {
-                self.exchange
-                    .handle(event, &self.subscription_table, listener);
+                self.exchange.handle(event, self, listener);
             }
             self.exchange.note_events_handled();
             self.exchange
                 .review_held(listener.limits().pubsub.hard_bytes);
             self.subscription_table
                 .with_tables(|tables| self.exchange.review_stems(tables));
+            if reviewed.elapsed() >= exchange::TICK / 2 {
+                reviewed = Instant::now();
+                self.review_series(listener);
+                listener.review();
+            }
             listener.tick();
             Ok(self.exchange.next_turn(listener.is_idle()))
         });
@@ -284,6 +310,21 @@ impl PubSub {
     /// Sends a note about keys to a node; false if the node does not get it.
     pub fn send_note(&self, to: NodeId, note: &TrackingNote) -> bool {
         self.exchange.send_note(to, note)
+    }
+
+    /// Hands the links what waits for other nodes, before a shutdown.
+    pub fn drain(&self, listener: &dyn ExchangeObserver) {
+        let wait = Wait::at_most(DRAINED_WITHIN)
+            .every(DRAIN_POLL)
+            .despite_shutdown();
+        while !self.exchange.is_drained() && wait.again() {}
+        self.review_series(listener);
+    }
+
+    /// Returns the size of the messages that other nodes have yet to confirm, summed over the nodes.
+    #[must_use]
+    pub fn backlog_bytes(&self) -> u64 {
+        self.exchange.backlog_bytes()
     }
 
     /// Ends [`PubSub::run`].

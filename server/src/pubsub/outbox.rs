@@ -1,14 +1,15 @@
 //! The published messages for one other node, until it has confirmed them. No I/O, no clock.
 //!
 //! *Invariant: a message is confirmed, or a notice that names its channel is sent before any later
-//! message.* The other node then disconnects the channel's subscribers.
+//! message.* The other node then disconnects the channel's subscribers. This ends with the process,
+//! and builds below level 8 get no notices.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::mem;
 
 use bytes::Bytes;
 
-use super::wire::{self, PeerMessage};
+use super::wire::{self, PeerMessage, SeriesNote};
 
 /// Maximum memory of the waiting messages. Other nodes' outboxes share their payloads.
 const WAITING_MAX_BYTES: u64 = 256 << 20;
@@ -59,8 +60,7 @@ impl Outbox {
     /// Sends a message, or lets it wait. A channel whose waiting messages exceed `channel_limit`
     /// bytes loses them; 0 is no limit.
     pub(super) fn add(&mut self, payload: Bytes, channel_limit: u64, mut transmit: impl Transmit) {
-        if self.waiting.is_empty()
-            && self.notices.is_empty()
+        if self.has_sent_all()
             && let Some(end) = transmit(&payload)
         {
             return self.in_flight.push_back(SentPayload { payload, end });
@@ -133,6 +133,20 @@ impl Outbox {
         (self.settled, self.dropped) = (0, 0);
     }
 
+    pub(super) fn has_sent_all(&self) -> bool {
+        self.waiting.is_empty() && self.notices.is_empty()
+    }
+
+    /// The memory of the waiting messages, and the size of the unconfirmed ones.
+    pub(super) fn backlog_bytes(&self) -> u64 {
+        self.waiting_bytes
+            + self
+                .in_flight
+                .iter()
+                .map(|it| it.payload.len() as u64)
+                .sum::<u64>()
+    }
+
     pub(super) fn has_messages(&self) -> bool {
         !self.in_flight.is_empty() || !self.waiting.is_empty()
     }
@@ -179,7 +193,9 @@ impl Outbox {
 /// The notice that replaces a message, or that a payload already is.
 fn notice_of(payload: &Bytes) -> Bytes {
     match wire::decode(payload) {
-        Ok(PeerMessage::Publish(message)) => wire::missed(Some(&message)),
+        Ok(
+            PeerMessage::Publish(message) | PeerMessage::Series(_, SeriesNote::Message(_, message)),
+        ) => wire::missed(Some(&message)),
         _ => payload.clone(),
     }
 }

@@ -117,6 +117,25 @@ impl SubscriptionTable {
                 .chain(tables.shard_channels.values())
                 .collect(),
         };
+        Self::disconnect_all(subscribers);
+    }
+
+    /// Disconnects the subscribers whose names may match keyspace events.
+    pub(super) fn disconnect_from_events(&self) {
+        const HEAD: &[u8] = b"__key";
+        let tables = self.tables.read();
+        let channels = tables
+            .channels
+            .iter()
+            .filter(|(name, _)| name.starts_with(HEAD));
+        let patterns = tables.patterns.iter().filter(|(name, _)| {
+            let literal = name.iter().take_while(|it| !b"*?[\\".contains(it));
+            literal.zip(HEAD).all(|(own, wanted)| own == wanted)
+        });
+        Self::disconnect_all(channels.chain(patterns).map(|it| it.1).collect());
+    }
+
+    fn disconnect_all(subscribers: Vec<&Subscribers>) {
         for client in BTreeMap::from_iter(subscribers.into_iter().flatten()).values() {
             tracing::warn!(
                 client = %client.address,

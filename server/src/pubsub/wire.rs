@@ -6,8 +6,13 @@
 //!          | HEARD version | bytes                    how far the sender has handled both
 //!          | WATCH group | UNWATCH group | WATCHING group | LOST group
 //!          | TOUCHED group | touch*                   see `notifications::watching`
-//!          | RESUME number                            of the next PUBLISH or MISSED; level 8
+//!          | RESUME number                            of the outbox's next payload; level 8
 //!          | MISSED (shard u8 | channel)?             messages were dropped; level 8
+//!          | REPEATS series | stamp | stamp | dropped u8   see `pubsub::relay`; all level 8
+//!          | LOGGED series | stamp | number | shard u8 | channel | payload
+//!          | PROGRESS series | stamp
+//! series   = group | events u8
+//! stamp    = time | index
 //! change   = what u8 | name                           what: kind, +3 if it is removed, 6 for all,
 //!                                                     7 for the classes of events, as a number
 //!          | what u8 | name | subscribers             what: kind + 9; level 8
@@ -20,14 +25,16 @@
 //! Numbers are LEB128; names and payloads follow their lengths. `begins` is 1 if the changes start
 //! from an empty interest, as they do in each session.
 
+use bailiwick_group::group::EntryStamp;
 use bailiwick_group::service::Service;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
-use bailiwick_replication::GroupId;
 use bailiwick_replication::link::Frame;
+use bailiwick_replication::{GroupId, LogIndex};
 use bailiwick_state_machine::author::Author;
 use bailiwick_state_machine::commands::key_change::{ChangeKind, KeyChange};
 use bytes::Bytes;
 
+use super::series::{SeriesId, SeriesPlace, SeriesRange};
 use super::{Message, SubscriptionKind};
 
 const PUBLISH: u8 = 1;
@@ -40,6 +47,9 @@ const LOST: u8 = 7;
 const TOUCHED: u8 = 8;
 const RESUME: u8 = 9;
 const MISSED: u8 = 10;
+const REPEATS: u8 = 11;
+const LOGGED: u8 = 12;
+const PROGRESS: u8 = 13;
 
 /// A received message.
 #[derive(Debug, PartialEq, Eq)]
@@ -55,10 +65,21 @@ pub(super) enum PeerMessage<'a> {
         bytes: u64,
     },
     Note(TrackingNote),
-    /// The number of the next `Publish` or `Missed`, in a new session.
+    /// The number of the outbox's next payload, in a new session.
     Resume(u64),
     /// Messages of this channel, or of unknown channels, were dropped. The payload is empty.
     Missed(Option<Message<'a>>),
+    Series(SeriesId, SeriesNote<'a>),
+}
+
+/// What a leader sends of a series.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SeriesNote<'a> {
+    /// The messages of this range come next, and then all later ones.
+    Repeats(SeriesRange),
+    Message(SeriesPlace, Message<'a>),
+    /// All wanted messages up to this entry were sent.
+    Progress(EntryStamp),
 }
 
 /// A note about the keys of a group, for client-side caching.
@@ -182,6 +203,43 @@ pub(super) fn missed(message: Option<&Message<'_>>) -> Bytes {
     out.into()
 }
 
+pub(super) fn series(id: SeriesId, note: SeriesNote<'_>) -> Bytes {
+    let (tag, stamp) = match note {
+        SeriesNote::Repeats(range) => (REPEATS, range.after),
+        SeriesNote::Message(place, _) => (LOGGED, place.entry),
+        SeriesNote::Progress(entry) => (PROGRESS, entry),
+    };
+    let mut out = vec![tag];
+    put_varint(&mut out, id.group.0.into());
+    out.push(id.is_events.into());
+    put_stamp(&mut out, stamp);
+    match note {
+        SeriesNote::Repeats(range) => {
+            put_stamp(&mut out, range.through);
+            out.push(range.has_dropped.into());
+        }
+        SeriesNote::Message(place, message) => {
+            out.reserve_exact(message.channel.len() + message.payload.len() + 24);
+            put_varint(&mut out, place.number);
+            out.push(message.is_sharded.into());
+            put_bytes(&mut out, message.channel);
+            put_bytes(&mut out, message.payload);
+        }
+        SeriesNote::Progress(_) => {}
+    }
+    out.into()
+}
+
+fn put_stamp(out: &mut Vec<u8>, stamp: EntryStamp) {
+    put_varint(out, stamp.time_ms as u64);
+    put_varint(out, stamp.index.0);
+}
+
+/// Whether a payload is a [`TrackingNote::Touched`].
+pub(super) fn is_touched(payload: &[u8]) -> bool {
+    payload.first() == Some(&TOUCHED)
+}
+
 /// Wraps a payload in a frame.
 pub(super) fn frame(payload: Bytes) -> Frame {
     Service::PubSub.frame(payload)
@@ -191,11 +249,8 @@ pub(super) fn decode(payload: &[u8]) -> Result<PeerMessage<'_>, DecodeError> {
     let mut reader = Reader::new(payload);
     let [tag] = reader.array()?;
     let said = match tag {
-        PUBLISH => PeerMessage::Publish(Message {
-            is_sharded: flag(&mut reader)?,
-            channel: reader.string()?,
-            payload: reader.string()?,
-        }),
+        PUBLISH => PeerMessage::Publish(take_message(&mut reader)?),
+        REPEATS..=PROGRESS => take_series(tag, &mut reader)?,
         INTEREST => {
             let version = reader.varint()?;
             let begins = flag(&mut reader)?;
@@ -228,6 +283,40 @@ pub(super) fn decode(payload: &[u8]) -> Result<PeerMessage<'_>, DecodeError> {
     } else {
         Err(DecodeError::Malformed(reader.at()))
     }
+}
+
+fn take_message<'a>(reader: &mut Reader<'a>) -> Result<Message<'a>, DecodeError> {
+    Ok(Message {
+        is_sharded: flag(reader)?,
+        channel: reader.string()?,
+        payload: reader.string()?,
+    })
+}
+
+fn take_series<'a>(tag: u8, reader: &mut Reader<'a>) -> Result<PeerMessage<'a>, DecodeError> {
+    let malformed = DecodeError::Malformed(reader.at());
+    let group = GroupId(u32::try_from(reader.varint()?).map_err(|_| malformed)?);
+    let (is_events, entry) = (flag(reader)?, take_stamp(reader)?);
+    let note = match tag {
+        REPEATS => SeriesNote::Repeats(SeriesRange {
+            after: entry,
+            through: take_stamp(reader)?,
+            has_dropped: flag(reader)?,
+        }),
+        LOGGED => {
+            let number = reader.varint()?;
+            SeriesNote::Message(SeriesPlace { entry, number }, take_message(reader)?)
+        }
+        _ => SeriesNote::Progress(entry),
+    };
+    Ok(PeerMessage::Series(SeriesId { group, is_events }, note))
+}
+
+fn take_stamp(reader: &mut Reader<'_>) -> Result<EntryStamp, DecodeError> {
+    Ok(EntryStamp {
+        time_ms: reader.varint()? as i64,
+        index: LogIndex(reader.varint()?),
+    })
 }
 
 fn take_note(tag: u8, reader: &mut Reader<'_>) -> Result<TrackingNote, DecodeError> {

@@ -14,7 +14,7 @@ use bailiwick_state_machine::state::Watched;
 
 use crate::clients::{Client, ClientFlag};
 use crate::notifications::Mode;
-use crate::pubsub::{Publication, Subscriptions};
+use crate::pubsub::{Publication, Subscriptions, UnconfirmedSubscriptions};
 use crate::replicas::ReplicaOptions;
 use marks::Marks;
 
@@ -128,8 +128,8 @@ pub struct Session {
     pub marks: Marks,
     /// Channels and patterns that the client is subscribed to.
     pub subscriptions: Subscriptions,
-    /// True if the replies so far must wait until other nodes know of changed subscriptions.
-    pub awaits_other_nodes: bool,
+    /// The changes of subscriptions whose replies must wait until other nodes know of them.
+    pub unconfirmed: Option<Box<UnconfirmedSubscriptions>>,
     /// Mode of client-side caching, if the client uses it.
     pub tracking: Option<Mode>,
     /// True while the commands of a transaction run.
@@ -161,7 +161,7 @@ impl Session {
             weights: Weights::new(),
             marks: Marks::default(),
             subscriptions: Subscriptions::default(),
-            awaits_other_nodes: false,
+            unconfirmed: None,
             tracking: None,
             runs_transaction: false,
             publications: Vec::new(),

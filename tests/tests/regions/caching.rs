@@ -183,3 +183,17 @@ fn nodes_tell_their_subscribers_of_keys_of_other_regions() {
         assert_eq!(told.list()[3].text(), "set");
     }
 }
+
+#[test]
+fn a_write_is_reported_after_a_move_has_invalidated_the_key() {
+    let world = World::start(&Layout::three(1).owning("moving:", "eu")).unwrap();
+    let mut client = world.cluster.lines(world.node_in("eu")).resp3();
+    client.call("CLIENT TRACKING ON");
+    client.call("GET moving:k");
+    expect(&world, "eu", "PREFIX MOVE moving: GROUP us", &Value::ok());
+    world.wait_for_owner("moving:", "us").unwrap();
+    let invalidation = ">2|$10|invalidate|*1|$8|moving:k";
+    assert_eq!(client.read(), invalidation);
+    expect(&world, "us", "SET moving:k 1", &Value::ok());
+    assert_eq!(client.read(), invalidation);
+}

@@ -1,7 +1,7 @@
 //! Messages from any node to subscribers on every node.
 
 use bailiwick_harness::client::{Client, Value, request};
-use bailiwick_harness::cluster::Options;
+use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::wait_until;
@@ -164,6 +164,12 @@ fn short_subscriptions_of_one_stem_get_messages_from_a_node_that_has_not_heard_o
         }
     }
     assert_eq!(listener.run("PUBSUB NUMPAT").unwrap(), Value::Integer(0));
+    // Only a stem makes node 2 send a message whose subscription cannot have reached it.
+    cluster.relay().hold_one_way(1, 2);
+    listener.run("SUBSCRIBE reply:99").unwrap();
+    publisher.run("PUBLISH reply:99 unheard").unwrap();
+    cluster.relay().heal();
+    assert_eq!(payload(&listener.read().unwrap()), "unheard");
 }
 
 #[test]
@@ -183,10 +189,19 @@ fn a_burst_beyond_the_window_arrives_once_and_in_order_although_the_link_breaks(
             .unwrap();
         }
     }
+    let backlog = || {
+        cluster
+            .lines(1)
+            .info("stats", "pubsub_backlog_bytes")
+            .parse::<u64>()
+            .unwrap()
+    };
+    assert!((15_000_000..16_000_000).contains(&backlog()));
     cluster.relay().heal();
     for n in 0..150 {
         assert!(payload(&listener.read().unwrap()) == text(n), "message {n}");
     }
+    wait_until("an empty outbox", || backlog() == 0).unwrap();
     assert_eq!(
         cluster.lines(1).info("stats", "pubsub_dropped_messages"),
         "0"
@@ -268,4 +283,113 @@ fn the_standalone_view_counts_the_subscribers_of_all_nodes() {
         }
         assert_eq!(client.call("PUBSUB NUMSUB news"), "*2|$4|news|:4");
     }
+}
+
+#[test]
+fn messages_overtake_the_confirmation_of_another_subscription() {
+    let cluster = crate::cluster::distance::far_apart(&Options::relayed(3), 200);
+    let mut publisher = cluster.lines(1);
+    let mut round = 0;
+    // On a busy machine, the confirmation can come before the message is published.
+    wait_until("a message before the confirmation", || {
+        round += 1;
+        let (mut listener, new) = (cluster.lines(1), format!("__new{round}"));
+        listener.call("SUBSCRIBE old");
+        listener.send(&format!("SUBSCRIBE {new}"));
+        wait_until("the subscription", || {
+            publisher
+                .call(&format!("PUBSUB NUMSUB {new}"))
+                .ends_with(":1")
+        })
+        .unwrap();
+        publisher.call("PUBLISH old first");
+        publisher.call(&format!("PUBLISH {new} second"));
+        let received = [(); 3].map(|()| listener.read());
+        assert!(received[2].ends_with("second"), "{received:?}");
+        received[0].ends_with("first")
+    })
+    .unwrap();
+}
+
+/// Starts four nodes, of which the last is no member, and the first leads.
+fn with_outsider() -> Cluster {
+    let mut options = Options::relayed(4).with("--notify-keyspace-events", "K$");
+    options.group = vec![1, 2, 3];
+    let cluster = Cluster::start(&options).unwrap();
+    for node in 1..=3 {
+        cluster.wait_for_link(4, node, "state", "up").unwrap();
+    }
+    lead(&cluster, 1);
+    cluster
+}
+
+fn lead(cluster: &Cluster, node: u32) {
+    let line = format!("GROUP TRANSFER root {node}");
+    wait_until(&line, || cluster.lines(node).call(&line) == "+OK").unwrap();
+}
+
+fn set_and_publish(cluster: &Cluster, number: u32, repeats: usize) {
+    let script =
+        "redis.call('SET', KEYS[1], 1) redis.call('PUBLISH', 'news', KEYS[1]:rep(ARGV[1]))";
+    assert_eq!(
+        cluster
+            .lines(2)
+            .call(&format!("EVAL \"{script}\" 1 k{number} {repeats}")),
+        "$-1"
+    );
+}
+
+#[test]
+fn events_and_messages_of_scripts_arrive_once_across_changes_of_leader() {
+    let mut cluster = with_outsider();
+    set_and_publish(&cluster, 0, 1);
+    cluster.wait_for_agreement().unwrap();
+    let mut listeners = Vec::new();
+    for node in 2..=4 {
+        for line in ["SUBSCRIBE news", "PSUBSCRIBE __keyspace@0__:*"] {
+            let mut listener = cluster.lines(node);
+            listener.call(line);
+            listeners.push(listener);
+        }
+    }
+    let mut expect = |number: u32| {
+        for listener in &mut listeners {
+            let message = listener.read();
+            assert!(
+                message.contains(&format!("k{number}")),
+                "{number}: {message}"
+            );
+        }
+    };
+    for (number, leader) in [(1, 2), (2, 3), (3, 1)] {
+        set_and_publish(&cluster, number, 1);
+        lead(&cluster, leader);
+        expect(number);
+    }
+    cluster.relay().set_both(1, 4, Rule::CUT);
+    set_and_publish(&cluster, 4, 1);
+    cluster.kill(1).unwrap();
+    expect(4);
+    cluster.relay().heal();
+    cluster.restart(1).unwrap();
+    lead(&cluster, 1);
+    set_and_publish(&cluster, 5, 1);
+    cluster.terminate(1).unwrap();
+    set_and_publish(&cluster, 6, 1);
+    expect(5);
+    expect(6);
+}
+
+#[test]
+fn a_subscriber_is_disconnected_if_the_new_leader_cannot_repeat_a_message() {
+    let mut cluster = with_outsider();
+    let mut listener = cluster.lines(4);
+    listener.call("SUBSCRIBE news");
+    set_and_publish(&cluster, 1, 1);
+    assert!(listener.read().ends_with("k1"));
+    cluster.relay().set_all_of(4, Rule::CUT);
+    set_and_publish(&cluster, 2, 2_200_000);
+    cluster.kill(cluster.wait_for_leader().unwrap()).unwrap();
+    cluster.relay().heal();
+    assert_eq!(listener.read_to_end(), "");
 }

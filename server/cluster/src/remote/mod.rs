@@ -36,6 +36,8 @@ const REPLY: u8 = 2;
 
 /// Maximum number of requests that a node works on for others.
 const SERVED_MAX: usize = 64;
+/// Maximum number of nodes that one caller asks at a time.
+const ASKED_MAX: usize = 32;
 /// Maximum wait for a link in a large cluster. Opening one takes about twelve round trips.
 const LINK_PATIENCE: Duration = Duration::from_secs(6);
 /// Maximum wait for an answer that takes no work.
@@ -132,6 +134,30 @@ impl RemoteCalls {
         Some(reply)
             .filter(|reply| !reply.is_empty())
             .ok_or(Unanswered::NotDone)
+    }
+
+    /// Like [`RemoteCalls::ask`], for several nodes concurrently. The replies have no order.
+    pub fn ask_each(
+        &self,
+        nodes: &[NodeId],
+        request: &RemoteRequest,
+        protocol: Protocol,
+    ) -> Vec<(NodeId, Result<Bytes, Unanswered>)> {
+        let (next, replies) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+        let work = || {
+            while let Some(node) = nodes.get(next.fetch_add(1, Ordering::Relaxed)) {
+                let reply = self.ask(*node, request.clone(), protocol);
+                replies.lock().push((*node, reply));
+            }
+        };
+        std::thread::scope(|scope| {
+            for _ in 1..nodes.len().min(ASKED_MAX) {
+                // Without room for a thread, the others do its share.
+                let _ = threads::spawn_scoped(scope, "remote-ask", work);
+            }
+            work();
+        });
+        replies.into_inner()
     }
 
     fn receive(&self, from: NodeId, payload: &Bytes) -> Result<(), DecodeError> {

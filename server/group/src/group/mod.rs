@@ -72,7 +72,7 @@ pub use hooks::{GroupHooks, GroupThreads, ScriptNotice};
 pub use host::{Continuity, DirectoryMode, Host, HostConfig, KEY_FILE, NodeServices, RingSettings};
 pub use leases::{LEASE_NS, Leases};
 pub use memory::{Allowance, NodeMemory};
-pub use observer::Observer;
+pub use observer::{AppliedEntry, EntryStamp, GroupEvents, Observer};
 pub use order::local::commit::is_suspendable;
 pub use order::local::{Appended, Committed, LocalLog, LocalOrder};
 pub use order::member::{

@@ -6,14 +6,53 @@
 //! reply can show a write before the observer has heard of it, and the observer must not lock the
 //! state.
 
-use bailiwick_replication::GroupId;
+use bailiwick_replication::{GroupId, Level, LogIndex};
 use bailiwick_state_machine::commands::key_change::KeyChange;
 use bailiwick_state_machine::commands::{CallRecording, Counters, Published, ScriptCalls};
+use bailiwick_state_machine::state::State;
 
 use super::Shared;
 use super::clock::boot_ns;
 use super::profiler::Profiler;
 use crate::health::GroupHealth;
+
+/// A place in a group's log. The time comes first, so that the order also holds if the group loses
+/// its log and uses an index again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct EntryStamp {
+    pub time_ms: i64,
+    pub index: LogIndex,
+}
+
+impl EntryStamp {
+    /// That of the last applied entry.
+    pub(super) fn of(state: &State) -> Self {
+        Self {
+            time_ms: state.time_ms,
+            index: state.applied,
+        }
+    }
+}
+
+/// An entry that a member has applied. After a checkpoint, both stamps are that of the checkpoint.
+#[derive(Clone, Copy)]
+pub struct AppliedEntry {
+    pub previous: EntryStamp,
+    pub stamp: EntryStamp,
+    /// True if it may have changed keys, whether or not that was recorded.
+    pub has_changes: bool,
+}
+
+/// What an entry or a read has done.
+pub struct GroupEvents {
+    pub group: GroupId,
+    pub leads: bool,
+    /// `None` for reads, on a single node, and below level 8.
+    pub entry: Option<AppliedEntry>,
+    pub key_changes: Vec<KeyChange>,
+    /// The messages of scripts.
+    pub published: Vec<Published>,
+}
 
 /// Observer of what happens to keys.
 pub trait Observer: Send + Sync {
@@ -27,11 +66,8 @@ pub trait Observer: Send + Sync {
     /// Reports the calls of scripts of this group that ran on this node. Comes before their key
     /// changes. Must not block.
     fn called(&self, group: GroupId, called: &ScriptCalls);
-    /// Reports the key changes of applied entries, or of reads, of this group. Must not block.
-    fn touched(&self, group: GroupId, leads: bool, key_changes: Vec<KeyChange>);
-    /// Reports messages published by scripts in entries of this group, which this node leads. Must
-    /// not block.
-    fn published(&self, messages: Vec<Published>);
+    /// Reports key changes and messages. Must not block.
+    fn touched(&self, events: &GroupEvents);
     /// Reports that the state of this group was replaced by a later one; the changes in between are
     /// unknown.
     fn replaced(&self, group: GroupId);
@@ -65,23 +101,48 @@ impl Shared {
     /// Hands over everything that was collected. Call it while holding the lock of the state: the
     /// observer must know what scripts have read before others can write to it.
     pub(super) fn publish_events(&self, group: GroupId, counters: &Counters) {
+        self.report_events(group, counters, None);
+    }
+
+    /// The same after each entry of a replicated log; `previous` is the one before it.
+    pub(super) fn publish_entry(
+        &self,
+        group: GroupId,
+        counters: &Counters,
+        previous: EntryStamp,
+        state: &State,
+    ) {
+        let counts = [
+            &counters.changes,
+            &counters.expired,
+            &counters.expired_fields,
+            &counters.evicted,
+        ];
+        let entry = AppliedEntry {
+            previous,
+            stamp: EntryStamp::of(state),
+            has_changes: counts.iter().any(|it| it.get() > 0),
+        };
+        self.report_events(group, counters, (state.level >= Level::V8).then_some(entry));
+    }
+
+    fn report_events(&self, group: GroupId, counters: &Counters, entry: Option<AppliedEntry>) {
         if let Some(called) = counters.calls.take()
             && let Some(observer) = &self.hooks.observer
         {
             observer.called(group, &called);
         }
-        if counters.key_changes.is_on()
-            && let Some(observer) = &self.hooks.observer
-            && !counters.key_changes.is_empty()
-        {
-            observer.touched(group, self.standing.leads(), counters.key_changes.take());
-        }
-        let published = counters.published.take();
-        if !published.is_empty()
-            && self.standing.leads()
+        let (key_changes, published) = (counters.key_changes.take(), counters.published.take());
+        if (entry.is_some() || !key_changes.is_empty() || !published.is_empty())
             && let Some(observer) = &self.hooks.observer
         {
-            observer.published(published);
+            observer.touched(&GroupEvents {
+                group,
+                leads: self.standing.leads(),
+                entry,
+                key_changes,
+                published,
+            });
         }
     }
 }

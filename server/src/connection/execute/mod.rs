@@ -377,7 +377,7 @@ impl Connection {
             lacks_memory: None,
         };
         let stop = loop {
-            if self.session.awaits_other_nodes
+            if self.session.unconfirmed.is_some()
                 && !self.shares_subscription_wait(&proposal.request, next, out.len())
             {
                 break Stop::Pending(Pending::Heard);
@@ -411,7 +411,7 @@ impl Connection {
             }
             if next < proposal.request.requests.len()
                 && !self.is_held_back()
-                && !self.session.awaits_other_nodes
+                && self.session.unconfirmed.is_none()
             {
                 next = self.run_fast_path(&mut run, &mut proposal, next, &mut out);
             }
@@ -773,6 +773,7 @@ impl Connection {
         match command.handler {
             Handler::Node(which) => match self.run_node_command(which, command, args, out) {
                 Flow::Continue if ends_listening(which) => self.carry_pushes_before(before, out),
+                Flow::Continue if self.session.unconfirmed.is_some() => {}
                 Flow::Continue => self.carry_pushes(out),
                 Flow::Propose(id, item) => {
                     *target = id;

@@ -147,16 +147,7 @@ impl Connection {
     pub(crate) async fn wait_for(&mut self, pending: Pending, request: usize) -> Result<(), End> {
         let pending = match pending {
             // The reply is written, but must not be sent before it is true on all nodes.
-            Pending::Heard => {
-                let node = &self.guard.worker.node;
-                Box::pin(
-                    node.pubsub
-                        .await_heard(node.shows_standalone(&self.guard.client)),
-                )
-                .await;
-                self.session.awaits_other_nodes = false;
-                return Ok(());
-            }
+            Pending::Heard => return Box::pin(self.confirm_subscriptions()).await,
             Pending::Exec => return Box::pin(self.resume_exec(request)).await,
             pending => pending,
         };

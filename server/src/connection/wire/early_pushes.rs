@@ -5,13 +5,14 @@
 
 use std::convert::Infallible;
 use std::future::{pending, poll_fn};
+use std::pin::pin;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use bailiwick_frame::Protocol;
 use tokio::io::AsyncWriteExt;
 
-use crate::clients::{Client, bump};
+use crate::clients::{Client, ClientFlag, bump};
 use crate::connection::{Connection, End, FLUSH_BYTES, stream_of};
 use crate::worker::{Stream, Worker};
 
@@ -53,7 +54,10 @@ impl Connection {
             never = early.send(&worker, &client, stream_of(&mut socket)), if takes_pushes => match never {},
         };
         self.socket = socket;
-        worker.node.pubsub.catch_up().await;
+        match client.has(ClientFlag::Pubsub) {
+            true => worker.node.pubsub.catch_up_with_messages().await,
+            false => worker.node.pubsub.catch_up().await,
+        }
         if takes_pushes {
             client.push_queue.take_ahead(&mut early.unsent, usize::MAX);
         }
@@ -66,6 +70,58 @@ impl Connection {
         self.carry_pushes_before(replies.len(), &mut replies);
         self.proposal().outcome.replies = replies;
         Ok(outcome)
+    }
+
+    /// Holds the confirmations of subscriptions back until other nodes know, and sends the earlier
+    /// replies and the pushes that may overtake them.
+    pub(crate) async fn confirm_subscriptions(&mut self) -> Result<(), End> {
+        let (worker, client) = (self.guard.worker.clone(), self.guard.client.clone());
+        let (node, queue) = (&worker.node, &client.push_queue);
+        let mut unconfirmed = self
+            .session
+            .unconfirmed
+            .take()
+            .expect("a subscription waits");
+        // UNSUBSCRIBE may have put messages among the confirmations.
+        unconfirmed.holds_messages |= self.carried_bytes > 0;
+        let mut held = self
+            .proposal()
+            .outcome
+            .replies
+            .split_off(unconfirmed.reply_offset);
+        let confirmation_bytes = held.len();
+        let mut heard = pin!(node.pubsub.await_heard(node.shows_standalone(&client)));
+        loop {
+            // The queue wakes this task by itself.
+            let pushed = poll_fn(|_| {
+                if queue.has_pending() {
+                    Poll::Ready(())
+                } else {
+                    Poll::Pending
+                }
+            });
+            tokio::select! {
+                biased;
+                () = &mut heard => break,
+                () = pushed => self.leave_moved_channels(),
+            }
+            let (mut push, mut taken) = (Vec::new(), 0);
+            while taken < FLUSH_BYTES && queue.take(&mut push, 1) > 0 {
+                taken += push.len();
+                if unconfirmed.holds(&push) {
+                    held.append(&mut push);
+                } else {
+                    self.carried_bytes += push.len();
+                    self.proposal().outcome.replies.append(&mut push);
+                }
+            }
+            self.flush().await?;
+            tokio::task::yield_now().await;
+        }
+        self.carried_bytes += held.len() - confirmation_bytes;
+        self.carry_pushes(&mut held);
+        self.proposal().outcome.replies.append(&mut held);
+        Ok(())
     }
 }
 

@@ -1,5 +1,6 @@
 //! Announcing this node's interest to the linked nodes.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bailiwick_replication::link::Hello;
@@ -47,6 +48,9 @@ impl Exchange {
         is_wanted: bool,
     ) {
         let state = &mut *self.state.lock();
+        if is_wanted && tables.len() == 1 && state.stems.patterns().next().is_none() {
+            self.period.fetch_add(1, Ordering::Relaxed);
+        }
         self.send_change(state, tables, kind, name, is_wanted);
         let has_stem =
             kind == SubscriptionKind::Channel && state.peers.keys().any(|it| self.is_far(*it));

@@ -48,7 +48,7 @@ impl Exchange {
         self.state.lock().distant.overlay = overlay;
     }
 
-    pub(super) fn uses_ring(&self) -> bool {
+    pub(in crate::pubsub) fn uses_ring(&self) -> bool {
         !self.links.get().is_none_or(Links::is_mesh)
     }
 }

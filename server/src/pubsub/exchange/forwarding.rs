@@ -13,6 +13,7 @@ use super::{Exchange, ExchangeState, Peer, WINDOW_BYTES};
 use crate::pubsub::interest::Interest;
 use crate::pubsub::outbox::Outbox;
 use crate::pubsub::summary::hashes_of;
+use crate::pubsub::wire::{PeerMessage, SeriesNote};
 use crate::pubsub::{Message, wire};
 
 /// Maximum time for which messages wait for a link.
@@ -77,6 +78,78 @@ impl Exchange {
         self.state.lock().each_recipient(message, 0, |_, _, _| {})
     }
 
+    /// The nodes that want a message of these classes.
+    pub(in crate::pubsub) fn recipients(&self, message: &Message<'_>, classes: u32) -> Vec<NodeId> {
+        let mut nodes = Vec::new();
+        self.state
+            .lock()
+            .each_recipient(message, classes, |node, _, _| nodes.push(node));
+        nodes
+    }
+
+    /// The linked nodes that want any message.
+    pub(in crate::pubsub) fn audience(&self) -> Vec<NodeId> {
+        let state = self.state.lock();
+        state
+            .peers
+            .iter()
+            .filter(|(_, it)| it.has_interest())
+            .map(|(node, _)| *node)
+            .collect()
+    }
+
+    /// Whether a node drops repeated messages of a series, as far as is known.
+    pub(in crate::pubsub) fn takes_repeats(&self, node: NodeId) -> bool {
+        let hello = self
+            .state
+            .lock()
+            .correspondents
+            .get(&node)
+            .and_then(|it| it.hello);
+        hello.is_none_or(|it| it.level >= Level::V8)
+    }
+
+    /// Adds a payload to a node's outbox.
+    pub(in crate::pubsub) fn enqueue(&self, node: NodeId, payload: Bytes) {
+        let state = &mut *self.state.lock();
+        if let Some((links, other)) = self.links.get().zip(state.correspondents.get_mut(&node)) {
+            links.need(node);
+            other
+                .outbox
+                .add(payload, state.channel_limit_bytes, |it: &Bytes| {
+                    state
+                        .peers
+                        .get_mut(&node)?
+                        .transmit(links, node, it, WINDOW_BYTES)
+                });
+        }
+    }
+
+    /// Sends a payload that may be lost, unless it would overtake a message. True if it was sent.
+    pub(in crate::pubsub) fn send_behind_messages(&self, node: NodeId, payload: Bytes) -> bool {
+        let state = self.state.lock();
+        let linked = self.links.get().zip(state.peers.get(&node));
+        state.has_sent_all(node)
+            && linked.is_some_and(|(links, peer)| {
+                peer.has_level_8 && links.send_in(peer.session, node, wire::frame(payload))
+            })
+    }
+
+    /// Whether no message waits for a linked node.
+    pub(in crate::pubsub) fn is_drained(&self) -> bool {
+        let state = self.state.lock();
+        state.peers.keys().all(|node| state.has_sent_all(*node))
+    }
+
+    pub(in crate::pubsub) fn backlog_bytes(&self) -> u64 {
+        let state = self.state.lock();
+        state
+            .correspondents
+            .values()
+            .map(|it| it.outbox.backlog_bytes())
+            .sum()
+    }
+
     /// Continues the stream of messages to a newly linked node.
     pub(super) fn resume(&self, state: &mut ExchangeState, hello: &Hello) {
         let other = state.correspondents.entry(hello.node).or_default();
@@ -111,9 +184,7 @@ impl Exchange {
     /// Ends the session with a node.
     pub(super) fn suspend(&self, state: &mut ExchangeState, node: NodeId) {
         let peer = state.peers.remove(&node);
-        if let Some(peer) =
-            peer.filter(|it| it.is_ready && !it.wants.is_empty() && !self.uses_ring())
-        {
+        if let Some(peer) = peer.filter(|it| it.has_interest() && !self.uses_ring()) {
             state.correspondents.entry(node).or_default().former = Some(FormerInterest {
                 wants: peer.wants,
                 since: Instant::now(),
@@ -180,6 +251,12 @@ impl Exchange {
 }
 
 impl ExchangeState {
+    fn has_sent_all(&self, node: NodeId) -> bool {
+        self.correspondents
+            .get(&node)
+            .is_none_or(|it| it.outbox.has_sent_all())
+    }
+
     /// Visits the nodes that may want a message, and returns the number of their receivers.
     fn each_recipient(
         &mut self,
@@ -218,6 +295,10 @@ impl ExchangeState {
 }
 
 impl Peer {
+    pub(super) fn has_interest(&self) -> bool {
+        self.is_ready && !self.wants.is_empty()
+    }
+
     /// Sends a payload if the window has room for it. Returns the offset of its end.
     pub(super) fn transmit(
         &mut self,
@@ -226,9 +307,14 @@ impl Peer {
         payload: &Bytes,
         window: u64,
     ) -> Option<u64> {
+        let payload = match (!self.has_level_8).then(|| wire::decode(payload)) {
+            Some(Ok(PeerMessage::Series(_, SeriesNote::Message(_, it)))) => wire::publish(&it),
+            Some(Ok(PeerMessage::Series(..))) => return Some(self.sent),
+            _ => payload.clone(),
+        };
         let (in_flight, bytes) = (self.sent - self.received, payload.len() as u64);
         let has_room = in_flight == 0 || in_flight + bytes <= window;
-        (has_room && links.send_in(self.session, node, wire::frame(payload.clone()))).then(|| {
+        (has_room && links.send_in(self.session, node, wire::frame(payload))).then(|| {
             self.sent += bytes;
             self.sent
         })

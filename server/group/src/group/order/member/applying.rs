@@ -14,6 +14,7 @@ use bytes::Bytes;
 use super::Member;
 use super::catching_up::begin;
 use super::proposal_batches::{ProposalBatch, ProposalBatches};
+use crate::group::EntryStamp;
 use crate::group::write::replies::ClientReplies;
 
 /// Maximum size of the entries applied under one lock of the state, in bytes.
@@ -92,8 +93,11 @@ impl Member {
                 state.origins = Origins::default();
             }
             let moment_ms = self.shared.note_moment(entry);
+            let previous = EntryStamp::of(&state);
             self.executor
                 .execute(&mut state, index, entry, environment, &mut clients)?;
+            self.shared
+                .publish_entry(group, &counters, previous, &state);
             if self.shared.taps.is_used() {
                 self.shared.taps.push(index.0, moment_ms, &[entry]);
             }

@@ -20,6 +20,7 @@ use bailiwick_state_machine::state::State;
 use super::Member;
 use super::message::Message;
 use super::shipping::Arrival;
+use crate::group::EntryStamp;
 use crate::group::shared::Shared;
 
 /// Interval for reporting a joining node's progress, in nanoseconds.
@@ -94,6 +95,9 @@ impl Member {
         let is_applied = |sequence, _: &_| state.origins.contains(origin, sequence);
         let lost = self.proposal_batches.take_if(is_applied);
         self.shared.note_replaced(self.options.group, &state);
+        let (counters, stamp) = (self.shared.counters(), EntryStamp::of(&state));
+        self.shared
+            .publish_entry(self.options.group, &counters, stamp, &state);
         self.replica.install_checkpoint(index, state.last_entry);
         adopt(&mut self.replica, &state);
         drop(state);

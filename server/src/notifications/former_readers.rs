@@ -1,0 +1,68 @@
+//! Clients whose copy of a key was invalidated without a write.
+//!
+//! Some libraries miss an invalidation that comes directly behind the value. With Redis that takes a
+//! concurrent write. To be no worse, these clients are also told of the next write.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bailiwick_group::proposal::Target;
+use bailiwick_replication::GroupId;
+
+/// Number of keys whose group is looked up at a time.
+const LOCATED_AT_ONCE: usize = 500;
+
+/// The clients that have read a key.
+pub(super) struct Readers {
+    pub(super) target: Target,
+    pub(super) clients: BTreeSet<u64>,
+}
+
+#[derive(Default)]
+pub(super) struct FormerReaders {
+    pub(super) keys: BTreeMap<Box<[u8]>, Readers>,
+    next_located: Box<[u8]>,
+}
+
+impl FormerReaders {
+    pub(super) fn add(
+        &mut self,
+        key: &[u8],
+        target: Target,
+        clients: impl IntoIterator<Item = u64>,
+    ) {
+        let readers = self.keys.entry(key.into()).or_insert_with(|| Readers {
+            target,
+            clients: BTreeSet::new(),
+        });
+        readers.clients.extend(clients);
+    }
+
+    pub(super) fn remove(&mut self, key: &[u8], client: u64) {
+        if self
+            .keys
+            .get_mut(key)
+            .is_some_and(|it| it.clients.remove(&client) && it.clients.is_empty())
+        {
+            self.keys.remove(key);
+        }
+    }
+
+    /// Updates the groups of the next few keys, which may have moved, and returns these groups.
+    pub(super) fn locate(
+        &mut self,
+        group_of: impl Fn(&[u8]) -> Option<GroupId>,
+    ) -> BTreeSet<GroupId> {
+        let mut keys = self
+            .keys
+            .range_mut(std::mem::take(&mut self.next_located)..);
+        let mut groups = BTreeSet::new();
+        for (key, readers) in keys.by_ref().take(LOCATED_AT_ONCE) {
+            if let Some(group) = group_of(key) {
+                readers.target = group.into();
+                groups.insert(group);
+            }
+        }
+        self.next_located = keys.next().map(|it| it.0.clone()).unwrap_or_default();
+        groups
+    }
+}
