@@ -3,8 +3,6 @@
 # Runs jobs through Sidekiq. Arguments: the ports of nodes: jobs are added through the first one, and
 # worked on through the last one, by threads of this process.
 
-# The version of Debian 12.
-gem 'sidekiq', '= 6.4.1'
 require 'sidekiq'
 require 'sidekiq/api'
 require 'sidekiq/launcher'
@@ -36,15 +34,27 @@ end
 
 producer_url, worker_url = [ARGV.fetch(0), ARGV.fetch(-1)].map { |port| "redis://127.0.0.1:#{port}" }
 errors = []
-Redis.silence_deprecations = true
+note_error = ->(error, _context, _config = nil) { errors << error.message }
+connection = { url: worker_url, size: 10, network_timeout: WAIT_S }
 Sidekiq.logger.level = :error
-Sidekiq.redis = { url: worker_url, size: 10, network_timeout: WAIT_S }
-Sidekiq.error_handlers.replace([->(error, _) { errors << error.message }])
-Sidekiq.options.merge!(queues: QUEUES.dup, concurrency: 4)
-Sidekiq::Launcher.new(Sidekiq.options).run
+if Sidekiq::VERSION.to_i >= 7
+  Sidekiq.configure_embed do |config|
+    config.redis = connection
+    config.error_handlers.replace([note_error])
+    config.queues = QUEUES.dup
+  end.run
+  scheduler = Sidekiq::Scheduled::Enq.new(Sidekiq.default_configuration)
+else
+  Redis.silence_deprecations = true
+  Sidekiq.redis = connection
+  Sidekiq.error_handlers.replace([note_error])
+  Sidekiq.options.merge!(queues: QUEUES.dup, concurrency: 4)
+  Sidekiq::Launcher.new(Sidekiq.options).run
+  scheduler = Sidekiq::Scheduled::Enq.new
+end
 
 names = Array.new(JOBS) { |number| "job#{number}" }
-Sidekiq::Client.via(ConnectionPool.new { Redis.new(url: producer_url, timeout: WAIT_S) }) do
+Sidekiq::Client.via(Sidekiq::RedisConnection.create(connection.merge(url: producer_url))) do
   names.zip(QUEUES.cycle) { |name, queue| Record.set(queue: queue).perform_async(name, 0) }
   Record.perform_in(0.2, 'scheduled', 0)
   Record.perform_async('retried', 1)
@@ -53,7 +63,6 @@ end
 names += %w[scheduled retried]
 
 # Sidekiq would let many seconds pass before it retries a job, or looks at the schedule.
-scheduler = Sidekiq::Scheduled::Enq.new
 done = []
 wait_until('all jobs are done') do
   scheduler.enqueue_jobs
