@@ -53,6 +53,9 @@ pub struct SentinelView {
     own: Instance,
     master: Option<Instance>,
     replicas: Vec<Instance>,
+    /// True if they call themselves masters. They are listed without a link, so that clients do not
+    /// check their role. Unlisted, StackExchange.Redis would split pipelines among former masters.
+    replicas_claim_master: bool,
     /// The members besides this node.
     others: Vec<Instance>,
     /// Their Sentinel ports by their ids, as far as they are known to differ from this node's.
@@ -83,6 +86,7 @@ impl SentinelView {
             master: Some(own.clone()),
             own,
             replicas: Vec::new(),
+            replicas_claim_master: false,
             others: Vec::new(),
             sentinel_ports: BTreeMap::new(),
             epoch: 0,
@@ -96,6 +100,7 @@ impl SentinelView {
             }
             return view;
         };
+        view.replicas_claim_master = node.has_standalone_view();
         let root = topology.groups.get(&ROOT_GROUP);
         (view.master, view.epoch) = (None, root.map_or(0, |root| root.configuration));
         view.quorum += root.map_or(0, |root| root.members.len() / 2);
@@ -124,9 +129,8 @@ impl SentinelView {
             }
             match group {
                 Some(_) if leader == Some(*id) => view.master = Some(instance),
-                // Clients check that a replica calls itself one.
-                Some(_) if !node.has_standalone_view() => view.replicas.push(instance),
-                _ => {}
+                Some(_) => view.replicas.push(instance),
+                None => {}
             }
         }
         view
@@ -244,7 +248,7 @@ impl SentinelView {
         let (host, port) = self.master_address().unwrap_or(("?".to_owned(), 0));
         out.array(self.replicas.len());
         for replica in &self.replicas {
-            let is_linked = replica.is_up && self.master.is_some();
+            let is_linked = replica.is_up && self.master.is_some() && !self.replicas_claim_master;
             let more = [
                 (
                     "master-link-status",

@@ -31,8 +31,7 @@ fn sentinels_on_one_host_name_each_other_and_accept_tracking() {
         BTreeSet::from_iter(ports) == others
     })
     .unwrap();
-    // With this view, no member calls itself a replica.
     let master = client.run("SENTINEL MASTER mymaster").unwrap();
     let shown = ["num-slaves", "quorum"].map(|name| in_map(&master, name).unwrap().text());
-    assert_eq!(shown, ["0", "2"]);
+    assert_eq!(shown, ["2", "2"]);
 }

@@ -89,7 +89,7 @@ const REDISSON: Library = Library {
     sentinel: &[
         &[PING],
         &[MASTER],
-        &[("SENTINEL SLAVES mymaster", Need::NoReplicas)],
+        &[("SENTINEL SLAVES mymaster", Need::UnlinkedReplicas)],
         &[SENTINELS],
     ],
 };
@@ -122,7 +122,10 @@ const STACK_EXCHANGE: Library = Library {
             PING,
         ],
         &[SWITCHES, ("SUBSCRIBE +sentinel", Need::Confirmation)],
-        &[MASTER, ("SENTINEL REPLICAS mymaster", Need::NoReplicas)],
+        &[
+            MASTER,
+            ("SENTINEL REPLICAS mymaster", Need::UnlinkedReplicas),
+        ],
     ],
 };
 

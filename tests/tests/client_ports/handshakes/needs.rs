@@ -33,7 +33,7 @@ pub(super) enum Need {
     OwnId,
     Master,
     OtherSentinels,
-    NoReplicas,
+    UnlinkedReplicas,
 }
 
 /// The slots of each master that has any, by its address.
@@ -98,7 +98,10 @@ impl Target<'_> {
                 let others = self.cluster.nodes().filter(|it| *it != self.node);
                 BTreeSet::from_iter(named) == others.map(|it| Some(self.address(it))).collect()
             }
-            Need::NoReplicas => *reply == Value::List(Vec::new()),
+            Need::UnlinkedReplicas => {
+                let links = list.iter().map(|it| text_of(it, "master-link-status"));
+                links.collect::<Option<Vec<_>>>()? == ["err", "err"]
+            }
         })
     }
 
