@@ -93,6 +93,9 @@ pub fn spawn(worker: &Rc<Worker>, stream: Stream, ends: Ends, port: Port) {
     let client = Client::new(id, ends.peer, ends.local, fd, clock::now_ms());
     let client = client.counted_in(&node.clients.memory);
     client.set(ClientFlag::ClusterPort, port.is_for_clusters());
+    if port.is_for_clusters() {
+        node.introduce_masters(&client);
+    }
     client.set(ClientFlag::Unix, matches!(stream, Stream::Unix(_)));
     // Over TLS, a reason can only be sent after the handshake.
     let denial = denial(worker, &client).filter(|_| !port.uses_tls());

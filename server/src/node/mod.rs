@@ -15,6 +15,7 @@ pub mod key_sizes;
 mod key_turns;
 pub(crate) mod limit_figures;
 mod monitor;
+mod new_masters;
 mod pause;
 pub mod prefix_stats;
 pub mod rates;

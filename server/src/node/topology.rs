@@ -15,9 +15,11 @@ use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::link::LinkState;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_settings::config::ClientView;
+use parking_lot::Mutex;
 use sha1::{Digest as _, Sha1};
 
 use super::Node;
+use super::new_masters::NewMasters;
 use super::shard_channels::SubscribedSlots;
 use crate::clients::{Client, ClientFlag};
 
@@ -29,6 +31,7 @@ const CLIENT_ID_BLOCKS: u64 = 90_000;
 #[derive(Default)]
 pub struct SlotCache {
     kept: ArcSwapOption<CachedSlots>,
+    pub(super) new_masters: Mutex<NewMasters>,
     pub(super) subscribed: SubscribedSlots,
 }
 
@@ -198,6 +201,14 @@ impl Node {
             map: slots.map.clone(),
             groups: holders.filter(|it| self.is_led_elsewhere(*it)).collect(),
         })
+    }
+
+    /// Returns the groups that have slots; `None` unless there are several.
+    pub(super) fn spread_holders(&self) -> Option<BTreeSet<GroupId>> {
+        let slots = self
+            .slot_cache
+            .of(&self.core.cluster_node()?.directory.view());
+        (slots.holders.len() > 1).then(|| slots.holders.clone())
     }
 
     fn is_led_elsewhere(&self, group: GroupId) -> bool {

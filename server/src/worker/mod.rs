@@ -303,6 +303,7 @@ async fn tend_replicas_and_saves(worker: Rc<Worker>) {
     loop {
         tokio::time::sleep(ticks::until_next(HOUSEKEEPING)).await;
         let settings = node.settings.load_full();
+        node.count_new_masters();
         node.replicas.tick(&node.core, &settings);
         node.saves.start_if_due(&node.core, settings, started_ms);
     }

@@ -178,3 +178,28 @@ fn on_request_the_slot_map_lists_nodes_that_are_down_or_have_no_slots() {
     assert_eq!(client.call("CONFIG SET cluster-slots-all-nodes yes"), "+OK");
     assert!(client.call("CLUSTER SLOTS").contains(&port));
 }
+
+#[test]
+fn a_client_that_may_not_know_a_new_master_is_told_before_it_lists_or_flushes() {
+    let cluster = spread_cluster();
+    let mut clients = [(); 3].map(|()| cluster.redirecting_lines(1));
+    for client in &mut clients {
+        assert_eq!(client.call("DBSIZE"), ":0");
+    }
+    let [scanning, flushing, informed] = &mut clients;
+    transfer(&cluster, "a", "{a}", 3);
+    assert!(
+        scanning
+            .call("SCAN 0")
+            .starts_with("-CLUSTERDOWN a new master")
+    );
+    assert!(
+        flushing
+            .call("FLUSHALL")
+            .starts_with("-CLUSTERDOWN a new master")
+    );
+    assert_eq!(flushing.call("FLUSHALL"), "+OK");
+    informed.call("CLUSTER SLOTS");
+    assert_eq!(informed.call("DBSIZE"), ":0");
+    assert_eq!(cluster.redirecting_lines(1).call("DBSIZE"), ":0");
+}

@@ -39,6 +39,9 @@ const INVALID_SLOT: CommandError = CommandError::text("ERR Invalid slot");
 /// Runs all subcommands except LINKS, MEMBERS and HELP.
 pub(super) fn cluster(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
     use NodeCommand as C;
+    if matches!(which, C::ClusterNodes | C::ClusterShards | C::ClusterSlots) {
+        context.node.introduce_masters(&context.session.client);
+    }
     let topology = match which {
         // No client probes with it, and operators need it for spread prefixes.
         C::ClusterKeyslot => context.node.topology().ok_or(NO_CLUSTER)?,

@@ -85,7 +85,7 @@ impl Connection {
     ) -> Outcome {
         let mut asking = FanOutRequest::new(self, command);
         if self.session.port.is_for_clusters() {
-            asking.limit_to_share(command, args)?;
+            asking.limit_to_share(&self.guard.client, command, args)?;
         }
         let room = Reservation::new(self.guard.client.memory.clone());
         let quota = room.quota(false);

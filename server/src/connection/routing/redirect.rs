@@ -63,6 +63,7 @@ impl Connection {
         }
         let (slot, leader) = elsewhere?;
         let address = node.address_of(leader, self.session.port)?;
+        node.introduce_masters(&self.guard.client);
         let address = address.bare();
         Some(CommandError::composed(format!("MOVED {slot} {address}")))
     }

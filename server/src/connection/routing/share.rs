@@ -13,6 +13,7 @@ use bailiwick_state_machine::commands::{CommandError, CommandRef, FanOut, Outcom
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::fan_out::FanOutRequest;
+use crate::clients::Client;
 
 /// The bits of a cursor that hold the mark. Higher ones would exceed the numbers of Lua and
 /// JavaScript.
@@ -23,16 +24,31 @@ const ALL_GROUPS: u64 = 0;
 const REPLICA: CommandError =
     CommandError::text("READONLY You can't write against a read only replica.");
 
+/// Libraries reload the slot map after this code, or at least report it.
+const NEW_MASTER: CommandError = CommandError::text(
+    "CLUSTERDOWN a new master has taken over slots of this node; reload the slot map and retry",
+);
+
 impl FanOutRequest {
     /// Limits a request of the cluster port to this node's share, if it is a listing.
-    pub(super) fn limit_to_share(&mut self, command: CommandRef, args: Args<'_>) -> Outcome {
+    pub(super) fn limit_to_share(
+        &mut self,
+        client: &Client,
+        command: CommandRef,
+        args: Args<'_>,
+    ) -> Outcome {
         use FanOut::{Count, Flush, Keys, Random, Scan};
         let is_listing = matches!(command.fan_out, Count | Flush | Keys | Random | Scan);
         let Some(topology) = is_listing.then(|| self.worker.node.topology()).flatten() else {
             return Ok(());
         };
-        if command.fan_out == Flush && topology.role(topology.me) != Role::Master {
+        let is_master = topology.role(topology.me) == Role::Master;
+        if command.fan_out == Flush && !is_master {
             return Err(REPLICA);
+        }
+        let begins = command.fan_out != Scan || scan_request(args)?.cursor == 0;
+        if is_master && begins && self.worker.node.introduce_masters(client) {
+            return Err(NEW_MASTER);
         }
         let share = topology.share();
         if command.fan_out == Scan {
