@@ -39,6 +39,7 @@ mod data_dir;
 pub mod durable;
 mod error;
 mod identity;
+pub mod injected_io_bug;
 pub mod link;
 mod log_file_name;
 mod log_manifest;

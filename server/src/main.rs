@@ -1,6 +1,8 @@
 //! The `bailiwick` binary.
 
 mod allocator;
+#[cfg(debug_assertions)]
+mod test_hooks;
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
@@ -102,6 +104,11 @@ fn report(command: &str, outcome: anyhow::Result<Completion>) -> ExitCode {
 }
 
 fn start(settings: config::Store) -> ExitCode {
+    #[cfg(debug_assertions)]
+    if let Err(error) = test_hooks::enable() {
+        eprintln!("bailiwick: {error:#}");
+        return ExitCode::from(EXIT_CONFIGURATION);
+    }
     // SAFETY: reading the configuration has started no thread.
     let daemon = match unsafe { Daemon::start(&settings.load()) } {
         Ok(daemon) => daemon,

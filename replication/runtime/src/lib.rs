@@ -6,6 +6,7 @@
 //!   [`Backoff`].
 //! * [`SendWindow`] limits the unacknowledged bytes of a bulk copy.
 //! * [`ticks`] times periodic work so that an idle node wakes rarely.
+//! * [`rare`] lets tests delay and fail the steps of protocols, and records rare states.
 //!
 //! Clippy forbids `thread::sleep` and bare threads in the other crates of the product.
 
@@ -16,6 +17,7 @@
 )]
 
 mod backoff;
+pub mod rare;
 mod scope;
 mod send_window;
 mod signal;

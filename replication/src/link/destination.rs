@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::types::LinkEvents;
+use crate::injected_io_bug::InjectedIoBug;
 use crate::{NodeId, net};
 
 /// A peer's `host:port`, and what it has resolved to.
@@ -49,6 +50,12 @@ impl Destination {
     ) -> Result<Vec<SocketAddr>, String> {
         if let Ok(literal) = self.address.parse() {
             return Ok(vec![literal]);
+        }
+        if InjectedIoBug::LookupWithinConnectTimeout.is_on() {
+            let found =
+                tokio::time::timeout(patience, tokio::net::lookup_host(&self.address)).await;
+            let found = found.unwrap_or_else(|elapsed| Err(elapsed.into()));
+            return found.map(Vec::from_iter).map_err(|error| error.to_string());
         }
         if !self.known.borrow().is_resolving {
             self.known.send_modify(|known| known.is_resolving = true);

@@ -9,6 +9,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use bailiwick_runtime::rare;
 use parking_lot::Mutex;
 
 use super::files::Health;
@@ -67,6 +68,7 @@ pub(super) fn remove_file(path: &Path, health: &Health) -> io::Result<()> {
     {
         return Err(io::Error::from_raw_os_error(libc::EPERM));
     }
+    rare::delay("log-file-delisted");
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => sys::sync_dir(&path.with_file_name(".")),

@@ -34,6 +34,7 @@ use std::fs::{self, File, OpenOptions};
 use std::path::{Path, PathBuf};
 
 use super::record::DurableExtent;
+use crate::injected_io_bug::InjectedIoBug;
 use crate::log_file_name::{FileName, FileQueue};
 use crate::log_manifest::LogManifest;
 use crate::{DataDir, Error, sys};
@@ -94,8 +95,13 @@ struct Plan {
 /// Checks all files of the log, cuts torn tails and makes the result durable.
 pub(crate) fn recover(data: &DataDir) -> Result<Recovery, Error> {
     let (dir, tag) = (&data.log_path(), data.identity().log_tag);
-    let manifest = data.manifest.lock();
-    check_presence(data, &manifest)?;
+    let mut manifest = data.manifest.lock();
+    match check_presence(data, &manifest) {
+        Err(Error::LogLost { .. }) if InjectedIoBug::MissingLogAccepted.is_on() => {
+            manifest.files.clear()
+        }
+        checked => checked?,
+    }
     let mut recovery = Recovery::default();
     let mut plans = Vec::new();
     for queue in [FileQueue::Append, FileQueue::Rewrite] {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread;
 
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{rare, threads};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -87,6 +87,7 @@ impl Repository {
     pub(crate) fn put(&self, name: &str, content: &[u8]) -> Result<(), Error> {
         let object = object::pack(name, content, self.key.as_ref());
         let bytes = object.len() as u64;
+        rare::delay("backup-put");
         self.answer(self.store.put(name, object))?;
         self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(())
@@ -182,6 +183,7 @@ impl Repository {
     pub(crate) fn delete_if(&self, folder: &str, test: impl Fn(&str) -> bool) -> Result<(), Error> {
         let names = self.list(folder)?.into_iter().filter(|name| test(name));
         let names = Vec::from_iter(names.map(|name| format!("{folder}/{name}")));
+        rare::delay("backup-delete");
         self.answer(self.store.delete(&names))
     }
 

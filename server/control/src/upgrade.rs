@@ -14,7 +14,7 @@ use bailiwick_cluster::upgrade_notices::FinishTimer;
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::{Level, LogIndex, NodeId};
-use bailiwick_runtime::{NextTurn, Task, Wait, wait};
+use bailiwick_runtime::{NextTurn, Task, Wait, rare, wait};
 use bailiwick_state_machine::commands::level_command;
 
 /// Maximum wait for the answers of all nodes: in a mesh, and where links have to be opened first.
@@ -157,11 +157,13 @@ pub fn finish(node: &NodeCore) -> Result<(), String> {
 }
 
 fn raise_cluster(node: &NodeCore) {
+    rare::mark("upgrade-finished");
     tracing::info!(
         level = Level::CURRENT.0,
         "the upgrade is finished; no node can return to the older version"
     );
     node.upgrade.level.raise(Level::CURRENT);
+    rare::delay("upgrade-level-raised");
     if let Some(host) = node.host() {
         node.upgrade.spread(host);
     }

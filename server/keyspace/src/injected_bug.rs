@@ -1,13 +1,34 @@
-//! Bugs that a test can inject, to show that the checkers of the whole-cluster simulation find
-//! them.
+//! Bugs that a test can inject, to show that the checkers of the simulations and of the chaos run
+//! find them.
 //!
 //! This only works in builds with debug assertions; in others `is_on` is a constant and the
-//! compiler removes the guarded code. Bugs are set per thread, so that parallel simulations do not
-//! affect each other.
+//! compiler removes the guarded code. Simulations set bugs per thread, so that parallel ones do not
+//! affect each other. A real node has one bug for all of its threads.
 
-/// An injected bug, named after the rule it breaks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum InjectedBug {
+use std::sync::OnceLock;
+
+macro_rules! injected_bugs {
+    ($($(#[$doc:meta])* $name:ident,)*) => {
+        /// An injected bug, named after the rule it breaks.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum InjectedBug {
+            $($(#[$doc])* $name,)*
+        }
+
+        impl InjectedBug {
+            /// Finds a bug by the name of its variant.
+            #[must_use]
+            pub fn named(name: &str) -> Option<Self> {
+                match name {
+                    $(stringify!($name) => Some(Self::$name),)*
+                    _ => None,
+                }
+            }
+        }
+    };
+}
+
+injected_bugs! {
     /// A proposal that is in the log twice is applied twice.
     NoDeduplication,
     /// Reads that requested an index do not wait until it is applied.
@@ -122,7 +143,23 @@ pub enum InjectedBug {
     ChangedKeyReused,
     /// A reader counts the age of its previous copy from the start of the new stream.
     AgeRenewedByStart,
+    /// All steps of a transaction across groups are only synced as `fsync` says.
+    TransactionsNotSynced,
+    /// The fencing counter of a released child does not return to its parent.
+    ChildFenceForgotten,
+    /// A read across groups misses the changes that WATCH ignores, such as XACK.
+    UnwatchedEditsIgnored,
+    /// Readers are not told of the keys from which a blocked request may take an element.
+    WaiterSourcesNotAnnounced,
+    /// A change of libraries skips a group with a frozen prefix, and still succeeds.
+    LibraryFailureIgnored,
+    /// Expiry, eviction and limits of all groups wait for each other.
+    UpkeepWaitsForGroup,
+    /// Election periods, leases and windows do not follow the round trips.
+    RoundTripsIgnored,
 }
+
+static OF_PROCESS: OnceLock<InjectedBug> = OnceLock::new();
 
 #[cfg(debug_assertions)]
 std::thread_local! {
@@ -141,10 +178,15 @@ pub fn inject(bug: Option<InjectedBug>) {
     let _ = bug;
 }
 
+/// Injects a bug for all threads, until the process ends. Only the first call counts.
+pub fn inject_into_process(bug: InjectedBug) {
+    OF_PROCESS.get_or_init(|| bug);
+}
+
 /// Whether this bug is injected.
 #[cfg(debug_assertions)]
 pub fn is_on(bug: InjectedBug) -> bool {
-    INJECTED.get() == Some(bug)
+    INJECTED.get() == Some(bug) || OF_PROCESS.get() == Some(&bug)
 }
 
 /// Whether this bug is injected: never in builds without debug assertions.

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bailiwick_group::group::Group;
 use bailiwick_group::proposal::Item;
+use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::GroupId;
 use bailiwick_runtime::ticks;
 use bailiwick_settings::clock;
@@ -42,7 +43,9 @@ pub(super) async fn run(worker: Rc<Worker>) {
             .rank_for_eviction(&|group| core.seems_lost(group));
         tasks.retain(|_, task| !task.is_finished());
         for (id, group) in core.group_replicas.all().iter() {
-            if !tasks.contains_key(id) && has_work(group) {
+            if injected_bug::is_on(InjectedBug::UpkeepWaitsForGroup) && has_work(group) {
+                tend(worker.clone(), group.clone()).await;
+            } else if !tasks.contains_key(id) && has_work(group) {
                 tasks.insert(*id, spawn_local(tend(worker.clone(), group.clone())));
             }
         }

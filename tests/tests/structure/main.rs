@@ -11,6 +11,7 @@ mod circles;
 mod crates;
 mod docs;
 mod links;
+mod marks;
 mod names;
 mod settings;
 mod troubleshooting;

@@ -20,7 +20,7 @@ use bailiwick_group::group_replicas::GroupReplicas;
 use bailiwick_group::service::Service;
 use bailiwick_replication::link::{Frame, Hello};
 use bailiwick_replication::{ConfigurationId, GroupId, Level, NodeId};
-use bailiwick_runtime::{ChangeSignal, NextTurn, Task, Wait, ticks};
+use bailiwick_runtime::{ChangeSignal, NextTurn, Task, Wait, rare, ticks};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -189,6 +189,7 @@ impl DirectorySync {
         worker.publisher.introduce();
         let wait = Wait::unlimited().on(&self.filled).despite_shutdown();
         Task::new("directory-sync").run(&wait, &mut || {
+            rare::delay("directory-turn");
             let mut queue = self.queue.lock();
             if queue.closed {
                 return Ok(NextTurn::Never);

@@ -12,7 +12,7 @@ use bailiwick_group::group::Group;
 use bailiwick_group::group::clock::boot_ns;
 use bailiwick_group::proposal::{Item, Mailbox, Proposal};
 use bailiwick_replication::{GroupId, NodeId};
-use bailiwick_runtime::{ticks, wait};
+use bailiwick_runtime::{rare, ticks, wait};
 use bailiwick_state_machine::commands;
 use parking_lot::Mutex;
 
@@ -132,6 +132,7 @@ impl Feeder {
                 next_ns = next_ns.min(fed.turn(&self.around));
             }
             for (to, message) in fed.feeds.take_messages() {
+                rare::delay("reader-update-built");
                 if !self.around.send(to, &message) {
                     fed.feeds.link_down(to);
                 }
@@ -224,6 +225,7 @@ impl FedGroup {
             self.barrier = None;
         }
         if now_ns >= self.confirmed_ns + HEARTBEAT_NS / 2 {
+            rare::mark("reader-fed-without-leader-lease");
             let mailbox = Arc::<Mailbox>::default();
             (self.group).submit(&mut vec![barrier(self.group.id(), mailbox.clone())]);
             self.barrier = Some((mailbox, now_ns));

@@ -12,6 +12,7 @@ use bailiwick_group::proposal::{Freshness, ReadBound};
 use bailiwick_keyspace::AccessClock;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::NodeId;
+use bailiwick_runtime::rare;
 use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::readers::{CopyChanges, CopyHead, KeyChecksums, ReaderCopy};
 
@@ -115,6 +116,7 @@ impl GroupReader {
         counters: &Counters,
     ) -> ReadOutcome {
         if let Some(previous) = &self.previous {
+            rare::mark("read-met-previous-copy");
             return previous.read((bound, proposal), (asked_ns, now_ns), counters);
         }
         let Some(age_ns) = self.age_ns(now_ns) else {
@@ -218,6 +220,7 @@ impl GroupReader {
         now_ns: u64,
     ) -> Result<NearMessage, &'static str> {
         self.heard_ns = now_ns;
+        rare::mark("reader-compared-copy");
         let previous = self.previous.as_ref().map(|it| &it.copy);
         Ok(NearMessage::Missing {
             stream: self.stream,

@@ -9,7 +9,7 @@ use bailiwick_group::group::clock::boot_ns;
 use bailiwick_group::proposal::{ReadBound, UNKNOWN_POSITION};
 use bailiwick_keyspace::AccessClock;
 use bailiwick_replication::{GroupId, Level, NodeId};
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{rare, threads};
 use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::readers::CopyView;
 use bytes::Bytes;
@@ -126,7 +126,9 @@ impl NearServer {
                     readers.remove(group);
                 }
             }
+            _ if rare::fails("reader-update-lost") => return false,
             message => {
+                rare::delay("reader-update-received");
                 let room_bytes = self.room_bytes();
                 let reply = (self.readers.write()).receive(from, message, room_bytes, boot_ns());
                 if let Some(reply) = reply {

@@ -17,6 +17,7 @@ use bailiwick_frame::{ErrorCode, KnownError, ReplyRef, RequestBuf};
 use bailiwick_group::attention::{Attention, Condition};
 use bailiwick_group::proposal::{Item, Mailbox, Proposal, Target};
 use bailiwick_replication::GroupId;
+use bailiwick_runtime::rare;
 use bailiwick_state_machine::commands::{self, CommandError, FINISH_UPGRADE, Handler};
 
 use crate::node_core::NodeCore;
@@ -168,6 +169,7 @@ impl SentRequest {
         let answered = mailbox.wait_unless(|| attention.has(Condition::Ended) || gives_up());
         let ended = || Failure::Refused(CommandError::UNCERTAIN.to_string());
         let answered = answered.ok_or_else(ended)?;
+        rare::delay("internal-answer");
         answer(&answered)
     }
 }

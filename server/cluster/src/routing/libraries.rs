@@ -12,8 +12,9 @@
 use std::time::Duration;
 
 use bailiwick_group::group::ROOT_GROUP;
+use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::{GroupId, Level};
-use bailiwick_runtime::Wait;
+use bailiwick_runtime::{Wait, rare};
 use bailiwick_state_machine::commands::{CommandError, Outcome, digest_of_dump};
 
 use super::internal_request::{self, Failure, Reply, SentRequest};
@@ -63,7 +64,11 @@ pub fn distribute(node: &NodeCore) -> Outcome {
         .known_groups()
         .into_iter()
         .filter(|it| !node.seems_lost(*it));
-    let unsupplied = copy(node, groups.collect()).map_err(|it| incomplete(ROOT_GROUP, it))?;
+    let copied = copy(node, groups.collect());
+    if injected_bug::is_on(InjectedBug::LibraryFailureIgnored) {
+        return Ok(());
+    }
+    let unsupplied = copied.map_err(|it| incomplete(ROOT_GROUP, it))?;
     // A group may have been lost or dropped in the meantime.
     let mut failed = unsupplied.failed.into_iter();
     let reachable = failed.find(|(group, _)| node.round_trip(*group).is_some());
@@ -92,6 +97,7 @@ fn copy(node: &NodeCore, mut groups: Vec<GroupId>) -> Result<Unsupplied, Failure
         let dump = root_dump(node)?;
         let wanted = digest_of_dump(&dump);
         seen.retain(|(_, digest)| *digest != wanted);
+        rare::delay("libraries-compared");
         let sent = seen
             .iter()
             .map(|(group, digest)| (*group, replace(node, *group, digest, &dump)));
@@ -121,7 +127,9 @@ pub fn root_dump(node: &NodeCore) -> Result<Vec<u8>, Failure> {
 }
 
 fn ask_for_dump(node: &NodeCore, group: GroupId) -> SentRequest {
-    match node.lasting_level() >= Level::V8 {
+    match node.lasting_level() >= Level::V8
+        && !injected_bug::is_on(InjectedBug::LibraryFailureIgnored)
+    {
         true => internal_request::send(node, group, &[b"_LIBRARIES"]),
         false => ask_like_a_client(node, group),
     }
@@ -145,7 +153,7 @@ fn wait_for_dump(
             Err(failure) => failure,
         };
         let may_pass = matches!(failure, Failure::NotServed(_)) || failure.is_unsupported();
-        if !may_pass || !wait.again() {
+        if !may_pass || injected_bug::is_on(InjectedBug::LibraryFailureIgnored) || !wait.again() {
             return Err(failure);
         }
         sent = ask_like_a_client(node, group);

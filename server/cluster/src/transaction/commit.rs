@@ -9,6 +9,7 @@ use bailiwick_frame::{ErrorCode, ErrorEffect, RequestBuf};
 use bailiwick_group::proposal::{ProposalOutcome, WITHDRAWN};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::GroupId;
+use bailiwick_runtime::rare;
 use bailiwick_state_machine::commands::{CommandError, PartCommand};
 
 use super::GroupAccess;
@@ -36,7 +37,7 @@ impl<S: Future<Output = ProposalOutcome>> Releases<S> {
                 applied.push(group);
             }
         }
-        if applied.is_empty() {
+        if applied.is_empty() || rare::fails("transaction-forget-lost") {
             return;
         }
         let mut words = vec!["_FORGET".to_owned(), self.id.to_string()];
@@ -73,6 +74,7 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
                 return Err(setbacks.into_iter().map(undecided).collect());
             }
         };
+        rare::delay_async("transaction-prepared").await;
         let decided = self.judge(decider, self.send(decide, decider, &answers).await);
         let decided = decided.map_err(|setback| {
             let setbacks = vec![self.name_shortage(setback, decider.group, &answers)];
@@ -80,9 +82,12 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
                 || injected_bug::is_on(InjectedBug::AbortedWhenUncertain)
             {
                 self.abort(&setbacks, is_firm);
+            } else {
+                rare::mark("transaction-decision-unknown");
             }
             setbacks
         })?;
+        rare::delay_async("transaction-decided").await;
         let mut sent = Vec::new();
         if let PartReport::Committed(verdicts) = decided.report() {
             let all = participants

@@ -12,7 +12,7 @@ use bailiwick_frame::Encoder;
 use bailiwick_frame::RequestBuf;
 use bailiwick_group::proposal::{Item, Proposal, ProposalOutcome, Unserved};
 use bailiwick_replication::GroupId;
-use bailiwick_runtime::Backoff;
+use bailiwick_runtime::{Backoff, rare};
 use bailiwick_state_machine::commands::CommandError;
 
 use super::attempt::{Setback, TransactionAttempt, withdrawal};
@@ -288,6 +288,7 @@ impl<G: GroupAccess> Coordinator<'_, G> {
         for setback in setbacks {
             match setback {
                 Setback::Conflict(key) => {
+                    rare::mark("transaction-met-lock");
                     (self.effort.conflicts, waits) = (before.conflicts + 1, true);
                     reason =
                         CommandError::composed(NotServed::Locked { key: key.into() }.to_string());
@@ -295,11 +296,15 @@ impl<G: GroupAccess> Coordinator<'_, G> {
                 Setback::Overtaken if before.is_snapshot => {
                     self.effort.conflicts = before.conflicts + 1
                 }
-                Setback::Overtaken => self.doublings = MAX_DOUBLINGS.min(self.doublings + 1),
+                Setback::Overtaken => {
+                    rare::mark("transaction-aborted-by-participant");
+                    self.doublings = MAX_DOUBLINGS.min(self.doublings + 1);
+                }
                 Setback::NotServed(asks @ NotServed::Asks { .. }, _) => {
                     return Err(Ending::Asks(asks));
                 }
                 Setback::NotServed(not_served, keys) => {
+                    rare::mark("transaction-met-move");
                     self.effort.detours = before.detours + 1;
                     reason = CommandError::composed(not_served.to_string());
                     waits |= !self.relocate(keys, &not_served).await?;

@@ -6,6 +6,7 @@
 //! *Invariant: all values were the committed ones at the moment at which the decider was read.* A
 //! transaction that had committed by then has either locked or changed each of its keys ever since.
 
+use bailiwick_runtime::rare;
 use bailiwick_state_machine::commands::PartCommand;
 
 use super::attempt::{AttemptResult, Setback, TransactionAttempt};
@@ -29,16 +30,19 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
             Some(probed) => Some(judge(probed.await)?.versions()),
             None => None,
         };
+        rare::delay_async("snapshot-first-round").await;
         let read = self.send(PartCommand::Peek, decider, &answers);
         let probe_all = || participants.iter().map(|it| self.send_probe(it)).collect();
         let probes = overlaps.then(probe_all);
         let read = judge(read.await)?;
+        rare::delay_async("snapshot-second-round").await;
         let again = self
             .gather(participants, probes.unwrap_or_else(probe_all))
             .await?;
         let is_same =
             (answers.iter().zip(&again)).all(|(one, other)| one.versions() == other.versions());
         if !is_same || before.is_some_and(|it| it != read.versions()) {
+            rare::mark("snapshot-overtaken");
             return Err(vec![Setback::Overtaken]);
         }
         answers.insert(0, read);

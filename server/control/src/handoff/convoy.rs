@@ -9,6 +9,7 @@ use bailiwick_cluster::routing::steps::{pack, unpack};
 use bailiwick_frame::ErrorCode;
 use bailiwick_keyspace::SlotRange;
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_runtime::rare;
 use bailiwick_state_machine::commands::carrier_of;
 use bailiwick_state_machine::state::State;
 
@@ -312,6 +313,7 @@ impl Registrar {
             (Founding, 2, Some(Ok(_))) => settle(true),
             (Vacating, 2, Some(Ok(Reply::Integer(is_served)))) => settle(is_served != 0),
             (Vacating, 2, Some(Ok(Reply::Simple(fence)))) => {
+                rare::mark("child-released");
                 let order = order("_ENDCHILD").number(epoch);
                 order.bytes(fence.into_bytes()).ask(self.own)
             }

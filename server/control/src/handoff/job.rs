@@ -12,7 +12,8 @@ use bailiwick_group::group::{Group, ROOT_GROUP};
 use bailiwick_keyspace::slot_range::{prefix_of, slots_of};
 use bailiwick_keyspace::{SORT_STEP_KEYS, SlotRange};
 use bailiwick_replication::GroupId;
-use bailiwick_runtime::wait;
+use bailiwick_runtime::{rare, wait};
+use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::State;
 
 use super::progress::{Progress, Sample};
@@ -56,6 +57,7 @@ pub(super) fn run(handoffs: &Handoffs, node: &NodeCore, key: &Key, progress: &Pr
             let end = end.unwrap_or_else(|it| End::Failed(it.to_string()));
             if let End::Failed(reason) = &end {
                 let (group, to) = (group.name(), node.group_name(to));
+                rare::mark("handoff-batch-retried");
                 tracing::warn!(
                     group,
                     to,
@@ -124,6 +126,7 @@ fn tend_children(
         if !may_go_on(handoffs, group) {
             break End::Later;
         }
+        rare::delay("children-step");
         let step = match &mut convoy {
             Some(convoy) => convoy.next(&group.state(), answer.take()),
             None => tend_family(
@@ -143,6 +146,7 @@ fn tend_children(
         handoffs.jobs.lock().totals.done += convoy.done;
     }
     if let End::Failed(reason) = &end {
+        rare::mark("children-step-retried");
         tracing::warn!(
             group = group.name(),
             ?task,
@@ -205,6 +209,7 @@ fn settle(node: &NodeCore, group: &Group, other: GroupId) -> End {
     let Some(reason) = failure.map(|it| it.to_string()) else {
         return End::Done;
     };
+    rare::mark("settlement-retried");
     tracing::warn!(
         group = group.name(),
         transactions = due.len(),
@@ -288,6 +293,7 @@ fn hand_over(
         {
             break End::Later;
         }
+        rare::delay("handoff-copy");
         _in_memory = group.read_ahead(|state| source.needed_values(state));
         let step = source.next(&group.state(), answer.take());
         source.release_garbage();
@@ -486,7 +492,16 @@ pub(super) fn may_go_on(handoffs: &Handoffs, group: &Group) -> bool {
 }
 
 pub(super) fn ask(node: &NodeCore, group: GroupId, command: &[Vec<u8>]) -> Answer {
-    send(node, group, command).wait()
+    rare::delay("handoff-step");
+    let uncertain = || Err(Failure::Refused(CommandError::UNCERTAIN.to_string()));
+    if rare::fails("handoff-request-lost") {
+        return uncertain();
+    }
+    let answer = send(node, group, command).wait();
+    if rare::fails("handoff-answer-lost") {
+        return uncertain();
+    }
+    answer
 }
 
 fn send(node: &NodeCore, group: GroupId, command: &[Vec<u8>]) -> internal_request::SentRequest {

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use bailiwick_authority::transactions::{CommitRecord, Priority, TransactionId, Verdict};
 use bailiwick_cluster::routing::internal_request::Reply;
 use bailiwick_replication::GroupId;
+use bailiwick_runtime::rare;
 use bailiwick_state_machine::state::State;
 
 use super::step::{Answer, Order};
@@ -82,9 +83,13 @@ impl Settlement {
     pub fn conclusion(&self, answer: &Answer) -> Option<Vec<Vec<u8>>> {
         let order = match (&self.what, answer) {
             (Overdue::Locks(id), Ok(Reply::Bulk(Some(verdict)))) => {
+                rare::mark("overdue-locks-settled");
                 order("_RELEASE", *id).bytes(verdict.clone())
             }
-            (Overdue::Verdict(id, _), Ok(_)) => order("_FORGET", *id).group(self.other),
+            (Overdue::Verdict(id, _), Ok(_)) => {
+                rare::mark("overdue-verdict-delivered");
+                order("_FORGET", *id).group(self.other)
+            }
             _ => return None,
         };
         Some(order.into_command())

@@ -35,6 +35,7 @@ use bailiwick_frame::ErrorCode;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::slot_range::prefix_of;
 use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_runtime::rare;
 use bailiwick_state_machine::state::State;
 use bailiwick_state_machine::state::tier::NeededValues;
 use bailiwick_state_machine::state::{ExportPosition, Exported};
@@ -252,7 +253,10 @@ impl Source {
             {
                 self.thaw(phase, attempt)
             }
-            Stage::Aborting { .. } if code(answer) == Some(ErrorCode::Committed) => self.depart(),
+            Stage::Aborting { .. } if code(answer) == Some(ErrorCode::Committed) => {
+                rare::mark("handoff-abort-found-commit");
+                self.depart()
+            }
             Stage::Aborting { attempt } if answer.is_ok() => self.thaw(phase, attempt),
             Stage::Thawing if answer.is_ok() => self.thawed(phase),
             Stage::Departing if answer.is_ok() => Step::End(End::Done),
@@ -271,6 +275,7 @@ impl Source {
             Stage::Freezing
                 if code(answer) == Some(ErrorCode::Locked) && !is_in_doubt(state, &self.prefix) =>
             {
+                rare::mark("handoff-freeze-met-locks");
                 self.stage = Stage::Copying;
                 self.copy(state)
             }
@@ -306,6 +311,7 @@ impl Source {
     /// Begins the attempt, or ends that of a predecessor.
     fn look(&mut self, phase: Phase) -> Step {
         if let Phase::Frozen { attempt, .. } = phase {
+            rare::mark("handoff-found-frozen");
             return self.ask_abort(attempt);
         }
         // Leaving again changes nothing, but once it is answered this node's state is known to be
@@ -471,6 +477,7 @@ impl Source {
     }
 
     fn give_up(&mut self, why: &str) -> Step {
+        rare::mark("handoff-aborted");
         why.clone_into(&mut self.reason);
         self.ask_abort(self.attempt)
     }
@@ -488,6 +495,7 @@ impl Source {
             Phase::Frozen {
                 attempt: frozen, ..
             } if frozen == attempt => {
+                rare::mark("handoff-thawed");
                 self.stage = Stage::Thawing;
                 let order = Order::new("_THAW", &self.prefix).number(self.target().epoch);
                 order.number(attempt).ask(self.own)

@@ -11,7 +11,7 @@ use bailiwick_authority::authority::{
 use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::open_replicas::OpenService;
 use bailiwick_directory::directory::record::Topic;
-use bailiwick_runtime::{Task, threads, wait};
+use bailiwick_runtime::{Task, rare, threads, wait};
 use bailiwick_state_machine::commands::Outcome;
 
 use super::job::OpenJob;
@@ -72,6 +72,7 @@ impl OpenDuties {
                     format!("prefix '{}': {error}", job.record.prefix.escape_ascii())
                 });
                 if let Err(error) = recorder.record(outcome) {
+                    rare::mark("open-job-retried");
                     tracing::debug!(error, "trying again");
                 }
                 wait::pause(REST);

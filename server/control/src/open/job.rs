@@ -11,7 +11,7 @@ use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::open_replicas::{OpenReplica, OpenReport, OpenService};
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::Group;
-use bailiwick_runtime::Wait;
+use bailiwick_runtime::{Wait, rare};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use super::order;
@@ -41,7 +41,11 @@ impl OpenJob {
     /// Has the group decide on the next record.
     pub(super) fn log(&mut self, next: OpenRecord) -> Outcome {
         self.check_leads()?;
+        rare::delay("open-stage");
         order::log(&self.node, self.group.id(), &next)?;
+        if rare::fails("open-stage-answer-lost") {
+            return Err(CommandError::UNCERTAIN);
+        }
         self.record = next;
         Ok(())
     }

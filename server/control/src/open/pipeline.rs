@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use bailiwick_runtime::SendWindow;
+use bailiwick_runtime::{SendWindow, rare};
 
 /// Counted for each key in addition to its size, because each is a request in the engine.
 pub(super) const KEY_OVERHEAD_BYTES: usize = 128;
@@ -53,6 +53,7 @@ impl<T> BatchPipeline<T> {
     /// Waits for the oldest batch, if there is one.
     pub(super) fn pop<R>(&mut self, wait: impl FnOnce(T) -> R) -> Option<R> {
         let batch = self.batches.pop_front()?;
+        rare::delay("open-batch");
         let answer = wait(batch.handle);
         self.window
             .acknowledge(batch.bytes, self.bytes, batch.sent_at.elapsed());

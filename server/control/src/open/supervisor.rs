@@ -18,7 +18,7 @@ use bailiwick_cluster::residency;
 use bailiwick_directory::directory::OpenPrefixId;
 use bailiwick_group::service::Service;
 use bailiwick_open::{Engine, Options};
-use bailiwick_runtime::{NextTurn, Task, Wait, threads};
+use bailiwick_runtime::{NextTurn, Task, Wait, rare, threads};
 
 use super::duty::OpenDuties;
 use super::journal::Journal;
@@ -92,6 +92,7 @@ impl OpenSupervisor {
         let mut duties = OpenDuties::default();
         let wait = Wait::unlimited().on(self.cluster_node.directory.changes());
         Task::new("open-prefixes").run(&wait, &mut || {
+            rare::delay("open-supervisor-turn");
             let failure = self.adopt_directory().err();
             *self.service.obstacle.lock() = failure.as_ref().map(ToString::to_string);
 

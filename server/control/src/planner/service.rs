@@ -13,7 +13,7 @@ use bailiwick_directory::directory::ROOT_GROUP;
 use bailiwick_frame::ChangeRefusal;
 use bailiwick_group::group::{Group, clock};
 use bailiwick_replication::Level;
-use bailiwick_runtime::{threads, ticks, wait};
+use bailiwick_runtime::{rare, threads, ticks, wait};
 use parking_lot::{Condvar, Mutex};
 
 use super::loads::Loads;
@@ -191,6 +191,7 @@ impl PlannerService {
         }
         let plan = planner.plan();
         if plan.state == PlanState::Halted && !was_halted {
+            rare::mark("planner-halted");
             tracing::warn!(reason = plan.reason, "the planner halts");
         }
         Some(Arc::new(plan.clone()))
@@ -227,10 +228,13 @@ impl PlannerService {
         } = shown;
         tracing::info!(command, reason, "the planner begins a step");
         let started = threads::spawn("planner-step", move || {
+            rare::delay("planner-step-planned");
             let outcome = carry_out(&node, &step);
+            rare::delay("planner-step-done");
             match &outcome {
                 Ok(()) => tracing::info!(command, "the planner's step is done"),
                 Err(error) if ChangeRefusal::of(error).is_some() => {
+                    rare::mark("planner-step-put-off");
                     tracing::info!(command, reason = error, "the planner's step is put off");
                 }
                 Err(error) => tracing::warn!(command, error, "the planner's step has failed"),

@@ -28,7 +28,7 @@ use bailiwick_replication::link::{
 };
 use bailiwick_replication::net::ListeningPort;
 use bailiwick_replication::{DataDir, GroupId, Level, Membership, NodeId, Wal};
-use bailiwick_runtime::{NextTurn, Task, Wait};
+use bailiwick_runtime::{NextTurn, Task, Wait, rare};
 use parking_lot::{Mutex, RwLock};
 
 use super::checkpoint::recovery::repair_identity;
@@ -759,6 +759,7 @@ fn keep_place(data: &Arc<DataDir>) {
 /// Makes this node ask the other members of its groups for what its copied data directory may lack,
 /// before it votes again.
 fn suspect_copy(data: &DataDir, wal: &Wal, node: NodeId) -> Result<(), RecoverError> {
+    rare::mark("copied-directory-noticed");
     tracing::warn!(
         path = %data.path().display(),
         "the data directory was copied or restored since this node last ran: it compares its data \

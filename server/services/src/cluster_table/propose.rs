@@ -8,6 +8,7 @@ use bailiwick_authority::cluster_table::ClusterTable;
 use bailiwick_cluster::routing::internal_request::{self, Reply};
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_keyspace::codec::Reader;
+use bailiwick_runtime::rare;
 use bailiwick_state_machine::commands::CommandError;
 use bytes::Bytes;
 use parking_lot::MutexGuard;
@@ -95,6 +96,7 @@ impl<L> TableCopy<L> {
         if base == 0 && host.lowest_level() < self.kind.level {
             return Ok(CasOutcome::Unsupported);
         }
+        rare::delay("cluster-table-change");
         let base_text = base.to_string();
         let request = [self.kind.command, base_text.as_bytes(), &content];
         match internal_request::run(&self.core, ROOT_GROUP, &request) {

@@ -12,7 +12,7 @@ use bailiwick_group::service::Service;
 use bailiwick_keyspace::codec::Reader;
 use bailiwick_replication::link::{Frame, Hello};
 use bailiwick_replication::{GroupId, NodeId};
-use bailiwick_runtime::{ChangeSignal, NextTurn, Task, Wait};
+use bailiwick_runtime::{ChangeSignal, NextTurn, Task, Wait, rare};
 
 use super::{CopyState, TableCopy, TableKeeper};
 
@@ -146,6 +146,7 @@ impl TableThread {
         let (started, mut on_ready) = (Instant::now(), Some(on_ready));
         Task::new("cluster-tables").run(&Wait::unlimited().on(&self.queued), &mut || {
             let mut events = Vec::from_iter(self.events.try_iter());
+            rare::delay("cluster-tables-turn");
             let mut is_ready = true;
             for (service, turn) in &mut self.tables {
                 let own = events.extract_if(.., |(of, _)| of == service);

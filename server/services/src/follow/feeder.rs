@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_keyspace::codec::Reader;
 use bailiwick_replication::GroupId;
+use bailiwick_runtime::rare;
 use bailiwick_state_machine::upstream::{BatchReader, FollowMode, Receipt};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -115,6 +116,7 @@ impl Feeder {
             // Positions that a step has given up are logged by the next one.
             let was_broken = self.is_broken;
             let receipt = self.begin_step()?;
+            rare::delay("following-step-begun");
             self.complete_step(receipt)?;
             if self.progress.queue.is_empty() && was_broken == self.is_broken {
                 return Ok(());
@@ -166,6 +168,7 @@ impl Feeder {
             self.start_over("SWAPDB arrived while a prefix was moving");
             return Ok(());
         }
+        rare::mark("following-met-move");
         self.progress.queue.splice(..0, rests.concat());
         self.client
             .pause("waiting for a prefix that is moving, or that no group serves")

@@ -10,7 +10,7 @@ use bailiwick_group::attention::Condition;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_keyspace::codec::Reader;
 use bailiwick_replication::{GroupId, Level};
-use bailiwick_runtime::wait;
+use bailiwick_runtime::{rare, wait};
 use bailiwick_state_machine::upstream::Upstream;
 
 use super::progress::take_group;
@@ -49,6 +49,7 @@ impl GroupClient {
             Instant::now() + Duration::from_millis(self.host.settings().request_timeout_ms / 2);
         loop {
             match bulk(sent) {
+                Ok(_) if rare::fails("following-answer-lost") => {}
                 Ok(reply) => return Ok(Some(reply)),
                 Err(failure) if failure.code() == ErrorCode::Fenced => {
                     return fail(failure.to_string());

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use bailiwick_directory::cluster_file::Address;
 use bailiwick_frame::reply::Resp2Frame;
 use bailiwick_replication::Level;
-use bailiwick_runtime::{Backoff, Task, wait};
+use bailiwick_runtime::{Backoff, Task, rare, wait};
 use bailiwick_state_machine::upstream::put_command;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
@@ -153,6 +153,9 @@ impl MasterSession<'_> {
         let line = link.line()?;
         let words: Vec<&str> = line.split(' ').collect();
         let offset = words.get(2).and_then(|it| it.parse::<i64>().ok());
+        if known.is_some() {
+            rare::mark("following-reconnected");
+        }
         let position = match (&words[..], known, offset) {
             (["+CONTINUE"], Some(known), _) => known,
             (["+CONTINUE", id], Some(known), _) => StreamPosition {

@@ -9,6 +9,7 @@ use bailiwick_authority::authority::{
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Level;
 use bailiwick_keyspace::codec::{put_bytes, put_varint};
+use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 
 use super::authority::{MALFORMED, apply_effect, carry_out, drain_locks, group_at, number};
 use super::flags::{INTERNAL, LEVEL_8, WRITE};
@@ -283,7 +284,10 @@ fn release(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         .authority
         .domain(child)
         .is_some_and(|it| it.owned.is_some());
-    match is_served || ctx.level < Level::V8 {
+    match is_served
+        || ctx.level < Level::V8
+        || injected_bug::is_on(InjectedBug::ChildFenceForgotten)
+    {
         true => out.integer(is_served.into()),
         false => out.simple(&ctx.keyspace.fence().to_string()),
     }

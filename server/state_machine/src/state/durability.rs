@@ -99,7 +99,13 @@ impl Durability {
             "_decide" if injected_bug::is_on(InjectedBug::DecisionNotSynced) => Self::Configured,
             "_release" if injected_bug::is_on(InjectedBug::ReleaseNotSynced) => Self::Configured,
             "_prepare" | "_prepareremoval" | "_decide" | "_decideremoval" | "_decidescript"
-            | "_release" | "_resolve" | "_follow" => Self::Ordered,
+            | "_release" | "_resolve" => {
+                match injected_bug::is_on(InjectedBug::TransactionsNotSynced) {
+                    true => Self::Configured,
+                    false => Self::Ordered,
+                }
+            }
+            "_follow" => Self::Ordered,
             _ => Self::Synced,
         }
     }

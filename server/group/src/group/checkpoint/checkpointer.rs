@@ -16,6 +16,7 @@ use std::{io, mem};
 
 use bailiwick_keyspace::Garbage;
 use bailiwick_replication::{CheckpointHeader, CheckpointWriter, LogIndex, checkpoint};
+use bailiwick_runtime::rare;
 use bailiwick_state_machine::state::{ContentWriter, FrozenState};
 use parking_lot::{Condvar, Mutex};
 
@@ -355,6 +356,7 @@ impl Group {
             .last_failed
             .store(result.is_err(), Ordering::Release);
         if let Err(error) = &result {
+            rare::mark("checkpoint-failed");
             tracing::error!(
                 group = self.name(),
                 %error,
@@ -398,6 +400,7 @@ impl Group {
             let frozen = FrozenState::of(&state);
             (frozen, moment_ms, changes, log_bytes, memory_bytes)
         };
+        rare::delay("checkpoint-frozen");
         let (index, keys) = (frozen.applied, frozen.len());
         let created_at_ms = clock_ms();
         let header = CheckpointHeader {
@@ -433,7 +436,9 @@ impl Group {
         {
             stop_process(&error.to_string());
         }
+        rare::delay("checkpoint-written");
         writer.finish()?;
+        rare::delay("checkpoint-named");
         pinned
             .iter()
             .for_each(|(tier, pin)| tier.note_checkpoint(index, pin));

@@ -25,7 +25,7 @@ use std::{io, thread};
 
 use bailiwick_replication::checkpoint::{self, PartialCheckpoint};
 use bailiwick_replication::{GroupId, LogIndex};
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{rare, threads};
 use bailiwick_state_machine::state::{CONTENT_VERSION, State};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -386,6 +386,7 @@ impl LoadJob {
                 return Err(refused);
             }
         };
+        rare::delay("checkpoint-loaded");
         self.keep(partial)?;
         tracing::info!(
             directory = %self.directory.display(),

@@ -14,6 +14,7 @@ use bailiwick_replication::{
     CheckpointHeader, CheckpointReader, DataDir, Error, GroupId, LogIndex, Recovery, Wal, WalError,
     WalOptions, checkpoint,
 };
+use bailiwick_runtime::rare;
 use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::tier::{NeededValues, Tier};
 use bailiwick_state_machine::state::{
@@ -278,6 +279,7 @@ pub(crate) fn repair_identity(data: &DataDir) -> Result<(), Error> {
 /// Reports what was cut off the log.
 pub(crate) fn report_cuts(recovery: &Recovery) {
     for cut in &recovery.cut {
+        rare::mark("torn-log-tail-cut");
         tracing::warn!(
             file = %cut.file.display(),
             offset = cut.offset,
@@ -334,6 +336,7 @@ pub(crate) fn load_checkpoint(
         .collect();
     for error in &refused {
         // The error names the file.
+        rare::mark("damaged-checkpoint-skipped");
         tracing::error!(error, "a checkpoint cannot be used; trying an older one");
     }
     let Some((header, path)) = newest.valid else {

@@ -13,7 +13,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use bailiwick_replication::{ConfigurationId, GroupId, LogIndex, checkpoint};
-use bailiwick_runtime::Task;
+use bailiwick_runtime::{Task, rare};
 
 use crate::group::order::replica::inbox::Event;
 use crate::group::{DiskSpace, Engine, Group};
@@ -133,6 +133,7 @@ impl Group {
 
     /// Removes files of the log that hold nothing needed.
     pub(crate) fn purge_log(&self) {
+        rare::delay("log-purge");
         match Task::shared("log-purge").record(self.wal().purge()) {
             Ok(holders) => self.call_on(&holders),
             Err(error) => tracing::warn!(%error, "files of the log could not be removed"),

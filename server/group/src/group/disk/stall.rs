@@ -12,6 +12,7 @@
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bailiwick_runtime::rare;
 use parking_lot::{Condvar, Mutex};
 
 /// Interval at which a write is looked at.
@@ -113,6 +114,7 @@ impl StallWatch {
 
 /// Logs a stall around `look_after`, which returns when it is over.
 pub(crate) fn report(group: &str, look_after: impl FnOnce()) {
+    rare::mark("disk-stalled");
     tracing::warn!(
         group,
         "the disk is stalled: a write to the log does not end. Other members serve this node's \

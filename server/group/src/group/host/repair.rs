@@ -14,7 +14,7 @@ use bailiwick_replication::consensus::{Configuration, Member as MemberId, Meta, 
 use bailiwick_replication::link::Links;
 use bailiwick_replication::net::ListeningPort;
 use bailiwick_replication::{DataDir, Error, GroupId, LogRebuild, Wal, WalOptions};
-use bailiwick_runtime::wait;
+use bailiwick_runtime::{rare, wait};
 
 use super::{FrameRouter, Host, HostConfig, incarnation, start_links};
 use crate::group::RecoverError;
@@ -86,6 +86,7 @@ fn rebuild_log(
         return Err(damage.into());
     }
     let kept = rebuild.run()?;
+    rare::mark("damaged-log-replaced");
     tracing::warn!(path = %kept.display(), "the damaged log was set aside; fetching all groups from their other members");
     Ok(())
 }

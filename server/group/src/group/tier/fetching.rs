@@ -7,6 +7,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use bailiwick_keyspace::{Entry, Unreadable};
+use bailiwick_runtime::rare;
 use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::State;
 use bailiwick_state_machine::state::tier::NeededValues;
@@ -122,6 +123,7 @@ impl NodeTier {
         queue.is_calling = false;
         while let Some((stub, job)) = queue.waiting.pop_front() {
             self.call_reader(queue);
+            rare::delay("tier-read");
             job.run(move || drop(stub.load()));
             queue = self.reads.lock();
         }

@@ -13,7 +13,7 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use bailiwick_keyspace::AccessClock;
-use bailiwick_runtime::wait;
+use bailiwick_runtime::{rare, wait};
 use bailiwick_state_machine::state::tier::{SpillGoal, SpillWalk};
 
 use super::{DiskWait, GroupTier};
@@ -194,6 +194,7 @@ impl Shared {
             node.room_bytes.store(-1, Relaxed);
         }
         if !step.is_empty() {
+            rare::delay("tier-values-written");
             let mut state = (0..LOCK_TRIES).find_map(|_| self.state.try_write())?;
             step.apply(&mut state.keyspace);
             self.memory.note(state.memory_bytes());

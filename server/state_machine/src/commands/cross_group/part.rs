@@ -176,7 +176,10 @@ impl<'a> ParsedPart<'a> {
         }
         for database in self.databases.clone() {
             for key in self.keys.iter() {
-                let revision = keyspace.revision(database, key, now_ms);
+                let revision = match injected_bug::is_on(InjectedBug::UnwatchedEditsIgnored) {
+                    true => keyspace.watch_state(database, key, now_ms).0,
+                    false => keyspace.revision(database, key, now_ms),
+                };
                 digest = xxh3_64_with_seed(&revision.to_le_bytes(), digest);
             }
         }

@@ -10,6 +10,7 @@
 
 use bailiwick_authority::authority::{Coverage, KeySet};
 use bailiwick_ids::Level;
+use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 
 use crate::commands::{drained_stream, lookup_logged};
 use crate::state::State;
@@ -28,7 +29,10 @@ impl State {
                 keys.insert(key);
             }
             for (database, key) in self.waiters.sources_with(root) {
-                if coverage.covers_fresh(key) && self.may_be_taken_from(database, key) {
+                if coverage.covers_fresh(key)
+                    && self.may_be_taken_from(database, key)
+                    && !injected_bug::is_on(InjectedBug::WaiterSourcesNotAnnounced)
+                {
                     keys.insert(key);
                 }
             }

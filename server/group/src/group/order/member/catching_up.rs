@@ -14,6 +14,7 @@ use bailiwick_keyspace::Keyspace;
 use bailiwick_replication::consensus::Replica;
 use bailiwick_replication::link::Class;
 use bailiwick_replication::{LogIndex, NodeId};
+use bailiwick_runtime::rare;
 use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::State;
 
@@ -109,6 +110,7 @@ impl Member {
         for proposal_batch in lost {
             self.fail_all(proposal_batch.proposals, &CommandError::UNCERTAIN);
         }
+        rare::mark("checkpoint-installed");
         tracing::info!(
             group = self.shared.name(),
             index = index.0,

@@ -28,6 +28,7 @@ use bailiwick_frame::ChangeRefusal;
 use bailiwick_replication::consensus::{Configuration, Member as MemberId};
 use bailiwick_replication::link::Class;
 use bailiwick_replication::{ConfigurationId, Level, LogIndex, NodeId};
+use bailiwick_runtime::rare;
 
 use super::guard::ChangeGuard;
 use super::message::Message;
@@ -292,6 +293,7 @@ impl Member {
             return self.finish_change("");
         }
         if !self.replica.is_leader() {
+            rare::mark("member-change-lost-leader");
             // The nodes that asked will ask the next leader.
             self.change = None;
             return;
@@ -316,6 +318,9 @@ impl Member {
         }
         if let Some(active) = &mut self.change {
             active.repeat_at = now + REPEAT_NS;
+        }
+        if rare::fails("member-change-step-skipped") {
+            return;
         }
         if let Err(refusal) = self.step_change(change, now) {
             self.finish_change(&refusal);
@@ -381,6 +386,7 @@ impl Member {
         }
         if change.leaver() == Some(own) {
             if let Some(next) = self.best_successor(now) {
+                rare::mark("leader-removed-from-group");
                 self.replica.transfer(next, now);
             }
             return Ok(());

@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use bailiwick_frame::RequestBuf;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::{LogIndex, NodeId};
+use bailiwick_runtime::rare;
 use bailiwick_state_machine::state::{Origin, PROXIED};
 
 use super::Member;
@@ -145,6 +146,7 @@ pub(super) fn node_of(origin: Origin) -> NodeId {
 }
 
 fn forsake(node: u32, incarnation: u64, is_over: bool) -> RequestBuf {
+    rare::mark("waiters-forsaken");
     let (node, incarnation) = (node.to_string(), incarnation.to_string());
     let is_over: &[u8] = if is_over { b"1" } else { b"0" };
     RequestBuf::of([

@@ -21,6 +21,7 @@
 //! learns its outcome, or with `-UNCERTAIN` when its time is over.
 
 use bailiwick_replication::NodeId;
+use bailiwick_runtime::rare;
 
 use super::Member;
 
@@ -52,12 +53,14 @@ impl Member {
             self.shared.standing.set_cut_off(is_cut_off);
             let group = self.shared.name();
             if is_cut_off && is_behind {
+                rare::mark("member-fell-behind");
                 tracing::info!(
                     group,
                     "this node is behind its group; clients are served through other members"
                 );
             } else if is_cut_off {
                 let leader = self.lost.map_or(0, |(node, _)| node.0);
+                rare::mark("member-cut-off-from-leader");
                 tracing::warn!(
                     group,
                     leader,

@@ -1,6 +1,8 @@
 //! A member whose disk may lack entries that it had confirmed: how long it waits for the others,
 //! and what the operator is told. The replica does the repair.
 
+use bailiwick_runtime::rare;
+
 use super::Member;
 use crate::group::Fsync;
 
@@ -25,6 +27,7 @@ impl Member {
                  has compared its data with the other members"
             ),
             Some(_) if !is_healing => {
+                rare::mark("member-healed");
                 tracing::info!(
                     group,
                     "caught up with the other members, and takes part again"

@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 
 use bailiwick_replication::{ConfigurationId, NodeId};
+use bailiwick_runtime::rare;
 use bailiwick_state_machine::state::{Origin, ProposalWriter};
 use bytes::Bytes;
 
@@ -184,6 +185,9 @@ impl ProposalBatches {
     pub(super) fn note_sent(&mut self, sequence: u64, to: LeaderTerm, now: u64) {
         if let Some(proposal_batch) = self.pending.get_mut(&sequence) {
             proposal_batch.times_sent += 1;
+            if proposal_batch.times_sent > 1 {
+                rare::mark("proposal-resent");
+            }
             let ballot = |post: LeaderTerm| (post.configuration, post.ballot);
             let before = proposal_batch
                 .sent

@@ -23,6 +23,7 @@ use std::sync::atomic::Ordering;
 use bailiwick_replication::consensus::{Configuration, GroupShape, Member as MemberId, Meta};
 use bailiwick_replication::link::Class;
 use bailiwick_replication::{ConfigurationId, Level, LogIndex, NodeId};
+use bailiwick_runtime::rare;
 use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::{Executor, State};
 
@@ -126,6 +127,7 @@ impl Member {
         if self.retiring.is_dropped {
             return tracing::info!(group, keys, "the group was dropped; its data is deleted");
         }
+        rare::mark("former-member-deleted-data");
         tracing::info!(
             group,
             keys,

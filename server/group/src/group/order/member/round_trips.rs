@@ -1,5 +1,6 @@
 //! The timeouts and margins of a member that follow the round trips to other nodes.
 
+use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::{Level, NodeId};
 
 use super::Member;
@@ -23,7 +24,9 @@ impl Member {
         if let Some(active) = &self.change {
             measure(active.change.node());
         }
-        self.replica.measure_round_trips(&mut measure);
+        if !injected_bug::is_on(InjectedBug::RoundTripsIgnored) {
+            self.replica.measure_round_trips(&mut measure);
+        }
         self.proposal_batches.resend_after = self.answer_timeout_ns();
         if self.replica.is_leader() && self.shared.state().level >= Level::V8 {
             self.replica.allow_long_leases();

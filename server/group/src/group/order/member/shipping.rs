@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bailiwick_replication::consensus::{MAX_WINDOW_BYTES, Replica};
 use bailiwick_replication::link::Class;
 use bailiwick_replication::{LogIndex, NodeId};
+use bailiwick_runtime::rare;
 use bailiwick_state_machine::state::State;
 use bytes::Bytes;
 
@@ -184,6 +185,7 @@ impl Shipping {
         if now >= download.active_at + RETRY_NS + RETRY_ROUND_TRIPS * replica.round_trip_ns(source)
         {
             download.window_bytes = MIN_WINDOW_BYTES;
+            rare::mark("checkpoint-piece-requested-again");
             download.retries += 1;
             download.active_at = now;
             download.asked = download.received;
@@ -209,7 +211,7 @@ impl Shipping {
         }) else {
             return;
         };
-        if offset != download.received {
+        if offset != download.received || rare::fails("checkpoint-piece-lost") {
             return;
         }
         download.active_at = now;

@@ -17,6 +17,7 @@
 
 use bailiwick_replication::link::Class;
 use bailiwick_replication::{ConfigurationId, Level, NodeId};
+use bailiwick_runtime::rare;
 
 use super::Member;
 use super::bootstrap::FIRST;
@@ -175,6 +176,7 @@ impl Member {
                 "a member that the cluster's file prefers can lead"
             };
             let group = self.shared.name();
+            rare::mark("leader-handed-over");
             tracing::info!(group, to = better.node.0, "{reason}; handing over");
             self.replica.transfer(better.node, now);
         }

@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 use bailiwick_replication::consensus::{Contradiction, LogWrite, Meta, Outgoing};
 use bailiwick_replication::link::{Frame, Links};
 use bailiwick_replication::{GroupId, LogIndex, NodeId, Wal, WalError};
+use bailiwick_runtime::rare;
 use bailiwick_state_machine::state::Durability;
 use parking_lot::MutexGuard;
 
@@ -522,6 +523,7 @@ impl Runtime {
         match error {
             Some(error) => {
                 let hindrance = hindrance(error);
+                rare::mark("disk-refused-writes");
                 tracing::error!(group, %error, "{hindrance}; this node takes no writes but removals");
             }
             None => tracing::info!(group, "the disk has room again"),
