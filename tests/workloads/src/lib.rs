@@ -6,8 +6,9 @@
 //! copies of what they read.
 //!
 //! The clients of [`counting`], and those of [`queueing`], which wait for keys, notice any error
-//! that faults cause. [`chaos`] injects faults under load, records what clients saw ([`history`])
-//! and has it checked ([`linearizability`]). [`moving`] moves keys between regions under load.
+//! that faults cause. [`chaos`] runs many workloads under faults, all drawn from one seed, and
+//! [`moving`] moves keys between regions under load. Both record what clients of `registers` saw
+//! ([`history`]) and have it checked ([`linearizability`]).
 //! The tests themselves are in `tests/tests/`; long runs of five of these are separate programs, in `bin/`.
 //!
 //! The clients of [`transacting`] use keys of several groups at once, in the simulator and in
@@ -30,5 +31,6 @@ pub mod linearizability;
 pub mod moving;
 pub mod pressure;
 pub mod queueing;
+mod registers;
 pub mod serializability;
 pub mod transacting;

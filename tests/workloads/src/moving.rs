@@ -13,6 +13,7 @@
 //!   a wait.
 
 use std::collections::BTreeSet;
+use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -22,10 +23,8 @@ use bailiwick_harness::client::{Address, Client, Value, request};
 use bailiwick_harness::regions::World;
 use fastrand::Rng;
 
-use crate::chaos::Clock;
-use crate::chaos::load::{self, Complaint, Trouble, Worker};
-use crate::history::{History, Outcome};
-use crate::linearizability;
+use crate::history::{History, Operation, Outcome};
+use crate::{linearizability, registers};
 
 /// Number of requests in one pipeline when keys are filled in and counted.
 const PIPELINE: usize = 500;
@@ -35,6 +34,12 @@ const KILL_WITHIN_MS: u64 = 400;
 
 /// Time for which clients run before the first order and after the last.
 const QUIET: Duration = Duration::from_millis(300);
+
+/// Longer than a node lets any command wait, so that the node reports the failure.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Time between attempts to reach a node that is down.
+const RECONNECT: Duration = Duration::from_millis(20);
 
 /// Parameters of a run.
 #[derive(Clone, Debug)]
@@ -64,6 +69,89 @@ pub struct MoveSummary {
     pub moves: Vec<Duration>,
 }
 
+/// A failure that a client saw.
+#[derive(Debug)]
+struct Complaint {
+    node: u32,
+    /// True if the connection broke, or the node was just starting.
+    is_lost: bool,
+    text: String,
+}
+
+/// A client that stays with one node, and uses the keys that all clients share.
+struct Worker<'p> {
+    node: u32,
+    address: Address,
+    prefix: &'p str,
+    started: Instant,
+    history: History,
+    complaints: Vec<Complaint>,
+}
+
+impl Worker<'_> {
+    fn run(&mut self, over: &AtomicBool, mut rng: Rng) -> Result<()> {
+        let mut connection = None;
+        while !over.load(Ordering::Acquire) {
+            let Some(mut client) = connection.take().or_else(|| self.connect().ok()) else {
+                thread::sleep(RECONNECT);
+                continue;
+            };
+            let (key, operation) = registers::draw(self.prefix, &mut rng);
+            connection = self
+                .operate(&mut client, &key, &operation)?
+                .then_some(client);
+            thread::sleep(Duration::from_micros(rng.u64(..4000)));
+        }
+        Ok(())
+    }
+
+    fn read_all(&mut self) -> Result<()> {
+        let mut client = self.connect()?;
+        for name in registers::names() {
+            let is_answered = self.operate(
+                &mut client,
+                &format!("{}{name}", self.prefix),
+                &Operation::Get,
+            )?;
+            ensure!(is_answered, "at the end: {:?}", self.complaints.last());
+        }
+        Ok(())
+    }
+
+    fn connect(&self) -> Result<Client> {
+        let mut client = Client::connect(&self.address)?;
+        client.set_timeout(TIMEOUT)?;
+        Ok(client)
+    }
+
+    /// Returns false after a failure.
+    fn operate(&mut self, client: &mut Client, key: &str, operation: &Operation) -> Result<bool> {
+        let now = || self.started.elapsed().as_micros() as u64;
+        let begun = self.history.begin(self.node, key, operation.clone(), now());
+        let answer = client.call(registers::words(key, operation));
+        let is_lost = match &answer {
+            Ok(Value::Error(text)) if text.starts_with("LOADING") => {
+                self.history.finish(begun, Outcome::Refused, now());
+                true
+            }
+            Ok(Value::Error(_)) => false,
+            Ok(value) => {
+                let reply = registers::reply(operation, value)?;
+                self.history.finish(begun, Outcome::Answered(reply), now());
+                return Ok(true);
+            }
+            Err(error) => error.downcast_ref().map(io::Error::kind) != Some(ErrorKind::WouldBlock),
+        };
+        let (node, text) = (self.node, format!("at {} us, {key}: {answer:?}", now()));
+        self.complaints.push(Complaint {
+            node,
+            is_lost,
+            text,
+        });
+        Ok(false)
+    }
+}
+
 /// Runs a plan.
 ///
 /// # Errors
@@ -82,24 +170,30 @@ fn run_seeded(world: &mut World, plan: &MovePlan) -> Result<MoveSummary> {
     order(world, near, &["CREATE", &plan.prefix, "GROUP", first])?;
     world.wait_for_owner(&plan.prefix, first)?;
     fill(world, near, plan)?;
-    let clock = Clock(Instant::now());
-    let over = AtomicBool::new(false);
+    let started = Instant::now();
+    let over = &AtomicBool::new(false);
     let mut rng = Rng::with_seed(plan.seed);
-    let workers: Vec<Worker> = world
+    let mut workers: Vec<Worker> = world
         .cluster
         .nodes()
-        .map(|node| {
-            let address = Address::Tcp(world.cluster.address(node));
-            Worker::new(node, node, address, rng.u64(..), clock).under(&plan.prefix)
+        .map(|node| Worker {
+            node,
+            address: Address::Tcp(world.cluster.address(node)),
+            prefix: &plan.prefix,
+            started,
+            history: History::default(),
+            complaints: Vec::new(),
         })
         .collect();
     let mut summary = MoveSummary::default();
     let mut killed = BTreeSet::new();
-    let (mut history, mut complaints) = (History::default(), Vec::new());
     thread::scope(|scope| {
         let working: Vec<_> = workers
-            .into_iter()
-            .map(|worker| scope.spawn(|| worker.run(&over)))
+            .iter_mut()
+            .map(|worker| {
+                let rng = rng.fork();
+                scope.spawn(move || worker.run(over, rng))
+            })
             .collect();
         thread::sleep(QUIET);
         // Nodes die with the thread that started them, so this thread restarts them.
@@ -114,15 +208,17 @@ fn run_seeded(world: &mut World, plan: &MovePlan) -> Result<MoveSummary> {
         thread::sleep(QUIET);
         over.store(true, Ordering::Release);
         for worker in working {
-            let (records, troubles) = worker.join().expect("it returns errors")?;
-            history.merge(records);
-            complaints.extend(troubles);
+            worker.join().expect("it returns errors")?;
         }
         moved
     })?;
-    check_complaints(&complaints, &killed)?;
+    let mut history = History::default();
+    for mut worker in workers {
+        check_complaints(&worker.complaints, &killed)?;
+        worker.read_all()?;
+        history.merge(worker.history);
+    }
     check_keys(world, plan)?;
-    load::read_all(&world.cluster, &clock, &mut history, &plan.prefix, false)?;
     linearizability::check(&history)?;
     check_owner(world, plan)?;
     for record in history.records() {
@@ -175,7 +271,7 @@ fn move_around(
 
 /// Runs an administrative command on a prefix. The answer may get lost with a group's leader, and
 /// the order itself may or may not: it is repeated until a node reports that it is done.
-pub(crate) fn order(world: &World, node: u32, words: &[&str]) -> Result<()> {
+fn order(world: &World, node: u32, words: &[&str]) -> Result<()> {
     let words: Vec<&str> = ["PREFIX"].iter().chain(words).copied().collect();
     world.wait_for(&format!("{words:?} is not done"), || {
         let answer = world.cluster.connect(node)?.call(&words)?;
@@ -207,13 +303,11 @@ fn fill(world: &World, node: u32, plan: &MovePlan) -> Result<()> {
 
 /// Checks that only clients whose node was killed have complaints.
 fn check_complaints(complaints: &[Complaint], killed: &BTreeSet<u32>) -> Result<()> {
-    let is_excused = |complaint: &&Complaint| {
-        complaint.trouble == Trouble::Lost && killed.contains(&complaint.node)
-    };
+    let is_excused = |complaint: &&Complaint| complaint.is_lost && killed.contains(&complaint.node);
     let unexcused: Vec<String> = complaints
         .iter()
         .filter(|complaint| !is_excused(complaint))
-        .map(ToString::to_string)
+        .map(|it| format!("node {} {}", it.node, it.text))
         .collect();
     ensure!(
         unexcused.is_empty(),
@@ -302,18 +396,16 @@ mod tests {
 
     #[test]
     fn only_a_killed_node_excuses_and_only_a_lost_connection() {
-        let complaint = |node, trouble| Complaint {
+        let complaint = |node, is_lost| Complaint {
             node,
-            trouble,
+            is_lost,
             text: String::new(),
-            invoked: 0,
-            returned: 1,
         };
         let killed = BTreeSet::from([1]);
-        let check = |node, trouble| check_complaints(&[complaint(node, trouble)], &killed).is_ok();
-        assert!(check(1, Trouble::Lost));
-        assert!(!check(2, Trouble::Lost));
-        assert!(!check(1, Trouble::Held));
-        assert!(!check(2, Trouble::NoQuorum));
+        let check = |node, is_lost| check_complaints(&[complaint(node, is_lost)], &killed).is_ok();
+        assert!(check(1, true));
+        assert!(!check(2, true));
+        assert!(!check(1, false));
+        assert!(!check(2, false));
     }
 }

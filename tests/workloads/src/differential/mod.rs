@@ -10,6 +10,7 @@
 //!
 //! `pushes` compares other sequences, with client tracking, pub/sub and server commands.
 
+mod confined;
 mod generate;
 mod pair;
 mod pushes;
@@ -19,10 +20,13 @@ mod ways;
 use std::fmt;
 
 use anyhow::{Context, Result};
-use bailiwick_frame::Protocol;
+use bailiwick_frame::{Protocol, RequestBuf};
+use bailiwick_state_machine::commands::lookup;
 
+pub(crate) use confined::Confined;
 pub use generate::{DATABASES, sequence};
 pub use pair::Pair;
+pub(crate) use pair::Referee;
 pub use pushes::run_push_seed;
 pub use ways::{WAYS, Way};
 
@@ -63,6 +67,28 @@ impl Step {
         self.words
             .iter()
             .any(|it| it.eq_ignore_ascii_case(word.as_bytes()))
+    }
+
+    /// The indexes of the words that are keys, or patterns of keys.
+    fn key_places(&self) -> Vec<usize> {
+        let request = RequestBuf::of(self.words.iter().map(Vec::as_slice));
+        let Ok(command) = lookup(request.get(0)) else {
+            return Vec::new();
+        };
+        let mut places: Vec<usize> = command.keys.indexes(request.get(0)).collect();
+        let before_patterns: &[&str] = match command.name {
+            "keys" => &["KEYS"],
+            "scan" => &["MATCH"],
+            "sort" | "sort_ro" => &["BY", "GET"],
+            _ => &[],
+        };
+        for (at, pair) in self.words.windows(2).enumerate() {
+            let is = |word: &&str| pair[0].eq_ignore_ascii_case(word.as_bytes());
+            if before_patterns.iter().any(is) && pair[1] != b"#" {
+                places.push(at + 1);
+            }
+        }
+        places
     }
 
     /// The commands of a step that is a whole pipeline.

@@ -11,7 +11,7 @@ use super::ways::{Connection, Deployment, Way};
 use super::{CONNECTIONS, DATABASES, Difference, Step, generate, rules};
 
 /// Everything that clients can see of a key, which stands in place of the star.
-const LOOKS: [&[&str]; 9] = [
+pub(super) const LOOKS: [&[&str]; 9] = [
     &["GET", "*"],
     &["HGETALL", "*"],
     &["SMEMBERS", "*"],
@@ -120,13 +120,11 @@ impl Pair {
     fn beside(&self, ours: Box<dyn Connection>, protocol: Protocol) -> Result<Sessions> {
         let mut theirs = self.theirs.connect()?;
         theirs.hello(protocol)?;
-        Ok(Sessions {
-            ours,
-            theirs,
-            protocol,
-            queued: Vec::new(),
-            cause: None,
-        })
+        let referee = Referee {
+            aborts_with_cause: ours.aborts_with_cause(),
+            ..Referee::new(theirs, protocol)
+        };
+        Ok(Sessions { ours, referee })
     }
 
     /// Compares everything that clients can see of both keyspaces, and then their digests.
@@ -157,7 +155,7 @@ impl Pair {
     }
 }
 
-fn with_key(words: &[&str], key: &[u8]) -> Step {
+pub(super) fn with_key(words: &[&str], key: &[u8]) -> Step {
     let mut step = Step::new(0, words);
     for word in step.words.iter_mut().filter(|word| *word == b"*") {
         *word = key.to_vec();
@@ -165,9 +163,22 @@ fn with_key(words: &[&str], key: &[u8]) -> Step {
     step
 }
 
-/// One connection to each server, and the transaction that is queued on them.
+/// One connection to each server.
 struct Sessions {
     ours: Box<dyn Connection>,
+    referee: Referee,
+}
+
+impl Sessions {
+    fn run(&mut self, batch: &[Step]) -> Result<Option<Difference>> {
+        let ours = self.ours.exchange(batch).context("Bailiwick")?;
+        self.referee.compare(batch, ours)
+    }
+}
+
+/// A connection to Redis that repeats what one to Bailiwick did, and its queued transaction.
+pub(crate) struct Referee {
+    aborts_with_cause: bool,
     theirs: Client,
     protocol: Protocol,
     queued: Vec<Vec<Vec<u8>>>,
@@ -175,9 +186,23 @@ struct Sessions {
     cause: Option<(Vec<Vec<u8>>, Vec<u8>)>,
 }
 
-impl Sessions {
-    fn run(&mut self, batch: &[Step]) -> Result<Option<Difference>> {
-        let ours = self.ours.exchange(batch).context("Bailiwick")?;
+impl Referee {
+    pub(crate) fn new(theirs: Client, protocol: Protocol) -> Self {
+        Self {
+            aborts_with_cause: false,
+            theirs,
+            protocol,
+            queued: Vec::new(),
+            cause: None,
+        }
+    }
+
+    /// Runs steps on Redis, and returns the first difference from these replies.
+    pub(crate) fn compare(
+        &mut self,
+        batch: &[Step],
+        ours: Vec<Option<Vec<u8>>>,
+    ) -> Result<Option<Difference>> {
         let theirs = self.theirs.exchange(batch).context("Redis")?;
         for ((step, ours), theirs) in batch.iter().zip(ours).zip(theirs.into_iter().flatten()) {
             self.note(step, &theirs);
@@ -205,7 +230,7 @@ impl Sessions {
         if ours == theirs {
             return true;
         }
-        if theirs.starts_with(b"-EXECABORT") && self.ours.aborts_with_cause() {
+        if theirs.starts_with(b"-EXECABORT") && self.aborts_with_cause {
             let cause = self.cause.as_ref();
             return cause.is_some_and(|(words, error)| self.same(words, ours, error));
         }

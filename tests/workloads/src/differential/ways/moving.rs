@@ -5,13 +5,12 @@
 use std::cell::Cell;
 
 use anyhow::{Result, ensure};
-use bailiwick_frame::{Protocol, RequestBuf};
+use bailiwick_frame::Protocol;
 use bailiwick_harness::client::{Client, Value};
 use bailiwick_harness::cluster::Cluster;
 use bailiwick_harness::regions::in_map;
 use bailiwick_harness::server::wait_until;
 use bailiwick_harness::slots::{held_slots, holder_of, slot_of};
-use bailiwick_state_machine::commands::lookup;
 
 use super::{Connection, Deployment, LeftOut, nodes, speaking};
 use crate::differential::Step;
@@ -163,25 +162,8 @@ impl Deployment for Moving {
     }
 
     fn adapt(&self, step: &mut Step) {
-        let request = RequestBuf::of(step.words.iter().map(Vec::as_slice));
-        let Ok(command) = lookup(request.get(0)) else {
-            return;
-        };
-        let mut places: Vec<usize> = command.keys.indexes(request.get(0)).collect();
-        let before_patterns: &[&str] = match command.name {
-            "keys" => &["KEYS"],
-            "scan" => &["MATCH"],
-            "sort" | "sort_ro" => &["BY", "GET"],
-            _ => &[],
-        };
-        for (at, pair) in step.words.windows(2).enumerate() {
-            let is = |word: &&str| pair[0].eq_ignore_ascii_case(word.as_bytes());
-            if before_patterns.iter().any(is) && pair[1] != b"#" {
-                places.push(at + 1);
-            }
-        }
         let head = if self.is_spread { TAGGED } else { PREFIX };
-        for at in places {
+        for at in step.key_places() {
             step.words[at].splice(..0, head.bytes());
         }
     }
