@@ -1,0 +1,192 @@
+//! After `FUNCTION LOAD REPLACE` has returned, every home runs that version or a later one.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, Result, ensure};
+use bailiwick_harness::client::Value;
+use fastrand::Rng;
+use parking_lot::Mutex;
+
+use super::{Workload, WorkloadKind, pick};
+use crate::chaos::caller::Caller;
+use crate::chaos::context::Context;
+
+pub(super) const KIND: WorkloadKind = WorkloadKind {
+    name: "functions",
+    fits: |_| true,
+    set_up,
+};
+
+/// The only client that loads, so that versions have an order.
+const LOADER: usize = 0;
+
+struct Functions {
+    keys: Vec<String>,
+    versions: Mutex<Versions>,
+}
+
+fn set_up(context: &Context, _: &mut Rng) -> Result<Box<dyn Workload>> {
+    context.insist(1, &["FUNCTION", "LOAD", "REPLACE", &library(0)])?;
+    Ok(Box::new(Functions {
+        keys: context.keys("function-version"),
+        versions: Mutex::default(),
+    }))
+}
+
+fn library(version: i64) -> String {
+    format!(
+        "#!lua name=versioned
+        -- {version}
+        redis.register_function('write_version', function(keys)
+            for _, key in ipairs(keys) do redis.call('SET', key, string.rep('{version}', 500)) end
+            return {version}
+        end)
+        redis.register_function{{function_name = 'read_version', flags = {{'no-writes'}},
+            callback = function(keys) redis.call('GET', keys[1]) return {version} end}}"
+    )
+}
+
+impl Workload for Functions {
+    fn step(&self, client: usize, caller: &mut Caller<'_>, rng: &mut Rng) -> Result<bool> {
+        if client == LOADER && rng.bool() {
+            self.load(caller);
+        }
+        let (key, other) = (pick(&self.keys, rng), pick(&self.keys, rng));
+        let line = match rng.u8(..5) {
+            0 => format!("FCALL write_version 2 {key} {other}"),
+            1 | 2 => format!("FCALL write_version 1 {key}"),
+            _ => format!("FCALL_RO read_version 1 {key}"),
+        };
+        let (context, load) = (caller.context, self.versions.lock().acknowledged);
+        let invoked = context.now();
+        let Ok(reply) = caller.run(&line) else {
+            return Ok(false);
+        };
+        let may_be_old = load.invoked < upgraded_at(context)
+            || load.may_have_missed_a_group(context) && may_lack_root(caller, invoked);
+        let oldest = if may_be_old { 0 } else { load.version };
+        self.versions.lock().check(&reply, oldest).context(line)?;
+        Ok(true)
+    }
+
+    fn check(&self, context: &Context) -> Result<()> {
+        let versions = self.versions.lock();
+        for (key, node) in self.keys.iter().zip(context.scenario.shape.nodes().cycle()) {
+            let reply = context.insist(node, &["FCALL", "write_version", "1", key])?;
+            versions
+                .check(&reply, versions.acknowledged.version)
+                .context(key.clone())?;
+        }
+        Ok(())
+    }
+}
+
+impl Functions {
+    fn load(&self, caller: &mut Caller<'_>) {
+        let (version, invoked) = (self.versions.lock().begin_load(), caller.context.now());
+        let answer = caller.call(&["FUNCTION", "LOAD", "REPLACE", &library(version)]);
+        let mut versions = self.versions.lock();
+        match answer {
+            Ok(_) => {
+                versions.acknowledged = Load {
+                    version,
+                    node: caller.node,
+                    invoked,
+                    returned: caller.context.now(),
+                }
+            }
+            Err(failure) if failure.may_have_run => versions.uncertain.push(version),
+            Err(_) => versions.refused.push(version),
+        }
+    }
+}
+
+/// Since when no node has run the released build, which promises less.
+pub(super) fn upgraded_at(context: &Context) -> u64 {
+    if !context.scenario.has("upgrade") {
+        return 0;
+    }
+    let episodes = context.episodes.lock();
+    let upgrade = episodes.iter().find(|it| it.name == "upgrade");
+    upgrade.and_then(|it| it.ended).unwrap_or(u64::MAX)
+}
+
+fn nodes_hit(context: &Context, from: u64, until: u64) -> BTreeSet<u32> {
+    let episodes = context.episodes.lock();
+    episodes
+        .iter()
+        .filter(|it| it.overlaps(from, until))
+        .flat_map(|it| it.impact.nodes())
+        .collect()
+}
+
+/// A call waits only a second for the root group, so an election there is enough.
+fn may_lack_root(caller: &Caller<'_>, since: u64) -> bool {
+    let [root, ..] = caller.context.scenario.shape.members;
+    let hit = nodes_hit(caller.context, since, caller.context.now());
+    hit.iter().any(|it| *it == caller.node || root.contains(it))
+}
+
+#[derive(Clone, Copy, Default)]
+struct Load {
+    version: i64,
+    node: u32,
+    invoked: u64,
+    returned: u64,
+}
+
+impl Load {
+    fn may_have_missed_a_group(&self, context: &Context) -> bool {
+        let hit = nodes_hit(context, self.invoked, self.returned);
+        let has_group_of_one = context.scenario.has("planned") && context.scenario.has("stretched");
+        hit.len() >= 2 || hit.contains(&self.node) || has_group_of_one && hit.contains(&1)
+    }
+}
+
+#[derive(Default)]
+struct Versions {
+    newest: i64,
+    acknowledged: Load,
+    /// These may land late, and so replace a later version.
+    uncertain: Vec<i64>,
+    refused: Vec<i64>,
+}
+
+impl Versions {
+    fn begin_load(&mut self) -> i64 {
+        self.newest += 1;
+        self.newest
+    }
+
+    fn check(&self, reply: &Value, oldest: i64) -> Result<()> {
+        let ran = reply
+            .as_integer()
+            .with_context(|| format!("the reply is {reply:?}"))?;
+        ensure!(
+            ran <= self.newest && !self.refused.contains(&ran),
+            "version {ran} ran, but was not loaded"
+        );
+        ensure!(
+            ran >= oldest || self.uncertain.contains(&ran),
+            "version {ran} ran after {oldest} was loaded"
+        );
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replaced_refused_and_unknown_versions_are_found() {
+        let versions = Versions {
+            newest: 5,
+            uncertain: vec![1],
+            refused: vec![4],
+            ..Versions::default()
+        };
+        let accepted = (0..7).filter(|it| versions.check(&Value::Integer(*it), 3).is_ok());
+        assert_eq!(Vec::from_iter(accepted), [1, 3, 5]);
+    }
+}
