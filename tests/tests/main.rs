@@ -11,6 +11,7 @@ mod backup;
 mod blocking;
 mod busy;
 mod caching_pipelines;
+mod chaos;
 mod client_ports;
 mod clients;
 mod cluster;

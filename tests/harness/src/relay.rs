@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -125,6 +126,8 @@ struct Link {
     target: SocketAddr,
     address: SocketAddr,
     rule: watch::Sender<Rule>,
+    /// Added to the delay of each rule.
+    distance_ms: AtomicU64,
     tap: Arc<Tap>,
 }
 
@@ -152,6 +155,7 @@ impl Relay {
                     rule,
                     tap,
                     target: *target,
+                    distance_ms: AtomicU64::new(0),
                 };
                 links.insert((*from, *to), link);
             }
@@ -185,8 +189,23 @@ impl Relay {
     ///
     /// # Panics
     /// If there is no such pair.
-    pub fn set(&self, from: u32, to: u32, rule: Rule) {
-        self.link(from, to).rule.send_replace(rule);
+    pub fn set(&self, from: u32, to: u32, mut rule: Rule) {
+        let link = self.link(from, to);
+        let distance_ms = link.distance_ms.load(Ordering::Relaxed);
+        rule.there.delay_ms += distance_ms;
+        rule.back.delay_ms += distance_ms;
+        link.rule.send_replace(rule);
+    }
+
+    /// Opens the way between two nodes, with a round trip that stays under all later rules.
+    ///
+    /// # Panics
+    /// If there is no such pair.
+    pub fn set_distance(&self, a: u32, b: u32, round_trip_ms: u64) {
+        for link in [self.link(a, b), self.link(b, a)] {
+            link.distance_ms.store(round_trip_ms / 2, Ordering::Relaxed);
+        }
+        self.set_both(a, b, Rule::OPEN);
     }
 
     /// Sets the rule for connections between two nodes, whichever opens them.
@@ -253,8 +272,8 @@ impl Relay {
 
     /// Removes all rules.
     pub fn heal(&self) {
-        for link in self.links.values() {
-            link.rule.send_replace(Rule::OPEN);
+        for (from, to) in self.links.keys() {
+            self.set(*from, *to, Rule::OPEN);
         }
     }
 

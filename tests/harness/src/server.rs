@@ -236,6 +236,12 @@ impl Launch {
         &self.data
     }
 
+    /// The file with the server's output.
+    #[must_use]
+    pub fn output_path(&self) -> PathBuf {
+        self.directory.path().join("output")
+    }
+
     /// Starts the server and waits until it answers PING, which it does after loading.
     ///
     /// # Errors
@@ -252,7 +258,7 @@ impl Launch {
     /// The program cannot be started.
     pub fn spawn(&self) -> Result<Server> {
         let mut command = self.command()?;
-        let output = self.directory.path().join("output");
+        let output = self.output_path();
         let is_member = self.kind == Kind::Member;
         let file = File::options()
             .create(true)

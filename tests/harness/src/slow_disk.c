@@ -2,6 +2,8 @@
 // not end while the file $STALLED_DISK exists. No read of the disk tier ends while $STALLED_READS does,
 // and each such read adds a byte to that file.
 
+#define _GNU_SOURCE
+#include <dlfcn.h>
 #include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -16,7 +18,9 @@ int fdatasync(int fd) {
     while (access(getenv("STALLED_DISK"), F_OK) == 0) {
         usleep(10000);
     }
-    return syscall(SYS_fdatasync, fd);
+    // Another preloaded library may follow the syncs.
+    __typeof__(fdatasync) *next = dlsym(RTLD_NEXT, "fdatasync");
+    return next(fd);
 }
 
 ssize_t pread64(int fd, void *buffer, size_t count, off_t offset) {

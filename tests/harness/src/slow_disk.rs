@@ -34,13 +34,13 @@ impl SlowDisk {
     }
 
     /// Does something while each sync takes at least 300 ms.
-    pub fn while_slow(&self, act: impl FnOnce()) {
-        self.while_marked("slow", act);
+    pub fn while_slow<T>(&self, act: impl FnOnce() -> T) -> T {
+        self.while_marked("slow", act)
     }
 
     /// Does something while no sync ends.
-    pub fn while_stalled(&self, act: impl FnOnce()) {
-        self.while_marked("stalled", act);
+    pub fn while_stalled<T>(&self, act: impl FnOnce() -> T) -> T {
+        self.while_marked("stalled", act)
     }
 
     /// Does something while no value of the disk tier can be read.
@@ -54,10 +54,11 @@ impl SlowDisk {
         fs::metadata(self.0.path().join("reads")).map_or(0, |it| it.len())
     }
 
-    fn while_marked(&self, name: &str, act: impl FnOnce()) {
+    fn while_marked<T>(&self, name: &str, act: impl FnOnce() -> T) -> T {
         let mark = self.0.path().join(name);
         fs::write(&mark, "").expect("the directory is this test's own");
-        act();
+        let outcome = act();
         fs::remove_file(&mark).expect("it was just written");
+        outcome
     }
 }

@@ -31,10 +31,19 @@ ssize_t pwrite64(int fd, const void *buffer, size_t count, off_t offset) {
     return syscall(SYS_pwrite64, fd, buffer, count, offset);
 }
 
-int fdatasync(int fd) {
+static void remove_note(int fd) {
     char note[PATH_BYTES];
     if (name_note(fd, note)) {
         unlink(note);
     }
+}
+
+int fdatasync(int fd) {
+    remove_note(fd);
     return syscall(SYS_fdatasync, fd);
+}
+
+int fsync(int fd) {
+    remove_note(fd);
+    return syscall(SYS_fsync, fd);
 }

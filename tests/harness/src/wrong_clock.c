@@ -1,9 +1,22 @@
 /* Shifts the wall clock of a process by CLOCK_SHIFT_MS, and speeds up its monotonic clock by
- * CLOCK_FAST_PERCENT. */
+ * CLOCK_FAST_PERCENT. The file CLOCK_STEP_FILE has a further shift, which can change at any time. */
+#include <fcntl.h>
 #include <stdlib.h>
+#include <sys/mman.h>
 #include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
+
+static const volatile long long *step_seconds;
+
+__attribute__((constructor)) static void map_step(void) {
+    const char *path = getenv("CLOCK_STEP_FILE");
+    if (!path) return;
+    int file = open(path, O_RDONLY);
+    step_seconds = mmap(NULL, sizeof *step_seconds, PROT_READ, MAP_SHARED, file, 0);
+    if (step_seconds == MAP_FAILED) abort();
+    close(file);
+}
 
 int clock_gettime(clockid_t clock, struct timespec *time) {
     int status = syscall(SYS_clock_gettime, clock, time);
@@ -18,5 +31,6 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
         time->tv_sec = ns / 1000000000;
         time->tv_nsec = ns % 1000000000;
     }
+    if (status == 0 && clock == CLOCK_REALTIME && step_seconds) time->tv_sec += *step_seconds;
     return status;
 }

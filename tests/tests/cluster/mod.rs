@@ -19,7 +19,6 @@
 
 mod blocking;
 mod caching;
-mod chaos;
 mod cluster_port;
 mod copies;
 mod disks;

@@ -4,7 +4,6 @@
 //! links that break in the middle.
 
 mod blocking;
-mod chaos;
 mod commands;
 mod conflicts;
 mod failures;

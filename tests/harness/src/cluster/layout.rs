@@ -14,6 +14,7 @@ use crate::relay::Relay;
 const ANYWHERE: &str = "here";
 
 /// The addresses of all nodes.
+#[derive(Clone)]
 pub(super) struct NodeAddresses {
     /// Addresses for clients.
     pub(super) clients: BTreeMap<u32, SocketAddr>,
@@ -71,13 +72,16 @@ impl NodeAddresses {
     /// one, except for those of its own region.
     pub(super) fn file(&self, node: u32, options: &Options, relay: Option<&Relay>) -> String {
         let region = |node: &u32| options.regions.get(node).map_or(ANYWHERE, String::as_str);
-        let is_near =
-            |id: &u32| *id == node || !options.regions.is_empty() && region(id) == region(&node);
+        let skips_relay = !options.regions.is_empty() && !options.relayed_within_regions;
+        let is_near = |id: &u32| *id == node || skips_relay && region(id) == region(&node);
         let mut text = "cluster = \"test\"\n".to_owned();
         for (id, client) in &self.clients {
             let peer = match relay {
-                Some(relay) if !is_near(id) => relay.address(node, *id),
-                _ => self.peers[id],
+                Some(relay) if !is_near(id) => match options.relay_host {
+                    Some(host) => format!("{host}:{}", relay.address(node, *id).port()),
+                    None => relay.address(node, *id).to_string(),
+                },
+                _ => self.peers[id].to_string(),
             };
             let region = region(id);
             let _ = write!(

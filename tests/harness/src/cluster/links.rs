@@ -35,7 +35,10 @@ impl Cluster {
     }
 
     /// Waits until no node lacks a link that it needs.
-    pub(super) fn wait_for_links(&self) -> Result<()> {
+    ///
+    /// # Errors
+    /// A link does not come up in time.
+    pub fn wait_for_links(&self) -> Result<()> {
         let is_missing =
             |link: &Value| matches!(field(link, "state").as_deref(), Some("connecting" | "down"));
         for node in self.nodes() {

@@ -347,10 +347,29 @@ impl Cluster {
     pub fn wipe(&mut self, node: u32) -> Result<()> {
         let member = self.member(node);
         ensure!(member.server.is_none(), "node {node} is running");
-        let data = member.launch.data_path();
-        let disk = self.disk(node);
-        let data = disk.map_or(data.to_owned(), |disk| disk.seen_from_here(data));
+        let data = self.data_path(node);
         fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))
+    }
+
+    /// The path by which this process reaches a node's data directory.
+    #[must_use]
+    pub fn data_path(&self, node: u32) -> PathBuf {
+        let data = self.launch(node).data_path();
+        self.disk(node)
+            .map_or(data.to_owned(), |disk| disk.seen_from_here(data))
+    }
+
+    /// The way to start a second process as this node, with addresses and a directory of its own.
+    ///
+    /// # Errors
+    /// There is no free port, or the file system refuses.
+    pub fn second_launch(&self, node: u32) -> Result<Launch> {
+        let own = directory_in(&self.options.parent_directory)?;
+        let (file, mut layout) = (own.path().join("cluster.toml"), self.layout.clone());
+        layout.add(node, &self.options)?;
+        fs::write(&file, layout.file(node, &self.options, self.relay.as_ref()))?;
+        let launch = Launch::member_in(&own, &file, node, layout.clients[&node]);
+        Ok(launch.args(&self.options.arguments))
     }
 
     /// A node's own copy of the cluster's file, in a directory of its own.

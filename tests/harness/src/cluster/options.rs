@@ -33,6 +33,10 @@ pub struct Options {
     /// Regions of the nodes. If there are any, the relay is only between nodes of different
     /// regions.
     pub regions: BTreeMap<u32, String>,
+    /// True if the relay is also between the nodes of one region.
+    pub relayed_within_regions: bool,
+    /// A host name by which nodes reach the relay, in place of its IP address.
+    pub relay_host: Option<&'static str>,
     /// Additional text for the cluster's file: groups beside the root group, and prefixes.
     pub tables: String,
     /// True if nodes have a second port, for clients that follow redirects.
@@ -69,6 +73,8 @@ impl Options {
             group: Vec::new(),
             root_name: "root",
             regions: BTreeMap::new(),
+            relayed_within_regions: false,
+            relay_host: None,
             tables: String::new(),
             redirects: false,
             redirects_by_flag: false,

@@ -1,86 +1,91 @@
-//! Injects faults into a cluster under load for a given time, and checks what its clients were
-//! told.
+//! Runs workloads and faults together on real nodes, and checks what clients were told.
 
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use bailiwick_workloads::chaos::across::{self, AcrossPlan};
-use bailiwick_workloads::chaos::{ChaosPlan, Fault, run};
+use bailiwick_workloads::chaos::coverage::Ledger;
+use bailiwick_workloads::chaos::{Scenario, Selection, run};
 use clap::Parser;
 
-/// Injects faults into clusters under load and checks histories, data and errors.
+/// Runs workloads and faults together on real nodes.
 ///
-/// Runs rounds of 45 seconds, each with its own cluster and seed. In every third one, commands wait
-/// for a leader for less time than an election takes, so that they fail. The Bailiwick program is
-/// the one beside this one, or in BAILIWICK_BIN.
+/// Each round has its own cluster, and draws its features from its seed. The Bailiwick program is
+/// the one beside this one, or in BAILIWICK_BIN. The fault `upgrade` needs BAILIWICK_RELEASED_BIN.
 #[derive(Parser)]
 struct Arguments {
-    /// Duration in seconds
-    #[arg(long, default_value_t = 120)]
+    /// Begin further rounds for this many seconds
+    #[arg(long, default_value_t = 0)]
     seconds: u64,
+    /// Seconds of faults in each round
+    #[arg(long, default_value_t = 40)]
+    round: u64,
     /// Seed of the first round; the next ones count up
     #[arg(long)]
     seed: Option<u64>,
-    /// Number of nodes; with --transactions, of each region
-    #[arg(long, default_value_t = 3)]
-    nodes: u32,
-    /// Kinds of faults to inject, such as KillLeader,SlowLinks; all by default
+    /// Features that each round has
     #[arg(long, value_delimiter = ',')]
-    faults: Vec<String>,
-    /// Maximum duration of one fault, in milliseconds
-    #[arg(long, default_value_t = 3000)]
-    fault_ms: u64,
-    /// Make transactions across the groups of three regions, while a prefix moves between them
+    with: Vec<String>,
+    /// Features that no round has
+    #[arg(long, value_delimiter = ',')]
+    without: Vec<String>,
+    /// The only features
+    #[arg(long, value_delimiter = ',', conflicts_with = "with")]
+    only: Vec<String>,
+    /// A bug for the checkers to find; nodes need debug assertions
     #[arg(long)]
-    transactions: bool,
+    inject: Option<String>,
+    /// Go on after a failure
+    #[arg(long)]
+    keep_going: bool,
+    /// For the files of failures, and the ledger of all rounds
+    #[arg(long, default_value = "target/chaos")]
+    directory: PathBuf,
+    /// Only print the features, and what the rounds in the ledger have not covered
+    #[arg(long)]
+    report: bool,
 }
-
-/// Duration of a round; it bounds the history that a failure has to be looked for in.
-const ROUND: Duration = Duration::from_secs(45);
-
-/// Time that commands wait in a round in which they are to fail, in milliseconds.
-const IMPATIENT_MS: u64 = 250;
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
-    let mut seed = arguments.seed.unwrap_or_else(|| fastrand::u64(..1 << 32));
-    let total = Duration::from_secs(arguments.seconds);
-    let start = Instant::now();
-    let mut rounds = 0;
-    while start.elapsed() < total {
-        println!("seed {seed}");
-        let duration = ROUND.min(total.saturating_sub(start.elapsed()));
-        let mut plan = ChaosPlan::new(arguments.nodes, seed, duration);
-        plan.fault = Duration::from_millis(arguments.fault_ms);
-        plan.faults = chosen(&arguments.faults)?;
-        if seed.is_multiple_of(3) {
-            plan.request_timeout_ms = Some(IMPATIENT_MS);
-        }
-        if arguments.transactions {
-            println!("{:?}", across::run(&AcrossPlan::like(&plan))?);
-        } else {
-            println!("{}", run(&plan)?);
-        }
-        seed += 1;
-        rounds += 1;
-    }
-    println!("{rounds} rounds without a violation");
-    Ok(())
-}
-
-/// The faults with these names; all of them if no name is given.
-fn chosen(names: &[String]) -> Result<Vec<Fault>> {
-    let mut faults = Fault::ALL.to_vec();
-    let name = |fault: &Fault| format!("{fault:?}");
-    for named in names {
-        ensure!(
-            faults.iter().any(|fault| name(fault) == *named),
-            "there is no fault {named}; there are {:?}",
-            Fault::ALL
+    let ledger = Ledger::in_directory(&arguments.directory);
+    if arguments.report {
+        println!(
+            "features: {}\n{}",
+            Scenario::all_features().join(" "),
+            ledger.report()?
         );
+        return Ok(());
     }
-    if !names.is_empty() {
-        faults.retain(|fault| names.contains(&name(fault)));
+    let selection = Selection {
+        is_exact: !arguments.only.is_empty(),
+        with: [arguments.with, arguments.only].concat(),
+        without: arguments.without,
+    };
+    let (start, mut failures) = (Instant::now(), 0);
+    for seed in arguments.seed.unwrap_or_else(|| fastrand::u64(..1 << 32)).. {
+        let mut scenario = Scenario::draw(seed, &selection, Duration::from_secs(arguments.round))?;
+        scenario.injected_bug.clone_from(&arguments.inject);
+        println!("{}", scenario.arguments());
+        let began = Instant::now();
+        let result = run(&scenario, &arguments.directory);
+        if arguments.inject.is_none() {
+            ledger.add(&scenario, began.elapsed(), result.as_ref().ok())?;
+        }
+        match &result {
+            Ok(it) => println!(
+                "passed in {:.0?}: {:?}, {} excused errors",
+                began.elapsed(),
+                it.steps,
+                it.excused_errors
+            ),
+            Err(error) => println!("FAILED after {:.0?}: {error:#}", began.elapsed()),
+        }
+        failures += u32::from(result.is_err());
+        if start.elapsed().as_secs() >= arguments.seconds || failures > 0 && !arguments.keep_going {
+            break;
+        }
     }
-    Ok(faults)
+    ensure!(failures == 0, "{failures} rounds have failed");
+    Ok(())
 }

@@ -1,0 +1,38 @@
+//! Fixed scenarios of workloads and faults; the program `chaos` draws others. The timing differs
+//! each time.
+
+use std::path::Path;
+use std::time::Duration;
+
+use bailiwick_workloads::chaos::{Scenario, Selection, run};
+
+/// Does what `chaos --seed SEED --round 0 --only FEATURES` does: each fault occurs once.
+fn run_only(seed: u64, features: &str) {
+    let _core = bailiwick_harness::cores::take();
+    let selection = Selection {
+        with: features.split(',').map(str::to_owned).collect(),
+        is_exact: true,
+        ..Selection::default()
+    };
+    let scenario = Scenario::draw(seed, &selection, Duration::ZERO).unwrap();
+    match run(&scenario, Path::new(env!("CARGO_TARGET_TMPDIR"))) {
+        Ok(summary) => println!("{summary:?}"),
+        Err(error) => panic!("{error:#}"),
+    }
+}
+
+#[test]
+fn registers_stay_linearizable_under_faults_of_nodes_and_links() {
+    run_only(
+        31,
+        "five-nodes,registers,kill-leader,stop-leader,mute-leader,only-bridge,replace,checkpoint",
+    );
+}
+
+#[test]
+fn transactions_stay_strictly_serializable_under_kills_cuts_and_moves() {
+    run_only(
+        1,
+        "stretched,transactions,kill-leader,cut-leader,power-cut-all,move",
+    );
+}

@@ -1,0 +1,215 @@
+//! A client's connection to one node. It reconnects, writes the history, and records each failure
+//! as a complaint that a fault has to excuse.
+
+use std::io::ErrorKind;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use bailiwick_harness::client::{Address, Client, Value, request};
+
+use super::context::Context;
+use super::excuses::{Complaint, Trouble};
+
+/// Longer than a node lets any command wait, so that the node reports the failure.
+pub const TIMEOUT: Duration = Duration::from_secs(45);
+/// Pause after a failure.
+const RETRY: Duration = Duration::from_millis(50);
+/// Length up to which the history shows a request or reply.
+const SHOWN_CHARACTERS: usize = 400;
+
+/// An error reply, or none.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{text}")]
+pub struct Failure {
+    pub text: String,
+    /// False only if the request certainly had no effect.
+    pub may_have_run: bool,
+}
+
+pub type Answer = Result<Value, Failure>;
+
+pub struct Caller<'c> {
+    pub context: &'c Context,
+    pub node: u32,
+    /// Counts its connections. What was set on an earlier one is gone.
+    pub generation: u64,
+    /// The index in `FIXED_GROUPS` of the only group that its requests need, if that is known.
+    pub only_group: Option<usize>,
+    /// Beginnings of errors that the workload judges itself. They mean that nothing was done.
+    pub expected_errors: &'static [&'static str],
+    name: String,
+    complains: bool,
+    connection: Option<Client>,
+}
+
+impl<'c> Caller<'c> {
+    pub fn new(context: &'c Context, name: &str, node: u32) -> Self {
+        Self {
+            context,
+            node,
+            generation: 0,
+            only_group: None,
+            expected_errors: &[],
+            name: name.to_owned(),
+            complains: true,
+            connection: None,
+        }
+    }
+
+    pub fn without_complaints(mut self) -> Self {
+        self.complains = false;
+        self
+    }
+
+    /// Returns the connection, which is opened if necessary; for pushes and other direct use.
+    pub fn connection(&mut self) -> Result<&mut Client, Failure> {
+        let invoked = self.context.now();
+        let client = match self.connection.take() {
+            Some(client) => client,
+            None => self.connect().map_err(|error| Failure {
+                may_have_run: false,
+                ..self.note_broken("connecting", invoked, &error)
+            })?,
+        };
+        Ok(self.connection.insert(client))
+    }
+
+    pub fn disconnect(&mut self) {
+        self.connection = None;
+    }
+
+    pub fn call<A: AsRef<[u8]>>(&mut self, words: &[A]) -> Answer {
+        self.pipeline(&[words]).remove(0)
+    }
+
+    /// Like [`call`](Self::call), for words that are separated by spaces.
+    pub fn run(&mut self, line: &str) -> Answer {
+        self.call(&Vec::from_iter(line.split(' ')))
+    }
+
+    /// Sends commands at once, and returns an answer for each.
+    pub fn pipeline<L: AsRef<[A]>, A: AsRef<[u8]>>(&mut self, lines: &[L]) -> Vec<Answer> {
+        let bytes = Vec::from_iter(lines.iter().flat_map(|it| request(it.as_ref())));
+        let invoked = self.context.now();
+        let mut broken = match self.connection().map(|it| it.send(&bytes)) {
+            Ok(sent) => sent
+                .err()
+                .map(|it| self.note_broken("sending", invoked, &it)),
+            Err(failure) => Some(failure),
+        };
+        let mut answers = Vec::new();
+        for line in lines {
+            let words = line
+                .as_ref()
+                .iter()
+                .map(|it| it.as_ref().escape_ascii().to_string());
+            let asked = Vec::from_iter(words.map(|it| format!("{it:.60}"))).join(" ");
+            let answer = match self.connection.as_mut().map(Client::read) {
+                Some(Ok(Value::Error(text))) => Err(self.note_error(&asked, invoked, text)),
+                Some(Ok(reply)) => Ok(reply),
+                Some(Err(error)) => Err(broken
+                    .insert(self.note_broken(&asked, invoked, &error))
+                    .clone()),
+                None => Err(broken.clone().expect("only a failure ends the connection")),
+            };
+            let (name, node) = (&self.name, self.node);
+            let told = answer.as_ref().map_or_else(|it| format!("-{it}"), shown);
+            self.context.log(format_args!(
+                "{name}@{node} since {invoked}: {asked:.SHOWN_CHARACTERS$} => {told:.SHOWN_CHARACTERS$}"
+            ));
+            answers.push(answer);
+        }
+        if answers.iter().any(Result::is_err) {
+            thread::sleep(RETRY);
+        }
+        answers
+    }
+
+    /// Runs commands between MULTI and EXEC.
+    pub fn transaction(&mut self, lines: &[Vec<String>]) -> Answer {
+        let all = [
+            &[vec!["MULTI".to_owned()]],
+            lines,
+            &[vec!["EXEC".to_owned()]],
+        ]
+        .concat();
+        self.pipeline(&all).pop().expect("EXEC has an answer")
+    }
+
+    /// Records that the connection has broken, and closes it.
+    pub fn note_broken(&mut self, asked: &str, invoked: u64, error: &anyhow::Error) -> Failure {
+        self.connection = None;
+        let kind = error
+            .downcast_ref::<std::io::Error>()
+            .map(std::io::Error::kind);
+        let trouble = match kind {
+            Some(ErrorKind::WouldBlock) => Trouble::Unanswered,
+            _ => Trouble::Lost,
+        };
+        let text = format!("{error:#}");
+        self.complain(trouble, asked, &text, invoked);
+        thread::sleep(RETRY);
+        Failure {
+            text,
+            may_have_run: true,
+        }
+    }
+
+    /// Records an error reply.
+    pub fn note_error(&self, asked: &str, invoked: u64, text: String) -> Failure {
+        let cause = text
+            .strip_prefix("EXECABORT Transaction discarded because of: ")
+            .unwrap_or(&text);
+        // Without a cause, the error of the queued command was recorded.
+        let is_expected = cause.starts_with("EXECABORT")
+            || self.expected_errors.iter().any(|it| cause.starts_with(it));
+        let trouble = Trouble::of(cause);
+        if !is_expected {
+            self.complain(trouble, asked, &text, invoked);
+        }
+        let may_have_run =
+            cause.starts_with("UNCERTAIN") || trouble == Trouble::Other && !is_expected;
+        Failure { text, may_have_run }
+    }
+
+    fn complain(&self, trouble: Trouble, asked: &str, text: &str, invoked: u64) {
+        if self.complains {
+            self.context.complaints.lock().push(Complaint {
+                node: self.node,
+                only_group: self.only_group,
+                trouble,
+                text: format!("{}: {asked:.SHOWN_CHARACTERS$} => {text}", self.name),
+                invoked,
+                returned: self.context.now(),
+            });
+        }
+    }
+
+    fn connect(&mut self) -> Result<Client> {
+        let mut client = Client::connect(&Address::Tcp(self.context.addresses[&self.node]))?;
+        client.set_timeout(TIMEOUT)?;
+        // A node that is loading could refuse a MULTI, and then run the commands behind it.
+        if let Value::Error(text) = client.run("PING")? {
+            bail!("{text}");
+        }
+        self.generation += 1;
+        Ok(client)
+    }
+}
+
+fn shown(value: &Value) -> String {
+    match value {
+        Value::Bytes(bytes) => bytes[..bytes.len().min(SHOWN_CHARACTERS)]
+            .escape_ascii()
+            .to_string(),
+        Value::List(items) => {
+            format!(
+                "[{}]",
+                Vec::from_iter(items.iter().take(SHOWN_CHARACTERS).map(shown)).join(" ")
+            )
+        }
+        Value::Integer(number) => number.to_string(),
+        other => format!("{other:?}"),
+    }
+}

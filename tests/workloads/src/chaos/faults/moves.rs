@@ -1,0 +1,128 @@
+//! Moves of prefixes, children and slots between the groups `a` and `b`. Each that was accepted
+//! has to end at its destination.
+
+use anyhow::{Context as _, Result, ensure};
+use bailiwick_harness::regions::in_map;
+
+use super::groups::{ask, text_of};
+use super::{Action, Operator, persist};
+use crate::chaos::features::MOVING;
+use crate::chaos::stage::ensure_settled;
+
+const NESTED: &str = "moving:inner:";
+const SLOTS: u32 = 16_384;
+/// Enough to have some keys of the workloads.
+const MOVED_SLOTS: u32 = 1024;
+
+pub fn move_keys(operator: &mut Operator<'_>) -> Result<()> {
+    let of_homes: [(&str, Action); 4] = [
+        ("spread", move_slots),
+        ("children", move_child),
+        ("nested", change_nested),
+        ("fresh-readers", |it| move_prefix(it, "fresh:")),
+    ];
+    let drawn = of_homes
+        .into_iter()
+        .filter(|(home, _)| operator.context.scenario.has(home));
+    if let Some((_, action)) = operator.rng.choice(Vec::from_iter(drawn))
+        && operator.rng.bool()
+    {
+        return action(operator);
+    }
+    let movable = operator.context.movable.lock().clone();
+    let prefix = operator
+        .rng
+        .choice(movable)
+        .context("no prefix is movable")?;
+    move_prefix(operator, &prefix)
+}
+
+fn move_prefix(operator: &mut Operator<'_>, prefix: &str) -> Result<()> {
+    let context = operator.context;
+    let info = persist(context, "the owner", || {
+        Ok(ask(
+            context,
+            operator.any_node(),
+            &format!("PREFIX INFO {prefix}"),
+        )?)
+    })?;
+    let group = other_than(&text_of(&info, "group"));
+    let line = format!("PREFIX MOVE {prefix} GROUP {group}");
+    operator.order(&line)?;
+    persist(context, &format!("the effect of {line}"), || {
+        ensure_settled(context, prefix, group)
+    })
+}
+
+fn move_child(operator: &mut Operator<'_>) -> Result<()> {
+    let child = format!("each:{}:", operator.rng.u8(1..=2));
+    // A child without keys would be removed.
+    operator.order(&format!("SET {child}operator 1"))?;
+    move_prefix(operator, &child)?;
+    operator.order(&format!("DEL {child}operator")).map(drop)
+}
+
+fn change_nested(operator: &mut Operator<'_>) -> Result<()> {
+    // The manual warns against dropping nested prefixes during an upgrade.
+    if operator.is_upgrading || operator.rng.u8(..3) == 0 {
+        return move_prefix(operator, NESTED);
+    }
+    let context = operator.context;
+    let is_gone =
+        |error: &str| error.starts_with("NOPREFIX") || error.contains("there is no prefix");
+    let node = operator.order_unless(&format!("PREFIX DROP {NESTED}"), is_gone)?;
+    let group = persist(context, "the effect of PREFIX DROP", || {
+        let owner = ask(context, node, &format!("PREFIX OWNER {NESTED}"))?;
+        ensure!(text_of(&owner, "prefix") == MOVING, "{NESTED} still exists");
+        Ok(other_than(&text_of(&owner, "group")))
+    })?;
+    operator.order(&format!("PREFIX CREATE {NESTED} GROUP {group}"))?;
+    persist(context, "the effect of PREFIX CREATE", || {
+        ensure_settled(context, NESTED, group)
+    })
+}
+
+fn move_slots(operator: &mut Operator<'_>) -> Result<()> {
+    let context = operator.context;
+    let first = operator.rng.u32(..SLOTS / MOVED_SLOTS) * MOVED_SLOTS;
+    let last = first + MOVED_SLOTS - 1;
+    let owners = persist(context, "the owners", || {
+        owners_of_slots(operator, first, last)
+    })?;
+    let group = other_than(&owners[0]);
+    let line = format!("PREFIX MOVE spread: SLOTS {first}-{last} GROUP {group}");
+    operator.order(&line)?;
+    // Until the planner has begun the move, it is an ordinary write.
+    if operator.fault.is_some() && context.scenario.may_lose_writes() {
+        return Ok(());
+    }
+    persist(context, &format!("the effect of {line}"), || {
+        let owners = owners_of_slots(operator, first, last)?;
+        ensure!(
+            owners.iter().all(|it| it == group),
+            "the slots belong to {owners:?}"
+        );
+        Ok(())
+    })
+}
+
+fn owners_of_slots(operator: &mut Operator<'_>, first: u32, last: u32) -> Result<Vec<String>> {
+    let info = ask(operator.context, operator.any_node(), "PREFIX INFO spread:")?;
+    let mut owners = Vec::new();
+    for range in in_map(&info, "ranges")
+        .context("the prefix is not spread")?
+        .list()
+    {
+        let slots = text_of(range, "slots");
+        let (from, to) = slots.split_once('-').context("malformed slots")?;
+        if from.parse::<u32>()? <= last && to.parse::<u32>()? >= first {
+            owners.push(text_of(range, "group"));
+        }
+    }
+    ensure!(!owners.is_empty(), "slot {first} has no owner");
+    Ok(owners)
+}
+
+fn other_than(group: &str) -> &'static str {
+    if group == "a" { "b" } else { "a" }
+}

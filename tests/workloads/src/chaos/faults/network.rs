@@ -1,0 +1,120 @@
+//! Faults of the links between nodes. Clients always reach their own node.
+
+use anyhow::{Context as _, Result};
+use bailiwick_harness::name_server::NameServer;
+use bailiwick_harness::relay::Rule;
+
+use super::strike::SHORT;
+use super::{Strike, await_members};
+use crate::chaos::excuses::Impact;
+use crate::chaos::stage::{RELAY_HOST, RELAY_IP};
+
+pub fn cut_leader(strike: &mut Strike<'_>) -> Result<()> {
+    partition(strike, &[strike.target.leader], Rule::CUT)
+}
+
+pub fn isolate_leader(strike: &mut Strike<'_>) -> Result<()> {
+    partition(strike, &[strike.target.leader], Rule::HELD)
+}
+
+pub fn isolate_follower(strike: &mut Strike<'_>) -> Result<()> {
+    partition(strike, &[strike.target.follower], Rule::HELD)
+}
+
+pub fn cut_region(strike: &mut Strike<'_>) -> Result<()> {
+    let rule = if strike.rng.bool() {
+        Rule::CUT
+    } else {
+        Rule::HELD
+    };
+    partition(strike, &strike.region(), rule)
+}
+
+pub fn mute_leader(strike: &mut Strike<'_>) -> Result<()> {
+    hold_one_way(strike, |leader, other| [leader, other])
+}
+
+pub fn deaf_leader(strike: &mut Strike<'_>) -> Result<()> {
+    hold_one_way(strike, |leader, other| [other, leader])
+}
+
+pub fn split_pair(strike: &mut Strike<'_>) -> Result<()> {
+    separate(strike, &[strike.target.leader, strike.target.follower])
+}
+
+/// All nodes reach only one follower, so the leader loses its quorum without being down.
+pub fn only_bridge(strike: &mut Strike<'_>) -> Result<()> {
+    separate(strike, &strike.all_except(&[strike.target.follower]))
+}
+
+pub fn slow_links(strike: &mut Strike<'_>) -> Result<()> {
+    strike.begin(Impact::default());
+    for from in strike.all_nodes() {
+        for to in strike.all_except(&[from]) {
+            let rule = Rule::slow(strike.rng.u64(..=10), 5);
+            strike.stage.cluster.relay().set(from, to, rule);
+        }
+    }
+    strike.hold()
+}
+
+/// The leader's links break, and have to come back while no lookup of a name ends.
+pub fn silence_names(strike: &mut Strike<'_>) -> Result<()> {
+    let names = strike
+        .stage
+        .libraries
+        .names
+        .clone()
+        .context("there is no name server")?;
+    names.set(RELAY_HOST, NameServer::SILENT)?;
+    cut_leader(strike)?;
+    strike.repair()?;
+    await_members(strike.context)?;
+    names.set(RELAY_HOST, RELAY_IP)
+}
+
+fn partition(strike: &mut Strike<'_>, inside: &[u32], rule: Rule) -> Result<()> {
+    strike.begin(Impact {
+        cut_off: inside.to_vec(),
+        is_partition: true,
+        ..Impact::default()
+    });
+    for far in strike.all_except(inside) {
+        for near in inside {
+            strike.stage.cluster.relay().set_both(*near, far, rule);
+        }
+    }
+    strike.hold()
+}
+
+fn hold_one_way(strike: &mut Strike<'_>, direction: fn(u32, u32) -> [u32; 2]) -> Result<()> {
+    let leader = strike.target.leader;
+    strike.begin(Impact {
+        cut_off: vec![leader],
+        ..Impact::default()
+    });
+    for other in strike.all_except(&[leader]) {
+        let [from, to] = direction(leader, other);
+        strike.stage.cluster.relay().hold_one_way(from, to);
+    }
+    strike.hold()
+}
+
+/// Holds all links among these nodes. A request that was sent may wait for its link, so only a
+/// short fault of this kind has to pass without errors.
+fn separate(strike: &mut Strike<'_>, nodes: &[u32]) -> Result<()> {
+    strike.begin(Impact {
+        hindered: nodes.to_vec(),
+        ..Impact::default()
+    });
+    for (index, one) in nodes.iter().enumerate() {
+        for other in &nodes[..index] {
+            strike
+                .stage
+                .cluster
+                .relay()
+                .set_both(*one, *other, Rule::HELD);
+        }
+    }
+    strike.hold_for(SHORT)
+}

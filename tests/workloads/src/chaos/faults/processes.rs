@@ -1,0 +1,88 @@
+//! Processes that are killed, paused, ended and upgraded.
+
+use anyhow::{Context as _, Result, ensure};
+
+use super::Strike;
+use super::groups::text_of;
+use super::strike::SHORT;
+use crate::chaos::excuses::Impact;
+
+pub fn kill_leader(strike: &mut Strike<'_>) -> Result<()> {
+    strike.kill(&[strike.target.leader])?;
+    strike.hold()
+}
+
+pub fn kill_follower(strike: &mut Strike<'_>) -> Result<()> {
+    strike.kill(&[strike.target.follower])?;
+    strike.hold()
+}
+
+pub fn kill_majority(strike: &mut Strike<'_>) -> Result<()> {
+    let majority = strike.majority();
+    strike.kill(&majority)?;
+    strike.hold()
+}
+
+pub fn kill_all(strike: &mut Strike<'_>) -> Result<()> {
+    strike.kill(&strike.all_nodes())?;
+    strike.hold_for(SHORT)
+}
+
+pub fn stop_leader(strike: &mut Strike<'_>) -> Result<()> {
+    stop(strike, strike.target.leader)
+}
+
+pub fn stop_follower(strike: &mut Strike<'_>) -> Result<()> {
+    stop(strike, strike.target.follower)
+}
+
+pub fn end_leader(strike: &mut Strike<'_>) -> Result<()> {
+    terminate(strike, strike.target.leader)?;
+    strike.hold()
+}
+
+/// Upgrades one more node, or finishes the upgrade if none is left.
+pub fn upgrade(strike: &mut Strike<'_>) -> Result<()> {
+    let old_nodes = strike
+        .stage
+        .old_nodes
+        .as_mut()
+        .context("the upgrade is finished")?;
+    strike.rng.shuffle(old_nodes);
+    if let Some(node) = old_nodes.pop() {
+        // For workloads, the end of the episode `upgrade` means that the upgrade is finished.
+        strike.name = "upgrade-node";
+        terminate(strike, node)?;
+        strike.hold_for(0..=500)?;
+        return strike.stage.cluster.restart_as(node, None);
+    }
+    strike.begin(Impact::default());
+    strike.context.order("CLUSTER UPGRADE FINISH")?;
+    let state = text_of(&strike.context.order("CLUSTER UPGRADE")?, "state");
+    ensure!(
+        state == "finished",
+        "FINISH said OK, but the upgrade is {state}"
+    );
+    strike.stage.old_nodes = None;
+    strike.hold_for(0..=0)
+}
+
+fn stop(strike: &mut Strike<'_>, node: u32) -> Result<()> {
+    strike.begin(Impact {
+        cut_off: vec![node],
+        ..Impact::default()
+    });
+    strike.stage.cluster.stop(node)?;
+    strike.hold()
+}
+
+fn terminate(strike: &mut Strike<'_>, node: u32) -> Result<()> {
+    strike.begin(Impact {
+        killed: vec![node],
+        ..Impact::default()
+    });
+    strike.stage.ensure_running()?;
+    let code = strike.stage.cluster.terminate(node)?;
+    ensure!(code == 0, "node {node} ended with exit code {code}");
+    Ok(())
+}

@@ -1,0 +1,198 @@
+//! Draws the features of a run from its seed.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use fastrand::Rng;
+
+use super::faults::FAULTS;
+use super::features::{EXCLUSIONS, HOMES, NEED_REGIONS, ON_REQUEST, SETTINGS, SHAPES, Shape};
+use super::workloads::WORKLOADS;
+
+/// The workloads that tolerate the loss of recent writes.
+const TOLERATE_LOSS: [&str; 2] = ["transactions", "isolation"];
+
+/// Restrictions of the draw, by the names of features.
+#[derive(Clone, Debug, Default)]
+pub struct Selection {
+    pub with: Vec<String>,
+    pub without: Vec<String>,
+    /// True to draw nothing but a missing shape.
+    pub is_exact: bool,
+}
+
+/// All that determines a run, apart from the machine's timing.
+#[derive(Clone, Debug)]
+pub struct Scenario {
+    pub seed: u64,
+    pub(super) shape: &'static Shape,
+    pub features: BTreeSet<&'static str>,
+    /// Time during which faults begin. Each kind occurs at least once.
+    pub duration: Duration,
+    /// The name of a bug that nodes with debug assertions are to have.
+    pub injected_bug: Option<String>,
+}
+
+impl Scenario {
+    /// # Errors
+    /// The selection names an unknown feature, or contradicts itself.
+    pub fn draw(seed: u64, selection: &Selection, duration: Duration) -> Result<Self> {
+        let all = Self::all_features();
+        let known = |name: &String| {
+            let found = all.iter().copied().find(|it| it == name);
+            found.with_context(|| format!("there is no feature {name}, only {}", all.join(",")))
+        };
+        let with: Vec<_> = selection.with.iter().map(known).collect::<Result<_>>()?;
+        let without: Vec<_> = selection.without.iter().map(known).collect::<Result<_>>()?;
+        let mut rng = Rng::with_seed(seed);
+        let suits = |shape: &&Shape| {
+            !without.contains(&shape.name) && with.iter().all(|it| fits(it, shape))
+        };
+        let shape = rng.choice(Vec::from_iter(SHAPES.iter().filter(suits)));
+        let shape = shape.context("no shape has room for these features")?;
+        let features = BTreeSet::from([shape.name]);
+        let mut scenario = Self {
+            seed,
+            shape,
+            features,
+            duration,
+            injected_bug: None,
+        };
+        for name in with {
+            ensure!(
+                scenario.add(name),
+                "{name} contradicts {:?}",
+                scenario.features
+            );
+        }
+        if selection.is_exact {
+            return Ok(scenario);
+        }
+        let settings = |is_timing| {
+            Vec::from_iter(
+                SETTINGS
+                    .iter()
+                    .filter(|it| it.is_timing == is_timing)
+                    .map(|it| it.name),
+            )
+        };
+        let has_default_timing = seed.is_multiple_of(2);
+        let kinds = [
+            (FAULTS.iter().map(|it| it.name).collect(), 3..=9),
+            (settings(false), 1..=6),
+            (
+                settings(true),
+                if has_default_timing { 0..=0 } else { 1..=2 },
+            ),
+            (HOMES.iter().map(|it| it.name).collect(), 1..=4),
+            (vec!["isolation"], 1..=1),
+            (WORKLOADS.iter().map(|it| it.name).collect(), 4..=9),
+        ];
+        for (mut names, counts) in kinds {
+            rng.shuffle(&mut names);
+            names.retain(|it| !without.contains(it) && !ON_REQUEST.contains(it));
+            let added = names.into_iter().filter(|it| scenario.add(it));
+            added.take(rng.usize(counts)).for_each(drop);
+        }
+        Ok(scenario)
+    }
+
+    /// The names of all features.
+    #[must_use]
+    pub fn all_features() -> Vec<&'static str> {
+        (SHAPES.iter().map(|it| it.name))
+            .chain(SETTINGS.iter().map(|it| it.name))
+            .chain(HOMES.iter().map(|it| it.name))
+            .chain(WORKLOADS.iter().map(|it| it.name))
+            .chain(FAULTS.iter().map(|it| it.name))
+            .collect()
+    }
+
+    /// Whether any scenario has both features.
+    pub(super) fn can_meet(one: &str, other: &str) -> bool {
+        !excludes(one, other) && SHAPES.iter().any(|it| fits(one, it) && fits(other, it))
+    }
+
+    pub(super) fn has(&self, feature: &str) -> bool {
+        self.features.contains(feature)
+    }
+
+    /// Whether the product is allowed to lose recent writes.
+    pub(super) fn may_lose_writes(&self) -> bool {
+        self.has("fsync-interval") && self.has("power-cut-all")
+    }
+
+    /// The arguments of the program `chaos` that repeat it.
+    #[must_use]
+    pub fn arguments(&self) -> String {
+        let features = Vec::from_iter(self.features.iter().copied()).join(",");
+        let bug = self
+            .injected_bug
+            .as_ref()
+            .map(|it| format!(" --inject {it}"));
+        let (seed, seconds) = (self.seed, self.duration.as_secs());
+        format!(
+            "--seed {seed} --round {seconds} --only {features}{}",
+            bug.unwrap_or_default()
+        )
+    }
+
+    /// Adds a feature; false if it does not fit the others.
+    fn add(&mut self, name: &'static str) -> bool {
+        let mut wider = self.clone();
+        wider.features.insert(name);
+        let mut workloads = WORKLOADS
+            .iter()
+            .map(|it| it.name)
+            .filter(|it| wider.has(it));
+        let is_possible = fits(name, self.shape)
+            && !self.features.iter().any(|it| excludes(it, name))
+            && (!wider.may_lose_writes() || workloads.all(|it| TOLERATE_LOSS.contains(&it)));
+        if is_possible {
+            *self = wider;
+        }
+        is_possible
+    }
+}
+
+fn excludes(one: &str, other: &str) -> bool {
+    EXCLUSIONS
+        .iter()
+        .any(|it| *it == (one, other) || *it == (other, one))
+}
+
+fn fits(name: &str, shape: &Shape) -> bool {
+    (name == shape.name || SHAPES.iter().all(|it| it.name != name))
+        && (shape.has_regions() || !NEED_REGIONS.contains(&name))
+        && WORKLOADS
+            .iter()
+            .all(|it| it.name != name || (it.fits)(shape))
+        && FAULTS.iter().all(|it| it.name != name || (it.fits)(shape))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_unique_and_each_draw_can_be_repeated_exactly() {
+        let all = Scenario::all_features();
+        assert_eq!(BTreeSet::from_iter(&all).len(), all.len());
+        for seed in 0..200 {
+            let drawn = Scenario::draw(seed, &Selection::default(), Duration::ZERO).unwrap();
+            let with = drawn.features.iter().map(ToString::to_string).collect();
+            let exact = Selection {
+                with,
+                is_exact: true,
+                ..Selection::default()
+            };
+            assert_eq!(
+                Scenario::draw(seed, &exact, Duration::ZERO)
+                    .unwrap()
+                    .features,
+                drawn.features
+            );
+        }
+    }
+}
