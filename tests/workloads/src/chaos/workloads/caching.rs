@@ -183,7 +183,7 @@ impl Tracker<'_, '_> {
         let has_copies = !self.shared.caches.lock().copies[self.client].is_empty();
         if has_copies {
             // A failure is recorded as a complaint.
-            let _ = self.run("PING");
+            let _ = self.run("ECHO pushes");
         }
     }
 

@@ -212,6 +212,8 @@ impl Subscriber {
                     subscription.last_pong = context.now();
                     return Ok(subscription.arrivals.len() > known);
                 }
+                // A restarted node refuses PING, and nothing else, once it learns that it is behind.
+                [] if push.text().starts_with("LOADING") => return Ok(false),
                 ["psubscribe", ..] => subscription.confirmed = Some(context.now()),
                 ["pmessage", _, channel, "" | "set"] => {
                     let numbers = channel
