@@ -178,6 +178,11 @@ impl Cluster {
         self.nodes[node].error_ms = error_ms;
     }
 
+    /// Fills the disk of a node.
+    pub fn fill_disk(&mut self, node: usize) {
+        self.nodes[node].set_full(true);
+    }
+
     /// Makes a node's disk take nothing, without an error.
     pub fn set_stalled(&mut self, node: usize, is_stalled: bool) {
         self.nodes[node].is_stalled = is_stalled;

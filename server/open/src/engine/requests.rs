@@ -464,12 +464,13 @@ impl Engine {
         }
     }
 
-    /// If no owner can be reached, another member stands in. An owner whose disk has stalled
-    /// prefers one that can write.
+    /// If no owner can be reached, another member stands in. An owner whose disk is full or has
+    /// stalled prefers one that can write.
     fn coordinator(&self, key: &Key) -> Option<NodeId> {
         let owners = self.owners_of(key);
         let is_owner = owners.contains(&self.me());
-        if is_owner && !self.journal.is_stalled {
+        let is_disk_full = self.refusal.is_some() && !self.spares_removals;
+        if is_owner && !self.journal.is_stalled && !is_disk_full {
             return Some(self.me());
         }
         let members = self
