@@ -377,6 +377,9 @@ impl Standing {
             .store(leadership.unwrap_or(0), Ordering::Relaxed);
         self.leads.store(leadership.is_some(), Ordering::Release);
         self.takes_part.store(takes_part, Ordering::Relaxed);
+        if takes_part {
+            self.is_stranger.store(false, Ordering::Relaxed);
+        }
     }
 
     /// Whether this node is a member; otherwise it has a group replica only in case it becomes one.

@@ -85,7 +85,7 @@ impl Member {
             end: replica.end(),
             trimmed: replica.trimmed(),
             download: self.shipping.progress(),
-            is_stranger: self.bootstrap.is_stranger || replica.is_shut_out(),
+            is_stranger: self.shared.standing.is_stranger() || replica.is_shut_out(),
             is_quiet: replica.is_quiet(),
             held_entries: replica.held_entries(),
             overlapping_entries: self.overlapping_entries(),
