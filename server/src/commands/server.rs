@@ -2,7 +2,7 @@
 //! FLUSH for features that do not exist here.
 
 use bailiwick_frame::Args;
-use bailiwick_group::group::Kill;
+use bailiwick_group::group::{Group, Kill};
 use bailiwick_keyspace::parse_canonical_int;
 use bailiwick_runtime::threads;
 use bailiwick_services::backup::{Saving, check_open_keys, own_groups};
@@ -13,7 +13,7 @@ use bailiwick_state_machine::commands::{CommandError, is_option};
 use super::basic::REDIS_VERSION;
 use super::info::state::last_save_ms;
 use super::{Flow, NodeContext, NodeOutcome, Pending};
-use crate::node::Shutdown;
+use crate::node::{Node, Shutdown};
 
 const NOT_BUSY: CommandError = CommandError::text("NOTBUSY No scripts in execution right now.");
 const UNKILLABLE: CommandError = CommandError::text(
@@ -55,6 +55,27 @@ fn check_file(context: &NodeContext<'_>) -> Result<(), CommandError> {
     }
 }
 
+/// Has the node's other groups write checkpoints, one at a time to bound the memory. Returns the
+/// first error.
+fn checkpoint_others(
+    node: &Node,
+    done: &Group,
+    wait: impl Fn(&Group, u64) -> Result<(), String>,
+) -> Result<(), String> {
+    let mut outcome = Ok(());
+    for group in own_groups(&node.core)
+        .iter()
+        .filter(|it| it.id() != done.id())
+    {
+        let written = wait(group, group.checkpoints().request().0);
+        // The node may have left the group meanwhile.
+        if group.standing().takes_part() {
+            outcome = outcome.and(written);
+        }
+    }
+    outcome
+}
+
 pub(super) fn save(context: &mut NodeContext<'_>) -> NodeOutcome {
     let (node, group) = (context.node.clone(), context.group()?);
     check_file(context)?;
@@ -69,6 +90,9 @@ pub(super) fn save(context: &mut NodeContext<'_>) -> NodeOutcome {
     let saving = Saving::begin(&node.core, &node.saves, last_ms);
     context.blocking(move |out| {
         let done = group.checkpoints().wait(ticket);
+        let done = done.and(checkpoint_others(&node, &group, |it, ticket| {
+            it.checkpoints().wait(ticket)
+        }));
         let saved = saving.write(&node.settings.load_full());
         done.map_err(|error| CommandError::composed(format!("ERR {error}")))?;
         saved?;
@@ -102,6 +126,9 @@ pub(super) fn background_save(context: &mut NodeContext<'_>) -> NodeOutcome {
     let save = move || {
         // A failed checkpoint has been logged, and does not affect the file.
         let _ = group.checkpoints().wait_in_background(ticket);
+        let _ = checkpoint_others(&node, &group, |it, ticket| {
+            it.checkpoints().wait_in_background(ticket)
+        });
         let _ = saving.write(&node.settings.load_full());
     };
     threads::spawn("save", save)
