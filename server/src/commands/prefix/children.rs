@@ -162,11 +162,12 @@ pub(super) fn prepare_each(creation: &mut Creation<'_>) -> Outcome {
     if !is_prefix(node, prefix) {
         creation.begin_prefix()?;
         let view = order::cluster_node(&node.core)?.directory.snapshot();
-        order::decide(
-            &node.core,
-            prefix,
-            Decision::Create(order::parent_owner(&view, prefix)),
-        )?;
+        let decision = Decision::Create(order::parent_owner(&view, prefix));
+        match order::decide(&node.core, prefix, decision) {
+            // It was created a moment ago, and is on its way to another group.
+            Err(error) if error.code() == ErrorCode::Exists => creation.disown_prefix(),
+            decided => decided.map(drop)?,
+        }
         wait(node, || is_prefix(node, prefix));
     }
     stage(node, prefix).map(drop)

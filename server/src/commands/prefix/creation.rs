@@ -82,6 +82,11 @@ impl<'a> Creation<'a> {
         Ok(())
     }
 
+    /// Notes that another command has created the prefix, so that a refusal leaves it.
+    pub(super) fn disown_prefix(&mut self) {
+        self.is_new_prefix = false;
+    }
+
     /// Sets rules that the prefix needs before it can be created.
     pub(super) fn set_rules(&mut self, change: &PolicyChange) -> Outcome {
         let before = self
