@@ -12,7 +12,7 @@ use super::context::Context;
 use super::excuses::{Complaint, Trouble};
 
 /// Longer than a node lets any command wait, so that the node reports the failure.
-pub const TIMEOUT: Duration = Duration::from_secs(45);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(45);
 /// Pause after a failure.
 const RETRY: Duration = Duration::from_millis(50);
 /// Length up to which the history shows a request or reply.
@@ -21,15 +21,15 @@ const SHOWN_CHARACTERS: usize = 400;
 /// An error reply, or none.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{text}")]
-pub struct Failure {
+pub(crate) struct Failure {
     pub text: String,
     /// False only if the request certainly had no effect.
     pub may_have_run: bool,
 }
 
-pub type Answer = Result<Value, Failure>;
+pub(crate) type Answer = Result<Value, Failure>;
 
-pub struct Caller<'c> {
+pub(crate) struct Caller<'c> {
     pub context: &'c Context,
     pub node: u32,
     /// Counts its connections. What was set on an earlier one is gone.
@@ -44,7 +44,7 @@ pub struct Caller<'c> {
 }
 
 impl<'c> Caller<'c> {
-    pub fn new(context: &'c Context, name: &str, node: u32) -> Self {
+    pub(crate) fn new(context: &'c Context, name: &str, node: u32) -> Self {
         Self {
             context,
             node,
@@ -57,13 +57,13 @@ impl<'c> Caller<'c> {
         }
     }
 
-    pub fn without_complaints(mut self) -> Self {
+    pub(crate) fn without_complaints(mut self) -> Self {
         self.complains = false;
         self
     }
 
     /// Returns the connection, which is opened if necessary; for pushes and other direct use.
-    pub fn connection(&mut self) -> Result<&mut Client, Failure> {
+    pub(crate) fn connection(&mut self) -> Result<&mut Client, Failure> {
         let invoked = self.context.now();
         let client = match self.connection.take() {
             Some(client) => client,
@@ -75,21 +75,21 @@ impl<'c> Caller<'c> {
         Ok(self.connection.insert(client))
     }
 
-    pub fn disconnect(&mut self) {
+    pub(crate) fn disconnect(&mut self) {
         self.connection = None;
     }
 
-    pub fn call<A: AsRef<[u8]>>(&mut self, words: &[A]) -> Answer {
+    pub(crate) fn call<A: AsRef<[u8]>>(&mut self, words: &[A]) -> Answer {
         self.pipeline(&[words]).remove(0)
     }
 
     /// Like [`call`](Self::call), for words that are separated by spaces.
-    pub fn run(&mut self, line: &str) -> Answer {
+    pub(crate) fn run(&mut self, line: &str) -> Answer {
         self.call(&Vec::from_iter(line.split(' ')))
     }
 
     /// Sends commands at once, and returns an answer for each.
-    pub fn pipeline<L: AsRef<[A]>, A: AsRef<[u8]>>(&mut self, lines: &[L]) -> Vec<Answer> {
+    pub(crate) fn pipeline<L: AsRef<[A]>, A: AsRef<[u8]>>(&mut self, lines: &[L]) -> Vec<Answer> {
         let bytes = Vec::from_iter(lines.iter().flat_map(|it| request(it.as_ref())));
         let invoked = self.context.now();
         let mut broken = match self.connection().map(|it| it.send(&bytes)) {
@@ -127,7 +127,7 @@ impl<'c> Caller<'c> {
     }
 
     /// Runs commands between MULTI and EXEC.
-    pub fn transaction(&mut self, lines: &[Vec<String>]) -> Answer {
+    pub(crate) fn transaction(&mut self, lines: &[Vec<String>]) -> Answer {
         let all = [
             &[vec!["MULTI".to_owned()]],
             lines,
@@ -138,7 +138,12 @@ impl<'c> Caller<'c> {
     }
 
     /// Records that the connection has broken, and closes it.
-    pub fn note_broken(&mut self, asked: &str, invoked: u64, error: &anyhow::Error) -> Failure {
+    pub(crate) fn note_broken(
+        &mut self,
+        asked: &str,
+        invoked: u64,
+        error: &anyhow::Error,
+    ) -> Failure {
         self.connection = None;
         let kind = error
             .downcast_ref::<std::io::Error>()
@@ -157,7 +162,7 @@ impl<'c> Caller<'c> {
     }
 
     /// Records an error reply.
-    pub fn note_error(&self, asked: &str, invoked: u64, text: String) -> Failure {
+    pub(crate) fn note_error(&self, asked: &str, invoked: u64, text: String) -> Failure {
         let cause = text
             .strip_prefix("EXECABORT Transaction discarded because of: ")
             .unwrap_or(&text);

@@ -19,11 +19,11 @@ use super::features::{FIXED_GROUPS, HOMES, MOVING};
 use super::history_file::HistoryFile;
 
 /// Time that a healthy cluster gets for anything, on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(90);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
 /// Enough for the whole history of a round of several minutes.
 const HISTORY_FILE_BYTES: usize = 64 << 20;
 
-pub struct Context {
+pub(crate) struct Context {
     pub scenario: Scenario,
     /// For the files of the run. It is kept if that fails.
     pub directory: PathBuf,
@@ -39,7 +39,7 @@ pub struct Context {
 }
 
 impl Context {
-    pub fn new(
+    pub(crate) fn new(
         scenario: &Scenario,
         directory: &Path,
         addresses: BTreeMap<u32, SocketAddr>,
@@ -63,27 +63,27 @@ impl Context {
     }
 
     /// Microseconds since the start of the run.
-    pub fn now(&self) -> u64 {
+    pub(crate) fn now(&self) -> u64 {
         self.started.elapsed().as_micros() as u64
     }
 
     /// Whether clients are to stop. Unless a check has failed, all faults are repaired by then.
-    pub fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         self.is_over.load(Ordering::Acquire)
     }
 
-    pub fn end(&self) {
+    pub(crate) fn end(&self) {
         self.is_over.store(true, Ordering::Release);
     }
 
     /// Adds a line to the history.
-    pub fn log(&self, line: fmt::Arguments<'_>) {
+    pub(crate) fn log(&self, line: fmt::Arguments<'_>) {
         // No check reads the file.
         let _ = self.history.lock().add(&format!("{} {line}\n", self.now()));
     }
 
     /// The prefixes of all homes of the scenario.
-    pub fn homes(&self) -> Vec<&'static str> {
+    pub(crate) fn homes(&self) -> Vec<&'static str> {
         let drawn = HOMES.iter().filter(|it| self.scenario.has(it.name));
         let drawn = drawn.flat_map(|it| it.prefixes).copied();
         drawn
@@ -93,7 +93,7 @@ impl Context {
     }
 
     /// A key with this name in each home.
-    pub fn keys(&self, name: &str) -> Vec<String> {
+    pub(crate) fn keys(&self, name: &str) -> Vec<String> {
         self.homes()
             .iter()
             .map(|home| format!("{home}{name}"))
@@ -101,7 +101,11 @@ impl Context {
     }
 
     /// Repeats an attempt until it succeeds, for at most [`PATIENCE`].
-    pub fn eventually<T>(&self, what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    pub(crate) fn eventually<T>(
+        &self,
+        what: &str,
+        mut attempt: impl FnMut() -> Result<T>,
+    ) -> Result<T> {
         let deadline = self.started.elapsed() + PATIENCE;
         loop {
             match attempt() {
@@ -114,7 +118,7 @@ impl Context {
     }
 
     /// Repeats a command of a set-up or of a final check until a node has done it.
-    pub fn insist<A: AsRef<[u8]>>(&self, node: u32, words: &[A]) -> Result<Value> {
+    pub(crate) fn insist<A: AsRef<[u8]>>(&self, node: u32, words: &[A]) -> Result<Value> {
         let mut caller = Caller::new(self, "insisting", node).without_complaints();
         let shown = Vec::from_iter(
             words
@@ -132,7 +136,7 @@ impl Context {
     }
 
     /// Like [`insist`](Self::insist), for words that are separated by spaces.
-    pub fn order(&self, line: &str) -> Result<Value> {
+    pub(crate) fn order(&self, line: &str) -> Result<Value> {
         self.insist(1, &Vec::from_iter(line.split(' ')))
     }
 }

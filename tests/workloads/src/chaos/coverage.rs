@@ -35,6 +35,7 @@ struct Round<'l> {
 }
 
 impl Ledger {
+    /// The ledger of a directory, which need not exist yet.
     #[must_use]
     pub fn in_directory(directory: &Path) -> Self {
         Self {

@@ -15,7 +15,7 @@ const AFTERMATH_US: u64 = 3_000_000;
 
 /// Kinds of failure that a client sees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Trouble {
+pub(crate) enum Trouble {
     /// The connection broke, or the node is just starting.
     Lost,
     /// `-CLUSTERDOWN` or `-UNCERTAIN`.
@@ -33,7 +33,7 @@ pub enum Trouble {
 }
 
 impl Trouble {
-    pub fn of(error: &str) -> Self {
+    pub(crate) fn of(error: &str) -> Self {
         match error.split(' ').next().unwrap_or_default() {
             "UNCERTAIN" | "CLUSTERDOWN" => Self::NoQuorum,
             "LOADING" => Self::Lost,
@@ -47,7 +47,7 @@ impl Trouble {
 
 /// A failure that a client saw. Times are in microseconds.
 #[derive(Clone, Debug)]
-pub struct Complaint {
+pub(crate) struct Complaint {
     pub node: u32,
     /// The index in `FIXED_GROUPS` of the only group that the request needed, if that is known.
     pub only_group: Option<usize>,
@@ -59,7 +59,7 @@ pub struct Complaint {
 
 /// The nodes that a fault hits.
 #[derive(Clone, Debug, Default)]
-pub struct Impact {
+pub(crate) struct Impact {
     /// Their processes end.
     pub killed: Vec<u32>,
     /// They are paused, or cannot reach some other nodes.
@@ -74,7 +74,7 @@ pub struct Impact {
 }
 
 impl Impact {
-    pub fn nodes(&self) -> impl Iterator<Item = u32> {
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = u32> {
         [
             &self.killed,
             &self.cut_off,
@@ -90,7 +90,7 @@ impl Impact {
 
 /// One fault or action of an operator.
 #[derive(Clone, Debug)]
-pub struct Episode {
+pub(crate) struct Episode {
     pub name: &'static str,
     pub impact: Impact,
     pub began: u64,
@@ -104,13 +104,17 @@ pub struct Episode {
 
 impl Episode {
     /// Whether it may have affected something that went on between these times.
-    pub fn overlaps(&self, from: u64, until: u64) -> bool {
+    pub(crate) fn overlaps(&self, from: u64, until: u64) -> bool {
         until >= self.began && self.ended.is_none_or(|it| from <= it + AFTERMATH_US)
     }
 }
 
 /// Checks that the faults of the time excuse every complaint.
-pub fn check(scenario: &Scenario, complaints: &[Complaint], episodes: &[Episode]) -> Result<()> {
+pub(crate) fn check(
+    scenario: &Scenario,
+    complaints: &[Complaint],
+    episodes: &[Episode],
+) -> Result<()> {
     for complaint in complaints {
         let meanwhile = episodes
             .iter()
@@ -176,7 +180,10 @@ fn explains(scenario: &Scenario, impact: &Impact, complaint: &Complaint) -> bool
         Trouble::NoQuorum | Trouble::Held => {
             has_outage || lost.contains(node) && !impact.full_disks.contains(node)
         }
-        Trouble::DiskFull => has_outage && !impact.full_disks.is_empty(),
+        // A stalled disk refuses writes with the same code.
+        Trouble::DiskFull => {
+            has_outage && !(impact.full_disks.is_empty() && impact.failed_disks.is_empty())
+        }
         Trouble::DiskFailed => !impact.failed_disks.is_empty(),
         Trouble::Unanswered | Trouble::Other => false,
     }

@@ -2,16 +2,16 @@
 
 /// The regions of nodes 1, 2, ..., and the members of the groups `root`, `a` and `b`.
 #[derive(Debug)]
-pub struct Shape {
+pub(crate) struct Shape {
     pub name: &'static str,
     pub regions: &'static [&'static str],
     pub members: [&'static [u32]; 3],
 }
 
 /// The groups of every shape, each with a prefix that it always owns.
-pub const FIXED_GROUPS: [(&str, &str); 3] = [("root", "root:"), ("a", "a:"), ("b", "b:")];
+pub(crate) const FIXED_GROUPS: [(&str, &str); 3] = [("root", "root:"), ("a", "a:"), ("b", "b:")];
 
-pub const SHAPES: [Shape; 5] = [
+pub(crate) const SHAPES: [Shape; 5] = [
     Shape {
         name: "one-node",
         regions: &["eu"],
@@ -40,16 +40,16 @@ pub const SHAPES: [Shape; 5] = [
 ];
 
 impl Shape {
-    pub fn nodes(&self) -> impl Iterator<Item = u32> + Clone + use<> {
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = u32> + Clone + use<> {
         1..=self.regions.len() as u32
     }
 
-    pub fn region_of(&self, node: u32) -> &'static str {
+    pub(crate) fn region_of(&self, node: u32) -> &'static str {
         self.regions[node as usize - 1]
     }
 
     /// The rule of a group with three members, or one if there are no more nodes.
-    pub fn rule(&self) -> &'static str {
+    pub(crate) fn rule(&self) -> &'static str {
         match self.regions.len() {
             1 => "eu:1",
             _ if self.has_regions() => "eu:1 us:1 ap:1",
@@ -57,14 +57,14 @@ impl Shape {
         }
     }
 
-    pub fn has_regions(&self) -> bool {
+    pub(crate) fn has_regions(&self) -> bool {
         self.regions.iter().any(|it| *it != self.regions[0])
     }
 }
 
 /// Flags of all nodes. The stage knows those without any by their names.
 #[derive(Debug)]
-pub struct Setting {
+pub(crate) struct Setting {
     pub name: &'static str,
     pub flags: &'static str,
     /// True if only the runs without default timing draw it.
@@ -87,7 +87,7 @@ const fn timing(name: &'static str, flags: &'static str) -> Setting {
     }
 }
 
-pub const SETTINGS: &[Setting] = &[
+pub(crate) const SETTINGS: &[Setting] = &[
     // Round trips of 80 or 200 ms between regions.
     setting("far", ""),
     // Delays and failures between the steps of protocols.
@@ -111,14 +111,14 @@ pub const SETTINGS: &[Setting] = &[
 
 /// Prefixes under a rule, over which workloads distribute their keys.
 #[derive(Debug)]
-pub struct Home {
+pub(crate) struct Home {
     pub name: &'static str,
     /// The commands that set it up. `{rule}` stands for [`Shape::rule`].
     pub orders: &'static [&'static str],
     pub prefixes: &'static [&'static str],
 }
 
-pub const HOMES: &[Home] = &[
+pub(crate) const HOMES: &[Home] = &[
     Home {
         name: "nested",
         orders: &["PREFIX CREATE moving:inner: GROUP b"],
@@ -153,18 +153,22 @@ pub const HOMES: &[Home] = &[
 ];
 
 /// A prefix of every run, which begins in group `a`.
-pub const MOVING: &str = "moving:";
+pub(crate) const MOVING: &str = "moving:";
 
 /// The settings and homes that need several regions.
-pub const NEED_REGIONS: [&str; 2] = ["far", "fresh-readers"];
+pub(crate) const NEED_REGIONS: [&str; 2] = ["far", "fresh-readers"];
 
 /// Pairs of features that contradict each other.
-pub const EXCLUSIONS: &[(&str, &str)] = &[
+pub(crate) const EXCLUSIONS: &[(&str, &str)] = &[
     // The released build lacks the setting.
     ("standalone-view", "upgrade"),
     // The timeout would be shorter than a request between regions.
     ("impatient", "far"),
+    // Redis 7.0 cannot load documents.
+    ("following", "json"),
+    // The workload compares moments with the machine's clock.
+    ("clock-step", "backups"),
 ];
 
 /// Features that are drawn only on request.
-pub const ON_REQUEST: &[&str] = &["clock-step", "churn"];
+pub(crate) const ON_REQUEST: &[&str] = &["clock-step", "churn"];

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{BufWriter, Result, Write as _};
 use std::path::{Path, PathBuf};
 
-pub struct HistoryFile {
+pub(crate) struct HistoryFile {
     path: PathBuf,
     writer: BufWriter<File>,
     written_bytes: usize,
@@ -14,7 +14,7 @@ pub struct HistoryFile {
 }
 
 impl HistoryFile {
-    pub fn create(directory: &Path, limit_bytes: usize) -> Result<Self> {
+    pub(crate) fn create(directory: &Path, limit_bytes: usize) -> Result<Self> {
         let path = directory.join("history");
         let writer = BufWriter::new(File::create(&path)?);
         Ok(Self {
@@ -26,7 +26,7 @@ impl HistoryFile {
         })
     }
 
-    pub fn add(&mut self, line: &str) -> Result<()> {
+    pub(crate) fn add(&mut self, line: &str) -> Result<()> {
         let first_line = self.first_line.get_or_insert_with(|| line.to_owned());
         if self.written_bytes >= self.limit_bytes {
             fs::rename(&self.path, self.path.with_extension("older"))?;

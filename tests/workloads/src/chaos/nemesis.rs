@@ -15,7 +15,7 @@ use super::faults::{Effect, FAULTS, Fault, Operator, Strike, Target, await_membe
 use super::stage::Stage;
 
 /// Makes each drawn kind of fault once, and goes on until the scenario's time is over.
-pub fn run(stage: &mut Stage, context: &Context, rng: &mut Rng) -> Result<()> {
+pub(crate) fn run(stage: &mut Stage, context: &Context, rng: &mut Rng) -> Result<()> {
     let (scenario, started) = (&context.scenario, Instant::now());
     let drawn = FAULTS.iter().filter(|it| scenario.has(it.name));
     let (upgrade, repeated): (Vec<_>, Vec<_>) = drawn.partition(|it| it.name == "upgrade");

@@ -35,6 +35,8 @@ pub struct Scenario {
 }
 
 impl Scenario {
+    /// Draws the features that the selection leaves open.
+    ///
     /// # Errors
     /// The selection names an unknown feature, or contradicts itself.
     pub fn draw(seed: u64, selection: &Selection, duration: Duration) -> Result<Self> {
@@ -86,7 +88,8 @@ impl Scenario {
                 if has_default_timing { 0..=0 } else { 1..=2 },
             ),
             (HOMES.iter().map(|it| it.name).collect(), 1..=4),
-            (vec!["isolation"], 1..=1),
+            // A cluster cannot follow Redis beside it.
+            (vec!["isolation"], if rng.bool() { 0..=1 } else { 1..=1 }),
             (WORKLOADS.iter().map(|it| it.name).collect(), 4..=9),
         ];
         for (mut names, counts) in kinds {

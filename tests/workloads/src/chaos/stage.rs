@@ -25,12 +25,12 @@ use super::features::{FIXED_GROUPS, HOMES, MOVING, SETTINGS};
 use super::{Scenario, checks};
 
 /// The name by which nodes reach each other if there is a name server, and its address.
-pub const RELAY_HOST: &str = "relay.test";
-pub const RELAY_IP: &str = "127.0.0.1";
+pub(crate) const RELAY_HOST: &str = "relay.test";
+pub(crate) const RELAY_IP: &str = "127.0.0.1";
 /// Time for each report after a failure, when nodes may hang.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub struct Stage {
+pub(crate) struct Stage {
     /// Declared first, so that nodes end before their libraries are removed.
     pub cluster: Cluster,
     pub libraries: Libraries,
@@ -40,7 +40,7 @@ pub struct Stage {
 
 /// The preloaded libraries, by node. There are only those that a drawn fault needs.
 #[derive(Default)]
-pub struct Libraries {
+pub(crate) struct Libraries {
     pub disks: BTreeMap<u32, Arc<SlowDisk>>,
     pub logs: BTreeMap<u32, UnsyncedLog>,
     pub clocks: BTreeMap<u32, WrongClock>,
@@ -48,7 +48,7 @@ pub struct Libraries {
 }
 
 impl Stage {
-    pub fn start(scenario: &Scenario, directory: &Path) -> Result<Self> {
+    pub(crate) fn start(scenario: &Scenario, directory: &Path) -> Result<Self> {
         let libraries = Libraries::build(scenario, &directory.to_string_lossy())?;
         let mut options = options(scenario, directory)?;
         for node in scenario.shape.nodes() {
@@ -67,14 +67,14 @@ impl Stage {
         })
     }
 
-    pub fn addresses(&self) -> BTreeMap<u32, SocketAddr> {
+    pub(crate) fn addresses(&self) -> BTreeMap<u32, SocketAddr> {
         self.cluster
             .nodes()
             .map(|it| (it, self.cluster.address(it)))
             .collect()
     }
 
-    pub fn set_up_homes(&self, context: &Context) -> Result<()> {
+    pub(crate) fn set_up_homes(&self, context: &Context) -> Result<()> {
         let scenario = &context.scenario;
         for (group, prefix) in first_owners() {
             context.eventually("the first owners", || {
@@ -87,12 +87,6 @@ impl Stage {
             .flat_map(|it| it.orders)
         {
             context.order(&order.replace("{rule}", scenario.shape.rule()))?;
-            // Otherwise the next order would find the keys still in the root group.
-            if let ["PREFIX", "CREATE", prefix, "GROUP", group] =
-                Vec::from_iter(order.split(' '))[..]
-            {
-                context.eventually(order, || ensure_settled(context, prefix, group))?;
-            }
         }
         // This comes last, because spreading a prefix over such distances takes more than a minute.
         if scenario.has("far") {
@@ -103,11 +97,11 @@ impl Stage {
     }
 
     /// Fails if a node has ended by itself.
-    pub fn ensure_running(&mut self) -> Result<()> {
+    pub(crate) fn ensure_running(&mut self) -> Result<()> {
         self.cluster.ensure_running()
     }
 
-    pub fn kill(&mut self, nodes: &[u32]) -> Result<()> {
+    pub(crate) fn kill(&mut self, nodes: &[u32]) -> Result<()> {
         // The kill would hide a crash.
         self.ensure_running()?;
         // All end at one moment, before any is waited for.
@@ -118,7 +112,7 @@ impl Stage {
     }
 
     /// Opens all links, frees all disks, and waits until each node runs and has loaded.
-    pub fn heal(&mut self) -> Result<()> {
+    pub(crate) fn heal(&mut self) -> Result<()> {
         for disk in self.cluster.nodes().filter_map(|it| self.cluster.disk(it)) {
             disk.empty()?;
         }
@@ -129,7 +123,7 @@ impl Stage {
     }
 
     /// Saves each node's log of all its starts, its reports and its data in the run's directory.
-    pub fn save_evidence(&mut self, context: &Context) {
+    pub(crate) fn save_evidence(&mut self, context: &Context) {
         let path = |node, kind| context.directory.join(format!("node-{node}.{kind}"));
         let mut outcomes = vec![self.ensure_running()];
         outcomes.extend(
@@ -227,12 +221,12 @@ impl Libraries {
 }
 
 /// The build from which nodes are upgraded, if there is one.
-pub fn released_program() -> Option<PathBuf> {
+pub(crate) fn released_program() -> Option<PathBuf> {
     std::env::var_os("BAILIWICK_RELEASED_BIN").and_then(|it| fs::canonicalize(it).ok())
 }
 
 /// Copies a file or directory as an operator would.
-pub fn copy(from: &Path, to: &Path) -> Result<()> {
+pub(crate) fn copy(from: &Path, to: &Path) -> Result<()> {
     let output = Command::new("cp")
         .args(["-a", "--sparse=always"])
         .args([from, to])
@@ -242,7 +236,7 @@ pub fn copy(from: &Path, to: &Path) -> Result<()> {
 }
 
 /// Fails unless the group owns the prefix, and no move of it is under way.
-pub fn ensure_settled(context: &Context, prefix: &str, group: &str) -> Result<()> {
+pub(crate) fn ensure_settled(context: &Context, prefix: &str, group: &str) -> Result<()> {
     let info = Caller::new(context, "stage", 1)
         .without_complaints()
         .call(&["PREFIX", "INFO", prefix])?;

@@ -13,7 +13,7 @@ const FEWEST_SAMPLES_PER_QUARTER: usize = 20;
 
 /// Something that is measured, and by how much it may grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Gauge {
+pub(crate) struct Gauge {
     pub name: &'static str,
     /// The percentile that stands for a quarter.
     percentile: usize,
@@ -23,7 +23,7 @@ pub struct Gauge {
 }
 
 /// The allocator keeps freed pages for a while, and may take a huge page of 2 MiB at once.
-pub const MEMORY: Gauge = Gauge {
+pub(crate) const MEMORY: Gauge = Gauge {
     name: "memory_kib",
     percentile: 50,
     tolerated_percent: 3,
@@ -31,35 +31,35 @@ pub const MEMORY: Gauge = Gauge {
 };
 /// The log is removed in files of 32 MB, so the tops of the sawtooth are compared. They vary, since
 /// a quarter ends in the middle of a tooth. A log that is never removed grows by a third.
-pub const DISK: Gauge = Gauge {
+pub(crate) const DISK: Gauge = Gauge {
     name: "disk_kib",
     percentile: 90,
     tolerated_percent: 15,
     tolerated_amount: 0,
 };
 /// Pools keep idle threads for a while, and a leader has more tasks than a follower.
-pub const THREADS: Gauge = Gauge {
+pub(crate) const THREADS: Gauge = Gauge {
     name: "threads",
     percentile: 50,
     tolerated_percent: 0,
     tolerated_amount: 3,
 };
 /// Each of a few clients may be connected or not, and each group may have one more file open.
-pub const DESCRIPTORS: Gauge = Gauge {
+pub(crate) const DESCRIPTORS: Gauge = Gauge {
     name: "descriptors",
     percentile: 50,
     tolerated_percent: 0,
     tolerated_amount: 6,
 };
 /// It depends on the scheduler and the disk. A cost in proportion to all past work grows by 40 %.
-pub const P99: Gauge = Gauge {
+pub(crate) const P99: Gauge = Gauge {
     name: "p99_us",
     percentile: 50,
     tolerated_percent: 25,
     tolerated_amount: 1000,
 };
 
-pub struct Sample {
+pub(crate) struct Sample {
     /// Time since the start of the run.
     pub at: Duration,
     pub node: u32,
@@ -68,7 +68,7 @@ pub struct Sample {
 }
 
 /// Returns a line for each gauge of each node, or fails with those that have grown.
-pub fn check(samples: &[Sample]) -> Result<String> {
+pub(crate) fn check(samples: &[Sample]) -> Result<String> {
     let length = samples.iter().map(|it| it.at).max().unwrap_or_default();
     ensure!(
         length >= SHORTEST_RUN,
@@ -106,7 +106,7 @@ pub fn check(samples: &[Sample]) -> Result<String> {
     Ok(level.join("\n"))
 }
 
-pub fn percentile(mut values: Vec<u64>, percent: usize) -> Option<u64> {
+pub(crate) fn percentile(mut values: Vec<u64>, percent: usize) -> Option<u64> {
     values.sort_unstable();
     values.get(values.len() * percent / 100).copied()
 }

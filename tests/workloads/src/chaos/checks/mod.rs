@@ -1,7 +1,7 @@
 //! Checks of the cluster as a whole, which hold for any workload.
 
 mod data;
-pub mod level;
+pub(crate) mod level;
 mod logs;
 mod rest;
 mod signals;
@@ -17,17 +17,17 @@ use bailiwick_harness::regions::in_map;
 use super::caller::Caller;
 use super::context::Context;
 
-pub use rest::await_rest;
-pub use signals::watch_signals;
+pub(crate) use rest::await_rest;
+pub(crate) use signals::watch_signals;
 
 /// Checks the logs and the data of all nodes. It changes their `client-view`, so it comes last.
-pub fn check_data(context: &Context) -> Result<()> {
+pub(crate) fn check_data(context: &Context) -> Result<()> {
     logs::check(context)?;
     data::check(context)
 }
 
 /// Returns the number in a line `name:value`.
-pub fn number_in(info: &str, name: &str) -> Result<u64> {
+pub(crate) fn number_in(info: &str, name: &str) -> Result<u64> {
     let number = field(info, name).and_then(|it| it.parse().ok());
     number.with_context(|| format!("there is no number {name} in: {info}"))
 }

@@ -19,7 +19,7 @@ const UNFINISHED: [&str; 5] = [
 ];
 
 /// Waits until all nodes are healthy and serve all homes, and no lock, move or planned step remains.
-pub fn await_rest(context: &Context) -> Result<()> {
+pub(crate) fn await_rest(context: &Context) -> Result<()> {
     // A key stays in each home, since the removal of an empty child would be new work.
     let probes = context.keys("probe");
     context.eventually("the cluster to come to rest", || {

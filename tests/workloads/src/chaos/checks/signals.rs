@@ -28,7 +28,7 @@ struct Inquiry {
 }
 
 /// Asks each node for the status whenever it has to show a fault, until the run is over.
-pub fn watch_signals(context: &Context) -> Result<()> {
+pub(crate) fn watch_signals(context: &Context) -> Result<()> {
     on_each_node(context, |node| {
         watch_node(context, node).inspect_err(|_| context.end())
     })

@@ -9,7 +9,7 @@ use crate::chaos::features::MOVING;
 /// Part of the refusal while the planner changes the same group.
 const BUSY: &str = "under way";
 
-pub fn transfer(operator: &mut Operator<'_>) -> Result<()> {
+pub(crate) fn transfer(operator: &mut Operator<'_>) -> Result<()> {
     let (
         context,
         Target {
@@ -39,7 +39,7 @@ pub fn transfer(operator: &mut Operator<'_>) -> Result<()> {
 }
 
 /// Members write checkpoints, so that one that is away may find the log trimmed.
-pub fn checkpoint(operator: &mut Operator<'_>) -> Result<()> {
+pub(crate) fn checkpoint(operator: &mut Operator<'_>) -> Result<()> {
     let (
         context,
         Target {
@@ -71,7 +71,7 @@ pub fn checkpoint(operator: &mut Operator<'_>) -> Result<()> {
 }
 
 /// A member leaves, in favour of a spare node of its region if there is one, and returns.
-pub fn change_members(operator: &mut Operator<'_>) -> Result<()> {
+pub(crate) fn change_members(operator: &mut Operator<'_>) -> Result<()> {
     let (shape, Target { group, members, .. }) = (operator.context.scenario.shape, operator.target);
     // Excuses count the members of the shape. They remain right if only the node that is hit leaves.
     let leaver = match Vec::from_iter(operator.fault.iter().flat_map(|it| it.nodes()))[..] {
@@ -124,7 +124,7 @@ fn change_to(operator: &mut Operator<'_>, line: &str, members: &[u32]) -> Result
 }
 
 /// Changes a rule in a way that clients must not notice.
-pub fn change_rule(operator: &mut Operator<'_>) -> Result<()> {
+pub(crate) fn change_rule(operator: &mut Operator<'_>) -> Result<()> {
     let (scenario, rng) = (&operator.context.scenario, &mut operator.rng);
     // No run comes near such a limit.
     let limit = if rng.u8(..3) == 0 {

@@ -6,7 +6,7 @@ use super::Strike;
 use crate::chaos::excuses::Impact;
 
 /// Sets the clocks of the leader or its region an hour forwards or backwards, for two seconds.
-pub fn step(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn step(strike: &mut Strike<'_>) -> Result<()> {
     let nodes = if strike.rng.bool() {
         strike.region()
     } else {

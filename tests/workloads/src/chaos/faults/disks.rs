@@ -8,18 +8,18 @@ use super::strike::SHORT;
 use super::{Strike, persist};
 use crate::chaos::excuses::Impact;
 
-pub fn fill_one(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn fill_one(strike: &mut Strike<'_>) -> Result<()> {
     let node = strike.leader_or_follower();
     fill(strike, &[node])
 }
 
-pub fn fill_majority(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn fill_majority(strike: &mut Strike<'_>) -> Result<()> {
     let majority = strike.majority();
     fill(strike, &majority)
 }
 
 /// It is short, because a request may wait for dozens of syncs, which would add up to a timeout.
-pub fn slow_down(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn slow_down(strike: &mut Strike<'_>) -> Result<()> {
     let node = strike.leader_or_follower();
     strike.begin(Impact {
         hindered: vec![node],
@@ -29,7 +29,7 @@ pub fn slow_down(strike: &mut Strike<'_>) -> Result<()> {
     disk.while_slow(|| strike.hold_for(SHORT))
 }
 
-pub fn stall(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn stall(strike: &mut Strike<'_>) -> Result<()> {
     let node = strike.leader_or_follower();
     strike.begin(Impact {
         failed_disks: vec![node],
@@ -39,7 +39,7 @@ pub fn stall(strike: &mut Strike<'_>) -> Result<()> {
     disk.while_stalled(|| strike.hold())
 }
 
-pub fn cut_power(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn cut_power(strike: &mut Strike<'_>) -> Result<()> {
     let (context, node) = (strike.context, dispensable_node(strike)?);
     let groups = groups_of(context, node)?;
     lose_unsynced(strike, &[node])?;
@@ -59,7 +59,7 @@ pub fn cut_power(strike: &mut Strike<'_>) -> Result<()> {
     })
 }
 
-pub fn cut_all_power(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn cut_all_power(strike: &mut Strike<'_>) -> Result<()> {
     lose_unsynced(strike, &strike.all_nodes())?;
     strike.hold_for(SHORT)
 }

@@ -14,7 +14,7 @@ use crate::chaos::excuses::Impact;
 use crate::chaos::stage::copy;
 
 /// A node loses its data directory, and its groups take it in again.
-pub fn replace(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn replace(strike: &mut Strike<'_>) -> Result<()> {
     let (context, node) = (strike.context, dispensable_node(strike)?);
     let groups = groups_of(context, node)?;
     kill_to_change_files(strike, node)?;
@@ -37,7 +37,7 @@ pub fn replace(strike: &mut Strike<'_>) -> Result<()> {
 }
 
 /// A file has a flipped bit or is missing, and the node has to heal at its start.
-pub fn damage(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn damage(strike: &mut Strike<'_>) -> Result<()> {
     let node = dispensable_node(strike)?;
     kill_to_change_files(strike, node)?;
     let path = draw_file(&strike.stage.cluster.data_path(node), &mut strike.rng)?;
@@ -62,7 +62,7 @@ pub fn damage(strike: &mut Strike<'_>) -> Result<()> {
 }
 
 /// A directory is copied. A second process starts on the copy, and later the node itself does.
-pub fn use_copies(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn use_copies(strike: &mut Strike<'_>) -> Result<()> {
     let node = dispensable_node(strike)?;
     let names = strike
         .stage
@@ -98,7 +98,7 @@ pub fn use_copies(strike: &mut Strike<'_>) -> Result<()> {
 }
 
 /// Starts a process that has to fail, with this text in its last message.
-pub fn expect_refusal(launch: &Launch, reason: &str) -> Result<()> {
+pub(crate) fn expect_refusal(launch: &Launch, reason: &str) -> Result<()> {
     let mut process = launch.spawn()?;
     let (code, output) = (process.wait_for_end()?, process.output());
     let message = output.rsplit("bailiwick: ").next().unwrap_or_default();
@@ -110,7 +110,7 @@ pub fn expect_refusal(launch: &Launch, reason: &str) -> Result<()> {
 }
 
 /// A node whose groups all have a majority without it; of the target if possible.
-pub fn dispensable_node(strike: &mut Strike<'_>) -> Result<u32> {
+pub(crate) fn dispensable_node(strike: &mut Strike<'_>) -> Result<u32> {
     for node in [vec![strike.leader_or_follower()], strike.all_nodes()].concat() {
         if groups_of(strike.context, node)?
             .iter()

@@ -13,7 +13,7 @@ use crate::chaos::features::FIXED_GROUPS;
 
 /// The fixed group at which a fault is aimed.
 #[derive(Clone, Copy)]
-pub struct Target {
+pub(crate) struct Target {
     pub group: &'static str,
     pub members: &'static [u32],
     pub leader: u32,
@@ -22,7 +22,7 @@ pub struct Target {
 }
 
 impl Target {
-    pub fn draw(context: &Context, rng: &mut Rng) -> Result<Self> {
+    pub(crate) fn draw(context: &Context, rng: &mut Rng) -> Result<Self> {
         let index = rng.usize(..FIXED_GROUPS.len());
         let (group, members) = (FIXED_GROUPS[index].0, context.scenario.shape.members[index]);
         let leader = persist(context, "a leader", || {
@@ -39,35 +39,35 @@ impl Target {
 }
 
 /// An entry of `GROUP LIST`.
-pub struct Group {
+pub(crate) struct Group {
     pub name: String,
     pub members: Vec<u32>,
     pub rule: String,
 }
 
 /// A node's reply to `GROUP INFO`.
-pub struct View(String);
+pub(crate) struct View(String);
 
 impl View {
-    pub fn of(context: &Context, node: u32, group: &str) -> Result<Self> {
+    pub(crate) fn of(context: &Context, node: u32, group: &str) -> Result<Self> {
         Ok(Self(
             ask(context, node, &format!("GROUP INFO {group}"))?.text(),
         ))
     }
 
-    pub fn number(&self, name: &str) -> Result<u64> {
+    pub(crate) fn number(&self, name: &str) -> Result<u64> {
         Ok(field(&self.0, name)
             .with_context(|| format!("no {name} in {}", self.0))?
             .parse()?)
     }
 
-    pub fn leader(&self) -> Result<u32> {
+    pub(crate) fn leader(&self) -> Result<u32> {
         let leader = self.number("leader")?;
         ensure!(leader > 0, "no leader in {}", self.0);
         Ok(leader as u32)
     }
 
-    pub fn member(&self, node: u32) -> Option<&str> {
+    pub(crate) fn member(&self, node: u32) -> Option<&str> {
         field(&self.0, &format!("member{node}"))
     }
 
@@ -78,19 +78,19 @@ impl View {
     }
 }
 
-pub fn ask(context: &Context, node: u32, line: &str) -> Answer {
+pub(crate) fn ask(context: &Context, node: u32, line: &str) -> Answer {
     Caller::new(context, "operator", node)
         .without_complaints()
         .run(line)
 }
 
 /// The text of a field in a reply; empty if there is none.
-pub fn text_of(reply: &Value, name: &str) -> String {
+pub(crate) fn text_of(reply: &Value, name: &str) -> String {
     in_map(reply, name).map(Value::text).unwrap_or_default()
 }
 
 /// All groups, including those of homes and workloads.
-pub fn list(context: &Context) -> Result<Vec<Group>> {
+pub(crate) fn list(context: &Context) -> Result<Vec<Group>> {
     let parse = |entry| {
         let members = in_map(entry, "members")
             .context("a group lacks members")?
@@ -112,14 +112,14 @@ pub fn list(context: &Context) -> Result<Vec<Group>> {
     reply.list().iter().map(parse).collect()
 }
 
-pub fn groups_of(context: &Context, node: u32) -> Result<Vec<Group>> {
+pub(crate) fn groups_of(context: &Context, node: u32) -> Result<Vec<Group>> {
     let mut groups = persist(context, "the list of groups", || list(context))?;
     groups.retain(|it| it.members.contains(&node));
     Ok(groups)
 }
 
 /// Waits until every group can lose a member again, by the signs that the manual gives operators.
-pub fn await_members(context: &Context) -> Result<()> {
+pub(crate) fn await_members(context: &Context) -> Result<()> {
     persist(context, "all members work", || {
         for Group { name, members, .. } in list(context)? {
             for node in &members {

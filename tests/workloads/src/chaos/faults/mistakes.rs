@@ -34,7 +34,7 @@ const WRONG_WHILE_HEALTHY: &[&str] = &[
     "PREFIX SET mistake: EACH : READERS nowhere",
 ];
 
-pub fn give_wrong_orders(operator: &mut Operator<'_>) -> Result<()> {
+pub(crate) fn give_wrong_orders(operator: &mut Operator<'_>) -> Result<()> {
     let dangerous = if operator.is_calm() {
         WRONG_WHILE_HEALTHY
     } else {
@@ -50,7 +50,7 @@ pub fn give_wrong_orders(operator: &mut Operator<'_>) -> Result<()> {
 }
 
 /// While one member of three is dead, the operator removes another.
-pub fn remove_wrong_member(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn remove_wrong_member(strike: &mut Strike<'_>) -> Result<()> {
     // Unlike the root group, these have three members in every shape with several nodes.
     let index = strike.rng.usize(1..FIXED_GROUPS.len());
     let mut members: [u32; 3] = strike.context.scenario.shape.members[index].try_into()?;
@@ -68,7 +68,7 @@ pub fn remove_wrong_member(strike: &mut Strike<'_>) -> Result<()> {
 }
 
 /// A node is started while the volume of its log is not mounted.
-pub fn start_without_log(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn start_without_log(strike: &mut Strike<'_>) -> Result<()> {
     let node = strike.leader_or_follower();
     strike.kill(&[node])?;
     let data = strike.stage.cluster.data_path(node);

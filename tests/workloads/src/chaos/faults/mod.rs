@@ -28,14 +28,14 @@ use super::context::Context;
 use super::features::Shape;
 use super::stage::released_program;
 
-pub use groups::{Target, await_members};
-pub use operator::Operator;
-pub use strike::Strike;
+pub(crate) use groups::{Target, await_members};
+pub(crate) use operator::Operator;
+pub(crate) use strike::Strike;
 
 const MEMBER_CHANGE: &str = "member-change";
 
 #[rustfmt::skip]
-pub const FAULTS: &[Fault] = &[
+pub(crate) const FAULTS: &[Fault] = &[
     harm("kill-leader", always, processes::kill_leader),
     harm("kill-follower", has_peers, processes::kill_follower),
     harm("kill-majority", has_peers, processes::kill_majority),
@@ -74,7 +74,7 @@ pub const FAULTS: &[Fault] = &[
     action("rule-change", always, actions::change_rule),
 ];
 
-pub struct Fault {
+pub(crate) struct Fault {
     pub name: &'static str,
     /// False also if this machine cannot make the fault.
     pub fits: fn(&Shape) -> bool,
@@ -88,7 +88,7 @@ pub struct Fault {
 type Harm = fn(&mut Strike<'_>) -> Result<()>;
 type Action = fn(&mut Operator<'_>) -> Result<()>;
 
-pub enum Effect {
+pub(crate) enum Effect {
     Harm(Harm),
     /// Commands that excuse no error. They are given alone, and during harm.
     Action(Action),
@@ -103,7 +103,7 @@ const fn action(name: &'static str, fits: fn(&Shape) -> bool, action: Action) ->
 }
 
 impl Fault {
-    pub fn can_accompany(&self, other: &Self) -> bool {
+    pub(crate) fn can_accompany(&self, other: &Self) -> bool {
         matches!(self.effect, Effect::Action(_))
             && !(self.name == MEMBER_CHANGE && other.needs_fixed_members)
     }
@@ -154,7 +154,7 @@ fn can_mount(_: &Shape) -> bool {
     *MAY_MOUNT
 }
 
-pub fn pause(rng: &mut Rng, milliseconds: RangeInclusive<u64>) {
+pub(crate) fn pause(rng: &mut Rng, milliseconds: RangeInclusive<u64>) {
     thread::sleep(Duration::from_millis(rng.u64(milliseconds)));
 }
 

@@ -14,7 +14,7 @@ const SLOTS: u32 = 16_384;
 /// Enough to have some keys of the workloads.
 const MOVED_SLOTS: u32 = 1024;
 
-pub fn move_keys(operator: &mut Operator<'_>) -> Result<()> {
+pub(crate) fn move_keys(operator: &mut Operator<'_>) -> Result<()> {
     let of_homes: [(&str, Action); 4] = [
         ("spread", move_slots),
         ("children", move_child),

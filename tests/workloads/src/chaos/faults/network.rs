@@ -9,19 +9,19 @@ use super::{Strike, await_members};
 use crate::chaos::excuses::Impact;
 use crate::chaos::stage::{RELAY_HOST, RELAY_IP};
 
-pub fn cut_leader(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn cut_leader(strike: &mut Strike<'_>) -> Result<()> {
     partition(strike, &[strike.target.leader], Rule::CUT)
 }
 
-pub fn isolate_leader(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn isolate_leader(strike: &mut Strike<'_>) -> Result<()> {
     partition(strike, &[strike.target.leader], Rule::HELD)
 }
 
-pub fn isolate_follower(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn isolate_follower(strike: &mut Strike<'_>) -> Result<()> {
     partition(strike, &[strike.target.follower], Rule::HELD)
 }
 
-pub fn cut_region(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn cut_region(strike: &mut Strike<'_>) -> Result<()> {
     let rule = if strike.rng.bool() {
         Rule::CUT
     } else {
@@ -30,24 +30,24 @@ pub fn cut_region(strike: &mut Strike<'_>) -> Result<()> {
     partition(strike, &strike.region(), rule)
 }
 
-pub fn mute_leader(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn mute_leader(strike: &mut Strike<'_>) -> Result<()> {
     hold_one_way(strike, |leader, other| [leader, other])
 }
 
-pub fn deaf_leader(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn deaf_leader(strike: &mut Strike<'_>) -> Result<()> {
     hold_one_way(strike, |leader, other| [other, leader])
 }
 
-pub fn split_pair(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn split_pair(strike: &mut Strike<'_>) -> Result<()> {
     separate(strike, &[strike.target.leader, strike.target.follower])
 }
 
 /// All nodes reach only one follower, so the leader loses its quorum without being down.
-pub fn only_bridge(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn only_bridge(strike: &mut Strike<'_>) -> Result<()> {
     separate(strike, &strike.all_except(&[strike.target.follower]))
 }
 
-pub fn slow_links(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn slow_links(strike: &mut Strike<'_>) -> Result<()> {
     strike.begin(Impact::default());
     for from in strike.all_nodes() {
         for to in strike.all_except(&[from]) {
@@ -59,7 +59,7 @@ pub fn slow_links(strike: &mut Strike<'_>) -> Result<()> {
 }
 
 /// The leader's links break, and have to come back while no lookup of a name ends.
-pub fn silence_names(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn silence_names(strike: &mut Strike<'_>) -> Result<()> {
     let names = strike
         .stage
         .libraries

@@ -9,7 +9,7 @@ use super::{Effect, Fault, Target, persist};
 use crate::chaos::context::Context;
 use crate::chaos::excuses::Impact;
 
-pub struct Operator<'c> {
+pub(crate) struct Operator<'c> {
     pub context: &'c Context,
     pub target: Target,
     pub rng: Rng,
@@ -19,7 +19,7 @@ pub struct Operator<'c> {
 }
 
 impl Operator<'_> {
-    pub fn act(&mut self, fault: &Fault) -> Result<()> {
+    pub(crate) fn act(&mut self, fault: &Fault) -> Result<()> {
         let Effect::Action(action) = fault.effect else {
             bail!("{} is no action", fault.name)
         };
@@ -35,17 +35,17 @@ impl Operator<'_> {
         Ok(())
     }
 
-    pub fn any_node(&mut self) -> u32 {
+    pub(crate) fn any_node(&mut self) -> u32 {
         self.rng.u32(1..=self.context.addresses.len() as u32)
     }
 
     /// Gives an order to random nodes, and returns the one that accepts it.
-    pub fn order(&mut self, line: &str) -> Result<u32> {
+    pub(crate) fn order(&mut self, line: &str) -> Result<u32> {
         self.order_unless(line, |_| false)
     }
 
     /// The same for an order that is refused if an earlier attempt has taken effect.
-    pub fn order_unless(&mut self, line: &str, was_done: fn(&str) -> bool) -> Result<u32> {
+    pub(crate) fn order_unless(&mut self, line: &str, was_done: fn(&str) -> bool) -> Result<u32> {
         let mut is_repeated = false;
         persist(self.context, line, || {
             let node = self.any_node();
@@ -60,7 +60,7 @@ impl Operator<'_> {
     }
 
     /// Checks that an accepted order was done. Without a fault, the first answer has to show it.
-    pub fn confirm(&self, line: &str, is_done: impl Fn() -> Result<bool>) -> Result<()> {
+    pub(crate) fn confirm(&self, line: &str, is_done: impl Fn() -> Result<bool>) -> Result<()> {
         if self.fault.is_some() && self.context.scenario.may_lose_writes() {
             return Ok(());
         }
@@ -74,7 +74,7 @@ impl Operator<'_> {
     }
 
     /// Whether no node has a reason to take another one for lost.
-    pub fn is_calm(&self) -> bool {
+    pub(crate) fn is_calm(&self) -> bool {
         let (now, episodes) = (self.context.now(), self.context.episodes.lock());
         let mut recent = episodes.iter().filter(|it| it.overlaps(now, now));
         self.fault.is_none()

@@ -7,42 +7,42 @@ use super::groups::text_of;
 use super::strike::SHORT;
 use crate::chaos::excuses::Impact;
 
-pub fn kill_leader(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn kill_leader(strike: &mut Strike<'_>) -> Result<()> {
     strike.kill(&[strike.target.leader])?;
     strike.hold()
 }
 
-pub fn kill_follower(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn kill_follower(strike: &mut Strike<'_>) -> Result<()> {
     strike.kill(&[strike.target.follower])?;
     strike.hold()
 }
 
-pub fn kill_majority(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn kill_majority(strike: &mut Strike<'_>) -> Result<()> {
     let majority = strike.majority();
     strike.kill(&majority)?;
     strike.hold()
 }
 
-pub fn kill_all(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn kill_all(strike: &mut Strike<'_>) -> Result<()> {
     strike.kill(&strike.all_nodes())?;
     strike.hold_for(SHORT)
 }
 
-pub fn stop_leader(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn stop_leader(strike: &mut Strike<'_>) -> Result<()> {
     stop(strike, strike.target.leader)
 }
 
-pub fn stop_follower(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn stop_follower(strike: &mut Strike<'_>) -> Result<()> {
     stop(strike, strike.target.follower)
 }
 
-pub fn end_leader(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn end_leader(strike: &mut Strike<'_>) -> Result<()> {
     terminate(strike, strike.target.leader)?;
     strike.hold()
 }
 
 /// Upgrades one more node, or finishes the upgrade if none is left.
-pub fn upgrade(strike: &mut Strike<'_>) -> Result<()> {
+pub(crate) fn upgrade(strike: &mut Strike<'_>) -> Result<()> {
     let old_nodes = strike
         .stage
         .old_nodes

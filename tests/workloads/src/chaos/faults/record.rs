@@ -3,13 +3,18 @@
 use crate::chaos::context::Context;
 use crate::chaos::excuses::{Episode, Impact};
 
-pub struct Record<'c> {
+pub(crate) struct Record<'c> {
     context: &'c Context,
     index: usize,
 }
 
 impl<'c> Record<'c> {
-    pub fn begin(context: &'c Context, name: &'static str, group: &str, impact: Impact) -> Self {
+    pub(crate) fn begin(
+        context: &'c Context,
+        name: &'static str,
+        group: &str,
+        impact: Impact,
+    ) -> Self {
         context.log(format_args!(
             "FAULT {name} begins, aimed at {group}: {impact:?}"
         ));
@@ -28,15 +33,15 @@ impl<'c> Record<'c> {
         }
     }
 
-    pub fn note_effect(&self) {
+    pub(crate) fn note_effect(&self) {
         self.note("is in effect", |it| &mut it.effective);
     }
 
-    pub fn note_repair(&self) {
+    pub(crate) fn note_repair(&self) {
         self.note("is being repaired", |it| &mut it.repairing);
     }
 
-    pub fn end(self) {
+    pub(crate) fn end(self) {
         self.note("has ended", |it| &mut it.ended);
     }
 

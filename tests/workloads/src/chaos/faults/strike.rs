@@ -15,13 +15,13 @@ use crate::chaos::excuses::Impact;
 use crate::chaos::stage::Stage;
 
 /// Durations in milliseconds, well below the default `request-timeout` and above it.
-pub const SHORT: RangeInclusive<u64> = 200..=3000;
+pub(crate) const SHORT: RangeInclusive<u64> = 200..=3000;
 const LONG: RangeInclusive<u64> = 12_000..=15_000;
 /// One in this many faults is long.
 const LONG_ONE_IN: u8 = 8;
 const POLL: Duration = Duration::from_millis(20);
 
-pub struct Strike<'s> {
+pub(crate) struct Strike<'s> {
     pub stage: &'s mut Stage,
     pub context: &'s Context,
     pub target: Target,
@@ -34,7 +34,7 @@ pub struct Strike<'s> {
 }
 
 impl<'s> Strike<'s> {
-    pub fn new(
+    pub(crate) fn new(
         name: &'static str,
         stage: &'s mut Stage,
         context: &'s Context,
@@ -53,13 +53,13 @@ impl<'s> Strike<'s> {
         }
     }
 
-    pub fn run(mut self, harm: Harm) -> Result<()> {
+    pub(crate) fn run(mut self, harm: Harm) -> Result<()> {
         harm(&mut self)?;
         self.repair()
     }
 
     /// Begins an episode. No harm may be done before this.
-    pub fn begin(&mut self, impact: Impact) {
+    pub(crate) fn begin(&mut self, impact: Impact) {
         // An operator without an action does not listen.
         let _ = self.cue.send(impact.clone());
         // The steps of an action take from milliseconds to a second, depending on distances.
@@ -74,7 +74,7 @@ impl<'s> Strike<'s> {
     }
 
     /// Begins an episode by killing these nodes.
-    pub fn kill(&mut self, nodes: &[u32]) -> Result<()> {
+    pub(crate) fn kill(&mut self, nodes: &[u32]) -> Result<()> {
         self.begin(Impact {
             killed: nodes.to_vec(),
             ..Impact::default()
@@ -83,12 +83,12 @@ impl<'s> Strike<'s> {
     }
 
     /// Leaves the harm in effect for a random time. What follows counts as its repair.
-    pub fn hold(&mut self) -> Result<()> {
+    pub(crate) fn hold(&mut self) -> Result<()> {
         let is_long = self.rng.u8(..LONG_ONE_IN) == 0;
         self.hold_for(if is_long { LONG } else { SHORT })
     }
 
-    pub fn hold_for(&mut self, milliseconds: RangeInclusive<u64>) -> Result<()> {
+    pub(crate) fn hold_for(&mut self, milliseconds: RangeInclusive<u64>) -> Result<()> {
         let record = self.record.as_ref().context("no episode has begun")?;
         record.note_effect();
         let end = Instant::now() + Duration::from_millis(self.rng.u64(milliseconds));
@@ -101,7 +101,7 @@ impl<'s> Strike<'s> {
     }
 
     /// Heals the stage and ends the episode, if there is one.
-    pub fn repair(&mut self) -> Result<()> {
+    pub(crate) fn repair(&mut self) -> Result<()> {
         if let Some(record) = self.record.take() {
             self.stage.heal()?;
             record.end();
@@ -109,7 +109,7 @@ impl<'s> Strike<'s> {
         Ok(())
     }
 
-    pub fn leader_or_follower(&mut self) -> u32 {
+    pub(crate) fn leader_or_follower(&mut self) -> u32 {
         if self.rng.bool() {
             self.target.leader
         } else {
@@ -118,17 +118,17 @@ impl<'s> Strike<'s> {
     }
 
     /// A bare majority of the target's members, with or without the leader.
-    pub fn majority(&mut self) -> Vec<u32> {
+    pub(crate) fn majority(&mut self) -> Vec<u32> {
         let members = self.target.members;
         self.rng
             .choose_multiple(members.iter().copied(), members.len() / 2 + 1)
     }
 
-    pub fn all_nodes(&self) -> Vec<u32> {
+    pub(crate) fn all_nodes(&self) -> Vec<u32> {
         self.context.scenario.shape.nodes().collect()
     }
 
-    pub fn all_except(&self, nodes: &[u32]) -> Vec<u32> {
+    pub(crate) fn all_except(&self, nodes: &[u32]) -> Vec<u32> {
         self.context
             .scenario
             .shape
@@ -138,7 +138,7 @@ impl<'s> Strike<'s> {
     }
 
     /// The nodes in the region of the target's leader.
-    pub fn region(&self) -> Vec<u32> {
+    pub(crate) fn region(&self) -> Vec<u32> {
         let shape = self.context.scenario.shape;
         let region = shape.region_of(self.target.leader);
         shape

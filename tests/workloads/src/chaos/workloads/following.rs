@@ -14,9 +14,7 @@ use bailiwick_harness::ports::free_address;
 use bailiwick_harness::server::{Launch, Server};
 use fastrand::Rng;
 
-use super::{
-    Caller, Context, Shape, WORKLOADS, Workload, WorkloadKind, pick, residency, some_nodes,
-};
+use super::{Caller, Context, Shape, Workload, WorkloadKind, pick, residency, some_nodes};
 use crate::chaos::features::{FIXED_GROUPS, MOVING};
 
 pub(super) const KIND: WorkloadKind = WorkloadKind {
@@ -67,14 +65,7 @@ struct Keys {
 }
 
 fn set_up(context: &Context, rng: &mut Rng) -> Result<Box<dyn Workload>> {
-    // The master's snapshot would erase what earlier workloads have set up.
-    let earlier = WORKLOADS
-        .iter()
-        .map(|it| it.name)
-        .take_while(|it| *it != NAME);
-    let can_follow = !earlier
-        .chain(NEED_INDEPENDENCE)
-        .any(|it| context.scenario.has(it));
+    let can_follow = !NEED_INDEPENDENCE.iter().any(|it| context.scenario.has(it));
     let nodes = some_nodes(context.scenario.shape, 2, rng);
     let master = can_follow
         .then(|| Master::start(context, nodes[0]))

@@ -29,6 +29,8 @@ use super::context::Context;
 use super::features::Shape;
 
 pub(super) const WORKLOADS: &[WorkloadKind] = &[
+    // The snapshot of a master would erase what others have set up.
+    following::KIND,
     backups::KIND,
     caching::KIND,
     churn::KIND,
@@ -36,7 +38,6 @@ pub(super) const WORKLOADS: &[WorkloadKind] = &[
     consumer_groups::KIND,
     expiry::KIND,
     feeds::KIND,
-    following::KIND,
     functions::KIND,
     isolation::KIND,
     json::KIND,

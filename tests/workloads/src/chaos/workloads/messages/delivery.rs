@@ -14,14 +14,14 @@ const ANNOUNCEMENT_US: u64 = 1_000_000;
 const HISTORY_US: u64 = 30_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Medium {
+pub(crate) enum Medium {
     Publish,
     Script,
     ScriptAcrossGroups,
     Event,
 }
 
-pub struct Topic {
+pub(crate) struct Topic {
     pub medium: Medium,
     pub home: &'static str,
     /// False if its messages come from several groups, between which there is no order.
@@ -30,14 +30,14 @@ pub struct Topic {
     pub publications: Vec<Publication>,
 }
 
-pub struct Publication {
+pub(crate) struct Publication {
     pub node: u32,
     pub invoked: u64,
     pub is_acknowledged: bool,
     pub is_refused: bool,
 }
 
-pub struct Arrival {
+pub(crate) struct Arrival {
     pub topic: usize,
     pub number: usize,
     pub at: u64,
@@ -45,7 +45,7 @@ pub struct Arrival {
 
 /// All that one connection has received.
 #[derive(Default)]
-pub struct Subscription {
+pub(crate) struct Subscription {
     pub node: u32,
     pub invoked: u64,
     pub confirmed: Option<u64>,
@@ -55,7 +55,7 @@ pub struct Subscription {
     pub arrivals: Vec<Arrival>,
 }
 
-pub struct Deliveries<'d> {
+pub(crate) struct Deliveries<'d> {
     pub topics: &'d [Topic],
     pub episodes: &'d [Episode],
     /// Earlier messages may be lost or doubled.
@@ -73,7 +73,7 @@ struct Gap {
 
 impl Deliveries<'_> {
     /// `is_complete` is true if no message can be on its way to the subscriber any more.
-    pub fn check(&self, subscription: &Subscription, is_complete: bool) -> Result<()> {
+    pub(crate) fn check(&self, subscription: &Subscription, is_complete: bool) -> Result<()> {
         let Subscription {
             node,
             invoked,
