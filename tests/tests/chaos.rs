@@ -33,6 +33,15 @@ fn registers_stay_linearizable_under_faults_of_nodes_and_links() {
 fn transactions_stay_strictly_serializable_under_kills_cuts_and_moves() {
     run_only(
         1,
-        "stretched,transactions,kill-leader,cut-leader,power-cut-all,move",
+        "stretched,transactions,consumer-groups,spread,kill-leader,cut-leader,power-cut-all,move",
+    );
+}
+
+#[test]
+fn features_compose_on_cold_values_and_children_with_delayed_steps() {
+    run_only(
+        2,
+        "three-nodes,cold,children,rare-windows,feeds,json,functions,caching,queues,end-leader,\
+         isolate-follower,damaged-file,move",
     );
 }

@@ -411,3 +411,11 @@ fn prefixes_for_its_helper_keys_keep_the_objects_of_redisson_in_their_region() {
         assert_eq!(client.call(&format!("EVAL \"{script}\" {keys}")), ":1");
     }
 }
+
+#[test]
+fn a_prefix_can_get_children_directly_after_its_creation() {
+    let cluster = crate::spreading::three_groups();
+    let mut client = cluster.lines(1);
+    client.send("PREFIX CREATE room: GROUP a\r\nPREFIX SET room: EACH :");
+    assert_eq!([client.read(), client.read()], ["+OK", "+OK"]);
+}

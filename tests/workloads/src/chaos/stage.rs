@@ -88,6 +88,18 @@ impl Stage {
         {
             context.order(&order.replace("{rule}", scenario.shape.rule()))?;
         }
+        if scenario.has("spread") {
+            context.eventually("the spreading", || {
+                let info = context.order("PREFIX INFO spread:")?;
+                let last = in_map(&info, "ranges").and_then(|it| it.list().last());
+                let owner = last.and_then(|it| in_map(it, "group")).map(Value::text);
+                ensure!(
+                    owner.as_deref() == Some("b"),
+                    "the last range belongs to {owner:?}"
+                );
+                Ok(())
+            })?;
+        }
         // This comes last, because spreading a prefix over such distances takes more than a minute.
         if scenario.has("far") {
             checks::await_rest(context).context("without distances")?;

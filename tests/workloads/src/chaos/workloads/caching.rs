@@ -11,7 +11,7 @@ use bailiwick_harness::client::{Client, Value, request};
 use fastrand::Rng;
 use parking_lot::Mutex;
 
-use super::functions::upgraded_at;
+use super::support::upgraded_at;
 use super::{Workload, WorkloadKind, some_nodes};
 use crate::chaos::caller::{Answer, Caller};
 use crate::chaos::context::Context;

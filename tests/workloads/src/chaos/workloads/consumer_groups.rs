@@ -12,8 +12,7 @@ use bailiwick_harness::regions::in_map;
 use fastrand::Rng;
 use parking_lot::Mutex;
 
-use super::isolation::is_upgraded;
-use super::registers::{finish, in_focus};
+use super::support::{finish, in_focus, is_upgraded, lines};
 use super::{Workload, WorkloadKind, pick, some_nodes};
 use crate::chaos::caller::Caller;
 use crate::chaos::context::Context;
@@ -248,13 +247,6 @@ impl Stream {
         }
         Ok(())
     }
-}
-
-/// The words of commands that are separated by semicolons.
-pub(super) fn lines(text: &str) -> Vec<Vec<String>> {
-    text.split(';')
-        .map(|it| it.split_whitespace().map(String::from).collect())
-        .collect()
 }
 
 fn field<'v>(map: &'v Value, name: &str) -> Result<&'v Value> {

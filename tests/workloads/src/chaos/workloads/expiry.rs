@@ -8,10 +8,9 @@ use bailiwick_harness::client::Value;
 use fastrand::Rng;
 use parking_lot::Mutex;
 
-use super::consumer_groups::lines;
-use super::registers::finish;
+use super::support::{CLOCK_SLACK_US, finish, has_clock_stepped, run_in_any_form};
 use super::{Workload, WorkloadKind, pick};
-use crate::chaos::caller::{Answer, Caller};
+use crate::chaos::caller::Caller;
 use crate::chaos::context::Context;
 use crate::registers::padded;
 
@@ -21,8 +20,6 @@ pub(super) const KIND: WorkloadKind = WorkloadKind {
     set_up,
 };
 
-/// By how much a group's time may be off: it follows reports of clocks, which take time to arrive.
-pub(super) const CLOCK_SLACK_US: u64 = 500_000;
 const MORTALS: usize = 30;
 const LIFETIMES_MS: [Range<u64>; 4] = [1..300, 1000..3000, 3000..15_000, 60_000..600_000];
 const NO_SUCH_KEY: &str = "ERR no such key";
@@ -52,41 +49,6 @@ enum Sight {
 
 fn set_up(_: &Context, _: &mut Rng) -> Result<Box<dyn Workload>> {
     Ok(Box::new(Expiry::default()))
-}
-
-/// Whether a clock was wrong during this time, which may end a lifetime early.
-pub(super) fn has_clock_stepped(context: &Context, time: Range<u64>) -> bool {
-    context
-        .episodes
-        .lock()
-        .iter()
-        .any(|it| it.name == "clock-step" && it.overlaps(time.start, time.end))
-}
-
-/// Runs a command on one key: alone, or in a transaction or script that also writes in some home.
-pub(super) fn run_in_any_form(caller: &mut Caller<'_>, command: &str, rng: &mut Rng) -> Answer {
-    const SCRIPT: &str = "redis.call('SET', ARGV[1], ARGV[2]) return redis.call(unpack(ARGV, 3))";
-    let words = Vec::from_iter(command.split(' '));
-    let others = caller.context.keys(&format!("bystander:{}", rng.u8(..4)));
-    let (other, value) = (pick(&others, rng), padded(0, rng));
-    match rng.u8(..5) {
-        0 => {
-            let reply = caller.transaction(&lines(&format!("{command}; SET {other} {value}")))?;
-            Ok(reply.list().first().unwrap_or(&reply).clone())
-        }
-        1 => {
-            let mut keys = [words[1], other];
-            rng.shuffle(&mut keys);
-            caller.call(
-                &[
-                    &["EVAL", SCRIPT, "2", keys[0], keys[1], other, &value],
-                    &words[..],
-                ]
-                .concat(),
-            )
-        }
-        _ => caller.call(&words),
-    }
 }
 
 impl Workload for Expiry {

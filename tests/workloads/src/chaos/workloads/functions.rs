@@ -7,6 +7,7 @@ use bailiwick_harness::client::Value;
 use fastrand::Rng;
 use parking_lot::Mutex;
 
+use super::support::upgraded_at;
 use super::{Workload, WorkloadKind, pick};
 use crate::chaos::caller::Caller;
 use crate::chaos::context::Context;
@@ -99,16 +100,6 @@ impl Functions {
             Err(_) => versions.refused.push(version),
         }
     }
-}
-
-/// Since when no node has run the released build, which promises less.
-pub(super) fn upgraded_at(context: &Context) -> u64 {
-    if !context.scenario.has("upgrade") {
-        return 0;
-    }
-    let episodes = context.episodes.lock();
-    let upgrade = episodes.iter().find(|it| it.name == "upgrade");
-    upgrade.and_then(|it| it.ended).unwrap_or(u64::MAX)
 }
 
 fn nodes_hit(context: &Context, from: u64, until: u64) -> BTreeSet<u32> {

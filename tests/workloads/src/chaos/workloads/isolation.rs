@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use fastrand::Rng;
 use parking_lot::Mutex;
 
-use super::registers::finish;
+use super::support::{finish, is_upgraded};
 use super::{Workload, WorkloadKind};
 use crate::chaos::caller::Caller;
 use crate::chaos::context::Context;
@@ -68,15 +68,6 @@ fn set_up(_: &Context, _: &mut Rng) -> Result<Box<dyn Workload>> {
     Ok(Box::new(Isolation {
         tenants: tenants.collect(),
     }))
-}
-
-/// Whether the guarantees that the released build lacks were in force at this time.
-pub(super) fn is_upgraded(context: &Context, at: u64) -> bool {
-    let episodes = context.episodes.lock();
-    !context.scenario.has("upgrade")
-        || episodes
-            .iter()
-            .any(|it| it.name == "upgrade" && !it.overlaps(at, u64::MAX))
 }
 
 impl Workload for Isolation {

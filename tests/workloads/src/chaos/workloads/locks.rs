@@ -13,10 +13,9 @@ use bailiwick_harness::client::Value;
 use fastrand::Rng;
 use parking_lot::Mutex;
 
-use super::consumer_groups::lines;
-use super::expiry::{CLOCK_SLACK_US, has_clock_stepped, run_in_any_form};
-use super::isolation::is_upgraded;
-use super::registers::{finish, in_focus};
+use super::support::{
+    CLOCK_SLACK_US, finish, has_clock_stepped, in_focus, is_upgraded, lines, run_in_any_form,
+};
 use super::{Workload, WorkloadKind, pick};
 use crate::chaos::caller::Caller;
 use crate::chaos::context::Context;

@@ -19,6 +19,7 @@ mod queues;
 mod quotas;
 mod registers;
 mod residency;
+mod support;
 mod transactions;
 
 use anyhow::Result;

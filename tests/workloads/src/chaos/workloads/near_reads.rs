@@ -9,7 +9,7 @@ use bailiwick_harness::client::Value;
 use fastrand::Rng;
 use parking_lot::Mutex;
 
-use super::functions::upgraded_at;
+use super::support::upgraded_at;
 use super::{Workload, WorkloadKind, pick, some_nodes};
 use crate::chaos::caller::Caller;
 use crate::chaos::context::Context;

@@ -12,7 +12,7 @@ use bailiwick_harness::client::Value;
 use fastrand::Rng;
 use parking_lot::Mutex;
 
-use super::isolation::is_upgraded;
+use super::support::is_upgraded;
 use super::{Workload, WorkloadKind, pick, some_nodes};
 use crate::chaos::caller::Caller;
 use crate::chaos::context::Context;

@@ -8,6 +8,7 @@ use bailiwick_harness::client::Value;
 use fastrand::Rng;
 use parking_lot::Mutex;
 
+use super::support::{finish, in_focus};
 use super::{Workload, WorkloadKind, pick, some_nodes};
 use crate::chaos::caller::{Answer, Caller};
 use crate::chaos::context::Context;
@@ -62,12 +63,6 @@ fn set_up(context: &Context, _: &mut Rng) -> Result<Box<dyn Workload>> {
 
 fn lasting_value(key: &str) -> String {
     key.repeat(30)
-}
-
-/// The item that all clients use at the moment, so that they meet although there are many homes.
-pub(super) fn in_focus<'i, T>(items: &'i [T], context: &Context) -> &'i T {
-    const TURN_US: u64 = 1_500_000;
-    &items[(context.now() / TURN_US) as usize % items.len()]
 }
 
 impl Workload for Registers {
@@ -140,14 +135,6 @@ impl Workload for Registers {
         }
         Ok(linearizability::check(&self.history.lock())?)
     }
-}
-
-/// Repeats a step until it is done. A wrong reply ends that at once.
-pub(super) fn finish(context: &Context, mut step: impl FnMut() -> Result<bool>) -> Result<()> {
-    context.eventually("the last step", || match step() {
-        Ok(false) => bail!("it does not succeed"),
-        outcome => Ok(outcome.map(drop)),
-    })?
 }
 
 impl Registers {

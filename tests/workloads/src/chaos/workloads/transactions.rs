@@ -10,7 +10,7 @@ use bailiwick_harness::client::Value;
 use fastrand::Rng;
 use parking_lot::Mutex;
 
-use super::registers::finish;
+use super::support::finish;
 use super::{Workload, WorkloadKind, some_nodes};
 use crate::chaos::caller::{Answer, Caller, Failure};
 use crate::chaos::context::Context;

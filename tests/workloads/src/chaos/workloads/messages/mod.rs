@@ -13,7 +13,7 @@ use fastrand::Rng;
 use parking_lot::Mutex;
 
 use self::delivery::{Arrival, Deliveries, Medium, Publication, Subscription, Topic};
-use super::functions::upgraded_at;
+use super::support::upgraded_at;
 use super::{Workload, WorkloadKind, some_nodes};
 use crate::chaos::caller::{Caller, TIMEOUT};
 use crate::chaos::context::Context;
