@@ -354,7 +354,8 @@ impl SignedRecord {
         Ok(Self {
             record,
             author,
-            bytes,
+            // A record may stay forever, and a slice would keep the whole read buffer of a link.
+            bytes: Vec::from(bytes).into_boxed_slice().into(),
         })
     }
 

@@ -163,3 +163,13 @@ fn the_longest_record_of_each_kind_fits() {
         SignedRecord::decode(signed.bytes().clone()).unwrap();
     }
 }
+
+#[test]
+fn a_record_does_not_keep_the_buffer_that_it_came_in() {
+    let record = Record::Key(key(1).public());
+    let signed = record.sign(member(1), &key(1)).unwrap();
+    let buffer = Bytes::from([&[0; 100][..], &signed.bytes()[..]].concat());
+    let read = SignedRecord::decode(buffer.slice(100..)).unwrap();
+    assert!(buffer.is_unique());
+    assert_eq!(read, signed);
+}
