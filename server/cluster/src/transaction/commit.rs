@@ -29,24 +29,27 @@ pub struct Releases<S> {
 }
 
 impl<S: Future<Output = ProposalOutcome>> Releases<S> {
-    /// Lets the groups forget the verdicts that arrive. The client need not wait for this.
-    pub async fn finish(self, groups: &impl GroupAccess<Sent = S>) {
-        let (mut applied, are_shared) = (Vec::new(), self.sent.len() > 1);
+    /// Lets the groups forget the verdicts that arrive. The client need not wait for this. Returns
+    /// whether all have applied theirs.
+    pub async fn finish(self, groups: &impl GroupAccess<Sent = S>) -> bool {
+        let (mut applied, participants) = (Vec::new(), self.sent.len());
         for (group, sent) in self.sent {
             if sent.await.replies == b"+OK\r\n" {
                 applied.push(group);
             }
         }
+        let is_complete = applied.len() == participants;
         if applied.is_empty() || rare::fails("transaction-forget-lost") {
-            return;
+            return is_complete;
         }
         let mut words = vec!["_FORGET".to_owned(), self.id.to_string()];
         words.extend(applied.iter().map(|it| it.0.to_string()));
         let words = RequestBuf::of(words.iter().map(String::as_bytes));
-        let keepers = applied.iter().filter(|_| are_shared);
+        let keepers = applied.iter().filter(|_| participants > 1);
         for group in keepers.chain([&self.decider]) {
             drop(groups.send(*group, &words));
         }
+        is_complete
     }
 }
 

@@ -121,15 +121,22 @@ pub(super) async fn run(
         }
         let delay = worker.delay_shutdown();
         let released = tokio::task::spawn_local(async move {
-            releases.finish(&groups).await;
+            let is_complete = releases.finish(&groups).await;
             if let Some(client) = client {
                 client.unreleased.fetch_sub(1, Ordering::Relaxed);
             }
             drop(delay);
+            is_complete
         });
-        if changes_cached_keys(worker, &proposal.request, &found) {
-            // The task fails only at shutdown.
-            let _ = released.await;
+        if changes_cached_keys(worker, &proposal.request, &found)
+            && !released.await.unwrap_or(false)
+        {
+            // The report will come late, and the client must not read its old copy until then.
+            worker
+                .node
+                .notifications
+                .tracking
+                .invalidate_all_of(proposal.request.client);
         }
     }
     proposal.outcome.is_uncertain = false;
