@@ -51,3 +51,19 @@ fn a_failure_is_reported_and_a_foreign_file_is_kept() {
     assert_eq!(fs::read(path("dump.rdb.original")).unwrap(), b"foreign");
     assert!(!path("dump.rdb.original-2").exists());
 }
+
+#[test]
+fn a_failed_checkpoint_is_repeated_without_further_writes() {
+    let launch = Launch::unsynced().unwrap();
+    let server = launch.start().unwrap();
+    let mut client = server.lines();
+    run_all(&mut client, &["CONFIG SET rdb no", "SET k 1"]);
+    let [directory, aside] = ["checkpoint", "aside"].map(|it| launch.data_path().join(it));
+    fs::rename(&directory, &aside).unwrap();
+    fs::write(&directory, "no directory").unwrap();
+    assert!(client.call("SAVE").starts_with("-ERR"));
+    assert_eq!(client.info("persistence", "rdb_last_bgsave_status"), "err");
+    fs::remove_file(&directory).unwrap();
+    fs::rename(&aside, &directory).unwrap();
+    await_info(&mut client, "rdb_last_bgsave_status", "ok");
+}

@@ -340,6 +340,19 @@ impl Group {
         }
     }
 
+    /// Repeats a failed checkpoint once it fits. Otherwise the status would report the failure until
+    /// the log has grown enough for the next one.
+    pub(crate) fn retry_failed_checkpoint(&self) {
+        let checkpoints = &self.checkpoints;
+        if checkpoints.last_failed.load(Ordering::Acquire) && self.standing().takes_part() {
+            let bytes = checkpoints.inner.lock().attempted_bytes;
+            let needed = self.wal().reserve_bytes().saturating_add(2 * bytes);
+            if self.wal().free_bytes().is_none_or(|free| free >= needed) {
+                checkpoints.request_automatic();
+            }
+        }
+    }
+
     fn newest_checkpoint_bytes(&self) -> u64 {
         if !self.has_files() {
             return 0;

@@ -56,9 +56,10 @@ impl FileWatch {
                  export before you stop this node"
             ),
             None if lacked_files => tracing::info!("the files of the data directory are back"),
-            None => groups
-                .iter()
-                .for_each(|group| group.renew_missing_checkpoint()),
+            None => groups.iter().for_each(|group| {
+                group.renew_missing_checkpoint();
+                group.retry_failed_checkpoint();
+            }),
         }
         if lacked_files != space.lacks_files() {
             groups.iter().for_each(|group| group.ask_for_turn());
