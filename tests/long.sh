@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The parts of `tests/run --long`, which reads this file. The first part that fails ends the run.
 
-PARTS=(change upgrade exchange planner spreading isolation transactions seeds valgrind_keyspace valgrind_scripts parsers scripts pressure tls_records dist)
+PARTS=(change upgrade exchange planner spreading isolation chaos injected steady seeds valgrind_keyspace valgrind_scripts parsers scripts pressure tls_records dist)
 
 # The releases to which an upgrade can be taken back.
 RELEASED_COMMITS=(226e82a ec6dd74)
@@ -87,9 +87,37 @@ long_isolation() {
     step cargo_test --test system -- --include-ignored isolation::outages::
 }
 
-long_transactions() {
+long_chaos() {
     build
-    step "$target/debug/chaos" --transactions --seconds 300
+    step chaos --seconds 1800
+    step chaos --report
+}
+
+long_injected() {
+    build
+    step find_bug LostNodesServed 'is lost' three-nodes,queues,registers,kill-follower,kill-leader
+    step find_bug MissingLogAccepted 'registers|without a log' one-node,registers,missing-log
+    step find_bug ChildFenceForgotten 'token' stretched,locks,children,move
+    step find_bug UnwatchedEditsIgnored 'show Audit' five-nodes,consumer-groups,rare-windows,slow-links,move
+    step find_bug TransactionsNotSynced 'transactions' five-nodes,transactions,fsync-interval,power-cut-all
+    step find_bug LibraryFailureIgnored 'ran after' three-nodes,functions,spread,move,rare-windows
+    step find_bug LookupWithinConnectTimeout 'name-server' three-nodes,registers,name-server
+}
+
+# Arguments: an injected bug, a pattern for the expected failure, and the features.
+find_bug() {
+    local output
+    output=$("$target/debug/chaos" --directory "${scratch:?}/chaos" --seconds 600 --inject "$1" --only "$3") || true
+    grep -E "^FAILED.*($2)" <<<"$output" || fail "$1 was not found: $output"
+}
+
+long_steady() {
+    build
+    step chaos --round 5400 --only three-nodes,small-log,churn,transfer
+}
+
+chaos() {
+    "$target/debug/chaos" --directory "$target/chaos" "$@"
 }
 
 long_seeds() {

@@ -53,6 +53,7 @@ pub fn number_in(value: &Value) -> Result<u64> {
     }
 }
 
+/// The command for an operation.
 pub fn words<'a>(key: &'a str, operation: &'a Operation) -> Vec<&'a [u8]> {
     let key = key.as_bytes();
     match operation {

@@ -143,8 +143,12 @@ pub(crate) fn check(
 
 fn is_excused(scenario: &Scenario, complaint: &Complaint, meanwhile: &[&Episode]) -> bool {
     // On a busy machine, anything may take longer than that timeout.
-    let is_impatience =
-        scenario.has("impatient") && matches!(complaint.trouble, Trouble::NoQuorum | Trouble::Held);
+    let is_timeout = matches!(complaint.trouble, Trouble::NoQuorum | Trouble::Held)
+        || scenario.has("cold")
+            && complaint
+                .text
+                .contains("IOERR The disk with the values of this request does not respond");
+    let is_impatience = scenario.has("impatient") && is_timeout;
     // All groups recover between two faults, so their impacts do not add up.
     is_impatience
         || meanwhile
