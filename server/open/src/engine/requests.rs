@@ -469,7 +469,10 @@ impl Engine {
     fn coordinator(&self, key: &Key) -> Option<NodeId> {
         let owners = self.owners_of(key);
         let is_owner = owners.contains(&self.me());
-        let is_disk_full = self.refusal.is_some() && !self.spares_removals;
+        let is_disk_full = self
+            .refusal
+            .as_ref()
+            .is_some_and(|it| it.starts_with("MISCONF"));
         if is_owner && !self.journal.is_stalled && !is_disk_full {
             return Some(self.me());
         }
@@ -480,7 +483,9 @@ impl Engine {
             .filter(|it| it.weight > 0 && self.is_reachable(it.id));
         let nearest = members.min_by_key(|member| {
             let rank = owners.iter().position(|owner| *owner == member.id);
-            let is_ready = self.report_of(member.id).is_some_and(|it| !it.is_full);
+            // This node's own report lags behind its disk.
+            let is_ready = self.report_of(member.id).is_some_and(|it| !it.is_full)
+                && !(is_disk_full && member.id == self.me());
             (
                 rank.is_none(),
                 !is_ready,

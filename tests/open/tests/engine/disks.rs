@@ -115,7 +115,6 @@ fn a_node_with_a_full_disk_writes_through_the_others() {
     let cluster = &mut started(3, config(3, 3, 1, 1));
     pass(cluster, 500);
     cluster.fill_disk(0);
-    pass(cluster, 50);
     assert_eq!(run(cluster, 0, "SET k through-others"), "+OK");
     assert_eq!(run(cluster, 0, "GET k"), "through-others");
 }
