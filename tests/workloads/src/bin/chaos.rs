@@ -32,6 +32,9 @@ struct Arguments {
     /// The only features
     #[arg(long, value_delimiter = ',', conflicts_with = "with")]
     only: Vec<String>,
+    /// Prefer the pairs of features and the marked states that the ledger lacks
+    #[arg(long, conflicts_with = "only")]
+    fill_gaps: bool,
     /// A bug for the checkers to find; nodes need debug assertions
     #[arg(long)]
     inject: Option<String>,
@@ -64,7 +67,11 @@ fn main() -> Result<()> {
     };
     let (start, mut failures) = (Instant::now(), 0);
     for seed in arguments.seed.unwrap_or_else(|| fastrand::u64(..1 << 32)).. {
-        let mut scenario = Scenario::draw(seed, &selection, Duration::from_secs(arguments.round))?;
+        let duration = Duration::from_secs(arguments.round);
+        let mut scenario = match arguments.fill_gaps {
+            true => Scenario::draw_for_gaps(seed, &selection, duration, &ledger.gaps()?)?,
+            false => Scenario::draw(seed, &selection, duration)?,
+        };
         scenario.injected_bug.clone_from(&arguments.inject);
         println!("{}", scenario.arguments());
         let began = Instant::now();

@@ -11,6 +11,7 @@ use bailiwick_runtime::rare::MARKS;
 
 use super::faults::FAULTS;
 use super::features::ON_REQUEST;
+use super::gaps::Gaps;
 use super::{Scenario, Summary};
 
 /// Returns the marked states that the nodes of a run have reached. Release builds report none.
@@ -83,18 +84,23 @@ impl Ledger {
     /// The file cannot be read, or is malformed.
     pub fn report(&self) -> Result<String> {
         let text = read_if_present(&self.path())?;
-        // Another program may be writing the last line.
-        let lines = text.split_inclusive('\n').filter(|it| it.ends_with('\n'));
-        let parse = |line| {
-            Round::parse(line).with_context(|| format!("malformed line in the ledger: {line}"))
-        };
-        let rounds = lines.map(parse).collect::<Result<Vec<_>>>()?;
+        let rounds = parse_rounds(&text)?;
         Ok([
             describe_time(&rounds),
             describe_pairs(&rounds),
             describe_marks(&rounds),
         ]
         .join("\n"))
+    }
+
+    /// Returns what the rounds that passed have not covered.
+    ///
+    /// # Errors
+    /// The file cannot be read, or is malformed.
+    pub fn gaps(&self) -> Result<Gaps> {
+        let text = read_if_present(&self.path())?;
+        let rounds = parse_rounds(&text)?;
+        Ok(Gaps::new(&missing_pairs(&rounds), missing_marks(&rounds)))
     }
 
     fn path(&self) -> PathBuf {
@@ -114,6 +120,28 @@ impl<'l> Round<'l> {
     }
 }
 
+fn parse_rounds(text: &str) -> Result<Vec<Round<'_>>> {
+    // Another program may be writing the last line.
+    let lines = text.split_inclusive('\n').filter(|it| it.ends_with('\n'));
+    let parse =
+        |line| Round::parse(line).with_context(|| format!("malformed line in the ledger: {line}"));
+    lines.map(parse).collect()
+}
+
+fn missing_pairs(rounds: &[Round<'_>]) -> Vec<(&'static str, &'static str)> {
+    let mut pairs = Scenario::possible_pairs();
+    for Round { features, .. } in rounds {
+        pairs.retain(|(one, other)| !(features.contains(one) && features.contains(other)));
+    }
+    pairs
+}
+
+fn missing_marks(rounds: &[Round<'_>]) -> Vec<&'static str> {
+    let mut marks = MARKS.to_vec();
+    marks.retain(|mark| !rounds.iter().any(|it| it.marks.contains(mark)));
+    marks
+}
+
 fn describe_time(rounds: &[Round<'_>]) -> String {
     let minutes =
         |rounds: &[Round<'_>]| rounds.iter().map(|it| it.time).sum::<Duration>().as_secs() / 60;
@@ -131,25 +159,13 @@ fn describe_time(rounds: &[Round<'_>]) -> String {
 }
 
 fn describe_pairs(rounds: &[Round<'_>]) -> String {
-    let (on_request, drawn): (Vec<_>, Vec<_>) = Scenario::all_features()
-        .into_iter()
-        .partition(|it| ON_REQUEST.contains(it));
-    let (mut possible, mut missing, mut lines) = (0, 0, String::new());
-    for (index, one) in drawn.iter().enumerate() {
-        let mut others = drawn[index + 1..].to_vec();
-        others.retain(|other| Scenario::can_meet(one, other));
-        possible += others.len();
-        others.retain(|other| {
-            !rounds
-                .iter()
-                .any(|it| it.features.contains(one) && it.features.contains(other))
-        });
-        missing += others.len();
-        if !others.is_empty() {
-            lines += &format!("\n  {one} never met: {}", others.join(" "));
-        }
+    let (possible, missing) = (Scenario::possible_pairs().len(), missing_pairs(rounds));
+    let mut lines = String::new();
+    for pairs in missing.chunk_by(|one, next| one.0 == next.0) {
+        let others = Vec::from_iter(pairs.iter().map(|it| it.1));
+        lines += &format!("\n  {} never met: {}", pairs[0].0, others.join(" "));
     }
-    for name in on_request {
+    for name in ON_REQUEST {
         let count = rounds
             .iter()
             .filter(|it| it.features.contains(name))
@@ -158,14 +174,12 @@ fn describe_pairs(rounds: &[Round<'_>]) -> String {
     }
     format!(
         "pairs that have met: {}{lines}",
-        share(possible - missing, possible)
+        share(possible - missing.len(), possible)
     )
 }
 
 fn describe_marks(rounds: &[Round<'_>]) -> String {
-    let missing = MARKS
-        .iter()
-        .filter(|mark| !rounds.iter().any(|it| it.marks.contains(*mark)));
+    let missing = missing_marks(rounds).into_iter();
     let lines = Vec::from_iter(missing.map(|it| format!("\n  never reached: {it}")));
     format!(
         "marks reached: {}{}",

@@ -13,6 +13,7 @@ pub mod coverage;
 mod excuses;
 mod faults;
 mod features;
+pub mod gaps;
 mod history_file;
 mod nemesis;
 mod run;

@@ -1,5 +1,6 @@
 //! Draws the features of a run from its seed.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -8,10 +9,13 @@ use fastrand::Rng;
 
 use super::faults::FAULTS;
 use super::features::{EXCLUSIONS, HOMES, NEED_REGIONS, ON_REQUEST, SETTINGS, SHAPES, Shape};
+use super::gaps::Gaps;
 use super::workloads::WORKLOADS;
 
 /// The workloads that tolerate the loss of recent writes.
 const TOLERATE_LOSS: [&str; 2] = ["transactions", "isolation"];
+/// The number of draws of which the one that fills most gaps is taken.
+const CANDIDATES: usize = 30;
 
 /// Restrictions of the draw, by the names of features.
 #[derive(Clone, Debug, Default)]
@@ -40,6 +44,52 @@ impl Scenario {
     /// # Errors
     /// The selection names an unknown feature, or contradicts itself.
     pub fn draw(seed: u64, selection: &Selection, duration: Duration) -> Result<Self> {
+        Self::draw_with(
+            Rng::with_seed(seed),
+            seed,
+            selection,
+            duration,
+            &Gaps::default(),
+        )
+    }
+
+    /// Like [`Scenario::draw`], but prefers the features that fill gaps.
+    ///
+    /// # Errors
+    /// The selection names an unknown feature, or contradicts itself.
+    pub fn draw_for_gaps(
+        seed: u64,
+        selection: &Selection,
+        duration: Duration,
+        gaps: &Gaps,
+    ) -> Result<Self> {
+        let mut aimed = selection.clone();
+        if let Some(recipe) = gaps.recipe(seed) {
+            let with = recipe.with.iter().map(ToString::to_string);
+            aimed
+                .with
+                .extend(with.filter(|it| !selection.without.contains(it)));
+            aimed
+                .without
+                .extend(recipe.without.iter().map(ToString::to_string));
+        }
+        let mut rng = Rng::with_seed(seed);
+        let mut draw = |selection| Self::draw_with(rng.fork(), seed, selection, duration, gaps);
+        // The recipe yields if it contradicts the selection.
+        let candidates = (0..CANDIDATES).map(|_| draw(&aimed).or_else(|_| draw(selection)));
+        let candidates = candidates.collect::<Result<Vec<_>>>()?.into_iter();
+        candidates
+            .max_by_key(|it| gaps.pairs_among(&it.features))
+            .context("nothing was drawn")
+    }
+
+    fn draw_with(
+        mut rng: Rng,
+        seed: u64,
+        selection: &Selection,
+        duration: Duration,
+        gaps: &Gaps,
+    ) -> Result<Self> {
         let all = Self::all_features();
         let known = |name: &String| {
             let found = all.iter().copied().find(|it| it == name);
@@ -47,7 +97,6 @@ impl Scenario {
         };
         let with: Vec<_> = selection.with.iter().map(known).collect::<Result<_>>()?;
         let without: Vec<_> = selection.without.iter().map(known).collect::<Result<_>>()?;
-        let mut rng = Rng::with_seed(seed);
         let suits = |shape: &&Shape| {
             !without.contains(&shape.name) && with.iter().all(|it| fits(it, shape))
         };
@@ -95,8 +144,11 @@ impl Scenario {
         for (mut names, counts) in kinds {
             rng.shuffle(&mut names);
             names.retain(|it| !without.contains(it) && !ON_REQUEST.contains(it));
-            let added = names.into_iter().filter(|it| scenario.add(it));
-            added.take(rng.usize(counts)).for_each(drop);
+            let mut wanted = rng.usize(counts);
+            while wanted > 0 && !names.is_empty() {
+                names.sort_by_cached_key(|it| Reverse(gaps.gain(it, &scenario.features)));
+                wanted -= usize::from(scenario.add(names.remove(0)));
+            }
         }
         Ok(scenario)
     }
@@ -112,9 +164,17 @@ impl Scenario {
             .collect()
     }
 
-    /// Whether any scenario has both features.
-    pub(super) fn can_meet(one: &str, other: &str) -> bool {
-        !excludes(one, other) && SHAPES.iter().any(|it| fits(one, it) && fits(other, it))
+    /// The pairs of features that can be drawn together without a request.
+    pub(super) fn possible_pairs() -> Vec<(&'static str, &'static str)> {
+        let (mut drawn, mut pairs) = (Self::all_features(), Vec::new());
+        drawn.retain(|it| !ON_REQUEST.contains(it));
+        for (index, one) in drawn.iter().enumerate() {
+            pairs.extend(drawn[index + 1..].iter().map(|other| (*one, *other)));
+        }
+        pairs.retain(|(one, other)| {
+            !excludes(one, other) && SHAPES.iter().any(|it| fits(one, it) && fits(other, it))
+        });
+        pairs
     }
 
     pub(super) fn has(&self, feature: &str) -> bool {

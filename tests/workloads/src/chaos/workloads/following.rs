@@ -24,8 +24,10 @@ pub(super) const KIND: WorkloadKind = WorkloadKind {
 };
 
 const NAME: &str = "following";
+/// The master drops the link after one in this many transactions.
+const DISCONNECT_ONE_IN: u8 = 60;
 /// A cluster that follows Redis neither expires nor evicts keys, and can have no rule `WITHIN`.
-const NEED_INDEPENDENCE: [&str; 6] = [
+pub(crate) const NEED_INDEPENDENCE: [&str; 6] = [
     "churn",
     "expiry",
     "feeds",
@@ -201,6 +203,9 @@ impl Master {
         }
         redis.run("EXEC")?;
         let count = keys.count(true);
+        if rng.u8(..DISCONNECT_ONE_IN) == 0 {
+            redis.run("CLIENT KILL TYPE replica")?;
+        }
         let is_acknowledged = redis.run("WAIT 1 300")? == Value::Integer(1);
         let Ok(reply) = caller.call(&keys.read_pair()) else {
             return Ok(false);

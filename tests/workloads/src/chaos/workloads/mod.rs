@@ -29,6 +29,8 @@ use super::caller::Caller;
 use super::context::Context;
 use super::features::Shape;
 
+pub(super) use following::NEED_INDEPENDENCE;
+
 pub(super) const WORKLOADS: &[WorkloadKind] = &[
     // The snapshot of a master would erase what others have set up.
     following::KIND,
