@@ -71,6 +71,14 @@ impl View {
         field(&self.0, &format!("member{node}"))
     }
 
+    /// Version 0.2.0 can keep the flag after `GROUP REPLACE`, although the node takes part.
+    fn is_stranger(&self, node: u32) -> Result<bool> {
+        let is_released = self
+            .member(node)
+            .is_some_and(|line| line.split(',').any(|it| it == "level=7"));
+        Ok(self.number("is_stranger")? == 1 && !is_released)
+    }
+
     fn shows_working(&self, node: u32) -> bool {
         let troubles = ["connected=0", "role=catching-up", "full=1"];
         self.member(node)
@@ -130,7 +138,7 @@ pub(crate) fn await_members(context: &Context) -> Result<()> {
                 } else {
                     &[*node]
                 };
-                let takes_part = view.number("is_member")? == 1 && view.number("is_stranger")? == 0;
+                let takes_part = view.number("is_member")? == 1 && !view.is_stranger(*node)?;
                 ensure!(
                     takes_part && known.iter().all(|it| view.shows_working(*it)),
                     "{}",
