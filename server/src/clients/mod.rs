@@ -143,6 +143,8 @@ pub struct Client {
     pub subscriptions: [AtomicU32; 3],
     /// True if another node has become the master of a shard channel that it listens to.
     pub has_moved_channels: AtomicBool,
+    /// A bit for each other node whose published messages it has received.
+    pub heard_nodes: AtomicU64,
     /// The count of new masters when the client last learned the slot map.
     pub known_new_masters: AtomicU32,
     /// Client that receives its invalidations: -1 if client-side caching is off, 0 if there is no
@@ -201,6 +203,7 @@ impl Client {
             subscriptions: Default::default(),
             known_new_masters: AtomicU32::new(0),
             has_moved_channels: AtomicBool::new(false),
+            heard_nodes: AtomicU64::new(0),
             redirect: AtomicI64::new(-1),
             redirect_is_broken: AtomicBool::new(false),
             author: AtomicU64::new(0),

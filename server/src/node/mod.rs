@@ -303,7 +303,7 @@ impl Node {
             clients.clone(),
             attention.clone(),
             profiler.clone(),
-            Box::new(move |group| lister.upgrade()?.lists_slotless(group)),
+            Box::new(move |group| lister.upgrade()?.lister_of_slotless(group)),
             Box::new(move |calls| {
                 if let Some(node) = this.upgrade() {
                     node.note_calls(calls);

@@ -174,10 +174,10 @@ impl Node {
         })
     }
 
-    /// For a group without slots, whether it is in this node's [share](Topology::share). It is asked
-    /// for each event, so it does without the whole topology.
+    /// For a group without slots, the master in whose [share](Topology::share) it is. It is asked for
+    /// each entry, so it does without the whole topology.
     #[must_use]
-    pub fn lists_slotless(&self, group: GroupId) -> Option<bool> {
+    pub fn lister_of_slotless(&self, group: GroupId) -> Option<NodeId> {
         let view = self.core.cluster_node()?.directory.view();
         let slots = self.slot_cache.of(&view);
         if slots.holders.contains(&group) {
@@ -188,7 +188,7 @@ impl Node {
             false => slots.map.group(0),
         };
         let first = || Some(view.group(by)?.members.first()?.node);
-        Some(self.leader_of(by).or_else(first) == Some(self.core.place()?.node))
+        self.leader_of(by).or_else(first)
     }
 
     /// Returns the slots of other masters; `None` unless the empty prefix is spread.

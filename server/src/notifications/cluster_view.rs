@@ -47,6 +47,15 @@ impl ClusterView {
         })
     }
 
+    pub(super) fn me(&self) -> NodeId {
+        self.host.me().node
+    }
+
+    /// Whether another node has a link to this one, or would get one on demand.
+    pub(super) fn may_reach(&self, node: NodeId) -> bool {
+        self.is_linked(node) || !self.host.links().is_mesh()
+    }
+
     fn is_linked(&self, node: NodeId) -> bool {
         self.host.linked(node).is_some()
     }

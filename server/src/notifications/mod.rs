@@ -11,7 +11,8 @@
 //! * as key changes, to nodes that are not members and asked for them (`watching`).
 //!
 //! Redis Cluster clients subscribe at every master, so each group's events reach them on one node
-//! only: its leader, or for a group without slots the node that lists its keys to them.
+//! only, the *reporter* that their entry names: the leader that built it, or for a group without
+//! slots the node that lists its keys to them.
 //!
 //! Nothing is collected while nobody listens.
 //!
@@ -26,7 +27,7 @@ mod recent_changes;
 mod tracking;
 mod watching;
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
@@ -49,7 +50,7 @@ pub use watching::ClusterPeers;
 use watching::Watching;
 
 use crate::clients::Clients;
-use bailiwick_settings::config::{OutputBufferLimits, Settings};
+use bailiwick_settings::config::{ClientView, OutputBufferLimits, Settings};
 
 use crate::pubsub::{ExchangeObserver, GroupRole, Message, PubSub, TrackingNote};
 
@@ -57,11 +58,12 @@ use crate::pubsub::{ExchangeObserver, GroupRole, Message, PubSub, TrackingNote};
 pub struct Notifications {
     pubsub: Arc<PubSub>,
     clients: Arc<Clients>,
-    lists_slotless: Box<ListsSlotless>,
+    slotless_lister: Box<SlotlessLister>,
     /// Clients with client-side caching.
     pub tracking: Tracking,
     watching: Watching,
     classes: AtomicU32,
+    shows_standalone: AtomicBool,
     limits: Arc<ArcSwap<OutputBufferLimits>>,
     cluster_peers: OnceLock<ClusterView>,
     attention: Arc<Attention>,
@@ -73,9 +75,8 @@ pub struct Notifications {
 /// Callback that records the commands that scripts called.
 type OnCalls = dyn Fn(&ScriptCalls) + Send + Sync;
 
-/// Callback that tells, for a group without slots, whether this node lists its keys to cluster
-/// clients.
-type ListsSlotless = dyn Fn(GroupId) -> Option<bool> + Send + Sync;
+/// Callback that returns the node that lists the keys of a group without slots to cluster clients.
+type SlotlessLister = dyn Fn(GroupId) -> Option<NodeId> + Send + Sync;
 
 impl Notifications {
     /// Creates the observer of a node with these clients.
@@ -85,17 +86,18 @@ impl Notifications {
         clients: Arc<Clients>,
         attention: Arc<Attention>,
         profiler: Arc<Profiler>,
-        lists_slotless: Box<ListsSlotless>,
+        slotless_lister: Box<SlotlessLister>,
         on_calls: Box<OnCalls>,
     ) -> Self {
         let limits = Arc::new(ArcSwap::from_pointee(OutputBufferLimits::default()));
         Self {
             pubsub,
             clients: clients.clone(),
-            lists_slotless,
+            slotless_lister,
             tracking: Tracking::new(clients, limits.clone()),
             watching: Watching::default(),
             classes: AtomicU32::new(0),
+            shows_standalone: AtomicBool::new(false),
             limits,
             cluster_peers: OnceLock::new(),
             attention,
@@ -111,6 +113,10 @@ impl Notifications {
         let wanted = if class::are_any(wanted) { wanted } else { 0 };
         self.limits
             .store(Arc::new(settings.client_output_buffer_limit));
+        self.shows_standalone.store(
+            settings.client_view == ClientView::Standalone,
+            Ordering::Relaxed,
+        );
         self.tracking.set_max_keys(settings.tracking_table_max_keys);
         if self.classes.swap(wanted, Ordering::Relaxed) != wanted {
             self.pubsub.set_classes(wanted);
@@ -122,14 +128,18 @@ impl Notifications {
         let _ = self.cluster_peers.set(ClusterView::new(node, host));
     }
 
-    /// Whether this node reports a group's event to cluster clients.
+    fn is_me(&self, node: NodeId) -> bool {
+        self.cluster_peers.get().is_none_or(|it| it.me() == node)
+    }
+
+    /// Whether this node reports an event to cluster clients if its entry names no reporter.
     fn reports(&self, group: GroupId, leads: bool, message: &Message<'_>) -> bool {
         // A group with a key of the empty prefix has its slot, though the directory may not know yet.
         let has_slot = || {
             let view = self.cluster_peers.get().zip(key_of_event(message));
             view.is_some_and(|(view, key)| view.is_of_empty_prefix(key))
         };
-        match (self.lists_slotless)(group) {
+        match (self.slotless_lister)(group).map(|it| self.is_me(it)) {
             Some(lists) if lists != leads && !has_slot() => lists,
             _ => leads,
         }
@@ -210,7 +220,14 @@ impl Notifications {
 }
 
 impl ExchangeObserver for Notifications {
-    fn is_for_clusters(&self, message: &Message<'_>) -> bool {
+    fn shows_standalone(&self) -> bool {
+        self.shows_standalone.load(Ordering::Relaxed)
+    }
+
+    fn is_for_clusters(&self, message: &Message<'_>, reporter: Option<NodeId>) -> bool {
+        if let Some(node) = reporter {
+            return self.is_me(node);
+        }
         let Some(key) = key_of_event(message).filter(|_| !message.is_sharded) else {
             return !self.pubsub.is_foreign(message);
         };
@@ -326,6 +343,17 @@ impl Observer for Notifications {
             || self.tracking.is_active()
             || self.watching.has_watchers()
             || self.pubsub.classes_wanted() != 0
+    }
+
+    fn choose_reporter(&self, group: GroupId, holds_slots: &dyn Fn() -> bool) -> Option<NodeId> {
+        let view = self.cluster_peers.get()?;
+        let classes = self.classes.load(Ordering::Relaxed) | self.pubsub.classes_wanted();
+        (classes != 0 && self.pubsub.has_listeners()).then(|| {
+            let lister = (self.slotless_lister)(group);
+            lister
+                .filter(|it| view.may_reach(*it) && !holds_slots())
+                .unwrap_or_else(|| view.me())
+        })
     }
 
     fn shows_calls(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use bailiwick_group::group::{AppliedEntry, EntryStamp, GroupEvents};
+use bailiwick_group::group::{AppliedEntry, GroupEvents};
 use bailiwick_state_machine::commands::key_change::{ChangeKind, KeyChange, class};
 use bailiwick_state_machine::commands::{Published, events};
 
@@ -44,7 +44,7 @@ impl Notifications {
         };
         self.pubsub.with_series(id(true), self, |series| {
             series.begin_entry(entry, events.leads);
-            self.report_changes(events, theirs, Some((series, entry.stamp)));
+            self.report_changes(events, theirs, Some((series, entry)));
             series.end_entry(entry.stamp, entry.has_changes && theirs == 0);
         });
         self.pubsub.with_series(id(false), self, |series| {
@@ -65,7 +65,7 @@ impl Notifications {
             if series.admit(entry.stamp, number) {
                 self.deliver(message, || !self.pubsub.is_foreign(message));
             }
-            series.forward(entry.stamp, number, 0, message);
+            series.forward(entry, number, 0, message);
         }
         series.end_entry(entry.stamp, !is_wanted && !events.published.is_empty());
     }
@@ -75,7 +75,7 @@ impl Notifications {
         &self,
         events: &GroupEvents,
         theirs: u32,
-        mut series: Option<(&mut SeriesRelay<'_>, EntryStamp)>,
+        mut series: Option<(&mut SeriesRelay<'_>, AppliedEntry)>,
     ) {
         let (group, own, mut count) = (events.group, self.own_classes(), 0);
         let members = std::cell::LazyCell::new(|| self.role(group).members);
@@ -86,10 +86,12 @@ impl Notifications {
                 && (is_miss
                     || series
                         .as_mut()
-                        .is_none_or(|(it, entry)| it.admit(*entry, number)))
+                        .is_none_or(|(it, entry)| it.admit(entry.stamp, number)))
             {
-                self.deliver(message, || {
-                    is_miss || self.reports(group, events.leads, message)
+                self.deliver(message, || match events.entry.and_then(|it| it.reporter) {
+                    _ if is_miss => true,
+                    Some(node) => self.is_me(node),
+                    None => self.reports(group, events.leads, message),
                 });
             }
             match &mut series {

@@ -34,6 +34,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::interest::Interest;
+use super::publishers::PublishingNodes;
 use super::series::SeriesSource;
 use super::stems::ChannelStems;
 use super::wire::{self, InterestChange, PeerMessage, SeriesNote};
@@ -79,6 +80,7 @@ struct ExchangeState {
     classes: u32,
     peers: BTreeMap<NodeId, Peer>,
     correspondents: BTreeMap<NodeId, Correspondent>,
+    publishers: PublishingNodes,
     /// The hard limit of a subscriber's output buffer.
     channel_limit_bytes: u64,
     distant: Distant,
@@ -279,7 +281,11 @@ impl Exchange {
         listener: &dyn ExchangeObserver,
     ) {
         match event {
-            LinkEvent::Up(hello) => self.greet(&hello, pubsub.subscription_table()),
+            LinkEvent::Up(hello) => {
+                self.greet(&hello, pubsub.subscription_table());
+                // A message of a new process must not follow a gap.
+                self.review_publishers(pubsub.subscription_table());
+            }
             LinkEvent::KeyChanges(from, payload) => match wire::decode(&payload) {
                 Ok(PeerMessage::Note(note)) => listener.hear(from, note),
                 Ok(_) => unreachable!("it has the tag of a note"),
@@ -325,8 +331,13 @@ impl Exchange {
         match wire::decode(payload)? {
             PeerMessage::Publish(_) | PeerMessage::Missed(_) if !self.admit(from, payload) => {}
             PeerMessage::Publish(message) => {
-                subscription_table.deliver(&message, limits, || listener.is_for_clusters(&message));
+                let publisher = listener.shows_standalone().then_some(from);
+                publisher.inspect(|node| self.note_publisher(*node));
+                subscription_table.deliver_from(publisher, &message, limits, || {
+                    listener.is_for_clusters(&message, None)
+                });
             }
+            PeerMessage::Farewell => self.state.lock().publishers.forget(from),
             PeerMessage::Missed(message) => subscription_table.disconnect(message.as_ref()),
             PeerMessage::Resume(number) => {
                 self.state

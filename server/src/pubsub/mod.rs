@@ -25,6 +25,7 @@ mod exchange;
 mod interest;
 mod message;
 mod outbox;
+mod publishers;
 mod relay;
 mod series;
 mod stems;
@@ -66,7 +67,9 @@ const DRAIN_POLL: Duration = Duration::from_millis(5);
 /// it must not block.
 pub trait ExchangeObserver {
     /// Whether a message from another node goes to this node's Redis Cluster clients, too.
-    fn is_for_clusters(&self, message: &Message<'_>) -> bool;
+    fn is_for_clusters(&self, message: &Message<'_>, reporter: Option<NodeId>) -> bool;
+    /// Whether clients take the cluster for one Redis, whose crash would disconnect its subscribers.
+    fn shows_standalone(&self) -> bool;
     /// Returns the limits for data that waits for clients.
     fn limits(&self) -> OutputBufferLimits;
     /// Returns this node's part in a group.
@@ -278,6 +281,7 @@ impl PubSub {
             if reviewed.elapsed() >= exchange::TICK / 2 {
                 reviewed = Instant::now();
                 self.review_series(listener);
+                self.exchange.review_publishers(&self.subscription_table);
                 listener.review();
             }
             listener.tick();
@@ -319,6 +323,7 @@ impl PubSub {
             .despite_shutdown();
         while !self.exchange.is_drained() && wait.again() {}
         self.review_series(listener);
+        self.exchange.say_farewell();
     }
 
     /// Returns the size of the messages that other nodes have yet to confirm, summed over the nodes.

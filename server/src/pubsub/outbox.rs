@@ -9,7 +9,7 @@ use std::mem;
 
 use bytes::Bytes;
 
-use super::wire::{self, PeerMessage, SeriesNote};
+use super::wire::{self, LoggedMessage, PeerMessage, SeriesNote};
 
 /// Maximum memory of the waiting messages. Other nodes' outboxes share their payloads.
 const WAITING_MAX_BYTES: u64 = 256 << 20;
@@ -194,7 +194,8 @@ impl Outbox {
 fn notice_of(payload: &Bytes) -> Bytes {
     match wire::decode(payload) {
         Ok(
-            PeerMessage::Publish(message) | PeerMessage::Series(_, SeriesNote::Message(_, message)),
+            PeerMessage::Publish(message)
+            | PeerMessage::Series(_, SeriesNote::Message(LoggedMessage { message, .. })),
         ) => wire::missed(Some(&message)),
         _ => payload.clone(),
     }

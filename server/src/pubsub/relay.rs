@@ -17,7 +17,7 @@ use parking_lot::{Mutex, RwLock};
 use super::series::{
     KeptMessage, SeriesCursor, SeriesHistory, SeriesId, SeriesPlace, SeriesRange, SeriesSource,
 };
-use super::wire::{self, PeerMessage, SeriesNote};
+use super::wire::{self, LoggedMessage, PeerMessage, SeriesNote};
 use super::{ExchangeObserver, Message, PubSub};
 
 /// This node's part in a group.
@@ -136,10 +136,23 @@ impl SeriesRelay<'_> {
     }
 
     /// Keeps a message of the entry. The leader also sends it to the nodes that want its `classes`.
-    pub fn forward(&mut self, entry: EntryStamp, number: u64, classes: u32, message: &Message<'_>) {
+    pub fn forward(
+        &mut self,
+        entry: AppliedEntry,
+        number: u64,
+        classes: u32,
+        message: &Message<'_>,
+    ) {
         let payload = wire::series(
             self.id,
-            SeriesNote::Message(SeriesPlace { entry, number }, *message),
+            SeriesNote::Message(LoggedMessage {
+                place: SeriesPlace {
+                    entry: entry.stamp,
+                    number,
+                },
+                reporter: entry.reporter.filter(|_| self.id.is_events),
+                message: *message,
+            }),
         );
         if self.state.role.leads {
             for node in self.pubsub.exchange.recipients(message, classes) {
@@ -149,7 +162,7 @@ impl SeriesRelay<'_> {
             }
         }
         self.state.history.keep(KeptMessage {
-            entry,
+            entry: entry.stamp,
             classes,
             payload,
             since: Instant::now(),
@@ -182,11 +195,15 @@ impl SeriesRelay<'_> {
         let (cursor, table) = (&mut self.state.cursor, &self.pubsub.subscription_table);
         let period = self.pubsub.exchange.period();
         match note {
-            SeriesNote::Message(place, message) => {
+            SeriesNote::Message(LoggedMessage {
+                place,
+                reporter,
+                message,
+            }) => {
                 cursor.has_had_messages = true;
                 if cursor.advance(place, source, period) {
                     table.deliver(&message, &self.observer.limits(), || {
-                        self.observer.is_for_clusters(&message)
+                        self.observer.is_for_clusters(&message, reporter)
                     });
                 }
             }
@@ -260,10 +277,14 @@ impl SeriesRelay<'_> {
             self.receive(SeriesSource::ThisNode, SeriesNote::Repeats(history.range));
         }
         for kept in &history.messages {
-            let (place, message) = read_back(kept);
-            nodes.extend(self.pubsub.exchange.recipients(&message, kept.classes));
+            let logged = read_back(kept);
+            nodes.extend(
+                self.pubsub
+                    .exchange
+                    .recipients(&logged.message, kept.classes),
+            );
             if !self.id.is_events {
-                self.receive(SeriesSource::ThisNode, SeriesNote::Message(place, message));
+                self.receive(SeriesSource::ThisNode, SeriesNote::Message(logged));
             }
         }
         self.advance_here(SeriesPlace::end_of(history.range.through));
@@ -287,7 +308,7 @@ impl SeriesRelay<'_> {
             let takes_repeats = exchange.takes_repeats(node);
             for kept in history.messages.iter().take_while(|_| takes_repeats) {
                 if exchange
-                    .recipients(&read_back(kept).1, kept.classes)
+                    .recipients(&read_back(kept).message, kept.classes)
                     .contains(&node)
                 {
                     exchange.enqueue(node, kept.payload.clone());
@@ -317,9 +338,9 @@ fn sends_to(id: SeriesId, role: &GroupRole, node: NodeId) -> bool {
     role.leads && !(id.is_events && role.members.contains(&node))
 }
 
-fn read_back(kept: &KeptMessage) -> (SeriesPlace, Message<'_>) {
+fn read_back(kept: &KeptMessage) -> LoggedMessage<'_> {
     match wire::decode(&kept.payload) {
-        Ok(PeerMessage::Series(_, SeriesNote::Message(place, message))) => (place, message),
+        Ok(PeerMessage::Series(_, SeriesNote::Message(logged))) => logged,
         _ => unreachable!("a history has only messages"),
     }
 }

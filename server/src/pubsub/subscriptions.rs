@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use bailiwick_replication::NodeId;
 use bailiwick_settings::config::OutputBufferLimits;
 use bailiwick_state_machine::commands::glob_matches;
 use parking_lot::{RwLock, RwLockWriteGuard};
@@ -67,6 +68,22 @@ impl SubscriptionTable {
         limits: &OutputBufferLimits,
         is_for_clusters: impl FnOnce() -> bool,
     ) -> usize {
+        self.deliver_from(None, message, limits, is_for_clusters)
+    }
+
+    /// The same, and notes that the receivers have heard of the node `publisher`.
+    pub(super) fn deliver_from(
+        &self,
+        publisher: Option<NodeId>,
+        message: &Message<'_>,
+        limits: &OutputBufferLimits,
+        is_for_clusters: impl FnOnce() -> bool,
+    ) -> usize {
+        let note = |client: &Client| {
+            if let Some(node) = publisher {
+                client.heard_nodes.fetch_or(bit_of(node), Ordering::Relaxed);
+            }
+        };
         let is_for_clusters = LazyCell::new(is_for_clusters);
         let is_meant = |it: &&Arc<Client>| !it.has(ClientFlag::ClusterPort) || *is_for_clusters;
         if self.names.load(Ordering::Relaxed) == 0 {
@@ -79,6 +96,7 @@ impl SubscriptionTable {
                 Push::new(|out| message::write_message(message, out)).shared_by(listeners.len());
             for client in listeners.values() {
                 if is_meant(&client) {
+                    note(client);
                     push.send(client, limits);
                 } else if message.is_sharded {
                     alert(client);
@@ -89,10 +107,10 @@ impl SubscriptionTable {
         for (pattern, listeners) in tables.matching(message) {
             let mut push = Push::new(|out| message::write_matched(pattern, message, out))
                 .shared_by(listeners.len());
-            listeners
-                .values()
-                .filter(is_meant)
-                .for_each(|client| push.send(client, limits));
+            for client in listeners.values().filter(is_meant) {
+                note(client);
+                push.send(client, limits);
+            }
             received += listeners.len();
         }
         received
@@ -110,14 +128,19 @@ impl SubscriptionTable {
                     .chain(exact)
                     .collect()
             }
-            None => tables
-                .channels
-                .values()
-                .chain(tables.patterns.values())
-                .chain(tables.shard_channels.values())
-                .collect(),
+            None => tables.all_subscribers().collect(),
         };
-        Self::disconnect_all(subscribers);
+        Self::disconnect_all(subscribers.into_iter().flatten());
+    }
+
+    /// Disconnects the subscribers that have had messages from a node. Clients of the cluster port
+    /// stay, as in Redis Cluster.
+    pub(super) fn disconnect_hearers_of(&self, node: NodeId) {
+        let tables = self.tables.read();
+        Self::disconnect_all(tables.all_subscribers().flatten().filter(|(_, client)| {
+            client.heard_nodes.load(Ordering::Relaxed) & bit_of(node) != 0
+                && !client.has(ClientFlag::ClusterPort)
+        }));
     }
 
     /// Disconnects the subscribers whose names may match keyspace events.
@@ -132,14 +155,14 @@ impl SubscriptionTable {
             let literal = name.iter().take_while(|it| !b"*?[\\".contains(it));
             literal.zip(HEAD).all(|(own, wanted)| own == wanted)
         });
-        Self::disconnect_all(channels.chain(patterns).map(|it| it.1).collect());
+        Self::disconnect_all(channels.chain(patterns).flat_map(|it| it.1));
     }
 
-    fn disconnect_all(subscribers: Vec<&Subscribers>) {
-        for client in BTreeMap::from_iter(subscribers.into_iter().flatten()).values() {
+    fn disconnect_all<'a>(subscribers: impl Iterator<Item = (&'a u64, &'a Arc<Client>)>) {
+        for client in BTreeMap::from_iter(subscribers).values() {
             tracing::warn!(
                 client = %client.address,
-                "a subscriber is disconnected: another node has dropped messages for it"
+                "a subscriber is disconnected: messages for it may have been lost on another node"
             );
             client.push_queue.close();
             client.kill();
@@ -237,6 +260,11 @@ impl SubscriptionTable {
     }
 }
 
+/// Nodes may share a bit of [`Client::heard_nodes`], which at worst disconnects a subscriber too many.
+fn bit_of(node: NodeId) -> u64 {
+    1 << (node.0 % u64::from(u64::BITS))
+}
+
 /// Has a client's connection look for its shard channels that have moved.
 fn alert(client: &Client) {
     client.has_moved_channels.store(true, Ordering::Relaxed);
@@ -303,6 +331,11 @@ impl TablesGuard<'_> {
 }
 
 impl Tables {
+    fn all_subscribers(&self) -> impl Iterator<Item = &Subscribers> {
+        let exact = self.channels.values().chain(self.shard_channels.values());
+        exact.chain(self.patterns.values())
+    }
+
     /// Returns the number of names.
     pub(super) fn len(&self) -> usize {
         self.channels.len() + self.patterns.len() + self.shard_channels.len()

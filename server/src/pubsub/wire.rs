@@ -9,8 +9,10 @@
 //!          | RESUME number                            of the outbox's next payload; level 8
 //!          | MISSED (shard u8 | channel)?             messages were dropped; level 8
 //!          | REPEATS series | stamp | stamp | dropped u8   see `pubsub::relay`; all level 8
-//!          | LOGGED series | stamp | number | shard u8 | channel | payload
+//!          | LOGGED series | stamp | number | reporter | shard u8 | channel | payload
 //!          | PROGRESS series | stamp
+//!          | FAREWELL                                 the sender stops, and has sent all; level 8
+//! reporter = 0 u8 | 1 u8 node
 //! series   = group | events u8
 //! stamp    = time | index
 //! change   = what u8 | name                           what: kind, +3 if it is removed, 6 for all,
@@ -29,7 +31,7 @@ use bailiwick_group::group::EntryStamp;
 use bailiwick_group::service::Service;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bailiwick_replication::link::Frame;
-use bailiwick_replication::{GroupId, LogIndex};
+use bailiwick_replication::{GroupId, LogIndex, NodeId};
 use bailiwick_state_machine::author::Author;
 use bailiwick_state_machine::commands::key_change::{ChangeKind, KeyChange};
 use bytes::Bytes;
@@ -50,6 +52,7 @@ const MISSED: u8 = 10;
 const REPEATS: u8 = 11;
 const LOGGED: u8 = 12;
 const PROGRESS: u8 = 13;
+const FAREWELL: u8 = 14;
 
 /// A received message.
 #[derive(Debug, PartialEq, Eq)]
@@ -70,6 +73,17 @@ pub(super) enum PeerMessage<'a> {
     /// Messages of this channel, or of unknown channels, were dropped. The payload is empty.
     Missed(Option<Message<'a>>),
     Series(SeriesId, SeriesNote<'a>),
+    /// The sender shuts down, and has sent all its messages.
+    Farewell,
+}
+
+/// A message of a series.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct LoggedMessage<'a> {
+    pub(super) place: SeriesPlace,
+    /// For an event, the node that reports it to Redis Cluster clients.
+    pub(super) reporter: Option<NodeId>,
+    pub(super) message: Message<'a>,
 }
 
 /// What a leader sends of a series.
@@ -77,7 +91,7 @@ pub(super) enum PeerMessage<'a> {
 pub(super) enum SeriesNote<'a> {
     /// The messages of this range come next, and then all later ones.
     Repeats(SeriesRange),
-    Message(SeriesPlace, Message<'a>),
+    Message(LoggedMessage<'a>),
     /// All wanted messages up to this entry were sent.
     Progress(EntryStamp),
 }
@@ -194,6 +208,10 @@ pub(super) fn resume(number: u64) -> Bytes {
     out.into()
 }
 
+pub(super) fn farewell() -> Bytes {
+    Bytes::from_static(&[FAREWELL])
+}
+
 pub(super) fn missed(message: Option<&Message<'_>>) -> Bytes {
     let mut out = vec![MISSED];
     if let Some(message) = message {
@@ -206,7 +224,7 @@ pub(super) fn missed(message: Option<&Message<'_>>) -> Bytes {
 pub(super) fn series(id: SeriesId, note: SeriesNote<'_>) -> Bytes {
     let (tag, stamp) = match note {
         SeriesNote::Repeats(range) => (REPEATS, range.after),
-        SeriesNote::Message(place, _) => (LOGGED, place.entry),
+        SeriesNote::Message(logged) => (LOGGED, logged.place.entry),
         SeriesNote::Progress(entry) => (PROGRESS, entry),
     };
     let mut out = vec![tag];
@@ -218,9 +236,17 @@ pub(super) fn series(id: SeriesId, note: SeriesNote<'_>) -> Bytes {
             put_stamp(&mut out, range.through);
             out.push(range.has_dropped.into());
         }
-        SeriesNote::Message(place, message) => {
+        SeriesNote::Message(LoggedMessage {
+            place,
+            reporter,
+            message,
+        }) => {
             out.reserve_exact(message.channel.len() + message.payload.len() + 24);
             put_varint(&mut out, place.number);
+            out.push(reporter.is_some().into());
+            if let Some(node) = reporter {
+                put_varint(&mut out, node.0);
+            }
             out.push(message.is_sharded.into());
             put_bytes(&mut out, message.channel);
             put_bytes(&mut out, message.payload);
@@ -269,6 +295,7 @@ pub(super) fn decode(payload: &[u8]) -> Result<PeerMessage<'_>, DecodeError> {
             bytes: reader.varint()?,
         },
         RESUME => PeerMessage::Resume(reader.varint()?),
+        FAREWELL => PeerMessage::Farewell,
         MISSED if reader.is_done() => PeerMessage::Missed(None),
         MISSED => PeerMessage::Missed(Some(Message {
             is_sharded: flag(&mut reader)?,
@@ -305,7 +332,13 @@ fn take_series<'a>(tag: u8, reader: &mut Reader<'a>) -> Result<PeerMessage<'a>, 
         }),
         LOGGED => {
             let number = reader.varint()?;
-            SeriesNote::Message(SeriesPlace { entry, number }, take_message(reader)?)
+            SeriesNote::Message(LoggedMessage {
+                place: SeriesPlace { entry, number },
+                reporter: flag(reader)?
+                    .then(|| reader.varint().map(NodeId))
+                    .transpose()?,
+                message: take_message(reader)?,
+            })
         }
         _ => SeriesNote::Progress(entry),
     };

@@ -393,3 +393,36 @@ fn a_subscriber_is_disconnected_if_the_new_leader_cannot_repeat_a_message() {
     cluster.relay().heal();
     assert_eq!(listener.read_to_end(), "");
 }
+
+#[test]
+fn the_crash_of_a_publishers_node_disconnects_its_subscribers_in_the_standalone_view() {
+    let mut cluster =
+        Cluster::start(&Options::relayed(3).with("--client-view", "standalone")).unwrap();
+    let [mut hearer, mut other] = ["news", "local"].map(|channel| {
+        let mut listener = cluster.lines(2);
+        listener.call(&format!("SUBSCRIBE {channel}"));
+        listener
+    });
+    let mut publish = |cluster: &Cluster| {
+        wait_until("the subscriber", || {
+            cluster.lines(1).call("PUBLISH news heard") == ":1"
+        })
+        .unwrap();
+        assert!(hearer.read().ends_with("heard"));
+    };
+    publish(&cluster);
+    cluster.terminate(1).unwrap();
+    cluster.restart(1).unwrap();
+    publish(&cluster);
+    cluster.relay().set_both(1, 2, Rule::CUT);
+    wait_until("the end of the link", || {
+        cluster.link(1, 2, "state").unwrap() != "up"
+    })
+    .unwrap();
+    cluster.lines(1).call("PUBLISH news lost");
+    cluster.kill(1).unwrap();
+    cluster.relay().heal();
+    cluster.restart(1).unwrap();
+    assert_eq!(hearer.read_to_end(), "");
+    assert_eq!(other.call("PING"), "*2|$4|pong|$0");
+}

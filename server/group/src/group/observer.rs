@@ -6,7 +6,7 @@
 //! reply can show a write before the observer has heard of it, and the observer must not lock the
 //! state.
 
-use bailiwick_replication::{GroupId, Level, LogIndex};
+use bailiwick_replication::{GroupId, Level, LogIndex, NodeId};
 use bailiwick_state_machine::commands::key_change::KeyChange;
 use bailiwick_state_machine::commands::{CallRecording, Counters, Published, ScriptCalls};
 use bailiwick_state_machine::state::State;
@@ -41,6 +41,8 @@ pub struct AppliedEntry {
     pub stamp: EntryStamp,
     /// True if it may have changed keys, whether or not that was recorded.
     pub has_changes: bool,
+    /// See [`Observer::choose_reporter`].
+    pub reporter: Option<NodeId>,
 }
 
 /// What an entry or a read has done.
@@ -61,6 +63,9 @@ pub trait Observer: Send + Sync {
     /// Whether key changes are to be collected. Called for each batch of entries, so it must be
     /// cheap.
     fn wants_key_changes(&self) -> bool;
+    /// The node that is to report the events of this leader's next entry to Redis Cluster clients, if
+    /// anybody subscribes to events. It is logged, because nodes notice a new leader at different entries.
+    fn choose_reporter(&self, group: GroupId, holds_slots: &dyn Fn() -> bool) -> Option<NodeId>;
     /// Whether the requests that scripts make are to be recorded. Must be cheap, too.
     fn shows_calls(&self) -> bool;
     /// Reports the calls of scripts of this group that ran on this node. Comes before their key
@@ -98,6 +103,23 @@ impl Shared {
         counters
     }
 
+    /// See [`Observer::choose_reporter`]. The state must not be locked.
+    pub(super) fn choose_reporter(&self, group: GroupId) -> Option<NodeId> {
+        // The directory learns of a moved range later than the group.
+        let holds_slots = || {
+            self.state
+                .read()
+                .authority
+                .held_ranges(b"")
+                .next()
+                .is_some()
+        };
+        self.hooks
+            .observer
+            .as_ref()?
+            .choose_reporter(group, &holds_slots)
+    }
+
     /// Hands over everything that was collected. Call it while holding the lock of the state: the
     /// observer must know what scripts have read before others can write to it.
     pub(super) fn publish_events(&self, group: GroupId, counters: &Counters) {
@@ -122,6 +144,7 @@ impl Shared {
             previous,
             stamp: EntryStamp::of(state),
             has_changes: counts.iter().any(|it| it.get() > 0),
+            reporter: counters.reporter.take(),
         };
         self.report_events(group, counters, (state.level >= Level::V8).then_some(entry));
     }

@@ -14,7 +14,7 @@ use crate::pubsub::interest::Interest;
 use crate::pubsub::outbox::Outbox;
 use crate::pubsub::summary::hashes_of;
 use crate::pubsub::wire::{PeerMessage, SeriesNote};
-use crate::pubsub::{Message, wire};
+use crate::pubsub::{Message, SubscriptionTable, wire};
 
 /// Maximum time for which messages wait for a link.
 const HELD_FOR: Duration = Duration::from_secs(10);
@@ -154,7 +154,13 @@ impl Exchange {
     pub(super) fn resume(&self, state: &mut ExchangeState, hello: &Hello) {
         let other = state.correspondents.entry(hello.node).or_default();
         let process = |it: &Hello| (it.disk, it.incarnation);
-        if other.hello.is_some_and(|it| process(&it) != process(hello)) {
+        let is_new_process = other.hello.is_some_and(|it| process(&it) != process(hello));
+        if self.uses_ring() && !is_new_process {
+            // Watching it further would reopen an idle link forever.
+            state.publishers.forget(hello.node);
+        }
+        state.publishers.note_linked(hello.node, is_new_process);
+        if is_new_process {
             // On a ring, the waiting messages may be for subscribers of the new process.
             let earlier = mem::take(other);
             if self.uses_ring() {
@@ -184,6 +190,7 @@ impl Exchange {
     /// Ends the session with a node.
     pub(super) fn suspend(&self, state: &mut ExchangeState, node: NodeId) {
         let peer = state.peers.remove(&node);
+        state.publishers.note_unlinked(node, Instant::now());
         if let Some(peer) = peer.filter(|it| it.has_interest() && !self.uses_ring()) {
             state.correspondents.entry(node).or_default().former = Some(FormerInterest {
                 wants: peer.wants,
@@ -223,6 +230,35 @@ impl Exchange {
         other.next_number = other.next_number.saturating_add(1);
         other.delivered = other.delivered.max(other.next_number);
         is_new
+    }
+
+    /// Notes that subscribers here get a message that only its node had.
+    pub(super) fn note_publisher(&self, node: NodeId) {
+        let mut state = self.state.lock();
+        // An earlier build says no farewell, so each restart would look like a crash.
+        if state.peers.get(&node).is_some_and(|it| it.has_level_8) {
+            state.publishers.note_message(node);
+        }
+    }
+
+    /// Disconnects the subscribers of [lost nodes](crate::pubsub::publishers).
+    pub(in crate::pubsub) fn review_publishers(&self, table: &SubscriptionTable) {
+        let mut state = self.state.lock();
+        let lost = state.publishers.take_lost(HELD_FOR, Instant::now());
+        for node in state.publishers.unlinked() {
+            self.links.get().inspect(|links| links.need(node));
+        }
+        drop(state);
+        lost.into_iter()
+            .for_each(|node| table.disconnect_hearers_of(node));
+    }
+
+    /// Tells the nodes for which no message waits that the shutdown loses none.
+    pub(in crate::pubsub) fn say_farewell(&self) {
+        let nodes = Vec::from_iter(self.state.lock().peers.keys().copied());
+        for node in nodes {
+            self.send_behind_messages(node, wire::farewell());
+        }
     }
 
     /// Keeps asking for the links that messages wait for, and drops those that have waited too long.
@@ -308,7 +344,7 @@ impl Peer {
         window: u64,
     ) -> Option<u64> {
         let payload = match (!self.has_level_8).then(|| wire::decode(payload)) {
-            Some(Ok(PeerMessage::Series(_, SeriesNote::Message(_, it)))) => wire::publish(&it),
+            Some(Ok(PeerMessage::Series(_, SeriesNote::Message(it)))) => wire::publish(&it.message),
             Some(Ok(PeerMessage::Series(..))) => return Some(self.sent),
             _ => payload.clone(),
         };

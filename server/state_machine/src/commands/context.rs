@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 
 use bailiwick_authority::authority::Authority;
+use bailiwick_ids::NodeId;
 use bailiwick_ids::{Level, LogIndex};
 use bailiwick_keyspace::{AccessClock, Aggregate, Entry, Keyspace, ValueRef};
 use bailiwick_lua::next_random;
@@ -44,6 +45,8 @@ pub struct Counters {
     pub calls: Calls,
     /// Messages published by scripts, in order.
     pub published: RefCell<Vec<Published>>,
+    /// The node that the entry names for reporting its events to Redis Cluster clients.
+    pub reporter: Cell<Option<NodeId>>,
 }
 
 /// A message published by a script, which the leader of the group sends.

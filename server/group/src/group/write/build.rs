@@ -142,6 +142,7 @@ impl EntryBuilder {
             ),
             _ => LimitPlan::default(),
         };
+        let group = state.authority.group();
         drop(state);
         if !draft.may_evict {
             room.victims.clear();
@@ -182,6 +183,12 @@ impl EntryBuilder {
         }
         if let Some(budget) = room.budget.filter(|_| head.level >= Level::V7) {
             own.budget(budget);
+        }
+        if head.level >= Level::V8
+            && draft.housekeeping.seal.is_none()
+            && let Some(node) = shared.choose_reporter(group)
+        {
+            own.reporter(node);
         }
         let has_housekeeping = own.items() > 0;
         match has_housekeeping {

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bailiwick_authority::configuration::take_members;
 use bailiwick_frame::{ArgRange, Args, LARGE_BYTES, Protocol, Splices};
-use bailiwick_ids::{ConfigurationId, GroupId, LogIndex};
+use bailiwick_ids::{ConfigurationId, GroupId, LogIndex, NodeId};
 use bailiwick_keyspace::codec::{DecodeError, Reader};
 use bailiwick_keyspace::{Fullness, LOOK_AHEAD, WatchState, same_bytes};
 
@@ -13,7 +13,7 @@ use super::heads::{ProposalHead, VERSION_1, entry_head, origin, proposal_head};
 use super::{
     AUTHOR, BUDGET, COMMAND, DIGEST, ENTRY_VERSION, EVICT, EXPIRE, EntryBytes, EntryHead, FULL,
     GENESIS, MOMENT, NO_SPLICES, PIPELINE, PROXIED_COMMAND, PROXIED_TRANSACTION, PipelineHead,
-    REFUSE_GROWTH, SEAL, STEP_ANSWERED, STEP_COMMAND, TIER_FULL, TRANSACTION, Watched,
+    REFUSE_GROWTH, REPORTER, SEAL, STEP_ANSWERED, STEP_COMMAND, TIER_FULL, TRANSACTION, Watched,
 };
 use crate::commands::{MemoryBudget, Shortage};
 
@@ -35,6 +35,8 @@ pub(crate) enum LoggedItem<'a> {
     Budget(MemoryBudget),
     /// See [`moment_of`](super::moment_of). No state depends on it.
     Moment,
+    /// The node that reports the entry's keyspace events to Redis Cluster clients.
+    Reporter(NodeId),
     /// The client that makes the following changes; 0 for none.
     Author(u64),
     Pipeline(PipelineHead),
@@ -345,6 +347,7 @@ impl<'a> ItemReader<'a> {
                 script_bytes: reader.varint()?,
             }),
             MOMENT => reader.varint().map(|_| LoggedItem::Moment)?,
+            REPORTER => LoggedItem::Reporter(NodeId(reader.varint()?)),
             AUTHOR => match reader.varint()? {
                 number @ PIPELINE.. => LoggedItem::Pipeline(PipelineHead::of_number(number)),
                 number => LoggedItem::Author(number),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bailiwick_authority::configuration::put_members;
 use bailiwick_frame::{Args, Protocol, Splices};
-use bailiwick_ids::{ConfigurationId, GroupId, LogIndex};
+use bailiwick_ids::{ConfigurationId, GroupId, LogIndex, NodeId};
 use bailiwick_keyspace::Fullness;
 use bailiwick_keyspace::codec::{put_bytes, put_varint};
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use super::super::Member;
 use super::{
     AUTHOR, BUDGET, COMMAND, DIGEST, EVICT, EXPIRE, EntryHead, FULL, GENESIS,
     MAX_PENDING_PROPOSALS, MOMENT, Origin, PROPOSAL_HEAD_BYTES, PROXIED_COMMAND,
-    PROXIED_TRANSACTION, PipelineHead, ProxiedStep, REFUSE_GROWTH, SEAL, STEP_ANSWERED,
+    PROXIED_TRANSACTION, PipelineHead, ProxiedStep, REFUSE_GROWTH, REPORTER, SEAL, STEP_ANSWERED,
     STEP_COMMAND, TIER_FULL, TRANSACTION, Watched,
 };
 use crate::commands::{Answers, Keys, MemoryBudget, lookup_logged};
@@ -207,6 +207,12 @@ impl<'a> ProposalWriter<'a> {
     /// Like [`ProposalWriter::refuse_growth`], because values cannot go to disk; from level 8 on.
     pub fn tier_full(&mut self) {
         self.item(TIER_FULL);
+    }
+
+    /// Adds the node that reports the entry's keyspace events to Redis Cluster clients; from level 8 on.
+    pub fn reporter(&mut self, node: NodeId) {
+        self.item(REPORTER);
+        put_varint(self.out, node.0);
     }
 
     /// Adds whether a prefix is over its `MAXMEMORY` until further notice; from level 7 on.
