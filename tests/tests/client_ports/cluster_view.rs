@@ -203,3 +203,72 @@ fn a_client_that_may_not_know_a_new_master_is_told_before_it_lists_or_flushes() 
     assert_eq!(informed.call("DBSIZE"), ":0");
     assert_eq!(cluster.redirecting_lines(1).call("DBSIZE"), ":0");
 }
+
+#[test]
+fn without_redirects_a_scan_and_a_flush_cover_the_keys_of_a_new_master() {
+    let cluster = spread_cluster();
+    let call = |line| cluster.redirecting_lines(1).call(line);
+    assert_eq!(call("CONFIG SET cluster-redirects no"), "+OK");
+    assert_eq!(call("SET {a} 1"), "+OK");
+    transfer(&cluster, "a", "{a}", 3);
+    assert_eq!(call("SCAN 0 COUNT 1000"), "*2|$1|0|*1|$3|{a}");
+    assert_eq!(call("FLUSHALL"), "+OK");
+    assert_eq!(call("EXISTS {a}"), ":0");
+}
+
+#[test]
+fn each_event_comes_from_exactly_one_node_while_leaders_change() {
+    let cluster = two_groups("jobs:");
+    order(&cluster, "PREFIX CREATE solo: NODES 3 AS solo");
+    let listeners = [1, 2, 3].map(|node| {
+        let mut listener = cluster.redirecting_lines(node);
+        assert_eq!(listener.call("CONFIG SET notify-keyspace-events E$"), "+OK");
+        listener.call("SUBSCRIBE __keyevent@0__:set");
+        listener
+    });
+    let (mut writer, mut written) = (cluster.lines(3), Vec::new());
+    std::thread::scope(|scope| {
+        let transfers = scope.spawn(|| {
+            for node in [2, 3, 1, 3, 2, 1] {
+                transfer(&cluster, "root", "k", node);
+                transfer(&cluster, "jobs", "jobs:", node);
+            }
+        });
+        // Only the root group has slots.
+        for prefix in ["solo:", "k", "solo:", "jobs:"]
+            .iter()
+            .cycle()
+            .take_while(|_| !transfers.is_finished())
+        {
+            let key = format!("{prefix}{}", written.len());
+            assert_eq!(writer.call(&format!("SET {key} 1")), "+OK");
+            written.push(key);
+        }
+    });
+    // After these reads, each member has applied all writes. The message follows the forwarded events.
+    for node in cluster.nodes() {
+        assert_eq!(cluster.lines(node).call("EXISTS k"), ":0");
+        assert_eq!(cluster.lines(node).call("EXISTS jobs:"), ":0");
+    }
+    let mut listeners = listeners.map(|mut it| {
+        it.send("SUBSCRIBE end");
+        it
+    });
+    let mut reported = Vec::new();
+    for last in ["|subscribe|", "|end|"] {
+        for listener in &mut listeners {
+            let events =
+                std::iter::repeat_with(|| listener.read()).take_while(|it| !it.contains(last));
+            reported.extend(events.map(|it| it.rsplit('|').next().unwrap().to_owned()));
+        }
+        writer.call("PUBLISH end .");
+    }
+    written.sort();
+    reported.sort();
+    assert!(
+        reported == written,
+        "{} of {}",
+        reported.len(),
+        written.len()
+    );
+}

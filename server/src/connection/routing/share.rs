@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use bailiwick_cluster::routing::topology::Role;
 use bailiwick_frame::Args;
 use bailiwick_replication::GroupId;
+use bailiwick_settings::config::ClusterRedirects;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, FanOut, Outcome, scan_request};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -46,8 +47,17 @@ impl FanOutRequest {
         if command.fan_out == Flush && !is_master {
             return Err(REPLICA);
         }
+        // Without redirects, a client may never learn of a new master. Covering its keys twice is harmless.
+        let node = &self.worker.node;
+        if matches!(command.fan_out, Flush | Scan)
+            && node.settings.load().cluster_redirects == ClusterRedirects::None
+            && node.count_new_masters() > 0
+        {
+            self.cursor_mark = Some(ALL_GROUPS);
+            return Ok(());
+        }
         let begins = command.fan_out != Scan || scan_request(args)?.cursor == 0;
-        if is_master && begins && self.worker.node.introduce_masters(client) {
+        if is_master && begins && node.introduce_masters(client) {
             return Err(NEW_MASTER);
         }
         let share = topology.share();
