@@ -79,6 +79,8 @@ pub struct Engine {
     /// What waits for a position of the journal, with its deadline, in order.
     held: VecDeque<(u64, u64, persistence::Held)>,
     refusal: Option<String>,
+    /// While the refusal is for a full disk, the position of the journal when it began.
+    disk_full_since: Option<u64>,
     /// True if the refusal is not for removals.
     spares_removals: bool,
     outbox: Outbox,
@@ -120,6 +122,7 @@ impl Engine {
             journal: Journal::default(),
             held: VecDeque::new(),
             refusal: None,
+            disk_full_since: None,
             spares_removals: false,
             requests: requests::Requests::default(),
             reads: reads::Reads::default(),
@@ -171,6 +174,9 @@ impl Engine {
     pub fn set_refusal(&mut self, error: Option<&str>, spares_removals: bool) {
         self.spares_removals = spares_removals;
         self.refusal = error.map(str::to_owned);
+        let is_disk_full = error.is_some_and(|it| it.starts_with("MISCONF"));
+        let since = self.disk_full_since.unwrap_or(self.journal.position);
+        self.disk_full_since = is_disk_full.then_some(since);
     }
 
     /// Changes two of the [`Options`].

@@ -469,10 +469,7 @@ impl Engine {
     fn coordinator(&self, key: &Key) -> Option<NodeId> {
         let owners = self.owners_of(key);
         let is_owner = owners.contains(&self.me());
-        let is_disk_full = self
-            .refusal
-            .as_ref()
-            .is_some_and(|it| it.starts_with("MISCONF"));
+        let is_disk_full = self.disk_full_since.is_some();
         if is_owner && !self.journal.is_stalled && !is_disk_full {
             return Some(self.me());
         }

@@ -24,6 +24,8 @@ use crate::wire::Message;
 
 const OTHERS_FULL: &str = "CLUSTERDOWN too few nodes of the open prefix have room for the write: \
                            others are at maxmemory, or their disks are full or stalled; see their INFO";
+/// How much the journal may grow on a full disk, by writes that were already on their way.
+const LATE_WRITE_BYTES: u64 = 1 << 20;
 
 #[derive(Default)]
 pub(super) struct Writes {
@@ -66,8 +68,9 @@ impl Engine {
     /// discarded and returned.
     pub(super) fn execute(&mut self, request: &Request, args: Args<'_>) -> Result<(), Vec<Dot>> {
         let (key, quorum) = (&request.key, self.quorum(request));
+        let relies_on_others = self.can_rely_on_others(key, args, quorum);
         if request.command.is_write
-            && let Some(error) = self.obstacle(request, quorum)
+            && let Some(error) = self.obstacle(request, quorum, relies_on_others)
         {
             self.refuse(request.origin, &error);
             return Ok(());
@@ -89,7 +92,10 @@ impl Engine {
             self.trace_until_persisted(span, TracedStep::Persist);
             self.outbox.trace = Some(span);
         }
-        if is_write && !delta.is_empty() && !self.is_quorum(key, &[self.me()], quorum) {
+        if is_write
+            && !delta.is_empty()
+            && (relies_on_others || !self.is_quorum(key, &[self.me()], quorum))
+        {
             self.await_copies(request, quorum, &reply, &delta);
             self.outbox.trace = None;
         } else {
@@ -197,11 +203,30 @@ impl Engine {
         }
     }
 
+    /// Whether this node's disk has just filled up, and the other owners can store a write without
+    /// it. Passing the write on instead could let later ones overtake it.
+    fn can_rely_on_others(&self, key: &Key, args: Args<'_>, quorum: Quorum) -> bool {
+        let Some(since) = self.disk_full_since else {
+            return false;
+        };
+        let bytes: usize = args.iter().map(<[u8]>::len).sum();
+        let mut others = self.owners_of(key).to_vec();
+        others.retain(|it| *it != self.me() && self.is_writable(*it));
+        self.journal.position + bytes as u64 <= since + LATE_WRITE_BYTES
+            && self.is_quorum(key, &others, quorum)
+    }
+
     /// Why a write is not even tried.
-    fn obstacle(&self, request: &Request, quorum: Quorum) -> Option<String> {
+    fn obstacle(
+        &self,
+        request: &Request,
+        quorum: Quorum,
+        relies_on_others: bool,
+    ) -> Option<String> {
+        let is_spared = relies_on_others || quorum.is_removal && self.spares_removals;
         if self.config.sealed && request.command.name != IMPORT {
             return Some(SEALED.to_owned());
-        } else if self.refusal.is_some() && !(quorum.is_removal && self.spares_removals) {
+        } else if self.refusal.is_some() && !is_spared {
             return self.refusal.as_ref().map(|it| self.explain(it));
         } else if self.journal.is_stalled {
             return Some(DISK_STALLED.to_owned());

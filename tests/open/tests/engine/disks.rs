@@ -118,3 +118,35 @@ fn a_node_with_a_full_disk_writes_through_the_others() {
     assert_eq!(run(cluster, 0, "SET k through-others"), "+OK");
     assert_eq!(run(cluster, 0, "GET k"), "through-others");
 }
+
+#[test]
+fn writes_that_are_under_way_when_a_disk_fills_succeed_in_order() {
+    // With four nodes, one forwards to a coordinator whose report is out of date.
+    for (quorum, full) in (1..=2).flat_map(|quorum| (0..4).map(move |full| (quorum, full))) {
+        let cluster = &mut started(4, config(4, 3, 2, quorum));
+        pass(cluster, 500);
+        let mut tickets = Vec::new();
+        for n in 0..48 {
+            let command = format!("INCR k{}", n % 16);
+            tickets.push(cluster.submit(n % 4, &command, Protocol::Resp2));
+        }
+        cluster.fill_disk(full);
+        for (n, ticket) in tickets.into_iter().enumerate() {
+            assert_eq!(
+                cluster.reply(ticket),
+                format!(":{}\r\n", n / 16 + 1).as_bytes()
+            );
+        }
+    }
+}
+
+#[test]
+fn a_full_disk_refuses_a_write_that_is_large_or_needs_its_copy() {
+    for (quorum, bytes) in [(2, 2 << 20), (3, 1)] {
+        let cluster = &mut started(3, config(3, 3, 2, quorum));
+        pass(cluster, 500);
+        let ticket = cluster.submit(0, &format!("SET k {}", "x".repeat(bytes)), Protocol::Resp2);
+        cluster.fill_disk(0);
+        assert!(cluster.reply(ticket).starts_with(b"-MISCONF"));
+    }
+}
