@@ -62,6 +62,7 @@ impl Node {
     }
 
     /// Fails while the node, after its start, is getting what its groups have decided without it.
+    /// It never fails after a success, since clients would drop connections that they are using.
     ///
     /// # Errors
     /// The error for PING.
@@ -73,9 +74,9 @@ impl Node {
             let mut links = links.iter().flatten();
             links.any(|link| may_answer(&link.state))
         };
-        match self.has_group(|health| health.is_starting) && has_company() {
-            true => Err(CommandError::text(BEHIND)),
-            false => Ok(()),
+        match self.notifications.health().has_started(has_company) {
+            true => Ok(()),
+            false => Err(CommandError::text(BEHIND)),
         }
     }
 

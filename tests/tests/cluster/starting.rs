@@ -42,6 +42,21 @@ fn a_node_that_waits_for_others_says_for_whom() {
     expect(&cluster, 2, "SET x 1", &Value::ok());
 }
 
+#[test]
+fn a_restarted_node_that_has_answered_ping_keeps_doing_so_when_others_return() {
+    let mut cluster = Cluster::start(&Options::direct(3)).unwrap();
+    expect(&cluster, 1, "SET x 1", &Value::ok());
+    cluster.nodes().for_each(|it| cluster.kill(it).unwrap());
+    cluster.restart(1).unwrap();
+    let mut client = cluster.lines(1);
+    cluster.spawn(2).unwrap();
+    wait_until("node 1 has caught up", || {
+        assert_eq!(client.call("PING"), "+PONG");
+        client.call("CLUSTER INFO").contains("node_ready:1")
+    })
+    .unwrap();
+}
+
 /// Stops all nodes and removes their data, so that the next start founds the cluster again.
 fn wipe_all(cluster: &mut Cluster) {
     for node in cluster.nodes() {

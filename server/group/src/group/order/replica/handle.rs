@@ -287,6 +287,7 @@ impl GroupReplica {
         let runtime = self.runtime.lock().take();
         let mut runtime = runtime.expect("a group is started once");
         runtime.on_ready = Some(on_ready);
+        runtime.member.publish_start();
         runtime
     }
 

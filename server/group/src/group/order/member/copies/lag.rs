@@ -38,6 +38,15 @@ pub(super) struct Lag {
 }
 
 impl Member {
+    /// Publishes a verdict before the first turn, so that an early PING does not overlook the group.
+    pub(crate) fn publish_start(&self) {
+        self.publish_health(self.replica.is_member().then(|| Health {
+            keeps_up: false,
+            is_starting: self.replica.end() > LogIndex::ZERO,
+            is_needed: false,
+        }));
+    }
+
     /// Publishes this member's [`Health`].
     pub(super) fn watch_lag(&mut self, now: u64) {
         let lag = &mut self.copies.lag;
