@@ -324,7 +324,11 @@ fn of_member(status: &ClusterStatus, node: &NodeStatus) -> Vec<Problem> {
     if let Some(reason) = reason.filter(|_| lacks_files || !is_explained) {
         texts.push(format!("Node {id} is not ready: {reason}."));
     }
-    if !lacks_files && own.clone().any(|group| is_full(status, group, id)) {
+    // A node without a group needs its disk too, for open prefixes and to join one.
+    let disk = node.report.as_ref().and_then(|it| it.disk.as_ref());
+    let has_full_disk =
+        disk.is_some_and(|it| it.full) || !groups_where(|it| it.disk_full).is_empty();
+    if !lacks_files && has_full_disk {
         texts.push(format!("The disk of node {id} is full."));
     }
     let warn = |text| Severity::Warning.says(text);

@@ -141,6 +141,17 @@ fn full_disks_are_an_outage_when_no_majority_is_left() {
 }
 
 #[test]
+fn the_full_disk_of_a_node_without_a_group_is_a_warning() {
+    let mut status = cluster(&[]);
+    report(&mut status, 6).disk = Some(DiskReport {
+        full: true,
+        ..DiskReport::default()
+    });
+    let text = "The disk of node 6 is full.".to_owned();
+    assert_eq!(judged(status), (Verdict::Degraded, text));
+}
+
+#[test]
 fn the_leader_tells_of_members_that_are_up_but_of_no_use() {
     let mut status = cluster(&[]);
     let mut group = GroupReport {
