@@ -26,8 +26,9 @@ pub(super) const KIND: WorkloadKind = WorkloadKind {
 const NAME: &str = "following";
 /// The master drops the link after one in this many transactions.
 const DISCONNECT_ONE_IN: u8 = 60;
-/// A cluster that follows Redis neither expires nor evicts keys, and can have no rule `WITHIN`.
-pub(crate) const NEED_INDEPENDENCE: [&str; 6] = [
+/// A cluster that follows Redis neither expires nor evicts keys, and can have no rule `WITHIN` or `EACH`.
+pub(crate) const NEED_INDEPENDENCE: [&str; 7] = [
+    "children",
     "churn",
     "expiry",
     "feeds",
