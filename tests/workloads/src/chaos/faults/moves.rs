@@ -1,5 +1,5 @@
 //! Moves of prefixes, children and slots between the groups `a` and `b`. Each that was accepted
-//! has to end at its destination.
+//! has to end at its destination. A prefix is also opened, and closed again.
 
 use anyhow::{Context as _, Result, ensure};
 use bailiwick_harness::regions::in_map;
@@ -10,12 +10,14 @@ use crate::chaos::features::MOVING;
 use crate::chaos::stage::ensure_settled;
 
 const NESTED: &str = "moving:inner:";
+const CONVERTED: &str = "converted:";
 const SLOTS: u32 = 16_384;
 /// Enough to have some keys of the workloads.
 const MOVED_SLOTS: u32 = 1024;
 
 pub(crate) fn move_keys(operator: &mut Operator<'_>) -> Result<()> {
-    let of_homes: [(&str, Action); 4] = [
+    let of_homes: [(&str, Action); 5] = [
+        ("open-prefixes", open_and_close),
         ("spread", move_slots),
         ("children", move_child),
         ("nested", change_nested),
@@ -80,6 +82,42 @@ fn change_nested(operator: &mut Operator<'_>) -> Result<()> {
     persist(context, "the effect of PREFIX CREATE", || {
         ensure_settled(context, NESTED, group)
     })
+}
+
+fn open_and_close(operator: &mut Operator<'_>) -> Result<()> {
+    let context = operator.context;
+    let (key, mut value) = (format!("{CONVERTED}key"), operator.rng.u32(..).to_string());
+    // A fault that takes a node's files leaves another copy.
+    let quorum = context.addresses.len().min(2);
+    let opening = format!("OPEN READ {quorum} WRITE {quorum}");
+    operator.order(&format!("PREFIX CREATE {CONVERTED} GROUP a"))?;
+    for (destination, state) in [(&*opening, "balanced"), ("GROUP a CONFLICTS newest", "")] {
+        value.push('+');
+        operator.order(&format!("SET {key} {value}"))?;
+        let line = format!("PREFIX MOVE {CONVERTED} {destination}");
+        // A conversion is given up if a node is away for too long.
+        persist(context, &format!("the effect of {line}"), || {
+            let node = operator.any_node();
+            let answer = ask(context, node, &line);
+            for node in context.scenario.shape.nodes() {
+                let shown = text_of(
+                    &ask(context, node, &format!("PREFIX INFO {CONVERTED}"))?,
+                    "state",
+                );
+                ensure!(
+                    shown == state,
+                    "node {node} shows {shown:?} after {answer:?}"
+                );
+            }
+            Ok(())
+        })?;
+        let found = context.order(&format!("GET {key}"))?.text();
+        ensure!(
+            found == value,
+            "{key} is {found:?} instead of {value} after {line}"
+        );
+    }
+    Ok(())
 }
 
 fn move_slots(operator: &mut Operator<'_>) -> Result<()> {
