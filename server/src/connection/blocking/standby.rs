@@ -32,17 +32,12 @@ pub(super) struct StandingBy {
 struct CheckOnDrop(Arc<Group>);
 
 impl StandingBy {
-    /// Lets a request stand by, if it finds nothing in a state that is up to date.
-    pub(super) async fn begin(
-        worker: &Rc<Worker>,
+    /// Lets a request stand by if it finds nothing. The group must have [caught up](catch_up).
+    pub(super) fn begin(
         group: Arc<Group>,
         (database, command): (usize, CommandRef),
         request: &BlockedRequest,
     ) -> Option<Self> {
-        let is_current = group.readable(false).is_some();
-        if !is_current && !catch_up(worker, &group).await {
-            return None;
-        }
         let state = group.state_unless_held()?;
         let (at, words) = ((database, group.time_ms(&state)), request.request());
         let place = (group.standby()).add(&state, at, (command, words), request.wakeup())?;
@@ -66,16 +61,24 @@ impl Drop for CheckOnDrop {
 }
 
 /// Waits until this node has applied everything that was acknowledged before; false if it cannot.
-async fn catch_up(worker: &Rc<Worker>, group: &Group) -> bool {
+/// The error is the reply for a group that is unavailable, which must not be waited for twice.
+pub(super) async fn catch_up(worker: &Rc<Worker>, group: &Group) -> Result<bool, Vec<u8>> {
+    if group.readable(false).is_some() {
+        return Ok(true);
+    }
     if !group.standing().serves() || !group.has_level_6() || group.lacks_keys() {
-        return false;
+        return Ok(false);
     }
     // Any read would do. This one has no keys, so it shows in no statistics.
     let read = RequestBuf::of([&b"_COPIES"[..]]);
     let (ticket, mut proposal, _) = prepared(worker, read.get(0), 0, Protocol::Resp2);
     proposal.request.target = group.id().into();
     let answered = ticket.submit(proposal).await;
-    answered.outcome.ran_here && !answered.outcome.replies.starts_with(b"-")
+    let reply = &answered.outcome.replies;
+    if reply.starts_with(b"-CLUSTERDOWN") {
+        return Err(reply.clone());
+    }
+    Ok(answered.outcome.ran_here && !reply.starts_with(b"-"))
 }
 
 /// Summons the requests that stand by for the keys of a proposal's writes. They must be in the log

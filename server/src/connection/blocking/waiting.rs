@@ -20,7 +20,7 @@ use bailiwick_state_machine::commands::{Blocked, CommandRef, Unblocked, recheck_
 use bailiwick_state_machine::waiters::WaiterId;
 use tokio::time::Instant;
 
-use super::standby::StandingBy;
+use super::standby::{StandingBy, catch_up};
 use crate::connection::routing::ask::{ask, ask_to_take, nanos_of, prepared};
 use crate::connection::routing::join::all;
 use crate::worker::Worker;
@@ -76,8 +76,11 @@ impl Waiting {
         if let Some(group) = worker.node.core.group_replicas.get(id) {
             if is_idle {
                 let how = (self.database, self.command);
-                self.standing_by =
-                    Box::pin(StandingBy::begin(worker, group.clone(), how, request)).await;
+                self.standing_by = match Box::pin(catch_up(worker, &group)).await {
+                    Ok(true) => StandingBy::begin(group.clone(), how, request),
+                    Ok(false) => None,
+                    Err(reply) => return WaitStep::Reply(reply),
+                };
             }
             if let Some(standing_by) = &self.standing_by {
                 return request.stand_by(id, &standing_by.place);
