@@ -398,6 +398,9 @@ fn start_member(
 ) -> Result<(), StartError> {
     let core = &node.core;
     residency::region::settle(node, host.data()).map_err(JoinError::Refused)?;
+    if host.cluster().nodes.len() > 1 {
+        node.pubsub.expect_cluster();
+    }
     let is_loaded = core.group().is_some();
     let is_founder = !is_loaded && host.cluster().root().nodes.contains(&host.me().node);
     // Clients are let in once the node has loaded and knows its users, settings and policies and,
@@ -501,7 +504,9 @@ fn load_groups(
 
 /// Subscribes the node to messages published on other nodes, and sends them its own.
 fn listen_to_nodes(node: &Arc<Node>, host: &Arc<Host>) -> thread::JoinHandle<()> {
-    node.pubsub.connect(host.links().clone());
+    let mut others = Vec::from_iter(host.cluster().nodes.iter().map(|it| it.id));
+    others.retain(|it| *it != host.me().node);
+    node.pubsub.connect(host.links().clone(), others);
     node.notifications.connect(&node.core, host);
     let (pubsub, notifications) = (node.pubsub.clone(), node.notifications.clone());
     threads::spawn_early("pubsub", move || pubsub.run(&*notifications))

@@ -298,6 +298,11 @@ impl Node {
                 node.note_for_others(batch, timed);
             }
         }));
+        if settings.cluster().is_some_and(|(it, _)| it.nodes.len() > 1)
+            || settings.load().joining.is_on()
+        {
+            pubsub.expect_cluster();
+        }
         let notifications = Arc::new(Notifications::new(
             pubsub.clone(),
             clients.clone(),

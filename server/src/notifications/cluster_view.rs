@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use bailiwick_cluster::NodeCore;
 use bailiwick_group::group::Host;
-use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_replication::{GroupId, Level, NodeId};
 
 use super::ClusterPeers;
 use crate::pubsub::GroupRole;
@@ -45,6 +45,12 @@ impl ClusterView {
             takes_part: it.standing().takes_part(),
             members: self.members(group),
         })
+    }
+
+    pub(super) fn has_level_8(&self) -> bool {
+        self.node
+            .upgrade()
+            .is_some_and(|it| it.lasting_level() >= Level::V8)
     }
 
     pub(super) fn me(&self) -> NodeId {

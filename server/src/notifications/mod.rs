@@ -220,6 +220,20 @@ impl Notifications {
 }
 
 impl ExchangeObserver for Notifications {
+    fn is_loading(&self) -> bool {
+        self.attention.has(Condition::Loading)
+    }
+
+    fn is_catching_up(&self) -> bool {
+        self.health.any(|it| it.is_starting)
+    }
+
+    fn has_series(&self) -> bool {
+        self.cluster_peers
+            .get()
+            .is_some_and(ClusterView::has_level_8)
+    }
+
     fn shows_standalone(&self) -> bool {
         self.shows_standalone.load(Ordering::Relaxed)
     }

@@ -334,7 +334,10 @@ impl Exchange {
                 let publisher = listener.shows_standalone().then_some(from);
                 publisher.inspect(|node| self.note_publisher(*node));
                 subscription_table.deliver_from(publisher, &message, limits, || {
-                    listener.is_for_clusters(&message, None)
+                    match listener.has_series() {
+                        true => !pubsub.is_foreign(&message),
+                        false => listener.is_for_clusters(&message, None),
+                    }
                 });
             }
             PeerMessage::Farewell => self.state.lock().publishers.forget(from),

@@ -28,6 +28,7 @@ mod outbox;
 mod publishers;
 mod relay;
 mod series;
+mod startup;
 mod stems;
 mod subscriptions;
 mod summary;
@@ -42,7 +43,7 @@ use std::time::{Duration, Instant};
 use bailiwick_cluster::overlay::Overlay;
 use bailiwick_directory::node_key::PublicKey;
 use bailiwick_group::group::NodeServices;
-use bailiwick_replication::link::{Frame, Hello, Links};
+use bailiwick_replication::link::{Frame, Hello};
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_runtime::{NextTurn, Task, Wait};
 
@@ -59,6 +60,8 @@ use bailiwick_settings::config::OutputBufferLimits;
 
 /// Maximum time for which a subscription waits until other nodes know of it.
 pub const HEARD_WITHIN: Duration = Duration::from_secs(1);
+/// Interval at which the end of the node's start is looked for.
+pub const STARTUP_POLL: Duration = Duration::from_millis(10);
 /// Maximum time for which a shutdown waits for the outboxes, and the interval of its checks.
 const DRAINED_WITHIN: Duration = Duration::from_secs(2);
 const DRAIN_POLL: Duration = Duration::from_millis(5);
@@ -70,6 +73,12 @@ pub trait ExchangeObserver {
     fn is_for_clusters(&self, message: &Message<'_>, reporter: Option<NodeId>) -> bool;
     /// Whether clients take the cluster for one Redis, whose crash would disconnect its subscribers.
     fn shows_standalone(&self) -> bool;
+    /// Whether events travel in series, so that other messages are those of clients.
+    fn has_series(&self) -> bool;
+    /// Whether the node does not serve keys yet.
+    fn is_loading(&self) -> bool;
+    /// Whether the node still applies entries from before its start.
+    fn is_catching_up(&self) -> bool;
     /// Returns the limits for data that waits for clients.
     fn limits(&self) -> OutputBufferLimits;
     /// Returns this node's part in a group.
@@ -109,6 +118,7 @@ pub struct PubSub {
     subscription_table: SubscriptionTable,
     exchange: Exchange,
     series: relay::SeriesTable,
+    startup: startup::PubSubStartup,
     is_foreign: Box<IsForeignChannel>,
 }
 
@@ -143,6 +153,7 @@ impl PubSub {
             subscription_table: SubscriptionTable::default(),
             exchange: Exchange::default(),
             series: relay::SeriesTable::default(),
+            startup: startup::PubSubStartup::default(),
             is_foreign,
         }
     }
@@ -247,11 +258,6 @@ impl PubSub {
         }
     }
 
-    /// Sets the links to other nodes.
-    pub fn connect(&self, links: Links) {
-        self.exchange.connect(links);
-    }
-
     /// Has the ring carry this node's interest to nodes without a link to it.
     pub fn join_ring(self: &Arc<Self>, overlay: &Arc<Overlay>) {
         self.exchange.set_overlay(Arc::downgrade(overlay));
@@ -285,7 +291,11 @@ impl PubSub {
                 listener.review();
             }
             listener.tick();
-            Ok(self.exchange.next_turn(listener.is_idle()))
+            self.review_startup(listener);
+            Ok(match self.is_starting() {
+                true => NextTurn::After(STARTUP_POLL),
+                false => self.exchange.next_turn(listener.is_idle()),
+            })
         });
     }
 

@@ -426,3 +426,30 @@ fn the_crash_of_a_publishers_node_disconnects_its_subscribers_in_the_standalone_
     assert_eq!(hearer.read_to_end(), "");
     assert_eq!(other.call("PING"), "*2|$4|pong|$0");
 }
+
+#[test]
+fn a_restarted_node_keeps_messages_for_a_node_that_it_has_not_reached() {
+    let mut cluster = with_outsider();
+    let mut listener = cluster.lines(4);
+    listener.call("SUBSCRIBE news");
+    cluster.terminate(3).unwrap();
+    cluster.relay().set_both(3, 4, Rule::CUT);
+    cluster.spawn(3).unwrap();
+    wait_until("its port", || cluster.connect(3).is_ok()).unwrap();
+    assert_eq!(cluster.lines(3).call("PUBLISH news early"), ":0");
+    cluster.relay().heal();
+    assert!(listener.read().ends_with("early"));
+}
+
+#[test]
+fn a_subscriber_on_a_starting_node_gets_no_earlier_events() {
+    let mut cluster = with_outsider();
+    cluster.kill(3).unwrap();
+    (0..50).for_each(|number| set_and_publish(&cluster, number, 1));
+    cluster.spawn(3).unwrap();
+    wait_until("its port", || cluster.connect(3).is_ok()).unwrap();
+    let mut listener = cluster.lines(3);
+    listener.call("PSUBSCRIBE __keyspace@0__:*");
+    set_and_publish(&cluster, 50, 1);
+    assert!(listener.read().ends_with(":k50|$3|set"));
+}

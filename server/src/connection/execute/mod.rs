@@ -26,6 +26,7 @@ mod admission;
 mod busy;
 mod caching_hints;
 mod cold_values;
+mod early_pubsub;
 mod fast_path;
 mod near;
 mod node_command;
@@ -149,6 +150,9 @@ impl Connection {
     pub(super) async fn execute(&mut self) -> Result<(), End> {
         let mut next = 0;
         self.leave_moved_channels();
+        if self.guard.worker.node.pubsub.is_starting() {
+            Box::pin(self.await_pubsub()).await?;
+        }
         if self.guard.worker.node.core.may_lack_records() {
             Box::pin(self.while_pushing(None, async |it| it.resolve_prefixes().await)).await?;
         }

@@ -13,7 +13,7 @@ use super::{Exchange, ExchangeState, Peer, WINDOW_BYTES};
 use crate::pubsub::interest::Interest;
 use crate::pubsub::outbox::Outbox;
 use crate::pubsub::summary::hashes_of;
-use crate::pubsub::wire::{PeerMessage, SeriesNote};
+use crate::pubsub::wire::{InterestChange, PeerMessage, SeriesNote};
 use crate::pubsub::{Message, SubscriptionTable, wire};
 
 /// Maximum time for which messages wait for a link.
@@ -29,7 +29,8 @@ pub(super) struct Correspondent {
     outbox: Outbox,
     /// The time since which messages have waited for a link.
     held_since: Option<Instant>,
-    /// In a mesh, its interest when the link broke, until it announces a new one.
+    /// In a mesh, its interest when the link broke, until it announces a new one. Before the first
+    /// link, that is all messages.
     pub(super) former: Option<FormerInterest>,
     /// The number of its next message, and the number of those that were delivered here.
     pub(super) next_number: u64,
@@ -150,6 +151,30 @@ impl Exchange {
             .sum()
     }
 
+    /// Keeps all messages for the nodes of a mesh until they have announced their interest.
+    pub(in crate::pubsub) fn assume_interest(&self, nodes: &[NodeId]) {
+        let state = &mut *self.state.lock();
+        for node in nodes.iter().filter(|_| !self.uses_ring()) {
+            let mut wants = Interest::default();
+            wants.change(InterestChange::All);
+            state.correspondents.entry(*node).or_default().former = Some(FormerInterest {
+                wants,
+                since: Instant::now(),
+            });
+        }
+        self.note_interest(state);
+    }
+
+    /// The number of these nodes that have announced their interest, over a link or the ring.
+    pub(in crate::pubsub) fn count_met(&self, nodes: &[NodeId]) -> usize {
+        let state = self.state.lock();
+        let is_met = |node: &&NodeId| match state.peers.get(node) {
+            Some(peer) => peer.is_ready,
+            None => self.uses_ring() && state.correspondents.contains_key(node),
+        };
+        nodes.iter().filter(is_met).count()
+    }
+
     /// Continues the stream of messages to a newly linked node.
     pub(super) fn resume(&self, state: &mut ExchangeState, hello: &Hello) {
         let other = state.correspondents.entry(hello.node).or_default();
@@ -167,6 +192,10 @@ impl Exchange {
                 other.outbox = earlier.outbox;
                 other.outbox.restart();
             }
+        }
+        if other.hello.is_none() && other.former.is_some() {
+            // Its interest in these messages was only assumed.
+            other.outbox.dropped = 0;
         }
         (other.hello, other.held_since) = (Some(*hello), None);
         let mut peer = Peer {
@@ -273,6 +302,16 @@ impl Exchange {
                 .is_some()
             {
                 other.outbox.add_notice(wire::missed(None));
+            }
+            if other.hello.is_none()
+                && let Some(assumed) = &other.former
+            {
+                if self.uses_ring() {
+                    // Summaries take its place.
+                    other.former = None;
+                } else if assumed.since.elapsed() > HELD_FOR {
+                    other.outbox.give_up();
+                }
             }
             if !other.outbox.has_messages() {
                 other.held_since = None;
