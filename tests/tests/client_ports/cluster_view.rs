@@ -212,6 +212,7 @@ fn without_redirects_a_scan_and_a_flush_cover_the_keys_of_a_new_master() {
     assert_eq!(call("SET {a} 1"), "+OK");
     transfer(&cluster, "a", "{a}", 3);
     assert_eq!(call("SCAN 0 COUNT 1000"), "*2|$1|0|*1|$3|{a}");
+    assert_eq!(call("KEYS *"), "*1|$3|{a}");
     assert_eq!(call("FLUSHALL"), "+OK");
     assert_eq!(call("EXISTS {a}"), ":0");
 }

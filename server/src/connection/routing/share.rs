@@ -47,11 +47,10 @@ impl FanOutRequest {
         if command.fan_out == Flush && !is_master {
             return Err(REPLICA);
         }
-        // Without redirects, a client may never learn of a new master. Covering its keys twice is harmless.
+        // Without redirects, a client may never learn of a new master. Repeating its keys beats missing them.
         let node = &self.worker.node;
-        if matches!(command.fan_out, Flush | Scan)
+        if matches!(command.fan_out, Flush | Keys | Scan)
             && node.settings.load().cluster_redirects == ClusterRedirects::None
-            && node.count_new_masters() > 0
         {
             self.cursor_mark = Some(ALL_GROUPS);
             return Ok(());
