@@ -10,6 +10,7 @@ use bailiwick_harness::client::{Address, Client, Value, request};
 
 use super::context::Context;
 use super::excuses::{Complaint, Trouble};
+use super::workloads::is_relapse_of_released;
 
 /// Longer than a node lets any command wait, so that the node reports the failure.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(45);
@@ -195,7 +196,9 @@ impl<'c> Caller<'c> {
         let mut client = Client::connect(&Address::Tcp(self.context.addresses[&self.node]))?;
         client.set_timeout(TIMEOUT)?;
         // A node that is loading could refuse a MULTI, and then run the commands behind it.
-        if let Value::Error(text) = client.run("PING")? {
+        if let Value::Error(text) = client.run("PING")?
+            && !is_relapse_of_released(self.context, &text)
+        {
             bail!("{text}");
         }
         self.generation += 1;

@@ -30,6 +30,7 @@ use super::context::Context;
 use super::features::Shape;
 
 pub(super) use following::NEED_INDEPENDENCE;
+pub(super) use support::is_relapse_of_released;
 
 pub(super) const WORKLOADS: &[WorkloadKind] = &[
     // The snapshot of a master would erase what others have set up.

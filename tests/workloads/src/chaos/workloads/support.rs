@@ -42,6 +42,12 @@ pub(super) fn is_upgraded(context: &Context, at: u64) -> bool {
             .any(|it| it.name == "upgrade" && !it.overlaps(at, u64::MAX))
 }
 
+/// Whether this error for PING may come from the released build. After a restart, that can refuse
+/// PING again, and nothing else, once it learns that it is behind.
+pub(crate) fn is_relapse_of_released(context: &Context, error: &str) -> bool {
+    error.starts_with("LOADING the node is catching up") && !is_upgraded(context, context.now())
+}
+
 /// Since when no node has run the released build, which promises less.
 pub(super) fn upgraded_at(context: &Context) -> u64 {
     if !context.scenario.has("upgrade") {

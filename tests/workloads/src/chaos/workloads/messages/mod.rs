@@ -13,7 +13,7 @@ use fastrand::Rng;
 use parking_lot::Mutex;
 
 use self::delivery::{Arrival, Deliveries, Medium, Publication, Subscription, Topic};
-use super::support::upgraded_at;
+use super::support::{is_relapse_of_released, upgraded_at};
 use super::{Workload, WorkloadKind, some_nodes};
 use crate::chaos::caller::{Caller, TIMEOUT};
 use crate::chaos::context::Context;
@@ -212,8 +212,7 @@ impl Subscriber {
                     subscription.last_pong = context.now();
                     return Ok(subscription.arrivals.len() > known);
                 }
-                // A restarted node refuses PING, and nothing else, once it learns that it is behind.
-                [] if push.text().starts_with("LOADING") => return Ok(false),
+                [] if is_relapse_of_released(context, &push.text()) => return Ok(false),
                 ["psubscribe", ..] => subscription.confirmed = Some(context.now()),
                 ["pmessage", _, channel, "" | "set"] => {
                     let numbers = channel
