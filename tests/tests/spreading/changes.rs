@@ -63,6 +63,27 @@ fn spreading_begins_and_ends_while_clients_count_and_scan() {
 }
 
 #[test]
+fn small_ranges_leave_and_return_in_one_batch_with_their_holes() {
+    let cluster = three_groups();
+    let keys = ["s:", "s:own:"].map(|head| fill(&cluster, head, 50));
+    order(&cluster, "PREFIX CREATE s:own: GROUP b");
+    await_owner(&cluster, "s:own:0000", "b");
+    order(&cluster, "PREFIX SET s: SPREAD GROUPS a");
+    order(&cluster, "CLUSTER PLAN RESUME");
+    cluster.wait_for_output(1, "prefixes=256").unwrap();
+    await_shares(&cluster, "s:", 1);
+    // A holder without the hole would take these keys for its own.
+    keys.iter().for_each(|it| assert_filled(&cluster, 2, it));
+    assert_eq!(scan(&mut cluster.connect(2).unwrap(), "s:own:*"), keys[1]);
+
+    order(&cluster, "PREFIX SET s: SPREAD NO");
+    await_ranges(&cluster, "s:", <[_]>::is_empty);
+    cluster.wait_for_output(2, "prefixes=256").unwrap();
+    keys.iter().for_each(|it| assert_filled(&cluster, 3, it));
+    assert_eq!(cluster.lines(3).call("DBSIZE"), ":100");
+}
+
+#[test]
 #[ignore = "moves all ranges four times; part of tests/run --long"]
 fn prefixes_below_a_spread_one_take_their_keys_and_give_them_back() {
     // The order for an open prefix waits until its ranges are gathered.

@@ -1,6 +1,5 @@
 //! Spreading that the cluster's file asks for.
 
-use bailiwick_harness::client::Value;
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::regions::in_map;
 use bailiwick_harness::server::wait_until;
@@ -33,19 +32,18 @@ fn prefixes_of_the_file_are_spread_without_an_order() {
         ("listed:", "a", "GROUPS a root", "root"),
         ("regional:", "root", "REGION here", "spread-here-"),
     ] {
+        wait_until("the prefix is at its home", || {
+            let info = client.call(["PREFIX", "INFO", prefix]).unwrap();
+            in_map(&info, "group").is_some_and(|it| it.text() == home)
+                && in_map(&info, "spread").is_some_and(|it| it.text() == rule)
+        })
+        .unwrap();
         // The first range shows that the planner follows the rule; `changes` waits for all.
         wait_until("a range has left the home", || {
             let ranges = held_slots(&mut client, prefix).unwrap_or_default();
             ranges.iter().any(|it| it.group.starts_with(other))
         })
         .unwrap();
-        let info = client.call(["PREFIX", "INFO", prefix]).unwrap();
-        let shown = ["group", "spread"].map(|name| in_map(&info, name).map(Value::text));
-        assert_eq!(
-            shown,
-            [home, rule].map(|it| Some(it.to_owned())),
-            "{info:?}"
-        );
         assert_filled(&cluster, 2, &fill(&cluster, prefix, 50));
     }
 }

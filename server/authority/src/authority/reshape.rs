@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use bailiwick_ids::GroupId;
+use bailiwick_ids::{GroupId, Level};
 use bailiwick_keyspace::SlotRange;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::slot_range::{RANGES, is_in_the_way};
@@ -19,7 +19,8 @@ use bailiwick_keyspace::slot_range::{RANGES, is_in_the_way};
 use super::spread::{check_spreadable, held};
 use super::{Authority, Delegated, Departed, Phase, Refusal, served_hash};
 
-/// Maximum number of ranges of a prefix that are on their way at once.
+/// Number of moving ranges of a prefix at which a reshape waits. From level 8, a step moves all
+/// ranges, so that small ones fill batches; their sources let the large ones take turns.
 const MOVING_MAX: usize = 8;
 
 /// What a home is doing with a prefix.
@@ -96,7 +97,7 @@ impl Authority {
     pub fn reshape_step(&self, prefix: &[u8]) -> Option<ReshapeStep> {
         let reshape = *self.reshapes.get(prefix)?;
         if matches!(reshape, Reshape::Gather | Reshape::Dissolve) {
-            let advance = self.next_advance(prefix, 1);
+            let advance = self.next_advance(prefix, 1, MOVING_MAX);
             return Some(advance.map_or(ReshapeStep::Wait, |_| ReshapeStep::Advance));
         }
         let (parent, _) = self.governing_parent(prefix)?;
@@ -128,10 +129,16 @@ impl Authority {
         &mut self,
         prefix: &[u8],
         merged_max: usize,
+        level: Level,
     ) -> Result<Vec<Repartition>, Refusal> {
         let mut changes = Vec::new();
         let epoch = self.domain_or_empty(prefix).owned.map_or(0, |it| it.epoch);
-        match self.next_advance(prefix, merged_max.max(1)) {
+        let moving_max = if level < Level::V8 {
+            MOVING_MAX
+        } else {
+            RANGES
+        };
+        match self.next_advance(prefix, merged_max.max(1), moving_max) {
             None => {}
             Some(Advance::EndGathering) => self.set_reshape(prefix, None),
             Some(Advance::Spread) => return self.delegate_ranges(prefix),
@@ -343,7 +350,7 @@ impl Authority {
             && self.ranges_of(prefix).all(|(_, it)| it.moving.is_none())
     }
 
-    fn next_advance(&self, prefix: &[u8], merged_max: usize) -> Option<Advance> {
+    fn next_advance(&self, prefix: &[u8], merged_max: usize, moving_max: usize) -> Option<Advance> {
         let reshape = *self.reshapes.get(prefix)?;
         let owned = self.domain(prefix)?.owned?;
         if owned.is_frozen() || self.tells_holders_of(prefix) {
@@ -375,7 +382,7 @@ impl Authority {
         let due = due.filter(|(_, it, to)| it.moving.is_none() && *to != Some(it.group));
         let merges = |it: &(_, Delegated, Option<_>)| it.2.is_none() && it.1.group == self.group;
         let (merged, moved): (Vec<_>, Vec<_>) = due.partition(merges);
-        let moved = moved.into_iter().take(MOVING_MAX.saturating_sub(moving));
+        let moved = moved.into_iter().take(moving_max.saturating_sub(moving));
         match Vec::from_iter(merged.into_iter().take(merged_max).chain(moved)) {
             moves if !moves.is_empty() => Some(Advance::Move(moves)),
             _ => (moving == 0).then_some(Advance::BeginFold),

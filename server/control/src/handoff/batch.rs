@@ -5,6 +5,7 @@
 //!
 //! **Invariant: every batch is followed by a pause for listings.** The pause ends at a multiple of a
 //! power of two on the group's clock, so the pauses of different groups overlap without any message.
+//! Moves that overlap outside a batch leave a gap before such multiples, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -14,6 +15,7 @@ use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::residency;
 use bailiwick_cluster::routing::internal_request::{self, Failure};
 use bailiwick_group::group::Group;
+use bailiwick_keyspace::slot_range::prefix_of;
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_runtime::{Wait, wait};
 use bailiwick_state_machine::commands::level_command;
@@ -29,6 +31,14 @@ const MAX_PERIOD_MS: u64 = 4096;
 const PERIOD_FACTOR: u64 = 3;
 /// Number of round trips that a remote owner of the parent prefix needs to settle a move.
 const SETTLING_ROUND_TRIPS: u32 = 3;
+/// Estimated ratio of the time from a freeze to the end of a waiting listing, to the move's set-up.
+const SET_UP_FACTOR: u32 = 3;
+/// Time for the pauses of a listing and of the parent's owner between their requests.
+const POLLING_TIME: Duration = Duration::from_millis(40);
+/// Minimum ratio of the interval between two gaps in freezes to their length, up to `MAX_PERIOD_MS`.
+const GAP_FACTOR: u64 = 8;
+/// Maximum length of such a gap, in milliseconds.
+const MAX_GAP_MS: u64 = MAX_PERIOD_MS * 3 / 4;
 
 /// Hands one batch over to the group `to`, and pauses.
 pub(super) fn hand_over(
@@ -66,7 +76,7 @@ pub(super) fn hand_over(
     if convoy.done > 0 {
         tracing::info!(
             prefixes = convoy.done,
-            first = %batch.prefixes[0].escape_ascii(),
+            first = %prefix_of(&batch.prefixes[0]).escape_ascii(),
             group = group.name(),
             to = node.group_name(to),
             ms = started.elapsed().as_millis(),
@@ -164,16 +174,49 @@ fn pause_for_listings(node: &NodeCore, group: &Group, batch: &PrefixBatch, start
     };
     let wait = Wait::at_most(TURN).every(POLL);
     while is_settling() && wait.again() {}
-    // The settlement by another group is not visible here, so its duration is estimated.
-    let parent = (node.cluster_node())
-        .map(|it| order::parent_owner(&it.directory.view(), &batch.prefixes[0]))
-        .filter(|it| *it != group.id());
-    let round_trip = parent.and_then(|it| node.round_trip(it));
-    let blocked = started.elapsed() + SETTLING_ROUND_TRIPS * round_trip.unwrap_or_default();
+    let blocked = started.elapsed() + settling_time(node, group, &batch.prefixes[0]);
     let now_ms = group.time_ms(&group.state()).unsigned_abs();
     let next_ms = next_start_ms(now_ms, blocked.as_millis() as u64);
     // Only a shutdown ends the pause early.
     let _ = wait::pause(Duration::from_millis(next_ms - now_ms));
+}
+
+/// Keeps a single move from freezing during a gap for listings, if the group has other moves. Its
+/// set-up, an entry in the log of each group, tells how slow these are. Returns true if it has paused.
+pub(super) fn pause_before_freeze(
+    node: &NodeCore,
+    group: &Group,
+    prefix: &[u8],
+    set_up_time: Duration,
+) -> bool {
+    if group.state().authority.unsettled().nth(1).is_none() {
+        return false;
+    }
+    let gap = SET_UP_FACTOR * set_up_time + settling_time(node, group, prefix) + POLLING_TIME;
+    let now_ms = group.time_ms(&group.state()).unsigned_abs();
+    let next_ms = next_freeze_ms(now_ms, gap.as_millis() as u64);
+    next_ms > now_ms && wait::pause(Duration::from_millis(next_ms - now_ms))
+}
+
+/// Estimates how long another group takes to settle a move, which is not visible here.
+fn settling_time(node: &NodeCore, group: &Group, prefix: &[u8]) -> Duration {
+    let parent = (node.cluster_node())
+        .map(|it| order::parent_owner(&it.directory.view(), prefix))
+        .filter(|it| *it != group.id());
+    SETTLING_ROUND_TRIPS
+        * parent
+            .and_then(|it| node.round_trip(it))
+            .unwrap_or_default()
+}
+
+/// The earliest time outside the gap with which each period ends.
+fn next_freeze_ms(now_ms: u64, gap_ms: u64) -> u64 {
+    let period_ms = (GAP_FACTOR * gap_ms).clamp(MIN_PERIOD_MS, MAX_PERIOD_MS);
+    let end_ms = now_ms.next_multiple_of(period_ms.next_power_of_two());
+    match end_ms - now_ms < gap_ms.min(MAX_GAP_MS) {
+        true => end_ms,
+        false => now_ms,
+    }
 }
 
 /// The earliest start of the batch after one that has blocked listings for this long.
@@ -194,5 +237,16 @@ mod tests {
         assert_eq!(next_start_ms(1150, 40), 1280);
         assert_eq!(next_start_ms(1030, 500), 2048);
         assert_eq!(next_start_ms(1030, 60_000), MAX_PERIOD_MS);
+    }
+
+    #[test]
+    fn single_moves_of_any_speed_leave_a_common_gap_and_have_time_to_freeze() {
+        for (gap_ms, free_percent) in [(40, 87), (300, 87), (2000, 50), (60_000, 25)] {
+            let free = (0..MAX_PERIOD_MS).filter(|it| next_freeze_ms(*it, gap_ms) == *it);
+            let free = Vec::from_iter(free);
+            assert!(free.len() as u64 * 100 >= MAX_PERIOD_MS * free_percent);
+            assert_eq!(free.last(), Some(&(MAX_PERIOD_MS - gap_ms.min(MAX_GAP_MS))));
+            assert_eq!(next_freeze_ms(MAX_PERIOD_MS - 1, gap_ms), MAX_PERIOD_MS);
+        }
     }
 }

@@ -37,7 +37,7 @@ pub struct Convoy {
     pub leaving: BTreeSet<Vec<u8>>,
 }
 
-/// Small prefixes that leave for the same group together.
+/// Small prefixes or ranges that leave for the same group together.
 #[derive(Debug, Default)]
 pub struct PrefixBatch {
     /// In byte order.
@@ -76,14 +76,14 @@ pub(super) fn small_departure(state: &State, child: &[u8], domain: &Domain) -> O
     }
 }
 
-/// The destination of a prefix that can leave in a batch. `_RECEIVE` carries no delegations, and a
-/// batch waits neither for locks nor for values on disk.
+/// The destination of a prefix or range that can leave in a batch. `_RECEIVE` carries the holes of a
+/// range but no delegations, and a batch waits neither for locks nor for values on disk.
 pub(super) fn batch_destination(state: &State, prefix: &[u8], domain: &Domain) -> Option<GroupId> {
     let (Phase::Leaving { to } | Phase::Frozen { to, .. }) = domain.owned?.phase else {
         return None;
     };
     let (authority, keyspace) = (&state.authority, &state.keyspace);
-    let fits = is_ordinary_prefix(prefix, domain)
+    let fits = !domain.is_child()
         && keyspace.partition_bytes(prefix) <= SMALL_CHILD_BYTES
         && (keyspace.partition_tables(prefix).iter()).all(|it| it.cold_totals().1 == 0)
         && authority
@@ -91,13 +91,9 @@ pub(super) fn batch_destination(state: &State, prefix: &[u8], domain: &Domain) -
             .prepared_under(prefix)
             .next()
             .is_none()
-        && authority.delegations_of(prefix) == Delegations::default();
+        && (SlotRange::parse(prefix).is_some()
+            || authority.delegations_of(prefix) == Delegations::default());
     fits.then_some(to)
-}
-
-/// Whether it is neither a child nor a range of slots.
-pub(super) fn is_ordinary_prefix(prefix: &[u8], domain: &Domain) -> bool {
-    !domain.is_child() && SlotRange::parse(prefix).is_none()
 }
 
 /// Whether a prefix has yet to depart from the group that has delegated it, so that nothing can be
@@ -124,11 +120,14 @@ impl PrefixBatch {
             ..Self::default()
         };
         let accepted = candidates(is_frozen).filter(|it| is_frozen || accepts(it.0));
+        let mut hole_bytes = 0;
         for (prefix, _) in accepted.take(MEMBERS_MAX) {
             batch.prefixes.push(prefix.to_vec());
             batch.keys += state.keyspace.partition_len(prefix) as u64;
             batch.bytes += moved_bytes(state, prefix);
-            if batch.bytes >= BYTES_MAX as u64 {
+            let holes = state.authority.delegations_of(prefix).holes;
+            hole_bytes += holes.iter().map(|it| it.len() as u64).sum::<u64>();
+            if batch.bytes + hole_bytes >= BYTES_MAX as u64 {
                 break;
             }
         }
@@ -192,8 +191,7 @@ impl Convoy {
         let others = authority.unsettled().filter(|it| !leaving.contains(it.0));
         known.chain(others).filter_map(move |(prefix, domain)| {
             let moving = domain.delegated.filter(|it| it.group == from)?.moving?;
-            let is_due =
-                moving.to == to && is_ordinary_prefix(prefix, domain) && !awaits_departure(domain);
+            let is_due = moving.to == to && !domain.is_child() && !awaits_departure(domain);
             let leaves = !reminds && leaving.contains(prefix);
             is_due.then(|| ConvoyMember::Parent {
                 prefix: prefix.to_vec(),

@@ -280,6 +280,7 @@ fn hand_over(
     }
     let mut source = Source::new(group.id(), host.me().node, prefix);
     let mut window = ChunkWindow::new(to);
+    let (started, mut set_up_time) = (Instant::now(), None);
     let mut _in_memory;
     let mut answer = None;
     let end = loop {
@@ -303,6 +304,14 @@ fn hand_over(
             keys,
             bytes,
         });
+        // An attempt waits only once, so that a slow one cannot miss its turn for ever.
+        if source.stage() == Stage::Freezing
+            && let Some(set_up_time) = set_up_time.take()
+            && batch::pause_before_freeze(node, group, prefix, set_up_time)
+        {
+            source.postpone_freeze();
+            continue;
+        }
         match step {
             Step::Ask { group: to, .. }
                 if matches!(source.stage(), Stage::Aborting { .. })
@@ -317,6 +326,7 @@ fn hand_over(
                 let room = check_disks(node, group, bytes, to);
                 let ready = room.and_then(|()| send_policies(node, group, to));
                 answer = Some(ready.and_then(|()| ask(node, to, &command)));
+                set_up_time = Some(started.elapsed());
             }
             // The policies may have changed during the copy. If they cannot be sent, the outcome of
             // the commit counts as unknown.

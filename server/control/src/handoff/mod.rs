@@ -19,8 +19,8 @@
 //! their coordinators have left ([`Settlement`]). Those whose decider is lost end by an operator's
 //! order ([`Survivors`]).
 //!
-//! Small prefixes whose moves overlap travel in batches (`batch`). A large one keeps a window of
-//! chunks in flight (`window`).
+//! Small prefixes and ranges whose moves overlap travel in batches (`batch`). A large one keeps a
+//! window of chunks in flight (`window`).
 //!
 //! **Failures.** A job that is refused or cannot reach a group ends, undoes what it can, and is
 //! tried again after a growing pause. A job on a node that no longer leads ends at its next step
@@ -487,8 +487,10 @@ fn wanted(handoffs: &Handoffs, node: &NodeCore, pools: &mut TurnPools<'_>) -> Wa
             .unsettled()
             .filter(|it| !it.1.is_child())
             .count();
-        // A batch could include a prefix that was reclaimed.
-        for (duty, prefix) in duties(&state, lost.is_empty()) {
+        // A batch could include a prefix that was reclaimed, and needs its destination to answer.
+        let awaits_dropped = (state.authority.unsettled().filter_map(|it| it.1.owned))
+            .any(|it| matches!(it.phase, Phase::Frozen { to, .. } if node.is_dropped(to)));
+        for (duty, prefix) in duties(&state, lost.is_empty() && !awaits_dropped) {
             let kind = match duty {
                 LeaderTask::Source => JobKind::Source,
                 LeaderTask::Parent => JobKind::Parent,
@@ -593,7 +595,7 @@ pub fn duties(state: &State, may_batch: bool) -> Vec<(LeaderTask, Vec<u8>)> {
         {
             convoys.insert(LeaderTask::Changes(from, moving.to));
         } else if let Some((from, moving)) = delegated.and_then(|it| Some((it.group, it.moving?))) {
-            if !batches || !convoy::is_ordinary_prefix(prefix, domain) {
+            if !batches || domain.is_child() {
                 duties.push((LeaderTask::Parent, prefix.to_vec()));
             } else if !convoy::awaits_departure(domain) {
                 convoys.insert(LeaderTask::BatchParent(from, moving.to));

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::residency;
 use bailiwick_cluster::routing::internal_request::{self, Failure, Reply};
+use bailiwick_cluster::routing::steps::{pack, unpack};
 use bailiwick_directory::cluster_file::SpreadRule;
 use bailiwick_directory::directory::{ROOT_GROUP, View};
 use bailiwick_frame::ErrorCode;
@@ -18,6 +19,7 @@ use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use super::order::{self, Decision, ask_owner, cluster_node, deadline, explain};
 use super::room::{self, RoomScope};
+use super::source::SMALL_CHILD_BYTES;
 use super::step::Order;
 
 /// Interval between two looks at what is waited for.
@@ -189,30 +191,48 @@ pub fn gather(node: &NodeCore, prefix: &[u8]) -> Outcome {
     )
 }
 
+/// Whether a range of this size can move in a batch.
+pub(crate) fn fits_batch(bytes: u64) -> bool {
+    bytes <= SMALL_CHILD_BYTES as u64
+}
+
+/// The ranges of a prefix in a group that are known to be small enough for a batch.
+pub(crate) fn small_ranges(node: &NodeCore, prefix: &[u8], holder: GroupId) -> BTreeSet<SlotRange> {
+    let report =
+        (node.lasting_level() >= Level::V8).then(|| RangeReport::ask_sorted(node, holder, prefix));
+    let report = report.and_then(Result::ok).filter(|it| !it.is_sorting);
+    let held = report.into_iter().flat_map(|it| it.held);
+    held.filter_map(|(range, (_, bytes))| fits_batch(bytes).then_some(range))
+        .collect()
+}
+
 /// Decides that ranges of a prefix move to a group. One that is on its way elsewhere is waited for.
 ///
 /// # Errors
 /// A group that has to take part cannot be reached, or the home refuses. Some ranges may move.
 pub fn relocate(node: &NodeCore, prefix: &[u8], ranges: &[SlotRange], to: GroupId) -> Outcome {
-    let view = cluster_node(node)?.directory.snapshot();
-    let names = Vec::from_iter(ranges.iter().map(|range| range.name(prefix)));
+    let directory = &cluster_node(node)?.directory;
+    let view = directory.snapshot();
+    let mut names = Vec::from_iter(ranges.iter().map(|range| range.name(prefix)));
     let owner = |name: &[u8]| view.owner_of_prefix(name).map(|it| it.group);
     for name in BTreeMap::from_iter(names.iter().map(|it| (owner(it), it))).values() {
         order::check_reachable(node, name, Decision::Move(to))?;
     }
-    // Sent together, they cost one round trip and few entries.
-    let (home, group) = (view.home(prefix).1.group, to.0.to_string());
-    let send =
-        |name: &Vec<u8>| internal_request::send(node, home, &[b"_MOVE", name, group.as_bytes()]);
-    let sent = Vec::from_iter(names.iter().map(send));
-    let refused = Vec::from_iter(sent.into_iter().map(|sent| sent.wait().is_err()));
     let wait = Wait::until(deadline(node)).every(LOOK_AGAIN);
-    for (name, _) in names
-        .iter()
-        .zip(refused)
-        .filter(|(_, is_refused)| *is_refused)
-    {
-        while let Err(error) = order::decide(node, name, Decision::Move(to)) {
+    while !names.is_empty() {
+        // Decided by one entry, they can leave in one batch.
+        let orders = names.iter().map(|it| Order::new("_MOVE", it).group(to));
+        let command = pack(orders.map(Order::into_command).collect());
+        let words = Vec::from_iter(command.iter().map(Vec::as_slice));
+        let home = directory.view().home(prefix).1.group;
+        let answers = unpack(internal_request::run(node, home, &words), names.len());
+        let mut refused = names.into_iter().zip(answers).filter(|it| it.1.is_err());
+        // What holds up the first one usually holds up all.
+        let Some((name, _)) = refused.next() else {
+            break;
+        };
+        names = refused.map(|it| it.0).collect();
+        while let Err(error) = order::decide(node, &name, Decision::Move(to)) {
             if error.code() != ErrorCode::Moving || !wait.again() {
                 return Err(error);
             }

@@ -32,6 +32,7 @@ use std::collections::VecDeque;
 
 use bailiwick_authority::authority::{Delegations, Phase};
 use bailiwick_frame::ErrorCode;
+use bailiwick_keyspace::SlotRange;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::slot_range::prefix_of;
 use bailiwick_replication::{GroupId, Level, NodeId};
@@ -219,6 +220,11 @@ impl Source {
         self.window_bytes = bytes;
     }
 
+    /// Withdraws a request to freeze that was not sent, and copies what has changed since.
+    pub(super) fn postpone_freeze(&mut self) {
+        self.stage = Stage::Copying;
+    }
+
     fn has_room(&self) -> bool {
         let (chunks, bytes) = (self.pending.len(), self.pending.iter().sum::<usize>());
         chunks < MIN_PENDING || chunks < MAX_PENDING && bytes < self.window_bytes
@@ -368,7 +374,11 @@ impl Source {
             return self.give_up("it has grown too large for one message");
         }
         let is_child = (state.authority.domain(&self.prefix)).is_some_and(|it| it.is_child());
-        if !is_child && state.authority.delegations_of(&self.prefix) != Delegations::default() {
+        let is_range = !is_child && SlotRange::parse(&self.prefix).is_some();
+        if !is_child
+            && !is_range
+            && state.authority.delegations_of(&self.prefix) != Delegations::default()
+        {
             return self.give_up("it has been divided, so it cannot move in one message");
         }
         let (first, mut sent) = (ExportPosition::default(), Exported::default());
@@ -385,6 +395,10 @@ impl Source {
             .bytes(state.label_chunk(&self.prefix, payload))
             .number(sent.count())
             .number(sent.digest());
+        let order = match is_range {
+            true => order.bytes(state.authority.delegations_of(&self.prefix).encode()),
+            false => order,
+        };
         self.with_shared_state(order, state).ask(self.target().to)
     }
 

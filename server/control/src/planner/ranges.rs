@@ -21,8 +21,8 @@ use super::weights::RangeWeights;
 const TOLERANCE: f64 = 0.03;
 /// A range moves only if it weighs less than this part of the difference between the two groups.
 const GAIN: f64 = 0.75;
-/// Maximum number of ranges in a step.
-const STEP_RANGES: usize = 32;
+/// Maximum number of ranges in a step, besides the small ones.
+pub(super) const STEP_RANGES: usize = 32;
 
 /// Ranges that change their group.
 struct RangeMove {
@@ -172,9 +172,10 @@ fn next(
     // Extends a move from one range to its neighbours, while they fit into `room`.
     let run = |start: usize, step: isize, to: GroupId, mut room: f64| {
         let (from, mut end) = (owners[start], start);
+        let mut large = usize::from(!weights.is_small[start]);
         room -= weights.of[start];
         while let Some(at) = end.checked_add_signed(step).filter(|at| *at < owners.len())
-            && at.abs_diff(start) < STEP_RANGES
+            && large < STEP_RANGES
             && owners[at] == from
             && is_free(at)
             && !weights.is_huge[at]
@@ -182,6 +183,7 @@ fn next(
             && weights.of[at] / 2.0 < room
         {
             (end, room) = (at, room - weights.of[at]);
+            large += usize::from(!weights.is_small[at]);
         }
         RangeMove {
             first: start.min(end),
@@ -298,6 +300,16 @@ mod tests {
             );
             assert_even(&sums(&spread, |at| loads[at].keys), count.into(), 5);
             assert!(runs(SlotRange::all().zip(&spread.owners)).len() <= 4 * count as usize);
+        }
+    }
+
+    #[test]
+    fn only_large_ranges_limit_a_step() {
+        let empty = vec![RangeLoad::default(); RANGES];
+        for (loads, count) in [(empty, RANGES / 2), (even_loads(), STEP_RANGES)] {
+            let (groups, weights) = ([GroupId(0), GroupId(1)], RangeWeights::new(&loads, 2));
+            let step = next(&in_root(), &groups, &weights, |_| false).unwrap();
+            assert_eq!(step.last + 1 - step.first, count);
         }
     }
 

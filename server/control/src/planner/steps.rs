@@ -11,12 +11,13 @@ use bailiwick_replication::GroupId;
 use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
+use super::ranges::STEP_RANGES;
 use super::{PlannerStep, SpreadGroupChange, order};
 use crate::handoff::order::{ask_groups, cluster_node, deadline};
 use crate::handoff::{self, DropError, ranges};
 use crate::open;
 
-/// Number of ranges of a step that are on their way together.
+/// Number of ranges of a step that are on their way together, besides the small ones.
 const RANGES_AT_ONCE: usize = 4;
 
 /// Carries out a step; the error is for people.
@@ -65,7 +66,7 @@ pub(super) fn carry_out(node: &NodeCore, step: &PlannerStep) -> Result<(), Strin
     })
 }
 
-/// Moves ranges, a few at a time, and returns when they have arrived.
+/// Moves ranges of one group, a few large ones at a time, and returns when they have arrived.
 fn move_ranges(node: &NodeCore, prefix: &[u8], all: &[SlotRange], to: GroupId) -> Outcome {
     let directory = &cluster_node(node)?.directory;
     let has_arrived = |range: &SlotRange| {
@@ -86,11 +87,19 @@ fn move_ranges(node: &NodeCore, prefix: &[u8], all: &[SlotRange], to: GroupId) -
             .cloned()
     };
     let planned_for = order();
-    for part in all.chunks(RANGES_AT_ONCE) {
+    let holder = (all.first()).and_then(|it| directory.view().owner_of_prefix(&it.name(prefix)));
+    let small = holder
+        .map(|it| ranges::small_ranges(node, prefix, it.group))
+        .unwrap_or_default();
+    let (small, large): (Vec<SlotRange>, Vec<_>) = all.iter().partition(|it| small.contains(it));
+    // The step may have been planned before the sizes were known.
+    let (large, surplus) = large.split_at(large.len().min(STEP_RANGES));
+    let outdated = || CommandError::composed(ChangeRefusal::Outdated.to_string());
+    for part in large.chunks(RANGES_AT_ONCE).chain([&small[..]]) {
         while !part.iter().all(has_arrived) {
             // An operator may have given another order meanwhile.
             if planned_for.is_none() || order() != planned_for {
-                return Err(CommandError::composed(ChangeRefusal::Outdated.to_string()));
+                return Err(outdated());
             }
             // Each time, so that the plan says why ranges that are on their way do not arrive.
             ranges::check_room(node, prefix, part, to)?;
@@ -102,13 +111,14 @@ fn move_ranges(node: &NodeCore, prefix: &[u8], all: &[SlotRange], to: GroupId) -
             while !part.iter().all(has_arrived) && wait.again() {}
         }
     }
-    Ok(())
+    surplus.is_empty().then_some(()).ok_or_else(outdated)
 }
 
+/// A home that has just passed its prefix on does not know the ranges any more.
 fn put_off_if_busy(error: String) -> String {
     match matches!(
         ErrorCode::of(&error),
-        ErrorCode::TryAgain | ErrorCode::Moving
+        ErrorCode::TryAgain | ErrorCode::Moving | ErrorCode::NoPrefix
     ) {
         true => ChangeRefusal::Outdated.to_string(),
         false => error,

@@ -7,6 +7,7 @@ use bailiwick_keyspace::SlotRange;
 use bailiwick_keyspace::slot_range::RANGES;
 
 use super::state::RangeLoad;
+use crate::handoff::ranges::fits_batch;
 
 /// Bytes that each range is taken to have beyond its own. So a small prefix is divided by slots,
 /// and its first keys move nothing.
@@ -29,6 +30,8 @@ pub(super) struct RangeWeights {
     pub(super) is_hot: Vec<bool>,
     /// The ranges that cost much more to move than they weigh.
     pub(super) is_huge: Vec<bool>,
+    /// The ranges that can move in a batch.
+    pub(super) is_small: Vec<bool>,
     /// The keys that were left out, for people.
     pub(super) notes: Vec<String>,
 }
@@ -40,6 +43,7 @@ impl RangeWeights {
             of: Vec::new(),
             is_hot: vec![false; RANGES],
             is_huge: vec![false; RANGES],
+            is_small: loads.iter().map(|it| fits_batch(it.bytes)).collect(),
             notes: Vec::new(),
         };
         weights.add_bytes(loads);

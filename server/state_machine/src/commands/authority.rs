@@ -20,7 +20,8 @@
 //!   `_RECEIVE child epoch from attempt payload count digest fence [stage-id [feeds full..]]`
 //!
 //! From level 8, `feeds` is a digest of the feeds under which the source has frozen the keys, and
-//! `full` names their prefixes that are over their `MAXMEMORY`.
+//! `full` names their prefixes that are over their `MAXMEMORY`. `_RECEIVE` then also takes a range
+//! of slots, with `delegations` after `digest`.
 //!
 //! `_GROUP` returns the group's number, all others return OK. Refusals are those of [`Refusal`].
 
@@ -33,7 +34,7 @@ use bailiwick_ids::Member;
 use bailiwick_ids::{GroupId, Level, NodeId};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::slot_range::covers;
-use bailiwick_keyspace::{Fullness, Keyspace, Layout, Visibility};
+use bailiwick_keyspace::{Fullness, Keyspace, Layout, SlotRange, Visibility};
 
 use super::WriteHandler;
 use super::flags::{INTERNAL, WRITE};
@@ -362,13 +363,15 @@ fn mark_full<'a>(ctx: &mut WriteContext<'_>, prefixes: impl Iterator<Item = &'a 
 
 /// Takes the steps of a whole attempt. If one fails, the source aborts it as usual.
 fn receive(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let [child, epoch, from, attempt, payload, count, digest, fence] =
+    let [child, epoch, from, attempt, payload, count, digest] =
         std::array::from_fn(|at| args.arg(at + 1));
     let (start, none) = (out.position(), Delegations::default().encode());
-    let mut commit_words = vec![
-        b"_COMMIT", child, epoch, attempt, count, digest, &none, fence,
-    ];
-    commit_words.extend(args.iter().skip(9));
+    let mut commit_words = vec![b"_COMMIT", child, epoch, attempt, count, digest];
+    let has_delegations = ctx.level >= Level::V8
+        && SlotRange::parse(child).is_some()
+        && !is_child_epoch(number(args, 2)?);
+    commit_words.extend((!has_delegations).then_some(&none[..]));
+    commit_words.extend(args.iter().skip(8));
     let steps: [(WriteHandler, &[&[u8]]); 3] = [
         (arrive, &[b"_ARRIVE", child, epoch, from, attempt]),
         (import, &[b"_IMPORT", child, epoch, attempt, b"0", payload]),

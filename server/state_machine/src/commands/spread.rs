@@ -50,7 +50,9 @@ fn gather(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
 }
 
 fn advance(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let changes = ctx.authority.advance(args.arg(1), number(args, 2)?)?;
+    let changes = ctx
+        .authority
+        .advance(args.arg(1), number(args, 2)?, ctx.level)?;
     repartition(ctx, changes, out)
 }
 

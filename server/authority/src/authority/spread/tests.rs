@@ -1,4 +1,4 @@
-use bailiwick_ids::GroupId;
+use bailiwick_ids::{GroupId, Level};
 use bailiwick_keyspace::codec::Reader;
 
 use super::*;
@@ -121,7 +121,7 @@ fn a_prefix_is_carved_and_folded_and_a_late_carve_changes_nothing() {
     tell_all(&mut groups, b"a:", false);
     assert_eq!(groups[1].holes_of(b"a:"), [b"a:b:"[..].into()]);
     let _ = groups[0].drop_prefix(b"a:").unwrap();
-    groups[0].advance(b"a:", 1).unwrap();
+    groups[0].advance(b"a:", 1, Level::V8).unwrap();
     tell_all(&mut groups, b"a:", true);
     assert_eq!(groups[1].carve((b"", b"a:"), &late), Ok(Vec::new()));
     assert_eq!(servers(&groups, b"a:b:{x}"), [ROOT]);
@@ -149,10 +149,28 @@ fn a_reclaimed_range_begins_empty_at_its_home() {
     assert_eq!(root.place(b"{x}"), Place::Here);
     root.gather(b"").unwrap();
     while root.reshape_step(b"").is_some() {
-        root.advance(b"", 100).unwrap();
+        root.advance(b"", 100, Level::V8).unwrap();
         root.check_invariants();
     }
     assert_eq!(root.domains().count(), 2);
+}
+
+#[test]
+fn all_ranges_are_gathered_at_once_from_level_8() {
+    for (level, count) in [(Level::V7, 8), (Level::V8, RANGES)] {
+        let mut root = Authority::new(ROOT);
+        root.spread(b"").unwrap();
+        for name in SlotRange::all().map(|it| it.name(b"")) {
+            let _ = root.relocate(&name, OTHER).unwrap();
+            let _ = root.freeze(&name, 2, 1).unwrap();
+            let _ = root.depart(&name, 2, OTHER).unwrap();
+            let _ = root.settle(&name, 2, OTHER).unwrap();
+        }
+        root.gather(b"").unwrap();
+        root.advance(b"", 1, level).unwrap();
+        let moving = root.ranges_of(b"").filter(|it| it.1.moving.is_some());
+        assert_eq!(moving.count(), count);
+    }
 }
 
 #[test]

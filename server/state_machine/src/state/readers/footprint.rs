@@ -142,7 +142,7 @@ impl<'a> FootprintBuilder<'a> {
             (Keys::None, "_steps") => {
                 let ends = |at: &usize| matches!(args.arg(*at), b"_FREEZE" | b"_RELEASECHILD");
                 let steps = (2..args.len() - 1).filter(ends);
-                steps.for_each(|at| self.add_move(args.arg(at + 1)));
+                steps.for_each(|at| self.add_move(prefix_of(args.arg(at + 1))));
             }
             (Keys::None, name) if HARMLESS.contains(&name) => {}
             // A reader that lacks a script leaves its calls to the group.
@@ -179,5 +179,30 @@ impl<'a> FootprintBuilder<'a> {
             self.is_of_concern = true;
             self.footprint.has_move = true;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bailiwick_authority::authority::ROOT;
+    use bailiwick_authority::policy::{Policies, PolicyChange};
+    use bailiwick_frame::RequestBuf;
+    use bailiwick_keyspace::SlotRange;
+
+    use super::*;
+
+    #[test]
+    fn a_range_that_freezes_in_a_batch_concerns_readers_below_its_prefix() {
+        let change = PolicyChange::parse(&[&b"READERS"[..], b"us"], &|_: &[u8]| true).unwrap();
+        let mut authority = Authority::new(ROOT);
+        authority.set_policies(Policies::default().with(b"s:a:", &change).unwrap());
+        let range = SlotRange(0).name(b"s:");
+        let request = RequestBuf::of([&b"_STEPS"[..], b"4", b"_FREEZE", &range, b"2", b"1"]);
+        let command = commands::lookup_logged(request.get(0)).unwrap();
+        assert!(Footprint::concerns_readers(
+            &authority,
+            &command,
+            request.get(0)
+        ));
     }
 }
