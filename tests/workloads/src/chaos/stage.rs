@@ -76,6 +76,9 @@ impl Stage {
 
     pub(crate) fn set_up_homes(&self, context: &Context) -> Result<()> {
         let scenario = &context.scenario;
+        if scenario.has("far") && !scenario.has("upgrade") {
+            self.set_distances(scenario);
+        }
         for (group, prefix) in first_owners() {
             context.eventually("the first owners", || {
                 ensure_settled(context, prefix, group)
@@ -100,8 +103,8 @@ impl Stage {
                 Ok(())
             })?;
         }
-        // This comes last, because spreading a prefix over such distances takes more than a minute.
-        if scenario.has("far") {
+        // The released build takes more than a minute to spread a prefix over such distances.
+        if scenario.has("far") && scenario.has("upgrade") {
             checks::await_rest(context).context("without distances")?;
             self.set_distances(scenario);
         }
