@@ -184,7 +184,6 @@ impl<'a> FootprintBuilder<'a> {
 
 #[cfg(test)]
 mod tests {
-    use bailiwick_authority::authority::ROOT;
     use bailiwick_authority::policy::{Policies, PolicyChange};
     use bailiwick_frame::RequestBuf;
     use bailiwick_keyspace::SlotRange;
@@ -194,7 +193,7 @@ mod tests {
     #[test]
     fn a_range_that_freezes_in_a_batch_concerns_readers_below_its_prefix() {
         let change = PolicyChange::parse(&[&b"READERS"[..], b"us"], &|_: &[u8]| true).unwrap();
-        let mut authority = Authority::new(ROOT);
+        let mut authority = Authority::new(bailiwick_ids::GroupId(0));
         authority.set_policies(Policies::default().with(b"s:a:", &change).unwrap());
         let range = SlotRange(0).name(b"s:");
         let request = RequestBuf::of([&b"_STEPS"[..], b"4", b"_FREEZE", &range, b"2", b"1"]);
