@@ -18,6 +18,8 @@ const MAX_RUNS: usize = 16;
 #[derive(Default)]
 pub(super) struct Peer {
     is_reachable: bool,
+    /// Time until which requests wait for its link to come back.
+    expected_until_ms: u64,
     /// As of its last link.
     has_level_7: bool,
     /// Its last heartbeat of the current epoch.
@@ -100,6 +102,7 @@ impl Engine {
         if std::mem::replace(&mut peer.is_reachable, reachable) == reachable {
             return;
         }
+        peer.expected_until_ms = self.now.steady_ms + self.options.request_timeout_ms / 2;
         if link >= Link::Level7 {
             self.expect_clock();
         }
@@ -165,6 +168,12 @@ impl Engine {
 
     pub(super) fn is_reachable(&self, node: NodeId) -> bool {
         node == self.me() || self.peers.get(&node).is_some_and(|peer| peer.is_reachable)
+    }
+
+    /// Whether the link to a member has ended so recently that requests without a quorum wait.
+    pub(super) fn expects_link(&self) -> bool {
+        let mut peers = self.members().filter_map(|it| self.peers.get(&it));
+        peers.any(|it| !it.is_reachable && !self.is_due(it.expected_until_ms))
     }
 
     /// Whether a node can store a copy now.

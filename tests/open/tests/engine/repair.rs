@@ -4,7 +4,7 @@ use bailiwick_frame::Protocol;
 use bailiwick_open::Listing;
 use bailiwick_open_simulator::{Cluster, config};
 
-use crate::{cut_off, list, pass, run, started, total};
+use crate::{cut_off, list, pass, run, started, total, words};
 
 /// Of a key and its value.
 const KEY_BYTES: u64 = 110;
@@ -156,4 +156,18 @@ fn a_smaller_read_quorum_sees_the_writes_from_before() {
     cluster.step();
     assert_eq!(run(&mut cluster, 2, "GET k"), "new");
     assert!(cluster.run_until(Cluster::is_settled));
+}
+
+#[test]
+fn requests_without_a_quorum_outlast_a_short_loss_of_links() {
+    for (read, write) in [(2, 2), (1, 3)] {
+        let cluster = &mut started(3, config(3, 3, read, write));
+        cut_off(cluster, 0);
+        let tickets = ["SET k v", "GET k"].map(|it| cluster.submit(0, it, Protocol::Resp3));
+        pass(cluster, 50);
+        cluster.heal();
+        assert_eq!(tickets.map(|it| words(&cluster.reply(it))), ["+OK", "v"]);
+        cut_off(cluster, 0);
+        assert!(run(cluster, 0, "SET k w").starts_with("-CLUSTERDOWN"));
+    }
 }
