@@ -63,8 +63,8 @@ pub(crate) fn checkpoint(operator: &mut Operator<'_>) -> Result<()> {
         ask(context, follower, "SAVE")?;
         Ok(applied)
     })?;
-    // A fault may take the file away again.
-    if operator.fault.is_none() {
+    // A fault may take the file away again. Version 0.2.0 saves only the root group.
+    if operator.fault.is_none() && !operator.is_upgrading {
         operator.confirm("SAVE", || Ok(index("checkpoint")? >= applied))?;
     }
     Ok(())
