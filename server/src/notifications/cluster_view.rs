@@ -44,6 +44,7 @@ impl ClusterView {
             leads: it.standing().leads(),
             takes_part: it.standing().takes_part(),
             members: self.members(group),
+            lagging: it.standing().lagging(),
         })
     }
 

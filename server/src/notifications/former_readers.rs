@@ -1,4 +1,4 @@
-//! Clients whose copy of a key was invalidated without a write.
+//! Clients whose copy of a key was invalidated although it may be current.
 //!
 //! Some libraries miss an invalidation that comes directly behind the value. With Redis that takes a
 //! concurrent write. To be no worse, these clients are also told of the next write.

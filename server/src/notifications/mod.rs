@@ -296,7 +296,10 @@ impl ExchangeObserver for Notifications {
                     self.lose(group);
                 }
             }
-            TrackingNote::Touched(group, key_changes) => self.tracking.touched(group, &key_changes),
+            TrackingNote::Touched(group, key_changes) => match self.reports_before_replies(group) {
+                true => self.tracking.touched(group, &key_changes),
+                false => self.tracking.touched_late(group, &key_changes),
+            },
         }
     }
 
@@ -357,6 +360,10 @@ impl Observer for Notifications {
             || self.tracking.is_active()
             || self.watching.has_watchers()
             || self.pubsub.classes_wanted() != 0
+    }
+
+    fn has_event_subscribers(&self) -> bool {
+        self.own_classes() != 0
     }
 
     fn choose_reporter(&self, group: GroupId, holds_slots: &dyn Fn() -> bool) -> Option<NodeId> {

@@ -125,7 +125,7 @@ impl Notifications {
     }
 
     /// The classes of events for this node's subscribers.
-    fn own_classes(&self) -> u32 {
+    pub(super) fn own_classes(&self) -> u32 {
         match self.pubsub.subscription_table().has_listeners() {
             true => self.classes.load(Ordering::Relaxed),
             false => 0,

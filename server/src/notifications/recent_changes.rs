@@ -36,12 +36,8 @@ impl RecentChanges {
         self.last_gap = self.last;
     }
 
-    pub(super) fn has_gap(&self, since: ChangeNumber) -> bool {
-        self.last_gap > since
-    }
-
     pub(super) fn may_have_changed(&self, key: &[u8], since: ChangeNumber) -> bool {
-        self.has_gap(since) || self.slots.get(slot_of(key)) > Some(&since)
+        self.last_gap > since || self.slots.get(slot_of(key)) > Some(&since)
     }
 }
 

@@ -347,12 +347,6 @@ impl Tracking {
         self.table.lock().recent.may_have_changed(key, since)
     }
 
-    /// Whether changes may have been missed since [`Tracking::begin_request`].
-    #[must_use]
-    pub fn has_gap(&self, since: ChangeNumber) -> bool {
-        self.table.lock().recent.has_gap(since)
-    }
-
     /// Has a client told of the next write to a key, although its copy was invalidated.
     pub fn add_former(&self, client: u64, target: Target, key: &[u8]) {
         let table = &mut *self.table.lock();
@@ -386,27 +380,45 @@ impl Tracking {
 
     /// Sends the invalidations for changes of a group's keys.
     pub(super) fn touched(&self, group: GroupId, key_changes: &[KeyChange]) {
-        if !self.is_active() {
-            return;
+        if self.is_active() {
+            self.tell_changes(&mut self.table.lock(), group, key_changes);
         }
-        let mut table = self.table.lock();
+    }
+
+    fn tell_changes(&self, table: &mut Table, group: GroupId, key_changes: &[KeyChange]) {
         for change in key_changes {
             match change.what {
                 ChangeKind::Missed | ChangeKind::Announced => {}
-                ChangeKind::Cleared => self.tell_all(&mut table),
+                ChangeKind::Cleared => self.tell_all(table),
                 ChangeKind::HandedOut => {
                     let is_meant =
                         |key: &[u8], of| of == Target::Group(group) && covers(&change.key, key);
-                    self.give_up(&mut table, is_meant);
+                    self.give_up(table, is_meant);
                 }
                 _ => {
                     table.recent.note_key(&change.key);
                     let author = self.number_of(change.author);
-                    self.tell_readers(&mut table, &change.key, author);
+                    self.tell_readers(table, &change.key, author);
                 }
             }
         }
-        self.broadcast(&table, key_changes);
+        self.broadcast(table, key_changes);
+    }
+
+    /// Like [`Tracking::touched`], for changes that replies may have shown already. The readers of
+    /// these keys become former readers.
+    pub(super) fn touched_late(&self, group: GroupId, key_changes: &[KeyChange]) {
+        let table = &mut *self.table.lock();
+        let keys = BTreeSet::from_iter(key_changes.iter().map(|change| &*change.key));
+        let readers = Vec::from_iter(
+            keys.into_iter()
+                .filter_map(|key| Some((key, table.keys.get(key)?.clients.clone()))),
+        );
+        self.tell_changes(table, group, key_changes);
+        for (key, clients) in readers {
+            table.former.add(key, group.into(), clients);
+        }
+        self.give_up_excess(table);
     }
 
     /// Invalidates all keys of a group, because some of its writes may have been missed.
@@ -601,6 +613,23 @@ mod tests {
         world.change("a", CHANGED);
         assert_eq!(world.told(), "");
         assert_eq!(world.tracking.counts().items, 1);
+    }
+
+    #[test]
+    fn after_a_late_report_a_reader_is_told_of_one_more_change() {
+        let world = world(&Mode::default());
+        world.tracking.remember(1, GROUP, &[b"a"]);
+        let changes = [KeyChange {
+            database: 0,
+            key: b"a"[..].into(),
+            what: CHANGED,
+            event: None,
+            author: Author::default(),
+        }];
+        for told in [">*1 $1 a", ">*1 $1 a", ""] {
+            world.tracking.touched_late(GROUP, &changes);
+            assert_eq!(world.told(), told);
+        }
     }
 
     #[test]

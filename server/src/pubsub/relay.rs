@@ -26,6 +26,8 @@ pub struct GroupRole {
     pub leads: bool,
     pub takes_part: bool,
     pub members: Vec<NodeId>,
+    /// Members that get events from the leader, because their own logs are behind.
+    pub lagging: Vec<NodeId>,
 }
 
 pub(super) type SeriesTable = RwLock<BTreeMap<SeriesId, Arc<Mutex<SeriesState>>>>;
@@ -335,7 +337,7 @@ impl SeriesRelay<'_> {
 }
 
 fn sends_to(id: SeriesId, role: &GroupRole, node: NodeId) -> bool {
-    role.leads && !(id.is_events && role.members.contains(&node))
+    role.leads && !(id.is_events && role.members.contains(&node) && !role.lagging.contains(&node))
 }
 
 fn read_back(kept: &KeptMessage) -> LoggedMessage<'_> {

@@ -16,6 +16,8 @@
 //! disk, `retiring` the data of groups that a node has left or that were dropped,
 //! `upgrade_hold` that of the released build.
 //! `live_majority` tests changes that would stop a group, `lost_waiters` blocked clients of failed nodes.
+//! `expiry_order` tests keys that expire during a write, `lagging_events` subscribers of members that
+//! are behind.
 
 mod blocking;
 mod caching;
@@ -25,9 +27,11 @@ mod disks;
 pub(crate) mod distance;
 mod encodings;
 mod encryption;
+mod expiry_order;
 mod failures;
 mod field_expiry;
 mod joining;
+mod lagging_events;
 mod live_majority;
 mod locks;
 mod lost_waiters;

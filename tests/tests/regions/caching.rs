@@ -197,3 +197,18 @@ fn a_write_is_reported_after_a_move_has_invalidated_the_key() {
     expect(&world, "us", "SET moving:k 1", &Value::ok());
     assert_eq!(client.read(), invalidation);
 }
+
+#[test]
+fn a_write_is_reported_after_the_report_of_an_earlier_one_has_overtaken_a_read() {
+    let world = World::start(&Layout::three(1)).unwrap();
+    let mut watcher = cache(&world, "us", "");
+    watcher.settle("eu:other").unwrap();
+    world.set_around("us", Rule::slow(100, 0));
+    let mut cache = cache(&world, "us", "");
+    expect(&world, "eu", "SET eu:k 1", &Value::ok());
+    let value = cache.get("eu:k").unwrap();
+    // Like Lettuce, it stores the value after it has handled an invalidation behind the reply.
+    cache.copies.insert("eu:k".to_owned(), value);
+    expect(&world, "eu", "SET eu:k 2", &Value::ok());
+    cache.wait_until_told("eu:k").unwrap();
+}

@@ -331,6 +331,12 @@ fn read_now(
         return false;
     };
     let now_ms = group.time_ms(&state);
+    if proposals
+        .iter()
+        .any(|it| it.request.meets_fresh_expiry(&state, now_ms))
+    {
+        return false;
+    }
     let counters = Counters::default();
     counters.calls.prepare(group_replicas.wants_calls());
     let clock = AccessClock::new(group.tuning().access, now_ms, fastrand::u64(..));

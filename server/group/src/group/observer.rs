@@ -63,6 +63,8 @@ pub trait Observer: Send + Sync {
     /// Whether key changes are to be collected. Called for each batch of entries, so it must be
     /// cheap.
     fn wants_key_changes(&self) -> bool;
+    /// Whether clients of this node may be waiting for keyspace events.
+    fn has_event_subscribers(&self) -> bool;
     /// The node that is to report the events of this leader's next entry to Redis Cluster clients, if
     /// anybody subscribes to events. It is logged, because nodes notice a new leader at different entries.
     fn choose_reporter(&self, group: GroupId, holds_slots: &dyn Fn() -> bool) -> Option<NodeId>;

@@ -326,6 +326,7 @@ pub struct Standing {
     shows_copies: AtomicBool,
     is_cut_off: AtomicBool,
     is_healing: AtomicBool,
+    lagging: RwLock<Vec<NodeId>>,
 }
 
 impl Standing {
@@ -418,6 +419,16 @@ impl Standing {
     /// Whether this member has lost writes, and does not vote again yet.
     pub fn is_healing(&self) -> bool {
         self.is_healing.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_lagging(&self, members: Vec<NodeId>) {
+        *self.lagging.write() = members;
+    }
+
+    /// The other members that, up to a second ago, were catching up or had a full or stalled disk.
+    #[must_use]
+    pub fn lagging(&self) -> Vec<NodeId> {
+        self.lagging.read().clone()
     }
 
     pub(super) fn set_cut_off(&self, is_cut_off: bool) {

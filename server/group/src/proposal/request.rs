@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bailiwick_frame::{Args, Protocol, Requests};
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{Answers, CommandRef, Flag, Handler, finds_keys};
-use bailiwick_state_machine::state::PipelineHead;
+use bailiwick_state_machine::state::{PipelineHead, State};
 
 use super::{Item, Recipient, Target};
 use crate::trace::SpanContext;
@@ -153,6 +153,24 @@ impl ProposalRequest {
             Item::Transaction(transaction) => transaction.finds_keys(),
             Item::Expire(_) => false,
         })
+    }
+
+    /// Whether its reads have to wait for the entries in flight; see [`State::meets_fresh_expiry`].
+    #[must_use]
+    pub fn meets_fresh_expiry(&self, state: &State, now_ms: i64) -> bool {
+        let meets = |(command, database, args): (CommandRef, usize, Args<'_>)| {
+            state.meets_fresh_expiry(&command, database, args, now_ms)
+        };
+        state.may_have_fresh_expiry(now_ms)
+            && self.items.iter().any(|item| match item {
+                Item::Command {
+                    request,
+                    database,
+                    command,
+                } => meets((*command, *database, self.args(*request))),
+                Item::Transaction(transaction) => transaction.commands().any(meets),
+                Item::Expire(_) => false,
+            })
     }
 
     /// What precedes the items in the log if all are logged; `None` if they need nothing.

@@ -295,6 +295,9 @@ impl Taking {
             counters: &Counters::default(),
             entry_level: None,
         };
+        if state.meets_fresh_expiry(&command, self.database, args, view.now_ms) {
+            return None;
+        }
         let mut reply = Vec::new();
         let out = &mut Encoder::new(&mut reply, self.protocol);
         match view.answer(&command, self.database, args, &ScriptInput::NONE, out) {

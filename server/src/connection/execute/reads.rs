@@ -5,8 +5,8 @@
 //! The clock is read when the command changes rather than for each request, except for commands
 //! that can be slow.
 //!
-//! Two kinds are left to the group: reads for which another replica may have newer data, and those
-//! of keys that the group does not serve.
+//! Three kinds are left to the group: reads for which another replica may have newer data, those of
+//! keys that the group does not serve, and those of keys that have expired since the last entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -56,6 +56,8 @@ struct View<'a> {
     now_ms: i64,
     /// False if writes may be refused, which includes those that would change nothing.
     takes_writes: bool,
+    /// True if keys have to be checked with [`State::meets_fresh_expiry`].
+    checks_expiry: bool,
     counters: Counters,
     timer: Timer,
 }
@@ -129,18 +131,20 @@ impl<'a> Reads<'a> {
         (database, command, args): (usize, CommandRef, Args<'_>),
     ) -> Option<ReadHandler> {
         match command.handler {
-            Handler::Read(handler) => self.may_run(id, &command, args).then_some(handler),
+            Handler::Read(handler) => self
+                .may_run(id, database, &command, args)
+                .then_some(handler),
             Handler::Write(_) if command.runs_script() => {
                 let is_tried = !self.may_be_stale
                     && is_worth_trying(args)
                     && trial_of(&command, false).is_some()
-                    && self.may_run(id, &command, args);
+                    && self.may_run(id, database, &command, args);
                 let view = self.view.as_ref().filter(|_| is_tried)?;
                 trial_of(&command, view.group.tuning().max_memory_bytes > 0)
             }
             Handler::Write(_) if !self.may_be_stale => {
                 let noop = command.noop(args)?;
-                let runs = self.may_run(id, &command, args);
+                let runs = self.may_run(id, database, &command, args);
                 let view = self.view.as_ref().filter(|it| runs && it.takes_writes)?;
                 let context = ReadContext {
                     touch: self.touch,
@@ -155,7 +159,13 @@ impl<'a> Reads<'a> {
     /// Whether a read may run at once; locks the group's state if necessary. If not, the group has
     /// to be asked, because this state may be out of date or the group does not serve the keys.
     #[inline]
-    fn may_run(&mut self, id: GroupId, command: &CommandRef, args: Args<'_>) -> bool {
+    fn may_run(
+        &mut self,
+        id: GroupId,
+        database: usize,
+        command: &CommandRef,
+        args: Args<'_>,
+    ) -> bool {
         if self.group_replicas.is_empty() {
             // Nothing is loaded yet; [`Reads::run`] returns that error.
             return true;
@@ -168,7 +178,7 @@ impl<'a> Reads<'a> {
                 return false;
             };
             let state = group.readable(self.may_be_stale && !self.ahead.contains(&id.into()));
-            self.view = state.map(|state| View::new(group, state));
+            self.view = state.map(|state| View::new(group, state, self.may_be_stale));
             if self.worker.node.notifications.wants_misses()
                 && let Some(view) = &self.view
             {
@@ -176,7 +186,7 @@ impl<'a> Reads<'a> {
             }
         }
         let view = self.view.as_ref();
-        view.is_some_and(|view| view.state.not_served(command, args).is_none())
+        view.is_some_and(|view| view.may_answer(command, database, args))
     }
 
     /// Prefetches the keys of the request at `at` and of those behind it into the cache.
@@ -273,7 +283,7 @@ impl<'a> Reads<'a> {
             let Some(command) = admit(group, args).filter(|it| it.has(Flag::Fast)) else {
                 break;
             };
-            if state.not_served(&command, args).is_some() {
+            if !view.may_answer(&command, database, args) {
                 break;
             }
             if next >= self.prefetched {
@@ -398,7 +408,7 @@ fn belongs_elsewhere(outcome: &Outcome) -> bool {
 }
 
 impl<'a> View<'a> {
-    fn new(group: &'a Group, state: RwLockReadGuard<'a, State>) -> Self {
+    fn new(group: &'a Group, state: RwLockReadGuard<'a, State>, may_be_stale: bool) -> Self {
         let now_ns = boot_ns();
         let now_ms = group.time_ms_at(&state, now_ns);
         let tuning = group.tuning();
@@ -406,6 +416,7 @@ impl<'a> View<'a> {
         Self {
             clock: AccessClock::new(tuning.access, now_ms, fastrand::u64(..)),
             takes_writes: !is_full && state.upstream.mode != FollowMode::ReadOnly,
+            checks_expiry: !may_be_stale && state.may_have_fresh_expiry(now_ms),
             group,
             state,
             now_ms,
@@ -415,6 +426,15 @@ impl<'a> View<'a> {
                 now_ns,
             },
         }
+    }
+
+    #[inline(always)]
+    fn may_answer(&self, command: &Command, database: usize, args: Args<'_>) -> bool {
+        self.state.not_served(command, args).is_none()
+            && !(self.checks_expiry
+                && self
+                    .state
+                    .meets_fresh_expiry(command, database, args, self.now_ms))
     }
 }
 

@@ -226,12 +226,8 @@ impl Connection {
             };
             if is_invalid {
                 tracking.invalidate(client, key);
-                let may_be_unchanged = match check {
-                    KeyCheck::Written => false,
-                    KeyCheck::Unreported => true,
-                    _ => checks.has_detour || tracking.has_gap(checks.since),
-                };
-                if may_be_unchanged && !mode.broadcast {
+                // The reply may already show the write that caused this.
+                if !matches!(check, KeyCheck::Written) && !mode.broadcast {
                     tracking.add_former(client, self.target_of_key(key), key);
                 }
             }

@@ -21,6 +21,7 @@ mod entry;
 mod entry_name;
 mod examine;
 mod execute;
+mod fresh_expiry;
 mod handoff;
 mod origins;
 mod outlet;

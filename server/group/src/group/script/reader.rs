@@ -16,7 +16,6 @@ use bailiwick_runtime::threads;
 use bailiwick_state_machine::commands::CommandError;
 use parking_lot::{Condvar, Mutex};
 
-use crate::group::clock::boot_ns;
 use crate::group::shared::Shared;
 use crate::group::write::refusal::Refusals;
 use crate::group::write::replies::answer_without_log;
@@ -31,7 +30,8 @@ pub(crate) struct ReadScriptWorker {
 
 #[derive(Default)]
 struct ReadScriptQueue {
-    waiting: VecDeque<Box<Proposal>>,
+    /// Each with the group's time at which it reads.
+    waiting: VecDeque<(i64, Box<Proposal>)>,
     has_thread: bool,
     is_closed: bool,
 }
@@ -46,11 +46,11 @@ impl ReadScriptWorker {
     /// Answers the waiting proposals with an error.
     pub fn turn_away(&self, error: &CommandError) {
         let waiting = std::mem::take(&mut self.inner.lock().waiting);
-        turn_away(waiting.into(), error);
+        turn_away(waiting.into_iter().map(|(_, it)| it).collect(), error);
     }
 
     /// The next proposal; `None` if the thread is to end.
-    fn take(&self) -> Option<Box<Proposal>> {
+    fn take(&self) -> Option<(i64, Box<Proposal>)> {
         let mut inner = self.inner.lock();
         let is_idle = |it: &mut ReadScriptQueue| it.waiting.is_empty() && !it.is_closed;
         self.filled
@@ -66,13 +66,16 @@ impl Shared {
     pub(crate) fn run_read_scripts(
         self: &Arc<Self>,
         group: GroupId,
+        now_ms: i64,
         proposals: Vec<Box<Proposal>>,
     ) {
         if proposals.is_empty() {
             return;
         }
         let mut inner = self.read_scripts.inner.lock();
-        inner.waiting.extend(proposals);
+        inner
+            .waiting
+            .extend(proposals.into_iter().map(|it| (now_ms, it)));
         if inner.has_thread {
             drop(inner);
             self.read_scripts.filled.notify_one();
@@ -85,7 +88,7 @@ impl Shared {
             tracing::error!(%error, "cannot start the thread for read-only scripts");
             let mut inner = self.read_scripts.inner.lock();
             inner.has_thread = false;
-            let mut waiting: Vec<_> = std::mem::take(&mut inner.waiting).into();
+            let mut waiting = Vec::from_iter(inner.waiting.drain(..).map(|(_, it)| it));
             drop(inner);
             let error = CommandError::text("ERR the system has no room for another thread");
             waiting
@@ -96,11 +99,10 @@ impl Shared {
     }
 
     fn serve_read_scripts(self: Arc<Self>, group: GroupId) {
-        while let Some(proposal) = self.read_scripts.take() {
+        while let Some((now_ms, proposal)) = self.read_scripts.take() {
             let occupant = self.script_monitor.occupy();
             self.script_monitor.pass_gate();
             let mut answered = vec![proposal];
-            let now_ms = self.clock.now_ms(boot_ns());
             answer_without_log(&self, group, now_ms, &mut answered, &Refusals::default());
             drop(occupant);
             deliver(&mut answered);

@@ -94,9 +94,16 @@ impl Group {
             proposal.request.runs_script
                 && (are_diverted || proposal.request.only_reads() || !is_suspendable(proposal))
         });
-        let (aside, mut logged): (Vec<_>, Vec<_>) =
-            scripts.partition(|proposal| proposal.request.only_reads());
-        self.shared.run_read_scripts(self.id, aside);
+        let now_ms = self.now_ms();
+        // The commit thread runs a read behind the entry in flight.
+        let is_aside = |it: &Proposal| {
+            it.request.only_reads()
+                && self
+                    .state_unless_held()
+                    .is_none_or(|state| !it.request.meets_fresh_expiry(&state, now_ms))
+        };
+        let (aside, mut logged): (Vec<_>, Vec<_>) = scripts.partition(|it| is_aside(it));
+        self.shared.run_read_scripts(self.id, now_ms, aside);
         if !logged.is_empty() {
             alone.queue.submit(&mut logged);
         }

@@ -12,7 +12,8 @@
 //! majority goes on without it.
 //!
 //! The leader removes the waiters of a node to which it has no link. Only the log tells whether they
-//! were served before that, so a member with blocked clients fetches it from another member.
+//! were served before that, so a member with blocked clients fetches it from another member. So does
+//! one with subscribers of keyspace events. A member that is left behind gets these from the leader.
 //!
 //! An election looks the same for a moment, so the condition has to last longer than one.
 //!
@@ -30,7 +31,7 @@ impl Member {
     pub(super) fn avoid_lost_link(&mut self, now: u64) {
         let is_behind = self.is_left_behind();
         // While it fetches, the replica names its source as the leader.
-        let is_fetching = self.fetched_for_waiters_at.is_some()
+        let is_fetching = self.fetched_for_clients_at.is_some()
             && self.replica.is_idle()
             && self.replica.is_member();
         let lost = match is_behind {
@@ -79,31 +80,43 @@ impl Member {
             }
             self.let_go_of_unsent();
             if !is_behind {
-                self.fetch_for_waiters(now);
+                self.fetch_for_clients(now);
             }
         } else {
-            self.fetched_for_waiters_at = None;
+            self.fetched_for_clients_at = None;
         }
     }
 
-    /// Fetches decided entries from another member if blocked clients depend on them.
-    fn fetch_for_waiters(&mut self, now: u64) {
+    /// Fetches decided entries from another member if blocked clients or subscribers depend on them.
+    fn fetch_for_clients(&mut self, now: u64) {
         let is_recent = |at| now < at + 2 * self.answer_timeout_ns();
-        if self.replica.is_idle() || self.fetched_for_waiters_at.is_some_and(is_recent) {
+        if self.replica.is_idle() || self.fetched_for_clients_at.is_some_and(is_recent) {
             return;
         }
         let (state, own) = (self.shared.state.read(), self.options.origin);
-        let is_awaited =
+        let has_waiters =
             (state.waiters.of_incarnation(own.node, own.incarnation)).any(|it| !it.kept);
         drop(state);
+        let observer = self.shared.hooks.observer.as_ref();
+        let is_awaited = has_waiters || observer.is_some_and(|it| it.has_event_subscribers());
         let is_ahead = |node: &&NodeId| {
             let status = self.replica.status_of(**node);
             status.is_some_and(|(it, _)| !it.is_idle && it.decided > self.replica.decided())
         };
         if is_awaited && let Some(&source) = self.peers.keys().find(is_ahead) {
-            self.fetched_for_waiters_at = Some(now);
+            self.fetched_for_clients_at = Some(now);
             self.replica.fall_behind(source);
         }
+    }
+
+    /// Publishes which other members report that they cannot keep up.
+    pub(super) fn note_lagging_members(&self) {
+        let members = self.replica.configuration().members;
+        let lagging = members.iter().map(|it| it.node).filter(|node| {
+            let status = self.replica.status_of(*node);
+            self.peers.contains_key(node) && status.is_some_and(|(it, _)| it.is_idle || it.is_full)
+        });
+        self.shared.standing.set_lagging(lagging.collect());
     }
 
     /// Whether requests to this member can be decided through it.

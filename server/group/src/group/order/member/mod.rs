@@ -200,7 +200,7 @@ pub struct Member {
     /// True if clients are served through another member.
     is_cut_off: bool,
     /// Time at which this member, while cut off, last fetched the log for its blocked clients.
-    fetched_for_waiters_at: Option<u64>,
+    fetched_for_clients_at: Option<u64>,
     /// Time at which this node, as leader, next checks whether another one should lead.
     gives_way_at: u64,
     election_clock: ElectionClock,
@@ -260,7 +260,7 @@ impl Member {
             copies: Copies::default(),
             lost: None,
             is_cut_off: false,
-            fetched_for_waiters_at: None,
+            fetched_for_clients_at: None,
             gives_way_at: 0,
             election_clock: ElectionClock::default(),
             heavy_writes: HeavyWrites::default(),
@@ -457,7 +457,10 @@ impl Member {
     /// and how many more would be enough.
     pub fn lingers(&self) -> Option<(u64, usize)> {
         let waiting = self.waiting.len() + self.forwarded.len();
-        if let Some(until) = self.gap_ends_at.filter(|_| waiting > 0) {
+        if let Some(until) = self
+            .gap_ends_at
+            .filter(|_| waiting > 0 || self.has_unsent_tick())
+        {
             // Reads do not wait for the gap.
             return Some((until, 1));
         }

@@ -2,11 +2,15 @@
 //!
 //! All reads that wait at one moment share one question to the leader. The answer is an index; when
 //! this node has applied it, the reads run.
+//!
+//! *Invariant: a read finds a key that it names expired only if the log's time has passed that
+//! expiry.* Otherwise it waits for a *tick*, an empty proposal. The exception is a tick that is refused
+//! because disks are full: reads have to go on then.
 
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 
 use super::Member;
-use crate::group::order::replica::parked::ReadBatch;
+use crate::group::order::replica::parked::{ReadBatch, ReadWait};
 use crate::group::write::refusal::Refusals;
 use crate::group::write::replies::answer_without_log;
 use crate::proposal::Proposal;
@@ -49,7 +53,7 @@ impl Member {
         });
         let stale: Vec<_> = stale.collect();
         if !stale.is_empty() && self.shared.standing.shows_copies() && self.has_begun() {
-            self.run_reads(stale, now);
+            self.run_reads(stale, self.shared.clock.now_ms(now));
         } else {
             proposals.extend(stale);
         }
@@ -59,7 +63,7 @@ impl Member {
         let is_leased =
             self.shared.linearizable(|| now).is_some() && self.replica.lease_until() > now;
         if is_leased {
-            self.run_reads(proposals, now);
+            self.run_unless_expiring(proposals, self.reads.new_deadline, now);
             return;
         }
         let token = self.reads.next_token();
@@ -67,7 +71,7 @@ impl Member {
             token,
             proposals,
             deadline: self.reads.new_deadline,
-            index: None,
+            wait: ReadWait::Answer,
         });
         self.replica.read(token, now);
     }
@@ -80,19 +84,81 @@ impl Member {
             }
             let asked = self.reads.asked.iter_mut();
             for asked in asked.filter(|asked| asked.token == token) {
-                asked.index = Some(index);
+                asked.wait = ReadWait::Index(index);
             }
         }
         self.show_copies();
         let applied = self.replica.applied();
         let may_run = |index| index <= applied || injected_bug::is_on(InjectedBug::ReadsDoNotWait);
-        let is_due = |asked: &ReadBatch| asked.index.is_some_and(may_run);
+        let is_due =
+            |asked: &ReadBatch| matches!(asked.wait, ReadWait::Index(index) if may_run(index));
         while let Some(at) = self.reads.asked.iter().position(is_due)
             && self.has_begun()
         {
             let asked = self.reads.asked.swap_remove(at);
-            self.run_reads(asked.proposals, now);
+            self.run_unless_expiring(asked.proposals, asked.deadline, now);
         }
+        self.advance_ticks(now);
+    }
+
+    /// Runs reads for which the state is new enough, except those that need a tick.
+    fn run_unless_expiring(&mut self, mut proposals: Vec<Box<Proposal>>, deadline: u64, now: u64) {
+        let (state, now_ms) = (self.shared.state.read(), self.shared.clock.now_ms(now));
+        let expiring = Vec::from_iter(
+            proposals.extract_if(.., |it| it.request.meets_fresh_expiry(&state, now_ms)),
+        );
+        drop(state);
+        if !expiring.is_empty() {
+            let token = self.reads.next_token();
+            self.reads.asked.push(ReadBatch {
+                token,
+                proposals: expiring,
+                deadline,
+                wait: ReadWait::NextTick { now_ms },
+            });
+        }
+        self.run_reads(proposals, now_ms);
+    }
+
+    /// Once the last tick has ended, runs the reads that need no other, and begins one for the rest.
+    fn advance_ticks(&mut self, now: u64) {
+        if self.reads.asked.is_empty() || self.proposal_batches.get(self.reads.tick).is_some() {
+            return;
+        }
+        let (state, mut needs_tick, mut ready) = (self.shared.state.read(), false, Vec::new());
+        self.reads.asked.retain_mut(|batch| match batch.wait {
+            ReadWait::Answer | ReadWait::Index(_) => true,
+            ReadWait::NextTick { now_ms }
+                if batch
+                    .proposals
+                    .iter()
+                    .any(|it| it.request.meets_fresh_expiry(&state, now_ms)) =>
+            {
+                (batch.wait, needs_tick) = (ReadWait::Tick { now_ms }, true);
+                true
+            }
+            ReadWait::NextTick { now_ms } | ReadWait::Tick { now_ms } => {
+                ready.push((std::mem::take(&mut batch.proposals), now_ms));
+                false
+            }
+        });
+        drop(state);
+        for (proposals, now_ms) in ready {
+            self.run_reads(proposals, now_ms);
+        }
+        if needs_tick {
+            let deadline = now + self.options.request_timeout_ns;
+            self.reads.tick =
+                self.proposal_batches
+                    .open(Vec::new(), Refusals::default(), deadline, None);
+            self.gap_ends_at = Some(now);
+        }
+    }
+
+    pub(super) fn has_unsent_tick(&self) -> bool {
+        self.proposal_batches
+            .get(self.reads.tick)
+            .is_some_and(|it| it.times_sent == 0)
     }
 
     /// Whether the state has databases. A new group's leader can confirm a read before its first
@@ -102,13 +168,13 @@ impl Member {
     }
 
     /// Runs reads on the current state; scripts run on a separate thread.
-    fn run_reads(&mut self, mut proposals: Vec<Box<Proposal>>, now: u64) {
+    fn run_reads(&mut self, mut proposals: Vec<Box<Proposal>>, now_ms: i64) {
         let is_for_worker = |proposal: &mut Box<Proposal>| {
             proposal.request.runs_script && proposal.request.only_reads()
         };
         let aside = proposals.extract_if(.., is_for_worker).collect();
-        self.shared.run_read_scripts(self.options.group, aside);
-        let (group, now_ms) = (self.options.group, self.shared.clock.now_ms(now));
+        let group = self.options.group;
+        self.shared.run_read_scripts(group, now_ms, aside);
         answer_without_log(
             &self.shared,
             group,

@@ -166,6 +166,7 @@ impl Member {
             return;
         }
         self.reports.told = Some((now, stand));
+        self.note_lagging_members();
         let report = self.own_report(now, clock_ms);
         for member in self.replica.configuration().members {
             self.tell(member.node, report);
