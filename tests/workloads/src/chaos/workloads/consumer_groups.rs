@@ -34,6 +34,7 @@ const BACKLOG: i64 = 30;
 
 struct ConsumerGroups {
     streams: Vec<Stream>,
+    auditors: usize,
 }
 
 struct Stream {
@@ -77,12 +78,18 @@ fn set_up(context: &Context, rng: &mut Rng) -> Result<Box<dyn Workload>> {
             ledger: Mutex::default(),
         });
     }
-    Ok(Box::new(ConsumerGroups { streams }))
+    // Transactions on one key take turns. Across regions, five turns can exceed `request-timeout`.
+    let auditors = if context.scenario.has("far") {
+        1
+    } else {
+        AUDITORS
+    };
+    Ok(Box::new(ConsumerGroups { streams, auditors }))
 }
 
 impl Workload for ConsumerGroups {
     fn clients(&self, shape: &Shape, rng: &mut Rng) -> Vec<u32> {
-        some_nodes(shape, WORKERS + AUDITORS, rng)
+        some_nodes(shape, WORKERS + self.auditors, rng)
     }
 
     fn step(&self, client: usize, caller: &mut Caller<'_>, rng: &mut Rng) -> Result<bool> {
