@@ -84,7 +84,6 @@ impl Engine {
         let is_enough = self.config.read == 1
             && self.is_complete(&request.key)
             && !self.needs_all(&request)
-            && !self.awaits_write_quorum(&request)
             && !self.awaits_clocks();
         let mut lost = Vec::new();
         if is_enough && !self.reads.has(&request.key) {
@@ -274,7 +273,7 @@ impl Engine {
             .get(&id)
             .filter(|_| !self.awaits_clocks())?;
         let mut nodes: Nodes = match self.judge(read) {
-            Verdict::Ready => return (!self.awaits_write_quorum(&read.request)).then_some(true),
+            Verdict::Ready => return Some(true),
             _ if self.is_due(read.request.deadline_ms) => return Some(false),
             Verdict::Impossible => return (!self.expects_link()).then_some(false),
             Verdict::AskOwners => self.owners_of(&read.request.key).into(),

@@ -187,20 +187,6 @@ impl Engine {
         }
     }
 
-    /// Whether a write lacks its quorum, and waits for a link that has just ended.
-    pub(super) fn awaits_write_quorum(&self, request: &Request) -> bool {
-        self.config.write > 1
-            && request.command.is_write
-            && self.expects_link()
-            && !self.is_due(request.deadline_ms)
-            && {
-                let able = self
-                    .reachable_members()
-                    .filter(|it| self.config.takes_keys(*it));
-                !self.is_quorum(&request.key, &Vec::from_iter(able), self.quorum(request))
-            }
-    }
-
     fn quorum(&self, request: &Request) -> Quorum {
         let is_import = request.command.name == IMPORT;
         Quorum {

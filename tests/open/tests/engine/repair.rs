@@ -160,7 +160,7 @@ fn a_smaller_read_quorum_sees_the_writes_from_before() {
 
 #[test]
 fn requests_without_a_quorum_outlast_a_short_loss_of_links() {
-    for (read, write) in [(2, 2), (1, 3)] {
+    for (read, write) in [(2, 2), (3, 1)] {
         let cluster = &mut started(3, config(3, 3, read, write));
         cut_off(cluster, 0);
         let tickets = ["SET k v", "GET k"].map(|it| cluster.submit(0, it, Protocol::Resp3));
