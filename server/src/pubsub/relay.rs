@@ -15,7 +15,8 @@ use bailiwick_replication::NodeId;
 use parking_lot::{Mutex, RwLock};
 
 use super::series::{
-    KeptMessage, SeriesCursor, SeriesHistory, SeriesId, SeriesPlace, SeriesRange, SeriesSource,
+    KEPT_FOR, KeptMessage, SeriesCursor, SeriesHistory, SeriesId, SeriesPlace, SeriesRange,
+    SeriesSource,
 };
 use super::wire::{self, LoggedMessage, PeerMessage, SeriesNote};
 use super::{ExchangeObserver, Message, PubSub};
@@ -39,6 +40,8 @@ pub(super) struct SeriesState {
     role: GroupRole,
     /// The nodes to which this leader has introduced itself, with the progress that they know.
     introduced: BTreeMap<NodeId, Option<EntryStamp>>,
+    /// The leaders whose events this member ignores in favour of its own log, and since when.
+    declined: BTreeMap<NodeId, Instant>,
 }
 
 /// A locked series.
@@ -194,6 +197,12 @@ impl SeriesRelay<'_> {
 
 impl SeriesRelay<'_> {
     pub(super) fn receive(&mut self, source: SeriesSource, note: SeriesNote<'_>) {
+        if let SeriesSource::Peer(node) = source
+            && self.id.is_events
+            && self.declines(node, &note)
+        {
+            return;
+        }
         let (cursor, table) = (&mut self.state.cursor, &self.pubsub.subscription_table);
         let period = self.pubsub.exchange.period();
         match note {
@@ -225,6 +234,29 @@ impl SeriesRelay<'_> {
                 }
             }
         }
+    }
+
+    /// Whether a member ignores a leader's events because they follow a gap that its log will fill.
+    /// If that takes too long, it disconnects the subscribers and accepts them.
+    fn declines(&mut self, leader: NodeId, note: &SeriesNote<'_>) -> bool {
+        let declined = &mut self.state.declined;
+        if let SeriesNote::Repeats(range) = note {
+            match self.state.cursor.would_skip_own_log(*range) {
+                true => declined.insert(leader, Instant::now()),
+                false => declined.remove(&leader),
+            };
+        }
+        let Some(since) = declined.get(&leader) else {
+            return false;
+        };
+        if since.elapsed() < KEPT_FOR && self.observer.role(self.id.group).takes_part {
+            return true;
+        }
+        declined.remove(&leader);
+        if self.pubsub.exchange.wants_events() {
+            self.pubsub.subscription_table.disconnect_from_events();
+        }
+        false
     }
 
     /// Handles a change of a node's interest before it is confirmed, so that a later leader repeats

@@ -11,7 +11,7 @@ use bailiwick_replication::{GroupId, NodeId};
 use bytes::Bytes;
 
 /// Time for which a message is kept for a change of leader.
-const KEPT_FOR: Duration = Duration::from_secs(30);
+pub(super) const KEPT_FOR: Duration = Duration::from_secs(30);
 /// Maximum memory of a history.
 const HISTORY_MAX_BYTES: usize = 4 << 20;
 /// Memory of a kept message besides its bytes.
@@ -131,6 +131,11 @@ impl SeriesCursor {
         let is_new = place > self.place;
         (self.place, self.source, self.period) = (self.place.max(place), source, Some(period));
         is_new
+    }
+
+    /// Whether a source that repeats `range` would leave a gap behind this node's own log.
+    pub(super) fn would_skip_own_log(&self, range: SeriesRange) -> bool {
+        self.source == SeriesSource::ThisNode && self.place < SeriesPlace::end_of(range.after)
     }
 
     /// Continues with a source that repeats `range`. True if there is a gap before that.

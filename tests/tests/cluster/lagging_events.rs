@@ -61,3 +61,18 @@ fn events_reach_a_member_whose_disk_is_full() {
     };
     check_events(&cluster, leader, others[0], fill, || disk.empty().unwrap());
 }
+
+#[test]
+fn a_member_that_catches_up_reports_more_events_than_its_leader_has_kept() {
+    let cluster = start(Options::relayed(3).steady());
+    let (leader, others) = leader_and_others(&cluster);
+    let (mut writer, mut subscriber) = (cluster.connect(leader).unwrap(), cluster.lines(others[0]));
+    subscriber.call("SUBSCRIBE __keyevent@0__:set");
+    let keys = Vec::from_iter((0..200).map(|it| format!("{it:030000}")));
+    cluster.relay().set_all_of(others[0], Rule::CUT);
+    for key in &keys {
+        writer.call(["SET", key, &key.repeat(2)]).unwrap();
+    }
+    cluster.relay().set_all_of(others[0], Rule::slow(100, 0));
+    assert!(keys.iter().all(|key| subscriber.read().ends_with(key)));
+}
