@@ -400,3 +400,20 @@ fn a_message_comes_before_the_reply_to_a_request_that_was_sent_after_it() {
         assert_eq!(listener.read().unwrap().list()[0], Value::bytes("pong"));
     }
 }
+
+#[test]
+fn scripts_behind_reads_do_not_deadlock_with_writes_of_other_clients() {
+    let server = Launch::bailiwick().unwrap().start().unwrap();
+    let (mut reader, mut writer) = (server.lines(), server.lines());
+    let library = r##"FUNCTION LOAD "#!lua name=l\nredis.register_function{function_name='f', callback=function() return 0 end, flags={'no-writes'}}""##;
+    assert_eq!(reader.call(library), "$1|l");
+    let pipeline = ["EXISTS k\nFCALL_RO f 1 k"; 200].join("\n");
+    std::thread::scope(|scope| {
+        let writing = scope
+            .spawn(|| (1..=200).for_each(|n| assert_eq!(writer.call("INCR n"), format!(":{n}"))));
+        while !writing.is_finished() {
+            reader.send(&pipeline);
+            (0..400).for_each(|_| assert_eq!(reader.read(), ":0"));
+        }
+    });
+}

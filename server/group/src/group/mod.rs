@@ -55,7 +55,6 @@ use arc_swap::Guard;
 use bailiwick_replication::{ConfigurationId, DataDir, GroupId, Level, NodeId, SyncTimes, Wal};
 use bailiwick_runtime::{Wait, threads};
 use bytes::Bytes;
-use parking_lot::RwLockReadGuard;
 
 pub use checkpoint::checkpointer::{CheckpointStatus, Checkpoints};
 pub use checkpoint::offline::{StoppedNode, read_states};
@@ -85,6 +84,7 @@ pub use order::replica::inbox_quota::{Admitted, InboxQuota};
 pub use regions::{NodeRegions, Outsider};
 pub use script::monitor::{Kill, RunningScript};
 pub use shared::{ProposalForwarder, Shared, Standing};
+pub use state_lock::StateGuard;
 pub use tier::OtherMembers;
 pub use tier::{
     DiskWait, NodeTier, READ_TIME_BOUNDS_US, TierCounters, TierFigures, WholeContent,
@@ -221,14 +221,14 @@ impl Group {
 
     /// The state as this node has applied it, for reading. Hold it as briefly as possible: a commit
     /// waits for it.
-    pub fn state(&self) -> RwLockReadGuard<'_, State> {
+    pub fn state(&self) -> StateGuard<'_> {
         self.shared.state()
     }
 
     /// The state if reads of it are linearizable, or if they need not be and this node keeps up
     /// with the group. Otherwise, and while a script holds the state, reads go through
     /// [`Group::submit`].
-    pub fn readable(&self, may_be_stale: bool) -> Option<RwLockReadGuard<'_, State>> {
+    pub fn readable(&self, may_be_stale: bool) -> Option<StateGuard<'_>> {
         let state = if may_be_stale && self.shared.standing.shows_copies() {
             self.shared.state_unless_held()?
         } else {

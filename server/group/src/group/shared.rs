@@ -13,7 +13,7 @@ use bailiwick_replication::{ConfigurationId, GroupId, LogIndex, NodeId};
 use bailiwick_state_machine::commands::{CommandError, ScriptObserver, ScriptView};
 use bailiwick_state_machine::copies::Copies;
 use bailiwick_state_machine::state::State;
-use parking_lot::{RwLock, RwLockReadGuard};
+use parking_lot::RwLock;
 
 use super::clock::{GroupClock, boot_ns};
 use super::disk::stall::StallWatch;
@@ -22,7 +22,7 @@ use super::memory::GroupMemory;
 use super::script::monitor::ScriptMonitor;
 use super::script::reader::ReadScriptWorker;
 use super::standby::Standby;
-use super::state_lock::StateLock;
+use super::state_lock::{StateGuard, StateLock};
 use super::{GroupHooks, Totals, Tuning};
 use crate::proposal::{Proposal, deliver};
 use crate::trace::Tracer;
@@ -241,13 +241,13 @@ impl Shared {
     }
 
     /// The state as this node has applied it, which may be behind that of others.
-    pub fn state(&self) -> RwLockReadGuard<'_, State> {
+    pub fn state(&self) -> StateGuard<'_> {
         self.state.read()
     }
 
     /// The state, unless a script holds it; any other holder is waited for.
     #[inline]
-    pub fn state_unless_held(&self) -> Option<RwLockReadGuard<'_, State>> {
+    pub fn state_unless_held(&self) -> Option<StateGuard<'_>> {
         match self.state.try_read() {
             Some(state) => Some(state),
             None => self.await_state(|script_monitor| script_monitor.runs()),
@@ -255,7 +255,7 @@ impl Shared {
     }
 
     /// The state, unless a script holds it for longer than clients wait.
-    pub fn state_unless_busy(&self) -> Option<RwLockReadGuard<'_, State>> {
+    pub fn state_unless_busy(&self) -> Option<StateGuard<'_>> {
         if self.script_monitor.busy().is_some() {
             return None;
         }
@@ -263,10 +263,7 @@ impl Shared {
     }
 
     #[cold]
-    fn await_state(
-        &self,
-        is_vain: impl Fn(&ScriptMonitor) -> bool,
-    ) -> Option<RwLockReadGuard<'_, State>> {
+    fn await_state(&self, is_vain: impl Fn(&ScriptMonitor) -> bool) -> Option<StateGuard<'_>> {
         loop {
             let state = self.state.try_read_for(TIMEOUT);
             if state.is_some() || is_vain(&self.script_monitor) {
@@ -281,7 +278,7 @@ impl Shared {
     /// Why this is enough: everything that a client anywhere was told of was decided, and the
     /// leader publishes `decided` before it sends the message that lets others apply. Until the
     /// lease ends no other node decides anything.
-    pub fn linearizable(&self, clock: impl FnOnce() -> u64) -> Option<RwLockReadGuard<'_, State>> {
+    pub fn linearizable(&self, clock: impl FnOnce() -> u64) -> Option<StateGuard<'_>> {
         // The order matters: a reader that sees the renewed lease also sees what was decided by
         // then.
         let until = self.standing.lease_until_ns.load(Ordering::SeqCst);

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bailiwick_frame::{Args, Encoder, Requests};
 use bailiwick_group::group::clock::boot_ns;
-use bailiwick_group::group::{Group, Observer};
+use bailiwick_group::group::{Group, Observer, StateGuard};
 use bailiwick_group::proposal::Target;
 use bailiwick_keyspace::{AccessClock, LOOK_AHEAD};
 use bailiwick_replication::GroupId;
@@ -23,7 +23,6 @@ use bailiwick_state_machine::commands::{
 };
 use bailiwick_state_machine::state::State;
 use bailiwick_state_machine::upstream::FollowMode;
-use parking_lot::RwLockReadGuard;
 
 use super::near::groups_ahead;
 use crate::clients::Client;
@@ -51,7 +50,7 @@ pub(crate) struct Reads<'a> {
 
 struct View<'a> {
     group: &'a Group,
-    state: RwLockReadGuard<'a, State>,
+    state: StateGuard<'a>,
     clock: AccessClock,
     now_ms: i64,
     /// False if writes may be refused, which includes those that would change nothing.
@@ -408,7 +407,7 @@ fn belongs_elsewhere(outcome: &Outcome) -> bool {
 }
 
 impl<'a> View<'a> {
-    fn new(group: &'a Group, state: RwLockReadGuard<'a, State>, may_be_stale: bool) -> Self {
+    fn new(group: &'a Group, state: StateGuard<'a>, may_be_stale: bool) -> Self {
         let now_ns = boot_ns();
         let now_ms = group.time_ms_at(&state, now_ns);
         let tuning = group.tuning();

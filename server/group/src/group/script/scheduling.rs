@@ -6,15 +6,14 @@ use std::sync::{Arc, Weak};
 
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::CommandError;
-use bailiwick_state_machine::state::{State, decode_proposal_head};
+use bailiwick_state_machine::state::decode_proposal_head;
 use bytes::Bytes;
-use parking_lot::RwLockReadGuard;
 
 use super::monitor::BUSY_SCRIPT;
 use crate::group::order::local::alone::Alone;
 use crate::group::order::local::commit::is_suspendable;
 use crate::group::proxy_message::{ProxyMessage, RequestBatch};
-use crate::group::{Engine, Group, GroupReplica, Kill, RunningScript};
+use crate::group::{Engine, Group, GroupReplica, Kill, RunningScript, StateGuard};
 use crate::proposal::{Proposal, turn_away};
 
 impl Group {
@@ -70,19 +69,19 @@ impl Group {
 
     /// The state for a brief read, if it is available before the group is busy.
     #[must_use]
-    pub fn glance(&self) -> Option<RwLockReadGuard<'_, State>> {
+    pub fn glance(&self) -> Option<StateGuard<'_>> {
         self.shared.state_unless_busy()
     }
 
     /// The state, unless a script holds it.
     #[must_use]
-    pub fn state_unless_held(&self) -> Option<RwLockReadGuard<'_, State>> {
+    pub fn state_unless_held(&self) -> Option<StateGuard<'_>> {
         self.shared.state_unless_held()
     }
 
     /// The state, if nothing is changing it at this moment.
     #[must_use]
-    pub fn try_state(&self) -> Option<RwLockReadGuard<'_, State>> {
+    pub fn try_state(&self) -> Option<StateGuard<'_>> {
         self.shared.state.try_read()
     }
 
