@@ -451,6 +451,12 @@ impl Replica {
         (first, log.read_step(self.applied..log.decided(), max_bytes))
     }
 
+    /// The entries at the end of this node's log that are not known to be decided.
+    pub fn undecided(&self) -> Vec<Bytes> {
+        let log = self.log.lock();
+        log.read(log.decided().max(log.trimmed())..log.end())
+    }
+
     /// Takes so many of the entries that [`Replica::peek_decided`] has just returned.
     pub fn take_peeked(&mut self, count: usize) {
         let taken = self.applied + 1..=self.applied + count as u64;

@@ -384,3 +384,22 @@ fn bytes_in(path: &Path) -> u64 {
         Err(_) => path.metadata().map_or(0, |it| it.len()),
     }
 }
+
+#[test]
+fn keys_expire_for_reads_while_one_disk_is_full_and_another_member_is_down() {
+    let Some(mut cluster) = cluster_of(Options::direct(3).steady()) else {
+        return;
+    };
+    let (leader, others) = leader_and_others(&cluster);
+    fill(&cluster, others[0]);
+    cluster.wait_for_output(others[0], "disk is full").unwrap();
+    let client = &mut cluster.lines(leader);
+    assert_eq!(client.call("SET k v PX 1000"), "+OK");
+    cluster.kill(others[1]).unwrap();
+    wait_until("the expiry", || {
+        let reply = client.call("EXISTS k");
+        assert!(reply.starts_with(':'), "{reply}");
+        reply == ":0"
+    })
+    .unwrap();
+}

@@ -146,31 +146,34 @@ impl ProposalRequest {
     /// Whether one of the items may use keys that it does not name.
     #[must_use]
     pub fn finds_keys(&self) -> bool {
-        self.items.iter().any(|item| match item {
-            Item::Command {
-                request, command, ..
-            } => finds_keys(command, self.args(*request)),
-            Item::Transaction(transaction) => transaction.finds_keys(),
-            Item::Expire(_) => false,
-        })
+        self.has_command(|command, _, args| finds_keys(&command, args))
     }
 
     /// Whether its reads have to wait for the entries in flight; see [`State::meets_fresh_expiry`].
     #[must_use]
     pub fn meets_fresh_expiry(&self, state: &State, now_ms: i64) -> bool {
-        let meets = |(command, database, args): (CommandRef, usize, Args<'_>)| {
-            state.meets_fresh_expiry(&command, database, args, now_ms)
-        };
         state.may_have_fresh_expiry(now_ms)
-            && self.items.iter().any(|item| match item {
-                Item::Command {
-                    request,
-                    database,
-                    command,
-                } => meets((*command, *database, self.args(*request))),
-                Item::Transaction(transaction) => transaction.commands().any(meets),
-                Item::Expire(_) => false,
+            && self.has_command(|command, database, args| {
+                state.meets_fresh_expiry(&command, database, args, now_ms)
             })
+    }
+
+    /// Whether this holds for any command, given its database and arguments.
+    pub(crate) fn has_command(
+        &self,
+        is_meant: impl Fn(CommandRef, usize, Args<'_>) -> bool,
+    ) -> bool {
+        self.items.iter().any(|item| match item {
+            Item::Command {
+                request,
+                database,
+                command,
+            } => is_meant(*command, *database, self.args(*request)),
+            Item::Transaction(transaction) => transaction
+                .commands()
+                .any(|(command, database, args)| is_meant(command, database, args)),
+            Item::Expire(_) => false,
+        })
     }
 
     /// What precedes the items in the log if all are logged; `None` if they need nothing.

@@ -47,7 +47,7 @@ impl Member {
     fn no_leader(&self, proposal: &Proposal) -> CommandError {
         let (group, configuration) = (self.describe_owner(proposal), self.replica.configuration());
         let own = self.replica.member();
-        if self.is_held_up_by_disks() {
+        if self.is_held_up_by_disks() || self.lacks_writable_majority() {
             return CommandError::composed(format!(
                 "CLUSTERDOWN {group} cannot answer because the disks of too many of its {} members \
                  are full. Nothing was done; make room there",

@@ -3,17 +3,21 @@
 //! All reads that wait at one moment share one question to the leader. The answer is an index; when
 //! this node has applied it, the reads run.
 //!
-//! *Invariant: a read finds a key that it names expired only if the log's time has passed that
-//! expiry.* Otherwise it waits for a *tick*, an empty proposal. The exception is a tick that is refused
-//! because disks are full: reads have to go on then.
+//! *Invariant: no later entry finds a key that a read has named and found expired.* If the key has
+//! expired since the last entry, the read waits for a *tick*, an empty proposal. A leader under its
+//! lease knows all entries in flight, and needs a tick only if they may use the key. While full disks
+//! leave no room for a tick, every member goes by the undecided entries in its own log.
+
+use std::cell::LazyCell;
 
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
+use bailiwick_state_machine::state::LoggedArguments;
 
 use super::Member;
 use crate::group::order::replica::parked::{ReadBatch, ReadWait};
 use crate::group::write::refusal::Refusals;
 use crate::group::write::replies::answer_without_log;
-use crate::proposal::Proposal;
+use crate::proposal::{Proposal, ProposalRequest};
 
 impl Member {
     /// Leaves only those proposals waiting that belong in the log.
@@ -104,9 +108,18 @@ impl Member {
     /// Runs reads for which the state is new enough, except those that need a tick.
     fn run_unless_expiring(&mut self, mut proposals: Vec<Box<Proposal>>, deadline: u64, now: u64) {
         let (state, now_ms) = (self.shared.state.read(), self.shared.clock.now_ms(now));
-        let expiring = Vec::from_iter(
-            proposals.extract_if(.., |it| it.request.meets_fresh_expiry(&state, now_ms)),
-        );
+        let undecided = LazyCell::new(|| {
+            let knows_all =
+                self.replica.lease_until() > now && self.replica.decided() == state.applied;
+            knows_all.then(|| LoggedArguments::of(&self.replica.undecided()))
+        });
+        let expiring = Vec::from_iter(proposals.extract_if(.., |it| {
+            it.request.meets_fresh_expiry(&state, now_ms)
+                && undecided
+                    .as_ref()
+                    .is_none_or(|logged| shares_key(&it.request, logged))
+        }));
+        drop(undecided);
         drop(state);
         if !expiring.is_empty() {
             let token = self.reads.next_token();
@@ -122,27 +135,38 @@ impl Member {
 
     /// Once the last tick has ended, runs the reads that need no other, and begins one for the rest.
     fn advance_ticks(&mut self, now: u64) {
-        if self.reads.asked.is_empty() || self.proposal_batches.get(self.reads.tick).is_some() {
+        if self.reads.asked.is_empty() {
+            return;
+        }
+        let has_room = !self.lacks_writable_majority();
+        if has_room && self.proposal_batches.get(self.reads.tick).is_some() {
             return;
         }
         let (state, mut needs_tick, mut ready) = (self.shared.state.read(), false, Vec::new());
-        self.reads.asked.retain_mut(|batch| match batch.wait {
-            ReadWait::Answer | ReadWait::Index(_) => true,
-            ReadWait::NextTick { now_ms }
-                if batch
+        let undecided = LazyCell::new(|| LoggedArguments::of(&self.replica.undecided()));
+        self.reads.asked.retain_mut(|batch| {
+            let (ReadWait::NextTick { now_ms } | ReadWait::Tick { now_ms }) = batch.wait else {
+                return true;
+            };
+            let gets_tick = has_room && batch.wait == ReadWait::NextTick { now_ms };
+            let waits = |it: &ProposalRequest| {
+                it.meets_fresh_expiry(&state, now_ms) && (gets_tick || shares_key(it, &undecided))
+            };
+            ready.push((
+                batch
                     .proposals
-                    .iter()
-                    .any(|it| it.request.meets_fresh_expiry(&state, now_ms)) =>
-            {
-                (batch.wait, needs_tick) = (ReadWait::Tick { now_ms }, true);
-                true
-            }
-            ReadWait::NextTick { now_ms } | ReadWait::Tick { now_ms } => {
-                ready.push((std::mem::take(&mut batch.proposals), now_ms));
-                false
-            }
+                    .extract_if(.., |it| !waits(&it.request))
+                    .collect(),
+                now_ms,
+            ));
+            batch.wait = match gets_tick {
+                true => ReadWait::Tick { now_ms },
+                false => ReadWait::Index(self.replica.end()),
+            };
+            needs_tick |= gets_tick && !batch.proposals.is_empty();
+            !batch.proposals.is_empty()
         });
-        drop(state);
+        drop((state, undecided));
         for (proposals, now_ms) in ready {
             self.run_reads(proposals, now_ms);
         }
@@ -184,4 +208,8 @@ impl Member {
         );
         self.answered.append(&mut proposals);
     }
+}
+
+fn shares_key(request: &ProposalRequest, logged: &LoggedArguments) -> bool {
+    request.has_command(|command, _, args| logged.has_key_of(&command, args))
 }

@@ -132,6 +132,20 @@ impl Member {
         self.replica.is_member() && self.lacks_room(is_heard)
     }
 
+    /// Whether this node is linked to a majority, but to none without a full disk.
+    pub(super) fn lacks_writable_majority(&self) -> bool {
+        if !self.is_full && !self.replica.has_full_peer() {
+            return false;
+        }
+        let (configuration, own) = (self.replica.configuration(), self.replica.member().node);
+        let can_write = |node: &NodeId| match self.replica.status_of(*node) {
+            _ if *node == own => !self.is_full,
+            status => self.peers.contains_key(node) && status.is_none_or(|(it, _)| !it.is_full),
+        };
+        let nodes = configuration.members.iter().map(|it| it.node);
+        self.sees_majority() && nodes.filter(can_write).count() < configuration.majority()
+    }
+
     /// Whether so many of the counted members are full that no majority has space.
     fn lacks_room(&self, is_counted: impl Fn(NodeId) -> bool) -> bool {
         if !self.is_full && !self.replica.has_full_peer() {
