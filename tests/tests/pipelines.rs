@@ -417,3 +417,31 @@ fn scripts_behind_reads_do_not_deadlock_with_writes_of_other_clients() {
         }
     });
 }
+
+#[test]
+fn commands_about_the_node_do_not_deadlock_with_each_other() {
+    let launch = Launch::bailiwick()
+        .unwrap()
+        .args(["--threads", "4", "--fsync", "never"]);
+    let server = launch.start().unwrap();
+    let lines = [
+        "FLUSHDB",
+        "CLIENT LIST",
+        "CLIENT SETNAME a",
+        "CLIENT KILL USER default ID 999",
+        "SLOWLOG GET",
+        "SET k v",
+        "INFO clients",
+    ];
+    std::thread::scope(|scope| {
+        for line in lines.repeat(2) {
+            let mut client = server.lines();
+            scope.spawn(move || {
+                for _ in 0..50 {
+                    client.send(&["GET k", line].repeat(20).join("\n"));
+                    (0..40).for_each(|_| assert!(!client.read().starts_with('-'), "{line}"));
+                }
+            });
+        }
+    });
+}

@@ -370,6 +370,17 @@ impl Client {
             handle.abort();
         }
     }
+
+    /// The name from `CLIENT SETNAME`. It is a copy, since a client's locks have no order: no other
+    /// lock may be taken under one of them.
+    pub(crate) fn own_name(&self) -> String {
+        self.name.lock().clone()
+    }
+
+    /// A copy of its user's name.
+    pub(crate) fn user_name(&self) -> String {
+        self.user.lock().clone()
+    }
 }
 
 /// Adds to a counter that only one thread writes.

@@ -12,10 +12,11 @@ impl Node {
     /// Logs who is about to run a command, and the moment that a restore needs to undo it.
     #[cold]
     pub(crate) fn audit(&self, client: &Client, command: CommandRef, subject: &str) {
+        let (user, name) = (client.user_name(), client.own_name());
         tracing::warn!(
             client = client.address,
-            user = *client.user.lock(),
-            name = *client.name.lock(),
+            user,
+            name,
             subject,
             restore_at = undo_moment(&self.core).to_string(),
             "{} was ordered",

@@ -514,7 +514,7 @@ impl Node {
     ) {
         self.record_slow(command, args, micros, || {
             client.map_or_else(Default::default, |client| {
-                let name = across_groups(&client.name.lock(), &self.group_names(across));
+                let name = across_groups(&client.own_name(), &self.group_names(across));
                 (client.address.clone(), name)
             })
         });

@@ -30,7 +30,7 @@ impl Node {
         let timeout = Duration::from_millis(self.settings.load().request_timeout_ms);
         let deadline = Instant::now() + timeout;
         // This node's users may be out of date, and newer ones may not allow the order.
-        let rights = || Some(self.users.get(&client?.user.lock())?.rules().permissions());
+        let rights = || Some(self.users.get(&client?.user_name())?.rules().permissions());
         let before = rights();
         let check = || {
             let is_closing = client.is_some_and(|client| client.closing.load(Ordering::Acquire));
@@ -74,7 +74,7 @@ impl Node {
 /// Disconnects the clients that may not stay, and has waiting requests of changed users checked.
 pub(super) fn revoke(clients: &Clients, revoked: &Revoked) {
     for client in clients.all() {
-        let user = client.user.lock().clone();
+        let user = client.user_name();
         if revoked.changed.contains(&user) {
             client.change_rights();
         }

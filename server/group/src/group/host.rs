@@ -318,7 +318,8 @@ impl Host {
     /// The lowest level among the nodes that are linked.
     #[must_use]
     pub fn lowest_level(&self) -> Level {
-        let table = self.router.table.read();
+        // `set_services` holds the lock while it waits for the proxy, which calls this.
+        let table = self.router.table.read_recursive();
         let levels = table.up.values().map(|hello| hello.level);
         levels.min().unwrap_or(Level::CURRENT)
     }

@@ -27,7 +27,7 @@ const LETTERS: [(ClientFlag, char); 12] = [
 pub fn line(client: &Client, now_ms: i64, command: Option<&str>) -> String {
     let seconds_since = |ms: i64| (now_ms - ms).max(0) / 1000;
     let number = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
-    let library = client.library.lock();
+    let library = client.library.lock().clone();
     let is_running = command.is_some() || client.has(ClientFlag::Blocked);
     let command = command.map_or_else(|| last_command(client), str::to_owned);
     let (input, output) = (number(&client.input_bytes), number(&client.output_bytes));
@@ -51,8 +51,8 @@ pub fn line(client: &Client, now_ms: i64, command: Option<&str>) -> String {
         address = client.address,
         local = client.local_address,
         fd = client.fd,
-        name = client.name.lock(),
-        user = client.user.lock(),
+        name = client.own_name(),
+        user = client.user_name(),
         age = seconds_since(client.created_ms),
         idle = seconds_since(client.active_ms.load(Ordering::Relaxed)),
         flags = flags(client),

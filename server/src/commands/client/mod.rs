@@ -89,7 +89,7 @@ pub(super) fn set_name(context: &mut NodeContext<'_>) -> NodeOutcome {
 }
 
 pub(super) fn get_name(context: &mut NodeContext<'_>) -> NodeOutcome {
-    let name = context.session.client.name.lock().clone();
+    let name = context.session.client.own_name();
     if name.is_empty() {
         context.encoder().null();
     } else {
