@@ -58,6 +58,12 @@ fn events_reach_a_member_whose_disk_is_full() {
     let fill = || {
         disk.fill().unwrap();
         cluster.wait_for_output(others[0], "disk is full").unwrap();
+        // The member applies entries from memory until 16 MiB wait for its disk.
+        let (mut writer, element) = (cluster.connect(leader).unwrap(), "x".repeat(1 << 20));
+        for length in 1..=24 {
+            let reply = writer.call(["RPUSH", "list", &element]).unwrap();
+            assert_eq!(reply.as_integer(), Some(length));
+        }
     };
     check_events(&cluster, leader, others[0], fill, || disk.empty().unwrap());
 }
