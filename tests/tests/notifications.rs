@@ -368,6 +368,30 @@ fn changes_are_told_to_another_connection_if_a_client_wants_it_so() {
 }
 
 #[test]
+fn readers_that_have_left_do_not_pile_up_at_keys_that_never_change() {
+    let server = Launch::unsynced().unwrap().start().unwrap();
+    let keys = Vec::from_iter((0..500).map(|it| it.to_string())).join(" ");
+    let reader = || {
+        let mut client = server.lines().resp3();
+        assert_eq!(client.call("CLIENT TRACKING ON"), "+OK");
+        client.call(&format!("MGET {keys}"));
+        client
+    };
+    let mut staying = reader();
+    for _ in 0..100 {
+        assert_eq!(reader().call("CLIENT TRACKING OFF"), "+OK");
+    }
+    let items: u32 = server
+        .lines()
+        .info("stats", "tracking_total_items")
+        .parse()
+        .unwrap();
+    assert!((500..=5000).contains(&items), "{items}");
+    assert_eq!(server.lines().call("SET 7 v"), "+OK");
+    assert_eq!(staying.read(), ">2|$10|invalidate|*1|$1|7");
+}
+
+#[test]
 fn clients_that_keep_copies_are_listed_and_counted() {
     let server = Launch::unsynced().unwrap().start().unwrap();
     let (mut client, mut other) = (server.connect().unwrap(), server.connect().unwrap());

@@ -48,6 +48,8 @@ use crate::clients::{Client, Clients};
 
 /// Divisor for the keys of a full table that are invalidated in addition to its excess.
 const GIVEN_UP_SHARE: usize = 64;
+/// Minimum number of remembered reads between two sweeps of the table.
+const MIN_READS_PER_SWEEP: usize = 4096;
 
 /// Mode of client-side caching: `CLIENT TRACKING ON`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -96,9 +98,28 @@ struct Table {
     items: usize,
     recent: RecentChanges,
     former: FormerReaders,
+    reads_since_sweep: usize,
+    size_after_sweep: usize,
 }
 
 impl Table {
+    /// Removes the readers that have left, which would pile up at keys that never change. It waits for
+    /// enough reads to keep the cost of each constant.
+    fn sweep_if_due(&mut self) {
+        if self.reads_since_sweep < self.size_after_sweep.max(MIN_READS_PER_SWEEP) {
+            return;
+        }
+        let is_needed = |readers: &mut Readers| {
+            readers.clients.retain(|it| self.clients.contains_key(it));
+            !readers.clients.is_empty()
+        };
+        self.keys.retain(|_, readers| is_needed(readers));
+        self.former.keys.retain(|_, readers| is_needed(readers));
+        self.items = self.keys.values().map(|it| it.clients.len()).sum();
+        self.size_after_sweep = self.items + self.former.keys.len();
+        self.reads_since_sweep = 0;
+    }
+
     /// Makes the former readers of a key readers again.
     fn restore_former(&mut self, key: &[u8]) {
         if let Some((key, Readers { target, clients })) = self.former.keys.remove_entry(key) {
@@ -199,12 +220,13 @@ impl Tracking {
         let mut table = self.table.lock();
         if let Some(tracked) = table.clients.remove(&client) {
             tracked.client.author.store(0, Ordering::Relaxed);
+            table.sweep_if_due();
         }
         table.prefixes.retain(|_, clients| {
             clients.remove(&client);
             !clients.is_empty()
         });
-        // Its keys are removed when they change, or now if no client is left.
+
         if table.clients.is_empty() {
             *table = Table::default();
         }
@@ -253,6 +275,7 @@ impl Tracking {
                 // date.
                 self.warn_readers(table, key);
             }
+            table.reads_since_sweep += 1;
             table.former.remove(key, client);
             let readers = table.keys.entry((*key).into());
             let readers = readers.or_insert_with(|| Readers {
