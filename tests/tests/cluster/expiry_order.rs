@@ -1,18 +1,17 @@
 //! Keys that expire while a write that extends their life is in flight.
 
-use std::thread::{scope, sleep};
+use std::thread::sleep;
 use std::time::Duration;
 
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::lines::Lines;
+use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::{Launch, wait_until};
 use bailiwick_harness::slow_disk::SlowDisk;
 
-use super::distance::far_apart;
-use super::leader_and_others;
-
 /// Each replies `:1` while its key or field exists.
-const READS: [&str; 4] = [
+const READS: [&str; 5] = [
+    "HLEN h",
     "EXISTS k",
     "HEXISTS h f",
     r#"EVAL_RO "return redis.call('EXISTS', KEYS[1])" 1 k"#,
@@ -28,39 +27,117 @@ fn set_expiring(client: &mut Lines, life_ms: u32) {
 
 const PERSIST: &str = "PERSIST k\nHPERSIST h FIELDS 1 f";
 
-#[test]
-fn a_key_that_a_read_has_found_expired_is_not_revived_by_a_write_being_replicated() {
-    let options = Options {
-        group: vec![1, 2, 3],
-        ..Options::relayed(4)
+/// Long enough that the next write arrives in time on a busy machine.
+const LIFE_MS: u32 = 1500;
+
+/// Sends each read on a connection of its own; returns them with the replies for live keys.
+fn begin_reads(connect: impl Fn() -> Lines) -> Vec<(Lines, &'static str, &'static str)> {
+    let reads = READS.map(|read| (read, ":1")).into_iter();
+    let begin = |(read, expected)| {
+        let mut reader = connect();
+        reader.send(read);
+        (reader, read, expected)
     };
-    let (cluster, outsider) = (far_apart(&options, 300), 4);
-    let (leader, others) = leader_and_others(&cluster);
-    let mut writer = cluster.lines(leader);
-    assert_eq!(writer.call("SET first 1"), "+OK");
-    // They expire halfway through the second write.
-    set_expiring(&mut writer, 450);
-    writer.send(PERSIST);
-    let cluster = &cluster;
-    let seen = scope(|scope| {
-        let mut readers = Vec::new();
-        for (node, delay_ms) in [(leader, 220), (outsider, 220), (others[0], 70)] {
-            readers.extend(READS.map(|read| {
-                scope.spawn(move || {
-                    sleep(Duration::from_millis(delay_ms));
-                    (node, read, cluster.lines(node).call(read))
-                })
-            }));
-        }
-        Vec::from_iter(readers.into_iter().map(|it| it.join().unwrap()))
-    });
-    let _ = [writer.read(), writer.read()];
-    for (node, read, reply) in seen {
-        assert!(
-            reply == ":1" || reply == writer.call(read),
-            "{read} on node {node}: {reply}"
-        );
+    reads
+        .chain([("SORT_RO names BY nosort GET *", "*1|$1|v")])
+        .map(begin)
+        .collect()
+}
+
+fn assert_all_alive(writer: &mut Lines, readers: Vec<(Lines, &str, &str)>) {
+    assert_eq!([writer.read(), writer.read()], [":1", "*1|:1"]);
+    for (mut reader, read, expected) in readers {
+        assert_eq!(reader.read(), expected, "{read}");
     }
+}
+
+/// Five members and a node outside the group, whose leader outlasts a few seconds without a majority.
+struct Patient {
+    cluster: Cluster,
+    leader: u32,
+    follower: u32,
+}
+
+const OUTSIDER: u32 = 6;
+
+impl Patient {
+    fn start() -> Self {
+        let options = Options {
+            group: vec![1, 2, 3, 4, 5],
+            ..Options::relayed(OUTSIDER)
+        };
+        let cluster = Cluster::start(
+            &options
+                .with("--election-period", "3000")
+                .with("--lease-duration", "3000"),
+        )
+        .unwrap();
+        let leader = cluster.wait_for_lasting_leader().unwrap();
+        assert_eq!(
+            cluster.lines(leader).call("DEBUG SET-ACTIVE-EXPIRE 0"),
+            "+OK"
+        );
+        Self {
+            cluster,
+            leader,
+            follower: leader % 5 + 1,
+        }
+    }
+
+    fn without_decisions<T>(&self, act: impl FnOnce() -> T) -> T {
+        for node in self
+            .cluster
+            .group()
+            .filter(|it| ![self.leader, self.follower].contains(it))
+        {
+            self.cluster.relay().set_both(self.leader, node, Rule::HELD);
+        }
+        let result = act();
+        self.cluster.relay().heal();
+        result
+    }
+}
+
+#[test]
+fn a_read_waits_only_for_the_writes_being_replicated_that_could_revive_what_has_expired() {
+    let patient = Patient::start();
+    let Patient {
+        ref cluster,
+        leader,
+        follower,
+    } = patient;
+    let mut writer = cluster.lines(leader);
+    assert_eq!(cluster.lines(OUTSIDER).call("RPUSH names k"), ":1");
+
+    for (node, is_written) in [(follower, false), (leader, true)] {
+        assert_eq!(writer.call(&format!("HSET {node} lasting v")), ":1");
+        assert_eq!(
+            writer.call(&format!("HSETEX {node} PX 200 FIELDS 1 f v")),
+            ":1"
+        );
+        patient.without_decisions(|| {
+            if is_written {
+                writer.send(&format!("HPERSIST {node} FIELDS 1 lasting"));
+            }
+            sleep(Duration::from_millis(300));
+            let mut reader = cluster.lines(node);
+            wait_until("the expiry", || {
+                reader.call(&format!("HLEN {node}")) == ":1"
+            })
+            .unwrap();
+        });
+        assert!(!is_written || writer.read() == "*1|:-1");
+    }
+
+    set_expiring(&mut writer, LIFE_MS);
+    let readers = patient.without_decisions(|| {
+        writer.send(PERSIST);
+        sleep(Duration::from_millis(u64::from(LIFE_MS) + 50));
+        let readers = [leader, follower, OUTSIDER].map(|node| begin_reads(|| cluster.lines(node)));
+        sleep(Duration::from_millis(100));
+        readers
+    });
+    assert_all_alive(&mut writer, readers.into_iter().flatten().collect());
 }
 
 #[test]
@@ -72,18 +149,16 @@ fn a_key_that_a_read_has_found_expired_is_not_revived_by_a_write_being_synced() 
         .start()
         .unwrap();
     let mut writer = server.lines();
-    let mut readers = READS.map(|read| (read, server.lines()));
-    set_expiring(&mut writer, 300);
-    disk.while_stalled(|| {
+    assert_eq!(writer.call("RPUSH names k"), ":1");
+    set_expiring(&mut writer, LIFE_MS);
+    let readers = disk.while_stalled(|| {
         writer.send(PERSIST);
-        sleep(Duration::from_millis(350));
-        readers.iter_mut().for_each(|(read, it)| it.send(read));
+        sleep(Duration::from_millis(u64::from(LIFE_MS) + 50));
+        let readers = begin_reads(|| server.lines());
         sleep(Duration::from_millis(100));
+        readers
     });
-    let _ = [writer.read(), writer.read()];
-    for (read, mut reader) in readers {
-        assert_eq!(reader.read(), writer.call(read), "{read}");
-    }
+    assert_all_alive(&mut writer, readers);
 }
 
 #[test]

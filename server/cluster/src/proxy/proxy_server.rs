@@ -333,7 +333,7 @@ fn read_now(
     let now_ms = group.time_ms(&state);
     if proposals
         .iter()
-        .any(|it| it.request.meets_fresh_expiry(&state, now_ms))
+        .any(|it| it.request.meets(state.fresh_expiry(now_ms)))
     {
         return false;
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bailiwick_frame::{Args, Protocol, Requests};
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{Answers, CommandRef, Flag, Handler, finds_keys};
-use bailiwick_state_machine::state::{PipelineHead, State};
+use bailiwick_state_machine::state::{FreshExpiry, PipelineHead};
 
 use super::{Item, Recipient, Target};
 use crate::trace::SpanContext;
@@ -149,13 +149,11 @@ impl ProposalRequest {
         self.has_command(|command, _, args| finds_keys(&command, args))
     }
 
-    /// Whether its reads have to wait for the entries in flight; see [`State::meets_fresh_expiry`].
+    /// Whether its reads may see one of these expiries.
     #[must_use]
-    pub fn meets_fresh_expiry(&self, state: &State, now_ms: i64) -> bool {
-        state.may_have_fresh_expiry(now_ms)
-            && self.has_command(|command, database, args| {
-                state.meets_fresh_expiry(&command, database, args, now_ms)
-            })
+    pub fn meets(&self, expiry: FreshExpiry<'_>) -> bool {
+        expiry.may_exist()
+            && self.has_command(|command, database, args| expiry.affects(&command, database, args))
     }
 
     /// Whether this holds for any command, given its database and arguments.

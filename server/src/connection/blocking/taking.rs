@@ -295,7 +295,10 @@ impl Taking {
             counters: &Counters::default(),
             entry_level: None,
         };
-        if state.meets_fresh_expiry(&command, self.database, args, view.now_ms) {
+        if state
+            .fresh_expiry(view.now_ms)
+            .affects(&command, self.database, args)
+        {
             return None;
         }
         let mut reply = Vec::new();

@@ -55,7 +55,7 @@ struct View<'a> {
     now_ms: i64,
     /// False if writes may be refused, which includes those that would change nothing.
     takes_writes: bool,
-    /// True if keys have to be checked with [`State::meets_fresh_expiry`].
+    /// True if keys have to be checked with [`State::fresh_expiry`].
     checks_expiry: bool,
     counters: Counters,
     timer: Timer,
@@ -415,7 +415,7 @@ impl<'a> View<'a> {
         Self {
             clock: AccessClock::new(tuning.access, now_ms, fastrand::u64(..)),
             takes_writes: !is_full && state.upstream.mode != FollowMode::ReadOnly,
-            checks_expiry: !may_be_stale && state.may_have_fresh_expiry(now_ms),
+            checks_expiry: !may_be_stale && state.fresh_expiry(now_ms).may_exist(),
             group,
             state,
             now_ms,
@@ -433,7 +433,8 @@ impl<'a> View<'a> {
             && !(self.checks_expiry
                 && self
                     .state
-                    .meets_fresh_expiry(command, database, args, self.now_ms))
+                    .fresh_expiry(self.now_ms)
+                    .affects(command, database, args))
     }
 }
 

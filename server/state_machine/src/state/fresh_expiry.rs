@@ -2,8 +2,9 @@
 //!
 //! An entry that is being synced or replicated has an earlier time than a read that runs meanwhile.
 //! It can still find such a key, and extend its life. So a read must not report the key as gone
-//! before the entries in flight are applied.
+//! before such an entry is applied.
 
+use std::cell::OnceCell;
 use std::collections::HashSet;
 
 use bailiwick_frame::Args;
@@ -12,92 +13,210 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{ItemReader, State};
-use crate::commands::{Command, Flag, lookup_logged};
+use crate::commands::{Command, Flag, Keys, lookup_logged, sort_patterns};
 
 impl State {
-    /// Whether any key or field may have expired between the last entry and `now_ms`.
+    /// What has expired between the last applied entry and `now_ms`.
     #[must_use]
     #[inline]
-    pub fn may_have_fresh_expiry(&self, now_ms: i64) -> bool {
-        self.time_ms < now_ms && self.keyspace.next_expiry_ms().is_some_and(|it| it < now_ms)
+    pub fn fresh_expiry(&self, now_ms: i64) -> FreshExpiry<'_> {
+        FreshExpiry {
+            state: self,
+            since_ms: self.time_ms,
+            now_ms,
+        }
+    }
+}
+
+/// The keys and fields that expire within a span of time.
+#[derive(Clone, Copy)]
+pub struct FreshExpiry<'a> {
+    state: &'a State,
+    since_ms: i64,
+    now_ms: i64,
+}
+
+impl<'a> FreshExpiry<'a> {
+    /// Leaves out what has already expired at this time.
+    #[must_use]
+    pub fn after(self, time_ms: i64) -> Self {
+        Self {
+            since_ms: time_ms.max(self.since_ms).min(self.now_ms),
+            ..self
+        }
     }
 
-    /// Whether a key that a command names, or a field that it reads, has expired between the last
-    /// entry and `now_ms`.
+    /// False if there are certainly none.
     #[must_use]
-    pub fn meets_fresh_expiry(
-        &self,
+    #[inline]
+    pub fn may_exist(self) -> bool {
+        self.since_ms < self.now_ms
+            && self
+                .state
+                .keyspace
+                .next_expiry_ms()
+                .is_some_and(|it| it < self.now_ms)
+    }
+
+    /// Whether a command may read one of them.
+    #[must_use]
+    pub fn affects(self, command: &Command, database: usize, args: Args<'_>) -> bool {
+        has_patterns(command, args) && self.may_exist()
+            || self.has_named(command, database, args, |_, _| true)
+    }
+
+    /// Whether an entry may extend the life of one that a command reads.
+    #[must_use]
+    pub fn may_be_undone(
+        self,
         command: &Command,
         database: usize,
         args: Args<'_>,
-        now_ms: i64,
+        by: &UndecidedEntry,
     ) -> bool {
-        let is_fresh = |entry: &Entry| {
-            entry.is_expired(now_ms) != entry.is_expired(self.time_ms)
-                || entry.expired_fields(now_ms) != entry.expired_fields(self.time_ms)
+        let fresh = self.after(by.time_ms);
+        if !fresh.may_exist() {
+            return false;
+        }
+        let uses = |writer: &Command, written: Args<'_>, entry: &Entry| {
+            fresh.has_key(entry)
+                || fresh.has_fields(entry)
+                    && (writer.runs_script() || fresh.has_field_among(entry, written))
+        };
+        let uses_any = |writer: &Command, written: Args<'_>| {
+            let mut entries = written
+                .iter()
+                .filter_map(|key| self.state.keyspace.entry(database, key));
+            entries.any(|entry| uses(writer, written, entry))
+        };
+        has_patterns(command, args) && by.has_call(uses_any)
+            || fresh.has_named(command, database, args, |key, entry| {
+                let arguments = by.arguments();
+                // A script may use a key that it does not declare. Assuming the same for fields would
+                // hold up every read of a hash whose fields keep expiring.
+                arguments.has_script && fresh.has_key(entry)
+                    || arguments.hashes.contains(&xxh3_64(key))
+                        && by.has_call(|writer, written| {
+                            written.iter().any(|it| it == key) && uses(writer, written, entry)
+                        })
+            })
+    }
+
+    /// Whether `is_meant` holds for a key that a command names, and in which it would see an expiry.
+    fn has_named(
+        self,
+        command: &Command,
+        database: usize,
+        args: Args<'_>,
+        is_meant: impl Fn(&[u8], &'a Entry) -> bool,
+    ) -> bool {
+        let is_seen = |entry: &Entry| {
+            self.has_key(entry)
+                || self.has_fields(entry)
                     && match command.name {
                         "exists" | "type" | "ttl" | "pttl" => false,
                         "hget" | "hmget" | "hexists" | "hstrlen" | "httl" | "hpttl" => {
-                            let mut fields =
-                                args.iter().filter_map(|name| entry.as_hash()?.field(name));
-                            fields.any(|it| it.is_expired(now_ms) != it.is_expired(self.time_ms))
+                            self.has_field_among(entry, args)
                         }
                         _ => true,
                     }
         };
+        let keyspace = &self.state.keyspace;
         // A part of a transaction across groups has its databases in its arguments.
         let mut databases = match command.has(Flag::Internal) {
-            true => 0..self.keyspace.databases(),
+            true => 0..keyspace.databases(),
             false => database..database + 1,
         };
         databases.any(|database| {
-            let keys = command.keys.indexes(args).map(|at| args.arg(at));
-            keys.filter_map(|key| self.keyspace.entry(database, key))
-                .any(is_fresh)
+            let mut keys = command.keys.indexes(args).map(|at| args.arg(at));
+            keys.any(|key| {
+                keyspace
+                    .entry(database, key)
+                    .is_some_and(|it| is_seen(it) && is_meant(key, it))
+            })
         })
+    }
+
+    fn has_key(self, entry: &Entry) -> bool {
+        entry.is_expired(self.now_ms) && !entry.is_expired(self.since_ms)
+    }
+
+    fn has_fields(self, entry: &Entry) -> bool {
+        entry.expired_fields(self.now_ms) > entry.expired_fields(self.since_ms)
+    }
+
+    fn has_field_among(self, entry: &Entry, names: Args<'_>) -> bool {
+        let mut fields = names.iter().filter_map(|name| entry.as_hash()?.field(name));
+        fields.any(|it| it.is_expired(self.now_ms) && !it.is_expired(self.since_ms))
     }
 }
 
-/// The arguments of the commands in some entries, which include the keys that they name.
-pub struct LoggedArguments {
+fn has_patterns(command: &Command, args: Args<'_>) -> bool {
+    matches!(command.keys, Keys::Sorted { .. }) && !sort_patterns(args).is_empty()
+}
+
+/// An entry in flight. If it is malformed, that is reported when it is applied.
+pub struct UndecidedEntry {
+    bytes: Bytes,
+    time_ms: i64,
+    arguments: OnceCell<LoggedArguments>,
+}
+
+/// The arguments of all commands of an entry, so that most reads need not parse it again.
+#[derive(Default)]
+struct LoggedArguments {
     hashes: HashSet<u64>,
-    /// A script may use any key.
     has_script: bool,
 }
 
-impl LoggedArguments {
-    /// Collects them.
+impl UndecidedEntry {
+    /// Reads only its head.
     #[must_use]
-    pub fn of(entries: &[Bytes]) -> Self {
-        let mut arguments = Self {
-            hashes: HashSet::new(),
-            has_script: false,
-        };
-        for entry in entries {
-            arguments.add(entry);
+    pub fn new(bytes: Bytes) -> Self {
+        Self {
+            time_ms: ItemReader::of_entry(&bytes[..]).map_or(0, |(head, _)| head.time_ms),
+            bytes,
+            arguments: OnceCell::new(),
         }
-        arguments
     }
 
-    /// Whether a key of a command may be among them.
+    /// Whether it was made from this very buffer.
     #[must_use]
-    pub fn has_key_of(&self, command: &Command, args: Args<'_>) -> bool {
-        self.has_script
-            || command
-                .keys
-                .indexes(args)
-                .any(|at| self.hashes.contains(&xxh3_64(args.arg(at))))
+    pub fn is_of(&self, bytes: &[u8]) -> bool {
+        std::ptr::eq(&self.bytes[..], bytes)
     }
 
-    /// `None` for a malformed entry, which is reported when it is applied.
-    fn add(&mut self, entry: &[u8]) -> Option<()> {
-        let (_, mut reader) = ItemReader::of_entry(entry).ok()?;
+    /// The time at which it will run.
+    #[must_use]
+    pub fn time_ms(&self) -> i64 {
+        self.time_ms
+    }
+
+    fn arguments(&self) -> &LoggedArguments {
+        self.arguments.get_or_init(|| {
+            let mut arguments = LoggedArguments::default();
+            self.for_each_call(|command, args| {
+                arguments.has_script |= command.runs_script();
+                arguments.hashes.extend(args.iter().map(xxh3_64));
+            });
+            arguments
+        })
+    }
+
+    fn has_call(&self, is_meant: impl Fn(&Command, Args<'_>) -> bool) -> bool {
+        let mut is_found = false;
+        self.for_each_call(|command, args| is_found = is_found || is_meant(command, args));
+        is_found
+    }
+
+    fn for_each_call(&self, mut visit: impl FnMut(&Command, Args<'_>)) -> Option<()> {
+        let (_, mut reader) = ItemReader::of_entry(&self.bytes[..]).ok()?;
         while reader.next_proposal().ok()?.is_some() {
             while let Some(item) = reader.next_item().ok()? {
                 for call in item.calls() {
                     let args = reader.args(call);
-                    self.has_script |= lookup_logged(args).ok()?.runs_script();
-                    self.hashes.extend(args.iter().map(xxh3_64));
+                    let command = lookup_logged(args).ok()?;
+                    visit(&command, args);
                 }
                 reader.forget_args();
             }

@@ -63,7 +63,7 @@ pub use execute::{
     Environment, ExecuteError, Executor, LocalClients, ProxiedReply, Ran, ReplyLimits, ReplySink,
     RequestPlace, Stopwatch, TimedCommand, as_sent, decode_replies, execute_single, may_be_slow,
 };
-pub use fresh_expiry::LoggedArguments;
+pub use fresh_expiry::{FreshExpiry, UndecidedEntry};
 pub use handoff::{ExportPosition, Exported};
 pub use origins::{Admission, Origins};
 pub use outlet::{EffectSink, Outlet};

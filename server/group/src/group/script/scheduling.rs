@@ -99,7 +99,7 @@ impl Group {
             it.request.only_reads()
                 && self
                     .state_unless_held()
-                    .is_none_or(|state| !it.request.meets_fresh_expiry(&state, now_ms))
+                    .is_none_or(|state| !it.request.meets(state.fresh_expiry(now_ms)))
         };
         let (aside, mut logged): (Vec<_>, Vec<_>) = scripts.partition(|it| is_aside(it));
         self.shared.run_read_scripts(self.id, now_ms, aside);

@@ -40,6 +40,7 @@ mod contacts;
 mod copies;
 mod cut_off;
 mod describe;
+mod expiring_reads;
 mod forwarding;
 mod giving_up;
 mod guard;
@@ -188,6 +189,7 @@ pub struct Member {
     bootstrap: Bootstrap,
     peers: BTreeMap<NodeId, Peer>,
     contacts: Contacts,
+    expiring_reads: expiring_reads::ExpiringReads,
     roll_calls: roll_call::RollCalls,
     /// The last time at which the process has continued after a pause.
     resumed_at: u64,
@@ -252,6 +254,7 @@ impl Member {
             bootstrap: Bootstrap::new(options.founders.clone(), options.others.clone()),
             peers: BTreeMap::new(),
             contacts: Contacts::default(),
+            expiring_reads: expiring_reads::ExpiringReads::default(),
             roll_calls: roll_call::RollCalls::default(),
             resumed_at: 0,
             reminders: waiter_notices::Reminders::default(),
@@ -459,7 +462,7 @@ impl Member {
         let waiting = self.waiting.len() + self.forwarded.len();
         if let Some(until) = self
             .gap_ends_at
-            .filter(|_| waiting > 0 || self.has_unsent_tick())
+            .filter(|_| waiting > 0 || self.has_expiring_reads())
         {
             // Reads do not wait for the gap.
             return Some((until, 1));

@@ -34,20 +34,10 @@ pub(crate) struct ReadBatch {
     pub(crate) token: u64,
     pub(crate) proposals: Vec<Box<Proposal>>,
     pub(crate) deadline: u64,
-    pub(crate) wait: ReadWait,
-}
-
-/// What a batch of reads waits for.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ReadWait {
-    /// The leader's answer.
-    Answer,
-    /// This index to be applied.
-    Index(LogIndex),
-    /// A tick, because one of their keys has expired between the last entry and this time.
-    NextTick { now_ms: i64 },
-    /// The end of the tick that is under way.
-    Tick { now_ms: i64 },
+    /// The leader's answer: the index that has to be applied.
+    pub(crate) index: Option<LogIndex>,
+    /// The group's time at which they run, once they have met a key that has only just expired.
+    pub(crate) time_ms: Option<i64>,
 }
 
 /// All waiting reads.
@@ -56,8 +46,6 @@ pub(crate) struct Reads {
     pub(crate) new: Vec<Box<Proposal>>,
     pub(crate) new_deadline: u64,
     pub(crate) asked: Vec<ReadBatch>,
-    /// The sequence of the last *tick*: an empty proposal that advances the time of the log.
-    pub(crate) tick: u64,
     last_token: u64,
 }
 
