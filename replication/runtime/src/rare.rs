@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 
 /// The names of all marked states, sorted. A structure test compares them with the calls of [`mark`].
 pub const MARKS: &[&str] = &[
+    "backup-generation-resumed",
     "checkpoint-failed",
     "checkpoint-installed",
     "checkpoint-piece-requested-again",
@@ -41,6 +42,7 @@ pub const MARKS: &[&str] = &[
     "handoff-thawed",
     "leader-handed-over",
     "leader-removed-from-group",
+    "limit-report-sent-to-substitute",
     "member-change-lost-leader",
     "member-cut-off-from-leader",
     "member-fell-behind",
@@ -51,12 +53,16 @@ pub const MARKS: &[&str] = &[
     "planner-halted",
     "planner-step-put-off",
     "proposal-resent",
+    "pubsub-duplicate-dropped",
     "read-met-previous-copy",
     "reader-compared-copy",
     "reader-fed-without-leader-lease",
     "settlement-retried",
     "snapshot-overtaken",
+    "tier-stalled",
+    "time-marker-proposed",
     "torn-log-tail-cut",
+    "tracking-reports-lost",
     "transaction-aborted-by-participant",
     "transaction-decision-unknown",
     "transaction-met-lock",

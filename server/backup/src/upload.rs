@@ -16,7 +16,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bailiwick_replication::log_tap::EntryRun;
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{rare, threads};
 
 use crate::error::Error;
 use crate::fork::Fork;
@@ -211,6 +211,12 @@ impl Upload {
         current.tend_snapshot(source, head.sealed, keep, &self.permit);
         head.has_snapshot = current.snapshot.is_some();
         current.writer.put_head(&head)?;
+        if rare::fails("backup-head-answer-lost") {
+            return Err(Error::Target {
+                place: self.repository.place().to_owned(),
+                reason: "injected failure".to_owned(),
+            });
+        }
         self.ownership.written = Some(head.sealed);
         if had_base || current.snapshot.is_some_and(|it| it.0 <= head.sealed) {
             self.safe = Some(head.sealed);
@@ -294,6 +300,7 @@ impl Upload {
             self.safe = self.safe.max(generation.span().map(|it| *it.end()));
             match resume(&generation, source) {
                 Ok(Some(resumed)) => {
+                    rare::mark("backup-generation-resumed");
                     self.current = Some(resumed);
                     return Ok(());
                 }

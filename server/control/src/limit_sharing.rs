@@ -22,7 +22,7 @@ use bailiwick_group::group::{Group, ROOT_GROUP, TrimmedSize};
 use bailiwick_keyspace::AccountShare;
 use bailiwick_keyspace::codec::{Reader, put_varint};
 use bailiwick_replication::{GroupId, Level};
-use bailiwick_runtime::{NextTurn, Task, Wait, threads, wait};
+use bailiwick_runtime::{NextTurn, Task, Wait, rare, threads, wait};
 use bailiwick_state_machine::state::State;
 use parking_lot::Mutex;
 
@@ -93,6 +93,7 @@ fn report(node: &NodeCore, exchange: &Weak<Mutex<UseExchange>>) {
         own.put(&mut report);
         // One empty report takes back the last one.
         if std::mem::replace(&mut had_uses, !own.is_empty()) || had_uses {
+            rare::delay("limit-report-built");
             let answer = post(node, &report).ok_or(
                 "the root group does not answer, so this node keeps its last shares of rate limits",
             )?;
@@ -130,6 +131,7 @@ fn post(node: &NodeCore, report: &[u8]) -> Option<BoardAnswer> {
     if of_root.is_some() || node.lasting_level() < Level::V8 {
         return of_root;
     }
+    rare::mark("limit-report-sent-to-substitute");
     let host = cluster_node.host();
     ask(host
         .all_linked()
@@ -175,6 +177,7 @@ fn divide(node: &NodeCore, exchange: &Mutex<UseExchange>) {
         uses.complete(&exchange.last_rates_of_root);
         drop(exchange);
         node.limits.rates.lock().divide(id, &uses);
+        rare::delay("limit-uses-measured");
         let until = Instant::now() + DIVIDE_EVERY;
         for (id, group) in groups.iter() {
             give_shares(group, &seen[id], &uses, now_ns);

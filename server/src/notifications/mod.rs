@@ -38,7 +38,7 @@ use bailiwick_group::group::{GroupEvents, Host, Observer};
 use bailiwick_group::health::GroupHealth;
 use bailiwick_group::proposal::Target;
 use bailiwick_replication::{GroupId, NodeId};
-use bailiwick_runtime::ticks;
+use bailiwick_runtime::{rare, ticks};
 use bailiwick_state_machine::commands::ScriptCalls;
 use bailiwick_state_machine::commands::key_change::{KeyChange, class};
 
@@ -282,6 +282,7 @@ impl ExchangeObserver for Notifications {
                 } else {
                     TrackingNote::Lost(group)
                 };
+                rare::delay("tracking-watch-answer");
                 self.pubsub.send_note(from, &answer);
             }
             TrackingNote::Unwatch(group) => self.watching.remove_watcher(from, group),
@@ -293,6 +294,7 @@ impl ExchangeObserver for Notifications {
             }
             TrackingNote::Lost(group) => {
                 if self.watching.lose(from, group) {
+                    rare::mark("tracking-reports-lost");
                     self.lose(group);
                 }
             }

@@ -45,7 +45,7 @@ use bailiwick_directory::node_key::PublicKey;
 use bailiwick_group::group::NodeServices;
 use bailiwick_replication::link::{Frame, Hello};
 use bailiwick_replication::{GroupId, NodeId};
-use bailiwick_runtime::{NextTurn, Task, Wait};
+use bailiwick_runtime::{NextTurn, Task, Wait, rare};
 
 pub use exchange::{Exchange, SubscriberCounts, SubscriberQuery};
 pub use message::{Message, Publication, Push, limit_of};
@@ -275,6 +275,7 @@ impl PubSub {
             let Some(events) = self.exchange.take_events() else {
                 return Ok(NextTurn::Never);
             };
+            rare::delay("pubsub-events-taken");
             self.exchange.handle_key_changes(self, listener);
             for event in events {
                 self.exchange.handle(event, self, listener);

@@ -14,6 +14,7 @@ use bailiwick_group::service::Service;
 use bailiwick_replication::link::{Frame, Hello};
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_ring::{Event, Id, Message};
+use bailiwick_runtime::rare;
 use parking_lot::Mutex;
 
 use super::coverage::{ListingCoverage, RecordHolders};
@@ -184,6 +185,7 @@ impl OverlayWorker {
             if events.is_empty() {
                 break;
             }
+            rare::delay("ring-events-taken");
             events.into_iter().for_each(|event| self.handle(event));
         }
         let mut shown = self.overlay.table.lock();

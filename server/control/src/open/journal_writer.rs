@@ -14,7 +14,7 @@ use bailiwick_authority::authority::OpenStage;
 use bailiwick_cluster::open_replicas::OpenReplica;
 use bailiwick_group::group::{Fsync, SYNC_INTERVAL, stop_process};
 use bailiwick_replication::DataDir;
-use bailiwick_runtime::{Task, wait};
+use bailiwick_runtime::{Task, rare, wait};
 
 use super::journal::Journal;
 
@@ -105,7 +105,9 @@ impl<'a> JournalWriter<'a> {
             Fsync::Never => false,
         };
         drop(state);
+        rare::delay("open-deltas-taken");
         let written = self.write();
+        rare::delay("open-deltas-written");
         let has_room = written.is_ok() && self.replica.host.has_room();
         let mut state = self.replica.state.lock();
         state.set_has_room(has_room, written.is_ok());

@@ -62,6 +62,7 @@ pub fn update(
             return Err(contended(copy.kind));
         }
     };
+    rare::delay("cluster-table-stored");
     let (version, mut state) = (table.version, copy.state.lock());
     keeper.install(&mut state, table.clone());
     copy.send(&mut state, true);

@@ -16,6 +16,7 @@ use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::group::wakeups::Wakeup;
 use bailiwick_group::proposal::Proposal;
 use bailiwick_replication::GroupId;
+use bailiwick_runtime::rare;
 use bailiwick_state_machine::commands::{Blocked, CommandRef, Unblocked, recheck_of};
 use bailiwick_state_machine::waiters::WaiterId;
 use tokio::time::Instant;
@@ -99,7 +100,10 @@ impl Waiting {
     pub(crate) async fn ask(&mut self, words: &RequestBuf, group: Option<GroupId>) -> WaitStep {
         let worker = self.worker.clone();
         let answered = match group {
-            Some(group) => ask_after(&worker, words, group).await,
+            Some(group) => {
+                rare::delay_async("waiter-follow-up").await;
+                ask_after(&worker, words, group).await
+            }
             None => {
                 let mut asking = prepared(&worker, words.get(0), self.database, self.protocol);
                 asking.1.request.client = self.client;
@@ -109,6 +113,7 @@ impl Waiting {
             }
         };
         self.standing_by = None;
+        rare::delay_async("waiter-answered").await;
         // The next step looks the waiter up in the state. A script may hold that for long, and this
         // thread must not block, since it serves others.
         let reply = &answered.outcome.replies;

@@ -10,6 +10,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use bailiwick_frame::Protocol;
+use bailiwick_runtime::rare;
 use tokio::io::AsyncWriteExt;
 
 use crate::clients::{Client, ClientFlag, bump};
@@ -54,6 +55,7 @@ impl Connection {
             never = early.send(&worker, &client, stream_of(&mut socket)), if takes_pushes => match never {},
         };
         self.socket = socket;
+        rare::delay_async("tracking-reply-ready").await;
         match client.has(ClientFlag::Pubsub) {
             true => worker.node.pubsub.catch_up_with_messages().await,
             false => worker.node.pubsub.catch_up().await,

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use bailiwick_replication::link::{Hello, Links};
 use bailiwick_replication::{Level, NodeId};
+use bailiwick_runtime::rare;
 use bytes::Bytes;
 
 use super::{Exchange, ExchangeState, Peer, WINDOW_BYTES};
@@ -256,6 +257,9 @@ impl Exchange {
         state.note_handled(from, payload);
         let other = state.correspondents.entry(from).or_default();
         let is_new = other.next_number >= other.delivered;
+        if !is_new {
+            rare::mark("pubsub-duplicate-dropped");
+        }
         other.next_number = other.next_number.saturating_add(1);
         other.delivered = other.delivered.max(other.next_number);
         is_new

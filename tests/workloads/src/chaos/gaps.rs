@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::workloads::NEED_INDEPENDENCE;
-
 /// The features that lead to a marked state, if chance rarely combines them.
 pub(super) struct Recipe {
     mark: &'static str,
@@ -11,7 +9,7 @@ pub(super) struct Recipe {
     pub without: &'static [&'static str],
 }
 
-const RECIPES: [Recipe; 4] = [
+const RECIPES: [Recipe; 7] = [
     Recipe {
         mark: "checkpoint-piece-requested-again",
         with: &["rare-windows", "checkpoint", "member-change", "replace"],
@@ -20,7 +18,7 @@ const RECIPES: [Recipe; 4] = [
     Recipe {
         mark: "following-met-move",
         with: &["rare-windows", "following", "move"],
-        without: &NEED_INDEPENDENCE,
+        without: &[],
     },
     Recipe {
         mark: "open-job-retried",
@@ -30,7 +28,22 @@ const RECIPES: [Recipe; 4] = [
     Recipe {
         mark: "following-reconnected",
         with: &["following"],
-        without: &NEED_INDEPENDENCE,
+        without: &[],
+    },
+    Recipe {
+        mark: "pubsub-duplicate-dropped",
+        with: &["rare-windows", "messages", "cut-leader", "mute-leader"],
+        without: &["upgrade"],
+    },
+    Recipe {
+        mark: "tier-stalled",
+        with: &["rare-windows", "cold", "impatient", "caching"],
+        without: &["one-node", "upgrade"],
+    },
+    Recipe {
+        mark: "tracking-reports-lost",
+        with: &["regions", "caching", "transfer"],
+        without: &["upgrade"],
     },
 ];
 

@@ -13,6 +13,7 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use bailiwick_replication::LogIndex;
+use bailiwick_runtime::rare;
 use bailiwick_state_machine::state::tier::NeededValues;
 use bytes::Bytes;
 
@@ -164,6 +165,7 @@ impl Member {
             self.note_missing_values(false);
         }
         if self.tier_waits.is_stalled {
+            rare::mark("tier-stalled");
             let held = std::mem::take(&mut self.forwarded);
             self.forwarded = self.refuse_overdue(held, now);
         }

@@ -420,6 +420,10 @@ impl Runtime {
         let uses_reserve = frees_room || this.member.may_use_reserve();
         let (id, start_ns) = (this.id, this.traces.now());
         let written = MutexGuard::unlocked(this, || {
+            if write.is_binding {
+                // Holds up a step of an election, a handover or a change of members.
+                rare::delay("election-record-unwritten");
+            }
             let write = || wal.write_log_with(id, &write, sync, uses_reserve);
             shared.stall.during(bytes, write)
         });
