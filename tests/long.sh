@@ -26,19 +26,25 @@ long_change() {
 
 # BAILIWICK_RELEASED_BIN names the released program, if it has been built already.
 long_upgrade() {
-    local commit sources
+    local commit
     build
     if [ -n "${BAILIWICK_RELEASED_BIN-}" ]; then
         upgrade_from "$BAILIWICK_RELEASED_BIN"
         return
     fi
     for commit in "${RELEASED_COMMITS[@]}"; do
-        sources=$target/tmp/$commit
-        mkdir -p "$sources"
-        git archive "$commit" | tar -x -C "$sources"
-        step cargo build --locked --manifest-path "$sources/Cargo.toml" --target-dir "$sources/target"
-        upgrade_from "$sources/target/debug/bailiwick"
+        build_released "$commit"
+        upgrade_from "$released"
     done
+}
+
+# Sets `released` to the program of a commit.
+build_released() {
+    local sources=$target/tmp/$1
+    mkdir -p "$sources"
+    git archive "$1" | tar -x -C "$sources"
+    step cargo build --locked --manifest-path "$sources/Cargo.toml" --target-dir "$sources/target"
+    released=$sources/target/debug/bailiwick
 }
 
 upgrade_from() {
@@ -89,8 +95,10 @@ long_isolation() {
 
 long_chaos() {
     build
-    step chaos --seconds 1800
-    step chaos --report
+    released=${BAILIWICK_RELEASED_BIN-}
+    [ -n "$released" ] || build_released "${RELEASED_COMMITS[-1]}"
+    BAILIWICK_RELEASED_BIN=$released step chaos --seconds 1800 --fill-gaps
+    BAILIWICK_RELEASED_BIN=$released step chaos --report
 }
 
 long_injected() {
@@ -101,6 +109,7 @@ long_injected() {
     step find_bug UnwatchedEditsIgnored 'show Audit' five-nodes,consumer-groups,rare-windows,slow-links,move
     step find_bug TransactionsNotSynced 'transactions' five-nodes,transactions,fsync-interval,power-cut-all
     step find_bug LibraryFailureIgnored 'ran after' three-nodes,functions,spread,move,rare-windows
+    step find_bug UpkeepWaitsForGroup 'isolation' five-nodes,isolation,kill-majority,long-faults
     step find_bug LookupWithinConnectTimeout 'name-server' three-nodes,registers,name-server
 }
 

@@ -10,6 +10,8 @@ use bailiwick_harness::client::{Address, Client, Value, request};
 
 use super::context::Context;
 use super::excuses::{Complaint, Trouble};
+use super::features::FIXED_GROUPS;
+use super::restricted_user;
 use super::workloads::is_relapse_of_released;
 
 /// Longer than a node lets any command wait, so that the node reports the failure.
@@ -41,6 +43,9 @@ pub(crate) struct Caller<'c> {
     pub expected_errors: &'static [&'static str],
     name: String,
     complains: bool,
+    is_restricted: bool,
+    /// The fixed group that has all keys of the current request.
+    named_group: Option<usize>,
     connection: Option<Client>,
 }
 
@@ -54,12 +59,20 @@ impl<'c> Caller<'c> {
             expected_errors: &[],
             name: name.to_owned(),
             complains: true,
+            is_restricted: false,
+            named_group: None,
             connection: None,
         }
     }
 
     pub(crate) fn without_complaints(mut self) -> Self {
         self.complains = false;
+        self
+    }
+
+    /// Makes it the restricted user, if the scenario has one.
+    pub(crate) fn of_application(mut self) -> Self {
+        self.is_restricted = self.context.scenario.has(restricted_user::FEATURE);
         self
     }
 
@@ -93,6 +106,10 @@ impl<'c> Caller<'c> {
     pub(crate) fn pipeline<L: AsRef<[A]>, A: AsRef<[u8]>>(&mut self, lines: &[L]) -> Vec<Answer> {
         let bytes = Vec::from_iter(lines.iter().flat_map(|it| request(it.as_ref())));
         let invoked = self.context.now();
+        self.named_group = match lines {
+            [line] => named_group(line.as_ref()),
+            _ => None,
+        };
         let mut broken = match self.connection().map(|it| it.send(&bytes)) {
             Ok(sent) => sent
                 .err()
@@ -121,6 +138,7 @@ impl<'c> Caller<'c> {
             ));
             answers.push(answer);
         }
+        self.named_group = None;
         if answers.iter().any(Result::is_err) {
             thread::sleep(RETRY);
         }
@@ -180,10 +198,12 @@ impl<'c> Caller<'c> {
     }
 
     fn complain(&self, trouble: Trouble, asked: &str, text: &str, invoked: u64) {
+        // A transaction with a lost group may have locked the key, so TRYAGAIN is not judged by it.
+        let named_group = self.named_group.filter(|_| trouble != Trouble::Held);
         if self.complains {
             self.context.complaints.lock().push(Complaint {
                 node: self.node,
-                only_group: self.only_group,
+                only_group: self.only_group.or(named_group),
                 trouble,
                 text: format!("{}: {asked:.SHOWN_CHARACTERS$} => {text}", self.name),
                 invoked,
@@ -201,9 +221,21 @@ impl<'c> Caller<'c> {
         {
             bail!("{text}");
         }
+        if self.is_restricted {
+            restricted_user::log_in(&mut client)?;
+        }
         self.generation += 1;
         Ok(client)
     }
+}
+
+/// Takes each argument with a colon for a key.
+fn named_group<A: AsRef<[u8]>>(words: &[A]) -> Option<usize> {
+    let keys = Vec::from_iter(words.iter().map(A::as_ref).filter(|it| it.contains(&b':')));
+    let is_about_keys = !keys.is_empty() && words[0].as_ref() != b"PREFIX";
+    FIXED_GROUPS.iter().position(|(_, prefix)| {
+        is_about_keys && keys.iter().all(|it| it.starts_with(prefix.as_bytes()))
+    })
 }
 
 fn shown(value: &Value) -> String {

@@ -18,8 +18,8 @@ use super::excuses::{Complaint, Episode};
 use super::features::{FIXED_GROUPS, HOMES, MOVING};
 use super::history_file::HistoryFile;
 
-/// Time that a healthy cluster gets for anything, on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
+/// Time that a healthy cluster gets for anything, on a busy machine. Unit tests have no cluster.
+pub(crate) const PATIENCE: Duration = Duration::from_millis(if cfg!(test) { 300 } else { 90_000 });
 /// Enough for the whole history of a round of several minutes.
 const HISTORY_FILE_BYTES: usize = 64 << 20;
 

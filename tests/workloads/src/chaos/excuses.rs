@@ -13,6 +13,9 @@ use super::Scenario;
 /// Time for which a fault still excuses failures after its repair, while links come back.
 const AFTERMATH_US: u64 = 3_000_000;
 
+/// Half of the timeout of the setting `impatient`: a request shares the deadline of its batch.
+const IMPATIENCE_US: u64 = 125_000;
+
 /// Kinds of failure that a client sees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Trouble {
@@ -148,7 +151,9 @@ fn is_excused(scenario: &Scenario, complaint: &Complaint, meanwhile: &[&Episode]
             && complaint
                 .text
                 .contains("IOERR The disk with the values of this request does not respond");
-    let is_impatience = scenario.has("impatient") && is_timeout;
+    let is_impatience = scenario.has("impatient")
+        && is_timeout
+        && complaint.returned - complaint.invoked >= IMPATIENCE_US;
     // All groups recover between two faults, so their impacts do not add up.
     is_impatience
         || meanwhile
@@ -163,7 +168,7 @@ fn explains(scenario: &Scenario, impact: &Impact, complaint: &Complaint) -> bool
         true => scenario
             .shape
             .nodes()
-            .filter(|it| !impact.cut_off.contains(it))
+            .filter(|it| !impact.cut_off.contains(it) || impact.killed.contains(it))
             .collect(),
         false => impact
             .nodes()
@@ -188,7 +193,7 @@ fn explains(scenario: &Scenario, impact: &Impact, complaint: &Complaint) -> bool
         Trouble::DiskFull => {
             has_outage && !(impact.full_disks.is_empty() && impact.failed_disks.is_empty())
         }
-        Trouble::DiskFailed => !impact.failed_disks.is_empty(),
+        Trouble::DiskFailed => scenario.has("cold") && !impact.failed_disks.is_empty(),
         Trouble::Unanswered | Trouble::Other => false,
     }
 }
@@ -200,6 +205,15 @@ mod tests {
     use super::*;
     use crate::chaos::Selection;
 
+    fn scenario(feature: &str) -> Scenario {
+        let selection = Selection {
+            with: vec![feature.to_owned()],
+            is_exact: true,
+            ..Selection::default()
+        };
+        Scenario::draw(0, &selection, Duration::ZERO).unwrap()
+    }
+
     fn excuses(
         impact: &Impact,
         node: u32,
@@ -207,12 +221,7 @@ mod tests {
         trouble: Trouble,
         at: u64,
     ) -> bool {
-        let selection = Selection {
-            with: vec!["regions".to_owned()],
-            is_exact: true,
-            ..Selection::default()
-        };
-        let scenario = Scenario::draw(0, &selection, Duration::ZERO).unwrap();
+        let scenario = scenario("regions");
         let episode = Episode {
             name: "fault",
             impact: impact.clone(),
@@ -254,6 +263,38 @@ mod tests {
                 "{node} {trouble:?} {at}"
             );
         }
+    }
+
+    #[test]
+    fn a_slow_node_or_one_bad_disk_excuses_no_error_elsewhere() {
+        let mut impacts: [Impact; 3] = Default::default();
+        impacts[0].hindered = vec![1, 2, 3];
+        impacts[1].full_disks = vec![1];
+        impacts[2].failed_disks = vec![2];
+        for impact in impacts {
+            for trouble in [Trouble::NoQuorum, Trouble::DiskFull, Trouble::DiskFailed] {
+                assert!(
+                    !excuses(&impact, 1, None, trouble, 1500),
+                    "{impact:?} {trouble:?}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_short_timeout_excuses_only_requests_that_have_waited() {
+        let excused = [1000, 250_000].map(|returned| {
+            let complaint = Complaint {
+                node: 1,
+                only_group: None,
+                trouble: Trouble::NoQuorum,
+                text: String::new(),
+                invoked: 0,
+                returned,
+            };
+            check(&scenario("impatient"), &[complaint], &[]).is_ok()
+        });
+        assert_eq!(excused, [false, true]);
     }
 
     #[test]

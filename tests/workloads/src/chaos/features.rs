@@ -92,6 +92,11 @@ pub(crate) const SETTINGS: &[Setting] = &[
     setting("far", ""),
     // Delays and failures between the steps of protocols.
     setting("rare-windows", ""),
+    // Every fault that may do so outlasts `request-timeout`.
+    setting("long-faults", ""),
+    setting(super::restricted_user::FEATURE, ""),
+    // It is never reached, but entries get budgets.
+    setting("memory-limit", "--maxmemory 1gb"),
     setting("small-log", "--checkpoint-log-size 1mb"),
     setting(
         "small-encodings",
@@ -101,6 +106,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
     setting("cold", "--storage tiered --spill-above 1"),
     setting("no-leases", "--lease-reads no"),
     setting("two-threads", "--threads 2"),
+    setting("partial-directory", "--directory partial"),
     setting("ring", "--mesh-nodes 0"),
     setting("standalone-view", "--client-view standalone"),
     setting("fsync-interval", "--fsync interval"),
@@ -165,10 +171,18 @@ pub(crate) const EXCLUSIONS: &[(&str, &str)] = &[
     // The timeout would be shorter than a request between regions.
     ("impatient", "far"),
     // Redis 7.0 cannot load documents.
-    ("following", "json"),
+    ("redis-replica", "json"),
+    // A cluster that follows Redis does not expire or evict keys, and has no children or residency.
+    ("following", "children"),
+    ("following", "churn"),
+    ("following", "expiry"),
+    ("following", "feeds"),
+    ("following", "isolation"),
+    ("following", "quotas"),
+    ("following", "residency"),
     // The workload compares moments with the machine's clock.
     ("clock-step", "backups"),
 ];
 
 /// Features that are drawn only on request.
-pub(crate) const ON_REQUEST: &[&str] = &["clock-step", "churn"];
+pub(crate) const ON_REQUEST: &[&str] = &["clock-step", "churn", "long-faults"];

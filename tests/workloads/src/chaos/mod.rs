@@ -16,9 +16,12 @@ mod features;
 pub mod gaps;
 mod history_file;
 mod nemesis;
+mod restricted_user;
 mod run;
 mod scenario;
 mod stage;
+#[cfg(test)]
+mod testing;
 mod workloads;
 
 pub use run::{Summary, run};

@@ -13,7 +13,7 @@ use super::caller::Caller;
 use super::context::Context;
 use super::stage::Stage;
 use super::workloads::{WORKLOADS, Workload};
-use super::{Scenario, checks, coverage, excuses, nemesis};
+use super::{Scenario, checks, coverage, excuses, nemesis, restricted_user};
 
 /// A client's longest pause between two steps, for each client of the run. Nodes share the machine
 /// with all of them.
@@ -83,6 +83,9 @@ fn run_on(stage: &mut Stage, context: &Context) -> Result<Summary> {
             steps: AtomicU64::new(0),
         });
     }
+    if scenario.has(restricted_user::FEATURE) {
+        restricted_user::create(context)?;
+    }
     checks::await_rest(context).context("before the faults")?;
     load_and_hurt(stage, context, &all, &mut rng)?;
     checks::await_rest(context).context("after the faults")?;
@@ -92,6 +95,11 @@ fn run_on(stage: &mut Stage, context: &Context) -> Result<Summary> {
         summary
             .steps
             .insert(running.name, running.steps.load(Ordering::Relaxed));
+    }
+    if scenario.has(restricted_user::FEATURE) {
+        context.eventually("the user's restrictions", || {
+            restricted_user::check(context)
+        })?;
     }
     checks::check_data(context)?;
     stage.ensure_running()?;
@@ -167,7 +175,7 @@ impl Running {
     fn work(&self, client: usize, context: &Context, pause_us: u64, mut rng: Rng) -> Result<()> {
         let _end = EndOnDrop(context);
         let name = format!("{}-{client}", self.name);
-        let mut caller = Caller::new(context, &name, self.nodes[client]);
+        let mut caller = Caller::new(context, &name, self.nodes[client]).of_application();
         while !context.is_over() {
             let stepped = self.workload.step(client, &mut caller, &mut rng);
             let is_done = stepped

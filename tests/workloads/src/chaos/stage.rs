@@ -204,7 +204,10 @@ impl Libraries {
     fn build(scenario: &Scenario, parent: &str) -> Result<Self> {
         let mut libraries = Self::default();
         for node in scenario.shape.nodes() {
-            if scenario.has("slow-disk") || scenario.has("stalled-disk") {
+            if scenario.has("slow-disk")
+                || scenario.has("stalled-disk")
+                || scenario.has("kill-and-stall")
+            {
                 libraries
                     .disks
                     .insert(node, Arc::new(SlowDisk::new(parent)?));
@@ -298,7 +301,7 @@ fn options(scenario: &Scenario, directory: &Path) -> Result<Options> {
         // SAVE refuses to write a file that lacks the open keys.
         options = options.with("--rdb", "no");
     }
-    if scenario.has("full-disk") || scenario.has("full-disks") {
+    if scenario.has("full-disk") || scenario.has("full-disks") || scenario.has("kill-and-fill") {
         options.on_small_disk = shape.nodes().collect();
     }
     for ((name, _), nodes) in FIXED_GROUPS.iter().zip(shape.members).skip(1) {

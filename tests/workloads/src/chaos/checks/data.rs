@@ -216,6 +216,7 @@ fn are_equal<T: PartialEq>(mut items: impl Iterator<Item = T>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::chaos::testing::{Mock, assert_fails, strings};
 
     #[test]
     fn all_nodes_must_serve_a_key_and_its_replicas_must_agree() {
@@ -260,5 +261,28 @@ mod tests {
         };
         assert!(passes(["one", "other"]));
         assert!(!passes(["one", "one"]));
+    }
+
+    #[test]
+    fn a_member_that_lags_or_has_another_digest_is_found() {
+        let check_with = |info: &'static str, digest: &'static str| {
+            check(&Mock::new("three-nodes", move |node, words| match words {
+                ["GROUP", "LIST"] => {
+                    let mut entry = ["group", "root", "members"].map(Value::bytes).to_vec();
+                    entry.push(Value::List((1..=3).map(Value::Integer).collect()));
+                    Value::List(vec![Value::List(entry)])
+                }
+                ["GROUP", ..] => Value::bytes(if node == 3 { info } else { "applied:7" }),
+                ["DEBUG", ..] => Value::bytes(if node == 3 { digest } else { "same" }),
+                ["SCAN", ..] => Value::List(vec![Value::bytes("0"), strings(&[])]),
+                _ => Value::ok(),
+            }))
+        };
+        check_with("applied:7", "same").unwrap();
+        assert_fails(check_with("applied:6", "same"), "they are at");
+        assert_fails(
+            check_with("applied:7", "other"),
+            "the digest of the root group",
+        );
     }
 }

@@ -116,6 +116,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::chaos::testing::{Mock, assert_fails};
 
     #[test]
     fn a_warning_a_busy_planner_and_a_failing_task_are_found() {
@@ -157,5 +158,15 @@ mod tests {
         ] {
             assert!(judge_prefix(&moving).is_err(), "{moving:?}");
         }
+    }
+
+    #[test]
+    fn a_home_that_refuses_or_loses_a_write_is_found() {
+        let serving = Mock::always(Value::bytes("served"));
+        probe(&mut serving.caller(), &serving.keys("probe")).unwrap();
+        let [losing, refusing] =
+            [Value::Null, Value::Error("CLUSTERDOWN".into())].map(Mock::always);
+        assert_fails(await_rest(&losing), "gives Null");
+        assert_fails(await_rest(&refusing), "probe served: CLUSTERDOWN");
     }
 }

@@ -2,11 +2,12 @@
 
 use std::fs;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 
 use super::files::expect_refusal;
 use super::groups::{ask, list, text_of};
 use super::{Operator, Strike, persist};
+use crate::chaos::caller::Failure;
 use crate::chaos::context::Context;
 use crate::chaos::features::FIXED_GROUPS;
 use crate::chaos::stage::ensure_settled;
@@ -83,9 +84,18 @@ pub(crate) fn start_without_log(strike: &mut Strike<'_>) -> Result<()> {
 }
 
 fn expect_error(context: &Context, node: u32, line: &str) -> Result<()> {
+    let Err(Failure { text, .. }) = ask(context, node, line) else {
+        bail!("node {node} has accepted {line}")
+    };
+    let typos = [
+        "ERR syntax",
+        "ERR unknown command",
+        "ERR unknown subcommand",
+        "ERR wrong number",
+    ];
     ensure!(
-        ask(context, node, line).is_err(),
-        "node {node} has accepted {line}"
+        !typos.iter().any(|it| text.starts_with(it)),
+        "{line} tests nothing: {text}"
     );
     Ok(())
 }

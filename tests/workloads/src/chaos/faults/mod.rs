@@ -10,6 +10,7 @@ mod mistakes;
 mod moves;
 mod network;
 mod operator;
+mod overlapping;
 mod processes;
 mod record;
 mod strike;
@@ -60,6 +61,9 @@ pub(crate) const FAULTS: &[Fault] = &[
     harm("stalled-disk", can_preload, disks::stall),
     harm("power-cut", can_preload_peers, disks::cut_power).after_upgrade().with_fixed_members(),
     harm("power-cut-all", can_preload, disks::cut_all_power).after_upgrade(),
+    harm("kill-and-cut", has_peers, overlapping::kill_and_cut).with_fixed_members(),
+    harm("kill-and-stall", can_preload_peers, overlapping::kill_and_stall).with_fixed_members(),
+    harm("kill-and-fill", |it| has_peers(it) && can_mount(it), overlapping::kill_and_fill).with_fixed_members(),
     harm("replace", has_peers, files::replace).with_fixed_members(),
     harm("damaged-file", has_peers, files::damage).after_upgrade().with_fixed_members(),
     harm("copied-directory", has_peers, files::use_copies).after_upgrade().with_fixed_members(),

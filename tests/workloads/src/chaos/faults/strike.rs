@@ -84,7 +84,7 @@ impl<'s> Strike<'s> {
 
     /// Leaves the harm in effect for a random time. What follows counts as its repair.
     pub(crate) fn hold(&mut self) -> Result<()> {
-        let is_long = self.rng.u8(..LONG_ONE_IN) == 0;
+        let is_long = self.rng.u8(..LONG_ONE_IN) == 0 || self.context.scenario.has("long-faults");
         self.hold_for(if is_long { LONG } else { SHORT })
     }
 

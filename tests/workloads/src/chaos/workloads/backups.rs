@@ -11,6 +11,7 @@ use std::time::UNIX_EPOCH;
 
 use anyhow::{Context as _, Result, ensure};
 use bailiwick_harness::child::die_with_this_thread;
+use bailiwick_harness::client::Client;
 use bailiwick_harness::cluster::field;
 use bailiwick_harness::server::{Launch, bailiwick_program};
 use fastrand::Rng;
@@ -126,14 +127,7 @@ impl Workload for Backups {
     fn check(&self, context: &Context) -> Result<()> {
         await_status_ok(context)?;
         let end_ms = now_ms() + CLOCK_ERROR_MS;
-        let spans = context.eventually("the backup to reach the present", || {
-            let spans = self.restorable_spans()?;
-            ensure!(
-                spans.iter().any(|it| it.contains(&end_ms)),
-                "it has {spans:?} at {end_ms}"
-            );
-            Ok(spans)
-        })?;
+        let spans = await_restorable(context, end_ms, || self.restorable_spans())?;
         self.restore(context, end_ms, false)?;
         let mut rng = Rng::with_seed(context.scenario.seed);
         for span in spans.iter().cycle().take(3) {
@@ -185,19 +179,22 @@ impl Backups {
         context.log(format_args!("RESTORE of {at}: {outcome:?}"));
         outcome.check().with_context(|| format!("restoring {at}"))?;
         let node = launch.start()?;
-        let mut client = node.connect()?;
+        self.check_restored(context, node.connect()?, at_ms)
+    }
+
+    fn check_restored(&self, context: &Context, mut client: Client, at_ms: i64) -> Result<()> {
         for (writer, receipts) in self.receipts.iter().enumerate() {
             let mut counts = Vec::new();
             for key in counters(context, writer) {
                 let padding = client.call(["HGET", &key, "padding"])?;
                 ensure!(
                     padding.text() == "p".repeat(PADDING_BYTES),
-                    "restored at {at}, {key} has {padding:?}"
+                    "restored at {at_ms}, {key} has {padding:?}"
                 );
                 counts.push(client.call(["HGET", &key, "count"])?.text().parse()?);
             }
             check_counts(&counts, &receipts.lock(), at_ms)
-                .with_context(|| format!("writer {writer}, restored at {at}"))?;
+                .with_context(|| format!("writer {writer}, restored at {at_ms}"))?;
         }
         Ok(())
     }
@@ -262,6 +259,21 @@ fn check_counts(counts: &[i64], receipts: &[Receipt], at_ms: i64) -> Result<()> 
     Ok(())
 }
 
+fn await_restorable(
+    context: &Context,
+    end_ms: i64,
+    list: impl Fn() -> Result<Vec<RangeInclusive<i64>>>,
+) -> Result<Vec<RangeInclusive<i64>>> {
+    context.eventually("the backup to reach the present", || {
+        let spans = list()?;
+        ensure!(
+            spans.iter().any(|it| it.contains(&end_ms)),
+            "it has {spans:?} at {end_ms}"
+        );
+        Ok(spans)
+    })
+}
+
 fn await_status_ok(context: &Context) -> Result<()> {
     context.eventually("a working backup", || {
         context.scenario.shape.nodes().try_for_each(|node| {
@@ -299,7 +311,10 @@ fn parse_moment(text: &str) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
+    use bailiwick_harness::client::Value;
+
     use super::*;
+    use crate::chaos::testing::{Mock, assert_fails};
 
     #[test]
     fn lost_partial_and_later_transactions_are_noticed() {
@@ -339,5 +354,35 @@ mod tests {
             parse_moment("2001-09-09 01:46:40.000Z (3 s ago)"),
             Some(1_000_000_000_000)
         );
+    }
+
+    #[test]
+    fn a_backup_that_fails_or_lags_is_noticed() {
+        let [working, failing] =
+            ["backup_status:ok", "backup_status:failing"].map(|it| Mock::always(Value::bytes(it)));
+        await_status_ok(&working).unwrap();
+        assert_fails(await_status_ok(&failing), "says backup_status:failing");
+        let reach = |at_ms| await_restorable(&working, at_ms, || Ok(vec![1..=2, 4..=5]));
+        reach(5).unwrap();
+        assert_fails(reach(6), "it has [1..=2, 4..=5] at 6");
+    }
+
+    #[test]
+    fn a_value_that_is_restored_in_part_is_noticed() {
+        let backups = Backups {
+            targets: Vec::new(),
+            began_ms: 0,
+            restored_ms: AtomicI64::new(0),
+            receipts: Default::default(),
+        };
+        let check = |bytes: usize| {
+            let mock = Mock::new("one-node", move |_, words| match words[2] {
+                "padding" => Value::bytes("p".repeat(bytes)),
+                _ => Value::bytes("0"),
+            });
+            backups.check_restored(&mock, mock.connect().unwrap(), 0)
+        };
+        check(PADDING_BYTES).unwrap();
+        assert_fails(check(1), "backed-up-0 has");
     }
 }

@@ -14,6 +14,7 @@ use bailiwick_harness::cluster::field;
 use fastrand::Rng;
 use parking_lot::Mutex;
 
+use super::support::as_admin;
 use super::{Workload, WorkloadKind, pick};
 use crate::chaos::caller::{Caller, Failure};
 use crate::chaos::checks::level::{self, Gauge, Sample};
@@ -202,8 +203,7 @@ impl Churn {
         }
         // The previous order may still be moving the key.
         caller.expected_errors = &["EXISTS", "NOPREFIX", "TRYAGAIN"];
-        let is_done = caller
-            .run(&order)
+        let is_done = as_admin(caller, |it| it.run(&order))
             .err()
             .is_none_or(|it| it.text.starts_with(done_before));
         caller.expected_errors = &[];
@@ -292,4 +292,30 @@ fn disk_bytes(directory: &Path) -> u64 {
         .flatten()
         .filter_map(size)
         .sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chaos::testing::{Mock, assert_fails};
+
+    #[test]
+    fn a_lost_value_and_a_lack_of_churn_are_found() {
+        let churn = Churn {
+            steady_keys: vec!["key".into()],
+            value: "value".into(),
+            processes: BTreeMap::new(),
+            orders_done: AtomicU64::new(2),
+            next_order_us: AtomicU64::new(0),
+            next_sample_us: AtomicU64::new(0),
+            latencies_us: Mutex::default(),
+            samples: Mutex::default(),
+        };
+        let [intact, empty] = [Value::bytes("value"), Value::Null].map(Mock::always);
+        let step =
+            |mock: &Mock| churn.step(OPERATOR + 1, &mut mock.caller(), &mut Rng::with_seed(0));
+        assert!(step(&intact).unwrap());
+        assert_fails(step(&empty), "key has lost its value");
+        assert_fails(churn.check(&intact), "only 1 prefixes");
+    }
 }

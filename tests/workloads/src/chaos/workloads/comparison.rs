@@ -10,6 +10,7 @@ use bailiwick_harness::server::{Launch, Server};
 use fastrand::Rng;
 use parking_lot::Mutex;
 
+use super::support::is_restricted;
 use super::{Workload, WorkloadKind, pick};
 use crate::chaos::caller::Caller;
 use crate::chaos::context::Context;
@@ -118,12 +119,16 @@ impl Comparison {
         let seed = rng.u64(..);
         let all = context.keys(&format!("compared:{seed:x}:"));
         let prefixes = Vec::from_iter((0..rng.usize(1..=3)).map(|_| pick(&all, rng).clone()));
-        let sequence = Confined::generate(
+        let mut sequence = Confined::generate(
             seed,
             GENERATED_STEPS,
             &prefixes,
             !context.scenario.has("clock-step"),
         );
+        if is_restricted(context) {
+            // They may be in a transaction, so no other connection can run them.
+            sequence.steps.retain(|it| !needs_all_rights(it));
+        }
         Ok(Replay {
             sequence,
             referee: self.referee()?,
@@ -134,6 +139,16 @@ impl Comparison {
     fn referee(&self) -> Result<Referee> {
         Ok(Referee::new(self.redis.connect()?, Protocol::Resp2))
     }
+}
+
+/// `PFDEBUG` is in `@admin`, and the patterns of `SORT` need the right to all keys.
+fn needs_all_rights(step: &Step) -> bool {
+    let has = |name: &str| {
+        step.words
+            .iter()
+            .any(|it| it.eq_ignore_ascii_case(name.as_bytes()))
+    };
+    has("PFDEBUG") || (has("SORT") || has("SORT_RO")) && (has("BY") || has("GET"))
 }
 
 /// Returns the bytes of the replies, unless a fault has made them incomparable.

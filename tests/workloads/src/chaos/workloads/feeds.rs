@@ -262,6 +262,7 @@ fn sequence_number(id: &str) -> Result<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::chaos::testing::{Mock, assert_fails, strings};
 
     /// The mirror of these entries, after a key was set to `a` and then to `b`.
     fn mirror_of(entries: &[(&str, &str)]) -> Result<Mirror> {
@@ -308,5 +309,49 @@ mod tests {
         assert!(mirror.compare("k", &Value::bytes("a")).is_err());
         mirror.compare("k", &Value::Null).unwrap();
         assert!(mirror.check_complete().is_err());
+    }
+
+    /// Lets a mirror consume one entry about a key that is absent.
+    fn consume(mirror: Mirror, event: &str) -> Result<bool> {
+        let entry = Value::List(vec![
+            Value::bytes("0-3"),
+            strings(&["event", event, "key", "k"]),
+        ]);
+        let stream = Value::List(vec![Value::bytes("feed"), Value::List(vec![entry])]);
+        let mock = Mock::always(Value::List(
+            [stream, Value::Null].map(|it| Value::List(vec![it])).into(),
+        ));
+        let feed = Feed {
+            stream: "feed".into(),
+            keys: vec!["k".into()],
+            mirror: Mutex::new(mirror),
+        };
+        feed.consume(&mut mock.caller())
+    }
+
+    #[test]
+    fn a_missing_start_and_a_skipped_expiry_are_found() {
+        assert!(consume(Mirror::default(), "start").unwrap());
+        assert_fails(consume(Mirror::default(), "del"), "begins with del");
+        let after_expiry = |event| {
+            let mut mirror = mirror_of(&[("0-2", "a")]).unwrap();
+            mirror.compare("k", &Value::Null).unwrap();
+            consume(mirror, event)
+        };
+        assert!(after_expiry("expired").unwrap());
+        assert_fails(after_expiry("del"), "expiry of k is missing before del");
+    }
+
+    #[test]
+    fn the_refusal_of_a_write_in_the_feed_is_found() {
+        let refusal = Mock::always(Value::Error("TRYAGAIN".into()))
+            .caller()
+            .run("SET k a");
+        let mut mirror = mirror_of(&[("0-2", "a")]).unwrap();
+        mirror.note_answer("b", &refusal, 3).unwrap();
+        assert_fails(
+            mirror.note_answer("a", &refusal, 3),
+            "a refused write is in the feed",
+        );
     }
 }

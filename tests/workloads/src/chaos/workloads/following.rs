@@ -1,5 +1,5 @@
-//! Replication with real Redis servers. One is a replica of a node. If the other workloads allow it,
-//! the cluster also follows another one, and stays writable.
+//! Replication with real Redis servers. In `following`, the cluster follows one and stays writable.
+//! In `redis-replica`, one is a replica of a node.
 //!
 //! In both directions, a transaction increments a pair of counters in one home, and copies a value to
 //! another. The copy never shows half a pair or an increment too many, and ends up equal.
@@ -8,39 +8,30 @@ use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use bailiwick_harness::client::Value;
+use bailiwick_harness::client::{Client, Value};
 use bailiwick_harness::cluster::field;
 use bailiwick_harness::ports::free_address;
 use bailiwick_harness::server::{Launch, Server};
 use fastrand::Rng;
 
+use super::support::has_taken_files;
 use super::{Caller, Context, Shape, Workload, WorkloadKind, pick, residency, some_nodes};
 use crate::chaos::features::{FIXED_GROUPS, MOVING};
 
 pub(super) const KIND: WorkloadKind = WorkloadKind {
-    name: NAME,
+    name: "following",
     fits: |_| true,
-    set_up,
+    set_up: Master::set_up,
 };
 
-const NAME: &str = "following";
+pub(super) const REPLICA_KIND: WorkloadKind = WorkloadKind {
+    name: "redis-replica",
+    fits: |_| true,
+    set_up: Replica::set_up,
+};
+
 /// The master drops the link after one in this many transactions.
 const DISCONNECT_ONE_IN: u8 = 60;
-/// A cluster that follows Redis neither expires nor evicts keys, and can have no rule `WITHIN` or `EACH`.
-pub(crate) const NEED_INDEPENDENCE: [&str; 7] = [
-    "children",
-    "churn",
-    "expiry",
-    "feeds",
-    "isolation",
-    "quotas",
-    "residency",
-];
-
-struct Following {
-    replica: Replica,
-    master: Option<Master>,
-}
 
 /// A Redis that follows a node.
 struct Replica {
@@ -65,52 +56,30 @@ struct Keys {
     copy: String,
     /// The transactions that may have run.
     attempts: AtomicU64,
+    /// The highest count that the copy has shown.
+    seen: AtomicU64,
 }
 
-fn set_up(context: &Context, rng: &mut Rng) -> Result<Box<dyn Workload>> {
-    let can_follow = !NEED_INDEPENDENCE.iter().any(|it| context.scenario.has(it));
-    let nodes = some_nodes(context.scenario.shape, 2, rng);
-    let master = can_follow
-        .then(|| Master::start(context, nodes[0]))
-        .transpose()?;
-    Ok(Box::new(Following {
-        replica: Replica::start(context, nodes[1])?,
-        master,
-    }))
-}
-
-impl Workload for Following {
+impl Workload for Replica {
     fn clients(&self, shape: &Shape, rng: &mut Rng) -> Vec<u32> {
-        some_nodes(shape, 1 + usize::from(self.master.is_some()), rng)
+        some_nodes(shape, 1, rng)
     }
 
-    fn step(&self, client: usize, caller: &mut Caller<'_>, rng: &mut Rng) -> Result<bool> {
-        match &self.master {
-            Some(master) if client == 1 => master
-                .step(caller, rng)
-                .with_context(|| about("master", &master.redis)),
-            _ => self
-                .replica
-                .step(caller, rng)
-                .with_context(|| about("replica", &self.replica.redis)),
-        }
+    fn step(&self, _: usize, caller: &mut Caller<'_>, rng: &mut Rng) -> Result<bool> {
+        self.write_and_read(caller, rng)
+            .with_context(|| about("replica", &self.redis))
     }
 
     fn check(&self, context: &Context) -> Result<()> {
-        if let Some(master) = &self.master {
-            master
-                .check(context)
-                .with_context(|| about("master", &master.redis))?;
-        }
-        let Replica { redis, keys } = &self.replica;
-        await_equal(context, redis, keys)
-            .and_then(|()| check_field(&info(redis)?, "unexpected_error_replies", "0"))
-            .with_context(|| about("replica", redis))
+        await_equal(context, || self.redis.connect(), &self.keys)
+            .and_then(|()| check_field(&info(&self.redis)?, "unexpected_error_replies", "0"))
+            .with_context(|| about("replica", &self.redis))
     }
 }
 
 impl Replica {
-    fn start(context: &Context, node: u32) -> Result<Self> {
+    fn set_up(context: &Context, rng: &mut Rng) -> Result<Box<dyn Workload>> {
+        let node = some_nodes(context.scenario.shape, 1, rng)[0];
         let region = residency::REGION;
         context.order(&format!(
             "CONFIG CLUSTER SET repl-local-keys yes rdb-field-version 10 repl-region {region}"
@@ -132,13 +101,13 @@ impl Replica {
             .zip(is_member)
             .filter_map(|(group, is_member)| is_member.then_some(group.1));
         let homes = fixed.chain((is_member[1] && is_member[2]).then_some(MOVING));
-        Ok(Self {
+        Ok(Box::new(Self {
             redis,
             keys: homes.map(|home| Keys::new(home, "to-redis")).collect(),
-        })
+        }))
     }
 
-    fn step(&self, caller: &mut Caller<'_>, rng: &mut Rng) -> Result<bool> {
+    fn write_and_read(&self, caller: &mut Caller<'_>, rng: &mut Rng) -> Result<bool> {
         let keys = pick(&self.keys, rng);
         let answer = caller.transaction(&keys.transaction(pick(&self.keys, rng), rng));
         let attempts = keys.count(answer.as_ref().err().is_none_or(|it| it.may_have_run));
@@ -150,8 +119,25 @@ impl Replica {
     }
 }
 
+impl Workload for Master {
+    fn clients(&self, shape: &Shape, rng: &mut Rng) -> Vec<u32> {
+        some_nodes(shape, 1, rng)
+    }
+
+    fn step(&self, _: usize, caller: &mut Caller<'_>, rng: &mut Rng) -> Result<bool> {
+        self.write_and_read(caller, rng)
+            .with_context(|| about("master", &self.redis))
+    }
+
+    fn check(&self, context: &Context) -> Result<()> {
+        self.switch_over(context)
+            .with_context(|| about("master", &self.redis))
+    }
+}
+
 impl Master {
-    fn start(context: &Context, node: u32) -> Result<Self> {
+    fn set_up(context: &Context, rng: &mut Rng) -> Result<Box<dyn Workload>> {
+        let node = some_nodes(context.scenario.shape, 1, rng)[0];
         let port = free_address()?.port();
         // The backlog outlasts every fault, so nothing justifies a second snapshot.
         let flags = format!(
@@ -180,8 +166,8 @@ impl Master {
             keys,
         };
         master.attach(context)?;
-        await_equal(context, &master.redis, &master.keys)?;
-        Ok(master)
+        await_equal(context, || master.redis.connect(), &master.keys)?;
+        Ok(Box::new(master))
     }
 
     fn attach(&self, context: &Context) -> Result<()> {
@@ -195,7 +181,7 @@ impl Master {
         })
     }
 
-    fn step(&self, caller: &mut Caller<'_>, rng: &mut Rng) -> Result<bool> {
+    fn write_and_read(&self, caller: &mut Caller<'_>, rng: &mut Rng) -> Result<bool> {
         let (keys, mut redis) = (pick(&self.keys, rng), self.redis.connect()?);
         check_field(&redis.run("INFO stats")?.text(), "sync_full", "1")?;
         redis.run("MULTI")?;
@@ -212,19 +198,26 @@ impl Master {
             return Ok(false);
         };
         let least = if is_acknowledged { count } else { 0 };
-        keys.check_pair(&reply, least..=count)?;
-        Ok(is_acknowledged)
+        let shown = keys.check_pair(&reply, least..=count)?;
+        // Between regions, an acknowledgement may always take longer than the WAIT.
+        let has_advanced = keys.seen.fetch_max(shown, Ordering::Relaxed) < shown;
+        Ok(has_advanced || self.may_be_forgotten(caller.context))
     }
 
-    fn check(&self, context: &Context) -> Result<()> {
-        // A node that has lost its files has to be told again. After a mere crash, it continues.
-        let may_have_forgotten = context.episodes.lock().iter().any(|it| {
-            it.impact.killed.contains(&self.node) && it.impact.failed_disks.contains(&self.node)
-        });
-        if may_have_forgotten {
+    /// A node that has lost its files has to be told again. After a mere crash, it continues.
+    fn may_be_forgotten(&self, context: &Context) -> bool {
+        context
+            .episodes
+            .lock()
+            .iter()
+            .any(|it| has_taken_files(it, self.node))
+    }
+
+    fn switch_over(&self, context: &Context) -> Result<()> {
+        if self.may_be_forgotten(context) {
             self.attach(context)?;
         }
-        await_equal(context, &self.redis, &self.keys)?;
+        await_equal(context, || self.redis.connect(), &self.keys)?;
         // This is refused if anything was skipped or has failed.
         context.insist(self.node, &["REPLICAOF", "NO", "ONE"])?;
         check_field(&info(&self.redis)?, "sync_full", "1")
@@ -240,6 +233,7 @@ impl Keys {
             value: key("value"),
             copy: key("copy"),
             attempts: AtomicU64::new(0),
+            seen: AtomicU64::new(0),
         }
     }
 
@@ -268,7 +262,7 @@ impl Keys {
         ["MGET", &self.pair[0], &self.pair[1]]
     }
 
-    fn check_pair(&self, reply: &Value, possible: RangeInclusive<u64>) -> Result<()> {
+    fn check_pair(&self, reply: &Value, possible: RangeInclusive<u64>) -> Result<u64> {
         let count = match reply.list() {
             [Value::Null, Value::Null] => 0,
             [left, right] if left == right => left.text().parse()?,
@@ -279,11 +273,15 @@ impl Keys {
             "{:?} are {count}, outside {possible:?}",
             self.pair
         );
-        Ok(())
+        Ok(count)
     }
 }
 
-fn await_equal(context: &Context, redis: &Server, keys: &[Keys]) -> Result<()> {
+fn await_equal(
+    context: &Context,
+    connect_to_redis: impl Fn() -> Result<Client>,
+    keys: &[Keys],
+) -> Result<()> {
     for key in keys
         .iter()
         .flat_map(|it| it.pair.iter().chain([&it.value, &it.copy]))
@@ -291,7 +289,7 @@ fn await_equal(context: &Context, redis: &Server, keys: &[Keys]) -> Result<()> {
         context.eventually(&format!("{key} to be replicated"), || {
             let (here, there) = (
                 context.insist(1, &["GET", key])?,
-                redis.connect()?.call(["GET", key])?,
+                connect_to_redis()?.call(["GET", key])?,
             );
             ensure!(
                 here == there,
@@ -331,6 +329,7 @@ fn about(role: &str, redis: &Server) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::chaos::testing::{Mock, assert_fails};
 
     #[test]
     fn partial_lost_and_repeated_transactions_and_further_snapshots_are_noticed() {
@@ -344,5 +343,16 @@ mod tests {
             [true, false, false, false]
         );
         assert!(check_field("sync_full:2\r\n", "sync_full", "1").is_err());
+    }
+
+    #[test]
+    fn a_copy_that_stays_different_is_noticed() {
+        let [new, old] = ["new", "old"].map(|it| Mock::always(Value::bytes(it)));
+        let keys = [Keys::new("", "")];
+        await_equal(&new, || new.connect(), &keys).unwrap();
+        assert_fails(
+            await_equal(&new, || old.connect(), &keys),
+            r#"has "new", and Redis "old""#,
+        );
     }
 }

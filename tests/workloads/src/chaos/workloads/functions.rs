@@ -63,9 +63,12 @@ impl Workload for Functions {
         let Ok(reply) = caller.run(&line) else {
             return Ok(false);
         };
-        let may_be_old = load.invoked < upgraded_at(context)
-            || load.may_have_missed_a_group(context) && may_lack_root(caller, invoked);
-        let oldest = if may_be_old { 0 } else { load.version };
+        let may_be_old = load.invoked < upgraded_at(context) || may_lack_root(caller, invoked);
+        let oldest = if may_be_old {
+            load.everywhere
+        } else {
+            load.version
+        };
         self.versions.lock().check(&reply, oldest).context(line)?;
         Ok(true)
     }
@@ -89,12 +92,15 @@ impl Functions {
         let mut versions = self.versions.lock();
         match answer {
             Ok(_) => {
+                let everywhere = match may_have_missed_a_group(caller, invoked) {
+                    true => versions.acknowledged.everywhere,
+                    false => version,
+                };
                 versions.acknowledged = Load {
                     version,
-                    node: caller.node,
+                    everywhere,
                     invoked,
-                    returned: caller.context.now(),
-                }
+                };
             }
             Err(failure) if failure.may_have_run => versions.uncertain.push(version),
             Err(_) => versions.refused.push(version),
@@ -118,20 +124,17 @@ fn may_lack_root(caller: &Caller<'_>, since: u64) -> bool {
     hit.iter().any(|it| *it == caller.node || root.contains(it))
 }
 
+fn may_have_missed_a_group(loader: &Caller<'_>, since: u64) -> bool {
+    let hit = nodes_hit(loader.context, since, loader.context.now());
+    since < upgraded_at(loader.context) || hit.len() >= 2 || hit.contains(&loader.node)
+}
+
 #[derive(Clone, Copy, Default)]
 struct Load {
     version: i64,
-    node: u32,
+    /// The last version, up to this one, whose load has certainly reached all groups.
+    everywhere: i64,
     invoked: u64,
-    returned: u64,
-}
-
-impl Load {
-    fn may_have_missed_a_group(&self, context: &Context) -> bool {
-        let hit = nodes_hit(context, self.invoked, self.returned);
-        let has_group_of_one = context.scenario.has("planned") && context.scenario.has("stretched");
-        hit.len() >= 2 || hit.contains(&self.node) || has_group_of_one && hit.contains(&1)
-    }
 }
 
 #[derive(Default)]
@@ -168,6 +171,7 @@ impl Versions {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::chaos::testing::{Mock, assert_fails, episode};
 
     #[test]
     fn replaced_refused_and_unknown_versions_are_found() {
@@ -179,5 +183,24 @@ mod tests {
         };
         let accepted = (0..7).filter(|it| versions.check(&Value::Integer(*it), 3).is_ok());
         assert_eq!(Vec::from_iter(accepted), [1, 3, 5]);
+    }
+
+    #[test]
+    fn a_group_that_has_missed_a_load_must_run_the_one_before() {
+        let step = |ran| {
+            let mock = Mock::always(Value::Integer(ran));
+            let functions = Functions {
+                keys: mock.keys("key"),
+                versions: Mutex::default(),
+            };
+            let (mut caller, mut fault) = (mock.caller(), episode("kill-all", &[1]));
+            functions.load(&mut caller);
+            fault.ended = None;
+            mock.episodes.lock().push(fault);
+            functions.load(&mut caller);
+            functions.step(LOADER + 1, &mut caller, &mut Rng::with_seed(0))
+        };
+        assert!(step(1).unwrap());
+        assert_fails(step(0), "version 0 ran after 1");
     }
 }

@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use fastrand::Rng;
 use parking_lot::Mutex;
 
-use super::support::{finish, is_upgraded};
+use super::support::{as_admin, finish, is_upgraded};
 use super::{Workload, WorkloadKind};
 use crate::chaos::caller::Caller;
 use crate::chaos::context::Context;
@@ -21,6 +21,7 @@ pub(super) const KIND: WorkloadKind = WorkloadKind {
 };
 
 const CLIENTS_PER_GROUP: usize = 2;
+const NO_SUCH_KEY: &str = "ERR no such key";
 const LIFETIME_MS: u64 = 300;
 /// Time for which a group that commits writes may keep an expired key: twenty periods of its removal.
 const REMOVAL_US: u64 = 2_000_000;
@@ -84,8 +85,9 @@ impl Workload for Isolation {
     fn step(&self, client: usize, caller: &mut Caller<'_>, rng: &mut Rng) -> Result<bool> {
         let mut tenant = self.tenants[client].lock();
         caller.only_group = Some(tenant.group);
-        caller.expected_errors = &["ERR no such key"];
+        caller.expected_errors = &[NO_SUCH_KEY];
         if !tenant.increment(caller, rng)? {
+            // A group that accepts no writes removes no keys.
             tenant.litter = None;
             return Ok(false);
         }
@@ -144,9 +146,15 @@ impl Tenant {
         });
         if litter.since < now {
             // Only this command shows an expired key. It reads the node's copy, which is current if it has the new key.
-            match caller.pipeline(&[&key, &litter.key].map(|it| ["DEBUG", "OBJECT", it]))[..] {
+            let looks = [&key, &litter.key].map(|it| ["DEBUG", "OBJECT", it]);
+            let answers = as_admin(caller, |it| it.pipeline(&looks));
+            match &answers[..] {
                 [Ok(_), Ok(_)] => litter.note_present(now)?,
-                _ => self.litter = None,
+                [Ok(_), Err(failure)] if failure.text.starts_with(NO_SUCH_KEY) => {
+                    self.litter = None
+                }
+                // Nothing was learned, so the key is still awaited.
+                _ => {}
             }
         }
         Ok(())
@@ -183,7 +191,10 @@ impl Litter {
 
 #[cfg(test)]
 mod tests {
+    use bailiwick_harness::client::Value;
+
     use super::*;
+    use crate::chaos::testing::{Mock, assert_fails, strings};
 
     #[test]
     fn a_lost_or_doubled_increment_fails() {
@@ -203,5 +214,51 @@ mod tests {
         let mut litter = Litter::default();
         litter.note_present(10 * REMOVAL_US).unwrap();
         assert!((0..20).any(|_| litter.note_present(litter.since + STEP_US).is_err()));
+    }
+
+    #[test]
+    fn a_listing_without_the_counter_fails() {
+        let count = Mutex::new(0_i64);
+        let mock = Mock::new("one-node", move |_, words| match words[0] {
+            "KEYS" => strings(&[]),
+            "DEBUG" => Value::Error(NO_SUCH_KEY.into()),
+            name => {
+                // Each step ends with one SET.
+                let mut count = count.lock();
+                *count += i64::from(name == "SET");
+                Value::Integer(*count + 1)
+            }
+        });
+        let (mut caller, mut rng) = (mock.caller(), Rng::with_seed(0));
+        let workload = set_up(&mock, &mut rng).unwrap();
+        let outcome = (0..1000).try_for_each(|_| workload.step(0, &mut caller, &mut rng).map(drop));
+        assert_fails(outcome, "KEYS lists");
+    }
+
+    #[test]
+    fn only_its_absence_ends_the_wait_for_a_key() {
+        let is_awaited = |reply: Value| {
+            let mock = Mock::new("one-node", move |_, words| match words {
+                ["DEBUG", _, "old"] => reply.clone(),
+                _ => Value::ok(),
+            });
+            let litter = Litter {
+                key: "old".into(),
+                since: 0,
+                overdue_us: REMOVAL_US,
+            };
+            let mut tenant = Tenant {
+                litter: Some(litter),
+                ..Tenant::default()
+            };
+            let mut caller = mock.caller();
+            caller.connection().unwrap();
+            tenant
+                .tend_litter(&mut caller, &mut Rng::with_seed(0))
+                .map(|()| tenant.litter.is_some())
+        };
+        assert!(!is_awaited(Value::Error(NO_SUCH_KEY.into())).unwrap());
+        assert!(is_awaited(Value::Error("TRYAGAIN".into())).unwrap());
+        assert_fails(is_awaited(Value::ok()), "is not removed");
     }
 }

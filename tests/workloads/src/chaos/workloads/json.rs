@@ -318,6 +318,7 @@ impl Filter {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::chaos::testing::{Mock, assert_fails};
 
     #[test]
     fn a_write_in_doubt_has_to_be_complete_or_absent() {
@@ -355,5 +356,24 @@ mod tests {
                 .is_ok()
         });
         assert_eq!(passed, [false, true]);
+    }
+
+    #[test]
+    fn an_error_among_the_replies_to_an_edit_is_found() {
+        let edit_with = |reply| {
+            let mock = Mock::always(Value::List(vec![Value::ok(), reply]));
+            let (keys, mut model) = (words("a b"), Model::default());
+            model
+                .documents
+                .extend(keys.iter().map(|it| (it.clone(), Document::default())));
+            edit(
+                &mut model,
+                &keys,
+                &mut mock.caller(),
+                &mut Rng::with_seed(0),
+            )
+        };
+        assert!(edit_with(Value::ok()).unwrap());
+        assert_fails(edit_with(Value::Error("ERR".into())), "an edit gave");
     }
 }

@@ -243,6 +243,7 @@ fn check_holds(holds: &mut [Hold]) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::chaos::testing::{Mock, assert_fails};
 
     #[test]
     fn a_second_holder_and_a_token_that_does_not_increase_fail() {
@@ -256,5 +257,25 @@ mod tests {
             [(6, 110), (6, 105), (5, 110), (4, 110)].map(passes),
             [true, false, false, false]
         );
+    }
+
+    #[test]
+    fn a_lock_that_is_lost_during_its_lease_fails() {
+        let hold = |fence: Value| {
+            let mock = Mock::new("one-node", move |_, words| match words {
+                ["FENCE", _] => fence.clone(),
+                ["SET", _, _, "IFEQ", ..] => Value::ok(),
+                _ => Value::Integer(1),
+            });
+            let locks = Locks {
+                keys: vec!["lock".into()],
+                crosses_groups: false,
+                children: Mutex::default(),
+                holds: Mutex::default(),
+            };
+            locks.step(0, &mut mock.caller(), &mut Rng::with_seed(0))
+        };
+        assert!(hold(Value::Integer(1)).unwrap());
+        assert_fails(hold(Value::Null), "FENCE lock returns Null");
     }
 }

@@ -29,12 +29,12 @@ use super::caller::Caller;
 use super::context::Context;
 use super::features::Shape;
 
-pub(super) use following::NEED_INDEPENDENCE;
 pub(super) use support::is_relapse_of_released;
 
 pub(super) const WORKLOADS: &[WorkloadKind] = &[
     // The snapshot of a master would erase what others have set up.
     following::KIND,
+    following::REPLICA_KIND,
     backups::KIND,
     caching::KIND,
     churn::KIND,

@@ -10,6 +10,7 @@ use fastrand::Rng;
 use parking_lot::Mutex;
 
 use super::{Caller, Context, Shape, Workload, WorkloadKind, pick, some_nodes};
+use crate::chaos::excuses::Episode;
 
 pub(super) const KIND: WorkloadKind = WorkloadKind {
     name: "quotas",
@@ -156,8 +157,7 @@ impl Tenant {
         };
         caller.expected_errors = &[];
         let may_be_counting = context.episodes.lock().iter().any(|it| {
-            it.overlaps(since, context.now())
-                && (prefix == MOVING_TENANT || !it.impact.killed.is_empty())
+            it.overlaps(since, context.now()) && causes_recount(it, prefix, context.scenario.shape)
         });
         match &answer {
             Ok(_) => {
@@ -201,6 +201,15 @@ impl Tenant {
         );
         Ok(())
     }
+}
+
+/// Keys are counted after a move or a new rule, and by a member of their group that restarts.
+fn causes_recount(episode: &Episode, tenant: &str, shape: &Shape) -> bool {
+    let [_, restarts_a, restarts_b] = shape
+        .members
+        .map(|members| members.iter().any(|it| episode.impact.killed.contains(it)));
+    restarts_b
+        || tenant == MOVING_TENANT && (restarts_a || matches!(episode.name, "move" | "rule-change"))
 }
 
 impl Room {
@@ -281,6 +290,7 @@ fn value(rng: &mut Rng) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::chaos::testing::{Mock, assert_fails, episode, strings};
 
     #[test]
     fn only_a_count_under_way_excuses_a_wrong_decision() {
@@ -330,5 +340,45 @@ mod tests {
         ];
         assert_eq!(accounts.map(accepts), [true, false, false, false]);
         assert!(check_rate(20, 280_000).is_ok() && check_rate(20, 200_000).is_err());
+    }
+
+    #[test]
+    fn only_moves_rules_and_restarts_of_members_cause_a_recount() {
+        let shape = Shape {
+            name: "",
+            regions: &["eu"; 3],
+            members: [&[1], &[2], &[3]],
+        };
+        for (cause, expected) in [
+            (episode("transfer", &[]), [false, false]),
+            (episode("move", &[]), [false, true]),
+            (episode("kill", &[1]), [false, false]),
+            (episode("kill", &[2]), [false, true]),
+            (episode("kill", &[3]), [true, true]),
+        ] {
+            assert_eq!(
+                TENANTS.map(|it| causes_recount(&cause, it, &shape)),
+                expected,
+                "{cause:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_cache_that_does_not_evict_is_noticed() {
+        let check = |cached: usize| {
+            let mock = Mock::new("one-node", move |_, words| match words {
+                ["KEYS", pattern] if pattern.starts_with(CACHE) => strings(&vec!["key"; cached]),
+                ["KEYS", _] => strings(&[]),
+                _ => {
+                    let figures = ["keys", "used-memory", "full"]
+                        .map(|it| [Value::bytes(it), Value::Integer(0)]);
+                    Value::List(vec![Value::bytes("limits"), Value::List(figures.concat())])
+                }
+            });
+            Quotas::default().check(&mock)
+        };
+        check(0).unwrap();
+        assert_fails(check(FITTING_KEYS + 1), "keys are not evicted");
     }
 }

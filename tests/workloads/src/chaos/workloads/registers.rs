@@ -233,6 +233,7 @@ fn check_listing(mut listed: Vec<String>, lasting: &[String], prefix: &str) -> R
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::chaos::testing::{Mock, assert_fails, strings};
 
     #[test]
     fn a_counter_that_goes_back_fails() {
@@ -247,5 +248,25 @@ mod tests {
             ["a2 a1", "a1", "a1 a2 a2"].map(passes),
             [true, false, false]
         );
+    }
+
+    #[test]
+    fn a_lasting_key_that_has_changed_fails() {
+        let check = |value: String| {
+            let mock = Mock::new("one-node", move |_, words| match words[0] {
+                "SCAN" => Value::List(vec![Value::bytes("0"), strings(&["key"])]),
+                "MGET" => strings(&[&value]),
+                _ => Value::Null,
+            });
+            let workload = Registers {
+                prefixes: vec!["a:".into()],
+                lasting: vec!["key".into()],
+                history: Mutex::default(),
+                sessions: Default::default(),
+            };
+            workload.check(&mock)
+        };
+        check(lasting_value("key")).unwrap();
+        assert_fails(check("other".into()), "key has become");
     }
 }

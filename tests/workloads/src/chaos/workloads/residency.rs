@@ -9,6 +9,7 @@ use bailiwick_harness::cluster::field;
 use bailiwick_harness::regions::in_map;
 use fastrand::Rng;
 
+use super::support::as_admin;
 use super::{Caller, Context, Shape, Workload, WorkloadKind, pick};
 use crate::chaos::caller::Answer;
 
@@ -70,7 +71,7 @@ impl Workload for Residency {
     fn step(&self, _: usize, caller: &mut Caller<'_>, rng: &mut Rng) -> Result<bool> {
         if rng.u32(..STEPS_PER_SEARCH) == 0
             && self.outside.contains(&caller.node)
-            && let Ok(files) = NodeFiles::locate(caller)
+            && let Ok(files) = as_admin(caller, NodeFiles::locate)
         {
             files.check_unmarked()?;
         }
@@ -89,7 +90,7 @@ impl Workload for Residency {
             _ => {
                 let order = pick(&self.forbidden_orders, rng);
                 caller.expected_errors = &["ERR"];
-                let answer = caller.run(order);
+                let answer = as_admin(caller, |it| it.run(order));
                 caller.expected_errors = &[];
                 // During a fault, it may fail for another reason first.
                 check_refused(order, &answer, "")?;
@@ -200,6 +201,7 @@ mod tests {
 
     use super::*;
     use crate::chaos::caller::Failure;
+    use crate::chaos::testing::{Mock, assert_fails, strings};
 
     #[test]
     fn a_mark_in_a_nested_binary_file_is_found() {
@@ -232,5 +234,28 @@ mod tests {
             answers.map(|it| check_refused("", &it, "WITHIN").is_ok()),
             [true, false, false]
         );
+    }
+
+    #[test]
+    fn a_search_that_finds_nothing_and_a_broken_rule_fail() {
+        let check = |content: &str, state: &'static str| {
+            let data = tempfile::tempdir().unwrap();
+            fs::write(data.path().join("IDENTITY"), content).unwrap();
+            let path = data.path().display().to_string();
+            let mock = Mock::new("one-node", move |_, words| match words[0] {
+                "INFO" => Value::bytes(format!("process_id:{}", std::process::id())),
+                _ => strings(&["dir", &path, "state", state]),
+            });
+            let residency = Residency {
+                inside: vec![1],
+                outside: Vec::new(),
+                partners: Vec::new(),
+                forbidden_orders: Vec::new(),
+            };
+            residency.check(&mock)
+        };
+        check(MARK, "kept").unwrap();
+        assert_fails(check("", "kept"), "node 1 lacks it");
+        assert_fails(check(MARK, "broken"), "PREFIX CHECK says");
     }
 }

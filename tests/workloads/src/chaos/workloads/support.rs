@@ -7,6 +7,8 @@ use fastrand::Rng;
 
 use super::{Caller, Context, pick};
 use crate::chaos::caller::Answer;
+use crate::chaos::excuses::Episode;
+use crate::chaos::restricted_user;
 use crate::registers::padded;
 
 /// By how much a group's time may be off: it follows reports of clocks, which take time to arrive.
@@ -65,6 +67,30 @@ pub(super) fn has_clock_stepped(context: &Context, time: Range<u64>) -> bool {
         .lock()
         .iter()
         .any(|it| it.name == "clock-step" && it.overlaps(time.start, time.end))
+}
+
+/// Whether the episode has removed, damaged or exchanged files of this node. A stall does not.
+pub(super) fn has_taken_files(episode: &Episode, node: u32) -> bool {
+    matches!(
+        episode.name,
+        "replace" | "damaged-file" | "copied-directory"
+    ) && episode.impact.failed_disks.contains(&node)
+}
+
+/// Whether the callers of steps lack `@admin`, and the right to keys without a colon.
+pub(super) fn is_restricted(context: &Context) -> bool {
+    context.scenario.has(restricted_user::FEATURE)
+}
+
+/// Makes requests as the default user. Their failures are judged like those of the caller.
+pub(super) fn as_admin<T>(caller: &mut Caller<'_>, ask: impl FnOnce(&mut Caller<'_>) -> T) -> T {
+    if !is_restricted(caller.context) {
+        return ask(caller);
+    }
+    let mut admin = Caller::new(caller.context, "admin", caller.node);
+    admin.only_group = caller.only_group;
+    admin.expected_errors = caller.expected_errors;
+    ask(&mut admin)
 }
 
 /// Runs a command on one key: alone, or in a transaction or script that also writes in some home.

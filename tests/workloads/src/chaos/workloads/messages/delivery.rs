@@ -82,10 +82,13 @@ impl Deliveries<'_> {
         } = subscription;
         if let Some(ended) = subscription.ended.filter(|_| subscription.was_disconnected) {
             let from = last_pong.max(invoked).saturating_sub(HISTORY_US);
-            let has_cause = self.episodes.iter().any(|it| it.overlaps(from, ended));
+            let has_cause = self
+                .episodes
+                .iter()
+                .any(|it| it.overlaps(from, ended) && may_disconnect(it, *node));
             ensure!(
                 has_cause,
-                "node {node} disconnected a subscriber at {ended}, without any fault"
+                "node {node} disconnected a subscriber at {ended}, and no fault explains it"
             );
         }
         for (index, topic) in self.topics.iter().enumerate() {
@@ -197,10 +200,21 @@ impl Deliveries<'_> {
     }
 }
 
+/// Whether the episode may make this node miss messages, or leave a leader with a short history.
+fn may_disconnect(episode: &Episode, node: u32) -> bool {
+    let impact = &episode.impact;
+    // A new member begins with a checkpoint, and histories begin with the end of an upgrade.
+    matches!(episode.name, "member-change" | "upgrade")
+        || impact
+            .nodes()
+            .any(|it| it == node || !impact.hindered.contains(&it))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::chaos::excuses::Impact;
+    use crate::chaos::testing::{assert_fails, episode};
 
     /// Judges what has arrived of three messages through node 1, while these nodes were killed.
     fn passes(medium: Medium, numbers: &[usize], killed: &[u32]) -> bool {
@@ -280,12 +294,20 @@ mod tests {
             was_disconnected: true,
             ..Subscription::default()
         };
-        let deliveries = Deliveries {
-            topics: &[],
-            episodes: &[],
-            upgraded_at: 0,
-            is_ring: false,
+        let check = |episodes: &[Episode]| {
+            Deliveries {
+                topics: &[],
+                episodes,
+                upgraded_at: 0,
+                is_ring: false,
+            }
+            .check(&subscription, false)
         };
-        assert!(deliveries.check(&subscription, false).is_err());
+        let mut elsewhere = episode("slow-disk", &[]);
+        elsewhere.impact.hindered = vec![2];
+        let harmless = [elsewhere, episode("move", &[]), episode("transfer", &[])];
+        assert_fails(check(&harmless), "disconnected a subscriber");
+        check(&[episode("kill-leader", &[2])]).unwrap();
+        check(&[episode("member-change", &[])]).unwrap();
     }
 }

@@ -242,3 +242,24 @@ impl Subscriber {
         Ok(false)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chaos::testing::{Mock, assert_fails};
+
+    #[test]
+    fn a_silent_node_is_found() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut connection = Client::connect(&Address::Tcp(silent.local_addr().unwrap())).unwrap();
+        connection.set_timeout(Duration::from_millis(10)).unwrap();
+        let mut subscriber = Subscriber {
+            connection: Some(connection),
+            subscriptions: vec![Subscription::default()],
+        };
+        assert_fails(
+            subscriber.listen(&Mock::always(Value::Null)),
+            "got no reply",
+        );
+    }
+}
