@@ -46,6 +46,7 @@ const MAX_LOOKS: usize = 20;
 const ATTEMPT: u64 = u64::MAX;
 /// Number of tokens that a lock can issue per millisecond without overtaking the clock.
 const TOKENS_PER_MS: u64 = 1024;
+const BEING_MOVED: &str = "TRYAGAIN prefixes are being moved; try again";
 
 /// Executes an internal command in a group, and waits for its answer.
 pub type RunCommand<'a> = dyn FnMut(GroupId, &[Vec<u8>]) -> Answer + 'a;
@@ -54,7 +55,7 @@ pub type RunCommand<'a> = dyn FnMut(GroupId, &[Vec<u8>]) -> Answer + 'a;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReclaimPlan {
     /// The lost groups that the prefix itself depends on. Empty if an order was interrupted and
-    /// they have come back since.
+    /// they have come back since, or only prefixes below it are left.
     pub lost: BTreeSet<GroupId>,
     /// Other groups that do not answer: their prefixes are not touched.
     pub silent: BTreeSet<GroupId>,
@@ -151,11 +152,16 @@ impl<'a> Reclaim<'a> {
         };
         let decided = decider.domains.get(prefix);
         let decided = decided.and_then(|domain| domain.delegated);
+        let words = gather(claims, &living);
         // Of the empty prefix, only ranges can be lost.
         if decided.is_none() && !prefix.is_empty() {
+            // The directory learns of a move of the parent prefix only when that is settled.
+            let mut domains = living.values().filter_map(|it| it.domains.get(prefix));
+            if domains.any(|it| it.delegated.is_some()) && words[prefix].group.is_some() {
+                return Err(refused(BEING_MOVED));
+            }
             return Err(refused("NOPREFIX there is no such prefix"));
         }
-        let words = gather(claims, &living);
         let own = Vec::from_iter(words.iter().filter(|(it, _)| prefix_of(it) == prefix));
         let mut concerned = BTreeSet::new();
         concerned.extend(decided.map(|decided| decided.group));
@@ -185,7 +191,10 @@ impl<'a> Reclaim<'a> {
         }
         let lost: BTreeSet<GroupId> = concerned.intersection(&self.silent).copied().collect();
         let silent = self.silent.difference(&lost).copied().collect();
-        let is_due = !lost.is_empty() || own.iter().any(|(_, word)| word.is_half_reclaimed());
+        // Parents come first, so an interrupted order may have work left only below the prefix.
+        let is_due = !lost.is_empty()
+            || own.iter().any(|(_, word)| word.is_half_reclaimed())
+            || words.values().any(PrefixFacts::awaits_heir);
         let mut survey = ReclaimSurvey {
             living: &living,
             words: &words,
@@ -290,7 +299,7 @@ impl<'a> Reclaim<'a> {
             }
             last = Some(seen);
         }
-        Err(refused("TRYAGAIN prefixes are being moved; try again"))
+        Err(refused(BEING_MOVED))
     }
 
     fn look(&mut self, prefix: &[u8]) -> Result<BTreeMap<GroupId, Holdings>, Failure> {
@@ -359,6 +368,13 @@ impl PrefixFacts {
     fn is_half_reclaimed(&self) -> bool {
         self.next
             .is_some_and(|(_, epoch)| is_reclaimed(self.epoch, epoch))
+    }
+
+    /// Whether it is half reclaimed for certain. The epochs of a child have gaps, so its usual
+    /// moves may look like a leap, but they never lead to the group that has it.
+    fn awaits_heir(&self) -> bool {
+        let holder = self.holder.map(|(group, _)| group);
+        self.is_half_reclaimed() && (!is_child_epoch(self.epoch) || self.destination() == holder)
     }
 
     /// The group that is to receive it next.

@@ -16,7 +16,7 @@ use bailiwick_directory::directory::{Directory, OwnerClaim, ROOT_GROUP, View};
 use bailiwick_frame::ErrorCode;
 use bailiwick_replication::{GroupId, NodeId};
 
-use super::{Driver, GROUPS, Job, World, all_keys};
+use super::{Chance, Driver, Faults, GROUPS, Job, World, all_keys};
 use crate::handoff::{Answer, Reclaim, Reclaimed, Yield, reclaimed};
 
 /// Number of operator's orders after which the test gives up.
@@ -226,4 +226,53 @@ impl World {
         }
         (directory.snapshot(), claims)
     }
+}
+
+/// Orders to reclaim a prefix whose parent the directory shows in the root group. That group does
+/// not get the `_RECLAIM` of `missed`.
+fn order_reclaim(world: &mut World, prefix: &[u8], missed: Option<&[u8]>) -> Result<(), Failure> {
+    let mut ask = |group: GroupId, order: &[Vec<u8>]| {
+        if group == ROOT_GROUP && order[0] == b"_RECLAIM" && missed == Some(order[1].as_slice()) {
+            return World::no_answer();
+        }
+        world.ask(group, order)
+    };
+    let groups = (0..GROUPS as u32).map(GroupId).collect();
+    let mut reclaim = Reclaim::new(&mut ask, groups, 1);
+    let plan = reclaim.plan(prefix, ROOT_GROUP, &BTreeMap::new())?;
+    reclaim.carry_out(&plan)
+}
+
+/// Group 1 is lost with `a:`, and was to get `a:b:c:d` from group 0 by a decision of group 2.
+fn lost_during_a_move_below() -> World {
+    let mut world = World::new(Chance::new(7), Faults::NONE);
+    for (prefix, to) in [("a:", 1), ("a:b", 2), ("a:b:c:d", 0)] {
+        world.decide("_DELEGATE", prefix.as_bytes(), Some(to));
+        world.settle();
+    }
+    world.write(b"a:b:c:d1");
+    world.decide("_MOVE", b"a:b:c:d", Some(1));
+    world.fan_out();
+    world.lose(1);
+    world
+}
+
+#[test]
+fn a_repeated_order_completes_a_half_reclaimed_prefix_below_its_own() {
+    let mut world = lost_during_a_move_below();
+    order_reclaim(&mut world, b"a:", Some(b"a:b:c:d".as_slice())).unwrap_err();
+    order_reclaim(&mut world, b"a:", None).unwrap();
+    world.bring_back();
+    world.settle();
+    assert_eq!(world.owner_of(b"a:b:c:d1"), Some(0));
+    world.check_all_keys();
+}
+
+#[test]
+fn an_outdated_owner_of_the_parent_does_not_make_a_prefix_unknown() {
+    let mut world = lost_during_a_move_below();
+    let failure = order_reclaim(&mut world, b"a:b:c:d", None).unwrap_err();
+    assert_eq!(failure.code(), ErrorCode::TryAgain);
+    let failure = order_reclaim(&mut world, b"b", None).unwrap_err();
+    assert_eq!(failure.code(), ErrorCode::NoPrefix);
 }
