@@ -116,9 +116,12 @@ impl Clock {
     pub(crate) fn resume(&mut self, memory: Memory) {
         let floor = offset_of(memory.time_ms, self.own.steady_ms);
         let candidates = [0, memory.correction_ms].map(|it| self.own_offset().saturating_add(it));
-        let fitting = candidates.into_iter().filter(|it| *it >= floor - NEAR_MS);
+        // Even a right clock can be this far behind the time that was agreed on.
+        let earliest = floor - AGREED_MS - NEAR_MS;
+        let fitting = candidates.into_iter().filter(|it| *it >= earliest);
         (self.offset, self.basis) = fitting
             .min()
+            .filter(|it| *it >= floor - NEAR_MS)
             .map_or((floor, Basis::Remembered), |it| (it, Basis::OwnClock));
         self.memory = memory;
     }

@@ -102,3 +102,14 @@ fn the_time_follows_if_most_clocks_are_set() {
         assert_eq!(run(cluster, nodes as usize - 1, "TTL k"), expected);
     }
 }
+
+#[test]
+fn a_clock_that_is_set_nearly_right_does_not_get_its_old_correction() {
+    let cluster = &mut with_sessions(3);
+    cut_off(cluster, 2);
+    cluster.set_clock(2, -HOUR_MS);
+    pass(cluster, 50);
+    cluster.set_clock(2, -500);
+    cluster.restart(2);
+    check_sessions(cluster);
+}
