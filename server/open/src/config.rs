@@ -154,6 +154,11 @@ impl Options {
             tokens: 1024,
         }
     }
+
+    /// How long requests wait for a link. The rest of their time is for their execution.
+    pub(crate) fn link_wait_ms(&self) -> u64 {
+        self.request_timeout_ms / 2
+    }
 }
 
 /// The link to another node, with the level of its build.

@@ -143,6 +143,12 @@ impl Cluster {
         }
     }
 
+    /// Cuts the link between two nodes, in addition to earlier cuts.
+    pub fn cut_link(&mut self, one: usize, other: usize) {
+        self.cuts[one] |= 1 << other;
+        self.cuts[other] |= 1 << one;
+    }
+
     /// Makes each round trip take a random time within these bounds. Frames keep their order.
     pub fn set_round_trip(&mut self, bounds_ms: RangeInclusive<u64>) {
         let steps = |ms: u64| (ms / 2 / STEP_MS).saturating_sub(1);

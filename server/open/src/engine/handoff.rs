@@ -14,7 +14,7 @@ use bailiwick_runtime::SendWindow;
 
 use super::differences::Summary;
 use super::{BATCH_BYTES, Engine, WINDOW, take_where};
-use crate::config::NodeId;
+use crate::config::{Config, NodeId};
 use crate::injected_bug::Bug;
 use crate::key::Key;
 use crate::placement::Placement;
@@ -138,9 +138,21 @@ struct Transfer {
 }
 
 impl Engine {
-    /// After a change of the placement. A former owner sends its copy only to the new owners: it
-    /// takes its place in the quorums with it, and the others have their own.
-    pub(super) fn plan_handoff(&mut self, before: &Placement) {
+    /// Whether every write stays on W disks if former owners hand over to the new owners only.
+    /// Two of its copies become one if a new owner has confirmed it too, as a stand-in or in an
+    /// earlier placement, or succeeds two nodes.
+    pub(super) fn heirs_suffice(&self, next: &Config) -> bool {
+        let both = [&self.config, next];
+        both.iter().all(|it| it.write == 1)
+            || both.iter().all(|it| it.is_strict())
+                && next.epoch == self.config.epoch + 1
+                && next.copies >= self.config.copies
+                && self.is_settled()
+    }
+
+    /// After a change of the placement. If `heirs_suffice`, a former owner sends its copy only to
+    /// the new owners: they take its place in the quorums with it, and the others have their own.
+    pub(super) fn plan_handoff(&mut self, before: &Placement, heirs_suffice: bool) {
         self.abandon_transfers(None);
         self.handoff.hints.retain(|node, _| self.config.has(*node));
         self.handoff.ranges.clear();
@@ -149,7 +161,7 @@ impl Engine {
             let (old, new) = (before.owners(index), self.placement.owners(index));
             if !new.contains(&me) && old != new {
                 let has_heir = old.contains(&me) && new.iter().any(|it| !old.contains(it));
-                let staying = mask(new, |it| has_heir && old.contains(&it));
+                let staying = mask(new, |it| heirs_suffice && has_heir && old.contains(&it));
                 range.offered = staying;
                 range
                     .entries

@@ -249,15 +249,16 @@ impl Engine {
     fn advance_listing(&mut self, id: u64, mut walk: Walk) {
         let survey = &mut walk.survey;
         let has_quorum = survey.has_quorum();
-        let is_waiting = !has_quorum
-            && self
-                .reachable_members()
-                .any(|it| !survey.answers.contains_key(&it));
+        let has_too_few = !has_quorum
+            && !self.covers_quorum(survey.counted(self.config.members.len()), survey.quorum);
+        let is_waiting = has_too_few && self.expects_link()
+            || !has_quorum
+                && self
+                    .reachable_members()
+                    .any(|it| !survey.answers.contains_key(&it));
         if walk.missing > 0 || is_waiting && !self.is_due(walk.deadline_ms) {
             self.listings.insert(id, walk);
-        } else if !has_quorum
-            && !self.covers_quorum(survey.counted(self.config.members.len()), survey.quorum)
-        {
+        } else if has_too_few {
             self.refuse(Origin::Client(walk.ticket), TOO_FEW);
         } else if !has_quorum && survey.earlier.is_none() {
             survey.earlier = Some(std::mem::take(&mut survey.answers));

@@ -18,8 +18,8 @@ const MAX_RUNS: usize = 16;
 #[derive(Default)]
 pub(super) struct Peer {
     is_reachable: bool,
-    /// Time until which requests wait for its link to come back.
-    expected_until_ms: u64,
+    /// Time until which requests wait for its link to come back; `None` before its first link.
+    expected_until_ms: Option<u64>,
     /// As of its last link.
     has_level_7: bool,
     /// Its last heartbeat of the current epoch.
@@ -63,7 +63,9 @@ impl Engine {
         }
         // In an epoch that was skipped, any range may have belonged to others.
         let is_next = config.epoch == self.config.epoch + 1;
-        let earlier = std::mem::replace(&mut self.config, config.clamped());
+        let config = config.clamped();
+        let heirs_suffice = self.heirs_suffice(&config);
+        let earlier = std::mem::replace(&mut self.config, config);
         let stays_complete = is_next && !self.config.could_miss_writes_of(&earlier);
         let before = std::mem::replace(
             &mut self.placement,
@@ -79,7 +81,7 @@ impl Engine {
         }
         self.outbox.close_all();
         self.outbox.header.epoch = self.config.epoch;
-        self.plan_handoff(&before);
+        self.plan_handoff(&before, heirs_suffice);
         self.restart_anti_entropy();
         self.forgetting.abandon();
         self.restart_reads();
@@ -102,7 +104,7 @@ impl Engine {
         if std::mem::replace(&mut peer.is_reachable, reachable) == reachable {
             return;
         }
-        peer.expected_until_ms = self.now.steady_ms + self.options.request_timeout_ms / 2;
+        peer.expected_until_ms = Some(self.now.steady_ms + self.options.link_wait_ms());
         if link >= Link::Level7 {
             self.expect_clock();
         }
@@ -170,10 +172,24 @@ impl Engine {
         node == self.me() || self.peers.get(&node).is_some_and(|peer| peer.is_reachable)
     }
 
-    /// Whether the link to a member has ended so recently that requests without a quorum wait.
+    /// Whether the link to a member may be about to come up, so that requests without a quorum wait.
     pub(super) fn expects_link(&self) -> bool {
         let mut peers = self.members().filter_map(|it| self.peers.get(&it));
-        peers.any(|it| !it.is_reachable && !self.is_due(it.expected_until_ms))
+        let is_ahead = |time_ms| !self.is_due(time_ms);
+        peers.any(|it| !it.is_reachable && it.expected_until_ms.is_some_and(is_ahead))
+            || self.expects_first_link()
+    }
+
+    /// Whether this node has just started, and has yet to reach a member.
+    pub(super) fn expects_first_link(&self) -> bool {
+        let is_recent = |time_ms| !self.is_due(time_ms + self.options.link_wait_ms());
+        let had_link = |node| {
+            self.peers
+                .get(&node)
+                .is_some_and(|it| it.expected_until_ms.is_some())
+        };
+        self.first_tick_ms.is_none_or(is_recent)
+            && self.members().any(|it| it != self.me() && !had_link(it))
     }
 
     /// Whether a node can store a copy now.

@@ -44,6 +44,7 @@ pub use listing::Listing;
 
 /// The error for a write to a sealed prefix. Nothing was done.
 const SEALED: &str = "TRYAGAIN the prefix is moving";
+/// Nothing was done. Nodes that forward recognize this text, also from other builds.
 const TOO_FEW: &str =
     "CLUSTERDOWN too few nodes of the open prefix can be reached; see PREFIX INFO";
 const UNCERTAIN: &str =
@@ -65,6 +66,8 @@ pub struct Engine {
     /// What `clock` shows.
     now: Now,
     timekeeping: timekeeping::Timekeeping,
+    /// The wait for the first links counts from here, since reading the files can take long.
+    first_tick_ms: Option<u64>,
     next_period_ms: u64,
     placement: Placement,
     store: Store,
@@ -114,6 +117,7 @@ impl Engine {
             timekeeping: timekeeping::Timekeeping::default(),
             has_lost: None,
             outbox,
+            first_tick_ms: None,
             next_period_ms: 0,
             unused_counter: 0,
             counters: Counters::default(),
@@ -188,6 +192,7 @@ impl Engine {
     /// Sets the time, and does background work. To be called several times a period.
     pub fn tick(&mut self, now: Now) {
         self.set_time(now);
+        self.first_tick_ms.get_or_insert(now.steady_ms);
         if now.steady_ms >= self.next_period_ms {
             self.next_period_ms = self.after_periods(1);
             self.keep_time();

@@ -84,6 +84,7 @@ impl Engine {
         let is_enough = self.config.read == 1
             && self.is_complete(&request.key)
             && !self.needs_all(&request)
+            && !self.awaits_write_quorum(&request)
             && !self.awaits_clocks();
         let mut lost = Vec::new();
         if is_enough && !self.reads.has(&request.key) {
@@ -273,7 +274,7 @@ impl Engine {
             .get(&id)
             .filter(|_| !self.awaits_clocks())?;
         let mut nodes: Nodes = match self.judge(read) {
-            Verdict::Ready => return Some(true),
+            Verdict::Ready => return (!self.awaits_write_quorum(&read.request)).then_some(true),
             _ if self.is_due(read.request.deadline_ms) => return Some(false),
             Verdict::Impossible => return (!self.expects_link()).then_some(false),
             Verdict::AskOwners => self.owners_of(&read.request.key).into(),
@@ -336,6 +337,9 @@ impl Engine {
             let is_known = entry.is_some() || owners.iter().any(|it| counted.contains(it));
             let is_enough = counted.len() >= wanted || wanted == 1;
             ready_if(read.request.command.is_write || is_known && is_enough)
+        } else if self.expects_link() && !self.covers_quorum(self.counted(read).len(), wanted) {
+            // The first pass stays open, or the member that is expected would not count.
+            Verdict::Impossible
         } else if read.first_pass.is_none() && self.config.members.len() > self.config.copies {
             Verdict::AskAgain
         } else {

@@ -1,7 +1,7 @@
 //! The way of a request to its coordinator, and of the reply back.
 //!
 //! The coordinator is this node if it owns the key, otherwise the nearest owner. A forwarded write
-//! is never sent twice, because a second coordinator would execute it again.
+//! goes to a second coordinator only if the first has refused it, or it could be executed twice.
 //!
 //! **Limits.** Between two calls of [`Engine::drain_replies`], the engine makes only so many bytes
 //! of replies. Further reads are refused with [`Failure::NoRoom`]. Writes still run, but a long
@@ -64,12 +64,21 @@ struct Gathering {
     bytes: usize,
 }
 
+struct Forwarded {
+    to: NodeId,
+    request: Request,
+    /// `None` for a write that needs no quorum, and so is never sent again.
+    args: Option<RequestBuf>,
+    refused_by: Vec<NodeId>,
+}
+
 #[derive(Default)]
 pub(super) struct Requests {
-    forwarded: BTreeMap<u64, (NodeId, Request, RequestBuf)>,
-    /// The number of forwarded requests, by position of the key and coordinator.
-    in_flight: BTreeMap<(u64, NodeId), usize>,
-    /// The first must not overtake a request for its key that another coordinator still has.
+    forwarded: BTreeMap<u64, Forwarded>,
+    /// The number of forwarded requests and the latest id, by position of the key and coordinator.
+    in_flight: BTreeMap<(u64, NodeId), (usize, u64)>,
+    /// The first has no coordinator yet, or must not overtake a request for its key that another
+    /// coordinator still has.
     parked: VecDeque<(Request, RequestBuf)>,
     gatherings: BTreeMap<u64, Gathering>,
     /// Tickets, with the place of their reply in `reply_bytes`.
@@ -299,7 +308,7 @@ impl Engine {
                 .requests
                 .parked
                 .front()
-                .is_some_and(|it| self.is_due(it.0.deadline_ms) || !self.would_overtake(&it.0.key))
+                .is_some_and(|it| self.is_due(it.0.deadline_ms) || self.can_route(&it.0.key))
                 && let Some((request, args)) = self.requests.parked.pop_front()
             {
                 self.route(request, args.get(0));
@@ -348,10 +357,37 @@ impl Engine {
     }
 
     pub(super) fn on_reply(&mut self, id: u64, reply: &[u8]) {
-        if let Some((to, request, _)) = self.requests.forwarded.remove(&id) {
-            self.end_forward(to, &request.key);
-            self.reply(request.origin, reply);
+        let Some(mut sent) = self.requests.forwarded.remove(&id) else {
+            return;
+        };
+        let in_flight = self.end_forward(sent.to, &sent.request.key);
+        // Only the last request for a key can change its coordinator and keep its place.
+        if in_flight == Some((1, id))
+            && ReplyRef::error(reply) == Some(TOO_FEW.as_bytes())
+            && let Some(to) = self.next_owner(&sent)
+            && let Some(args) = sent.args
+        {
+            sent.refused_by.push(sent.to);
+            self.forward(to, sent.request, args.get(0), sent.refused_by);
+        } else {
+            self.reply(sent.request.origin, reply);
         }
+    }
+
+    /// An owner that may have the links that the coordinator of a request lacked.
+    fn next_owner(&self, sent: &Forwarded) -> Option<NodeId> {
+        let request = &sent.request;
+        // Only the node of the client knows the order of its requests.
+        if matches!(request.origin, Origin::Peer(..)) || self.is_due(request.deadline_ms) {
+            return None;
+        }
+        self.owners_of(&request.key).iter().copied().find(|it| {
+            ![self.me(), sent.to].contains(it)
+                && !sent.refused_by.contains(it)
+                && self.is_reachable(*it)
+                && (self.is_writable(*it) || !request.command.is_write)
+                && !self.is_too_old(*it, request)
+        })
     }
 
     pub(super) fn expire_forwards(&mut self) {
@@ -364,22 +400,23 @@ impl Engine {
     }
 
     fn give_up_forwards(&mut self, test: &dyn Fn(NodeId, &Request) -> bool) {
-        for (to, request, args) in take_where(&mut self.requests.forwarded, |it| test(it.0, &it.1))
-        {
-            self.end_forward(to, &request.key);
-            match request.command.is_write {
-                true => self.refuse(request.origin, UNCERTAIN),
-                false => self.route(request, args.get(0)),
+        for sent in take_where(&mut self.requests.forwarded, |it| test(it.to, &it.request)) {
+            self.end_forward(sent.to, &sent.request.key);
+            match sent.args.filter(|_| !sent.request.command.is_write) {
+                Some(args) => self.route(sent.request, args.get(0)),
+                None => self.refuse(sent.request.origin, UNCERTAIN),
             }
         }
     }
 
-    fn end_forward(&mut self, to: NodeId, key: &Key) {
-        if let Some(count @ 2..) = self.requests.in_flight.remove(&(key.position, to)) {
-            self.requests
-                .in_flight
-                .insert((key.position, to), count - 1);
+    /// Returns the entry of `in_flight` as it was.
+    fn end_forward(&mut self, to: NodeId, key: &Key) -> Option<(usize, u64)> {
+        let in_flight = &mut self.requests.in_flight;
+        let before = in_flight.remove(&(key.position, to));
+        if let Some((count @ 2.., latest)) = before {
+            in_flight.insert((key.position, to), (count - 1, latest));
         }
+        before
     }
 
     fn request(
@@ -406,13 +443,28 @@ impl Engine {
         let unexecuted = self.requests.len() + self.reads.len();
         if self.has_too_many_waiting() {
             self.refuse(request.origin, TOO_MANY);
-        } else if parked > 0 || unexecuted > 0 && self.would_overtake(&request.key) {
+        } else if parked > 0
+            || self.awaits_coordinator()
+            || unexecuted > 0 && self.would_overtake(&request.key)
+        {
             self.requests
                 .parked
                 .push_back((request, RequestBuf::of(args.iter())));
         } else {
             self.route(request, args);
         }
+    }
+
+    fn can_route(&self, key: &Key) -> bool {
+        !self.awaits_coordinator() && !self.would_overtake(key)
+    }
+
+    fn awaits_coordinator(&self) -> bool {
+        !self.config.takes_keys(self.me())
+            && !self
+                .reachable_members()
+                .any(|it| self.config.takes_keys(it))
+            && self.expects_link()
     }
 
     fn would_overtake(&self, key: &Key) -> bool {
@@ -432,36 +484,40 @@ impl Engine {
         {
             None => self.refuse(request.origin, TOO_FEW),
             Some(to) if to == self.me() => self.coordinate(request, args),
-            // An older build would discard the rest of the frame as malformed.
-            Some(to)
-                if request.command.name == DELEX && !self.outbox.level_8_nodes.contains(&to) =>
-            {
+            Some(to) if self.is_too_old(to, &request) => {
                 let error = format!(
                     "ERR node {to} coordinates this key and is too old for DELEX with CONTEXT; upgrade it"
                 );
                 self.refuse(request.origin, &error);
             }
-            Some(to) => {
-                let (id, mut body) = (self.new_id(), Vec::with_capacity(256));
-                body.push((request.protocol == Protocol::Resp3).into());
-                put_varint(&mut body, request.key.db.into());
-                args.iter().for_each(|arg| put_bytes(&mut body, arg));
-                self.outbox.trace = self.trace_request(request.origin, TracedStep::Forward(to));
-                self.send(to, Message::Forward, id, &body);
-                self.outbox.trace = None;
-                *self
-                    .requests
-                    .in_flight
-                    .entry((request.key.position, to))
-                    .or_default() += 1;
-                let for_retry = if request.command.is_write {
-                    RequestBuf::default()
-                } else {
-                    RequestBuf::of(args.iter())
-                };
-                self.requests.forwarded.insert(id, (to, request, for_retry));
-            }
+            Some(to) => self.forward(to, request, args, Vec::new()),
         }
+    }
+
+    /// Whether a node would discard the request and the rest of its frame as malformed.
+    fn is_too_old(&self, node: NodeId, request: &Request) -> bool {
+        request.command.name == DELEX && !self.outbox.level_8_nodes.contains(&node)
+    }
+
+    fn forward(&mut self, to: NodeId, request: Request, args: Args<'_>, refused_by: Vec<NodeId>) {
+        let (id, mut body) = (self.new_id(), Vec::with_capacity(256));
+        body.push((request.protocol == Protocol::Resp3).into());
+        put_varint(&mut body, request.key.db.into());
+        args.iter().for_each(|arg| put_bytes(&mut body, arg));
+        self.outbox.trace = self.trace_request(request.origin, TracedStep::Forward(to));
+        self.send(to, Message::Forward, id, &body);
+        self.outbox.trace = None;
+        let in_flight = self.requests.in_flight.entry((request.key.position, to));
+        let (count, latest) = in_flight.or_default();
+        (*count, *latest) = (*count + 1, id);
+        let may_repeat = !request.command.is_write || self.config.read > 1 || self.config.write > 1;
+        let sent = Forwarded {
+            to,
+            request,
+            args: may_repeat.then(|| RequestBuf::of(args.iter())),
+            refused_by,
+        };
+        self.requests.forwarded.insert(id, sent);
     }
 
     /// If no owner can be reached, another member stands in. An owner whose disk is full or has

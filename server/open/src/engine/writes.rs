@@ -187,6 +187,18 @@ impl Engine {
         }
     }
 
+    /// Whether a write waits for its quorum because the node has just started. It does not wait
+    /// for a link that ends later, since it holds up reads of its key that need no other node.
+    pub(super) fn awaits_write_quorum(&self, request: &Request) -> bool {
+        let able = self
+            .reachable_members()
+            .filter(|it| self.config.takes_keys(*it));
+        request.command.is_write
+            && self.expects_first_link()
+            && !self.is_due(request.deadline_ms)
+            && !self.is_quorum(&request.key, &Vec::from_iter(able), self.quorum(request))
+    }
+
     fn quorum(&self, request: &Request) -> Quorum {
         let is_import = request.command.name == IMPORT;
         Quorum {

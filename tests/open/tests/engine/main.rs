@@ -10,6 +10,7 @@ mod costs;
 mod disks;
 mod distance;
 mod like_redis;
+mod links;
 mod merges;
 mod repair;
 mod seeds;

@@ -171,3 +171,20 @@ fn requests_without_a_quorum_outlast_a_short_loss_of_links() {
         assert!(run(cluster, 0, "SET k w").starts_with("-CLUSTERDOWN"));
     }
 }
+
+#[test]
+fn a_write_keeps_its_copies_when_its_stand_in_succeeds_its_owner() {
+    let cluster = &mut started(4, config(4, 3, 1, 2));
+    let owners = cluster.engine(0).owners(b"k").to_vec();
+    let owner = owners[0] as usize;
+    let stand_in = (0..4).find(|it| !owners.contains(it)).unwrap() as usize;
+    cluster.partition(1 << owner | 1 << stand_in);
+    cluster.step();
+    assert_eq!(run(cluster, owner, "SET k v"), "+OK");
+    cluster.reconfigure(|config| config.members[owner].weight = 0);
+    pass(cluster, 300);
+    cluster.wipe(stand_in);
+    cluster.heal();
+    assert!(cluster.run_until(Cluster::is_settled));
+    assert_eq!(run(cluster, stand_in, "GET k"), "v");
+}
