@@ -155,10 +155,11 @@ impl Taking {
         let is_of_group = matches!(sources.usage, SourceUse::ReadGroup { .. });
         if is_of_group && is_rejection(&reply) && sources.is_divisible() {
             // Any of its groups may have been the first to fail, but the error names the first key.
-            let is_rejected = |it: &Inspection| matches!(it, Inspection::Rejected(_));
+            let is_error =
+                |it: &Inspection| matches!(it, Inspection::Rejected(_) | Inspection::Failed(_));
             let asked = (0..=sources.last()).map(|number| self.inspect(&sources, number));
-            let mut seen = leading(asked, |it| is_rejected(&it.1)).await;
-            if let Some((_, Inspection::Rejected(first))) = seen.pop() {
+            let mut seen = leading(asked, |it| is_error(&it.1)).await;
+            if let Some((_, Inspection::Rejected(first) | Inspection::Failed(first))) = seen.pop() {
                 return Some(first);
             }
         }
