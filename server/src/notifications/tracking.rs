@@ -48,8 +48,8 @@ use crate::clients::{Client, Clients};
 
 /// Divisor for the keys of a full table that are invalidated in addition to its excess.
 const GIVEN_UP_SHARE: usize = 64;
-/// Minimum number of remembered reads between two sweeps of the table.
-const MIN_READS_PER_SWEEP: usize = 4096;
+/// Number of items from which on the table is swept.
+const MIN_SWEPT_ITEMS: usize = 4096;
 
 /// Mode of client-side caching: `CLIENT TRACKING ON`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -98,15 +98,14 @@ struct Table {
     items: usize,
     recent: RecentChanges,
     former: FormerReaders,
-    reads_since_sweep: usize,
-    size_after_sweep: usize,
+    items_after_sweep: usize,
 }
 
 impl Table {
-    /// Removes the readers that have left, which would pile up at keys that never change. It waits for
-    /// enough reads to keep the cost of each constant.
+    /// Removes the readers that have left, which would pile up at keys that never change. It waits until
+    /// the table has doubled, because writes wait for it.
     fn sweep_if_due(&mut self) {
-        if self.reads_since_sweep < self.size_after_sweep.max(MIN_READS_PER_SWEEP) {
+        if self.items < (2 * self.items_after_sweep).max(MIN_SWEPT_ITEMS) {
             return;
         }
         let is_needed = |readers: &mut Readers| {
@@ -116,8 +115,7 @@ impl Table {
         self.keys.retain(|_, readers| is_needed(readers));
         self.former.keys.retain(|_, readers| is_needed(readers));
         self.items = self.keys.values().map(|it| it.clients.len()).sum();
-        self.size_after_sweep = self.items + self.former.keys.len();
-        self.reads_since_sweep = 0;
+        self.items_after_sweep = self.items;
     }
 
     /// Makes the former readers of a key readers again.
@@ -275,7 +273,7 @@ impl Tracking {
                 // date.
                 self.warn_readers(table, key);
             }
-            table.reads_since_sweep += 1;
+
             table.former.remove(key, client);
             let readers = table.keys.entry((*key).into());
             let readers = readers.or_insert_with(|| Readers {
