@@ -123,7 +123,7 @@ pub(crate) fn check(
             .iter()
             .filter(|it| it.overlaps(complaint.invoked, complaint.returned));
         let meanwhile = Vec::from_iter(meanwhile);
-        if !is_excused(scenario, complaint, &meanwhile) {
+        if !is_excused(scenario, complaint, complaints, &meanwhile) {
             let Complaint {
                 node,
                 text,
@@ -144,16 +144,28 @@ pub(crate) fn check(
     Ok(())
 }
 
-fn is_excused(scenario: &Scenario, complaint: &Complaint, meanwhile: &[&Episode]) -> bool {
+fn is_excused(
+    scenario: &Scenario,
+    complaint: &Complaint,
+    all: &[Complaint],
+    meanwhile: &[&Episode],
+) -> bool {
     // On a busy machine, anything may take longer than that timeout.
     let is_timeout = matches!(complaint.trouble, Trouble::NoQuorum | Trouble::Held)
         || scenario.has("cold")
             && complaint
                 .text
                 .contains("IOERR The disk with the values of this request does not respond");
+    // A node refuses requests at once for a group that has been unreachable for that long.
+    let is_recent_timeout = |it: &Complaint| {
+        it.node == complaint.node
+            && it.returned - it.invoked >= IMPATIENCE_US
+            && it.returned.abs_diff(complaint.returned) < AFTERMATH_US
+    };
     let is_impatience = scenario.has("impatient")
         && is_timeout
-        && complaint.returned - complaint.invoked >= IMPATIENCE_US;
+        && (meanwhile.iter().any(|it| it.impact.nodes().count() > 0)
+            || all.iter().any(is_recent_timeout));
     // All groups recover between two faults, so their impacts do not add up.
     is_impatience
         || meanwhile

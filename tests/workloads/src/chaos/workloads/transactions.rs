@@ -29,12 +29,19 @@ const JOBS_PER_ROUND: u64 = 1500;
 type Round = Arc<Mutex<transacting::Workload>>;
 
 struct Transactions {
+    clients: usize,
     current: Mutex<Round>,
     unchecked: Mutex<Vec<Round>>,
 }
 
 fn set_up(context: &Context, rng: &mut Rng) -> Result<Box<dyn Workload>> {
+    // Audits lock all accounts in turn. Across regions, more turns can exceed `request-timeout`.
+    let clients = match context.scenario.has("far") {
+        true => 3,
+        false => context.addresses.len().max(5),
+    };
     Ok(Box::new(Transactions {
+        clients,
         current: Mutex::new(new_round(context, rng)),
         unchecked: Mutex::default(),
     }))
@@ -52,7 +59,7 @@ fn new_round(context: &Context, rng: &mut Rng) -> Round {
 
 impl Workload for Transactions {
     fn clients(&self, shape: &Shape, rng: &mut Rng) -> Vec<u32> {
-        some_nodes(shape, shape.nodes().count().max(5), rng)
+        some_nodes(shape, self.clients, rng)
     }
 
     fn step(&self, client: usize, caller: &mut Caller<'_>, rng: &mut Rng) -> Result<bool> {
