@@ -138,6 +138,17 @@ fn a_read_waits_only_for_the_writes_being_replicated_that_could_revive_what_has_
         readers
     });
     assert_all_alive(&mut writer, readers.into_iter().flatten().collect());
+
+    set_expiring(&mut writer, LIFE_MS);
+    let mut reader = cluster.lines(leader);
+    assert_eq!(reader.call("HSET h lasting v"), ":1");
+    patient.without_decisions(|| {
+        writer.send("MULTI\nRENAME h renamed\nHPERSIST renamed FIELDS 1 f\nRENAME renamed h\nEXEC");
+        sleep(Duration::from_millis(u64::from(LIFE_MS) + 50));
+        reader.send("HLEN h");
+        sleep(Duration::from_millis(100));
+    });
+    assert_eq!(reader.read(), ":2");
 }
 
 #[test]

@@ -81,7 +81,9 @@ impl<'a> FreshExpiry<'a> {
         let uses = |writer: &Command, written: Args<'_>, entry: &Entry| {
             fresh.has_key(entry)
                 || fresh.has_fields(entry)
-                    && (writer.runs_script() || fresh.has_field_among(entry, written))
+                    && (writer.runs_script()
+                        || matches!(writer.name, "rename" | "renamenx" | "copy")
+                        || fresh.has_field_among(entry, written))
         };
         let uses_any = |writer: &Command, written: Args<'_>| {
             let mut entries = written

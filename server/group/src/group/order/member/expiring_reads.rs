@@ -1,6 +1,7 @@
 //! Reads of keys that have expired since the last applied entry.
 //!
-//! *Invariant: no later entry extends the life of a key or field that a read has found expired.*
+//! *Invariant: no later entry extends the life of a key or field that a read has found expired.* A
+//! script that does not declare the key may do so for a field, and for the patterns of `SORT`.
 //!
 //! Such a read fixes its time, and waits for the undecided entries from before the expiry that use
 //! the key. A leader under its lease knows them all. Any other member does once a leader has
@@ -81,7 +82,9 @@ impl Member {
         self.expiring_reads.set_undecided(self.replica.undecided());
         let knows_all = self.replica.lease_until() > now || self.lacks_writable_majority();
         let (state, now_ms) = (self.shared.state.read(), self.shared.clock.now_ms(now));
-        let is_applied = self.replica.decided() == state.applied;
+        // Until it takes part, the end of its log may be that of a deposed leader.
+        let is_current =
+            self.replica.decided() == state.applied && (knows_all || self.replica.takes_part());
         let undecided = &self.expiring_reads.undecided;
         let known_ms = match knows_all {
             true => now_ms,
@@ -96,7 +99,7 @@ impl Member {
                 return true;
             };
             let fresh = state.fresh_expiry(time_ms);
-            let is_confirmed = is_applied && batch.index.is_some_and(|it| it <= state.applied);
+            let is_confirmed = is_current && batch.index.is_some_and(|it| it <= state.applied);
             let is_contested = |request: &ProposalRequest| {
                 request.has_command(|command, database, args| {
                     undecided
@@ -122,10 +125,11 @@ impl Member {
         for (proposals, time_ms) in ready {
             self.run_reads(proposals, time_ms);
         }
+        let may_propose = needs_marker && !self.is_held_up_by_disks();
         let reads = &mut self.expiring_reads;
         let awaits_marker = known_ms < reads.marker_ms
             && self.proposal_batches.get(reads.marker_sequence).is_some();
-        if needs_marker && !awaits_marker {
+        if may_propose && !awaits_marker {
             rare::mark("time-marker-proposed");
             let deadline = now + self.options.request_timeout_ns;
             reads.marker_sequence =
