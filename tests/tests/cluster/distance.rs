@@ -1,6 +1,7 @@
 //! Members that are far apart.
 
 use std::process::Command;
+use std::time::Duration;
 
 use bailiwick_harness::client::Value;
 use bailiwick_harness::cluster::{Cluster, Options};
@@ -95,4 +96,38 @@ fn the_status_names_a_setting_that_is_too_short_for_the_distance() {
         text.contains("The election-period of node 1 is too short")
     })
     .unwrap();
+}
+
+#[test]
+fn a_quota_is_exact_while_entries_that_evict_from_another_prefix_are_in_flight() {
+    let cluster = far_apart(&Options::relayed(3), 60);
+    let (leader, _) = leader_and_others(&cluster);
+    let (mut tenant, value) = (cluster.lines(leader), &"v".repeat(3000));
+    for rule in [
+        "tenant: MAXMEMORY 2000",
+        "cache: MAXMEMORY 9000 MAXMEMORY-POLICY allkeys-lru",
+    ] {
+        assert_eq!(tenant.call(&format!("PREFIX SET {rule}")), "+OK");
+    }
+    let write = format!("SET tenant:key {value}");
+    wait_until("the quota is in force", || {
+        tenant.call(&write).starts_with("-OOM")
+    })
+    .unwrap();
+    std::thread::scope(|scope| {
+        for number in 0..6 {
+            let mut cache = cluster.lines(leader);
+            scope.spawn(move || {
+                for key in 0..40 {
+                    std::thread::sleep(Duration::from_millis(3 * number));
+                    cache.call(&format!("SET cache:{number}:{key} {value}"));
+                }
+            });
+        }
+        for _ in 0..10 {
+            assert_eq!(tenant.call("DEL tenant:key"), ":1");
+            assert_eq!(tenant.call(&write), "+OK");
+            assert!(tenant.call(&write).starts_with("-OOM"));
+        }
+    });
 }

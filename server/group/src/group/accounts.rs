@@ -22,9 +22,8 @@ impl Group {
             return false;
         };
         let now_ms = self.time_ms(&state);
-        let plan = || {
-            LimitKeeper::default().plan(&state, &self.shared, (now_ms, fastrand::u64(..)), 0, false)
-        };
+        let plan =
+            || LimitKeeper::default().plan(&state, &self.shared, (now_ms, fastrand::u64(..)), 0, 0);
         state.keyspace.ledger.has_due() && !plan().is_empty()
             || !self.shared.feeds_to_trim(&state, now_ms).is_empty()
     }

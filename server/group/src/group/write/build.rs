@@ -48,8 +48,8 @@ pub(crate) struct Draft<'a> {
     pub(crate) housekeeping: Housekeeping<'a>,
     /// Size of the requests that wait; `None` if there are none, or none that may need memory.
     pub(crate) request_bytes: Option<usize>,
-    /// False if entries that the state lacks may have changed the keys.
-    pub(crate) may_evict: bool,
+    /// Number of earlier entries that the state lacks, and that may have changed the keys.
+    pub(crate) entries_in_flight: u64,
 }
 
 /// The items that the orderer of the log adds by itself.
@@ -138,13 +138,13 @@ impl EntryBuilder {
                 shared,
                 (head.time_ms, head.seed),
                 bytes,
-                !draft.may_evict,
+                draft.entries_in_flight,
             ),
             _ => LimitPlan::default(),
         };
         let group = state.authority.group();
         drop(state);
-        if !draft.may_evict {
+        if draft.entries_in_flight > 0 {
             room.victims.clear();
         }
         let request_bytes = draft.request_bytes.unwrap_or(0).min(ENTRY_TARGET_BYTES);

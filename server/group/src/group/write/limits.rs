@@ -49,8 +49,8 @@ impl LimitPlan {
 pub(crate) struct LimitKeeper {
     /// The prefix that was looked at last.
     last: Vec<u8>,
-    /// The time of the last entry that had items of it.
-    acted_at_ms: i64,
+    /// By outermost scope, the index of the entry in flight that has items for it.
+    pending: BTreeMap<Vec<u8>, u64>,
     retry_at_ms: i64,
 }
 
@@ -72,13 +72,14 @@ impl LimitKeeper {
         shared: &Shared,
         (now_ms, seed): (i64, u64),
         request_bytes: usize,
-        overlaps: bool,
+        entries_in_flight: u64,
     ) -> LimitPlan {
         let (ledger, mut plan) = (&state.keyspace.ledger, LimitPlan::default());
-        // It would evict a second time for the same bytes.
-        if overlaps && state.time_ms <= self.acted_at_ms || state.upstream.is_following() {
+        if state.upstream.is_following() {
             return plan;
         }
+        self.pending
+            .retain(|_, index| entries_in_flight > 0 && *index > state.applied.0);
         let tuning = shared.tuning();
         let mut search = VictimSearch {
             state,
@@ -93,12 +94,15 @@ impl LimitKeeper {
             .copied()
             .unwrap_or_default()
             .clone_into(&mut self.last);
+        // It would evict a second time for the same bytes.
+        names.retain(|it| !self.pending.contains_key(outermost_scope(state, it)));
         // What an inner prefix evicts may be enough for the one above it.
         names.sort_by_key(|it| Reverse(it.len()));
         let victims = (BASE_VICTIMS + request_bytes / REQUEST_BYTES_PER_VICTIM).min(MAX_VICTIMS);
         let may_retry = now_ms >= self.retry_at_ms;
         for name in &names {
             let (old, before) = (ledger.full().get(name).copied(), search.taken.len());
+            let trims_before = plan.trims.len();
             let victims = if old.is_some() && !may_retry {
                 0
             } else {
@@ -107,6 +111,12 @@ impl LimitKeeper {
             };
             let is_full = search.relieve(name, victims).unwrap_or(old.is_some());
             let mark = is_full.then(|| old.and(next_mark(state, name)).unwrap_or(Fullness::Full));
+            if mark != old || search.taken.len() > before || plan.trims.len() > trims_before {
+                self.pending.insert(
+                    outermost_scope(state, name).to_vec(),
+                    state.applied.0 + entries_in_flight + 1,
+                );
+            }
             if mark != old {
                 plan.marks.push((name.to_vec(), mark));
             } else if is_full && may_retry && search.taken.len() == before {
@@ -118,11 +128,18 @@ impl LimitKeeper {
             database,
             key: key.to_vec(),
         }));
-        if !plan.is_empty() {
-            self.acted_at_ms = now_ms;
-        }
+
         plan
     }
+}
+
+/// Scopes share keys only if this is the same for them.
+fn outermost_scope<'a>(state: &State, name: &'a [u8]) -> &'a [u8] {
+    let scopes = state.authority.policies().memory_limits().of(name);
+    scopes
+        .map(|it| it.name)
+        .min_by_key(|it| it.len())
+        .unwrap_or(name)
 }
 
 /// The mark for a scope that stays full; `None` if the level has only one.

@@ -212,7 +212,7 @@ impl LocalOrder {
         let request_bytes = proposals.iter().map(|it| it.request.buffer.len()).sum();
         let (origin, floor) = (self.origin, self.sequence);
         let draft = Draft {
-            may_evict: true,
+            entries_in_flight: 0,
             level: refusals.above.unwrap_or(Level::CURRENT),
             now_ms,
             own: (origin, floor + 1, floor),

@@ -53,6 +53,10 @@ pub(super) struct EntriesInFlight {
 }
 
 impl EntriesInFlight {
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }

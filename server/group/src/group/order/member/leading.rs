@@ -232,7 +232,7 @@ impl Member {
                 seal: None,
             },
             request_bytes: has_requests.then(|| self.waiting_bytes() as usize),
-            may_evict: !overlaps,
+            entries_in_flight: self.leading.in_flight.len() as u64,
         };
         let (batches, mut count, mut taken) = (&mut self.proposal_batches, 0, 0);
         let mut is_complete = false;
@@ -347,7 +347,7 @@ impl Member {
                 ..Housekeeping::default()
             },
             request_bytes: None,
-            may_evict: false,
+            entries_in_flight: self.leading.in_flight.len() as u64,
         };
         if let Some(built) = (self.leading.builder).build(&self.shared, &draft, |_, _| false) {
             self.proposal_batches.last += 1;
