@@ -26,6 +26,8 @@ fn set_expiring(client: &mut Lines, life_ms: u32) {
 }
 
 const PERSIST: &str = "PERSIST k\nHPERSIST h FIELDS 1 f";
+const PERSIST_UNDECLARED: &str = r#"EVAL "return redis.call('PERSIST', 'k')" 0
+EVAL "return redis.call('HPERSIST', 'h', 'FIELDS', 1, 'f')" 0"#;
 
 /// Long enough that the next write arrives in time on a busy machine.
 const LIFE_MS: u32 = 1500;
@@ -129,15 +131,18 @@ fn a_read_waits_only_for_the_writes_being_replicated_that_could_revive_what_has_
         assert!(!is_written || writer.read() == "*1|:-1");
     }
 
-    set_expiring(&mut writer, LIFE_MS);
-    let readers = patient.without_decisions(|| {
-        writer.send(PERSIST);
-        sleep(Duration::from_millis(u64::from(LIFE_MS) + 50));
-        let readers = [leader, follower, OUTSIDER].map(|node| begin_reads(|| cluster.lines(node)));
-        sleep(Duration::from_millis(100));
-        readers
-    });
-    assert_all_alive(&mut writer, readers.into_iter().flatten().collect());
+    for persist in [PERSIST, PERSIST_UNDECLARED] {
+        set_expiring(&mut writer, LIFE_MS);
+        let readers = patient.without_decisions(|| {
+            writer.send(persist);
+            sleep(Duration::from_millis(u64::from(LIFE_MS) + 50));
+            let readers =
+                [leader, follower, OUTSIDER].map(|node| begin_reads(|| cluster.lines(node)));
+            sleep(Duration::from_millis(100));
+            readers
+        });
+        assert_all_alive(&mut writer, readers.into_iter().flatten().collect());
+    }
 
     set_expiring(&mut writer, LIFE_MS);
     let mut reader = cluster.lines(leader);

@@ -78,11 +78,14 @@ impl<'a> FreshExpiry<'a> {
         if !fresh.may_exist() {
             return false;
         }
+        // A script may use keys that it does not declare.
+        if by.arguments().has_script {
+            return fresh.affects(command, database, args);
+        }
         let uses = |writer: &Command, written: Args<'_>, entry: &Entry| {
             fresh.has_key(entry)
                 || fresh.has_fields(entry)
-                    && (writer.runs_script()
-                        || matches!(writer.name, "rename" | "renamenx" | "copy")
+                    && (matches!(writer.name, "rename" | "renamenx" | "copy")
                         || fresh.has_field_among(entry, written))
         };
         let uses_any = |writer: &Command, written: Args<'_>| {
@@ -93,14 +96,10 @@ impl<'a> FreshExpiry<'a> {
         };
         has_patterns(command, args) && by.has_call(uses_any)
             || fresh.has_named(command, database, args, |key, entry| {
-                let arguments = by.arguments();
-                // A script may use a key that it does not declare. Assuming the same for fields would
-                // hold up every read of a hash whose fields keep expiring.
-                arguments.has_script && fresh.has_key(entry)
-                    || arguments.hashes.contains(&xxh3_64(key))
-                        && by.has_call(|writer, written| {
-                            written.iter().any(|it| it == key) && uses(writer, written, entry)
-                        })
+                by.arguments().hashes.contains(&xxh3_64(key))
+                    && by.has_call(|writer, written| {
+                        written.iter().any(|it| it == key) && uses(writer, written, entry)
+                    })
             })
     }
 

@@ -1,7 +1,6 @@
 //! Reads of keys that have expired since the last applied entry.
 //!
-//! *Invariant: no later entry extends the life of a key or field that a read has found expired.* A
-//! script that does not declare the key may do so for a field, and for the patterns of `SORT`.
+//! *Invariant: no later entry extends the life of a key or field that a read has found expired.*
 //!
 //! Such a read fixes its time, and waits for the undecided entries from before the expiry that use
 //! the key. A leader under its lease knows them all. Any other member does once a leader has
