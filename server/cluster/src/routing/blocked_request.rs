@@ -15,7 +15,8 @@
 //!
 //! **The log decides.** To end the wait, `_UNBLOCK` is sent. Either it finds the request still
 //! waiting, and then nothing was done for it, or the request was served before; then the client
-//! gets that reply although its time was over.
+//! gets that reply although its time was over. A member has that reply only from its own copy of
+//! the log, so if another member has answered `_UNBLOCK`, it waits for that copy.
 //!
 //! Invariant: a blocked request is settled only if it is certain that no group has its waiter. A
 //! request that ends unsettled leaves an [`AbandonedWaiter`], which has to be given up until it is
@@ -82,6 +83,9 @@ pub enum WaitStep {
         /// [looked after](BlockedRequest::is_looked_after).
         look_after: Duration,
     },
+    /// Wait for the wake-up, although the client's time is over. Send [`WaitEvent::TimeOut`] when
+    /// `request-timeout` has passed since the first such step.
+    AwaitLog,
     /// The request is over, and this is the reply.
     Reply(Vec<u8>),
     /// The request is over without a reply.
@@ -136,6 +140,8 @@ enum WaitOperation {
         otherwise: FallbackReply,
         asked_owner: bool,
     },
+    /// Nothing, until this node applies the entry that has removed the waiter.
+    CatchingUp { otherwise: FallbackReply },
 }
 
 /// The outcome of `_BLOCK` or `_LOOK`.
@@ -301,6 +307,7 @@ impl BlockedRequest {
             WaitOperation::Reading => return WaitStep::Reply(reply.to_vec()),
             WaitOperation::StandingBy | WaitOperation::Asking => self.group = group,
             WaitOperation::Looking => {}
+            WaitOperation::CatchingUp { .. } => return WaitStep::AwaitLog,
             WaitOperation::Leaving {
                 otherwise,
                 asked_owner,
@@ -335,6 +342,15 @@ impl BlockedRequest {
 
     /// Handles an event that the request was waiting for.
     pub fn happened(&mut self, event: WaitEvent, context: &impl BlockingContext) -> WaitStep {
+        if let WaitOperation::CatchingUp { otherwise } = self.doing {
+            return match event {
+                WaitEvent::Woken(WakeReason::Done(reply)) => WaitStep::Reply(reply.to_vec()),
+                WaitEvent::Woken(WakeReason::Again) => self.not_served(otherwise),
+                WaitEvent::Woken(WakeReason::Lost) | WaitEvent::TimeOut => self.uncertain(),
+                WaitEvent::Shutdown => WaitStep::Close,
+                _ => WaitStep::AwaitLog,
+            };
+        }
         match event {
             WaitEvent::Woken(WakeReason::Done(reply)) => {
                 self.is_settled = true;
@@ -378,8 +394,7 @@ impl BlockedRequest {
     /// group may have caused the question; asking anew would then leave a second waiter behind one
     /// that was served, and that would swallow an element.
     fn gone(&mut self, group: GroupId, context: &impl BlockingContext) -> WaitStep {
-        if !self.is_kept && context.takes_part(group) && context.waits_in(group, self.wakeup.id()) {
-            // This node has yet to apply the entry that tells why.
+        if self.is_behind(group, context) {
             self.wakeup.waits_in(Some(group));
             return WaitStep::Await {
                 look_after: LOOK_AGAIN,
@@ -390,6 +405,12 @@ impl BlockedRequest {
             Some(WakeReason::Look) | None => self.ask(context),
             Some(reason) => self.happened(WaitEvent::Woken(reason), context),
         }
+    }
+
+    /// For a waiter that is gone, whether this node has yet to apply the entry that tells why. Call
+    /// it before taking the wake-up, or an entry that is applied in between is missed.
+    fn is_behind(&self, group: GroupId, context: &impl BlockingContext) -> bool {
+        !self.is_kept && context.takes_part(group) && context.waits_in(group, self.wakeup.id())
     }
 
     fn ask_again(&mut self, context: &impl BlockingContext) -> WaitStep {
@@ -468,10 +489,15 @@ impl BlockedRequest {
             _ => self.uncertain(),
         };
         if is_unanswered(reply) {
-            return nobody_knows;
+            return match self.wakeup.take() {
+                Some(done @ WakeReason::Done(_)) => self.happened(WaitEvent::Woken(done), context),
+                _ => nobody_knows,
+            };
         }
         self.is_settled = true;
-        match (Unblocked::of_reply(reply), self.wakeup.take()) {
+        let unblocked = Unblocked::of_reply(reply);
+        let is_behind = unblocked == Unblocked::Gone && self.is_behind(self.group, context);
+        match (unblocked, self.wakeup.take()) {
             _ if injected_bug::is_on(InjectedBug::ServedAtTimeOut) => self.not_served(otherwise),
             (Unblocked::Replied, _) => WaitStep::Reply(reply.to_vec()),
             (_, Some(WakeReason::Done(reply))) => WaitStep::Reply(reply.to_vec()),
@@ -479,6 +505,11 @@ impl BlockedRequest {
             (Unblocked::Removed, _) => self.not_served(otherwise),
             // The waiter was dismissed because its keys have moved.
             (Unblocked::Gone, Some(WakeReason::Again)) => self.not_served(otherwise),
+            (Unblocked::Gone, _) if is_behind && otherwise != FallbackReply::Nothing => {
+                self.wakeup.waits_in(Some(self.group));
+                self.doing = WaitOperation::CatchingUp { otherwise };
+                WaitStep::AwaitLog
+            }
             (Unblocked::Gone, _) if self.is_doubtful => nobody_knows,
             (Unblocked::Gone, _) => self.not_served(otherwise),
         }

@@ -210,7 +210,7 @@ impl Lookout {
                     }
                 }
                 WaitStep::Reply(reply) => return Ok(reply),
-                WaitStep::Close => return Ok(Vec::new()),
+                WaitStep::AwaitLog | WaitStep::Close => return Ok(Vec::new()),
             };
         }
     }

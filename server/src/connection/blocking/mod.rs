@@ -208,6 +208,7 @@ impl Connection {
                     self.session.has_timed_out = event == Some(WaitEvent::TimeOut);
                     wait.happened(event.ok_or(End::Closed)?)
                 }
+                WaitStep::AwaitLog => Box::pin(wait.await_log()).await,
                 WaitStep::Reply(reply) => {
                     let (command, request) = (wait.command, wait.blocked_request());
                     let args = request.request();

@@ -24,6 +24,7 @@ use tokio::time::Instant;
 use super::standby::{StandingBy, catch_up};
 use crate::connection::routing::ask::{ask, ask_to_take, nanos_of, prepared};
 use crate::connection::routing::join::all;
+use crate::node::Shutdown;
 use crate::worker::Worker;
 
 /// Interval between two checks that a script has released a group's state.
@@ -119,9 +120,14 @@ impl Waiting {
         let reply = &answered.outcome.replies;
         let needs_state = matches!(Blocked::of_reply(reply), Blocked::Waits { .. })
             || Unblocked::of_reply(reply) == Unblocked::Gone;
+        // After a move, `_UNBLOCK` also goes to another group than the one in which it waited.
+        let waited_in = group.map(|_| self.blocked_request.group());
         let is_held = || {
-            let group_replica = worker.node.core.group_replicas.get(answered.request.target);
-            group_replica.is_some_and(|group_replica| group_replica.state_unless_held().is_none())
+            let replicas = &worker.node.core.group_replicas;
+            let asked = replicas.get(answered.request.target);
+            let earlier = waited_in.and_then(|it| replicas.get(it));
+            let mut both = asked.into_iter().chain(earlier);
+            both.any(|group_replica| group_replica.state_unless_held().is_none())
         };
         while needs_state && is_held() {
             tokio::time::sleep(LOOK_AGAIN).await;
@@ -134,6 +140,25 @@ impl Waiting {
             .group()
             .unwrap_or(blocked_request.group());
         blocked_request.answered(group, &answered.outcome.replies, &*worker)
+    }
+
+    /// Waits until this node's copy of the log tells the outcome, and returns the last step.
+    pub(super) async fn await_log(&mut self) -> WaitStep {
+        let timeout_ms = self.worker.node.settings.load().request_timeout_ms;
+        let deadline = Instant::now() + Duration::from_millis(timeout_ms);
+        let mut orders = self.worker.node.shutdown_orders();
+        loop {
+            let event = tokio::select! {
+                biased;
+                reason = self.wakeup().woken() => WaitEvent::Woken(reason),
+                _ = orders.wait_for(|order| *order != Shutdown::No) => WaitEvent::Shutdown,
+                () = tokio::time::sleep_until(deadline) => WaitEvent::TimeOut,
+            };
+            let step = self.happened(event);
+            if !matches!(step, WaitStep::AwaitLog) {
+                return step;
+            }
+        }
     }
 
     /// Returns the time at which [`Waiting::recheck`] is due, if the request needs it.

@@ -75,6 +75,7 @@ fn shown(step: &WaitStep) -> String {
             format!("{group:?} {}", words.join(" "))
         }
         WaitStep::Await { .. } => "await".to_owned(),
+        WaitStep::AwaitLog => "await log".to_owned(),
         WaitStep::Reply(reply) => text(reply),
         WaitStep::Close => "close".to_owned(),
     }
@@ -235,4 +236,56 @@ fn a_lost_group_is_asked_again_but_a_dropped_one_is_not() {
         let next = blocked_request.answered(group, b"-CLUSTERDOWN\r\n", &STRANGER);
         assert!(shown(&next).starts_with(step), "{next:?}");
     }
+}
+
+/// A request of a member's client, whose `_UNBLOCK` is under way.
+fn leaving(event: WaitEvent) -> BlockedRequest {
+    let mut blocked_request = blocked_request("BLPOP l 1");
+    blocked_request.begin(false, &MEMBER);
+    blocked_request.answered(GroupId(1), WAITS, &MEMBER);
+    blocked_request.happened(event, &MEMBER);
+    blocked_request
+}
+
+#[test]
+fn a_member_that_is_behind_learns_from_its_log_how_a_wait_has_ended() {
+    let done = WakeReason::Done(Bytes::from_static(b"+x\r\n"));
+    for (event, end) in [
+        (WaitEvent::Woken(done), "+x"),
+        (WaitEvent::Woken(WakeReason::Again), "*-1"),
+        (WaitEvent::Woken(WakeReason::Lost), "-UNCERTAIN"),
+        (WaitEvent::TimeOut, "-UNCERTAIN"),
+        (WaitEvent::Shutdown, "close"),
+    ] {
+        let mut request = leaving(WaitEvent::TimeOut);
+        let step = request.answered(GroupId(1), b"+GONE\r\n", &MEMBER);
+        assert_eq!(shown(&step), "await log");
+        let step = request.happened(WaitEvent::Woken(WakeReason::Look), &MEMBER);
+        assert_eq!(shown(&step), "await log");
+        let step = request.happened(event, &MEMBER);
+        assert!(shown(&step).starts_with(end), "{step:?}");
+        assert!(request.left_behind().is_none());
+    }
+}
+
+#[test]
+fn neither_a_removed_member_nor_a_shutdown_waits_for_the_log() {
+    let removed = Place {
+        is_member: false,
+        ..MEMBER
+    };
+    let step = leaving(WaitEvent::TimeOut).answered(GroupId(1), b"+GONE\r\n", &removed);
+    assert!(shown(&step).starts_with("-UNCERTAIN"), "{step:?}");
+    let step = leaving(WaitEvent::Shutdown).answered(GroupId(1), b"+GONE\r\n", &MEMBER);
+    assert_eq!(shown(&step), "close");
+}
+
+#[test]
+fn a_reply_from_the_log_is_delivered_although_the_group_no_longer_answers() {
+    let mut request = leaving(WaitEvent::TimeOut);
+    let done = WakeReason::Done(Bytes::from_static(b"+x\r\n"));
+    request.wakeup().wake_unless_woken(done);
+    let step = request.answered(GroupId(1), b"-UNCERTAIN why\r\n", &MEMBER);
+    assert_eq!(shown(&step), "+x\\r\\n");
+    assert!(request.left_behind().is_none());
 }

@@ -40,6 +40,8 @@ pub(super) struct Wait {
     /// True if it reads a stream from the first entry on.
     reads_all: bool,
     deadline: Option<u64>,
+    /// The end of its wait for its node's log, once that has begun.
+    log_deadline: Option<u64>,
     /// Set if `CLIENT UNBLOCK` has ended it: true with an error, false without.
     ordered: Option<bool>,
     /// True if the client has disconnected.
@@ -122,6 +124,7 @@ impl World {
             reads,
             reads_all: reads && request.words.last().is_some_and(|word| word == b"0"),
             deadline: (timeout_ns > 0).then(|| self.now + timeout_ns),
+            log_deadline: None,
             ordered: None,
             is_gone: false,
             awaits: None,
@@ -176,6 +179,12 @@ impl World {
                     self.agenda.own_at(deadline.max(self.now), event);
                 }
                 self.look_around_soon(client, number);
+            }
+            WaitStep::AwaitLog => {
+                wait.log_deadline = wait.log_deadline.or(Some(self.now + REQUEST_TIMEOUT_NS));
+                wait.deadline = wait.log_deadline;
+                let look_after = ASK_AGAIN;
+                self.go_on_waiting(client, WaitStep::Await { look_after });
             }
             WaitStep::Reply(reply) => self.end_waiting(client, &reply),
             WaitStep::Close => self.fail(format!("client {client} is disconnected while it waits")),
