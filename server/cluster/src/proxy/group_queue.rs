@@ -52,6 +52,9 @@ pub(super) struct PendingBatch {
     /// times`. While a group elects a leader this happens every few milliseconds, and says nothing
     /// about how long an answer takes.
     pub(super) bounced: u32,
+    /// Number of times that its link ended before the answer. That is no sign of a slow group, and
+    /// backing off for it could put the next attempt beyond the deadline.
+    interrupted: u32,
     withdrawals: Withdrawals,
     _noted: Option<NotedBatch>,
 }
@@ -72,8 +75,16 @@ impl PendingBatch {
             not_before: 0,
             times: 0,
             bounced: 0,
+            interrupted: 0,
             withdrawals: Withdrawals::default(),
             _noted: noted,
+        }
+    }
+
+    /// Makes it due if it was last sent to this node.
+    pub(super) fn note_link_down(&mut self, node: NodeId) {
+        if self.sent.take_if(|sent| sent.to == node).is_some() {
+            self.interrupted += 1;
         }
     }
 
@@ -97,9 +108,11 @@ impl PendingBatch {
 
     /// Time at which it is sent again unless there is an answer.
     pub(super) fn resend_at(&self, sent_at: u64, resend_ns: u64) -> u64 {
-        sent_at + (resend_ns << self.unanswered().saturating_sub(1).min(MAX_DOUBLINGS))
+        let doublings = self.unanswered().saturating_sub(self.interrupted + 1);
+        sent_at + (resend_ns << doublings.min(MAX_DOUBLINGS))
     }
 }
+
 /// The last recipient of a request batch, and the time of sending.
 pub(super) struct LastSend {
     pub(super) to: NodeId,
@@ -129,5 +142,27 @@ impl GroupQueue {
 impl BatchQueue {
     pub(super) fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.pending.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_silence_lengthens_the_backoff_and_lost_links_do_not() {
+        let mut pending = PendingBatch::new(Vec::new(), Bytes::new(), u64::MAX, None);
+        for (to, lost, delay) in [(1, 1, 10), (2, 2, 10), (3, 1, 10), (3, 3, 20)] {
+            pending.times += 1;
+            pending.sent = Some(LastSend {
+                to: NodeId(to),
+                at: 0,
+                leader: None,
+            });
+            assert_eq!(pending.resend_at(0, 10), delay);
+            pending.note_link_down(NodeId(lost));
+            assert_eq!(pending.sent.is_none(), to == lost);
+            assert!(pending.was_taken());
+        }
     }
 }

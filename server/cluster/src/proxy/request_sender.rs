@@ -169,7 +169,7 @@ impl RequestSender {
                 .into_iter()
                 .flat_map(|kind| kind.pending.values_mut())
             {
-                pending.sent = pending.sent.take().filter(|sent| sent.to != node);
+                pending.note_link_down(node);
             }
         }
     }
