@@ -31,7 +31,7 @@ use bailiwick_directory::directory::membership::NodeFacts;
 use bailiwick_directory::directory::record::{DirectoryMember, GroupRecord};
 use bailiwick_directory::directory::{Directory, ROOT_GROUP};
 use bailiwick_directory::node_key::{NodeKey, PublicKey};
-use bailiwick_group::group::{ClusterLevel, Host, NodeServices, clock};
+use bailiwick_group::group::{ClusterLevel, DirectoryMode, Host, NodeServices, clock};
 use bailiwick_group::group_replicas::GroupReplicas;
 use bailiwick_group::service::Service;
 use bailiwick_group::trace::TraceNotice;
@@ -80,6 +80,9 @@ impl ClusterNode {
             node.key.into_iter().for_each(|key| keys.give(node.id, key));
         }
         let directory = Arc::new(Directory::new(anchor(host), keys));
+        if host.config().ring.directory == DirectoryMode::Partial {
+            directory.expect_evictions();
+        }
         directory_files::restore(host, &directory);
         let me = (host.me().node, host.incarnation());
         let cluster_members = ClusterMembers::new(me, first_facts(host, &key), clock::boot_ns());

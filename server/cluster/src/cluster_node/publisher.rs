@@ -358,6 +358,11 @@ impl RecordPublisher {
         let groups = groups.filter(|_| id == ROOT_GROUP);
         self.directory.with_store(|store| {
             let is_new = |record: &Record| {
+                // Prefixes can be very many, and their claims need no decoding.
+                if let Record::Prefix(it) = record {
+                    let known = store.claim(&it.prefix);
+                    return known.is_none_or(|(epoch, _)| it.epoch > epoch);
+                }
                 let known = store.record(&record.topic(self.me));
                 known.is_none_or(|known| record.supersedes(known.record()))
             };
@@ -480,7 +485,7 @@ mod tests {
     fn author(publisher: &RecordPublisher, prefix: &[u8]) -> Option<NodeId> {
         publisher.directory.with_store(|store| {
             let mut records = store.after(None);
-            let is_it = |record: &&SignedRecord| {
+            let is_it = |record: &SignedRecord| {
                 matches!(record.record(), Record::Prefix(found) if found.prefix == prefix)
             };
             records.find(is_it).map(|record| record.author().node)

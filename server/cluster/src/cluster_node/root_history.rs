@@ -79,9 +79,9 @@ impl RootHistory {
 }
 
 fn history_in(store: &Store) -> Vec<SignedRecord> {
-    let with_key = |record| {
-        let key = store.record(&Topic::Key(SignedRecord::author(record)));
-        key.into_iter().chain([record]).cloned()
+    let with_key = |record: &SignedRecord| {
+        let key = store.record(&Topic::Key(record.author()));
+        key.into_iter().chain([record.clone()])
     };
     store.root_history().iter().flat_map(with_key).collect()
 }

@@ -131,6 +131,8 @@ struct Writer {
     pending_records: PendingRecords,
     /// Claims to prefixes by the node's own replicas: epoch and owner.
     local: PrefixMap<OwnerClaim>,
+    /// True if records may be [evicted](Directory::evict).
+    may_evict: bool,
     claims: claims::UnsignedClaims,
     /// The newest view, which may not be published to readers yet.
     view: View,
@@ -165,6 +167,7 @@ impl Directory {
             store: Store::new(anchor, keys),
             pending_records: PendingRecords::default(),
             local: PrefixMap::new(),
+            may_evict: false,
             claims: claims::UnsignedClaims::default(),
             view: view.clone(),
             is_changed: false,
@@ -186,6 +189,11 @@ impl Directory {
             check_signature,
             ..self
         }
+    }
+
+    /// Prepares a new directory for calls of [`Directory::evict`].
+    pub fn expect_evictions(&self) {
+        self.writer.lock().may_evict = true;
     }
 
     /// False at first, while the directory is about to get the records of another node.
@@ -450,7 +458,7 @@ impl Writer {
     }
 
     fn believe(&mut self, record: SignedRecord, fresh: &mut Vec<SignedRecord>) {
-        self.store.insert(record.clone());
+        self.store.insert(&record);
         self.show(record.record());
         fresh.push(record);
     }
@@ -503,6 +511,11 @@ impl Writer {
         // For equal epochs use the first, which was signed.
         let best = best.reduce(|a, b| if b.0 > a.0 { b } else { a });
         self.claims.set_confirmed(prefix, best == signed);
+        // A signed drop outranks the replica's claim for as long as it is stored. Where records are
+        // evicted, that claim is what keeps the drop here, for a replica that has yet to let go.
+        if !self.may_evict && best == signed && matches!(signed, Some((_, None))) {
+            self.local.remove(prefix);
+        }
         // Closing an open prefix cannot be undone, so another node's unsigned claim is not enough.
         if let Some((epoch, _)) = signed.max(local) {
             self.is_changed |= self.view.open.note_epoch(prefix, epoch);

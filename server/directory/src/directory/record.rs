@@ -354,7 +354,7 @@ impl SignedRecord {
         Ok(Self {
             record,
             author,
-            // A record may stay forever, and a slice would keep the whole read buffer of a link.
+            // A record may be kept for long, and a slice would keep the whole read buffer of a link.
             bytes: Vec::from(bytes).into_boxed_slice().into(),
         })
     }

@@ -76,7 +76,7 @@ impl Directory {
                 return Err(UnusableRecords::ReplacedKey);
             }
             for record in records {
-                writer.store.restore(record.clone());
+                writer.store.restore(&record);
                 writer.show(record.record());
             }
             outcome

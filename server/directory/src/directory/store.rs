@@ -17,6 +17,11 @@
 //! member signs them again ([`Store::orphans`]). The digest distinguishes orphans from other
 //! records, so that the new signature reaches all nodes.
 //!
+//! # Dropped prefixes
+//!
+//! The record of a drop stays, since a node that was away may offer the older record at any time.
+//! No operator can remove it, so it counts towards no limit.
+//!
 //! Not here: unsigned knowledge, readers, and records that must wait
 //! ([`PendingRecords`](super::pending_records::PendingRecords)). Invariants: `orphans` holds the
 //! topics of the records whose `entitled` is false; `digest` is the sum of all leaf hashes; the
@@ -24,6 +29,8 @@
 //! configuration.
 
 mod partial;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -31,6 +38,7 @@ use std::ops::Bound;
 use bailiwick_authority::authority::is_reclaimed;
 use bailiwick_keyspace::{PrefixMap, SlotRange};
 use bailiwick_replication::GroupId;
+use bytes::Bytes;
 
 use super::digest::DigestTree;
 use super::keys::{Introduced, KeyPins};
@@ -40,7 +48,7 @@ use crate::node_key::PublicKey;
 
 pub use partial::{Holdings, Scope};
 
-/// Maximum number of records. Further ones are refused.
+/// Number of existing prefixes at which new names are refused. Groups have such a limit of their own.
 pub const RECORDS_MAX: usize = 1 << 22;
 /// Number of calls of [`Store::grow_older`] for which a restored history of the root group can
 /// still be replaced.
@@ -117,7 +125,9 @@ pub type OwnerClaim = (u64, Option<GroupId>);
 /// A believed record.
 #[derive(Debug)]
 struct Stored {
-    record: SignedRecord,
+    /// The record stays encoded, since most are rarely read and would take twice the memory.
+    bytes: Box<[u8]>,
+    author: DirectoryMember,
     content_hash: u64,
     /// True if its author is entitled at present.
     entitled: bool,
@@ -136,9 +146,14 @@ pub struct Store {
     topics: BTreeMap<(u64, Topic), Stored>,
     /// The prefixes among the topics, with the claims to them, tombstones included.
     prefixes: PrefixMap<OwnerClaim>,
-    /// Those whose epochs show that they were reclaimed at some time.
+    /// Number of those that are not dropped.
+    live_prefixes: usize,
+    /// [`RECORDS_MAX`], except in tests.
+    records_max: usize,
+    /// The prefixes whose epochs show that they were reclaimed at some time.
     leapt: BTreeSet<Vec<u8>>,
-    groups: BTreeSet<GroupId>,
+    /// The groups among the topics, with their members.
+    groups: BTreeMap<GroupId, Vec<DirectoryMember>>,
     /// The topics of open prefixes.
     opened: BTreeSet<Topic>,
     /// The names of ranges among `prefixes`. Every node keeps these.
@@ -165,8 +180,10 @@ impl Store {
             restored_rounds: 0,
             topics: BTreeMap::new(),
             prefixes: PrefixMap::new(),
+            live_prefixes: 0,
+            records_max: RECORDS_MAX,
             leapt: BTreeSet::new(),
-            groups: BTreeSet::new(),
+            groups: BTreeMap::new(),
             opened: BTreeSet::new(),
             ranges: BTreeSet::new(),
             members_with_key: BTreeSet::new(),
@@ -205,24 +222,34 @@ impl Store {
             return Some(if same { Verdict::Known } else { Verdict::Stale });
         }
         let Some(stored) = self.get(&record.topic()) else {
-            let is_full = self.topics.len() >= RECORDS_MAX;
+            let is_full = self.is_full_for(record.record());
             return is_full.then_some(Verdict::Refused(Refusal::Full));
         };
         self.compare(stored, record)
+    }
+
+    /// Whether there is no room for a record about a new topic.
+    fn is_full_for(&self, record: &Record) -> bool {
+        match record {
+            Record::Prefix(it) => it.group.is_some() && self.live_prefixes >= self.records_max,
+            Record::Group(_) => self.groups.len() >= self.records_max,
+            // `KeyPins` limits keys. A name has one open record at most, which outlasts a drop.
+            Record::Key(_) | Record::Open(_) => false,
+        }
     }
 
     /// The verdict on a record with a valid signature.
     pub(super) fn judge(&self, record: &SignedRecord) -> Verdict {
         match self.judge_early(record) {
             Some(verdict) => verdict,
-            None if self.is_entitled(record) => Verdict::Fresh,
+            None if self.is_entitled(&record.topic(), record.author()) => Verdict::Fresh,
             None if self.fork_of_history(record).is_some() => Verdict::Fresh,
             None => Verdict::Wait(Refusal::Author),
         }
     }
 
     /// Inserts a record that was judged to be fresh.
-    pub(super) fn insert(&mut self, record: SignedRecord) {
+    pub(super) fn insert(&mut self, record: &SignedRecord) {
         let topic = record.topic();
         self.remove_hash(&topic);
         match record.record() {
@@ -231,9 +258,9 @@ impl Store {
                 self.members_with_key.insert(record.author());
             }
             Record::Group(group) => {
-                self.groups.insert(group.id);
+                self.groups.insert(group.id, group.members.clone());
                 if group.id == ROOT_GROUP {
-                    self.keep_history(&record);
+                    self.keep_history(record);
                 }
             }
             Record::Open(_) => {
@@ -247,13 +274,16 @@ impl Store {
                     Some(_) => self.ranges.insert(prefix.prefix.clone()),
                     None => self.lengths.insert(prefix.prefix.len()),
                 };
-                self.prefixes
-                    .insert(&prefix.prefix, (prefix.epoch, prefix.group));
+                let claim = (prefix.epoch, prefix.group);
+                let before = self.prefixes.insert(&prefix.prefix, claim);
+                self.live_prefixes += usize::from(prefix.group.is_some());
+                self.live_prefixes -= usize::from(matches!(before, Some((_, Some(_)))));
             }
         }
         let content_hash = record.record().content_hash(record.author());
         let stored = Stored {
-            record,
+            bytes: Box::from(&record.bytes()[..]),
+            author: record.author(),
             content_hash,
             entitled: true,
         };
@@ -264,7 +294,7 @@ impl Store {
     }
 
     /// Inserts a record that this node believed before its restart.
-    pub(super) fn restore(&mut self, record: SignedRecord) {
+    pub(super) fn restore(&mut self, record: &SignedRecord) {
         let topic = record.topic();
         self.restored_rounds = 0;
         self.insert(record);
@@ -319,8 +349,8 @@ impl Store {
     }
 
     /// The record about a topic.
-    pub fn record(&self, topic: &Topic) -> Option<&SignedRecord> {
-        self.get(topic).map(|stored| &stored.record)
+    pub fn record(&self, topic: &Topic) -> Option<SignedRecord> {
+        self.get(topic).map(Stored::decode)
     }
 
     /// The root group's records, the oldest first. Each is signed by a member in the one before.
@@ -348,15 +378,15 @@ impl Store {
 
     /// The records of a leaf of the digest; for the root group, its whole history, the oldest
     /// first.
-    pub fn in_leaf(&self, leaf: u16) -> impl Iterator<Item = &SignedRecord> {
+    pub fn in_leaf(&self, leaf: u16) -> impl Iterator<Item = SignedRecord> {
         let first = (u64::from(leaf) << 48, Topic::Key(DirectoryMember::LEAST));
         let rest = self.topics.range(first..);
         let rest = rest.take_while(move |((hash, _), _)| DigestTree::leaf_of(*hash) == leaf);
-        rest.flat_map(|((_, topic), stored)| self.with_history(topic, &stored.record))
+        rest.flat_map(|((_, topic), stored)| self.with_history(topic, stored))
     }
 
     /// The records that follow a topic, or all, in the order in which a new node can check them.
-    pub fn after<'a>(&'a self, topic: Option<&Topic>) -> impl Iterator<Item = &'a SignedRecord> {
+    pub fn after(&self, topic: Option<&Topic>) -> impl Iterator<Item = SignedRecord> {
         let (mut keys, mut groups) = (Bound::Unbounded, Bound::Unbounded);
         let (mut has_keys, mut has_groups) = (true, true);
         let mut prefixes: &[u8] = b"";
@@ -389,34 +419,31 @@ impl Store {
             .filter(move |(p, _)| has_prefixes && **p != *start);
         let topics = keys
             .map(|member| Topic::Key(*member))
-            .chain(groups.map(|group| Topic::Group(*group)))
+            .chain(groups.map(|(group, _)| Topic::Group(*group)))
             .chain(prefixes.map(|(prefix, _)| Topic::Prefix(prefix.to_vec())))
             .chain(opened.cloned());
         topics.flat_map(|topic| {
             let stored = self
                 .get(&topic)
                 .expect("the index names topics that have records");
-            self.with_history(&topic, &stored.record)
-                .collect::<Vec<_>>()
+            self.with_history(&topic, stored)
         })
     }
 
     /// The records of prefixes that are longer than this one and begin with it, including dropped
     /// ones.
-    pub fn prefixes_under(&self, prefix: &[u8]) -> impl Iterator<Item = &SignedRecord> {
+    pub fn prefixes_under(&self, prefix: &[u8]) -> impl Iterator<Item = SignedRecord> {
         let longer = self.prefixes.under(prefix);
         let longer = longer.filter(move |(below, _)| below.len() > prefix.len());
         longer.filter_map(|(below, _)| self.record(&Topic::Prefix(below.to_vec())))
     }
 
-    fn with_history<'a>(
-        &'a self,
-        topic: &Topic,
-        record: &'a SignedRecord,
-    ) -> impl Iterator<Item = &'a SignedRecord> + use<'a> {
-        let is_root = *topic == Topic::Group(ROOT_GROUP);
-        let history: &[SignedRecord] = if is_root { &self.history } else { &[] };
-        history.iter().chain((!is_root).then_some(record))
+    fn with_history(&self, topic: &Topic, stored: &Stored) -> Vec<SignedRecord> {
+        if *topic == Topic::Group(ROOT_GROUP) {
+            self.history.clone()
+        } else {
+            vec![stored.decode()]
+        }
     }
 
     fn get(&self, topic: &Topic) -> Option<&Stored> {
@@ -425,12 +452,13 @@ impl Store {
 
     /// The verdict from comparing a record with the stored one; `None` if it would win.
     fn compare(&self, stored: &Stored, record: &SignedRecord) -> Option<Verdict> {
-        let (there, here) = (stored.record.record(), record.record());
+        let known = stored.decode();
+        let (there, here) = (known.record(), record.record());
         match here.sequence().cmp(&there.sequence()) {
             std::cmp::Ordering::Less => Some(Verdict::Stale),
             std::cmp::Ordering::Greater => None,
             std::cmp::Ordering::Equal if here == there => {
-                let no_better = stored.entitled || record.author() == stored.record.author();
+                let no_better = stored.entitled || record.author() == stored.author;
                 no_better.then_some(Verdict::Known)
             }
             std::cmp::Ordering::Equal if here.supersedes(there) => None,
@@ -475,13 +503,8 @@ impl Store {
         }
     }
 
-    fn is_entitled(&self, record: &SignedRecord) -> bool {
-        match record.record() {
-            Record::Key(_) => true,
-            Record::Prefix(_) | Record::Group(_) | Record::Open(_) => {
-                self.is_member(self.entitled_group(&record.topic()), record.author())
-            }
-        }
+    fn is_entitled(&self, topic: &Topic, author: DirectoryMember) -> bool {
+        matches!(topic, Topic::Key(_)) || self.is_member(self.entitled_group(topic), author)
     }
 
     /// The group whose members may sign records about a topic.
@@ -499,12 +522,10 @@ impl Store {
 
     /// Whether the signed records name this member for a group.
     pub fn is_member(&self, group: GroupId, member: DirectoryMember) -> bool {
-        let record = match self.record(&Topic::Group(group)).map(SignedRecord::record) {
-            Some(Record::Group(record)) => record,
-            _ if group == ROOT_GROUP => return self.is_anchored(member),
-            _ => return false,
-        };
-        record.members.contains(&member)
+        match self.groups.get(&group) {
+            Some(members) => members.contains(&member),
+            None => group == ROOT_GROUP && self.is_anchored(member),
+        }
     }
 
     /// Updates which authors are entitled after a record about `topic` arrived. The root group's
@@ -536,7 +557,7 @@ impl Store {
         let Some(stored) = self.get(topic) else {
             return;
         };
-        let entitled = self.is_entitled(&stored.record);
+        let entitled = self.is_entitled(topic, stored.author);
         if entitled == stored.entitled {
             return;
         }
@@ -569,6 +590,10 @@ impl Store {
 }
 
 impl Stored {
+    fn decode(&self) -> SignedRecord {
+        SignedRecord::decode(Bytes::copy_from_slice(&self.bytes)).expect("it was decoded before")
+    }
+
     fn leaf_hash(&self) -> u64 {
         self.content_hash ^ if self.entitled { 0 } else { ORPHAN }
     }

@@ -432,16 +432,15 @@ fn pending_records_are_bounded_for_each_sender() {
 fn a_scan_goes_on_behind_any_topic() {
     let directory = directory_with(&hierarchy());
     directory.with_store(|store| {
-        let all: Vec<_> = store.after(None).cloned().collect();
+        let all: Vec<_> = store.after(None).collect();
         assert_eq!(all.len(), store.len());
         assert!(all.is_sorted_by_key(SignedRecord::topic));
         for (index, record) in all.iter().enumerate() {
-            let rest: Vec<_> = store.after(Some(&record.topic())).cloned().collect();
+            let rest: Vec<_> = store.after(Some(&record.topic())).collect();
             assert_eq!(rest, all[index + 1..]);
         }
         let mut in_leaves: Vec<_> = (0..=u16::MAX)
             .flat_map(|leaf| store.in_leaf(leaf))
-            .cloned()
             .collect();
         in_leaves.sort_by_key(SignedRecord::topic);
         assert_eq!(in_leaves, all);

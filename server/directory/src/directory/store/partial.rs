@@ -44,7 +44,7 @@ impl Store {
     pub fn topics_in(&self, scope: Scope) -> Vec<Topic> {
         let Scope::Held(interval) = scope else {
             let keys = self.members_with_key.iter().copied().map(Topic::Key);
-            let groups = self.groups.iter().copied().map(Topic::Group);
+            let groups = self.groups.keys().copied().map(Topic::Group);
             let tagged = self
                 .prefixes
                 .under(TAGGED)
@@ -101,7 +101,7 @@ impl Store {
         }
         let records = all
             .iter()
-            .filter_map(|topic| Some(self.with_history(topic, self.record(topic)?)));
+            .filter_map(|topic| Some(self.with_history(topic, self.get(topic)?)));
         records
             .flatten()
             .map(|record| record.bytes().clone())
@@ -150,7 +150,9 @@ impl Store {
     pub(in crate::directory) fn evict(&mut self, prefix: &[u8]) {
         let topic = Topic::Prefix(prefix.to_vec());
         self.remove_hash(&topic);
-        self.prefixes.remove(prefix);
+        if let Some((_, Some(_))) = self.prefixes.remove(prefix) {
+            self.live_prefixes -= 1;
+        }
         self.leapt.remove(prefix);
         self.orphans.remove(&topic);
         self.topics.remove(&(topic.hash(), topic.clone()));
