@@ -132,6 +132,7 @@ impl EntryBuilder {
             Some(_) => self.make_room(shared, &state, head.time_ms),
             None => EvictionPlan::default(),
         };
+        self.limits.land(&state, draft.entries_in_flight);
         let limits = match draft.request_bytes {
             Some(bytes) if state.keyspace.ledger.has_due() => self.limits.plan(
                 &state,

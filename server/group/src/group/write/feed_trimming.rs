@@ -33,6 +33,7 @@ pub(in crate::group) struct Excess<'a> {
 }
 
 /// The trimming of one stream.
+#[derive(Clone)]
 pub struct FeedTrim {
     pub(super) stream: Vec<u8>,
     kept_bytes: u64,
@@ -101,6 +102,15 @@ impl TrimmedSize {
 }
 
 impl FeedTrim {
+    /// This trim for the limit of a prefix, with what it frees in a later state; `None` if nothing.
+    pub(super) fn measured_in(&self, state: &State) -> Option<Self> {
+        let bytes = trimmable_bytes(state.keyspace.entry(FEED_DATABASE, &self.stream)?, true)?;
+        (bytes > self.kept_bytes).then(|| Self {
+            freed_bytes: bytes - self.kept_bytes,
+            ..self.clone()
+        })
+    }
+
     pub(super) fn command(&self) -> RequestBuf {
         RequestBuf::of([
             &b"_TRIMFEED"[..],

@@ -3,12 +3,14 @@
 //! It trims their feeds, evicts their keys as `eviction` does for the node, and marks those as full
 //! that have nothing to give.
 //! A mark stays until another entry removes it, so a full prefix costs later entries nothing.
+//!
+//! What entries in flight will free counts as freed. So no bytes are evicted twice, and no scope has to
+//! wait for another one's entries, which may never cease.
 
-use std::borrow::Cow;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use bailiwick_keyspace::{AccessClock, AccountSampler, Entry, Fullness};
+use bailiwick_keyspace::{AccessClock, AccountSampler, Entry, Fullness, KeyHash};
 use bailiwick_replication::Level;
 use bailiwick_state_machine::state::State;
 
@@ -49,9 +51,60 @@ impl LimitPlan {
 pub(crate) struct LimitKeeper {
     /// The prefix that was looked at last.
     last: Vec<u8>,
-    /// By outermost scope, the index of the entry in flight that has items for it.
-    pending: BTreeMap<Vec<u8>, u64>,
+    in_flight: PlansInFlight,
     retry_at_ms: i64,
+}
+
+/// The plans whose effects the state lacks.
+#[derive(Default)]
+struct PlansInFlight {
+    /// Oldest first.
+    plans: VecDeque<PlanInFlight>,
+    /// Those of all plans together.
+    victims: BTreeSet<KeyHash>,
+}
+
+struct PlanInFlight {
+    /// The index of its entry.
+    index: u64,
+    trims: Vec<FeedTrim>,
+    victims: Vec<KeyHash>,
+    /// What the victims free in each scope.
+    evicted: BTreeMap<Vec<u8>, u64>,
+    marked: BTreeSet<Vec<u8>>,
+}
+
+impl PlansInFlight {
+    fn push(&mut self, index: u64, plan: &LimitPlan, evicted: BTreeMap<Vec<u8>, u64>) {
+        let victims = plan.victims.iter();
+        let victims = Vec::from_iter(victims.map(|it| victim_hash(it.database, &it.key)));
+        self.victims.extend(&victims);
+        self.plans.push_back(PlanInFlight {
+            index,
+            trims: plan.trims.clone(),
+            victims,
+            evicted,
+            marked: plan.marks.iter().map(|it| it.0.clone()).collect(),
+        });
+    }
+
+    fn has_mark(&self, name: &[u8]) -> bool {
+        self.plans.iter().any(|it| it.marked.contains(name))
+    }
+
+    /// The last trim of each stream, with what it frees by now.
+    fn trims(&self, state: &State) -> Vec<FeedTrim> {
+        let all = self.plans.iter().flat_map(|it| &it.trims);
+        let last = BTreeMap::from_iter(all.map(|it| (&it.stream, it)));
+        last.values()
+            .filter_map(|it| it.measured_in(state))
+            .collect()
+    }
+}
+
+/// A collision only spares a key until the other one is evicted.
+fn victim_hash(database: usize, key: &[u8]) -> KeyHash {
+    KeyHash::of(key, database as u64)
 }
 
 /// The search for the victims of one entry.
@@ -59,12 +112,30 @@ struct VictimSearch<'a> {
     state: &'a State,
     clock: AccessClock,
     samples: usize,
+    in_flight: &'a PlansInFlight,
     taken: BTreeSet<(usize, &'a [u8])>,
     /// What they free in each scope.
-    freed: BTreeMap<Cow<'a, [u8]>, u64>,
+    evicted: BTreeMap<&'a [u8], u64>,
+    /// Those in flight, then those of this entry.
+    trims: Vec<FeedTrim>,
+    /// What they free in each scope.
+    trimmed: BTreeMap<Vec<u8>, u64>,
 }
 
 impl LimitKeeper {
+    /// Forgets the plans that are applied, or were lost with a leadership. It precedes every entry.
+    pub(super) fn land(&mut self, state: &State, entries_in_flight: u64) {
+        let PlansInFlight { plans, victims } = &mut self.in_flight;
+        while let Some(plan) = plans.front()
+            && (entries_in_flight == 0 || plan.index <= state.applied.0)
+        {
+            for victim in &plan.victims {
+                victims.remove(victim);
+            }
+            plans.pop_front();
+        }
+    }
+
     /// Plans the entry with this time and seed, which may overlap some that the state lacks.
     pub(in crate::group) fn plan(
         &mut self,
@@ -78,68 +149,63 @@ impl LimitKeeper {
         if state.upstream.is_following() {
             return plan;
         }
-        self.pending
-            .retain(|_, index| entries_in_flight > 0 && *index > state.applied.0);
         let tuning = shared.tuning();
         let mut search = VictimSearch {
             state,
             clock: AccessClock::new(tuning.access, now_ms, seed),
             samples: tuning.eviction_samples.max(1),
+            in_flight: &self.in_flight,
             taken: BTreeSet::new(),
-            freed: BTreeMap::new(),
+            evicted: BTreeMap::new(),
+            trims: Vec::new(),
+            trimmed: BTreeMap::new(),
         };
+        search.add_trims(self.in_flight.trims(state));
+        let trims_in_flight = search.trims.len();
         let mut names = Vec::from_iter(ledger.due_after(&self.last).take(PREFIXES_MAX));
         names
             .last()
             .copied()
             .unwrap_or_default()
             .clone_into(&mut self.last);
-        // It would evict a second time for the same bytes.
-        names.retain(|it| !self.pending.contains_key(outermost_scope(state, it)));
+        // The next mark depends on the size at which that one is applied.
+        names.retain(|it| !self.in_flight.has_mark(it));
         // What an inner prefix evicts may be enough for the one above it.
         names.sort_by_key(|it| Reverse(it.len()));
         let victims = (BASE_VICTIMS + request_bytes / REQUEST_BYTES_PER_VICTIM).min(MAX_VICTIMS);
         let may_retry = now_ms >= self.retry_at_ms;
         for name in &names {
             let (old, before) = (ledger.full().get(name).copied(), search.taken.len());
-            let trims_before = plan.trims.len();
             let victims = if old.is_some() && !may_retry {
                 0
             } else {
-                search.trim_feeds(&shared.memory.feeds, name, now_ms, &mut plan.trims);
+                search.trim_feeds(&shared.memory.feeds, name, now_ms);
                 victims / names.len()
             };
             let is_full = search.relieve(name, victims).unwrap_or(old.is_some());
             let mark = is_full.then(|| old.and(next_mark(state, name)).unwrap_or(Fullness::Full));
-            if mark != old || search.taken.len() > before || plan.trims.len() > trims_before {
-                self.pending.insert(
-                    outermost_scope(state, name).to_vec(),
-                    state.applied.0 + entries_in_flight + 1,
-                );
-            }
             if mark != old {
                 plan.marks.push((name.to_vec(), mark));
             } else if is_full && may_retry && search.taken.len() == before {
                 self.retry_at_ms = now_ms + RETRY_MS;
             }
         }
-        let victims = search.taken.into_iter();
-        plan.victims.extend(victims.map(|(database, key)| Victim {
+        let evicted = search.evicted.iter();
+        let evicted = evicted
+            .map(|(name, bytes)| (name.to_vec(), *bytes))
+            .collect();
+        plan.trims = search.trims.split_off(trims_in_flight);
+        let victims = search.taken.iter();
+        plan.victims.extend(victims.map(|&(database, key)| Victim {
             database,
             key: key.to_vec(),
         }));
-
+        if !plan.is_empty() {
+            let index = state.applied.0 + entries_in_flight + 1;
+            self.in_flight.push(index, &plan, evicted);
+        }
         plan
     }
-}
-
-/// Scopes share keys only if this is the same for them.
-fn outermost_scope<'a>(state: &State, name: &'a [u8]) -> &'a [u8] {
-    let scopes = state.authority.policies().memory_limits().of(name);
-    scopes
-        .map(|it| it.name)
-        .min_by_key(|it| it.len())
-        .unwrap_or(name)
 }
 
 /// The mark for a scope that stays full; `None` if the level has only one.
@@ -151,14 +217,28 @@ fn next_mark(state: &State, name: &[u8]) -> Option<Fullness> {
 }
 
 impl<'a> VictimSearch<'a> {
+    /// What this entry and those in flight free in a scope.
+    fn freed_bytes(&self, name: &[u8]) -> u64 {
+        let earlier = self.in_flight.plans.iter();
+        earlier
+            .filter_map(|it| it.evicted.get(name))
+            .chain(self.evicted.get(name))
+            .chain(self.trimmed.get(name))
+            .sum()
+    }
+
+    fn add_trims(&mut self, trims: Vec<FeedTrim>) {
+        let limits = self.state.authority.policies().memory_limits();
+        for trim in trims {
+            for scope in limits.of(&trim.stream) {
+                *self.trimmed.entry(scope.name.to_vec()).or_default() += trim.freed_bytes;
+            }
+            self.trims.push(trim);
+        }
+    }
+
     /// Adds the trims with which feeds make room in a scope.
-    fn trim_feeds(
-        &mut self,
-        trimmer: &FeedTrimmer,
-        name: &[u8],
-        now_ms: i64,
-        trims: &mut Vec<FeedTrim>,
-    ) {
+    fn trim_feeds(&mut self, trimmer: &FeedTrimmer, name: &[u8], now_ms: i64) {
         let limits = self.state.authority.policies().memory_limits();
         let Some((scope, account)) = limits
             .named(name)
@@ -166,10 +246,7 @@ impl<'a> VictimSearch<'a> {
         else {
             return;
         };
-        let (share, freed) = (
-            account.share_of(scope.rule),
-            self.freed.get(name).copied().unwrap_or(0),
-        );
+        let (share, freed) = (account.share_of(scope.rule), self.freed_bytes(name));
         let excess = Excess {
             scope: Some(name),
             bytes: account
@@ -178,12 +255,8 @@ impl<'a> VictimSearch<'a> {
                 .saturating_sub(freed + share.feed_room_bytes),
             share_bytes: scope.rule / share.groups,
         };
-        for trim in trimmer.plan(self.state, excess, trims, now_ms) {
-            for scope in limits.of(&trim.stream) {
-                *self.freed.entry(scope.name.to_vec().into()).or_default() += trim.freed_bytes;
-            }
-            trims.push(trim);
-        }
+        let trims = trimmer.plan(self.state, excess, &self.trims, now_ms);
+        self.add_trims(trims);
     }
 
     /// Takes up to so many victims from a scope. Returns whether it is full then, if that is known.
@@ -197,10 +270,7 @@ impl<'a> VictimSearch<'a> {
             return has_room;
         };
         let share = account.share_of(scope.rule);
-        let mut bytes = account
-            .usage
-            .bytes
-            .saturating_sub(self.freed.get(name).copied().unwrap_or(0));
+        let mut bytes = account.usage.bytes.saturating_sub(self.freed_bytes(name));
         let eviction = policies.eviction(scope.prefix).unwrap_or_default();
         match () {
             () if bytes <= share.free_bytes => return has_room,
@@ -218,7 +288,7 @@ impl<'a> VictimSearch<'a> {
                 bytes = bytes.saturating_sub(entry.booked_bytes());
                 self.taken.insert((database, entry.key()));
                 for scope in policies.memory_limits().of(entry.key()) {
-                    *self.freed.entry(scope.name.into()).or_default() += entry.booked_bytes();
+                    *self.evicted.entry(scope.name).or_default() += entry.booked_bytes();
                 }
             }
             if bytes <= share.fair_bytes {
@@ -239,6 +309,10 @@ impl<'a> VictimSearch<'a> {
             let key = entry.key();
             key.starts_with(name)
                 && !self.taken.contains(&(*database, key))
+                && !self
+                    .in_flight
+                    .victims
+                    .contains(&victim_hash(*database, key))
                 && !self.state.authority.transactions.is_locked(key)
         });
         let rated =
@@ -249,3 +323,6 @@ impl<'a> VictimSearch<'a> {
             .map(|it| it.1)
     }
 }
+
+#[cfg(test)]
+mod tests;
