@@ -19,11 +19,21 @@ pub(super) struct Readers {
 
 #[derive(Default)]
 pub(super) struct FormerReaders {
-    pub(super) keys: BTreeMap<Box<[u8]>, Readers>,
+    keys: BTreeMap<Box<[u8]>, Readers>,
+    /// The sum of the readers of all keys.
+    items: usize,
     next_located: Box<[u8]>,
 }
 
 impl FormerReaders {
+    pub(super) fn keys(&self) -> &BTreeMap<Box<[u8]>, Readers> {
+        &self.keys
+    }
+
+    pub(super) fn items(&self) -> usize {
+        self.items
+    }
+
     pub(super) fn add(
         &mut self,
         key: &[u8],
@@ -34,17 +44,38 @@ impl FormerReaders {
             target,
             clients: BTreeSet::new(),
         });
-        readers.clients.extend(clients);
+        for client in clients {
+            self.items += usize::from(readers.clients.insert(client));
+        }
     }
 
     pub(super) fn remove(&mut self, key: &[u8], client: u64) {
-        if self
-            .keys
-            .get_mut(key)
-            .is_some_and(|it| it.clients.remove(&client) && it.clients.is_empty())
-        {
-            self.keys.remove(key);
+        if let Some(readers) = self.keys.get_mut(key) {
+            self.items -= usize::from(readers.clients.remove(&client));
+            if readers.clients.is_empty() {
+                self.keys.remove(key);
+            }
         }
+    }
+
+    pub(super) fn take(&mut self, key: &[u8]) -> Option<(Box<[u8]>, Readers)> {
+        let (key, readers) = self.keys.remove_entry(key)?;
+        self.items -= readers.clients.len();
+        Some((key, readers))
+    }
+
+    /// Drops keys until at most so many are left.
+    pub(super) fn truncate(&mut self, keys: usize) {
+        while self.keys.len() > keys
+            && let Some((_, readers)) = self.keys.pop_first()
+        {
+            self.items -= readers.clients.len();
+        }
+    }
+
+    pub(super) fn retain(&mut self, is_needed: impl Fn(&mut Readers) -> bool) {
+        self.keys.retain(|_, readers| is_needed(readers));
+        self.items = self.keys.values().map(|it| it.clients.len()).sum();
     }
 
     /// Updates the groups of the next few keys, which may have moved, and returns these groups.

@@ -48,7 +48,7 @@ use crate::clients::{Client, Clients};
 
 /// Divisor for the keys of a full table that are invalidated in addition to its excess.
 const GIVEN_UP_SHARE: usize = 64;
-/// Number of items from which on the table is swept.
+/// Number of items, with those of former readers, from which on the table is swept.
 const MIN_SWEPT_ITEMS: usize = 4096;
 
 /// Mode of client-side caching: `CLIENT TRACKING ON`.
@@ -105,7 +105,7 @@ impl Table {
     /// Removes the readers that have left, which would pile up at keys that never change. It waits until
     /// the table has doubled, because writes wait for it.
     fn sweep_if_due(&mut self) {
-        if self.items < (2 * self.items_after_sweep).max(MIN_SWEPT_ITEMS) {
+        if self.items + self.former.items() < (2 * self.items_after_sweep).max(MIN_SWEPT_ITEMS) {
             return;
         }
         let is_needed = |readers: &mut Readers| {
@@ -113,14 +113,14 @@ impl Table {
             !readers.clients.is_empty()
         };
         self.keys.retain(|_, readers| is_needed(readers));
-        self.former.keys.retain(|_, readers| is_needed(readers));
+        self.former.retain(is_needed);
         self.items = self.keys.values().map(|it| it.clients.len()).sum();
-        self.items_after_sweep = self.items;
+        self.items_after_sweep = self.items + self.former.items();
     }
 
     /// Makes the former readers of a key readers again.
     fn restore_former(&mut self, key: &[u8]) {
-        if let Some((key, Readers { target, clients })) = self.former.keys.remove_entry(key) {
+        if let Some((key, Readers { target, clients })) = self.former.take(key) {
             let readers = self.keys.entry(key).or_insert_with(|| Readers {
                 target,
                 clients: BTreeSet::new(),
@@ -287,10 +287,10 @@ impl Tracking {
 
     fn give_up_excess(&self, table: &mut Table) {
         let max_keys = self.max_keys.load(Ordering::Relaxed);
-        while max_keys > 0
-            && table.keys.len() + table.former.keys.len() > max_keys
-            && table.former.keys.pop_first().is_some()
-        {}
+        if max_keys > 0 {
+            let room = max_keys.saturating_sub(table.keys.len());
+            table.former.truncate(room);
+        }
         if max_keys > 0 && table.keys.len() > max_keys {
             // Iterating has to pass the slots of removed keys, so it is done seldom, for many keys
             // at once.
@@ -450,7 +450,7 @@ impl Tracking {
         let mut table = self.table.lock();
         let former = table
             .former
-            .keys
+            .keys()
             .iter()
             .filter(|(_, it)| it.target == Target::Group(group));
         for key in Vec::from_iter(former.map(|(key, _)| key.clone())) {
@@ -483,7 +483,7 @@ impl Tracking {
                 self.send(&table.clients[id], Some(&[key]));
             }
             if !readers.clients.is_empty() {
-                table.former.keys.insert(key.into(), readers);
+                table.former.add(key, readers.target, readers.clients);
             }
         }
     }
@@ -518,7 +518,7 @@ impl Tracking {
     fn tell_all(&self, table: &mut Table) {
         table.recent.note_gap();
         table.keys.clear();
-        table.former.keys.clear();
+        table.former = FormerReaders::default();
         table.items = 0;
         table
             .clients
@@ -651,6 +651,35 @@ mod tests {
             world.tracking.touched_late(GROUP, &changes);
             assert_eq!(world.told(), told);
         }
+    }
+
+    #[test]
+    fn former_readers_that_have_left_do_not_pile_up() {
+        let world = world(&Mode::default());
+        world.tracking.add_former(1, GROUP.into(), b"0");
+        for id in 2..100 {
+            let client = Arc::new(Client::new(id, String::new(), String::new(), 0, 0));
+            world.tracking.enable(&client, &Mode::default());
+            for key in (0..100).map(|it: u32| it.to_string()) {
+                world.tracking.add_former(id, GROUP.into(), key.as_bytes());
+            }
+            world.tracking.disable(id);
+            let table = world.tracking.table.lock();
+            let items: usize = table
+                .former
+                .keys()
+                .values()
+                .map(|it| it.clients.len())
+                .sum();
+            assert!(items < MIN_SWEPT_ITEMS, "{items}");
+            assert_eq!(items, table.former.items());
+        }
+        world.change("0", CHANGED);
+        assert_eq!(world.told(), ">*1 $1 0");
+        world.tracking.add_former(1, GROUP.into(), b"1");
+        world.tracking.remember(1, GROUP, &[b"1"]);
+        world.tracking.set_max_keys(1);
+        assert_eq!(world.tracking.table.lock().former.items(), 0);
     }
 
     #[test]
