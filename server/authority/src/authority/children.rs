@@ -433,8 +433,16 @@ impl Authority {
             return Ok(0);
         }
         let changes = self.unsettled().filter(|(it, _)| it.starts_with(head));
-        let changes = changes.filter_map(|(_, domain)| domain.delegated?.child_change());
-        let epochs = changes.filter_map(|(_, it)| (it.to == group).then_some(it.epoch));
+        let epochs = changes.filter_map(|(_, domain)| {
+            let delegated = domain.delegated?;
+            let (_, moving) = delegated.child_change()?;
+            // The reclaim has replaced the record of a move that its source may still pursue. Below
+            // the floor, the destination would confirm that move without having the keys.
+            if delegated.is_being_reclaimed() {
+                return Some(delegated.epoch + 1);
+            }
+            (moving.to == group).then_some(moving.epoch)
+        });
         Ok(epochs.fold(next, u64::min))
     }
 

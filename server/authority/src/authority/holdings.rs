@@ -6,14 +6,14 @@
 //! ```
 //!
 //! Copy attempts and their progress are left out: two snapshots of a group differ only if a prefix
-//! has changed hands in between, or has got closer to it.
+//! has changed hands in between, or has got closer to it. Only [`BARRING_ATTEMPT`] is shown.
 
 use std::collections::BTreeMap;
 
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 
 use super::codec::{put_departed, put_domain, take_departed, take_domain, take_prefix};
-use super::{Authority, Departed, Domain, Phase, Staged};
+use super::{Authority, BARRING_ATTEMPT, Departed, Domain, Phase, Staged};
 
 /// A group's knowledge of some prefixes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -108,7 +108,9 @@ fn without_attempts(mut domain: Domain) -> Domain {
     {
         *attempt = 0;
     }
-    if let Some(arriving) = &mut domain.arriving {
+    if let Some(arriving) = &mut domain.arriving
+        && arriving.attempt != BARRING_ATTEMPT
+    {
         arriving.attempt = 0;
         arriving.staged = arriving.staged.map(|_| Staged::default());
     }

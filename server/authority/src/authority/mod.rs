@@ -85,7 +85,7 @@ pub use not_served::NotServed;
 pub use open::{AfterClosing, OPEN_RECORD_MAX_BYTES, OpenRecord, OpenStage};
 pub use place::Place;
 pub use placement::{Placement, SpreadOrder};
-pub use reclaim::{LEAP, is_reclaimed};
+pub use reclaim::{BARRING_ATTEMPT, LEAP, is_reclaimed};
 pub use refusal::Refusal;
 pub use reshape::{HeldRange, Repartition, Reshape, ReshapeStep};
 pub use share::{Head, Share, served_hash};

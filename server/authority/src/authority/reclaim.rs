@@ -15,17 +15,33 @@ use bailiwick_keyspace::slot_range::{RANGES, SlotRange};
 
 use super::{
     Authority, Delegated, Delegations, Domain, Effect, Moving, NotServed, Owned, Phase, Refusal,
-    Reshape,
+    Reshape, is_child_epoch,
 };
 
 /// Amount by which the epoch rises when a prefix is taken from a lost group: far more than that
 /// group can have raised it without anybody knowing.
 pub const LEAP: u64 = 1_000_000;
 
+/// An attempt number above all those of sources. A destination that has aborted it has *barred* the
+/// move: it refuses every attempt at that epoch.
+pub const BARRING_ATTEMPT: u64 = u64::MAX;
+
 /// Whether a prefix at epoch `now` was reclaimed from its owner at epoch `before`.
 #[must_use]
 pub fn is_reclaimed(before: u64, now: u64) -> bool {
     now >= before.saturating_add(LEAP / 2)
+}
+
+impl Delegated {
+    /// Whether the change under way is certainly a reclaim. The epochs of a child have gaps, so only
+    /// a leap that leaves it in its group counts.
+    #[must_use]
+    pub fn is_being_reclaimed(&self) -> bool {
+        self.moving.is_some_and(|it| {
+            let stays = it.to == self.group && !it.drops;
+            is_reclaimed(self.epoch, it.epoch) && (stays || !is_child_epoch(it.epoch))
+        })
+    }
 }
 
 impl Authority {

@@ -14,6 +14,7 @@ use bailiwick_state_machine::commands::carrier_of;
 use bailiwick_state_machine::state::State;
 
 use super::parent::Parent;
+use super::reclaim::unfinished_reclaim;
 use super::source::{SMALL_CHILD_BYTES, Source};
 use super::step::{Answer, End, Order, Step, code, failed};
 
@@ -60,6 +61,9 @@ struct Registrar {
     child: Vec<u8>,
     from: GroupId,
     change: (ChildChange, Moving),
+    /// True if it only looks like a founding. The home may have handed the keys over since, and
+    /// would adopt the child empty.
+    is_reclaim: bool,
     /// The version of the policies that a new home has to have.
     policies: u64,
     steps: u8,
@@ -223,6 +227,7 @@ impl Convoy {
             let delegated = domain.delegated.filter(|it| it.group == from)?;
             Some(ConvoyMember::Registrar(Registrar {
                 change: delegated.child_change().filter(|it| it.1.to == to)?,
+                is_reclaim: delegated.is_being_reclaimed(),
                 own: state.authority.group(),
                 policies: state.authority.binding_version(child),
                 child: child.to_vec(),
@@ -305,6 +310,12 @@ impl Registrar {
         };
         self.steps += 1;
         match (change, self.steps, answer) {
+            (Founding, _, None) if self.is_reclaim => order("_OWNS").ask(to),
+            (Founding, 2, Some(Ok(Reply::Integer(owned))))
+                if self.is_reclaim && owned.unsigned_abs() < epoch =>
+            {
+                Step::End(End::Failed(unfinished_reclaim(&self.child)))
+            }
             (Founding, _, None) => order("_ADOPT").number(epoch).number(self.policies).ask(to),
             (Vacating, _, None) => order("_RELEASECHILD").number(epoch).ask(to),
             (Move, _, None) => order("_LEAVE").number(epoch).group(to).ask(self.from),

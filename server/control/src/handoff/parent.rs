@@ -11,6 +11,7 @@ use bailiwick_frame::ErrorCode;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::state::State;
 
+use super::reclaim::unfinished_reclaim;
 use super::step::{Answer, End, Order, Step, code, failed};
 
 /// One check of a delegation that is changing hands. It ends with [`End::Later`] while the
@@ -58,7 +59,7 @@ impl Parent {
 
     /// The next step, given the answer to the last request.
     pub fn next(&mut self, state: &State, answer: Option<Answer>) -> Step {
-        let Some((group, moving)) = self.moving(state) else {
+        let Some((delegated, moving)) = self.moving(state) else {
             return Step::End(End::Done);
         };
         match (self.stage, answer) {
@@ -73,12 +74,17 @@ impl Parent {
                     self.stage = ParentStage::Settle;
                     let order = Order::new("_SETTLE", &self.prefix);
                     order.number(moving.epoch).group(moving.to).ask(self.own)
+                } else if delegated.is_being_reclaimed() {
+                    Step::End(End::Failed(unfinished_reclaim(&self.prefix)))
                 } else if self.leaves {
                     Step::End(End::Later)
                 } else {
                     self.stage = ParentStage::Leave;
                     let order = Order::new("_LEAVE", &self.prefix);
-                    order.number(moving.epoch).group(moving.to).ask(group)
+                    order
+                        .number(moving.epoch)
+                        .group(moving.to)
+                        .ask(delegated.group)
                 }
             }
             (ParentStage::Leave, Some(Ok(_))) => {
@@ -98,8 +104,8 @@ impl Parent {
         }
     }
 
-    fn moving(&self, state: &State) -> Option<(GroupId, Moving)> {
+    fn moving(&self, state: &State) -> Option<(Delegated, Moving)> {
         let delegated: Delegated = state.authority.domain(&self.prefix)?.delegated?;
-        Some((delegated.group, delegated.moving?))
+        Some((delegated, delegated.moving?))
     }
 }

@@ -19,15 +19,18 @@
 //! after it. Any unknown decision of the lost group is superseded by a leap of the epoch
 //! ([`LEAP`]).
 //!
-//! Each step can be repeated, and an interrupted order may be given again. If the lost group comes
-//! back, it releases what it had ([`Yield`](super::Yield)). *Fencing tokens* must not decrease
-//! either: they continue from the clock, which no token counter has reached.
+//! If the lost group comes back, it releases what it had ([`Yield`](super::Yield)). *Fencing tokens*
+//! must not decrease either: they continue from the clock, which no token counter has reached.
+//!
+//! **An interrupted order** is given again, even if the lost group has come back. What it has left
+//! unfinished then stays with the group that has the newest keys. Leaders do not finish it by
+//! themselves, since only an operator can say whether a silent group still counts as lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bailiwick_authority::authority::is_child_epoch;
 use bailiwick_authority::authority::{
-    Delegated, Delegations, Holdings, LEAP, Moving, Owned, Phase, is_reclaimed,
+    BARRING_ATTEMPT, Delegated, Delegations, Holdings, LEAP, Moving, Owned, Phase, is_reclaimed,
 };
 use bailiwick_cluster::routing::internal_request::{Failure, Reply};
 use bailiwick_cluster::routing::locator::LOCATED_MAX;
@@ -42,8 +45,6 @@ use super::step::{Answer, Order};
 /// Maximum number of rounds of asking all groups until two are the same; more are a sign of many
 /// moves.
 const MAX_LOOKS: usize = 20;
-/// An attempt number above all those of sources.
-const ATTEMPT: u64 = u64::MAX;
 /// Number of tokens that a lock can issue per millisecond without overtaking the clock.
 const TOKENS_PER_MS: u64 = 1024;
 const BEING_MOVED: &str = "TRYAGAIN prefixes are being moved; try again";
@@ -152,7 +153,11 @@ impl<'a> Reclaim<'a> {
         };
         let decided = decider.domains.get(prefix);
         let decided = decided.and_then(|domain| domain.delegated);
-        let words = gather(claims, &living);
+        let mut words = gather(claims, &living);
+        for word in words.values_mut() {
+            let answers = word.group.is_some_and(|it| living.contains_key(&it));
+            word.is_astray = answers && word.contradicts_record(self.silent.is_empty());
+        }
         // Of the empty prefix, only ranges can be lost.
         if decided.is_none() && !prefix.is_empty() {
             // The directory learns of a move of the parent prefix only when that is settled.
@@ -168,8 +173,10 @@ impl<'a> Reclaim<'a> {
         concerned.extend(decided.and_then(|it| Some(it.moving?.to)));
         for (name, word) in &own {
             concerned.extend(word.holder.and_then(|(_, owned)| leads_to(owned)));
+            // An interrupted order may have replaced the record of the move to this group.
+            concerned.extend(word.group);
             if name.len() > prefix.len() {
-                concerned.extend(word.group.into_iter().chain(word.destination()));
+                concerned.extend(word.destination());
             }
         }
         // Children are too many to be reclaimed one by one.
@@ -180,6 +187,12 @@ impl<'a> Reclaim<'a> {
         let below = below.filter(|it| is_child_epoch(it.epoch));
         concerned
             .extend(below.flat_map(|it| it.moving.map(|it| it.to).into_iter().chain([it.group])));
+        let children = words.values().filter(|it| is_child_epoch(it.epoch));
+        concerned.extend(
+            children
+                .filter(|it| it.awaits_heir())
+                .filter_map(|it| it.group),
+        );
         // Only a lost parent knew which of the silent groups have children. Their keys will count as
         // absent, so these groups are lost, too.
         let mut parents = self
@@ -194,7 +207,7 @@ impl<'a> Reclaim<'a> {
         // Parents come first, so an interrupted order may have work left only below the prefix.
         let is_due = !lost.is_empty()
             || own.iter().any(|(_, word)| word.is_half_reclaimed())
-            || words.values().any(PrefixFacts::awaits_heir);
+            || words.values().any(PrefixFacts::is_unfinished);
         let mut survey = ReclaimSurvey {
             living: &living,
             words: &words,
@@ -253,7 +266,7 @@ impl<'a> Reclaim<'a> {
             // back.
             for (&group, &epoch) in &takeover.copies {
                 let order = Order::new("_ABORT", prefix).number(epoch);
-                self.order(order.number(ATTEMPT), group)?;
+                self.order(order.number(BARRING_ATTEMPT), group)?;
             }
             let order = Order::new("_RECLAIM", prefix).number(*epoch).group(*heir);
             let order = order.group(*decider).number(fence);
@@ -344,6 +357,12 @@ struct PrefixFacts {
     copies: BTreeMap<GroupId, u64>,
     /// The highest epoch known.
     top: u64,
+    /// The newest record that a living owner of the parent prefix has.
+    record: Option<Delegated>,
+    /// The highest epoch at which an order has barred a move.
+    barred: u64,
+    /// True if it is not where its record says, and no move will correct that.
+    is_astray: bool,
 }
 
 impl PrefixFacts {
@@ -374,7 +393,36 @@ impl PrefixFacts {
     /// moves may look like a leap, but they never lead to the group that has it.
     fn awaits_heir(&self) -> bool {
         let holder = self.holder.map(|(group, _)| group);
-        self.is_half_reclaimed() && (!is_child_epoch(self.epoch) || self.destination() == holder)
+        self.is_half_reclaimed()
+            && (!is_child_epoch(self.epoch)
+                || self.destination() == holder
+                || self.record.is_some_and(|it| it.is_being_reclaimed()))
+    }
+
+    /// Whether an interrupted order has left it in a state that only another order ends.
+    fn is_unfinished(&self) -> bool {
+        let is_barred = self.record.is_some() && self.barred > self.epoch;
+        is_barred || self.is_astray || self.awaits_heir()
+    }
+
+    /// Whether no group has it, or one that its record does not name. That happens if an order has
+    /// reached only the parent prefix, and the lost group returns to release or move this one.
+    fn contradicts_record(&self, all_answer: bool) -> bool {
+        let Some(record) = self.record else {
+            return false;
+        };
+        // A silent group may have a newer record.
+        let is_current =
+            all_answer || (record.epoch, Some(record.group)) == (self.epoch, self.group);
+        // A child has no holder while it is founded or vacated.
+        if !is_current || record.child_change().is_some() {
+            return false;
+        }
+        self.holder.is_none_or(|(holder, owned)| {
+            owned.epoch == self.epoch
+                && holder != record.group
+                && record.moving.is_none_or(|it| it.to != holder)
+        })
     }
 
     /// The group that is to receive it next.
@@ -405,6 +453,8 @@ fn gather<'a>(
             let word = words.entry(prefix).or_default();
             if let Some(delegated) = domain.delegated {
                 word.note(delegated.epoch, Some(delegated.group));
+                let records = word.record.into_iter().chain([delegated]);
+                word.record = records.max_by_key(|it| (it.epoch, it.moving.map(|it| it.epoch)));
                 if let Some(moving) = delegated.moving {
                     word.note_next(moving.to, moving.epoch);
                 }
@@ -430,7 +480,10 @@ fn gather<'a>(
                 continue;
             };
             let word = words.entry(prefix).or_default();
-            if word.epoch + 1 < arriving.epoch {
+            if arriving.attempt == BARRING_ATTEMPT && word.group.is_some() {
+                // An order also bars leaps, so no group need have had the epoch before.
+                word.barred = word.barred.max(arriving.epoch);
+            } else if word.epoch + 1 < arriving.epoch {
                 word.note(arriving.epoch - 1, Some(arriving.from));
             }
             word.note_next(group, arriving.epoch);
@@ -461,8 +514,8 @@ struct Ancestor<'a> {
     prefix: &'a [u8],
     /// The group that will own it.
     owner: GroupId,
-    /// Index of the takeover that tells the owner about the delegations below, if it does not know
-    /// them.
+    /// Index of the takeover that tells the owner about the delegations below. One that knows them
+    /// needs them too: it replaces its own if it has frozen the prefix since the plan was made.
     told_by: Option<usize>,
 }
 
@@ -489,25 +542,35 @@ impl<'a> ReclaimSurvey<'a> {
             }
             return;
         };
-        match told_by {
-            Some(takeover) => {
-                let delegated = word.as_delegated(group);
-                let below = &mut self.plan.takeovers[takeover].below;
-                below.live.push((prefix.into(), delegated));
-            }
-            None => {
-                let decider = self.living.get(&decider);
-                let domain = decider.and_then(|decider| decider.domains.get(prefix));
-                // The group that serves the parent knows for certain which prefixes exist below it.
-                if domain.is_none_or(|domain| domain.delegated.is_none()) {
-                    return;
-                }
-            }
+        // The group that serves the parent knows for certain which prefixes exist below it.
+        let decider_knows = told_by.is_none_or(|at| self.plan.takeovers[at].keys == Keys::Served);
+        let delegated = if decider_knows {
+            let holdings = self.living.get(&decider);
+            holdings.and_then(|it| it.domains.get(prefix)?.delegated)
+        } else {
+            Some(word.as_delegated(group))
+        };
+        let Some(delegated) = delegated else {
+            return;
+        };
+        if let Some(takeover) = told_by {
+            let below = &mut self.plan.takeovers[takeover].below;
+            below.live.push((prefix.into(), delegated));
         }
+        // A child has no holder while it is founded or vacated. A living home may adopt it at any moment.
+        let changes_at_home = delegated
+            .child_change()
+            .is_some_and(|(_, it)| it.to == delegated.group)
+            && self.living.contains_key(&delegated.group);
+        // Without a lost group, an order only finishes what another has begun.
+        let is_spared = decider_knows
+            && (changes_at_home || self.plan.lost.is_empty())
+            && !word.is_unfinished();
         let disposition = self.disposition(word, group);
         let (owner, keys) = match disposition {
             Disposition::Stays(owner) => (owner, None),
             Disposition::GoesOn(owner, keys) => (owner, Some(keys)),
+            Disposition::IsLost if is_spared => (group, None),
             Disposition::IsLost => (decider, Some(Keys::Lost)),
         };
         let mut above = Ancestor {
@@ -519,7 +582,7 @@ impl<'a> ReclaimSurvey<'a> {
             None if self.above.is_empty() => {}
             None => self.plan.stay.push((prefix.to_vec(), owner)),
             Some(keys) => {
-                above.told_by = (keys != Keys::Served).then_some(self.plan.takeovers.len());
+                above.told_by = Some(self.plan.takeovers.len());
                 let mut copies = word.copies.clone();
                 if let Some((to, epoch)) = word.next.filter(|(to, _)| self.living.contains_key(to))
                 {
@@ -532,7 +595,8 @@ impl<'a> ReclaimSurvey<'a> {
                 if let Some((to, epoch)) = leads.filter(|(to, _)| self.living.contains_key(to)) {
                     copies.insert(to, epoch);
                 }
-                copies.remove(&owner);
+                // A group that knows a move to be over would refuse to abort it.
+                copies.retain(|to, epoch| *to != owner && *epoch >= word.epoch);
                 self.plan.takeovers.push(Takeover {
                     prefix: prefix.to_vec(),
                     heir: owner,
@@ -552,8 +616,11 @@ impl<'a> ReclaimSurvey<'a> {
         if let Some((holder, owned)) = word.holder {
             let is_newest = owned.epoch == word.epoch;
             let to = leads_to(owned).or_else(|| word.destination());
-            if to.is_some_and(|to| is_lost(&to)) || is_newest && word.is_half_reclaimed() {
-                if owned.is_frozen() && owned.epoch + 1 >= word.epoch {
+            let was_begun = word.is_half_reclaimed() || word.is_unfinished();
+            if to.is_some_and(|to| is_lost(&to)) || is_newest && was_begun {
+                // A living destination confirms by its abort that it has never served.
+                let is_unconfirmed = to.is_some_and(|to| !self.living.contains_key(&to));
+                if owned.is_frozen() && is_unconfirmed && owned.epoch + 1 >= word.epoch {
                     return Disposition::GoesOn(holder, Keys::Frozen);
                 }
                 if is_newest {
@@ -576,7 +643,7 @@ impl<'a> ReclaimSurvey<'a> {
 enum Disposition {
     /// Its group is alive, or is not given up, and does not depend on a lost one.
     Stays(GroupId),
-    /// Its group was about to hand it to a lost one.
+    /// Its group was about to hand it to a lost one, or has it after an interrupted order.
     GoesOn(GroupId, Keys),
     IsLost,
 }
@@ -598,6 +665,14 @@ impl PrefixFacts {
             moving,
         }
     }
+}
+
+/// Tells an operator why a move cannot go on, and what to do.
+pub(super) fn unfinished_reclaim(name: &[u8]) -> String {
+    format!(
+        "an order to reclaim the prefix has not finished; if it was interrupted, see PREFIX RECLAIM \"{}\"",
+        prefix_of(name).escape_ascii()
+    )
 }
 
 fn refused(text: &str) -> Failure {

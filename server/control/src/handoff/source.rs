@@ -30,7 +30,7 @@
 
 use std::collections::VecDeque;
 
-use bailiwick_authority::authority::{Delegations, Phase};
+use bailiwick_authority::authority::{BARRING_ATTEMPT, Delegations, Phase, Refusal};
 use bailiwick_frame::ErrorCode;
 use bailiwick_keyspace::SlotRange;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
@@ -42,6 +42,7 @@ use bailiwick_state_machine::state::tier::NeededValues;
 use bailiwick_state_machine::state::{ExportPosition, Exported};
 
 use super::copy::{CHUNK_BYTES, CopyPiece, Copying};
+use super::reclaim::unfinished_reclaim;
 use super::step::{Answer, End, Order, Step, code, failed};
 
 /// Number of chunks that may be in flight regardless of the window, and their maximum number.
@@ -487,6 +488,9 @@ impl Source {
         let Step::End(End::Failed(reason)) = failed(answer) else {
             unreachable!("a failure has a reason");
         };
+        if reason == Refusal::Attempt(self.prefix.clone(), BARRING_ATTEMPT).to_string() {
+            return self.give_up(&unfinished_reclaim(&self.prefix));
+        }
         self.give_up(&format!("{}: {reason}", stage.name()))
     }
 

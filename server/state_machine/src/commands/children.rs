@@ -170,9 +170,17 @@ fn claim(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
 }
 
 fn home_of(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let delegated = ctx
+        .authority
+        .domain(args.arg(1))
+        .and_then(|it| it.delegated);
+    // Its record looks like a founding, but the child has keys, and must not be adopted empty.
+    let is_reclaimed =
+        ctx.level >= Level::V8 && delegated.is_some_and(|it| it.is_being_reclaimed());
     out.simple(&match ctx.authority.home_of(args.arg(1))? {
         ChildHome::None => "none".to_owned(),
         ChildHome::At(group) => group.0.to_string(),
+        ChildHome::Founded(group, _) if is_reclaimed => group.0.to_string(),
         ChildHome::Founded(group, it) => format!("{} {} {}", group.0, it.epoch, it.policies),
     });
     Ok(())

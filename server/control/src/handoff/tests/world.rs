@@ -5,6 +5,7 @@
 //! executed much later, twice, or never.
 
 mod dropping;
+mod interrupted;
 mod lost;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -284,6 +285,8 @@ impl World {
             LeaderTask::BatchParent(from, to) => {
                 Job::Convoy(Convoy::of_parents(state, from, to, &BTreeSet::new(), true))
             }
+            LeaderTask::Departures(to) => Job::Convoy(Convoy::departures(state, node, to)),
+            LeaderTask::Changes(from, to) => Job::Convoy(Convoy::changes(state, (from, to))),
             _ => Job::Parent(Parent::new(id, &prefix, false)),
         };
         self.drivers.push(Driver {

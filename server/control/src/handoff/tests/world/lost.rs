@@ -184,7 +184,7 @@ impl World {
     }
 
     /// The claims made known by present groups, and by absent ones before they were lost.
-    fn claims(&self) -> BTreeMap<Vec<u8>, OwnerClaim> {
+    pub(super) fn claims(&self) -> BTreeMap<Vec<u8>, OwnerClaim> {
         let mut claims = BTreeMap::new();
         let mut note = |prefix: &[u8], claim: OwnerClaim| {
             let known = claims.entry(prefix.to_vec()).or_insert(claim);
