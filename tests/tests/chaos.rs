@@ -4,6 +4,8 @@
 use std::path::Path;
 use std::time::Duration;
 
+use bailiwick_harness::cluster::{Cluster, Options};
+use bailiwick_harness::server::wait_until;
 use bailiwick_workloads::chaos::{Scenario, Selection, run};
 
 /// Does what `chaos --seed SEED --round 0 --only FEATURES` does: each fault occurs once.
@@ -44,4 +46,12 @@ fn features_compose_on_cold_values_and_children_with_delayed_steps() {
         "three-nodes,cold,children,rare-windows,feeds,json,functions,caching,queues,end-leader,\
          isolate-follower,damaged-file,move",
     );
+}
+
+#[test]
+fn a_node_that_ends_unasked_is_found() {
+    let mut cluster = Cluster::start(&Options::relayed(1)).unwrap();
+    cluster.ensure_running().unwrap();
+    cluster.signal(1, libc::SIGKILL).unwrap();
+    wait_until("its end is noticed", || cluster.ensure_running().is_err()).unwrap();
 }

@@ -109,3 +109,17 @@ fn a_full_group_only_refuses_what_would_grow_in_it() {
         ],
     );
 }
+
+#[test]
+fn a_later_stream_does_not_give_the_error_while_the_first_is_lost() {
+    // Participants are heard in the order of their groups, so each takes a turn.
+    for (node, first, later) in [(2, "us", "ap"), (3, "ap", "us")] {
+        let mut world = world();
+        let client = &mut world.cluster.lines(1);
+        let line = format!("XREADGROUP GROUP g c STREAMS {first}:s {later}:s eu:s > > >");
+        await_reply(client, &line, &format!("-NOGROUP No such key '{first}:s'"));
+        world.cluster.kill(node).unwrap();
+        let reply = client.call(&line);
+        assert!(reply.starts_with("-CLUSTERDOWN"), "{line}: {reply}");
+    }
+}

@@ -253,3 +253,28 @@ fn shown(value: &Value) -> String {
         other => format!("{other:?}"),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chaos::excuses;
+    use crate::chaos::testing::{Mock, assert_fails};
+
+    #[test]
+    fn an_error_that_the_workload_does_not_expect_fails_the_run() {
+        let check = |error: &str| {
+            let mock = Mock::always(Value::Error(error.into()));
+            let mut caller = mock.caller();
+            caller.expected_errors = &["OOM"];
+            caller.run("SET a:key 1").unwrap_err();
+            excuses::check(&mock.scenario, &mock.complaints.lock(), &[])
+        };
+        check("OOM").unwrap();
+        for error in [
+            "ERR",
+            "EXECABORT Transaction discarded because of: TRYAGAIN",
+        ] {
+            assert_fails(check(error), "no fault excuses");
+        }
+    }
+}

@@ -48,3 +48,42 @@ pub(super) fn check(context: &Context) -> Result<()> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chaos::testing::{Mock, assert_fails};
+
+    /// Node 3 has this reply to one line. All other replies are right.
+    fn check_with(line: &'static str, reply: Value) -> Result<()> {
+        let answer = move |node: u32, words: &[&str]| match words[0] {
+            _ if node == 3 && words.join(" ") == line => reply.clone(),
+            "AUTH" => Value::ok(),
+            _ => Value::Error("NOPERM no permissions".into()),
+        };
+        check(&Mock::new("three-nodes,restricted-user", answer))
+    }
+
+    #[test]
+    fn a_node_that_lacks_the_user_is_found() {
+        let line = "AUTH application secret";
+        check_with(line, Value::ok()).unwrap();
+        assert_fails(
+            check_with(line, Value::Error("WRONGPASS".into())),
+            "WRONGPASS",
+        );
+    }
+
+    #[test]
+    fn a_forbidden_command_that_runs_or_has_another_error_is_found() {
+        let replies = [
+            Value::Null,
+            Value::ok(),
+            Value::ok(),
+            Value::Error("ERR no such group".into()),
+        ];
+        for (line, reply) in FORBIDDEN.into_iter().zip(replies) {
+            assert_fails(check_with(line, reply), &format!("node 3 answers {line}"));
+        }
+    }
+}

@@ -155,11 +155,18 @@ fn load_and_hurt(
     })
 }
 
-/// Waits until each workload has had more successes than it can have had under way.
 fn await_progress(context: &Context, all: &[Running]) -> Result<()> {
+    context.eventually(
+        "progress in a healthy cluster",
+        progress_check(context, all),
+    )
+}
+
+/// The check passes once each workload has had more successes than it can have under way now.
+fn progress_check(context: &Context, all: &[Running]) -> impl Fn() -> Result<()> {
     let steps = |it: &Running| it.steps.load(Ordering::Relaxed);
     let goals = Vec::from_iter(all.iter().map(|it| steps(it) + it.nodes.len() as u64));
-    context.eventually("progress in a healthy cluster", || {
+    move || {
         for (running, goal) in all.iter().zip(&goals) {
             ensure!(
                 steps(running) > *goal || context.is_over(),
@@ -168,7 +175,7 @@ fn await_progress(context: &Context, all: &[Running]) -> Result<()> {
             );
         }
         Ok(())
-    })
+    }
 }
 
 impl Running {
@@ -184,5 +191,56 @@ impl Running {
             thread::sleep(Duration::from_micros(rng.u64(..pause_us)));
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bailiwick_harness::client::Value;
+    use parking_lot::Mutex;
+
+    use super::*;
+    use crate::chaos::testing::{Mock, assert_fails};
+
+    /// The outcomes of its steps. A further step fails.
+    struct Scripted(Mutex<Vec<bool>>);
+
+    impl Workload for Scripted {
+        fn step(&self, _: usize, _: &mut Caller<'_>, _: &mut Rng) -> Result<bool> {
+            self.0.lock().pop().context("a wrong reply")
+        }
+
+        fn check(&self, _: &Context) -> Result<()> {
+            Ok(())
+        }
+    }
+
+    fn running(name: &'static str) -> Running {
+        Running {
+            name,
+            workload: Box::new(Scripted(Mutex::new(vec![true, false]))),
+            nodes: vec![1, 1],
+            steps: AtomicU64::new(100),
+        }
+    }
+
+    #[test]
+    fn steps_that_were_under_way_and_those_of_others_are_no_progress() {
+        let (mock, all) = (Mock::always(Value::Null), ["busy", "stuck"].map(running));
+        let check = progress_check(&mock, &all);
+        all[0].steps.fetch_add(50, Ordering::Relaxed);
+        all[1].steps.fetch_add(2, Ordering::Relaxed);
+        assert_fails(check(), "stuck makes none");
+        all[1].steps.fetch_add(1, Ordering::Relaxed);
+        check().unwrap();
+        assert_fails(await_progress(&mock, &all), "busy makes none");
+    }
+
+    #[test]
+    fn only_successes_count_and_a_wrong_reply_ends_the_run() {
+        let (mock, running) = (Mock::always(Value::Null), running("test"));
+        assert_fails(running.work(0, &mock, 1, Rng::with_seed(0)), "wrong reply");
+        assert_eq!(running.steps.load(Ordering::Relaxed), 101);
+        assert!(mock.is_over());
     }
 }

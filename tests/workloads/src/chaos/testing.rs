@@ -10,11 +10,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 use bailiwick_harness::client::{Address, Client, Value};
+use fastrand::Rng;
 use tempfile::TempDir;
 
 use super::caller::Caller;
 use super::context::Context;
 use super::excuses::{Episode, Impact};
+use super::faults::{Operator, Target};
 use super::{Scenario, Selection};
 
 /// A context whose nodes answer by a closure. They listen until the process ends.
@@ -24,13 +26,14 @@ pub(crate) struct Mock {
 }
 
 impl Mock {
+    /// Commas separate the features.
     /// `answer` gets the node and the words of each command except `PING`.
     pub(crate) fn new(
-        shape: &str,
+        features: &str,
         answer: impl Fn(u32, &[&str]) -> Value + Send + Sync + 'static,
     ) -> Self {
         let selection = Selection {
-            with: vec![shape.to_owned()],
+            with: features.split(',').map(str::to_owned).collect(),
             is_exact: true,
             ..Selection::default()
         };
@@ -63,6 +66,23 @@ impl Mock {
         Caller::new(self, "test", 1)
     }
 
+    /// An operator in a healthy cluster, who aims at group `a`.
+    pub(crate) fn operator(&self) -> Operator<'_> {
+        let members = self.scenario.shape.members[1];
+        Operator {
+            context: self,
+            target: Target {
+                group: "a",
+                members,
+                leader: members[0],
+                follower: members[members.len() - 1],
+            },
+            rng: Rng::with_seed(0),
+            fault: None,
+            is_upgrading: false,
+        }
+    }
+
     pub(crate) fn connect(&self) -> Result<Client> {
         Client::connect(&Address::Tcp(self.addresses[&1]))
     }
@@ -93,6 +113,29 @@ pub(crate) fn episode(name: &'static str, killed: &[u32]) -> Episode {
 
 pub(crate) fn strings(items: &[&str]) -> Value {
     Value::List(items.iter().map(Value::bytes).collect())
+}
+
+pub(crate) fn map_of<const N: usize>(fields: [(&str, Value); N]) -> Value {
+    Value::List(
+        fields
+            .map(|(name, value)| [Value::bytes(name), value])
+            .concat(),
+    )
+}
+
+/// The reply to `GROUP LIST` if there is one group.
+pub(crate) fn group_list(name: &str, members: &[i64], rule: &str) -> Value {
+    let members = members.iter().copied().map(Value::Integer).collect();
+    Value::List(vec![map_of([
+        ("group", Value::bytes(name)),
+        ("members", Value::List(members)),
+        ("rule", Value::bytes(rule)),
+    ])])
+}
+
+/// The reply to `PREFIX INFO` for a prefix that is not moving.
+pub(crate) fn owned_by(group: &str) -> Value {
+    map_of([("group", Value::bytes(group)), ("handoff", Value::Null)])
 }
 
 #[track_caller]

@@ -216,7 +216,7 @@ fn are_equal<T: PartialEq>(mut items: impl Iterator<Item = T>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::testing::{Mock, assert_fails, strings};
+    use crate::chaos::testing::{Mock, assert_fails, group_list, strings};
 
     #[test]
     fn all_nodes_must_serve_a_key_and_its_replicas_must_agree() {
@@ -284,5 +284,20 @@ mod tests {
             check_with("applied:7", "other"),
             "the digest of the root group",
         );
+    }
+
+    #[test]
+    fn a_listed_key_that_one_member_lacks_or_has_changed_is_a_difference() {
+        let differences = |dump: Value| {
+            let mock = Mock::new("three-nodes", move |node, words| match words[0] {
+                "SCAN" => Value::List(vec![Value::bytes("0"), strings(&["key"])]),
+                "ROUTE" => group_list("root", &[1, 2, 3], "").list()[0].clone(),
+                "DUMP" if node == 3 => dump.clone(),
+                _ => Value::bytes("same"),
+            });
+            differing_keys(&mock, 0).unwrap().len()
+        };
+        let dumps = [Value::bytes("same"), Value::bytes("other"), Value::Null];
+        assert_eq!(dumps.map(differences), [0, 1, 1]);
     }
 }

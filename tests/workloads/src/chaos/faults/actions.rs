@@ -172,3 +172,63 @@ fn set_leader_region(operator: &mut Operator<'_>, region: &str) -> Result<()> {
             .ends_with(&format!("LEADER {region}")))
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use bailiwick_harness::client::Value;
+
+    use super::*;
+    use crate::chaos::testing::{Mock, assert_fails, group_list, strings};
+
+    /// Lets an operator act on nodes that accept all orders, and always show the same.
+    fn assert_judged(action: fn(&mut Operator<'_>) -> Result<()>, replies: [Value; 2]) {
+        let [done, not_done] = replies.map(|it| Mock::new("three-nodes", move |_, _| it.clone()));
+        action(&mut done.operator()).unwrap();
+        assert_fails(action(&mut not_done.operator()), "is not done");
+    }
+
+    #[test]
+    fn a_transfer_that_is_ignored_or_refused_fails() {
+        let view = |leader: u32| Value::bytes(format!("ballot:1\nleader:{leader}"));
+        assert_judged(transfer, [3, 1].map(view));
+        let refusing = Mock::new("three-nodes", move |_, words| match words[1] {
+            "TRANSFER" => Value::Error("ERR".into()),
+            _ => view(1),
+        });
+        assert_fails(transfer(&mut refusing.operator()), "was answered ERR");
+    }
+
+    #[test]
+    fn an_old_checkpoint_after_save_fails() {
+        let views = ["applied:7\ncheckpoint:7", "applied:7\ncheckpoint:6"];
+        assert_judged(checkpoint, views.map(Value::bytes));
+    }
+
+    #[test]
+    fn a_member_that_stays_or_does_not_arrive_fails() {
+        for wrong in ["member1:", "member1:\nmember2:\nmember3:"] {
+            assert_judged(
+                |it| change_to(it, "GROUP REPLACE a 2 WITH 3", &[1, 3]),
+                ["member1:\nmember3:", wrong].map(Value::bytes),
+            );
+        }
+    }
+
+    #[test]
+    fn a_rule_that_does_not_change_fails() {
+        let policies =
+            |policy: &str| Value::List(vec![strings(&["prefix", MOVING, "policy", policy])]);
+        assert_judged(
+            |it| set_rule(it, MOVING, "MAXOPS", "7"),
+            ["MAXOPS 7", "MAXOPS 5"].map(policies),
+        );
+        assert_judged(
+            |it| set_rule(it, MOVING, "MAXOPS", "NO"),
+            ["", "MAXOPS 5"].map(policies),
+        );
+        assert_judged(
+            |it| set_leader_region(it, "eu"),
+            ["LEADER eu", "LEADER us"].map(|it| group_list("planned", &[1], it)),
+        );
+    }
+}

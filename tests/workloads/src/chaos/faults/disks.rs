@@ -3,9 +3,10 @@
 use anyhow::{Context as _, Result, ensure};
 
 use super::files::dispensable_node;
-use super::groups::{View, groups_of};
+use super::groups::{Group, View, groups_of};
 use super::strike::SHORT;
 use super::{Strike, persist};
+use crate::chaos::context::Context;
 use crate::chaos::excuses::Impact;
 
 pub(crate) fn fill_one(strike: &mut Strike<'_>) -> Result<()> {
@@ -48,8 +49,12 @@ pub(crate) fn cut_power(strike: &mut Strike<'_>) -> Result<()> {
         return Ok(());
     }
     // The node has lost writes that it has confirmed. Those are safe only if it misses the election.
+    await_other_leaders(context, &groups, node)
+}
+
+fn await_other_leaders(context: &Context, groups: &[Group], node: u32) -> Result<()> {
     persist(context, "other leaders", || {
-        for group in &groups {
+        for group in groups {
             for other in group.members.iter().filter(|it| **it != node) {
                 let leader = View::of(context, *other, &group.name)?.leader()?;
                 ensure!(leader != node, "node {node} still leads {}", group.name);
@@ -92,4 +97,24 @@ fn fill(strike: &mut Strike<'_>, nodes: &[u32]) -> Result<()> {
             .fill()?;
     }
     strike.hold()
+}
+
+#[cfg(test)]
+mod tests {
+    use bailiwick_harness::client::Value;
+
+    use super::*;
+    use crate::chaos::testing::{Mock, assert_fails};
+
+    #[test]
+    fn a_dead_leader_without_a_successor_is_found() {
+        let mock = Mock::new("three-nodes", |_, _| Value::bytes("leader:1"));
+        let groups = [Group {
+            name: "a".into(),
+            members: vec![1, 2, 3],
+            rule: String::new(),
+        }];
+        await_other_leaders(&mock, &groups, 2).unwrap();
+        assert_fails(await_other_leaders(&mock, &groups, 1), "still leads a");
+    }
 }

@@ -198,3 +198,22 @@ fn entries(directory: &Path) -> Vec<PathBuf> {
     paths.sort();
     paths
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chaos::testing::assert_fails;
+
+    #[test]
+    fn a_start_that_succeeds_crashes_or_has_another_reason_is_no_refusal() {
+        let check = |message: &str, code: u8| {
+            let script = format!("echo 'reading the log; bailiwick: {message}'; exit {code}");
+            let launch = Launch::bailiwick().unwrap().program(Some("unused".into()));
+            expect_refusal(&launch.through(["sh", "-c", script.as_str()]), "log")
+        };
+        check("no log", 2).unwrap();
+        assert_fails(check("no log", 0), "exit code 0");
+        assert_fails(check("no log", 101), "exit code 101");
+        assert_fails(check("no port", 2), "no port");
+    }
+}

@@ -149,3 +149,42 @@ pub(crate) fn await_members(context: &Context) -> Result<()> {
         Ok(())
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chaos::testing::{Mock, assert_fails, group_list};
+
+    #[test]
+    fn a_member_that_does_not_recover_is_found() {
+        const WORKING: &str = "leader:1\nis_member:1\nis_stranger:0\nmember1:\nmember2:";
+        let check = |line: &'static str| {
+            let mock = Mock::new("three-nodes", move |node, words| match (node, words[1]) {
+                (_, "LIST") => group_list("a", &[1, 2], ""),
+                // The first line of a name counts.
+                (1, _) => Value::bytes(format!("{line}\n{WORKING}")),
+                _ => Value::bytes(WORKING),
+            });
+            await_members(&mock)
+        };
+        check("").unwrap();
+        for line in [
+            "leader:0",
+            "is_member:0",
+            "is_stranger:1",
+            "member2:connected=0",
+            "member2:role=catching-up",
+            "member2:full=1",
+        ] {
+            assert_fails(check(line), line);
+        }
+    }
+
+    #[test]
+    fn a_list_without_the_root_group_fails() {
+        let count =
+            |rule: &str| list(&Mock::always(group_list("a", &[1], rule))).map(|it| it.len());
+        assert_eq!(count("").unwrap(), 1);
+        assert_fails(count("unknown"), "does not answer");
+    }
+}

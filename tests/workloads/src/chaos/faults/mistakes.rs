@@ -131,3 +131,48 @@ fn await_no_trace(context: &Context) -> Result<()> {
             .try_for_each(|(group, prefix)| ensure_settled(context, prefix, group))
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use bailiwick_harness::client::Value;
+
+    use super::*;
+    use crate::chaos::testing::{Mock, assert_fails, group_list, owned_by, strings};
+
+    fn untouched(words: &[&str]) -> Value {
+        match words {
+            ["GROUP", "LIST"] => group_list("a", &[1], ""),
+            ["PREFIX", "LIST" | "POLICIES", _] => strings(&[]),
+            ["PREFIX", "INFO", prefix] => owned_by(prefix.trim_end_matches(':')),
+            _ => Value::Error("ERR refused".into()),
+        }
+    }
+
+    #[test]
+    fn a_mistake_that_is_accepted_or_not_understood_fails() {
+        let check = |mock: Mock| give_wrong_orders(&mut mock.operator());
+        check(Mock::new("one-node", |_, words| untouched(words))).unwrap();
+        assert_fails(check(Mock::always(Value::ok())), "has accepted");
+        let typo = Value::Error("ERR syntax error".into());
+        assert_fails(check(Mock::always(typo)), "tests nothing");
+    }
+
+    #[test]
+    fn each_trace_of_a_refused_order_is_found() {
+        let left = Value::List(vec![strings(&["prefix", "mistake:"])]);
+        for (line, trace, expected) in [
+            ("GROUP LIST", group_list("mistake", &[1], ""), "was created"),
+            ("GROUP LIST", group_list("a", &[1, 99], ""), "has [1, 99]"),
+            ("GROUP LIST", group_list("a", &[1], "nowhere"), "nowhere"),
+            ("PREFIX LIST mistake", left.clone(), "LIST mistake shows"),
+            ("PREFIX POLICIES mistake", left, "POLICIES mistake shows"),
+            ("PREFIX INFO b:", owned_by("root"), "not to b"),
+        ] {
+            let mock = Mock::new("one-node", move |_, words| match words.join(" ") == line {
+                true => trace.clone(),
+                false => untouched(words),
+            });
+            assert_fails(await_no_trace(&mock), expected);
+        }
+    }
+}

@@ -69,6 +69,10 @@ fn change_nested(operator: &mut Operator<'_>) -> Result<()> {
     if operator.is_upgrading || operator.rng.u8(..3) == 0 {
         return move_prefix(operator, NESTED);
     }
+    recreate_nested(operator)
+}
+
+fn recreate_nested(operator: &mut Operator<'_>) -> Result<()> {
     let context = operator.context;
     let is_gone =
         |error: &str| error.starts_with("NOPREFIX") || error.contains("there is no prefix");
@@ -163,4 +167,84 @@ fn owners_of_slots(operator: &mut Operator<'_>, first: u32, last: u32) -> Result
 
 fn other_than(group: &str) -> &'static str {
     if group == "a" { "b" } else { "a" }
+}
+
+#[cfg(test)]
+mod tests {
+    use bailiwick_harness::client::Value;
+    use parking_lot::Mutex;
+
+    use super::*;
+    use crate::chaos::testing::{Mock, assert_fails, map_of, owned_by, strings};
+
+    /// A node whose reply is one before `PREFIX MOVE`, and another from then on.
+    fn moving(before: Value, after: Value) -> Mock {
+        let shown = Mutex::new(before);
+        Mock::new("one-node", move |_, words| {
+            if words[1] == "MOVE" {
+                shown.lock().clone_from(&after);
+            }
+            shown.lock().clone()
+        })
+    }
+
+    #[test]
+    fn a_prefix_that_stays_or_keeps_moving_fails() {
+        let check = |after| move_prefix(&mut moving(owned_by("a"), after).operator(), MOVING);
+        check(owned_by("b")).unwrap();
+        assert_fails(check(owned_by("a")), "not to b");
+        assert_fails(check(strings(&["group", "b", "handoff", "a"])), "is moving");
+    }
+
+    #[test]
+    fn slots_that_stay_or_have_no_owner_fail() {
+        let info = |owners: &[&str]| {
+            let ranges = owners
+                .iter()
+                .map(|&it| strings(&["slots", "0-16383", "group", it]));
+            map_of([("ranges", Value::List(ranges.collect()))])
+        };
+        let check = |after| move_slots(&mut moving(info(&["a"]), after).operator());
+        check(info(&["b"])).unwrap();
+        assert_fails(check(info(&["b", "a"])), "the slots belong to");
+        assert_fails(check(info(&[])), "has no owner");
+    }
+
+    #[test]
+    fn a_nested_prefix_that_is_not_dropped_or_not_created_fails() {
+        let check = |after_drop: &'static str, owner: &'static str| {
+            let mock = Mock::new("one-node", move |_, words| match words[1] {
+                "OWNER" => strings(&["prefix", after_drop, "group", "a"]),
+                _ => owned_by(owner),
+            });
+            recreate_nested(&mut mock.operator())
+        };
+        check(MOVING, "b").unwrap();
+        assert_fails(check(NESTED, "b"), "still exists");
+        assert_fails(check(MOVING, "a"), "the effect of PREFIX CREATE");
+    }
+
+    #[test]
+    fn a_conversion_that_hangs_or_loses_a_write_fails() {
+        let check = |opened: &'static str, loses_open_writes: bool| {
+            let node = Mutex::new(("", Value::Null));
+            let mock = Mock::new("one-node", move |_, words| {
+                let (state, value) = &mut *node.lock();
+                match words {
+                    ["GET", _] => return value.clone(),
+                    ["SET", _, new] if state.is_empty() || !loses_open_writes => {
+                        *value = Value::bytes(new)
+                    }
+                    ["PREFIX", "MOVE", _, "OPEN", ..] => *state = opened,
+                    ["PREFIX", "MOVE", ..] => *state = "",
+                    _ => {}
+                }
+                map_of([("state", Value::bytes(state.as_bytes()))])
+            });
+            open_and_close(&mut mock.operator())
+        };
+        check("balanced", false).unwrap();
+        assert_fails(check("opening", false), r#"shows "opening""#);
+        assert_fails(check("balanced", true), "instead of");
+    }
 }

@@ -82,3 +82,40 @@ impl Operator<'_> {
             && recent.all(|it| it.impact.nodes().count() == 0)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use bailiwick_harness::client::Value;
+
+    use super::*;
+    use crate::chaos::testing::{Mock, assert_fails};
+
+    #[test]
+    fn an_order_that_is_never_accepted_fails() {
+        let [willing, refusing] = [Value::ok(), Value::Error("TRYAGAIN".into())].map(Mock::always);
+        assert_eq!(willing.operator().order("SAVE").unwrap(), 1);
+        assert_fails(refusing.operator().order("SAVE"), "SAVE: TRYAGAIN");
+    }
+
+    #[test]
+    fn without_a_fault_the_first_answer_has_to_confirm_an_order() {
+        let (mock, was_asked) = (Mock::always(Value::Null), Cell::new(false));
+        let confirm = || {
+            mock.operator()
+                .confirm("SAVE", || Ok(was_asked.replace(true)))
+        };
+        assert_fails(confirm(), "SAVE was accepted, but is not done");
+        confirm().unwrap();
+    }
+
+    #[test]
+    fn a_fault_does_not_excuse_an_order_that_is_never_done() {
+        let mock = Mock::always(Value::Null);
+        let mut operator = mock.operator();
+        operator.fault = Some(Impact::default());
+        operator.confirm("SAVE", || Ok(true)).unwrap();
+        assert_fails(operator.confirm("SAVE", || Ok(false)), "is not done");
+    }
+}

@@ -5,6 +5,7 @@ use anyhow::{Context as _, Result, ensure};
 use super::Strike;
 use super::groups::text_of;
 use super::strike::SHORT;
+use crate::chaos::context::Context;
 use crate::chaos::excuses::Impact;
 
 pub(crate) fn kill_leader(strike: &mut Strike<'_>) -> Result<()> {
@@ -57,14 +58,19 @@ pub(crate) fn upgrade(strike: &mut Strike<'_>) -> Result<()> {
         return strike.stage.cluster.restart_as(node, None);
     }
     strike.begin(Impact::default());
-    strike.context.order("CLUSTER UPGRADE FINISH")?;
-    let state = text_of(&strike.context.order("CLUSTER UPGRADE")?, "state");
+    finish_upgrade(strike.context)?;
+    strike.stage.old_nodes = None;
+    strike.hold_for(0..=0)
+}
+
+fn finish_upgrade(context: &Context) -> Result<()> {
+    context.order("CLUSTER UPGRADE FINISH")?;
+    let state = text_of(&context.order("CLUSTER UPGRADE")?, "state");
     ensure!(
         state == "finished",
         "FINISH said OK, but the upgrade is {state}"
     );
-    strike.stage.old_nodes = None;
-    strike.hold_for(0..=0)
+    Ok(())
 }
 
 fn stop(strike: &mut Strike<'_>, node: u32) -> Result<()> {
@@ -82,7 +88,29 @@ fn terminate(strike: &mut Strike<'_>, node: u32) -> Result<()> {
         ..Impact::default()
     });
     strike.stage.ensure_running()?;
-    let code = strike.stage.cluster.terminate(node)?;
+    check_exit(node, strike.stage.cluster.terminate(node)?)
+}
+
+fn check_exit(node: u32, code: i32) -> Result<()> {
     ensure!(code == 0, "node {node} ended with exit code {code}");
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chaos::testing::{Mock, assert_fails, strings};
+
+    #[test]
+    fn an_upgrade_that_stays_unfinished_fails() {
+        let check = |state: &str| finish_upgrade(&Mock::always(strings(&["state", state])));
+        check("finished").unwrap();
+        assert_fails(check("ready"), "the upgrade is ready");
+    }
+
+    #[test]
+    fn a_crash_during_a_shutdown_fails() {
+        check_exit(1, 0).unwrap();
+        assert_fails(check_exit(1, -1), "exit code -1");
+    }
 }

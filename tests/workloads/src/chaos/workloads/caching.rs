@@ -284,6 +284,7 @@ fn check_read(key: &str, count: i64, known: i64) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::chaos::testing::{Mock, assert_fails};
 
     #[test]
     fn a_stale_copy_is_found_until_it_is_invalidated() {
@@ -296,5 +297,27 @@ mod tests {
         assert!(caches.check_current(0, [&key]).is_err());
         caches.invalidate(0, &Value::List(vec![Value::bytes(&key)]));
         caches.check_current(0, [&key]).unwrap();
+    }
+
+    #[test]
+    fn a_copy_that_outlasts_its_own_write_is_found() {
+        let write = |cached: &str| {
+            let mock = Mock::always(Value::Integer(1));
+            let shared = Caching {
+                keys: vec!["written".into()],
+                caches: Mutex::default(),
+                generations: Mutex::default(),
+            };
+            shared.caches.lock().copies[0].insert(cached.to_owned(), 0);
+            let mut caller = mock.caller();
+            let mut tracker = Tracker {
+                client: 0,
+                caller: &mut caller,
+                shared: &shared,
+            };
+            tracker.write([&shared.keys[0]; 2], &mut Rng::with_seed(0))
+        };
+        assert!(write("other").unwrap());
+        assert_fails(write("written"), "after its own write");
     }
 }

@@ -310,6 +310,7 @@ impl Ledger {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::chaos::testing::{Mock, assert_fails, strings};
 
     #[test]
     fn half_a_transaction_or_an_old_state_fails_an_audit() {
@@ -343,5 +344,23 @@ mod tests {
             [0, 1, 1].map(|it| ledger.note_acknowledged(1, it).is_ok()),
             [false, true, false]
         );
+    }
+
+    #[test]
+    fn a_lost_group_and_an_uncounted_entry_fail_an_audit() {
+        let audit = |groups: usize, counted: &str| {
+            let group = strings(&["last-delivered-id", "0-5", "pending", "2"]);
+            let replies = vec![Value::List(vec![group; groups]), Value::bytes(counted)];
+            let mock = Mock::always(Value::List(replies));
+            let stream = Stream {
+                key: "jobs".into(),
+                counter: "done".into(),
+                ledger: Mutex::default(),
+            };
+            stream.audit(&mut mock.caller())
+        };
+        assert!(audit(1, "3").unwrap().is_some());
+        assert_fails(audit(1, "2"), "show Audit");
+        assert_fails(audit(0, "3"), "has the groups");
     }
 }

@@ -183,6 +183,7 @@ impl Mortal {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::chaos::testing::{Mock, assert_fails, episode};
 
     #[test]
     fn early_and_late_ends_fail_and_so_do_their_announcements() {
@@ -202,5 +203,24 @@ mod tests {
             at([3, 4, 5], Sight::RemainingUs(6 * SECOND)),
             [false, true, false]
         );
+    }
+
+    #[test]
+    fn a_lost_key_and_a_lost_expiry_fail_and_a_clock_step_excuses_only_the_first() {
+        let look = |reply: Value, fault: &'static str| {
+            let mock = Mock::always(reply);
+            mock.episodes.lock().push(episode(fault, &[]));
+            let mortal = Mortal {
+                key: "key".into(),
+                is_field: false,
+                born: 0..10,
+                lifetime_us: 3_600_000_000,
+            };
+            mortal.look(&mut mock.caller(), &mut Rng::with_seed(0))
+        };
+        look(Value::bytes("value"), "move").unwrap();
+        assert_fails(look(Value::Null, "move"), "is wrong: Absent");
+        look(Value::Null, "clock-step").unwrap();
+        assert_fails(look(Value::Integer(-1), "clock-step"), "is answered with");
     }
 }

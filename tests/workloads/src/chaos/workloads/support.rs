@@ -118,3 +118,20 @@ pub(super) fn run_in_any_form(caller: &mut Caller<'_>, command: &str, rng: &mut 
         _ => caller.call(&words),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use bailiwick_harness::client::Value;
+
+    use super::*;
+    use crate::chaos::testing::{Mock, assert_fails};
+
+    #[test]
+    fn a_last_step_has_to_succeed_and_is_not_repeated_after_a_wrong_reply() {
+        let mock = Mock::always(Value::Null);
+        finish(&mock, || Ok(true)).unwrap();
+        assert_fails(finish(&mock, || Ok(false)), "does not succeed");
+        let mut first = Some(Err(anyhow::anyhow!("wrong")));
+        assert_fails(finish(&mock, || first.take().unwrap_or(Ok(true))), "wrong");
+    }
+}

@@ -161,3 +161,22 @@ fn send(request: &Request, caller: &mut Caller<'_>) -> Answer {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chaos::testing::{Mock, assert_fails, strings};
+
+    #[test]
+    fn money_from_nowhere_fails_the_last_check() {
+        let check = |balance: Value| {
+            let mock = Mock::new("one-node", move |_, words| match words {
+                ["MGET", keys @ ..] => Value::List(vec![balance.clone(); keys.len()]),
+                _ => strings(&[]),
+            });
+            set_up(&mock, &mut Rng::with_seed(0)).unwrap().check(&mock)
+        };
+        check(Value::Null).unwrap();
+        assert_fails(check(Value::bytes("1")), "an audit is off");
+    }
+}
