@@ -275,7 +275,7 @@ pub(super) fn ask_owner(
             }
         };
         check(group)?;
-        let Err(failure) = run(node, group, command) else {
+        let Err(failure) = run_or_redirect(command, |it| run(node, group, it)) else {
             return Ok(());
         };
         let Failure::NotServed(not_served) = &failure else {
@@ -295,6 +295,30 @@ pub(super) fn ask_owner(
             _ => return Err(explain(node, &failure)),
         }
     }
+}
+
+/// Runs an order in a group. One that has handed the parent prefix over no longer knows the prefixes
+/// below it, so its `NOPREFIX` is replaced with the group to ask next.
+pub(super) fn run_or_redirect(
+    command: &[Vec<u8>],
+    mut ask: impl FnMut(&[Vec<u8>]) -> Answer,
+) -> Answer {
+    let answer = ask(command);
+    if answer
+        .as_ref()
+        .is_err_and(|it| it.code() == ErrorCode::NoPrefix)
+        && matches!(&command[0][..], b"_MOVE" | b"_DROP")
+        && let Some((_, above)) = command[1].split_last()
+    {
+        // Only the group that decides about the prefixes below a name answers this.
+        let probe = ask(&Order::new("_FLOOROF", above)
+            .group(ROOT_GROUP)
+            .into_command());
+        if matches!(probe, Err(Failure::NotServed(NotServed::Gone { .. }))) {
+            return probe;
+        }
+    }
+    answer
 }
 
 /// The owner of the nearest prefix above this one, whether or not this one exists.

@@ -7,6 +7,7 @@
 mod dropping;
 mod interrupted;
 mod lost;
+mod redirects;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
