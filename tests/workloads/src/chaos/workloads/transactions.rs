@@ -170,9 +170,15 @@ mod tests {
     #[test]
     fn money_from_nowhere_fails_the_last_check() {
         let check = |balance: Value| {
+            let queued = Mutex::new(Vec::new());
             let mock = Mock::new("one-node", move |_, words| match words {
                 ["MGET", keys @ ..] => Value::List(vec![balance.clone(); keys.len()]),
-                _ => strings(&[]),
+                ["LRANGE", ..] => {
+                    queued.lock().push(strings(&[]));
+                    Value::ok()
+                }
+                ["EXEC"] => Value::List(std::mem::take(&mut queued.lock())),
+                _ => Value::ok(),
             });
             set_up(&mock, &mut Rng::with_seed(0)).unwrap().check(&mock)
         };

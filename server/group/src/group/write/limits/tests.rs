@@ -149,6 +149,10 @@ fn a_plan_counts_only_while_its_entry_is_in_flight() {
 fn a_trim_in_flight_also_frees_what_its_feed_has_gained_since() {
     let mut leader = FarLeader::new(&["a: MAXMEMORY 20000", "b: FEED a:feed VALUES"]);
     assert_eq!(leader.plan_after("b:", 30).trims.len(), 1);
-    assert!(leader.plan_after("b:", 30).is_empty());
+    let plan = leader.plan_after("b:", 30);
+    assert!(plan.marks.is_empty());
+    // Trims count entries only, so the overhead of the stream's nodes is still an excess.
+    let freed: u64 = plan.trims.iter().map(|it| it.freed_bytes).sum();
+    assert!(freed < 4000, "{freed}");
     assert_eq!(leader.plan_after("a:", 20).marks.len(), 1);
 }
