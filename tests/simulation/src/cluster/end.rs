@@ -40,7 +40,13 @@ impl<C: Case> Simulation<C> {
 
     /// Waits until the members of each group have applied the same entries.
     pub(super) fn catch_up(&mut self) {
-        self.run_until(RECOVERY_NS, Self::has_caught_up);
+        self.run_until(RECOVERY_NS, |it| {
+            it.has_caught_up() || !it.strangers().is_empty()
+        });
+        // A change that was decided late may have added a directory that is lost by now.
+        if !self.has_caught_up() && !self.strangers().is_empty() && self.replace_strangers() {
+            self.run_until(RECOVERY_NS, Self::has_caught_up);
+        }
         self.demand("members do not come to the same point", Self::has_caught_up);
     }
 

@@ -97,20 +97,24 @@ impl<C: Case> Simulation<C> {
         is_safe && others.count() >= 2 && !self.is_stranger(id, &configuration)
     }
 
+    /// The members that have lost their directory.
+    pub(super) fn strangers(&self) -> Vec<(GroupId, NodeId)> {
+        self.groups()
+            .flat_map(|group| {
+                let configuration = self.newest_known(group);
+                let members = configuration.members.iter().map(|member| member.node);
+                let strangers = members.filter(|node| self.is_stranger(node.0, &configuration));
+                strangers.map(|node| (group, node)).collect::<Vec<_>>()
+            })
+            .collect()
+    }
+
     /// Readmits members that have lost their directory; returns false if a group has lost its
     /// quorum.
     pub(super) fn replace_strangers(&mut self) -> bool {
         let until = self.now + 4 * RECOVERY_NS;
         while self.violation.is_none() && self.now < until {
-            let strangers: Vec<(GroupId, NodeId)> = self
-                .groups()
-                .flat_map(|group| {
-                    let configuration = self.newest_known(group);
-                    let members = configuration.members.iter().map(|member| member.node);
-                    let strangers = members.filter(|node| self.is_stranger(node.0, &configuration));
-                    strangers.map(|node| (group, node)).collect::<Vec<_>>()
-                })
-                .collect();
+            let strangers = self.strangers();
             if strangers.is_empty() {
                 return true;
             }
