@@ -18,7 +18,7 @@ use bailiwick_cluster::remote::RemoteRequest;
 use bailiwick_frame::{Protocol, ReplyRef};
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::clock::boot_ns;
-use bailiwick_group::group::{Group, ROOT_GROUP, TrimmedSize};
+use bailiwick_group::group::{Group, ROOT_GROUP, TrimmedSize, evictable_fraction};
 use bailiwick_keyspace::AccountShare;
 use bailiwick_keyspace::codec::{Reader, put_varint};
 use bailiwick_replication::{GroupId, Level};
@@ -33,6 +33,8 @@ const COUNT_PAUSE: Duration = Duration::from_micros(500);
 /// Time for which keys that have arrived may still be in the reports of their former group. To count
 /// them twice would evict them.
 const SETTLE_NS: u64 = 2 * REPORT_LIFE_NS;
+/// Maximum number of a group's accounts whose keys are sampled at a time, while its writes wait.
+const ESTIMATES_MAX: usize = 8;
 
 /// What the two threads tell each other.
 #[derive(Default)]
@@ -53,6 +55,7 @@ struct BoardAnswer {
 }
 
 /// An account that may have keys in other groups.
+#[derive(Default)]
 struct SeenAccount {
     limit_bytes: u64,
     bytes: u64,
@@ -60,6 +63,70 @@ struct SeenAccount {
     arrival: u64,
     settled_at_ns: u64,
     trimmed: Option<TrimmedSize>,
+    evictable: Option<EvictableEstimate>,
+}
+
+/// The last [`evictable_fraction`] of an account.
+#[derive(Clone, Copy, Default)]
+struct EvictableEstimate {
+    fraction: f64,
+    at_ns: u64,
+    /// The size of the account at that time.
+    at_bytes: u64,
+    /// The version of the policies at that time.
+    version: u64,
+}
+
+impl SeenAccount {
+    /// What the group can neither trim nor evict; `None` without an estimate.
+    fn protected_bytes(&self) -> Option<u64> {
+        let evictable = (self.bytes as f64 * self.evictable?.fraction) as u64;
+        let trimmed = self
+            .trimmed
+            .map_or(self.bytes, |it| it.bytes.min(self.bytes));
+        Some(trimmed.saturating_sub(evictable))
+    }
+
+    /// Adds its sizes under the number of its group. Without one, it only asks for those of the others.
+    fn add_uses(&self, uses: &mut LimitUses, name: &[u8], group: Option<u64>, now_ns: u64) {
+        uses.add(Resource::Memory, name, group.map(|it| (it, self.bytes)));
+        if let Some(trimmed) = self.trimmed {
+            let bytes = trimmed.bytes.min(self.bytes);
+            uses.add(Resource::TrimmedMemory, name, group.map(|it| (it, bytes)));
+        }
+        if let Some(bytes) = self.protected_bytes() {
+            // Protected keys that count twice after a move could empty the cache of a third group.
+            let group = group.filter(|_| bytes == 0 || now_ns >= self.settled_at_ns);
+            uses.add(Resource::ProtectedMemory, name, group.map(|it| (it, bytes)));
+        }
+    }
+
+    /// Each group keeps its protected bytes, and evictable keys share the rest of the limit. `None` if
+    /// no other group uses it.
+    fn share_among(&self, uses: &LimitUses, name: &[u8], group: u64) -> Option<AccountShare> {
+        let mut others = uses.by_user(Resource::Memory, name);
+        others.remove(&group);
+        let trimmed = uses.by_user(Resource::TrimmedMemory, name);
+        let protected = uses.by_user(Resource::ProtectedMemory, name);
+        let [mut feed_room_bytes, mut free_bytes, mut unprotected] = [self.limit_bytes; 3];
+        let mut evictable = Vec::new();
+        for (other, &bytes) in &others {
+            let trimmed = trimmed.get(other).map_or(bytes, |it| bytes.min(*it));
+            let protected = protected.get(other).map(|it| trimmed.min(*it));
+            feed_room_bytes = feed_room_bytes.saturating_sub(bytes);
+            // A group without an estimate promises no room, and claims only an equal part.
+            free_bytes = free_bytes.saturating_sub(protected.unwrap_or(trimmed));
+            unprotected = unprotected.saturating_sub(protected.unwrap_or(0));
+            evictable.push(trimmed - protected.unwrap_or(0));
+        }
+        let kept = self.protected_bytes().unwrap_or(0).min(unprotected);
+        (!others.is_empty()).then(|| AccountShare {
+            feed_room_bytes,
+            free_bytes,
+            fair_bytes: kept + fair_share(unprotected - kept, evictable),
+            groups: others.len() as u64 + 1,
+        })
+    }
 }
 
 type SeenAccounts = BTreeMap<Vec<u8>, SeenAccount>;
@@ -150,18 +217,12 @@ fn divide(node: &NodeCore, exchange: &Mutex<UseExchange>) {
             let accounts = seen.entry(*id).or_default();
             if let Some(state) = group.state_unless_held() {
                 *accounts = look_at(&state, accounts, now_ns);
+                renew_estimates(&state, accounts, now_ns);
             }
             // A follower may be behind. It only asks, so that it knows its share when it leads.
+            let user = group.standing().leads().then_some(u64::from(id.0));
             for (name, it) in &*accounts {
-                let used = |bytes| group.standing().leads().then_some((id.0.into(), bytes));
-                uses.add(Resource::Memory, name, used(it.bytes));
-                if let Some(trimmed) = it.trimmed {
-                    uses.add(
-                        Resource::TrimmedMemory,
-                        name,
-                        used(trimmed.bytes.min(it.bytes)),
-                    );
-                }
+                it.add_uses(&mut uses, name, user, now_ns);
             }
         }
         node.limits
@@ -210,31 +271,44 @@ fn look_at(state: &State, before: &SeenAccounts, now_ns: u64) -> SeenAccounts {
             share: account.share,
             arrival: account.arrival,
             settled_at_ns,
+            evictable: before.get(prefix).and_then(|it| it.evictable),
         };
         Some((prefix.to_vec(), seen))
     });
     seen.collect()
 }
 
+/// Samples the accounts that have changed or are over their limit, the oldest estimates first.
+fn renew_estimates(state: &State, accounts: &mut SeenAccounts, now_ns: u64) {
+    let version = state.authority.policies().version();
+    let mut due = Vec::from_iter(accounts.iter_mut().filter(|(_, seen)| {
+        seen.share.is_some_and(|it| seen.bytes > it.feed_room_bytes)
+            || seen
+                .evictable
+                .is_none_or(|it| (it.at_bytes, it.version) != (seen.bytes, version))
+    }));
+    due.sort_by_key(|(_, seen)| seen.evictable.map(|it| it.at_ns));
+    let mut estimates = 0;
+    for (name, seen) in due {
+        let fraction = evictable_fraction(state, name, fastrand::u64(..));
+        seen.evictable = fraction.map(|fraction| EvictableEstimate {
+            fraction,
+            at_ns: now_ns,
+            at_bytes: seen.bytes,
+            version,
+        });
+        estimates += usize::from(fraction.is_some());
+        if estimates == ESTIMATES_MAX {
+            break;
+        }
+    }
+}
+
 fn give_shares(group: &Group, accounts: &SeenAccounts, uses: &LimitUses, now_ns: u64) {
     let changes = Vec::from_iter(accounts.iter().filter_map(|(name, it)| {
-        let others = uses.beside(Resource::Memory, name, group.id().0.into());
-        let mut trimmed = uses.beside(Resource::TrimmedMemory, name, group.id().0.into());
-        if trimmed.len() != others.len() {
-            trimmed.clone_from(&others);
-        }
-        let left_by = |amounts: &[u64]| {
-            amounts
-                .iter()
-                .copied()
-                .fold(it.limit_bytes, u64::saturating_sub)
-        };
-        let share = (!others.is_empty() && now_ns >= it.settled_at_ns).then(|| AccountShare {
-            feed_room_bytes: left_by(&others),
-            free_bytes: left_by(&trimmed),
-            fair_bytes: fair_share(it.limit_bytes, trimmed),
-            groups: others.len() as u64 + 1,
-        });
+        let share = it
+            .share_among(uses, name, group.id().0.into())
+            .filter(|_| now_ns >= it.settled_at_ns);
         (share != it.share).then_some((name, it, share))
     }));
     if changes.is_empty() {
@@ -261,5 +335,77 @@ fn count_keys(group: &Group, until: Instant) {
     while Instant::now() < until && is_counting() {
         group.edit_accounts(State::keep_accounts);
         wait::throttle(COUNT_PAUSE);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW_NS: u64 = 1;
+
+    fn account(bytes: u64, fraction: Option<f64>) -> SeenAccount {
+        SeenAccount {
+            limit_bytes: 100,
+            bytes,
+            evictable: fraction.map(|fraction| EvictableEstimate {
+                fraction,
+                ..EvictableEstimate::default()
+            }),
+            ..SeenAccount::default()
+        }
+    }
+
+    fn cache(bytes: u64) -> SeenAccount {
+        account(bytes, Some(1.0))
+    }
+
+    fn durable(bytes: u64) -> SeenAccount {
+        account(bytes, Some(0.0))
+    }
+
+    /// For each group, the size to which it evicts, and that above which it is full without victims.
+    fn shares(accounts: &[SeenAccount]) -> Vec<(u64, u64)> {
+        let (mut uses, mut report) = (LimitUses::default(), Vec::new());
+        for (group, it) in (0..).zip(accounts) {
+            it.add_uses(&mut uses, b"t:", Some(group), NOW_NS);
+        }
+        uses.put(&mut report);
+        let uses = LimitUses::take(&mut Reader::new(&report)).unwrap();
+        (0..)
+            .zip(accounts)
+            .filter_map(|(group, it)| it.share_among(&uses, b"t:", group))
+            .map(|it| (it.fair_bytes, it.free_bytes))
+            .collect()
+    }
+
+    #[test]
+    fn evictable_keys_share_what_protected_keys_leave() {
+        assert_eq!(shares(&[cache(90), cache(60)]), [(50, 100); 2]);
+        assert_eq!(shares(&[cache(90), durable(80)]), [(20, 20), (90, 100)]);
+        assert_eq!(
+            shares(&[cache(90), account(80, Some(0.5))]),
+            [(30, 60), (70, 100)]
+        );
+    }
+
+    #[test]
+    fn only_a_group_that_reports_evictable_keys_promises_room() {
+        assert_eq!(shares(&[durable(30), durable(80)]), [(20, 20), (70, 70)]);
+        assert_eq!(
+            shares(&[account(30, None), account(80, None)]),
+            [(50, 20), (70, 70)]
+        );
+        assert_eq!(shares(&[durable(30), account(80, None)])[0], (65, 20));
+        assert!(shares(&[durable(30)]).is_empty());
+    }
+
+    #[test]
+    fn moved_keys_are_not_protected_twice() {
+        let arrived = SeenAccount {
+            settled_at_ns: NOW_NS + 1,
+            ..durable(60)
+        };
+        assert_eq!(shares(&[cache(20), durable(60), arrived])[0].0, 20);
     }
 }

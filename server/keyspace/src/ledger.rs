@@ -37,14 +37,14 @@ pub struct AccountRule {
 
 /// What the keys in other groups leave of a limit.
 ///
-/// Invariant: `feed_room_bytes <= free_bytes <= fair_bytes`.
+/// Invariant: `feed_room_bytes` is at most `free_bytes` and `fair_bytes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AccountShare {
     /// What is left now. Above this, feeds are trimmed.
     pub feed_room_bytes: u64,
-    /// What is left once they have trimmed their feeds.
+    /// What is left once they have trimmed and evicted all that they can.
     pub free_bytes: u64,
-    /// What is left once they have evicted what they have beyond an equal part.
+    /// This group's protected bytes and its fair part of the rest. Above this, it evicts.
     pub fair_bytes: u64,
     /// Number of groups that share the limit.
     pub groups: u64,

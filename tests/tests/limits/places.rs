@@ -142,6 +142,36 @@ fn each_child_has_the_limit_and_groups_share_one_above_them() {
 }
 
 #[test]
+fn a_cache_in_one_group_makes_room_for_the_durable_keys_of_another() {
+    let world = two_regions();
+    let client = &mut world.cluster.lines(1);
+    expect(
+        client,
+        &[
+            (
+                "PREFIX CREATE t: GROUP us MAXMEMORY 100kb MAXMEMORY-POLICY allkeys-lru",
+                "+OK",
+            ),
+            (
+                "PREFIX CREATE t:db: GROUP eu MAXMEMORY 1mb MAXMEMORY-POLICY noeviction",
+                "+OK",
+            ),
+        ],
+    );
+    assert_eq!(fill(client, "t:db:", 0..1), 1);
+    assert_eq!(fill(client, "t:", 0..120), 120);
+    await_figure(client, "t:", "keys", 100);
+    for numbers in [1..20, 20..80] {
+        assert_eq!(fill(client, "t:db:", numbers.clone()), numbers.len());
+        await_figure(client, "t:", "keys", 100);
+    }
+    assert_eq!(fill(client, "t:db:", 80..120), 21);
+    await_figure(client, "t:", "keys", 101);
+    expect(client, &[("SET t:db:new 1", FULL)]);
+    assert_eq!(present(client, "t:db:", 0..120), 101);
+}
+
+#[test]
 fn shards_share_the_limit_of_a_cache() {
     let server = Launch::unsynced()
         .unwrap()

@@ -20,6 +20,8 @@ pub enum Resource {
     Rate = 1,
     /// The bytes that a group with feeds still uses after trimming them; from level 8 on.
     TrimmedMemory = 2,
+    /// The bytes that a group can neither trim nor evict, if the limit evicts; from level 8 on.
+    ProtectedMemory = 3,
 }
 
 /// Amounts by limit and by the number of their user. A limit without users only asks for those of
@@ -76,6 +78,12 @@ impl LimitUses {
         users.filter(|it| *it.0 != user).map(|it| *it.1).collect()
     }
 
+    /// Returns the amounts of a limit by user.
+    pub fn by_user(&self, resource: Resource, name: &[u8]) -> BTreeMap<u64, u64> {
+        let users = self.0.get(&(resource, name.to_vec()));
+        users.cloned().unwrap_or_default()
+    }
+
     /// Appends as many uses as fit into a message.
     pub fn put(&self, out: &mut Vec<u8>) {
         for ((resource, name), users) in &self.0 {
@@ -99,6 +107,7 @@ impl LimitUses {
             let resource = match reader.array()? {
                 [0] => Resource::Memory,
                 [2] => Resource::TrimmedMemory,
+                [3] => Resource::ProtectedMemory,
                 _ => Resource::Rate,
             };
             let users = uses

@@ -93,6 +93,7 @@ pub use tier::{
 pub use tuning::{DEFAULT_CHECKPOINT_LOG_BYTES, Eviction, Fsync, SYNC_INTERVAL, Tuning};
 pub use write::build::Genesis;
 pub use write::feed_trimming::TrimmedSize;
+pub use write::limits::evictable_fraction;
 
 use crate::proposal::Proposal;
 use bailiwick_state_machine::commands::Counters;

@@ -139,6 +139,21 @@ fn choose<'a>(
     best.map(|(_, database, entry)| (database, entry))
 }
 
+/// Whether a policy may evict a key of a database.
+pub(super) fn may_evict(
+    state: &State,
+    (database, entry): (usize, &Entry),
+    eviction: Eviction,
+) -> bool {
+    let (policies, key) = (state.authority.policies(), entry.key());
+    // The stream of a feed would take the entries about evictions with it, and is trimmed instead. The
+    // readers of a fresh key could not be told in time.
+    eviction.allows(entry)
+        && !policies.spares(entry)
+        && Feed::of_stream(policies, database, key).is_none()
+        && !policies.is_fresh(key)
+}
+
 /// The eviction priority of a key in a database; `None` if it has to stay.
 pub(super) fn priority(
     state: &State,
@@ -146,16 +161,10 @@ pub(super) fn priority(
     eviction: Eviction,
     clock: &AccessClock,
 ) -> Option<u64> {
-    let (policies, key) = (state.authority.policies(), entry.key());
-    // The stream of a feed would take the entries about evictions with it, and is trimmed instead. The
-    // readers of a fresh key could not be told in time.
-    if !eviction.allows(entry)
-        || policies.spares(entry)
-        || Feed::of_stream(policies, database, key).is_some()
-        || policies.is_fresh(key)
-    {
+    if !may_evict(state, (database, entry), eviction) {
         return None;
     }
+    let key = entry.key();
     let (clock, expires_at_ms) = (state.keyspace.clock_for(key, clock), entry.expires_at_ms());
     Some(match eviction {
         Eviction::LeastRecent { .. } => u64::from(clock.idle_s(entry)),

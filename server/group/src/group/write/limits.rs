@@ -14,7 +14,7 @@ use bailiwick_keyspace::{AccessClock, AccountSampler, Entry, Fullness, KeyHash};
 use bailiwick_replication::Level;
 use bailiwick_state_machine::state::State;
 
-use super::eviction::{MAX_MISSES, MAX_VICTIMS, Victim, priority};
+use super::eviction::{MAX_MISSES, MAX_VICTIMS, Victim, may_evict, priority};
 use super::feed_trimming::{Excess, FeedTrim, FeedTrimmer};
 use crate::group::{Eviction, Shared};
 
@@ -28,6 +28,8 @@ const REQUEST_BYTES_PER_VICTIM: usize = 16;
 const RETRY_MS: i64 = 20;
 /// Number of samples without a victim after which a prefix counts as having none.
 const SAMPLES_MAX: usize = 4 * MAX_MISSES;
+/// Number of evictable samples that suffice for an estimate.
+const ESTIMATE_KEYS: usize = 32;
 /// A prefix that is written faster than it evicts is full at this multiple of its share.
 const BACKLOG_FACTOR: u64 = 2;
 
@@ -216,6 +218,35 @@ fn next_mark(state: &State, name: &[u8]) -> Option<Fullness> {
     Some(account.fullness(limit_bytes))
 }
 
+/// Estimates the fraction of a prefix's bytes in this group that its policy can evict. `None` if the
+/// prefix does not evict, or if older nodes could misread a report of it.
+#[must_use]
+pub fn evictable_fraction(state: &State, prefix: &[u8], seed: u64) -> Option<f64> {
+    let eviction = state.authority.policies().eviction(prefix)?;
+    if eviction == Eviction::None || state.level < Level::V8 {
+        return None;
+    }
+    let usage = state.keyspace.ledger.account(prefix)?.usage;
+    let mut random = fastrand::Rng::with_seed(seed);
+    let sampler = state.keyspace.account_sampler(prefix, random.u64(..));
+    let (mut samples, mut found, mut found_bytes) = (0, 0, 0_u64);
+    while samples < SAMPLES_MAX && found < ESTIMATE_KEYS {
+        samples += 1;
+        if let Some((database, entry)) = sampler.random(random.u64(..))
+            && may_evict(state, (database, entry), eviction)
+        {
+            found += 1;
+            found_bytes += entry.booked_bytes();
+        }
+    }
+    if found == samples {
+        return Some(1.0);
+    }
+    // The sizes of protected samples are left out: one large queue would hide all evictable keys.
+    let bytes = found_bytes as f64 / samples as f64 * usage.keys as f64;
+    Some((bytes / usage.bytes as f64).min(1.0))
+}
+
 impl<'a> VictimSearch<'a> {
     /// What this entry and those in flight free in a scope.
     fn freed_bytes(&self, name: &[u8]) -> u64 {
@@ -273,7 +304,7 @@ impl<'a> VictimSearch<'a> {
         let mut bytes = account.usage.bytes.saturating_sub(self.freed_bytes(name));
         let eviction = policies.eviction(scope.prefix).unwrap_or_default();
         match () {
-            () if bytes <= share.free_bytes => return has_room,
+            () if bytes <= share.free_bytes.min(share.fair_bytes) => return has_room,
             () if eviction == Eviction::None => return Some(true),
             () if victims == 0 => return None,
             () => {}
@@ -281,7 +312,8 @@ impl<'a> VictimSearch<'a> {
         let sampler = keyspace.account_sampler(name, self.clock.random());
         for _ in 0..victims {
             let Some((database, entry)) = self.choose(&sampler, name, eviction) else {
-                return Some(true);
+                // Up to `free_bytes`, other groups make the room.
+                return (bytes > share.free_bytes).then_some(true).or(has_room);
             };
             // Otherwise it could evict, but other groups have more, and make the room.
             if bytes > share.fair_bytes {

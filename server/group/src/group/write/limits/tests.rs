@@ -2,7 +2,7 @@
 
 use bailiwick_authority::policy::{Policies, PolicyChange};
 use bailiwick_frame::RequestBuf;
-use bailiwick_keyspace::AccessPolicy;
+use bailiwick_keyspace::{AccessPolicy, AccountShare};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::{EntryHead, EntryWriter, Executor, Origin};
@@ -20,6 +20,7 @@ const NODE: Origin = Origin {
     incarnation: 1,
 };
 const CACHE: &str = "a:cache: MAXMEMORY 4900 MAXMEMORY-POLICY allkeys-random";
+const KEPT: &str = "a:cache:kept: MAXMEMORY 1mb MAXMEMORY-POLICY noeviction";
 /// More than a test applies, so its plans stay in flight.
 const IN_FLIGHT: u64 = 60;
 
@@ -155,4 +156,42 @@ fn a_trim_in_flight_also_frees_what_its_feed_has_gained_since() {
     let freed: u64 = plan.trims.iter().map(|it| it.freed_bytes).sum();
     assert!(freed < 4000, "{freed}");
     assert_eq!(leader.plan_after("a:", 20).marks.len(), 1);
+}
+
+#[test]
+fn a_group_evicts_to_its_share_but_is_only_full_beyond_what_the_others_can_free() {
+    let mut leader = FarLeader::new(&[CACHE, KEPT]);
+    leader.write("a:cache:", 1);
+    let share = AccountShare {
+        feed_room_bytes: 0,
+        fair_bytes: 1000,
+        free_bytes: 4900,
+        groups: 2,
+    };
+    let mut state = leader.shared.state.write();
+    let ledger = &mut state.keyspace.ledger;
+    let arrival = ledger.account(b"a:cache:").unwrap().arrival;
+    ledger.set_share(b"a:cache:", arrival, Some(share));
+    drop(state);
+    let plan = leader.plan_after("a:cache:kept:", 3);
+    assert_eq!((plan.victims.len(), plan.marks.len()), (1, 0));
+    assert_eq!(leader.plan_after("a:cache:kept:", 2).marks.len(), 1);
+}
+
+#[test]
+fn the_evictable_fraction_is_exact_unless_keys_are_mixed() {
+    for (cached, kept, expected) in [(9, 0, 1.0..=1.0), (0, 9, 0.0..=0.0), (50, 150, 0.1..=0.6)] {
+        let leader = FarLeader::new(&[CACHE, KEPT]);
+        for (prefix, keys) in [("a:cache:", cached), ("a:cache:kept:", kept)] {
+            if keys > 0 {
+                leader.write(prefix, keys);
+            }
+        }
+        let mut state = leader.shared.state.write();
+        let fraction = evictable_fraction(&state, b"a:cache:", 1).unwrap();
+        assert!(expected.contains(&fraction), "{fraction}");
+        assert_eq!(evictable_fraction(&state, b"a:cache:kept:", 1), None);
+        state.level = Level::V7;
+        assert_eq!(evictable_fraction(&state, b"a:cache:", 1), None);
+    }
 }
