@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use bailiwick_authority::authority::Placement;
 use bailiwick_group::group::{Group, MemberDescription, ROOT_GROUP};
+use bailiwick_keyspace::slot_range::prefix_of;
 use bailiwick_replication::GroupId;
 use bailiwick_replication::link::LinkState;
 use bailiwick_services::backup::BackupReport;
@@ -60,6 +61,9 @@ pub(crate) struct NodeReport {
     /// Sentences on rules `WITHIN` that are broken, or hold up a move.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) breaches: Vec<String>,
+    /// Some prefixes that the groups that it leads lack, in whole or in part, with these groups.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) missing_prefixes: BTreeMap<String, String>,
     /// Why the node cannot load an open prefix or apply its settings.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) open_obstacle: Option<String>,
@@ -235,6 +239,7 @@ pub(super) fn of(node: &Node) -> NodeReport {
         limits: limits.iter().map(|it| (prefix_id(&it.0), it.2)).collect(),
         full_prefixes: super::policies::full_prefixes(node),
         breaches: breaches::of(node),
+        missing_prefixes: missing_prefixes(node),
         failing_tasks: tasks::failing(),
         timing_advice: super::timing::advice(node),
         fixed_election_period_ms: super::timing::fixed_election_period_ms(node),
@@ -261,6 +266,15 @@ fn is_pinned(node: &Node) -> bool {
             .all()
             .values()
             .any(|it| it.has_victims())
+}
+
+fn missing_prefixes(node: &Node) -> BTreeMap<String, String> {
+    let named = |(name, group): (Vec<u8>, GroupId)| {
+        let prefix = prefix_of(&name).escape_ascii().to_string();
+        (prefix, node.core.group_name(group))
+    };
+    let missing = node.handoffs.missing_prefixes(&node.core);
+    missing.into_iter().map(named).collect()
 }
 
 fn incomplete_masters(node: &Node) -> Vec<String> {

@@ -362,6 +362,8 @@ fn the_children_of_a_lost_region_are_reclaimed_together_and_given_up_if_it_retur
     };
     world.wait_for("no child is founded", is_served).unwrap();
     expect_error(&world, "eu", "GET room:1:a", "CLUSTERDOWN");
+    let told = expect_error(&world, "eu", "PREFIX RECLAIM room:20:", "ERR");
+    assert!(told.contains("group 'eu' answers"), "{told}");
     expect(&world, "eu", "PREFIX RECLAIM room: FORCE", &Value::ok());
     expect_on(eu, "SETNX room:1:a again", &Value::Integer(1));
     assert_eq!(scan(eu, " MATCH room:*").len(), 7);
@@ -406,10 +408,9 @@ fn a_lost_parent_takes_silent_homes_with_it_and_living_ones_keep_their_children(
         world.cluster.kill(world.node_in(region)).unwrap();
     }
     let eu = &mut world.connect("eu").unwrap();
-    let plan = format!(
-        "{:?}",
-        eu.run("PREFIX RECLAIM room:").unwrap().list()[0].text()
-    );
+    let told = eu.run("PREFIX RECLAIM room:").unwrap();
+    let [plan, parent] = [0, 1].map(|line| format!("{:?}", told.list()[line].text()));
+    assert!(parent.contains("that answer keep their keys"), "{parent}");
     assert!(plan.contains("'us'") && plan.contains("'ap'"), "{plan}");
     let is_reclaimed = || {
         let answer = eu.run("PREFIX RECLAIM room: FORCE")?;

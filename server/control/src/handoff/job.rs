@@ -42,6 +42,7 @@ const LOCKS_POLL: Duration = Duration::from_millis(2);
 pub(super) fn run(handoffs: &Handoffs, node: &NodeCore, key: &Key, progress: &Progress) -> End {
     match (key.kind, node.group_replicas.get(key.group)) {
         (JobKind::Supply, _) => handoffs.supplies.supply(node, key.group),
+        (JobKind::Audit, _) => handoffs.audit.run(node),
         (_, None) => End::Done,
         (JobKind::Policies, Some(_)) => {
             let sent = policies::send(node, &node.policies(), key.group);

@@ -39,6 +39,7 @@ mod families;
 mod in_doubt;
 mod job;
 pub mod order;
+mod owner_audit;
 mod parent;
 mod progress;
 pub mod ranges;
@@ -87,6 +88,7 @@ pub use yielding::{Reclaimed, Yield, reclaimed};
 
 use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_group::group::{Group, ROOT_GROUP};
+use owner_audit::OwnerAudit;
 use supplies::Supplies;
 use turns::{Lane, TurnPools};
 use window::RunningCopies;
@@ -113,6 +115,7 @@ pub struct Handoffs {
     jobs: Mutex<Jobs>,
     lost: Mutex<BTreeMap<GroupId, LostPrefixes>>,
     supplies: Supplies,
+    audit: OwnerAudit,
     /// Announces that there may be work.
     called: ChangeSignal,
     job_ended: ChangeSignal,
@@ -187,6 +190,8 @@ enum JobKind {
     Sweep(GroupId),
     /// Releases a prefix that was reclaimed while the group was away.
     Yield,
+    /// Looks for prefixes that their groups lack. One job serves all groups that the node leads.
+    Audit,
     /// Gives a group the function libraries of the root group.
     Supply,
     /// Logs newer policies, and a higher number of databases.
@@ -254,6 +259,13 @@ impl Handoffs {
         self.jobs.lock().totals
     }
 
+    /// Some prefixes and ranges that are assigned to groups that this node leads, and that these
+    /// do not have.
+    #[must_use]
+    pub fn missing_prefixes(&self, node: &NodeCore) -> Vec<(Vec<u8>, GroupId)> {
+        self.audit.missing(node)
+    }
+
     /// The last known claim to a prefix that a group has to release.
     fn reclaimed_from(&self, group: GroupId, prefix: &[u8]) -> Option<Reclaimed> {
         let lost = self.lost.lock();
@@ -311,7 +323,12 @@ impl Handoffs {
 
     fn next_turn(&self, busy_interval: Duration) -> NextTurn {
         let jobs = self.jobs.lock();
-        let is_brief = |key: &Key| !matches!(key.kind, JobKind::Follow(_) | JobKind::Sweep(_));
+        let is_brief = |key: &Key| {
+            !matches!(
+                key.kind,
+                JobKind::Follow(_) | JobKind::Sweep(_) | JobKind::Audit
+            )
+        };
         let is_busy =
             jobs.running.keys().any(is_brief) || !jobs.resting.is_empty() || jobs.awaits_group;
         if jobs.resting.values().any(|it| it.backoff.failures() == 0) {
@@ -439,6 +456,7 @@ fn wanted(handoffs: &Handoffs, node: &NodeCore, pools: &mut TurnPools<'_>) -> Wa
     handoffs.jobs.lock().awaits_group = !away.is_empty();
     let supply = |group| (Key::new(JobKind::Supply, group, b""), Lane::within(group));
     let mut wanted: BTreeMap<_, _> = due.into_iter().map(supply).collect();
+    let mut changes = Vec::new();
     for (&id, group) in node.group_replicas.all().iter() {
         if !group.standing().leads() {
             continue;
@@ -453,6 +471,7 @@ fn wanted(handoffs: &Handoffs, node: &NodeCore, pools: &mut TurnPools<'_>) -> Wa
         let lost = lost(handoffs, node, group);
         let can_add_databases = node.lasting_level() >= Level::V8;
         let state = group.state();
+        changes.push((id, state.authority.changes()));
         // Settlements fall due without any event.
         if state.authority.transactions.prepared().next().is_some() {
             ticks::note_activity();
@@ -510,6 +529,11 @@ fn wanted(handoffs: &Handoffs, node: &NodeCore, pools: &mut TurnPools<'_>) -> Wa
         }
         let yields = lost.iter().map(|lost| Key::new(JobKind::Yield, id, lost));
         wanted.extend(yields.map(|key| (key, Lane::within(id))));
+    }
+    let generation = (node.cluster_node()).map_or(0, |it| it.directory.view().generation());
+    let lane = changes.first().map(|it| Lane::within(it.0));
+    if handoffs.audit.is_due((generation, changes)) {
+        wanted.extend(lane.map(|it| (Key::new(JobKind::Audit, ROOT_GROUP, b""), it)));
     }
     WantedJobs {
         jobs: wanted,
@@ -626,6 +650,7 @@ impl JobKind {
             }
             Self::Reshape | Self::Sort => "reshape",
             Self::Children(_) | Self::Families | Self::Follow(_) | Self::Sweep(_) => "children",
+            Self::Audit => "owner-audit",
             Self::Supply => "functions",
             Self::Policies => "policies",
             Self::Settle(_) => "transactions",

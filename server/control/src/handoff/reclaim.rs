@@ -37,7 +37,7 @@ use bailiwick_cluster::routing::locator::LOCATED_MAX;
 use bailiwick_cluster::routing::steps::{pack, unpack};
 use bailiwick_directory::directory::OwnerClaim;
 use bailiwick_frame::ErrorCode;
-use bailiwick_keyspace::slot_range::prefix_of;
+use bailiwick_keyspace::slot_range::{SlotRange, prefix_of};
 use bailiwick_replication::GroupId;
 
 use super::step::{Answer, Order};
@@ -65,6 +65,12 @@ pub struct ReclaimPlan {
     pub takeovers: Vec<Takeover>,
     /// The prefixes below it that stay with their groups.
     pub stay: Vec<(Vec<u8>, GroupId)>,
+    /// The newest known owner of the prefix itself.
+    pub owner: Option<GroupId>,
+    /// The first prefix below it that depends on a group that does not answer, and that group.
+    pub stuck_below: Option<(Vec<u8>, GroupId)>,
+    /// The prefix of the order, and the owner of its parent.
+    scope: Option<(Vec<u8>, GroupId)>,
 }
 
 /// A prefix that goes on without a lost group.
@@ -90,6 +96,10 @@ impl Takeover {
     #[must_use]
     pub fn is_of_child(&self) -> bool {
         is_child_epoch(self.epoch)
+    }
+
+    fn is_of_range(&self) -> bool {
+        SlotRange::parse(&self.prefix).is_some()
     }
 }
 
@@ -208,6 +218,12 @@ impl<'a> Reclaim<'a> {
         let is_due = !lost.is_empty()
             || own.iter().any(|(_, word)| word.is_half_reclaimed())
             || words.values().any(PrefixFacts::is_unfinished);
+        let stuck_below = words.iter().find_map(|(name, word)| {
+            let mut groups = word.group.into_iter().chain(word.destination());
+            let group = groups.find(|it| self.silent.contains(it))?;
+            let below = prefix_of(name);
+            (below != prefix && word.record.is_some()).then(|| (below.to_vec(), group))
+        });
         let mut survey = ReclaimSurvey {
             living: &living,
             words: &words,
@@ -215,6 +231,9 @@ impl<'a> Reclaim<'a> {
             plan: ReclaimPlan {
                 lost,
                 silent,
+                owner: words.get(prefix).and_then(|it| it.group),
+                stuck_below,
+                scope: Some((prefix.to_vec(), parent)),
                 ..ReclaimPlan::default()
             },
         };
@@ -246,15 +265,75 @@ impl<'a> Reclaim<'a> {
     /// Carries out a plan.
     ///
     /// # Errors
-    /// A group refuses or does not answer. The steps before that remain done, and the order may be
-    /// given again.
+    /// A group refuses or does not answer, or a prefix above has to be reclaimed as well. The steps
+    /// before that remain done, and the order may be given again.
     pub fn carry_out(&mut self, plan: &ReclaimPlan) -> Result<(), Failure> {
+        self.take_over(&plan.takeovers)?;
+        // The ranges of a prefix that is being dropped follow those of its parent. So its home may
+        // have sent them to a lost group again, until the last of those was taken over.
+        let has_ranges = plan.takeovers.iter().any(Takeover::is_of_range);
+        let Some((prefix, parent)) = plan.scope.as_ref().filter(|_| has_ranges) else {
+            return Ok(());
+        };
+        // One look comes first, since the reclaimed ranges may keep moving between living groups.
+        let living = self.look(prefix)?;
+        if self.stuck_ranges(plan, *parent, &living).is_empty() {
+            return Ok(());
+        }
+        let living = self.look_until_still(prefix)?;
+        let stuck = self.stuck_ranges(plan, *parent, &living);
+        self.take_over(&stuck)?;
+        let living = self.look(prefix)?;
+        match self.stuck_ranges(plan, *parent, &living).first() {
+            None => Ok(()),
+            Some(range) => Err(Failure::Refused(format!(
+                "ERR slots of prefix '{}' were reclaimed, but are moving to the lost group again; if \
+                 it is being dropped, use PREFIX RECLAIM on the spread prefix above it",
+                prefix_of(&range.prefix).escape_ascii()
+            ))),
+        }
+    }
+
+    /// The takeovers that cancel moves of ranges to the lost groups of a plan. They give up no
+    /// further group, and leave each range with its holder.
+    fn stuck_ranges(
+        &self,
+        plan: &ReclaimPlan,
+        parent: GroupId,
+        living: &BTreeMap<GroupId, Holdings>,
+    ) -> Vec<Takeover> {
+        let no_claims = BTreeMap::new();
+        let words = gather(&no_claims, living);
+        let mut survey = ReclaimSurvey {
+            living,
+            words: &words,
+            above: Vec::new(),
+            plan: ReclaimPlan {
+                lost: plan.lost.clone(),
+                silent: self.silent.difference(&plan.lost).copied().collect(),
+                ..ReclaimPlan::default()
+            },
+        };
+        for prefix in words.keys() {
+            survey.visit(prefix, parent);
+        }
+        let mut stuck = survey.plan.takeovers;
+        stuck.retain(|it| {
+            let to = words[it.prefix.as_slice()].destination();
+            it.is_of_range()
+                && it.keys != Keys::Lost
+                && to.is_some_and(|to| plan.lost.contains(&to))
+        });
+        stuck
+    }
+
+    fn take_over(&mut self, takeovers: &[Takeover]) -> Result<(), Failure> {
         // A token above all those that the lost group may have issued.
         let fence = self.now_ms * TOKENS_PER_MS;
         let is_simple = |it: &&Takeover| {
             is_child_epoch(it.epoch) && it.heir == it.decider && it.copies.is_empty()
         };
-        for takeover in plan.takeovers.iter().filter(|it| !is_simple(it)) {
+        for takeover in takeovers.iter().filter(|it| !is_simple(it)) {
             let Takeover {
                 prefix,
                 heir,
@@ -278,7 +357,7 @@ impl<'a> Reclaim<'a> {
                 self.order(order.group(*heir), *decider)?;
             }
         }
-        let children = Vec::from_iter(plan.takeovers.iter().filter(is_simple));
+        let children = Vec::from_iter(takeovers.iter().filter(is_simple));
         let batches = children.chunk_by(|a, b| a.heir == b.heir);
         let mut batches = batches.flat_map(|it| it.chunks(LOCATED_MAX)).peekable();
         while let Some(some) = batches.next() {

@@ -149,15 +149,13 @@ fn needless(node: &Node, view: &View, prefix: &[u8], plan: &ReclaimPlan) -> Comm
         return STAYS_WITH_ROOT;
     }
     let shown = prefix.escape_ascii();
-    let owner = view.home(prefix).1.group;
-    let mut below = view.under(prefix);
-    let lost = below.find(|(_, owner)| plan.silent.contains(&owner.group));
-    let advice = lost.map_or_else(
+    let owner = plan.owner.unwrap_or_else(|| view.home(prefix).1.group);
+    let advice = plan.stuck_below.as_ref().map_or_else(
         || "see PREFIX MOVE and PREFIX DROP".to_owned(),
-        |(below, owner)| {
+        |(below, group)| {
             format!(
                 "but group '{}' does not: PREFIX RECLAIM {}",
-                node.core.group_name(owner.group),
+                node.core.group_name(*group),
                 below.escape_ascii()
             )
         },
@@ -213,9 +211,11 @@ fn describe(node: &Node, prefix: &[u8], plan: &ReclaimPlan, in_doubt: Vec<String
                     true => String::new(),
                     false => format!(", with what may have been copied to {}", names(&node.core, &copies)),
                 };
-                format!(
-                    "Prefix {shown} would go to group '{heir}', empty. All its keys are lost{copies}"
-                )
+                let fate = match policies.own(&takeover.prefix).is_some_and(|it| it.each.is_some()) {
+                    true => ". Its children in groups that answer keep their keys. All its other keys are lost",
+                    false => ", empty. All its keys are lost",
+                };
+                format!("Prefix {shown} would go to group '{heir}'{fate}{copies}")
             }
             Keys::Served => {
                 format!("Prefix {shown} would stay with group '{heir}', with all its keys")

@@ -77,6 +77,7 @@ pub(crate) fn judge(status: &mut ClusterStatus, gaps: Vec<Problem>) {
     for node in status.nodes.iter().filter(|node| node.connected) {
         found.extend(of_member(status, node));
         if let Some(report) = &node.report {
+            found.extend(of_missing_prefixes(report));
             found.extend(of_memory(node.id, report));
             found.extend(of_migration(node.id, report));
             found.extend(of_open_obstacle(node.id, report));
@@ -333,6 +334,15 @@ fn of_member(status: &ClusterStatus, node: &NodeStatus) -> Vec<Problem> {
     }
     let warn = |text| Severity::Warning.says(text);
     texts.into_iter().map(warn).collect()
+}
+
+fn of_missing_prefixes(report: &NodeReport) -> impl Iterator<Item = Problem> {
+    report.missing_prefixes.iter().map(|(prefix, group)| {
+        Severity::Outage.says(format!(
+            "Prefix '{prefix}', or a range of its slots, is assigned to group {group}, which does not \
+             have it, so requests may fail; see PREFIX RECLAIM \"{prefix}\"."
+        ))
+    })
 }
 
 fn of_migration(id: u64, report: &NodeReport) -> Option<Problem> {

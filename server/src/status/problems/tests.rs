@@ -263,3 +263,12 @@ fn a_hot_key_does_not_lower_the_health() {
         (Verdict::Healthy, 1)
     );
 }
+
+#[test]
+fn a_prefix_that_its_group_lacks_is_an_outage_with_its_remedy() {
+    let mut status = cluster(&[]);
+    report(&mut status, 1).missing_prefixes = [("h:".to_owned(), "root".to_owned())].into();
+    let (verdict, text) = judged(status);
+    assert_eq!(verdict, Verdict::Outage);
+    assert!(text.ends_with("see PREFIX RECLAIM \"h:\"."), "{text}");
+}

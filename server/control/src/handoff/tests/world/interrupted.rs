@@ -3,10 +3,12 @@
 use bailiwick_authority::authority::Domain;
 use bailiwick_cluster::routing::internal_request::{Failure, Reply};
 use bailiwick_directory::directory::ROOT_GROUP;
+use bailiwick_keyspace::SlotRange;
 use bailiwick_replication::{GroupId, NodeId};
 
-use super::{Chance, Faults, GROUPS, World};
-use crate::handoff::{Answer, Reclaim, Source, Step};
+use super::{Chance, Faults, GROUPS, PREFIXES, World};
+use crate::handoff::owner_audit::is_missing;
+use crate::handoff::{Answer, Reclaim, ReclaimPlan, Source, Step};
 
 /// Number of rounds in which every driver gets as far as it can.
 const ROUNDS: usize = 200;
@@ -90,11 +92,17 @@ fn drive_on(world: &mut World) {
 }
 
 /// Gives the order. `arrives` runs before each step that changes something, and says if it is taken.
-fn order_with(
+fn order_with(world: &mut World, arrives: impl FnMut(&mut World) -> bool) -> Result<(), Failure> {
+    order_for(world, b"a:", arrives).map(drop)
+}
+
+fn order_for(
     world: &mut World,
+    prefix: &[u8],
     mut arrives: impl FnMut(&mut World) -> bool,
-) -> Result<(), Failure> {
-    let claims = world.claims();
+) -> Result<ReclaimPlan, Failure> {
+    let mut claims = world.claims();
+    claims.retain(|name, _| name.starts_with(prefix));
     let mut ask = |group: GroupId, order: &[Vec<u8>]| {
         if order[0] != b"_HELD" && !arrives(world) {
             return World::no_answer();
@@ -105,8 +113,8 @@ fn order_with(
     };
     let groups = (0..GROUPS as u32).map(GroupId).collect();
     let mut reclaim = Reclaim::new(&mut ask, groups, 1);
-    let plan = reclaim.plan(b"a:", ROOT_GROUP, &claims)?;
-    reclaim.carry_out(&plan)
+    let plan = reclaim.plan(prefix, ROOT_GROUP, &claims)?;
+    reclaim.carry_out(&plan).map(|()| plan)
 }
 
 fn interrupt_after(world: &mut World, steps: usize) {
@@ -271,4 +279,103 @@ fn a_half_reclaimed_child_keeps_its_keys_when_its_destination_returns() {
     come_back(&mut world);
     finish(&mut world);
     assert_eq!(world.owner_of(b"a:b:1"), Some(1));
+}
+
+/// `a:b` is being dropped, and its first range is to follow that of `a:` to the lost group.
+fn lost_during_a_drop_below_a_spread_prefix() -> World {
+    let mut world = World::new(Chance::new(7), Faults::NONE);
+    for line in ["_DELEGATE a: 0", "_DELEGATE a:b 0", "_SPREAD a:"] {
+        command(&mut world, 0, line).unwrap();
+    }
+    world.decide("_MOVE", &SlotRange(0).name(b"a:"), Some(1));
+    world.settle();
+    world.lose(1);
+    for line in ["_DROP a:b", "_RESHAPE a:b 1", "_RESHAPE a:b 1"] {
+        command(&mut world, 0, line).unwrap();
+    }
+    assert!(is_drop_stuck(&world));
+    world
+}
+
+fn is_drop_stuck(world: &World) -> bool {
+    let record = domain(world, 0, &SlotRange(0).name(b"a:b")).delegated;
+    record.is_some_and(|it| it.moving.is_some())
+}
+
+fn advance_drop(world: &mut World) -> bool {
+    command(world, 0, "_RESHAPE a:b 1").is_ok()
+}
+
+#[test]
+fn one_order_ends_the_moves_that_a_drop_starts_meanwhile() {
+    let mut world = lost_during_a_drop_below_a_spread_prefix();
+    order_with(&mut world, advance_drop).unwrap();
+    assert!(advance_drop(&mut world));
+    assert!(domain(&world, 0, b"a:b").is_empty());
+}
+
+#[test]
+fn a_repeated_order_names_the_prefix_below_whose_ranges_are_stuck() {
+    let mut world = lost_during_a_drop_below_a_spread_prefix();
+    let mut left = 0..2;
+    order_with(&mut world, |it| advance_drop(it) && left.next().is_some()).unwrap_err();
+    let plan = order_for(&mut world, b"a:", advance_drop).unwrap();
+    assert_eq!(plan.stuck_below, Some((b"a:b".to_vec(), GroupId(1))));
+    order_for(&mut world, b"a:b", advance_drop).unwrap();
+    assert!(!is_drop_stuck(&world));
+}
+
+#[test]
+fn an_order_fails_if_the_prefix_above_keeps_drawing_ranges_to_the_lost_group() {
+    let mut world = lost_during_a_drop_below_a_spread_prefix();
+    let mut ask = |group: GroupId, order: &[Vec<u8>]| {
+        advance_drop(&mut world);
+        world.ask(group, order)
+    };
+    let mut reclaim = Reclaim::new(&mut ask, vec![ROOT_GROUP, GroupId(1)], 1);
+    let plan = reclaim.plan(b"a:b", ROOT_GROUP, &[].into()).unwrap();
+    let text = reclaim.carry_out(&plan).unwrap_err().to_string();
+    assert!(text.contains("the spread prefix above it"), "{text}");
+}
+
+#[test]
+fn a_prefix_that_its_group_has_deleted_with_the_parent_is_missing_until_the_next_order() {
+    let is_found = |world: &mut World| {
+        let mut ask = |group: GroupId, order: &[Vec<u8>]| world.ask(group, order);
+        is_missing(&mut ask, b"a:b", GroupId(1), ROOT_GROUP)
+    };
+    let mut world = lost_during(
+        Scene {
+            to: 1,
+            ..BELOW_LOST
+        },
+        Moment::Decided,
+    );
+    interrupt_after(&mut world, 1);
+    assert!(!is_found(&mut world));
+    come_back(&mut world);
+    assert!(is_found(&mut world), "{}", world.describe());
+    world.decide("_MOVE", b"a:b", Some(2));
+    assert!(is_found(&mut world));
+    finish(&mut world);
+    assert!(!is_found(&mut world));
+}
+
+#[test]
+fn no_prefix_seems_missing_during_moves_whatever_the_directory_says() {
+    for faults in [Faults::NONE, Faults::STALLS, Faults::ALL] {
+        let mut world = World::new(Chance::new(7), faults);
+        for _ in 0..1000 {
+            let name = *world.chance.pick(&PREFIXES);
+            let [owner, decider] = [GROUPS; 2].map(|it| GroupId(world.chance.below(it) as u32));
+            let mut ask = |group: GroupId, order: &[Vec<u8>]| {
+                for _ in 0..world.chance.below(20) {
+                    world.step();
+                }
+                world.execute(group, order)
+            };
+            let is_found = is_missing(&mut ask, name, owner, decider);
+            assert!(!is_found, "{name:?}: {}", world.describe());
+        }
+    }
 }
