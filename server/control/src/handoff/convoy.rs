@@ -1,7 +1,7 @@
 //! [`Convoy`]: the state machines of many children or small prefixes that take their steps together,
 //! in one request for each group and kind of step, and on one thread.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use bailiwick_authority::authority::{ChildChange, Delegations, Domain, Moving, Phase};
 use bailiwick_cluster::routing::internal_request::Reply;
@@ -31,6 +31,8 @@ pub struct Convoy {
     members: Vec<(ConvoyMember, Option<NextRequest>)>,
     /// The members whose requests are under way.
     asked: Vec<ConvoyMember>,
+    /// The members whose requests have no carrier and are under way separately, the oldest first.
+    sent: VecDeque<ConvoyMember>,
     end: End,
     /// Number of members that are done.
     pub done: u64,
@@ -247,15 +249,24 @@ impl Convoy {
             },
             members,
             asked: Vec::new(),
+            sent: VecDeque::new(),
             done: 0,
             leaving: BTreeSet::new(),
         }
     }
 
-    /// The next step, given the answer to the last request.
+    /// The next step, given the answer to the last request. After [`Step::Send`], the caller may
+    /// return at once or with the oldest answer.
     pub fn next(&mut self, state: &State, answer: Option<Answer>) -> Step {
-        let asked = std::mem::take(&mut self.asked);
-        let answers = answer.map_or_else(Vec::new, |it| unpack(it, asked.len()));
+        let mut asked = std::mem::take(&mut self.asked);
+        let answers = match answer {
+            None => Vec::new(),
+            Some(answer) if self.sent.is_empty() => unpack(answer, asked.len()),
+            Some(answer) => {
+                asked.extend(self.sent.pop_front());
+                vec![answer]
+            }
+        };
         let fresh = Vec::from_iter(self.members.extract_if(.., |it| it.1.is_none()));
         let fresh = fresh.into_iter().map(|it| (it.0, None));
         for (mut member, answer) in
@@ -279,6 +290,15 @@ impl Convoy {
                 Step::End(_) if matches!(self.end, End::Failed(_)) => {}
                 Step::End(end) => self.end = end,
             }
+        }
+        let is_alone = |(_, command): &NextRequest| carrier_of(&command[0]).is_none();
+        let alone = (self.members.iter()).position(|it| it.1.as_ref().is_some_and(is_alone));
+        if let Some((member, Some((group, command)))) = alone.map(|at| self.members.remove(at)) {
+            self.sent.push_back(member);
+            return Step::Send { group, command };
+        }
+        if !self.sent.is_empty() {
+            return Step::Await;
         }
         let kind = |(group, command): &NextRequest| (*group, carrier_of(&command[0]));
         let Some(first) = self.members.first().and_then(|it| it.1.as_ref()).map(kind) else {

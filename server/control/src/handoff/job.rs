@@ -1,17 +1,18 @@
 //! The loops that drive the state machines: one job on a separate thread.
 
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use bailiwick_authority::authority::Phase;
+use bailiwick_authority::authority::{Holdings, Phase};
 use bailiwick_authority::policy::Within;
 use bailiwick_cluster::node_core::NodeCore;
-use bailiwick_cluster::routing::internal_request::{self, Failure};
+use bailiwick_cluster::routing::internal_request::{self, Failure, Reply, SentRequest};
 use bailiwick_cluster::routing::{libraries, policies};
 use bailiwick_frame::ErrorCode;
 use bailiwick_group::group::{Group, ROOT_GROUP};
 use bailiwick_keyspace::slot_range::{prefix_of, slots_of};
 use bailiwick_keyspace::{SORT_STEP_KEYS, SlotRange};
-use bailiwick_replication::GroupId;
+use bailiwick_replication::{GroupId, Level};
 use bailiwick_runtime::{rare, wait};
 use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::State;
@@ -122,7 +123,7 @@ fn tend_children(
         LeaderTask::Changes(from, to) => Some(Convoy::changes(&group.state(), (from, to))),
         _ => None,
     };
-    let mut answer = None;
+    let (mut answer, mut sent) = (None, VecDeque::new());
     let end = loop {
         if !may_go_on(handoffs, group) {
             break End::Later;
@@ -139,7 +140,8 @@ fn tend_children(
         };
         match step {
             Step::Ask { group, command } => answer = Some(ask(node, group, &command)),
-            Step::Send { .. } | Step::Await => unreachable!("only a source sends"),
+            Step::Send { group, command } => sent.push_back(send(node, group, &command)),
+            Step::Await => answer = sent.pop_front().map(SentRequest::wait),
             Step::End(end) => break end,
         }
     };
@@ -319,6 +321,13 @@ fn hand_over(
                     && has_passed_dropped(node, group, prefix, to) =>
             {
                 answer = Some(Err(Failure::Refused("COMMITTED".to_owned())));
+            }
+            // A node of level 5 lacks the command, and would also refuse the clients' reads that
+            // share its request batch.
+            Step::Ask { command, .. }
+                if command[0] == b"_HELD" && host.lowest_level() < Level::V6 =>
+            {
+                answer = Some(Ok(Reply::Bulk(Some(Holdings::default().encode()))));
             }
             // Refused like this, the attempt is aborted, and what an earlier one has left behind no
             // longer takes room.
@@ -515,7 +524,7 @@ pub(super) fn ask(node: &NodeCore, group: GroupId, command: &[Vec<u8>]) -> Answe
     answer
 }
 
-fn send(node: &NodeCore, group: GroupId, command: &[Vec<u8>]) -> internal_request::SentRequest {
+fn send(node: &NodeCore, group: GroupId, command: &[Vec<u8>]) -> SentRequest {
     let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
     internal_request::send(node, group, &args)
 }

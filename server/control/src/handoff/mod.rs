@@ -38,6 +38,7 @@ mod evacuation;
 mod families;
 mod in_doubt;
 mod job;
+mod neighbors;
 pub mod order;
 mod owner_audit;
 mod parent;

@@ -22,6 +22,8 @@
 //! leader finds the prefix either leaving (and starts over) or frozen (and asks the destination to
 //! abort; if that has already committed, the prefix has departed).
 //!
+//! Below level 8, it also checks the destination for outdated frozen prefixes (`neighbors`).
+//!
 //! **What ends an attempt**: anything unexpected. The destination is asked to abort, the prefix is
 //! thawed, and another attempt follows later. While one of the groups cannot be asked the prefix
 //! stays as it is, and clients are held: that is the price for never having two servers.
@@ -42,6 +44,7 @@ use bailiwick_state_machine::state::tier::NeededValues;
 use bailiwick_state_machine::state::{ExportPosition, Exported};
 
 use super::copy::{CHUNK_BYTES, CopyPiece, Copying};
+use super::neighbors::NeighborCheck;
 use super::reclaim::unfinished_reclaim;
 use super::step::{Answer, End, Order, Step, code, failed};
 
@@ -68,6 +71,7 @@ pub struct Source {
     target: Option<HandoffTarget>,
     attempt: u64,
     stage: Stage,
+    neighbors: Option<NeighborCheck>,
     copy: Option<Copying>,
     chunk: u64,
     /// Sizes of the chunks without an answer, the oldest first.
@@ -93,6 +97,8 @@ pub enum Stage {
     Looking,
     /// Asked for an entry of its own in the group's log.
     Marking,
+    /// Asked the destination about frozen prefixes above or below this one.
+    Checking,
     /// Asked the destination to prepare for the keys.
     Arriving,
     /// Sending keys while clients are served.
@@ -101,6 +107,8 @@ pub enum Stage {
     Freezing,
     /// Sending the remaining keys while clients are held.
     Finishing,
+    /// Like `Checking`, while clients are held.
+    Rechecking,
     /// Asked the destination to serve.
     Committing,
     /// Asked this group's own log to release the prefix.
@@ -119,10 +127,10 @@ impl Stage {
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Self::Looking | Self::Marking => "starting",
+            Self::Looking | Self::Marking | Self::Checking => "starting",
             Self::Arriving | Self::Copying => "copying",
             Self::Freezing => "freezing",
-            Self::Finishing => "finishing",
+            Self::Finishing | Self::Rechecking => "finishing",
             Self::Committing => "committing",
             Self::Departing => "departing",
             Self::Aborting { .. } | Self::Thawing => "aborting",
@@ -143,6 +151,7 @@ impl Source {
             target: None,
             attempt: 0,
             stage: Stage::Looking,
+            neighbors: None,
             copy: None,
             chunk: 0,
             pending: VecDeque::new(),
@@ -289,11 +298,10 @@ impl Source {
             _ if answer.is_err() => self.abort(stage, answer),
             Stage::Marking => {
                 self.attempt = attempt_number(state.applied.0, self.node);
-                match self.is_one_message {
-                    true => self.freeze(),
-                    false => self.arrive(state),
-                }
+                self.begin_check(state, Stage::Checking)
+                    .unwrap_or_else(|| self.begin_sending(state))
             }
+            Stage::Checking | Stage::Rechecking => self.check(state, phase, answer),
             Stage::Arriving => {
                 self.stage = Stage::Copying;
                 self.copy(state)
@@ -327,6 +335,33 @@ impl Source {
         let target = self.target();
         let order = Order::new("_LEAVE", &self.prefix);
         order.number(target.epoch).group(target.to).ask(self.own)
+    }
+
+    fn begin_check(&mut self, state: &State, stage: Stage) -> Option<Step> {
+        let (check, order) = NeighborCheck::begin(state, &self.prefix)?;
+        (self.neighbors, self.stage) = (Some(check), stage);
+        Some(order.ask(self.target().to))
+    }
+
+    fn check(&mut self, state: &State, phase: Phase, answer: &Answer) -> Step {
+        let check = self.neighbors.as_mut().expect("it has made the request");
+        match check.next(answer) {
+            Ok(Some(order)) => order.ask(self.target().to),
+            Ok(None) if self.stage == Stage::Checking => self.begin_sending(state),
+            Ok(None) => {
+                self.neighbors = None;
+                self.finish(state, phase)
+            }
+            Err(failure) => self.abort(self.stage, &Err(failure)),
+        }
+    }
+
+    fn begin_sending(&mut self, state: &State) -> Step {
+        match self.is_one_message {
+            // No second check follows: below level 8 this is a child, which delegates nothing.
+            true => self.freeze(),
+            false => self.arrive(state),
+        }
     }
 
     fn arrive(&mut self, state: &State) -> Step {
@@ -410,7 +445,9 @@ impl Source {
             return self.give_up("another attempt has frozen it");
         }
         if self.is_drained && self.pending.is_empty() {
-            return self.commit(state);
+            let stale = self.neighbors.take().filter(|it| it.is_stale(state));
+            let recheck = stale.and_then(|_| self.begin_check(state, Stage::Rechecking));
+            return recheck.unwrap_or_else(|| self.commit(state));
         }
         if self.is_drained || !self.has_room() {
             return Step::Await;

@@ -7,6 +7,7 @@
 mod dropping;
 mod interrupted;
 mod lost;
+mod neighbors;
 mod redirects;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -78,6 +79,7 @@ impl Faults {
 pub struct World {
     chance: Chance,
     faults: Faults,
+    level: Level,
     groups: Vec<Vec<State>>,
     drivers: Vec<Driver>,
     /// Orders that were given up as lost but arrive after all.
@@ -119,10 +121,19 @@ enum Job {
 
 impl World {
     pub fn new(chance: Chance, faults: Faults) -> Self {
-        let group = |id| (0..REPLICAS).map(|_| begun(GroupId(id))).collect();
+        Self::at_level(chance, faults, Level::CURRENT)
+    }
+
+    fn at_level(chance: Chance, faults: Faults, level: Level) -> Self {
+        let group = |id| {
+            (0..REPLICAS)
+                .map(|_| begun_at(GroupId(id), level))
+                .collect()
+        };
         Self {
             chance,
             faults,
+            level,
             groups: (0..GROUPS as u32).map(group).collect(),
             drivers: Vec::new(),
             late: Vec::new(),
@@ -332,7 +343,7 @@ impl World {
         let replicas = &mut self.groups[group.0 as usize];
         let mut answers: Vec<Answer> = Vec::new();
         for state in replicas {
-            answers.push(apply(state, command));
+            answers.push(apply_at(state, self.level, command));
         }
         assert!(
             answers.windows(2).all(|pair| pair[0] == pair[1]),
@@ -532,10 +543,12 @@ fn key(prefix: &[u8], number: usize) -> Vec<u8> {
 }
 
 pub fn begun(group: GroupId) -> State {
+    begun_at(group, Level::CURRENT)
+}
+
+fn begun_at(group: GroupId, level: Level) -> State {
     let mut state = State::empty();
-    let _ = execute(&mut state, Level::CURRENT, |entry| {
-        entry.genesis(2, 9, group)
-    });
+    let _ = execute(&mut state, level, |entry| entry.genesis(2, 9, group));
     state
 }
 
