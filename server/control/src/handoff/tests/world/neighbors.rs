@@ -112,8 +112,20 @@ fn a_drop_during_the_copy_is_noticed_after_the_freeze() {
         &["_DELEGATE a: 0", "_DELEGATE a:x 2", "_MOVE a:x 0"],
     );
     let commands = attempt(&mut world, |it| it.decide("_DROP", b"a:x", None));
-    assert_eq!(commands, "_LEAVE _HELD _ARRIVE _FREEZE _HELD _ABORT _THAW");
+    // Merging the keys invalidates the copy, which ends the attempt before a second check.
+    assert_eq!(commands, "_LEAVE _HELD _ARRIVE _FREEZE _ABORT _THAW");
     arrives_only_after_the_departure(world, b"a:");
+}
+
+#[test]
+fn a_delegation_that_changes_during_the_copy_causes_a_second_check() {
+    let mut world = World::at_level(Chance::new(7), Faults::NONE, Level::V7);
+    order(&mut world, &["_DELEGATE a: 0", "_DELEGATE a:x 2"]);
+    let commands = attempt(&mut world, |it| it.decide("_MOVE", b"a:x", Some(1)));
+    assert_eq!(
+        commands,
+        "_LEAVE _HELD _ARRIVE _FREEZE _HELD _COMMIT _DEPART"
+    );
 }
 
 #[test]
