@@ -115,7 +115,7 @@ fn the_checkers_find_bugs_of_spreading() {
 
 #[test]
 fn transactions_across_groups_are_strictly_serializable_under_faults() {
-    let range = seeds(8, 1000);
+    let range = seeds(16, 1000);
     let seeds = range.end - range.start;
     let total = run(Scenario::Transactions(GROUPS), range);
     let counts = [
@@ -133,7 +133,7 @@ fn transactions_across_groups_are_strictly_serializable_under_faults() {
         total.handoffs,
     ];
     assert!(
-        !counts.contains(&0) || seeds < 8,
+        !counts.contains(&0) || seeds < 16,
         "many seeds and not everything: {total}"
     );
 }
