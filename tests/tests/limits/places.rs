@@ -5,6 +5,7 @@ use bailiwick_harness::server::{Launch, wait_until};
 
 use super::{FULL, await_figure, expect, figure, fill, pipeline, present};
 use crate::feeds::places::two_regions;
+use crate::process::shards::groups;
 
 #[test]
 fn reads_through_a_follower_keep_keys_and_the_next_leader_keeps_the_limits() {
@@ -184,10 +185,8 @@ fn shards_share_the_limit_of_a_cache() {
     })
     .unwrap();
     assert_eq!(fill(client, "kept:", 0..50), 50);
-    wait_until("both groups have keys of it", || {
-        let owners = (0..200).map(|it| client.call(&format!("PREFIX OWNER c:{it}")));
-        let groups = Vec::from_iter(owners.map(|it| it.contains("shard")));
-        (75..125).contains(&groups.iter().filter(|it| **it).count())
+    wait_until("the slots have reached the shards", || {
+        groups(&server).1 == ["shard-1", "shard-2"]
     })
     .unwrap();
     wait_until("they have the limit together", || {
