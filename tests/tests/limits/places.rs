@@ -159,6 +159,10 @@ fn a_cache_in_one_group_makes_room_for_the_durable_keys_of_another() {
             ),
         ],
     );
+    // A key that moves is briefly in the reports of two groups, which could evict one too many.
+    for (prefix, group) in [("t:", "us"), ("t:db:", "eu")] {
+        world.wait_for_owner(prefix, group).unwrap();
+    }
     assert_eq!(fill(client, "t:db:", 0..1), 1);
     assert_eq!(fill(client, "t:", 0..120), 120);
     await_figure(client, "t:", "keys", 100);

@@ -6,6 +6,7 @@ use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::server::wait_until;
 use bailiwick_workloads::queueing::Queueing;
 
+use super::operating::lock_for_ap;
 use super::{exec, expect_all, three_regions};
 
 /// Number of elements to wait for, so that all clients of a queue are at work.
@@ -406,11 +407,8 @@ fn waiters_of_one_group_get_what_transactions_leave_and_respect_their_locks() {
 
     let mut moving = waiting(&world, 2, "BLMOVE us:from us:to LEFT LEFT 0");
     let mut popping = waiting(&world, 2, "BLPOP us:l us:locked 0");
-    // The coordinator does not hear that `us` has locked its keys.
-    world.cluster.relay().hold_one_way(2, 3);
-    let mut locker = world.cluster.lines(3);
-    locker.send("MULTI\nLLEN us:to\nLLEN us:locked\nSET ap:a 2\nEXEC");
-    await_info(&world, 2, ("transactions", "transactions_prepared"), 1);
+    let transaction = "MULTI\nLLEN us:to\nLLEN us:locked\nSET ap:a 2\nEXEC";
+    let _locker = lock_for_ap(&world, &[2], transaction);
     let mut late = world.cluster.lines(2);
     late.send("BLPOP us:locked 0");
     let other = &mut world.cluster.lines(2);

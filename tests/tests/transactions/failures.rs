@@ -5,6 +5,7 @@ use bailiwick_harness::regions::World;
 use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::wait_until;
 
+use super::operating::{impatient_world, reset_and_lock_for_ap};
 use super::{exec, expect_all, layout, three_regions};
 
 /// Three regions whose requests give up soon.
@@ -34,12 +35,11 @@ fn await_reply(client: &mut Lines, line: &str, start: &str) {
 
 #[test]
 fn keys_wait_for_a_lost_decider_and_others_do_not() {
-    let mut world = world();
-    // The coordinator, whose group decides, never hears that `us` has locked its key.
-    world.cluster.relay().hold_one_way(2, 3);
-    let mut client = world.cluster.lines(3);
-    client.send("MSET us:a 1 ap:a 1");
+    let mut world = impatient_world(2);
     let reader = &mut world.cluster.lines(2);
+    // Its first write abroad waits for the directory of others, which the fault would hold up.
+    await_reply(reader, "SET eu:a 0", "+OK");
+    let _client = reset_and_lock_for_ap(&world, &[2], "MSET us:a 0 ap:a 0", "MSET us:a 1 ap:a 1");
     await_reply(reader, "GET us:a", "-TRYAGAIN Key 'us:a' is locked");
     world.cluster.kill(3).unwrap();
     world.cluster.relay().heal();

@@ -8,6 +8,7 @@ use bailiwick_harness::regions::World;
 use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::wait_until;
 
+use super::operating::lock_for_ap;
 use super::{exec, expect_all, layout, three_regions};
 
 const PREFIXES: [&str; 3] = ["eu:", "us:", "ap:"];
@@ -129,11 +130,7 @@ fn a_key_in_doubt_stops_only_the_listings_that_may_have_it() {
     let (mut writer, mut reader) = (world.cluster.lines(3), world.cluster.lines(2));
     assert_eq!(writer.call("MSET eu:b 1 us:b 1"), "+OK");
     assert_eq!(reader.call("DBSIZE"), ":2");
-    // The coordinator, whose group decides, never hears that `us` has locked its key.
-    world.cluster.relay().hold_one_way(2, 3);
-    writer.send("MSET us:a 1 ap:a 1");
-    let is_locked = || reader.info("transactions", "locked_keys") == "1";
-    wait_until("the key is locked", is_locked).unwrap();
+    let _holder = lock_for_ap(&world, &[2], "MSET us:a 1 ap:a 1");
     world.cluster.kill(3).unwrap();
     world.cluster.relay().heal();
     world.cluster.terminate(2).unwrap();

@@ -17,12 +17,12 @@ fn world() -> World {
     World::start(&layout).unwrap()
 }
 
-/// Like [`world`], but node 1 gives up soon. Node 3 must not, since that would end its locks.
-fn impatient_world() -> World {
+/// Like [`world`], but this node gives up soon. Node 3 must not, since that would end its locks.
+pub(super) fn impatient_world(node: u32) -> World {
     let mut world = world();
-    world.cluster.terminate(1).unwrap();
+    world.cluster.terminate(node).unwrap();
     let impatient = ["--request-timeout", "1000"];
-    world.cluster.restart_with(1, &impatient).unwrap();
+    world.cluster.restart_with(node, &impatient).unwrap();
     world
 }
 
@@ -46,25 +46,32 @@ fn await_figure(world: &World, node: u32, figure: &str) {
 
 /// Has node 3 begin a transaction that `ap` decides, and keeps the answers of these participants from
 /// it.
-fn lock_for_ap(world: &World, participants: &[u32], line: &str) -> Lines {
+pub(super) fn lock_for_ap(world: &World, participants: &[u32], lines: &str) -> Lines {
+    reset_and_lock_for_ap(world, participants, "DEL eu:a us:a ap:a", lines)
+}
+
+/// Like [`lock_for_ap`]. `reset` runs before each attempt, because a failed one may have committed.
+pub(super) fn reset_and_lock_for_ap(
+    world: &World,
+    participants: &[u32],
+    reset: &str,
+    lines: &str,
+) -> Lines {
     let mut client = world.cluster.lines(3);
     let is_locked = |node: &u32| {
         world
             .cluster
             .lines(*node)
-            .info("transactions", "locked_keys")
+            .info("transactions", "transactions_prepared")
             == "1"
     };
     let locks = || {
-        wait_until("the keys are gone", || {
-            client.call("DEL eu:a us:a ap:a").starts_with(':')
-        })
-        .unwrap();
+        wait_until(reset, || !client.call(reset).starts_with('-')).unwrap();
         await_figure(world, 3, "transactions_unconfirmed:0");
         for node in participants {
             world.cluster.relay().hold_one_way(*node, 3);
         }
-        client.send(line);
+        client.send(lines);
         // After a stall, the silent links may have been closed before the request.
         let until = Instant::now() + Duration::from_secs(5);
         let is_over = || participants.iter().all(is_locked) || Instant::now() > until;
@@ -72,7 +79,9 @@ fn lock_for_ap(world: &World, participants: &[u32], line: &str) -> Lines {
         let has_locked = participants.iter().all(is_locked);
         if !has_locked {
             world.cluster.relay().heal();
-            client.read();
+            for _ in lines.lines() {
+                client.read();
+            }
         }
         has_locked
     };
@@ -82,7 +91,7 @@ fn lock_for_ap(world: &World, participants: &[u32], line: &str) -> Lines {
 
 #[test]
 fn an_operator_sees_what_is_in_doubt_and_reclaim_ends_it() {
-    let mut world = impatient_world();
+    let mut world = impatient_world(1);
     let large = "v".repeat(30_000);
     let _client = lock_for_ap(&world, &[1, 2], &format!("MSET eu:a {large} us:a 1 ap:a 1"));
     world.cluster.kill(3).unwrap();
@@ -161,7 +170,7 @@ fn an_operator_sees_what_is_in_doubt_and_reclaim_ends_it() {
 
 #[test]
 fn a_group_is_not_dropped_while_locks_wait_for_it() {
-    let mut world = impatient_world();
+    let mut world = impatient_world(1);
     let _client = lock_for_ap(&world, &[2], "MSET us:a 1 ap:a 1");
     let operator = &mut world.cluster.lines(1);
     await_part(operator, "PREFIX MOVE ap: GROUP eu", "+OK");

@@ -5,6 +5,7 @@ use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::World;
 use bailiwick_harness::server::wait_until;
 
+use super::operating::{impatient_world, lock_for_ap};
 use super::{exec, expect_all, layout, three_regions};
 
 /// Counts in `KEYS[1]` after it has used a key of `us`.
@@ -92,15 +93,9 @@ fn nothing_overtakes_a_request_that_waits_for_a_lock() {
 
 #[test]
 fn a_pipeline_waits_once_for_a_lock_that_stays() {
-    let world = World::start(&layout().with("--request-timeout", "1000")).unwrap();
+    let world = impatient_world(2);
     let client = &mut world.cluster.lines(2);
-    let mut holder = informed(&world, 3);
-    world.cluster.relay().hold_one_way(2, 3);
-    holder.send("MSET us:lock 1 ap:a 1");
-    wait_until("the lock", || {
-        client.info("transactions", "transactions_prepared") == "1"
-    })
-    .unwrap();
+    let _holder = lock_for_ap(&world, &[2], "MSET us:lock 1 ap:a 1");
     // One timeout for each would outlast the test.
     client.send(&["INCR us:lock\nINCR us:free\nGET us:free"; 300].join("\n"));
     for _ in 0..300 {
