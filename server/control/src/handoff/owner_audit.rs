@@ -5,18 +5,18 @@
 //! A node compares its directory with the groups that it leads. Either may be behind, so a
 //! difference only counts if two audits in a row see it, and the groups confirm it ([`is_missing`]).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use bailiwick_authority::authority::{Status, is_child_epoch};
 use bailiwick_cluster::node_core::NodeCore;
-use bailiwick_cluster::routing::internal_request::Reply;
+use bailiwick_cluster::routing::internal_request::{Failure, Reply};
 use bailiwick_directory::directory::{Owner, View};
 use bailiwick_keyspace::slot_range::{RANGES, prefix_of};
 use bailiwick_replication::GroupId;
 use parking_lot::Mutex;
 
-use super::step::{End, Order};
+use super::step::{Answer, End, Order};
 use super::{RunCommand, order};
 
 /// Minimum pause after an audit, and for each prefix or range in the directory.
@@ -43,14 +43,31 @@ struct AuditFindings {
     confirmed: Suspects,
 }
 
+impl AuditFindings {
+    fn is_due(&mut self, versions: AuditedVersions, now: Instant) -> bool {
+        self.has_changed |= self.versions != versions;
+        self.versions = versions;
+        (self.has_changed || !self.suspects.is_empty())
+            && self.paused_until.is_none_or(|it| it <= now)
+    }
+
+    /// Returns the suspects of the last audit. Any later change calls for another one.
+    fn begin(&mut self) -> Suspects {
+        self.has_changed = false;
+        self.suspects.clone()
+    }
+
+    /// Ends an audit of so many prefixes and ranges.
+    fn end(&mut self, suspects: Suspects, confirmed: Suspects, names: usize, now: Instant) {
+        self.paused_until = Some(now + MIN_PAUSE.max(PAUSE_PER_NAME * names as u32));
+        (self.suspects, self.confirmed) = (suspects, confirmed);
+    }
+}
+
 impl OwnerAudit {
     /// Notes the present versions, and returns whether an audit should start.
     pub(super) fn is_due(&self, versions: AuditedVersions) -> bool {
-        let mut last = self.0.lock();
-        last.has_changed |= last.versions != versions;
-        last.versions = versions;
-        (last.has_changed || !last.suspects.is_empty())
-            && last.paused_until.is_none_or(|it| it <= Instant::now())
+        self.0.lock().is_due(versions, Instant::now())
     }
 
     /// Runs one audit. Blocks.
@@ -58,20 +75,21 @@ impl OwnerAudit {
         let Some(cluster_node) = node.cluster_node() else {
             return End::Done;
         };
-        self.0.lock().has_changed = false;
+        let mut confirmed = self.0.lock().begin();
         let view = cluster_node.directory.snapshot();
         let suspects = suspects(node, &view);
-        let mut confirmed = self.0.lock().suspects.clone();
-        let mut ask = |group, command: &[Vec<u8>]| order::run(node, group, command);
+        let mut ask = skipping_silent(
+            |group, command| order::run(node, group, command),
+            |group| node.seems_lost(group),
+        );
         confirmed.retain(|it| suspects.contains(it));
         confirmed.retain(|(name, owner)| {
             let decider = order::parent_owner(&view, name);
-            !node.seems_lost(decider) && is_missing(&mut ask, name, owner.group, decider)
+            is_missing(&mut ask, name, owner.group, decider)
         });
         let names = view.prefix_count() + RANGES * view.spread_prefixes().count();
         let mut last = self.0.lock();
-        last.paused_until = Some(Instant::now() + MIN_PAUSE.max(PAUSE_PER_NAME * names as u32));
-        (last.suspects, last.confirmed) = (suspects, confirmed);
+        last.end(suspects, confirmed, names, Instant::now());
         End::Done
     }
 
@@ -85,6 +103,25 @@ impl OwnerAudit {
                 && group.is_some_and(|it| it.standing().leads())
         });
         Vec::from_iter(found.into_iter().map(|(name, owner)| (name, owner.group)))
+    }
+}
+
+/// Wraps `ask` so that it skips groups that seem lost or have failed before. One audit serves all
+/// groups of a node, so each wait delays the findings about healthy ones.
+fn skipping_silent(
+    mut ask: impl FnMut(GroupId, &[Vec<u8>]) -> Answer,
+    seems_lost: impl Fn(GroupId) -> bool,
+) -> impl FnMut(GroupId, &[Vec<u8>]) -> Answer {
+    let mut silent = BTreeSet::new();
+    move |group: GroupId, command: &[Vec<u8>]| {
+        if silent.contains(&group) || seems_lost(group) {
+            return Err(Failure::Refused("CLUSTERDOWN".to_owned()));
+        }
+        let answer = ask(group, command);
+        if answer.is_err() {
+            silent.insert(group);
+        }
+        answer
     }
 }
 
@@ -156,4 +193,65 @@ pub(super) fn is_missing(
         .find_map(|it| it.owned);
     parent.is_some_and(|it| !it.is_frozen())
         && status(decider, name).is_some_and(|it| it.delegated == Some(record))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn versions(generation: u64, changes: u64) -> AuditedVersions {
+        (generation, vec![(GroupId(1), changes)])
+    }
+
+    #[test]
+    fn an_audit_follows_each_change_after_a_pause() {
+        let (mut findings, mut now) = (AuditFindings::default(), Instant::now());
+        assert!(findings.is_due(versions(1, 1), now));
+        for (changed, names, pause) in [
+            (versions(2, 1), 1, MIN_PAUSE),
+            (versions(2, 2), 100_000, PAUSE_PER_NAME * 100_000),
+        ] {
+            findings.begin();
+            // The running audit may miss this change.
+            findings.is_due(changed.clone(), now);
+            findings.end(Vec::new(), Vec::new(), names, now);
+            assert!(!findings.is_due(changed.clone(), now + pause / 2));
+            now += pause;
+            assert!(findings.is_due(changed, now));
+        }
+    }
+
+    #[test]
+    fn without_changes_audits_go_on_only_while_there_are_suspects() {
+        let (mut findings, now) = (AuditFindings::default(), Instant::now());
+        let (epoch, group) = (1, GroupId(1));
+        let found = vec![(b"a:".to_vec(), Owner { epoch, group })];
+        assert!(findings.is_due(versions(1, 1), now));
+        assert!(findings.begin().is_empty());
+        findings.end(found.clone(), Vec::new(), 1, now);
+        assert!(findings.is_due(versions(1, 1), now + MIN_PAUSE));
+        assert_eq!(findings.begin(), found);
+        findings.end(Vec::new(), Vec::new(), 1, now + MIN_PAUSE);
+        assert!(!findings.is_due(versions(1, 1), now + 100 * MIN_PAUSE));
+    }
+
+    #[test]
+    fn an_audit_never_asks_a_lost_group_and_a_hung_one_only_once() {
+        let [healthy, lost, hung] = [0, 1, 2].map(GroupId);
+        let mut asked = Vec::new();
+        {
+            let send = |group: GroupId, _: &[Vec<u8>]| {
+                asked.push(group);
+                match group == healthy {
+                    true => Ok(Reply::Integer(1)),
+                    false => Err(Failure::Refused("CLUSTERDOWN".to_owned())),
+                }
+            };
+            let mut ask = skipping_silent(send, |group| group == lost);
+            for group in [lost, hung, healthy, lost, hung, healthy] {
+                assert_eq!(ask(group, &[]).is_ok(), group == healthy);
+            }
+        }
+        assert_eq!(asked, [hung, healthy, healthy]);
+    }
 }

@@ -30,7 +30,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bailiwick_authority::authority::is_child_epoch;
 use bailiwick_authority::authority::{
-    BARRING_ATTEMPT, Delegated, Delegations, Holdings, LEAP, Moving, Owned, Phase, is_reclaimed,
+    BARRING_ATTEMPT, Delegated, Delegations, Holdings, LEAP, Moving, Owned, Phase, Status,
+    is_reclaimed,
 };
 use bailiwick_cluster::routing::internal_request::{Failure, Reply};
 use bailiwick_cluster::routing::locator::LOCATED_MAX;
@@ -40,6 +41,7 @@ use bailiwick_frame::ErrorCode;
 use bailiwick_keyspace::slot_range::{SlotRange, prefix_of};
 use bailiwick_replication::GroupId;
 
+use super::ranges::RangeReport;
 use super::step::{Answer, Order};
 
 /// Maximum number of rounds of asking all groups until two are the same; more are a sign of many
@@ -48,6 +50,7 @@ const MAX_LOOKS: usize = 20;
 /// Number of tokens that a lock can issue per millisecond without overtaking the clock.
 const TOKENS_PER_MS: u64 = 1024;
 const BEING_MOVED: &str = "TRYAGAIN prefixes are being moved; try again";
+const UNEXPECTED: &str = "ERR unexpected reply from a group";
 
 /// Executes an internal command in a group, and waits for its answer.
 pub type RunCommand<'a> = dyn FnMut(GroupId, &[Vec<u8>]) -> Answer + 'a;
@@ -275,6 +278,7 @@ impl<'a> Reclaim<'a> {
         let Some((prefix, parent)) = plan.scope.as_ref().filter(|_| has_ranges) else {
             return Ok(());
         };
+        self.refuse_stuck_drop(prefix, *parent, &plan.lost)?;
         // One look comes first, since the reclaimed ranges may keep moving between living groups.
         let living = self.look(prefix)?;
         if self.stuck_ranges(plan, *parent, &living).is_empty() {
@@ -292,6 +296,40 @@ impl<'a> Reclaim<'a> {
                 prefix_of(&range.prefix).escape_ascii()
             ))),
         }
+    }
+
+    /// Fails if the prefix is being dropped into one with ranges in a lost group. Its own ranges will
+    /// follow those, but their moves need not have begun. `parent` owns the parent prefix.
+    fn refuse_stuck_drop(
+        &mut self,
+        prefix: &[u8],
+        parent: GroupId,
+        lost: &BTreeSet<GroupId>,
+    ) -> Result<(), Failure> {
+        // A dropped prefix first moves to `parent`, and is reshaped there. The reads have that order.
+        let record = self.status(prefix, parent)?.delegated;
+        let is_dropped = record.and_then(|it| it.moving).is_some_and(|it| it.drops)
+            || self.ranges(prefix, parent)?.reshaping.as_deref() == Some("dropping");
+        if !is_dropped {
+            return Ok(());
+        }
+        let mut above = prefix;
+        while let Some((_, shorter)) = above.split_last() {
+            above = shorter;
+            if self.status(above, parent)?.owned.is_some() {
+                break;
+            }
+        }
+        let mut holders = self.ranges(above, parent)?.delegated.into_values();
+        if holders.any(|(owner, next)| lost.contains(&next.unwrap_or(owner))) {
+            return Err(Failure::Refused(format!(
+                "ERR slots of prefix '{}' were reclaimed, but it is being dropped, and the spread \
+                 prefix above it still needs the lost group; see PREFIX RECLAIM \"{}\"",
+                prefix.escape_ascii(),
+                above.escape_ascii()
+            )));
+        }
+        Ok(())
     }
 
     /// The takeovers that cancel moves of ranges to the lost groups of a plan. They give up no
@@ -349,10 +387,11 @@ impl<'a> Reclaim<'a> {
             }
             let order = Order::new("_RECLAIM", prefix).number(*epoch).group(*heir);
             let order = order.group(*decider).number(fence);
-            let order = order.bytes(takeover.below.encode());
-            self.order(order.clone(), *decider)?;
-            if heir != decider {
-                self.order(order, *heir)?;
+            if heir == decider {
+                self.order_heir(order, takeover)?;
+            } else {
+                self.order(order.clone().bytes(takeover.below.encode()), *decider)?;
+                self.order_heir(order, takeover)?;
                 let order = Order::new("_SETTLE", prefix).number(*epoch);
                 self.order(order.group(*heir), *decider)?;
             }
@@ -379,6 +418,19 @@ impl<'a> Reclaim<'a> {
                 .try_for_each(|it| it.map(drop))?;
         }
         Ok(())
+    }
+
+    /// Adds the delegations to a `_RECLAIM`, and gives it to the heir. One that has all keys is told
+    /// to keep its own, since it may have changed them and frozen after the plan was made.
+    fn order_heir(&mut self, order: Order, takeover: &Takeover) -> Result<(), Failure> {
+        if takeover.keys == Keys::Served {
+            match self.order(order.clone().bytes(Vec::new()), takeover.heir) {
+                // A group below level 8 refuses this form as malformed.
+                Err(failure) if failure.code() == ErrorCode::Generic => {}
+                outcome => return outcome,
+            }
+        }
+        self.order(order.bytes(takeover.below.encode()), takeover.heir)
     }
 
     /// A consistent snapshot of what the answering groups know of the prefix and those below it.
@@ -410,10 +462,26 @@ impl<'a> Reclaim<'a> {
                 }
                 Err(failure) => return Err(failure),
             };
-            let unexpected = || refused("ERR unexpected reply from a group");
-            living.insert(group, holdings.ok_or_else(unexpected)?);
+            living.insert(group, holdings.ok_or_else(|| refused(UNEXPECTED))?);
         }
         Ok(living)
+    }
+
+    fn status(&mut self, prefix: &[u8], group: GroupId) -> Result<Status, Failure> {
+        let text = self.read(Order::new("_STATUS", prefix), group)?;
+        Status::parse(&text).ok_or_else(|| refused(UNEXPECTED))
+    }
+
+    fn ranges(&mut self, prefix: &[u8], group: GroupId) -> Result<RangeReport, Failure> {
+        let text = self.read(Order::new("_RANGES", prefix), group)?;
+        Ok(RangeReport::parse(&text))
+    }
+
+    fn read(&mut self, order: Order, group: GroupId) -> Result<String, Failure> {
+        match (self.ask)(group, &order.into_command())? {
+            Reply::Bulk(Some(text)) => Ok(String::from_utf8_lossy(&text).into_owned()),
+            _ => Err(refused(UNEXPECTED)),
+        }
     }
 
     fn order(&mut self, order: Order, group: GroupId) -> Result<(), Failure> {
@@ -594,7 +662,7 @@ struct Ancestor<'a> {
     /// The group that will own it.
     owner: GroupId,
     /// Index of the takeover that tells the owner about the delegations below. One that knows them
-    /// needs them too: it replaces its own if it has frozen the prefix since the plan was made.
+    /// needs them below level 8: it replaces its own if it has frozen the prefix since the plan.
     told_by: Option<usize>,
 }
 

@@ -21,7 +21,8 @@
 //!
 //! From level 8, `feeds` is a digest of the feeds under which the source has frozen the keys, and
 //! `full` names their prefixes that are over their `MAXMEMORY`. `_RECEIVE` then also takes a range
-//! of slots, with `delegations` after `digest`.
+//! of slots, with `delegations` after `digest`. In `_RECLAIM`, an empty string as `delegations`
+//! means that the group keeps its own; it refuses if it no longer has the prefix.
 //!
 //! `_GROUP` returns the group's number, all others return OK. Refusals are those of [`Refusal`].
 
@@ -255,7 +256,15 @@ fn depart(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
 fn reclaim(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let (epoch, fence) = (number(args, 2)?, number(args, 5)?);
     let groups = (group_at(args, 3)?, group_at(args, 4)?);
-    let below = Delegations::decode(args.arg(6)).map_err(|_| MALFORMED)?;
+    let below = if args.arg(6).is_empty() && ctx.level >= Level::V8 {
+        let domain = ctx.authority.domain(args.arg(1));
+        if domain.is_none_or(|it| it.owned.is_none()) {
+            return Err(Refusal::Changed(args.arg(1).to_vec()).into());
+        }
+        ctx.authority.delegations_of(args.arg(1))
+    } else {
+        Delegations::decode(args.arg(6)).map_err(|_| MALFORMED)?
+    };
     // Parts that the lost group had delegated: their keys are in other groups by now.
     let is_new = |part: &[u8]| {
         let domain = ctx.authority.domain(part);

@@ -3,8 +3,9 @@
 use bailiwick_authority::authority::Domain;
 use bailiwick_cluster::routing::internal_request::{Failure, Reply};
 use bailiwick_directory::directory::ROOT_GROUP;
+use bailiwick_frame::ErrorCode;
 use bailiwick_keyspace::SlotRange;
-use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_replication::{GroupId, Level, NodeId};
 
 use super::{Chance, Faults, GROUPS, PREFIXES, World};
 use crate::handoff::owner_audit::is_missing;
@@ -47,7 +48,11 @@ enum Moment {
 }
 
 fn lost_during(scene: Scene, moment: Moment) -> World {
-    let mut world = World::new(Chance::new(7), Faults::NONE);
+    lost_at_level(scene, moment, Level::CURRENT)
+}
+
+fn lost_at_level(scene: Scene, moment: Moment, level: Level) -> World {
+    let mut world = World::at_level(Chance::new(7), Faults::NONE, level);
     for (prefix, owner) in ["a:", "a:b"].into_iter().zip(scene.owners) {
         world.decide("_DELEGATE", prefix.as_bytes(), Some(owner));
         world.settle();
@@ -104,7 +109,8 @@ fn order_for(
     let mut claims = world.claims();
     claims.retain(|name, _| name.starts_with(prefix));
     let mut ask = |group: GroupId, order: &[Vec<u8>]| {
-        if order[0] != b"_HELD" && !arrives(world) {
+        let is_read = matches!(order[0].as_slice(), b"_HELD" | b"_STATUS" | b"_RANGES");
+        if !is_read && !arrives(world) {
             return World::no_answer();
         }
         let answer = world.ask(group, order);
@@ -212,14 +218,45 @@ fn a_prefix_that_moves_before_its_group_learns_of_the_order_is_recorded_with_its
     assert_eq!(world.owner_of(b"a:b2"), Some(2));
 }
 
-#[test]
-fn an_heir_that_freezes_after_the_plan_keeps_its_delegations() {
-    let mut world = lost_during(TO_LOST, Moment::Copying);
-    let mut freeze = Some("_FREEZE a: 3 1");
-    let arrives = |world: &mut World| freeze.take().is_none_or(|it| command(world, 2, it).is_ok());
+/// The heir of [`TO_LOST`] runs these commands and freezes, between the plan and the first step.
+fn freeze_after_the_plan(mut world: World, lines: &[&str]) {
+    let mut lines = lines.iter().copied().chain(["_FREEZE a: 3 1"]);
+    let arrives = |world: &mut World| lines.all(|it| command(world, 2, it).is_ok());
     order_with(&mut world, arrives).unwrap();
     come_back(&mut world);
     world.settle();
+    world.check_all_keys();
+}
+
+#[test]
+fn an_heir_that_freezes_after_the_plan_keeps_its_delegations() {
+    for level in [Level::V7, Level::CURRENT] {
+        freeze_after_the_plan(lost_at_level(TO_LOST, Moment::Copying, level), &[]);
+    }
+}
+
+#[test]
+fn a_prefix_that_the_heir_creates_or_drops_after_the_plan_keeps_its_keys() {
+    let create = ["_DELEGATE a:1 2", "_SORT 100"];
+    freeze_after_the_plan(lost_during(TO_LOST, Moment::Copying), &create);
+    let mut world = lost_during(TO_LOST, Moment::Copying);
+    for line in create {
+        command(&mut world, 2, line).unwrap();
+    }
+    freeze_after_the_plan(world, &["_DROP a:1"]);
+}
+
+#[test]
+fn an_heir_that_completes_its_move_after_the_plan_does_not_begin_empty() {
+    let owners = [0, 0];
+    let mut world = lost_during(Scene { owners, ..TO_LOST }, Moment::Copying);
+    let arrives = |world: &mut World| {
+        world.bring_back();
+        world.settle();
+        true
+    };
+    let failure = order_with(&mut world, arrives).unwrap_err();
+    assert_eq!(failure.code(), ErrorCode::TryAgain);
     world.check_all_keys();
 }
 
@@ -336,6 +373,28 @@ fn an_order_fails_if_the_prefix_above_keeps_drawing_ranges_to_the_lost_group() {
     let plan = reclaim.plan(b"a:b", ROOT_GROUP, &[].into()).unwrap();
     let text = reclaim.carry_out(&plan).unwrap_err().to_string();
     assert!(text.contains("the spread prefix above it"), "{text}");
+}
+
+#[test]
+fn an_order_for_a_dropped_prefix_names_the_one_above_before_any_move_restarts() {
+    let mut on_its_way = World::new(Chance::new(7), Faults::NONE);
+    for (prefix, home) in [("a:b", 2), ("a", 0)] {
+        on_its_way.decide("_DELEGATE", prefix.as_bytes(), Some(home));
+        on_its_way.settle();
+        command(&mut on_its_way, home, &format!("_SPREAD {prefix}")).unwrap();
+        on_its_way.decide("_MOVE", &SlotRange(0).name(prefix.as_bytes()), Some(1));
+        on_its_way.settle();
+    }
+    on_its_way.lose(1);
+    command(&mut on_its_way, 0, "_DROP a:b").unwrap();
+    let arrived = lost_during_a_drop_below_a_spread_prefix();
+    for (mut world, above) in [(on_its_way, "a"), (arrived, "a:")] {
+        let failure = order_for(&mut world, b"a:b", |_| true).unwrap_err();
+        let advice = format!("PREFIX RECLAIM \"{above}\"");
+        assert!(failure.to_string().ends_with(&advice), "{failure}");
+        order_for(&mut world, above.as_bytes(), |_| true).unwrap();
+        assert!(advance_drop(&mut world) && !is_drop_stuck(&world));
+    }
 }
 
 #[test]
