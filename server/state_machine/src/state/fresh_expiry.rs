@@ -85,8 +85,7 @@ impl<'a> FreshExpiry<'a> {
         let uses = |writer: &Command, written: Args<'_>, entry: &Entry| {
             fresh.has_key(entry)
                 || fresh.has_fields(entry)
-                    && (matches!(writer.name, "rename" | "renamenx" | "copy")
-                        || fresh.has_field_among(entry, written))
+                    && (may_copy_fields(writer) || fresh.has_field_among(entry, written))
         };
         let uses_any = |writer: &Command, written: Args<'_>| {
             let mut entries = written
@@ -150,6 +149,12 @@ impl<'a> FreshExpiry<'a> {
         let mut fields = names.iter().filter_map(|name| entry.as_hash()?.field(name));
         fields.any(|it| it.is_expired(self.now_ms) && !it.is_expired(self.since_ms))
     }
+}
+
+/// Whether the fields of a command's keys may be extended elsewhere afterwards. A part of a
+/// transaction across groups may lend its keys, or have such a command as a step.
+fn may_copy_fields(command: &Command) -> bool {
+    command.has(Flag::Internal) || matches!(command.name, "rename" | "renamenx" | "copy")
 }
 
 fn has_patterns(command: &Command, args: Args<'_>) -> bool {

@@ -1,6 +1,7 @@
 //! Test that a replica which was restored from checkpoints along the way behaves exactly like one
 //! that was not: the same replies, the same random choices, the same content in the same order.
 
+mod expiry;
 mod feeds;
 mod inventory;
 mod revisions;
