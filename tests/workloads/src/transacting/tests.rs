@@ -47,3 +47,62 @@ fn half_of_the_flags_and_unknown_errors_are_wrong() {
         assert!(workload.conclude(job, &reply, 0).is_err(), "{reply:?}");
     }
 }
+
+/// Answers a job of a new workload, and expects this reason for a failure.
+#[track_caller]
+fn assert_wrong(begin: fn(&mut Workload, &mut Rng) -> Job, replies: Vec<Value>, reason: &str) {
+    let rng = &mut Rng::with_seed(1);
+    let workload = &mut Workload::new(&HOMES, rng);
+    let mut job = begin(workload, rng);
+    job.request = Request::Exec(Vec::new());
+    let wrong = workload
+        .conclude(job, &Value::List(replies), 1)
+        .unwrap_err();
+    assert!(wrong.starts_with(reason), "{wrong}");
+}
+
+#[test]
+fn a_failed_step_is_wrong_in_every_kind_of_transaction() {
+    let replies = || vec![Value::ok(), Value::Error("TRYAGAIN".into())];
+    assert_wrong(
+        |it, rng| it.bank.transfer(rng),
+        replies(),
+        "a step of a transfer fails",
+    );
+    assert_wrong(|it, _| it.lists.read_all(0), replies(), "a step fails");
+    assert_wrong(|it, rng| it.flush(rng), replies(), "a step fails");
+}
+
+#[test]
+fn an_audit_needs_a_number_for_each_account() {
+    for balances in [vec![Value::Null; 19], vec![Value::bytes("x"); 20]] {
+        assert_wrong(
+            |it, _| it.bank.audit(Purpose::Audit),
+            balances,
+            "these are not 20 balances",
+        );
+    }
+}
+
+#[test]
+fn each_read_of_a_list_needs_a_list_of_numbers() {
+    for (element, count, reason) in [
+        ("1", 2, "3 lists were to be read"),
+        ("1", 4, "3 lists were to be read"),
+        ("x", 3, "invalid digit"),
+    ] {
+        let lists = vec![Value::List(vec![Value::bytes(element)]); count];
+        assert_wrong(|it, _| it.lists.read_all(0), lists, reason);
+    }
+}
+
+#[test]
+fn an_element_that_nobody_has_appended_fails_the_last_check() {
+    for (elements, is_right) in [(Vec::new(), true), (vec![Value::bytes("7")], false)] {
+        let workload = &mut Workload::new(&HOMES, &mut Rng::with_seed(1));
+        let job = workload.lists.read_all(0);
+        let reply = Value::List(vec![Value::List(elements); HOMES.len()]);
+        assert!(workload.conclude(job, &reply, 1).unwrap().is_none());
+        assert_eq!(workload.check().is_ok(), is_right);
+    }
+}
