@@ -193,6 +193,8 @@ pub enum KnownError {
     UnknownSubcommand,
     UnknownGroup,
     LeaderTooOld,
+    /// A group cannot parse an internal command, or does not know one of its steps.
+    MalformedInternal,
     /// The error already says that an upgrade must be finished.
     UpgradeAdvised,
     ClusterDisabled,
@@ -227,6 +229,7 @@ impl KnownError {
             Self::UnknownSubcommand => text.starts_with("ERR unknown subcommand"),
             Self::UnknownGroup => text.starts_with("ERR unknown group"),
             Self::LeaderTooOld => text.contains("the leader of the group cannot run this"),
+            Self::MalformedInternal => text == "ERR malformed argument of an internal command",
             Self::UpgradeAdvised => text.contains("CLUSTER UPGRADE"),
             Self::ClusterDisabled => text.contains("cluster support disabled"),
             Self::BadDataFormat => text.contains("Bad data format"),

@@ -2,20 +2,22 @@
 //! that are about to be written. It has no I/O: its caller makes the requests.
 //!
 //! A new child costs one entry in the log of the parent's owner, and one in its home. If this node
-//! stops in between, the parent's leader takes the second step.
+//! stops in between, the parent's leader takes the second step. It also does if the home is below
+//! level 8 and has a frozen prefix, because each child must then be checked against that prefix.
 //!
 //! If the parent's owner seems lost, the other groups are first asked in turn whether they serve the
 //! children. Only the parent's owner can say that a child has no home, so it is asked about the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bailiwick_authority::authority::{Adoption, ChildHome, NotServed};
+use bailiwick_authority::authority::{Adoption, ChildHome, Head, NotServed, Share};
 use bailiwick_directory::directory::View;
 use bailiwick_frame::ErrorCode;
+use bailiwick_keyspace::codec::Reader;
 use bailiwick_replication::GroupId;
 
 use super::internal_request::{Failure, Reply};
-use super::steps::{pack, unpack};
+use super::steps::{pack, pack_guarded, unpack, unpack_guarded};
 
 /// Maximum number of children in one request.
 pub const LOCATED_MAX: usize = 1024;
@@ -25,13 +27,26 @@ const MAX_HINTS: u32 = 3;
 /// Children, each with the terms of its adoption, once they are known.
 type OpenChildren = Vec<(Vec<u8>, Adoption)>;
 
+/// The next request for a child.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum SearchStep {
+    /// Asks the parent's owner for the home.
+    Find,
+    /// Has the home adopt it, if that has level 8.
+    AdoptGuarded,
+    /// Asks a home below level 8 whether anything is frozen there.
+    CheckHome,
+    /// Has that home adopt it.
+    Adopt,
+}
+
 /// The search for the homes of some children.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Locator {
     creates: bool,
-    /// The children that a group has yet to be asked about, or with true to adopt.
-    open: BTreeMap<(GroupId, bool), OpenChildren>,
-    asked: ((GroupId, bool), OpenChildren),
+    /// The children that a group has yet to be asked about.
+    open: BTreeMap<(GroupId, SearchStep), OpenChildren>,
+    asked: ((GroupId, SearchStep), OpenChildren),
     hints: u32,
     /// Children whose parent's owner seems lost, and the groups that have yet to be asked for them.
     sought: Vec<Vec<u8>>,
@@ -64,7 +79,7 @@ impl Locator {
             sought,
             denied: 0,
             open: BTreeMap::new(),
-            asked: ((GroupId(0), false), Vec::new()),
+            asked: ((GroupId(0), SearchStep::Find), Vec::new()),
             hints: 0,
             homes: BTreeMap::new(),
             homeless: BTreeSet::new(),
@@ -83,13 +98,13 @@ impl Locator {
         }
         let unfound = std::mem::take(&mut self.sought);
         self.ask_parents(view, unfound);
-        let (whom @ (group, adopts), mut children) = self.open.pop_first()?;
+        let (whom @ (group, next), mut children) = self.open.pop_first()?;
         if children.len() > LOCATED_MAX {
             self.open.insert(whom, children.split_off(LOCATED_MAX));
         }
         let step = |(child, terms): &(Vec<u8>, Adoption)| {
             let (home, policies) = view.children().choice(child);
-            let (name, numbers) = match (adopts, self.creates) {
+            let (name, numbers) = match (next != SearchStep::Find, self.creates) {
                 (true, _) => ("_ADOPT", vec![terms.epoch, terms.policies]),
                 (false, true) => ("_CLAIM", vec![home.unwrap_or(group).0.into(), policies]),
                 (false, false) => ("_HOMEOF", Vec::new()),
@@ -100,7 +115,12 @@ impl Locator {
                 .chain(numbers)
                 .collect()
         };
-        let command = pack(children.iter().map(step).collect());
+        let steps = children.iter().map(step);
+        let command = match next {
+            SearchStep::Find | SearchStep::Adopt => pack(steps.collect()),
+            SearchStep::AdoptGuarded => pack_guarded(steps.collect()),
+            SearchStep::CheckHome => vec![b"_COUNT".to_vec()],
+        };
         self.asked = (whom, children);
         Some((group, command))
     }
@@ -110,18 +130,30 @@ impl Locator {
         if let Some(&group) = self.candidates.last().filter(|_| !self.sought.is_empty()) {
             return self.take_owned(view, group, answer);
         }
-        let ((group, adopts), children) = (self.asked.0, std::mem::take(&mut self.asked.1));
-        let (answers, hints) = (unpack(answer, children.len()), self.hints);
+        let ((group, step), children) = (self.asked.0, std::mem::take(&mut self.asked.1));
+        let answers = match step {
+            SearchStep::Find | SearchStep::Adopt => unpack(answer, children.len()),
+            SearchStep::AdoptGuarded => match unpack_guarded(answer, children.len()) {
+                Some(answers) => answers,
+                None => return self.ask_next(group, SearchStep::CheckHome, children),
+            },
+            SearchStep::CheckHome if answer.as_ref().is_ok_and(has_nothing_frozen) => {
+                return self.ask_next(group, SearchStep::Adopt, children);
+            }
+            // Requests are repeated until the parent's leader has had the children adopted.
+            SearchStep::CheckHome => vec![answer; children.len()],
+        };
+        let hints = self.hints;
         for ((child, _), answer) in children.into_iter().zip(answers) {
             let home = match answer {
-                Ok(_) if adopts => Some(ChildHome::At(group)),
+                Ok(_) if step != SearchStep::Find => Some(ChildHome::At(group)),
                 Ok(Reply::Simple(text)) => ChildHome::parse(&text),
                 Err(Failure::NotServed(NotServed::Gone {
                     group: Some(other), ..
                 })) if hints < MAX_HINTS => {
                     self.hints = hints + 1;
                     self.open
-                        .entry((other, false))
+                        .entry((other, SearchStep::Find))
                         .or_default()
                         .push((child, Adoption::default()));
                     continue;
@@ -136,7 +168,7 @@ impl Locator {
                 None => continue,
                 Some(ChildHome::Founded(home, terms)) => {
                     self.open
-                        .entry((home, true))
+                        .entry((home, SearchStep::AdoptGuarded))
                         .or_default()
                         .push((child, terms));
                     continue;
@@ -166,9 +198,13 @@ impl Locator {
         })
     }
 
+    fn ask_next(&mut self, group: GroupId, step: SearchStep, children: OpenChildren) {
+        self.open.entry((group, step)).or_default().extend(children);
+    }
+
     fn ask_parents(&mut self, view: &View, children: Vec<Vec<u8>>) {
         for child in children {
-            let parent = (view.home(&child).1.group, false);
+            let parent = (view.home(&child).1.group, SearchStep::Find);
             self.open
                 .entry(parent)
                 .or_default()
@@ -195,4 +231,13 @@ impl Locator {
             self.denied = 0;
         }
     }
+}
+
+/// Whether a reply to `_COUNT` proves that its group has no frozen prefix.
+fn has_nothing_frozen(reply: &Reply) -> bool {
+    let Reply::Bulk(Some(bytes)) = reply else {
+        return false;
+    };
+    Share::take(&mut Reader::new(bytes))
+        .is_ok_and(|it| it.frozen.is_none() && it.head != Head::Held)
 }

@@ -1,6 +1,8 @@
 //! Packs steps of the authority into one request, and unpacks their replies.
 
-use bailiwick_state_machine::commands::{carrier_of, step_replies};
+use bailiwick_frame::KnownError;
+use bailiwick_replication::Level;
+use bailiwick_state_machine::commands::{carrier_of, level_command, step_replies};
 
 use super::internal_request::{Failure, Reply, parse};
 
@@ -31,4 +33,26 @@ pub fn unpack(answer: Result<Reply, Failure>, steps: usize) -> Vec<Result<Reply,
     };
     let answers = replies.into_iter().map(|it| it.map_err(Failure::NotServed));
     answers.map(|it| it.and_then(parse)).collect()
+}
+
+/// Packs arrivals with a last step that makes a group below level 8 refuse all of them. Such a group
+/// would take them without `Authority::refuse_outdated_neighbor`.
+#[must_use]
+pub fn pack_guarded(mut steps: Vec<Vec<Vec<u8>>>) -> Vec<Vec<u8>> {
+    steps.push(vec![level_command(Level::V8).to_vec()]);
+    pack(steps)
+}
+
+/// Like [`unpack`] for [`pack_guarded`]; `None` if the group is below level 8, and has taken no step.
+#[must_use]
+pub fn unpack_guarded(
+    answer: Result<Reply, Failure>,
+    steps: usize,
+) -> Option<Vec<Result<Reply, Failure>>> {
+    if matches!(&answer, Err(Failure::Refused(it)) if KnownError::MalformedInternal.matches(it)) {
+        return None;
+    }
+    let mut answers = unpack(answer, steps + 1);
+    answers.truncate(steps);
+    Some(answers)
 }

@@ -151,16 +151,28 @@ fn drive(
     convoy: &mut Convoy,
     ask: impl Fn(GroupId, &[Vec<u8>]) -> Answer,
 ) -> End {
+    let next = |answer| match may_go_on(handoffs, group) {
+        true => convoy.next(&group.state(), answer),
+        false => Step::End(End::Later),
+    };
+    answer_each(next, ask)
+}
+
+/// Takes the steps of a convoy, with one request at a time.
+pub(super) fn answer_each(
+    mut next: impl FnMut(Option<Answer>) -> Step,
+    ask: impl Fn(GroupId, &[Vec<u8>]) -> Answer,
+) -> End {
     let mut answer = None;
-    while may_go_on(handoffs, group) {
-        let step = convoy.next(&group.state(), answer.take());
-        match step {
-            Step::Ask { group, command } => answer = Some(ask(group, &command)),
-            Step::Send { .. } | Step::Await => unreachable!("no convoy sends ahead"),
+    loop {
+        match next(answer.take()) {
+            Step::Ask { group, command } | Step::Send { group, command } => {
+                answer = Some(ask(group, &command));
+            }
+            Step::Await => unreachable!("every request has been answered"),
             Step::End(end) => return end,
         }
     }
-    End::Later
 }
 
 fn pause_for_listings(node: &NodeCore, group: &Group, batch: &PrefixBatch, started: Instant) {

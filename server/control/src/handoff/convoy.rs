@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bailiwick_authority::authority::{ChildChange, Delegations, Domain, Moving, Phase};
 use bailiwick_cluster::routing::internal_request::Reply;
-use bailiwick_cluster::routing::steps::{pack, unpack};
+use bailiwick_cluster::routing::steps::{pack, pack_guarded, unpack, unpack_guarded};
 use bailiwick_frame::ErrorCode;
 use bailiwick_keyspace::SlotRange;
 use bailiwick_replication::{GroupId, NodeId};
@@ -13,6 +13,7 @@ use bailiwick_runtime::rare;
 use bailiwick_state_machine::commands::carrier_of;
 use bailiwick_state_machine::state::State;
 
+use super::neighbors::NeighborCheck;
 use super::parent::Parent;
 use super::reclaim::unfinished_reclaim;
 use super::source::{SMALL_CHILD_BYTES, Source};
@@ -69,6 +70,9 @@ struct Registrar {
     /// The version of the policies that a new home has to have.
     policies: u64,
     steps: u8,
+    /// The check of a new home below level 8, while it is under way.
+    neighbors: Option<Box<NeighborCheck>>,
+    is_home_checked: bool,
 }
 
 /// The destination of a child that is to leave this group in one message.
@@ -235,6 +239,8 @@ impl Convoy {
                 child: child.to_vec(),
                 from,
                 steps: 0,
+                neighbors: None,
+                is_home_checked: false,
             }))
         }))
     }
@@ -261,6 +267,16 @@ impl Convoy {
         let mut asked = std::mem::take(&mut self.asked);
         let answers = match answer {
             None => Vec::new(),
+            Some(answer) if asked.iter().any(ConvoyMember::needs_guard) => {
+                let answers = unpack_guarded(answer, asked.len());
+                if answers.is_none() {
+                    for mut member in asked.drain(..) {
+                        let step = member.check_older(state);
+                        self.note_step(member, step);
+                    }
+                }
+                answers.unwrap_or_default()
+            }
             Some(answer) if self.sent.is_empty() => unpack(answer, asked.len()),
             Some(answer) => {
                 asked.extend(self.sent.pop_front());
@@ -283,13 +299,7 @@ impl Convoy {
                     step
                 }
             };
-            match step {
-                Step::Ask { group, command } => self.members.push((member, Some((group, command)))),
-                Step::Send { .. } | Step::Await => unreachable!("no member sends ahead"),
-                Step::End(End::Done) => self.done += 1,
-                Step::End(_) if matches!(self.end, End::Failed(_)) => {}
-                Step::End(end) => self.end = end,
-            }
+            self.note_step(member, step);
         }
         let is_alone = |(_, command): &NextRequest| carrier_of(&command[0]).is_none();
         let alone = (self.members.iter()).position(|it| it.1.as_ref().is_some_and(is_alone));
@@ -314,13 +324,72 @@ impl Convoy {
         }
         Step::Ask {
             group: first.0,
-            command: pack(steps),
+            command: match self.asked.iter().any(ConvoyMember::needs_guard) {
+                true => pack_guarded(steps),
+                false => pack(steps),
+            },
+        }
+    }
+
+    fn note_step(&mut self, member: ConvoyMember, step: Step) {
+        match step {
+            Step::Ask { group, command } => self.members.push((member, Some((group, command)))),
+            Step::Send { .. } | Step::Await => unreachable!("no member sends ahead"),
+            Step::End(End::Done) => self.done += 1,
+            Step::End(_) if matches!(self.end, End::Failed(_)) => {}
+            Step::End(end) => self.end = end,
+        }
+    }
+}
+
+impl ConvoyMember {
+    /// Whether its last request is an arrival that relies on the destination to refuse outdated
+    /// neighbors.
+    fn needs_guard(&self) -> bool {
+        match self {
+            Self::Source(source) => source.needs_guard(),
+            Self::Registrar(registrar) => registrar.needs_guard(),
+            Self::Parent { .. } => false,
+        }
+    }
+
+    /// The next step after a destination below level 8 has refused its guarded arrival.
+    fn check_older(&mut self, state: &State) -> Step {
+        match self {
+            Self::Source(source) => source.check_older(state),
+            Self::Registrar(registrar) => registrar.check_older(state),
+            Self::Parent { .. } => unreachable!("a parent sends no arrival"),
         }
     }
 }
 
 impl Registrar {
+    fn needs_guard(&self) -> bool {
+        let adopts = self.change.0 == ChildChange::Founding && !self.is_reclaim && self.steps == 1;
+        adopts && self.neighbors.is_none() && !self.is_home_checked
+    }
+
+    fn check_older(&mut self, state: &State) -> Step {
+        let (check, order) = NeighborCheck::begin(state, &self.child).expect("no child is a range");
+        self.neighbors = Some(Box::new(check));
+        order.ask(self.change.1.to)
+    }
+
     fn next(&mut self, answer: Option<Answer>) -> Step {
+        let (Some(check), Some(read)) = (&mut self.neighbors, &answer) else {
+            return self.advance(answer);
+        };
+        match check.next(read) {
+            Ok(Some(order)) => order.ask(self.change.1.to),
+            Ok(None) => {
+                (self.neighbors, self.is_home_checked, self.steps) = (None, true, 0);
+                self.advance(None)
+            }
+            Err(failure) => self.advance(Some(Err(failure))),
+        }
+    }
+
+    fn advance(&mut self, answer: Option<Answer>) -> Step {
         use ChildChange::{Founding, Move, Vacating};
         let (change, Moving { to, epoch, .. }) = self.change;
         let order = |name| Order::new(name, &self.child);

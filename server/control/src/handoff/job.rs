@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use bailiwick_authority::authority::{Holdings, Phase};
+use bailiwick_authority::authority::Phase;
 use bailiwick_authority::policy::Within;
 use bailiwick_cluster::node_core::NodeCore;
-use bailiwick_cluster::routing::internal_request::{self, Failure, Reply, SentRequest};
+use bailiwick_cluster::routing::internal_request::{self, Failure, SentRequest};
 use bailiwick_cluster::routing::{libraries, policies};
 use bailiwick_frame::ErrorCode;
 use bailiwick_group::group::{Group, ROOT_GROUP};
@@ -323,11 +323,11 @@ fn hand_over(
                 answer = Some(Err(Failure::Refused("COMMITTED".to_owned())));
             }
             // A node of level 5 lacks the command, and would also refuse the clients' reads that
-            // share its request batch.
+            // share its request batch. After this answer, the check does without it.
             Step::Ask { command, .. }
                 if command[0] == b"_HELD" && host.lowest_level() < Level::V6 =>
             {
-                answer = Some(Ok(Reply::Bulk(Some(Holdings::default().encode()))));
+                answer = Some(Err(Failure::Refused("ERR unknown command".to_owned())));
             }
             // Refused like this, the attempt is aborted, and what an earlier one has left behind no
             // longer takes room.

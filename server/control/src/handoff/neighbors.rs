@@ -1,5 +1,5 @@
-//! [`NeighborCheck`]: below level 8, a destination commits without
-//! `Authority::refuse_outdated_neighbor`, so the source evaluates that rule with reads.
+//! [`NeighborCheck`]: below level 8, a destination commits and adopts without
+//! `Authority::refuse_outdated_neighbor`, so the driver evaluates that rule with reads.
 //!
 //! **Why a check before the copy is sufficient.** A frozen prefix is accurate when it freezes. It
 //! contradicts the moving prefix only if a delegation inside that prefix changes afterwards, or if
@@ -13,7 +13,6 @@ use std::collections::BTreeSet;
 use bailiwick_authority::authority::{Delegations, Domain, Holdings, Refusal, Status};
 use bailiwick_cluster::routing::internal_request::{Failure, Reply};
 use bailiwick_keyspace::SlotRange;
-use bailiwick_replication::Level;
 use bailiwick_state_machine::state::State;
 
 use super::step::{Answer, Order};
@@ -24,21 +23,24 @@ pub(super) struct NeighborCheck {
     below: Delegations,
     /// A child that comes and goes leaves no delegation behind, but raises this counter.
     fence: u64,
-    /// Length of the name in the last request.
-    asked_len: usize,
+    /// The name in the last `_STATUS`; `None` while `_HELD` is under way.
+    asked: Option<Vec<u8>>,
+    /// The names that must not be frozen, the next one last.
+    suspects: Vec<Vec<u8>>,
 }
 
 impl NeighborCheck {
     /// Begins a check, if the prefix needs one, and returns it with its first request.
     pub(super) fn begin(state: &State, prefix: &[u8]) -> Option<(Self, Order)> {
-        if state.level >= Level::V8 || SlotRange::parse(prefix).is_some() {
+        if SlotRange::parse(prefix).is_some() {
             return None;
         }
         let check = Self {
             prefix: prefix.to_vec(),
             below: state.authority.delegations_of(prefix),
             fence: state.keyspace.fence(),
-            asked_len: prefix.len(),
+            asked: None,
+            suspects: Vec::new(),
         };
         Some((check, Order::new("_HELD", prefix)))
     }
@@ -52,26 +54,46 @@ impl NeighborCheck {
     /// The next request, given the answer to the last one; `None` if the prefix may be committed.
     pub(super) fn next(&mut self, answer: &Answer) -> Result<Option<Order>, Failure> {
         let unexpected = || Failure::Refused("ERR unexpected reply from a group".to_owned());
-        let Reply::Bulk(Some(bytes)) = answer.as_ref().map_err(Failure::clone)? else {
-            return Err(unexpected());
-        };
-        let looks_above = if self.asked_len == self.prefix.len() {
-            let held = Holdings::decode(bytes).map_err(|_| unexpected())?;
-            self.refuse_dropped(&held)?;
-            self.has_records_from_above(&held)
-        } else {
-            let status = Status::parse(&String::from_utf8_lossy(bytes)).ok_or_else(unexpected)?;
-            if status.owned.is_some_and(|it| it.is_frozen()) {
-                return Err(outdated(&self.prefix[..self.asked_len]));
+        match (self.asked.take(), answer) {
+            (None, Ok(Reply::Bulk(Some(bytes)))) => {
+                let held = Holdings::decode(bytes).map_err(|_| unexpected())?;
+                self.refuse_dropped(&held)?;
+                if self.has_records_from_above(&held) {
+                    self.suspect_above(self.prefix.len() - 1);
+                }
             }
-            status.owned.is_none() && status.delegated.is_none()
-        };
-        // The empty prefix never moves.
-        if !looks_above || self.asked_len <= 1 {
-            return Ok(None);
+            // Level 5 lacks `_HELD`. But it has no children either, so all that ever existed inside
+            // the prefix has left a record at the source.
+            (None, Err(failure)) if failure.is_unsupported() => {
+                if self.below != Delegations::default() {
+                    self.suspect_above(self.prefix.len());
+                }
+                let dropped = self.below.retired.iter().map(|it| it.0.to_vec());
+                self.suspects.extend(dropped);
+            }
+            (Some(name), Ok(Reply::Bulk(Some(bytes)))) => {
+                let status =
+                    Status::parse(&String::from_utf8_lossy(bytes)).ok_or_else(unexpected)?;
+                if status.owned.is_some_and(|it| it.is_frozen()) {
+                    return Err(outdated(&name));
+                }
+                let governs = status.owned.is_some() || status.delegated.is_some();
+                if governs && self.prefix.starts_with(&name) {
+                    return Ok(None);
+                }
+            }
+            (_, Ok(_)) => return Err(unexpected()),
+            (_, Err(failure)) => return Err(failure.clone()),
         }
-        self.asked_len -= 1;
-        Ok(Some(Order::new("_STATUS", &self.prefix[..self.asked_len])))
+        self.asked = self.suspects.pop();
+        Ok(self.asked.as_ref().map(|it| Order::new("_STATUS", it)))
+    }
+
+    /// Suspects the beginnings of the prefix up to this length. The empty prefix never moves.
+    fn suspect_above(&mut self, max_len: usize) {
+        self.suspects = (1..=max_len)
+            .map(|len| self.prefix[..len].to_vec())
+            .collect();
     }
 
     /// Refuses if a frozen prefix inside this one lies in none of its delegations.

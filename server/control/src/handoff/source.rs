@@ -22,7 +22,7 @@
 //! leader finds the prefix either leaving (and starts over) or frozen (and asks the destination to
 //! abort; if that has already committed, the prefix has departed).
 //!
-//! Below level 8, it also checks the destination for outdated frozen prefixes (`neighbors`).
+//! It also checks a destination below level 8 for outdated frozen prefixes (`neighbors`).
 //!
 //! **What ends an attempt**: anything unexpected. The destination is asked to abort, the prefix is
 //! thawed, and another attempt follows later. While one of the groups cannot be asked the prefix
@@ -33,6 +33,7 @@
 use std::collections::VecDeque;
 
 use bailiwick_authority::authority::{BARRING_ATTEMPT, Delegations, Phase, Refusal};
+use bailiwick_cluster::routing::internal_request::Reply;
 use bailiwick_frame::ErrorCode;
 use bailiwick_keyspace::SlotRange;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
@@ -127,8 +128,8 @@ impl Stage {
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Self::Looking | Self::Marking | Self::Checking => "starting",
-            Self::Arriving | Self::Copying => "copying",
+            Self::Looking | Self::Marking => "starting",
+            Self::Arriving | Self::Checking | Self::Copying => "copying",
             Self::Freezing => "freezing",
             Self::Finishing | Self::Rechecking => "finishing",
             Self::Committing => "committing",
@@ -235,6 +236,17 @@ impl Source {
         self.stage = Stage::Copying;
     }
 
+    /// Whether its `_RECEIVE` relies on the destination to refuse outdated neighbors.
+    pub(super) fn needs_guard(&self) -> bool {
+        self.stage == Stage::Committing && self.neighbors.is_none()
+    }
+
+    /// The next step after a destination below level 8 has refused a guarded `_RECEIVE`.
+    pub(super) fn check_older(&mut self, state: &State) -> Step {
+        self.begin_check(state, Stage::Rechecking)
+            .unwrap_or_else(|| self.give_up("its destination cannot take a range in one message"))
+    }
+
     fn has_room(&self) -> bool {
         let (chunks, bytes) = (self.pending.len(), self.pending.iter().sum::<usize>());
         chunks < MIN_PENDING || chunks < MAX_PENDING && bytes < self.window_bytes
@@ -298,14 +310,18 @@ impl Source {
             _ if answer.is_err() => self.abort(stage, answer),
             Stage::Marking => {
                 self.attempt = attempt_number(state.applied.0, self.node);
-                self.begin_check(state, Stage::Checking)
-                    .unwrap_or_else(|| self.begin_sending(state))
+                match (self.is_one_message, state.level < Level::V8) {
+                    (false, _) => self.arrive(state),
+                    (true, false) => self.freeze(),
+                    // The destination is probably as old, and clients need not wait for the check.
+                    (true, true) => self.check_and_send(state),
+                }
             }
             Stage::Checking | Stage::Rechecking => self.check(state, phase, answer),
-            Stage::Arriving => {
-                self.stage = Stage::Copying;
-                self.copy(state)
+            Stage::Arriving if matches!(answer, Ok(Reply::Simple(it)) if it == "GUARDED") => {
+                self.begin_sending(state)
             }
+            Stage::Arriving => self.check_and_send(state),
             Stage::Copying => {
                 self.pending.pop_front();
                 self.copy(state)
@@ -337,6 +353,11 @@ impl Source {
         order.number(target.epoch).group(target.to).ask(self.own)
     }
 
+    fn check_and_send(&mut self, state: &State) -> Step {
+        self.begin_check(state, Stage::Checking)
+            .unwrap_or_else(|| self.begin_sending(state))
+    }
+
     fn begin_check(&mut self, state: &State, stage: Stage) -> Option<Step> {
         let (check, order) = NeighborCheck::begin(state, &self.prefix)?;
         (self.neighbors, self.stage) = (Some(check), stage);
@@ -348,6 +369,7 @@ impl Source {
         match check.next(answer) {
             Ok(Some(order)) => order.ask(self.target().to),
             Ok(None) if self.stage == Stage::Checking => self.begin_sending(state),
+            Ok(None) if self.is_one_message => self.send_whole(state, phase),
             Ok(None) => {
                 self.neighbors = None;
                 self.finish(state, phase)
@@ -357,11 +379,12 @@ impl Source {
     }
 
     fn begin_sending(&mut self, state: &State) -> Step {
-        match self.is_one_message {
+        if self.is_one_message {
             // No second check follows: below level 8 this is a child, which delegates nothing.
-            true => self.freeze(),
-            false => self.arrive(state),
+            return self.freeze();
         }
+        self.stage = Stage::Copying;
+        self.copy(state)
     }
 
     fn arrive(&mut self, state: &State) -> Step {

@@ -24,7 +24,8 @@
 //! of slots, with `delegations` after `digest`. In `_RECLAIM`, an empty string as `delegations`
 //! means that the group keeps its own; it refuses if it no longer has the prefix.
 //!
-//! `_GROUP` returns the group's number, all others return OK. Refusals are those of [`Refusal`].
+//! `_GROUP` returns the group's number. From level 8, `_ARRIVE` returns GUARDED, because the commit
+//! will refuse outdated neighbors. All others return OK. Refusals are those of [`Refusal`].
 
 use bailiwick_authority::authority::is_child_epoch;
 use bailiwick_authority::authority::{Delegations, Effect, Place, Refusal};
@@ -291,7 +292,13 @@ fn arrive(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
         return Err(Refusal::Locked(args.arg(1).to_vec()).into());
     }
     let effect = ctx.authority.arrive(args.arg(1), epoch, from, attempt)?;
-    carry_out(ctx, args, effect, out)
+    let start = out.position();
+    carry_out(ctx, args, effect, out)?;
+    if ctx.level >= Level::V8 {
+        out.rewind(start);
+        out.simple("GUARDED");
+    }
+    Ok(())
 }
 
 fn import(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

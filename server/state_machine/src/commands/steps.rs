@@ -50,7 +50,7 @@ pub(super) static COMMANDS: &[Command] = &[
 pub fn carrier_of(step: &[u8]) -> Option<&'static [u8]> {
     Some(match step {
         b"_HOMEOF" | b"_OWNS" | b"_STATUS" => b"_QUESTIONS",
-        b"_CLAIM" | b"_ADOPT" | b"_RECEIVE" => b"_ARRIVALS",
+        b"_CLAIM" | b"_ADOPT" | b"_RECEIVE" | b"_LEVEL8" => b"_ARRIVALS",
         b"_MOVE" | b"_DROP" | b"_VACATE" | b"_RELEASECHILD" | b"_SETTLECHILD" | b"_LEAVE"
         | b"_FREEZE" | b"_THAW" | b"_ABORT" | b"_DEPART" | b"_RECLAIM" | b"_YIELDCHILD"
         | b"_ENDCHILD" | b"_SETTLE" => b"_STEPS",
@@ -148,6 +148,8 @@ mod tests {
             let reply = run(&mut fixture, "_STEPS 4 _ENDCHILD room:1: 2 99");
             assert_eq!(reply.contains("malformed"), level == Level::V7, "{reply}");
             assert_eq!(fixture.keyspace.fence(), fence);
+            let reply = run(&mut fixture, "_ARRIVALS 1 _LEVEL8");
+            assert_eq!(reply.contains("malformed"), level == Level::V7, "{reply}");
             let reply = run(&mut fixture, "_STEPS 4 _SETTLE eu: 2 1");
             assert_eq!(reply.contains("malformed"), level == Level::V7, "{reply}");
         }

@@ -79,7 +79,9 @@ impl Faults {
 pub struct World {
     chance: Chance,
     faults: Faults,
-    level: Level,
+    levels: [Level; GROUPS],
+    /// True if `_HELD` is refused, as by a node of level 5.
+    lacks_held: bool,
     groups: Vec<Vec<State>>,
     drivers: Vec<Driver>,
     /// Orders that were given up as lost but arrive after all.
@@ -133,7 +135,8 @@ impl World {
         Self {
             chance,
             faults,
-            level,
+            levels: [level; GROUPS],
+            lacks_held: false,
             groups: (0..GROUPS as u32).map(group).collect(),
             drivers: Vec::new(),
             late: Vec::new(),
@@ -340,10 +343,13 @@ impl World {
     }
 
     fn execute(&mut self, group: GroupId, command: &[Vec<u8>]) -> Answer {
+        if self.lacks_held && command[0] == b"_HELD" {
+            return Err(Failure::Refused("ERR unknown command".to_owned()));
+        }
         let replicas = &mut self.groups[group.0 as usize];
         let mut answers: Vec<Answer> = Vec::new();
         for state in replicas {
-            answers.push(apply_at(state, self.level, command));
+            answers.push(apply_at(state, self.levels[group.0 as usize], command));
         }
         assert!(
             answers.windows(2).all(|pair| pair[0] == pair[1]),

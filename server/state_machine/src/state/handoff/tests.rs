@@ -291,7 +291,7 @@ impl World {
         self.attempts += 1;
         let attempt = self.attempts;
         let reply = self.words(to, &format!("_ARRIVE {prefix} {epoch} {source} {attempt}"));
-        assert_eq!(reply, "+OK");
+        assert_eq!(reply, "+GUARDED");
         let state = self.groups[source].state();
         assert!(state.keyspace.track_changes(prefix.as_bytes()));
         let driver = Driver {
@@ -549,7 +549,7 @@ fn moves_come_to_an_end_while_clients_go_on() {
 fn a_chunk_that_makes_no_sense_changes_nothing() {
     let mut group = TestGroup::new(1);
     let arrive = ["_ARRIVE", "a", "2", "0", "1"].map(str::as_bytes);
-    assert_eq!(group.run(0, &arrive), Answer::Reply("+OK".to_owned()));
+    assert_eq!(group.run(0, &arrive), Answer::Reply("+GUARDED".to_owned()));
     let mut source = Keyspace::new(2, 99);
     source.set(
         1,
@@ -616,7 +616,10 @@ fn a_prefix_is_created_where_an_attempt_to_bring_it_was_left() {
     };
     assert_eq!(run(&mut group, "SET a1 x"), ok);
     // The prefix was never delegated here; the arrival is out of date.
-    assert_eq!(run(&mut group, "_ARRIVE a 2 1 1"), ok);
+    assert_eq!(
+        run(&mut group, "_ARRIVE a 2 1 1"),
+        Answer::Reply("+GUARDED".to_owned())
+    );
     assert_eq!(run(&mut group, "_DELEGATE a 0"), ok);
     group.replicas.iter().for_each(State::check_invariants);
     assert_eq!(run(&mut group, "GET a1"), Answer::Reply("$1 x".to_owned()));
@@ -634,7 +637,7 @@ fn keys_move_only_between_groups_with_as_many_databases() {
     let import = [b"_IMPORT", &b"a"[..], b"2", b"1", b"0", &chunk];
     assert_eq!(
         destination.run(0, &[b"_ARRIVE", b"a", b"2", b"0", b"1"]),
-        ok
+        Answer::Reply("+GUARDED".to_owned())
     );
     assert_ne!(destination.run(0, &import), ok);
     assert_eq!(destination.run(0, &[b"_RAISEDATABASES", b"3"]), ok);

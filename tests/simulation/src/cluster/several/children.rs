@@ -94,7 +94,7 @@ impl World {
             .into_iter()
             .for_each(|it| locator.answered(&view, it));
         if let Some((group, command)) = locator.request(&view) {
-            if command[2] == b"_ADOPT" {
+            if command.get(2).is_some_and(|it| it == b"_ADOPT") {
                 self.counts.adoptions += 1;
                 self.case.adoptions.push((group, command.clone()));
             }

@@ -241,7 +241,7 @@ fn no_prefix_leaves_or_enters_a_locked_group() {
         authority: Authority::new(GroupId(1)),
         ..Fixture::default()
     };
-    check(destination, &[("_ARRIVE p: 2 0 1", "+OK")]);
+    check(destination, &[("_ARRIVE p: 2 0 1", "+GUARDED")]);
     let words = ["_COMMIT", "p:", "2", "1", "0", "0", "\0\0"].map(str::as_bytes);
     assert_eq!(prepare_flush(destination, 1), "Ready");
     assert!(call(destination, &words).starts_with(b"-LOCKED"));
