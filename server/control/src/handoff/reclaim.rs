@@ -39,7 +39,7 @@ use bailiwick_cluster::routing::steps::{pack, unpack};
 use bailiwick_directory::directory::OwnerClaim;
 use bailiwick_frame::ErrorCode;
 use bailiwick_keyspace::slot_range::{SlotRange, prefix_of};
-use bailiwick_replication::GroupId;
+use bailiwick_replication::{GroupId, Level};
 
 use super::ranges::RangeReport;
 use super::step::{Answer, Order};
@@ -405,19 +405,42 @@ impl<'a> Reclaim<'a> {
                 .peek()
                 .is_none_or(|next| next[0].heir != some[0].heir);
             let fence = if is_last { fence + LEAP } else { fence };
-            let steps = some.iter().map(|it| {
-                let order = Order::new("_RECLAIM", &it.prefix)
-                    .number(it.epoch)
-                    .group(it.heir)
-                    .group(it.heir);
-                order.number(fence).bytes(it.below.encode()).into_command()
-            });
-            let answer = (self.ask)(some[0].heir, &pack(steps.collect()));
-            unpack(answer, some.len())
-                .into_iter()
-                .try_for_each(|it| it.map(drop))?;
+            match self.order_children(some, fence, Level::V8) {
+                Err(failure) if failure.code() == ErrorCode::Generic => {
+                    self.order_children(some, fence, Level::V7)?;
+                }
+                outcome => outcome?,
+            }
         }
         Ok(())
+    }
+
+    /// Gives children to their heir in one request, in the form of this level: see
+    /// [`order_heir`](Self::order_heir).
+    fn order_children(
+        &mut self,
+        children: &[&Takeover],
+        fence: u64,
+        level: Level,
+    ) -> Result<(), Failure> {
+        let heir = children[0].heir;
+        let steps = children.iter().map(|it| {
+            let order = Order::new("_RECLAIM", &it.prefix).number(it.epoch);
+            let below = match level >= Level::V8 && it.keys == Keys::Served {
+                true => Vec::new(),
+                false => it.below.encode(),
+            };
+            order
+                .group(heir)
+                .group(heir)
+                .number(fence)
+                .bytes(below)
+                .into_command()
+        });
+        let answer = (self.ask)(heir, &pack(steps.collect()));
+        unpack(answer, children.len())
+            .into_iter()
+            .try_for_each(|it| it.map(drop))
     }
 
     /// Adds the delegations to a `_RECLAIM`, and gives it to the heir. One that has all keys is told
