@@ -307,6 +307,7 @@ impl Source {
                 self.stage = Stage::Copying;
                 self.copy(state)
             }
+            Stage::Checking | Stage::Rechecking => self.check(state, phase, answer),
             _ if answer.is_err() => self.abort(stage, answer),
             Stage::Marking => {
                 self.attempt = attempt_number(state.applied.0, self.node);
@@ -317,7 +318,6 @@ impl Source {
                     (true, true) => self.check_and_send(state),
                 }
             }
-            Stage::Checking | Stage::Rechecking => self.check(state, phase, answer),
             Stage::Arriving if matches!(answer, Ok(Reply::Simple(it)) if it == "GUARDED") => {
                 self.begin_sending(state)
             }
