@@ -617,6 +617,10 @@ mod tests {
             assert!(error.to_string().contains(name), "{error}");
             bad[8] = 7;
             fs::write(&path, &bad).unwrap();
+            assert!(matches!(start(), Err(Error::Damaged { .. })));
+            let (content, checksum) = bad.split_last_chunk_mut().unwrap();
+            *checksum = crc32fast::hash(content).to_le_bytes();
+            fs::write(&path, &bad).unwrap();
             assert!(matches!(
                 start(),
                 Err(Error::Version { found: 7, path: p, .. }) if p == path

@@ -6,7 +6,8 @@
 //! comes back under a wrong identity can lose acknowledged writes.
 //!
 //! Formats, numbers little-endian: magic (8 bytes), format version (u32), fields, CRC-32 of all
-//! before it. The version is checked before anything behind it.
+//! before it. Every version ends with that checksum. It is verified first, so that a damaged version
+//! field is not mistaken for a newer format.
 //!
 //! IDENTITY version 1 supported only nodes that run alone; it is still read. Version 2 adds the
 //! disk id and whether the node is a member of a cluster, and is refused by a build that would
@@ -223,6 +224,10 @@ fn unseal<'a>(
     if bytes.len() < HEAD_BYTES {
         return damaged(bytes.len(), "it ends inside its head");
     }
+    let (body, crc) = bytes.split_at(bytes.len() - CRC_BYTES);
+    if crc32fast::hash(body) != u32::from_le_bytes(array(crc)) {
+        return damaged(magic.len(), "its checksum does not match");
+    }
     let version = u32::from_le_bytes(array(&bytes[8..]));
     let place = (version as usize).checked_sub(1);
     let Some(fields_bytes) = place.and_then(|place| fields_bytes.get(place)) else {
@@ -235,10 +240,6 @@ fn unseal<'a>(
     if bytes.len() != len {
         let reason = format!("it has {} bytes instead of {len}", bytes.len());
         return damaged(bytes.len().min(len), &reason);
-    }
-    let (body, crc) = bytes.split_at(len - CRC_BYTES);
-    if crc32fast::hash(body) != u32::from_le_bytes(array(crc)) {
-        return damaged(HEAD_BYTES, "its checksum does not match");
     }
     Ok((version, &body[HEAD_BYTES..]))
 }
@@ -288,17 +289,16 @@ mod tests {
         for at in 0..bytes.len() {
             let mut flipped = bytes.clone();
             flipped[at] ^= 0x40;
-            assert!(Identity::decode(&flipped).is_err(), "byte {at}");
+            let refusal = Identity::decode(&flipped);
+            assert!(matches!(refusal, Err(Reason::Damaged(..))), "byte {at}");
             assert!(Identity::decode(&bytes[..at]).is_err(), "cut at {at}");
         }
     }
 
     #[test]
     fn a_version_that_is_not_known_is_told_from_damage() {
-        let mut bytes = Identity::random(None).unwrap().encode();
         for found in [0, 3, 9] {
-            bytes[8] = found;
-            let (found, supported) = (found.into(), 2);
+            let (bytes, supported) = (seal(head(IDENTITY_MAGIC, found)), 2);
             assert_eq!(
                 Identity::decode(&bytes),
                 Err(Reason::Version { found, supported })

@@ -98,14 +98,8 @@ impl CheckpointReader {
             return Err(self.damaged(0, reason));
         }
         let (version, len) = (u32_at(fixed, 8), u32_at(fixed, 12));
-        if version != FORMAT_VERSION {
-            return Err(Error::Version {
-                path: self.path.clone(),
-                found: version,
-                supported: FORMAT_VERSION,
-            });
-        }
         if len as usize != CheckpointHeader::BYTES {
+            self.check_version(version)?;
             return Err(self.damaged(12, format!("its header has {len} bytes")));
         }
         self.fill(rest, "it ends inside its header")?;
@@ -113,12 +107,25 @@ impl CheckpointReader {
         self.header_crc = crc32fast::hash(covered);
         if self.header_crc != u32_at(crc, 0) {
             let reason = "the checksum of its header does not match".to_owned();
-            return Err(self.damaged(HEAD_BYTES as u64, reason));
+            return Err(self.damaged(MAGIC.len() as u64, reason));
         }
+        // After the checksum, so that a damaged version field is not mistaken for a newer format.
+        self.check_version(version)?;
         let header = covered[HEAD_BYTES..].try_into();
         Ok(CheckpointHeader::decode(
             header.expect("the length has been checked"),
         ))
+    }
+
+    fn check_version(&self, found: u32) -> Result<(), Error> {
+        if found == FORMAT_VERSION {
+            return Ok(());
+        }
+        Err(Error::Version {
+            path: self.path.clone(),
+            found,
+            supported: FORMAT_VERSION,
+        })
     }
 
     fn read_end(&mut self, start: u64, crc: u32) -> Result<(), Error> {

@@ -103,13 +103,24 @@ fn each_flipped_byte_is_refused_with_its_place() {
             fs::write(&path, &flipped).unwrap();
             match read(&path).unwrap_err() {
                 Error::Damaged { offset, .. } => assert!(offset <= at as u64, "byte {at}"),
-                Error::Version { .. } => assert!((8..12).contains(&at), "byte {at}"),
                 other => panic!("byte {at}: {other}"),
             }
         }
     }
     fs::write(&path, [&bytes[..], b"x"].concat()).unwrap();
     assert!(read(&path).is_err(), "something follows the end");
+}
+
+#[test]
+fn an_intact_header_of_another_version_is_not_damage() {
+    let temp = tempfile::tempdir().unwrap();
+    let path = write(temp.path(), 1, &[b"block"]);
+    let mut bytes = fs::read(&path).unwrap();
+    bytes.truncate(HEAD_BYTES + CheckpointHeader::BYTES);
+    bytes[8] = 9;
+    bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+    fs::write(&path, bytes).unwrap();
+    assert!(matches!(read(&path), Err(Error::Version { found: 9, .. })));
 }
 
 #[test]
