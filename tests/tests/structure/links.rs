@@ -1,4 +1,4 @@
-//! Links in the manual lead to files and headings that exist.
+//! Links in the manual lead to files and headings that exist, and its contents list every page.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,22 +6,41 @@ use std::path::{Path, PathBuf};
 #[test]
 fn links_lead_to_files_and_headings_that_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let mut all = pages(&root.join("docs"));
-    all.extend(["README.md", "ARCHITECTURE.md", "bench/README.md"].map(|it| root.join(it)));
     let mut broken = Vec::new();
-    for page in &all {
+    for page in &manual(root) {
         let text = prose(page);
-        let links = text
-            .split("](")
-            .skip(1)
-            .filter_map(|it| it.split(')').next());
-        for link in links.filter(|it| !it.contains("://") && !resolves(page, it)) {
+        for link in links(&text).filter(|it| !it.contains("://") && !resolves(page, it)) {
             broken.push(format!("{}: {link}", page.display()));
         }
     }
     assert!(broken.is_empty(), "{}", broken.join("\n"));
     let readme = root.join("README.md");
     assert!(!resolves(&readme, "#absent") && !resolves(&readme, "absent.md"));
+}
+
+/// The site silently leaves out a page that is not listed.
+#[test]
+fn the_table_of_contents_lists_every_page() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    let summary = root.join("docs/SUMMARY.md");
+    let listed: Vec<PathBuf> = links(&prose(&summary))
+        .filter_map(|it| summary.with_file_name(it).canonicalize().ok())
+        .collect();
+    let mut missing = manual(root);
+    missing.retain(|it| *it != summary && !listed.contains(&it.canonicalize().unwrap()));
+    assert!(missing.is_empty(), "add to docs/SUMMARY.md: {missing:#?}");
+}
+
+fn manual(root: &Path) -> Vec<PathBuf> {
+    let mut all = pages(&root.join("docs"));
+    all.extend(["README.md", "ARCHITECTURE.md", "bench/README.md"].map(|it| root.join(it)));
+    all
+}
+
+fn links(text: &str) -> impl Iterator<Item = &str> {
+    text.split("](")
+        .skip(1)
+        .filter_map(|it| it.split(')').next())
 }
 
 fn pages(path: &Path) -> Vec<PathBuf> {
