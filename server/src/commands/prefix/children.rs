@@ -8,6 +8,7 @@ use bailiwick_cluster::residency;
 use bailiwick_cluster::routing::internal_request::{self, Failure, Reply};
 use bailiwick_control::handoff::order::{self, Decision};
 use bailiwick_control::handoff::{Advice, advise as ask_for_advice, room};
+use bailiwick_control::{open, planner};
 use bailiwick_frame::{Encoder, ErrorCode};
 use bailiwick_replication::GroupId;
 use bailiwick_runtime::Wait;
@@ -15,7 +16,7 @@ use bailiwick_state_machine::commands::{CommandError, Outcome, is_option};
 
 use super::creation::Creation;
 use super::open_info::text;
-use super::{Row, is_prefix, under, write_map};
+use super::{Row, is_prefix, is_spread, under, write_map};
 use crate::commands::{NodeContext, NodeOutcome};
 use crate::node::Node;
 
@@ -170,7 +171,27 @@ pub(super) fn prepare_each(creation: &mut Creation<'_>) -> Outcome {
         }
         wait(node, || is_prefix(node, prefix));
     }
+    if may_be_gathering(node, prefix)?
+        && !wait(node, || stage(node, prefix).is_ok())
+        && is_spread(node, prefix)
+    {
+        // A refusal would drop the prefix, and each attempt would begin anew.
+        return Err(CommandError::text(
+            "UNCERTAIN The slots of the prefix are still being gathered; set EACH when they have arrived",
+        ));
+    }
     stage(node, prefix).map(drop)
+}
+
+/// A prefix that is created below a spread one is spread too, until its slots have come together.
+fn may_be_gathering(node: &Node, prefix: &[u8]) -> Result<bool, CommandError> {
+    let view = order::cluster_node(&node.core)?.directory.snapshot();
+    let is_below_spread = view
+        .parent_of(prefix)
+        .is_some_and(|it| view.is_spread(it.0));
+    Ok(is_below_spread
+        && !open::order::is_open(&node.core, prefix)
+        && planner::order::placement(&node.core).is_none_or(|it| !it.spreads.contains_key(prefix)))
 }
 
 /// Waits until the family of a prefix has reached a stage; false if that takes too long.
