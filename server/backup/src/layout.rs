@@ -3,6 +3,7 @@
 //! ```text
 //! OWNER                                  the database that may write here
 //! users/<moment>[-<previous>]            its users from then on; names the object before it
+//! hold-<moment>-<time>-<time>-<random>   empty; a reader needs the moments from that one on
 //! forks/<moment>-<stream>                the stream has another history after that moment
 //! <stream>/<moment>-<random>/            a generation: a run of a log without a gap
 //!     head                               how far it is complete; the only object that is replaced

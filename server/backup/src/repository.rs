@@ -1,12 +1,13 @@
 //! [`Repository`]: the objects of one target, with their key.
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread;
+use std::time::Duration;
 
-use bailiwick_runtime::{rare, threads};
+use bailiwick_runtime::{Wait, rare, threads};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -18,6 +19,10 @@ use crate::target::{Location, Target};
 /// Number of objects that are fetched at once from a bucket, and from a disk.
 const REMOTE_LANES: usize = 12;
 const LOCAL_LANES: usize = 2;
+/// How long an outage may last before a snapshot is given up, and before a restore is.
+const PUT_PATIENCE: Duration = Duration::from_secs(120);
+const GET_PATIENCE: Duration = Duration::from_secs(20);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// An open target. Clones share the connections and the counters.
 #[derive(Clone)]
@@ -85,19 +90,45 @@ impl Repository {
     }
 
     pub(crate) fn put(&self, name: &str, content: &[u8]) -> Result<(), Error> {
+        self.answer(self.write(name, content))
+    }
+
+    /// Outlasts an outage, where a failure would waste much work. `permit` is asked before each try.
+    pub(crate) fn put_patiently(
+        &self,
+        name: &str,
+        content: &[u8],
+        permit: &dyn Fn() -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        self.answer(patiently(PUT_PATIENCE, || match permit() {
+            Ok(()) => self.write(name, content).map(Ok),
+            refusal => Ok(refusal),
+        }))?
+    }
+
+    /// Writes an object unless another writer comes first, and returns the value that counts.
+    pub(crate) fn create_json<T: Serialize + DeserializeOwned>(
+        &self,
+        name: &str,
+        value: &T,
+    ) -> Result<T, Error> {
+        let object = object::pack(name, &to_json(value), self.key.as_ref());
+        self.answer(self.store.create(name, object))?;
+        let absent = || io::Error::other(format!("{name} was written, but cannot be read yet"));
+        self.answer(self.find_json::<T>(name)?.ok_or_else(absent))
+    }
+
+    fn write(&self, name: &str, content: &[u8]) -> io::Result<()> {
         let object = object::pack(name, content, self.key.as_ref());
         let bytes = object.len() as u64;
         rare::delay("backup-put");
-        self.answer(self.store.put(name, object))?;
+        self.store.put(name, object)?;
         self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(())
     }
 
     pub(crate) fn put_json(&self, name: &str, value: &impl Serialize) -> Result<(), Error> {
-        self.put(
-            name,
-            &serde_json::to_vec(value).expect("its maps have plain keys"),
-        )
+        self.put(name, &to_json(value))
     }
 
     pub(crate) fn find_json<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Error> {
@@ -119,7 +150,7 @@ impl Repository {
         if let Some(Ok(content)) = cached.map(|mut it| self.unpack(name, &mut it)) {
             return Ok(content);
         }
-        let found = self.answer(self.store.get(name))?;
+        let found = self.answer(patiently(GET_PATIENCE, || self.store.get(name)))?;
         let mut object = found.ok_or_else(|| self.damage(name, "is missing"))?;
         if let Some(cache) = &self.cache {
             // Without the copy, or with a torn one, another run fetches the object again.
@@ -183,8 +214,21 @@ impl Repository {
     pub(crate) fn delete_if(&self, folder: &str, test: impl Fn(&str) -> bool) -> Result<(), Error> {
         let names = self.list(folder)?.into_iter().filter(|name| test(name));
         let names = Vec::from_iter(names.map(|name| format!("{folder}/{name}")));
+        self.delete_named(&names)
+    }
+
+    /// Removes the objects of a folder whose names come before this text, without listing the rest.
+    pub(crate) fn delete_before(&self, folder: &str, before: &str) -> Result<(), Error> {
+        let mut names = self.answer(self.store.list_before(folder, before))?;
+        names.retain(|name| **name < *before);
+        names.sort_unstable();
+        let names = Vec::from_iter(names.iter().map(|name| format!("{folder}/{name}")));
+        self.delete_named(&names)
+    }
+
+    pub(crate) fn delete_named(&self, names: &[String]) -> Result<(), Error> {
         rare::delay("backup-delete");
-        self.answer(self.store.delete(&names))
+        self.answer(self.store.delete(names))
     }
 
     pub(crate) fn damage(&self, name: &str, what: impl Into<String>) -> Error {
@@ -217,4 +261,20 @@ impl Repository {
             reason: error.to_string(),
         })
     }
+}
+
+pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("its maps have plain keys")
+}
+
+/// Repeats a request whose failure tends to pass, for this long after the first one.
+fn patiently<T>(patience: Duration, request: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    let may_pass =
+        |it: &io::Error| matches!(it.kind(), ErrorKind::ResourceBusy | ErrorKind::Interrupted);
+    let mut outcome = request();
+    let wait = Wait::at_most(patience).every(RETRY_PAUSE);
+    while outcome.as_ref().is_err_and(may_pass) && wait.again() {
+        outcome = request();
+    }
+    outcome
 }

@@ -3,6 +3,8 @@
 //! *Invariant: every moment from the limit on that could be restored before still can, and so can
 //! the last moment that the live groups have in common.* A backup that has stopped does not age away.
 
+mod hold;
+
 use std::collections::BTreeMap;
 
 use crate::catalog::Catalog;
@@ -14,6 +16,7 @@ use crate::layout::{
 use crate::moment::Moment;
 use crate::repository::Repository;
 use crate::writer::GenerationWriter;
+pub use hold::{RetentionHold, has_overtaken};
 
 /// Whether a target can be read, and has the backup of this database.
 #[must_use]
@@ -21,7 +24,7 @@ pub fn is_owner(repository: &Repository, database: u64) -> bool {
     repository.find_json(OWNER) == Ok(Some(database))
 }
 
-/// Removes what only moments before `limit` need. `live` are the groups that exist.
+/// Removes what only moments before `limit` need, unless a reader holds it. `live` are the groups that exist.
 ///
 /// # Errors
 /// A target fails. Another call goes on.
@@ -30,7 +33,7 @@ pub fn prune(catalog: &Catalog, live: &[StreamId], limit: Moment) -> Result<(), 
     let ends = live
         .iter()
         .filter_map(|id| Some(*spans.get(id)?.last()?.end()));
-    let limit = ends.fold(limit, Moment::min);
+    let limit = ends.fold(hold::lower_limit(catalog, limit)?, Moment::min);
     // The lowest entry of each generation that a later one refers to.
     let mut referenced = BTreeMap::new();
     for generation in catalog.streams.values().flatten().rev() {
@@ -96,12 +99,9 @@ fn trim(generation: &Generation, index: u64) -> Result<(), Error> {
     if index == 0 {
         return Ok(());
     }
-    for (folder, first_kept) in [("snapshots", index), ("parts", index), ("log", index + 1)] {
-        let first_kept = format!("{first_kept:020}");
-        let is_old = |name: &str| *name < *first_kept || name.ends_with(REFERENCE_SUFFIX);
-        generation
-            .repository
-            .delete_if(&generation.name(folder), is_old)?;
-    }
-    Ok(())
+    let (repository, first_kept) = (&generation.repository, format!("{index:020}"));
+    let is_old = |name: &str| *name < *first_kept || name.ends_with(REFERENCE_SUFFIX);
+    repository.delete_if(&generation.name("snapshots"), is_old)?;
+    repository.delete_before(&generation.name("parts"), &first_kept)?;
+    repository.delete_before(&generation.name("log"), &format!("{:020}", index + 1))
 }

@@ -8,7 +8,7 @@ use crate::layout::{
 };
 use crate::moment::Moment;
 use crate::object::random;
-use crate::repository::Repository;
+use crate::repository::{Repository, to_json};
 
 /// Size from which the blocks of a snapshot are written as a part.
 const PART_BYTES: usize = 4 << 20;
@@ -100,10 +100,9 @@ impl GenerationWriter {
         );
         let mut put_parts = || loop {
             let end = source.read(&mut part)?;
-            if part.len() >= PART_BYTES || end.is_some() {
-                permit()?;
+            if part.len() >= PART_BYTES || end.is_some() && !part.is_empty() {
                 let name = format!("{}/{}", self.folder, name.part(manifest.parts));
-                self.repository.put(&name, &part)?;
+                self.repository.put_patiently(&name, &part, permit)?;
                 manifest.parts += 1;
                 manifest.bytes += part.len() as u64;
                 part.clear();
@@ -117,7 +116,9 @@ impl GenerationWriter {
             let (parts, own) = (format!("{}/parts", self.folder), format!("-{random}-"));
             let _ = self.repository.delete_if(&parts, |it| it.contains(&own));
         })?;
-        self.put_manifest(SnapshotName { moment, ..name }, &manifest)?;
+        let name = format!("{}/{}", self.folder, SnapshotName { moment, ..name });
+        self.repository
+            .put_patiently(&name, &to_json(&manifest), permit)?;
         Ok((moment, manifest.bytes))
     }
 
@@ -172,10 +173,10 @@ impl GenerationWriter {
 /// Makes sure that a target is this database's. A node that has lost its data would otherwise bury
 /// the backup under its empty state, and remove it in the end.
 pub(crate) fn claim(repository: &Repository, database: u64) -> Result<(), Error> {
-    match repository.find_json::<u64>(OWNER) {
-        Ok(None) => repository.put_json(OWNER, &database),
-        Ok(Some(owner)) if owner == database => Ok(()),
-        Ok(Some(_)) => Err(Error::Refused(format!(
+    let found = repository.find_json::<u64>(OWNER).transpose();
+    match found.unwrap_or_else(|| repository.create_json(OWNER, &database)) {
+        Ok(owner) if owner == database => Ok(()),
+        Ok(_) => Err(Error::Refused(format!(
             "{} has the backup of another database, which is left alone; a new or restored one needs \
              another path",
             repository.place()

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use bailiwick_replication::durable;
 
-use super::Store;
+use super::{Store, create_unconditionally};
 use crate::object::random;
 
 pub(crate) struct DirectoryStore(pub(crate) PathBuf);
@@ -23,6 +23,22 @@ impl Store for DirectoryStore {
         let named = written.and_then(|()| durable::finish(&file, &partial, &path));
         // If it stays, it is removed with the objects of its age.
         named.inspect_err(|_| drop(fs::remove_file(&partial)))
+    }
+
+    fn create(&self, name: &str, bytes: Vec<u8>) -> io::Result<()> {
+        let draft = format!("{name}.{:x}.tmp", u64::from_le_bytes(random()));
+        self.put(&draft, bytes.clone())?;
+        let (draft, path) = (self.0.join(draft), self.0.join(name));
+        // Unlike a rename, a link replaces nothing.
+        let linked = fs::hard_link(&draft, &path);
+        let _ = fs::remove_file(draft);
+        match linked {
+            // Some file systems have no links.
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => {
+                create_unconditionally(self, name, bytes)
+            }
+            _ => File::open(path.parent().unwrap_or(&self.0))?.sync_all(),
+        }
     }
 
     fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {

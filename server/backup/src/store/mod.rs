@@ -5,15 +5,29 @@ mod memory;
 mod s3;
 
 use std::io;
+use std::time::Duration;
+
+use bailiwick_runtime::wait;
 
 pub(crate) use directory::DirectoryStore;
 pub(crate) use memory::MemoryStore;
 pub(crate) use s3::S3Store;
 
+/// Time in which another writer that has found a name free is expected to have written it.
+const RIVAL_DELAY: Duration = Duration::from_secs(2);
+
 /// Names have folders, separated by slashes. All calls block.
+///
+/// Errors that tend to pass have the kinds `ResourceBusy` (throttling) and `Interrupted` (network).
 pub(crate) trait Store: Send + Sync {
     /// Writes an object durably, as a whole or not at all.
     fn put(&self, name: &str, bytes: Vec<u8>) -> io::Result<()>;
+
+    /// Writes an object that was just found missing. Of several callers, all then read the content of
+    /// the same one. The default suits only a store with a single writer.
+    fn create(&self, name: &str, bytes: Vec<u8>) -> io::Result<()> {
+        self.put(name, bytes)
+    }
 
     fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>>;
 
@@ -25,11 +39,31 @@ pub(crate) trait Store: Send + Sync {
         self.list(folder)
     }
 
+    /// Likewise, but it may leave out the names from `_before` on.
+    fn list_before(&self, folder: &str, _before: &str) -> io::Result<Vec<String>> {
+        self.list(folder)
+    }
+
     /// Removes objects, as far as they exist.
     fn delete(&self, names: &[String]) -> io::Result<()>;
 
     /// Whether requests mostly wait for a network.
     fn is_remote(&self) -> bool {
         false
+    }
+}
+
+/// [`Store::create`] where writes cannot be conditional: the last writer wins.
+fn create_unconditionally(store: &dyn Store, name: &str, bytes: Vec<u8>) -> io::Result<()> {
+    if store.get(name)?.is_none() {
+        store.put(name, bytes)?;
+    }
+    await_rivals()
+}
+
+fn await_rivals() -> io::Result<()> {
+    match wait::pause(RIVAL_DELAY) {
+        true => Ok(()),
+        false => Err(io::Error::other("the node is shutting down")),
     }
 }

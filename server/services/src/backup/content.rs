@@ -1,6 +1,7 @@
 //! The content of the snapshots in a backup.
 
-use std::sync::Arc;
+use std::io;
+use std::sync::{Arc, mpsc};
 
 use bailiwick_backup::Error;
 use bailiwick_backup::moment::Moment;
@@ -8,6 +9,7 @@ use bailiwick_backup::writer::SnapshotSource;
 use bailiwick_cluster::open_replicas::OpenCopies;
 use bailiwick_group::group::{Group, Rests, WholeContent};
 use bailiwick_replication::CausalClock;
+use bailiwick_runtime::threads;
 use bailiwick_state_machine::state::{ContentWriter, FrozenState};
 
 /// Segments of tables that are encoded in one step.
@@ -20,9 +22,12 @@ pub(super) struct SnapshotContent {
     blocks: ContentBlocks,
 }
 
+/// Blocks of content, and `None` after the last.
+type EncodedBlocks = mpsc::Receiver<io::Result<Option<Vec<u8>>>>;
+
 enum ContentBlocks {
-    Memory(ContentWriter),
-    File(WholeContent, Vec<u8>, Arc<Group>, Rests),
+    Memory(EncodedBlocks),
+    File(Box<WholeContent>, Vec<u8>, Arc<Group>, Rests),
 }
 
 impl SnapshotContent {
@@ -33,10 +38,12 @@ impl SnapshotContent {
             return Err(refused("this node is behind its group"));
         }
         let frozen = FrozenState::of(&state);
+        let moment = Moment(CausalClock::of_process().moment_at(group.time_ms(&state)));
+        drop(state);
         Ok(Self {
             position: (frozen.applied.0, frozen.content_version()),
-            moment: Moment(CausalClock::of_process().moment_at(group.time_ms(&state))),
-            blocks: ContentBlocks::Memory(frozen.into_writer()),
+            moment,
+            blocks: ContentBlocks::Memory(encode(frozen.into_writer()).map_err(refused)?),
         })
     }
 
@@ -55,9 +62,28 @@ impl SnapshotContent {
         (header.index.0 >= applied).then(|| Self {
             position: (header.index.0, header.content_version),
             moment: Moment(CausalClock::of_process().moment_at(group.time_ms(&group.state()))),
-            blocks: ContentBlocks::File(reader, Vec::new(), group.clone(), rests),
+            blocks: ContentBlocks::File(Box::new(reader), Vec::new(), group.clone(), rests),
         })
     }
+}
+
+/// A step writes all strings of a segment, however large. So it runs on a thread, which waits after
+/// each block and ends with the receiver.
+fn encode(mut writer: ContentWriter) -> io::Result<EncodedBlocks> {
+    let (sender, receiver) = mpsc::sync_channel(1);
+    threads::spawn("backup-encode", move || {
+        let send = |block: &[u8]| {
+            sender
+                .send(Ok(Some(block.to_vec())))
+                .map_err(io::Error::other)
+        };
+        let mut has_more = Ok(true);
+        while matches!(has_more, Ok(true)) {
+            has_more = writer.step(STEP_SEGMENTS, send);
+        }
+        let _ = sender.send(has_more.map(|_| None));
+    })?;
+    Ok(receiver)
 }
 
 impl SnapshotSource for SnapshotContent {
@@ -67,9 +93,11 @@ impl SnapshotSource for SnapshotContent {
 
     fn read(&mut self, out: &mut Vec<u8>) -> Result<Option<Moment>, Error> {
         let has_more = match &mut self.blocks {
-            ContentBlocks::Memory(writer) => (writer
-                .step(STEP_SEGMENTS, |block| std::io::Write::write_all(out, block)))
-            .map_err(refused)?,
+            ContentBlocks::Memory(blocks) => {
+                let block = blocks.recv().map_err(refused)?.map_err(refused)?;
+                out.extend_from_slice(block.as_deref().unwrap_or_default());
+                block.is_some()
+            }
             ContentBlocks::File(reader, block, group, rests) => {
                 rests.rest(group.totals().accesses());
                 let has_block = reader.next_piece(block).map_err(refused)?;

@@ -8,6 +8,7 @@ use bailiwick_backup::catalog::{Catalog, Spans};
 use bailiwick_backup::layout::{StreamId, Users};
 use bailiwick_backup::moment::{Moment, rough_span};
 use bailiwick_backup::restore::{History as _, Image};
+use bailiwick_backup::retention::{RetentionHold, has_overtaken};
 use bailiwick_backup::{Error as BackupError, Repository, verify};
 use bailiwick_runtime::Wait;
 use bailiwick_services::acl;
@@ -51,6 +52,9 @@ pub(super) fn read(
         .at
         .map_or_else(|| latest(&catalog, args.accepts_gaps, reading), Ok)?;
     let at = announce(at, reading);
+    let _hold = RetentionHold::take(&catalog, Some(at), Moment(now_ms()));
+    // Without the right to write a hold, they may be pruned while the keys are read.
+    let recorded_users = catalog.users(at);
     for fork in &catalog.forks {
         match at > fork.until {
             true => reading.warn(fork),
@@ -59,7 +63,7 @@ pub(super) fn read(
     }
     let image = reading.restore(&catalog, at, &args.prefix, args.accepts_gaps);
     let image = image.map_err(|error| explain(error, &catalog, at, args.accepts_gaps, reading))?;
-    let users = match catalog.users(at) {
+    let users = match recorded_users {
         Err(error) if error.is_damage() => {
             reading.warn(format_args!(
                 "{error}; users that were not the whole cluster's are left out"
@@ -157,6 +161,14 @@ fn explain(
     reading: &mut Reading,
 ) -> anyhow::Error {
     let advice = match &error {
+        BackupError::Damaged { .. } if has_overtaken(catalog, Some(at)) => {
+            reading.progress.clear();
+            return anyhow!(
+                "the moment \"{at}\" became older than backup-keep and was pruned while it was read. \
+                 Nothing was restored. Choose a later one, and raise backup-keep or let the restore \
+                 write to the target"
+            );
+        }
         BackupError::Damaged { .. } => {
             reading
                 .progress
