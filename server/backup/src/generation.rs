@@ -165,7 +165,11 @@ impl Generation {
         if is_reached || next > last.min(self.head.index) {
             return Ok(());
         }
-        let what = format!("is missing the object with entry {next}");
-        Err(self.repository.damage(&self.name("log"), what))
+        Err(self.missing_entry(next))
+    }
+
+    pub(crate) fn missing_entry(&self, index: u64) -> Error {
+        let what = format!("is missing the object with entry {index}");
+        self.repository.damage(&self.name("log"), what)
     }
 }

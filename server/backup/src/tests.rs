@@ -2,6 +2,8 @@
 //! again and the history forks. Each entry increments a counter, so a restore shows how many it has.
 
 mod copies;
+mod losses;
+mod sharing;
 
 use std::io;
 use std::sync::Arc;

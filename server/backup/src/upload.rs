@@ -8,6 +8,7 @@
 //! *Invariant: a generation has the entries of one history, and none is missing before its head.*
 
 mod branch;
+mod check;
 mod ownership;
 
 use std::sync::Arc;
@@ -26,6 +27,8 @@ use crate::moment::Moment;
 use crate::repository::Repository;
 use crate::writer::{GenerationWriter, SnapshotSource, claim};
 use branch::{Branch, time_of_last};
+use check::BackupCheck;
+pub use check::WrittenHead;
 use ownership::Ownership;
 
 /// A restore replays at most this much log, or twice the size of the snapshot before it.
@@ -89,6 +92,8 @@ pub struct Upload {
     safe: Option<Moment>,
     /// Since when this node could only continue with a gap.
     lacks_log_since: Option<Moment>,
+    loss: Option<(Moment, Error)>,
+    is_check_requested: bool,
 }
 
 /// The generation that is being written.
@@ -103,6 +108,10 @@ struct Current {
     log_bytes: u64,
     /// The moment of the last object of users, and its content if this upload has written it.
     users: (Moment, Option<Users>),
+    /// The moment of the object before it.
+    previous_users: Moment,
+    has_lost_users: bool,
+    check: BackupCheck,
     running: Option<JoinHandle<Result<(Moment, u64), Error>>>,
     failure: Option<(Moment, Error)>,
     is_given_up: Arc<AtomicBool>,
@@ -125,6 +134,8 @@ impl Upload {
             current: None,
             safe: None,
             lacks_log_since: None,
+            loss: None,
+            is_check_requested: false,
         }
     }
 
@@ -132,6 +143,32 @@ impl Upload {
     #[must_use]
     pub fn safe(&self) -> Option<Moment> {
         self.safe
+    }
+
+    /// Makes the next round check that the target has what the latest moment needs, and repair it.
+    pub fn request_check(&mut self) {
+        self.is_check_requested = true;
+    }
+
+    /// What a check has found missing, until it is repaired.
+    #[must_use]
+    pub fn damage(&self) -> Option<&Error> {
+        self.current.as_ref()?.check.damage.as_ref()
+    }
+
+    /// The last loss that a check has found, for as long as moments before it are kept.
+    #[must_use]
+    pub fn loss(&self) -> Option<&Error> {
+        self.loss.as_ref().map(|it| &it.1)
+    }
+
+    /// The head of the last round, if that has succeeded.
+    #[must_use]
+    pub fn written_head(&self) -> Option<WrittenHead> {
+        Some(WrittenHead {
+            folder: self.current.as_ref()?.writer.folder.clone(),
+            sealed: self.ownership.written?,
+        })
     }
 
     /// Sets what the next heads announce: the interval of uploads, or that the node shuts down.
@@ -160,6 +197,9 @@ impl Upload {
     #[cfg(test)]
     pub(crate) fn await_snapshot(&self) {
         while (self.current.iter().flat_map(|it| &it.running)).any(|it| !it.is_finished()) {
+            std::thread::yield_now();
+        }
+        while (self.current.iter().flat_map(|it| &it.check.running)).any(|it| !it.is_finished()) {
             std::thread::yield_now();
         }
     }
@@ -197,14 +237,12 @@ impl Upload {
                 self.repository.place()
             )));
         };
-        if let Some(users) = users
-            && current.users.1.as_ref() != Some(users)
-            && current.users.0 < head.sealed
-        {
-            current
-                .writer
-                .put_users(head.sealed, current.users.0, users)?;
-            current.users = (head.sealed, Some(users.clone()));
+        self.loss.take_if(|it| head.sealed.since(it.0) > keep);
+        if let Some(loss) = current.finish_check(head.sealed) {
+            (self.loss, self.safe) = (Some((head.sealed, loss)), None);
+        }
+        if let Some(users) = users {
+            current.tend_users(users, head.sealed)?;
         }
         head.users = current.users.0;
         let had_base = current.snapshot.is_some() || current.is_branch;
@@ -218,7 +256,10 @@ impl Upload {
             });
         }
         self.ownership.written = Some(head.sealed);
-        if had_base || current.snapshot.is_some_and(|it| it.0 <= head.sealed) {
+        current.check.is_requested |= std::mem::take(&mut self.is_check_requested);
+        current.start_check(&head);
+        let has_base = had_base || current.snapshot.is_some_and(|it| it.0 <= head.sealed);
+        if has_base && current.check.damage.is_none() {
             self.safe = Some(head.sealed);
         }
         current
@@ -273,8 +314,12 @@ impl Upload {
 
     /// Makes sure that there is a generation, and from time to time that it is the right one.
     fn review(&mut self, source: &mut dyn StreamSource, head: &Head) -> Result<(), Error> {
-        let is_recent =
-            |it: &Current| it.snapshot.is_none() || head.sealed.since(it.reviewed) < REVIEW_EVERY;
+        // Another generation would not know of the damage, and could refer to it.
+        let is_recent = |it: &Current| {
+            it.snapshot.is_none()
+                || it.check.damage.is_some()
+                || head.sealed.since(it.reviewed) < REVIEW_EVERY
+        };
         if self.current.as_ref().is_some_and(is_recent) {
             return Ok(());
         }
@@ -282,14 +327,22 @@ impl Upload {
         let mut folders = Generation::folders(&self.repository, self.stream)?;
         while let Some(folder) = folders.pop() {
             let generation = Generation::read(&self.repository, folder)?;
-            if generation.snapshots.is_empty() {
-                continue;
-            }
             if let Some(own) =
                 (self.current.as_mut()).filter(|it| it.writer.folder == generation.folder)
             {
+                if generation.snapshots.is_empty() {
+                    // Pruning resets this first.
+                    if !generation.head.has_snapshot {
+                        continue;
+                    }
+                    // Older generations may have lost objects, too, so none of them is continued.
+                    own.check.is_requested = true;
+                }
                 own.reviewed = head.sealed;
                 return Ok(());
+            }
+            if generation.snapshots.is_empty() {
+                continue;
             }
             if !self.ownership.may_continue(&generation.head) {
                 match self.current {
@@ -426,10 +479,30 @@ impl Current {
             is_branch: false,
             log_bytes: 0,
             users: (Moment(0), None),
+            previous_users: Moment(0),
+            has_lost_users: false,
+            check: BackupCheck::new(now),
             running: None,
             failure: None,
             is_given_up: Arc::default(),
         }
+    }
+
+    /// Writes the users if they have changed, or if the target has lost them.
+    fn tend_users(&mut self, users: &Users, now: Moment) -> Result<(), Error> {
+        if self.has_lost_users {
+            // Under their old name they serve the moments since. New ones follow in any case, since
+            // the damaged object may be a later one of another uploader.
+            if let (moment, Some(lost)) = &self.users {
+                self.writer.put_users(*moment, self.previous_users, lost)?;
+            }
+            (self.users.1, self.has_lost_users) = (None, false);
+        }
+        if self.users.1.as_ref() != Some(users) && self.users.0 < now {
+            self.writer.put_users(now, self.users.0, users)?;
+            (self.previous_users, self.users) = (self.users.0, (now, Some(users.clone())));
+        }
+        Ok(())
     }
 
     /// Notes the end of a snapshot, and begins one that is due. The log goes on meanwhile.

@@ -14,13 +14,18 @@ static STREAMS: &[Metric<StreamReport>] = &[
     ),
     (
         "bailiwick_backup_failing",
-        "1 while this node tries to upload it, and cannot.",
-        |it| Some(it.error.is_some().into()),
+        "1 while this node tries to upload it, and cannot, or finds that it could not be restored.",
+        |it| Some(it.failure().is_some().into()),
     ),
     (
         "bailiwick_backup_forked",
         "1 while the target has two histories of it.",
         |it| Some(it.fork.is_some().into()),
+    ),
+    (
+        "bailiwick_backup_damaged",
+        "1 if the target has lost an object of it that earlier moments may need.",
+        |it| Some(it.loss.is_some().into()),
     ),
 ];
 

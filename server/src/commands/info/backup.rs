@@ -12,7 +12,8 @@ pub(super) fn section(node: &Node, lines: &mut Lines) {
     };
     let (streams, late_ms) = (&report.streams, report.late_after_ms);
     let age_ms = streams.iter().map(|it| it.age_ms).max().unwrap_or(0);
-    let error = streams.iter().find_map(|it| it.error.as_deref());
+    let error = streams.iter().find_map(|it| it.failure());
+    let error = error.or(report.prune_error.as_deref());
     let status = match error {
         Some(_) => "err",
         None if streams.is_empty() => "idle",
@@ -31,6 +32,8 @@ pub(super) fn section(node: &Node, lines: &mut Lines) {
     let plain =
         |text: &str| text.replace(|it: char| it.is_control() || it == ',' || it == '=', " ");
     lines.field("backup_last_error", plain(error.unwrap_or_default()));
+    let loss = streams.iter().find_map(|it| it.loss.as_deref());
+    lines.field("backup_last_loss", plain(loss.unwrap_or_default()));
     for (at, it) in streams.iter().enumerate() {
         let (name, uploads, age_ms) = (plain(&it.title), u8::from(it.is_uploader), it.age_ms);
         let value = format_args!("name={name},uploads={uploads},age_ms={age_ms}");

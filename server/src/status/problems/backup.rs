@@ -16,7 +16,8 @@ fn reports(status: &ClusterStatus) -> impl Iterator<Item = (u64, &BackupReport)>
         .filter_map(|it| Some((it.id, it.report.as_ref()?.backup.as_ref()?)))
 }
 
-/// The best report on each stream, by title; `None` for a group that nobody reports on.
+/// The best report on each stream, by title; `None` for a group that nobody reports on. A defect
+/// counts even if only one node knows of it.
 fn streams(status: &ClusterStatus) -> BTreeMap<String, Option<&StreamReport>> {
     let mut all = BTreeMap::from_iter(
         status
@@ -30,7 +31,7 @@ fn streams(status: &ClusterStatus) -> BTreeMap<String, Option<&StreamReport>> {
             .iter()
             .copied()
             .chain([stream])
-            .min_by_key(|it: &&StreamReport| (!it.is_restorable, it.age_ms));
+            .min_by_key(|it: &&StreamReport| (it.defect.is_none(), !it.is_restorable, it.age_ms));
     }
     all
 }
@@ -64,7 +65,7 @@ pub(super) fn problems(status: &ClusterStatus) -> Vec<Problem> {
         for (title, error) in report
             .streams
             .iter()
-            .filter_map(|it| Some((&it.title, it.error.as_ref()?)))
+            .filter_map(|it| Some((&it.title, it.failure()?)))
         {
             let (titles, nodes) = errors.entry(error).or_default();
             titles.insert(title);
@@ -88,6 +89,7 @@ pub(super) fn problems(status: &ClusterStatus) -> Vec<Problem> {
             Some(it) if it.is_restorable => (it.age_ms > late_ms).then(|| {
                 Severity::Warning.says(format!("The backup of {title} is {} old.", span(it.age_ms)))
             }),
+            Some(it) if it.defect.is_some() => None,
             Some(_) => Some(Severity::Notice.says(format!(
                 "The backup of {title} has no complete snapshot yet."
             ))),
@@ -100,7 +102,15 @@ pub(super) fn problems(status: &ClusterStatus) -> Vec<Problem> {
             "The {fork}. If the second is the right one, delete the folder forks in the target."
         ))
     });
-    failures.chain(forks).chain(delays).collect()
+    let loss = reports(status)
+        .flat_map(|it| &it.1.streams)
+        .find_map(|it| it.loss.as_ref());
+    let loss = loss.map(|loss| {
+        Severity::Notice.says(format!(
+            "A check of the backup has found that {loss}. Earlier moments may be lost; run bailiwick backup verify, and look for a lifecycle rule."
+        ))
+    });
+    failures.chain(forks).chain(delays).chain(loss).collect()
 }
 
 fn span(ms: u64) -> String {

@@ -2,11 +2,13 @@
 //!
 //! One thread (`supervisor`) follows the settings, and decides by the reports of the other members
 //! (`peers`) which streams this node uploads. Each of these has a thread of its own (`uploader`).
+//! `read_back` makes sure that all nodes write to the same place.
 //!
 //! *Invariant: no thread that clients or groups need ever waits for a target.*
 
 mod identity;
 mod peers;
+mod read_back;
 mod supervisor;
 mod uploader;
 
@@ -17,6 +19,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use bailiwick_backup::layout::StreamId;
+use bailiwick_backup::upload::WrittenHead;
 use bailiwick_cluster::NodeCore;
 use bailiwick_runtime::{Wait, threads};
 use bailiwick_settings::config::BackupSettings;
@@ -50,6 +53,10 @@ pub struct BackupReport {
     /// Identifies the node's data directory in the heads that it writes.
     pub(crate) directory: Option<u64>,
     pub streams: Vec<StreamReport>,
+    /// Why old objects stay in the target.
+    pub prune_error: Option<String>,
+    /// A head for each target that the node writes to, with the target's number.
+    pub(crate) heads: Vec<(usize, WrittenHead)>,
 }
 
 /// A stream that the node has, whichever member uploads it.
@@ -66,6 +73,17 @@ pub struct StreamReport {
     pub error: Option<String>,
     /// Describes the two histories that the target has of it.
     pub fork: Option<String>,
+    /// Why it cannot be restored even if uploads succeed. Unlike an error, it makes no member take over.
+    pub defect: Option<String>,
+    /// The last object that the target has lost, which earlier moments may need.
+    pub loss: Option<String>,
+}
+
+impl StreamReport {
+    /// What an operator has to look into.
+    pub fn failure(&self) -> Option<&str> {
+        self.error.as_deref().or(self.defect.as_deref())
+    }
 }
 
 impl Backups {

@@ -27,22 +27,28 @@ struct PeerReport {
 #[derive(Default)]
 pub(super) struct PeerReports(Arc<Mutex<BTreeMap<NodeId, PeerReport>>>);
 
+/// Waits for a node's report; `None` if it has no backup or does not answer.
+pub(super) fn ask_for_report(core: &NodeCore, node: NodeId) -> Option<BackupReport> {
+    let reply = core
+        .remote
+        .ask(node, RemoteRequest::Backup, Protocol::Resp2)
+        .ok()?;
+    serde_json::from_slice(ReplyRef::bulk(&reply)?).ok()
+}
+
 impl PeerReports {
     /// Returns a node's recent report with its age, and asks for the next without waiting.
     pub(super) fn of(
         &self,
-        core: &NodeCore,
+        core: &Arc<NodeCore>,
         node: NodeId,
     ) -> Option<(Duration, Arc<BackupReport>)> {
         let mut all = self.0.lock();
         let peer = all.entry(node).or_default();
         if !peer.is_awaited && peer.asked.is_none_or(|it| it.elapsed() >= ASK_EVERY) {
-            let (remote, all) = (core.remote.clone(), self.0.clone());
+            let (core, all) = (core.clone(), self.0.clone());
             let ask = move || {
-                let reply = remote
-                    .ask(node, RemoteRequest::Backup, Protocol::Resp2)
-                    .ok();
-                let report = reply.and_then(|it| serde_json::from_slice(ReplyRef::bulk(&it)?).ok());
+                let report = ask_for_report(&core, node);
                 let mut all = all.lock();
                 let peer = all.entry(node).or_default();
                 (peer.is_awaited, peer.last) =

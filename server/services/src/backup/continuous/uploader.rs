@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use bailiwick_backup::layout::StreamId;
 use bailiwick_backup::moment::Moment;
 use bailiwick_backup::target::{Location, Target, choose};
-use bailiwick_backup::upload::{Permit, Upload};
-use bailiwick_backup::{Error, Repository};
+use bailiwick_backup::upload::{Permit, Upload, WrittenHead};
+use bailiwick_backup::{BackupKey, Error, Repository};
 use bailiwick_cluster::NodeCore;
 use bailiwick_runtime::{threads, wait};
 use bailiwick_settings::config::BackupSettings;
@@ -37,8 +37,9 @@ pub(super) struct UploadSetup {
     core: Arc<NodeCore>,
     users: Arc<Users>,
     pub(super) identity: Arc<UploaderIdentity>,
-    targets: Vec<Target>,
-    repositories: Vec<Result<Repository, Error>>,
+    pub(super) key: Option<BackupKey>,
+    pub(super) targets: Vec<Target>,
+    pub(super) repositories: Vec<Result<Repository, Error>>,
     pub(super) settings: Mutex<BackupSettings>,
 }
 
@@ -54,6 +55,12 @@ pub(super) struct UploadOutcome {
     /// True if a process outside this cluster uploads the stream.
     pub(super) has_rival: bool,
     pub(super) fork: Option<String>,
+    pub(super) damage: Option<String>,
+    pub(super) loss: Option<String>,
+    /// With the number of its target.
+    pub(super) head: Option<(usize, WrittenHead)>,
+    /// The index of that head.
+    pub(super) index: Option<u64>,
     /// The start of the step that is under way.
     busy_since: Option<Instant>,
 }
@@ -66,6 +73,7 @@ struct UploaderFlags {
     /// The thread ends after one more round.
     is_finishing: AtomicBool,
     is_dropped: AtomicBool,
+    is_check_requested: AtomicBool,
 }
 
 /// The thread ends soon after this is dropped.
@@ -101,12 +109,18 @@ impl UploadSetup {
                 .iter()
                 .map(|it| Repository::open(it, key.clone()))
                 .collect(),
+            key,
             settings: Mutex::new(settings.clone()),
         })
     }
 
     pub(super) fn repositories(&self) -> impl Iterator<Item = &Repository> {
         self.repositories.iter().flatten()
+    }
+
+    /// The number of the target that a stream goes to.
+    pub(super) fn target_of(&self, stream: &LocalStream) -> Option<usize> {
+        choose(&self.targets, &stream.confinement(&self.core)).ok()
     }
 
     /// A directory on the disk of the log must not take the room that writes need.
@@ -165,6 +179,10 @@ impl Uploader {
         self.flags.is_relieved.store(!is_due, Ordering::Relaxed);
     }
 
+    pub(super) fn request_check(&self) {
+        self.flags.is_check_requested.store(true, Ordering::Relaxed);
+    }
+
     pub(super) fn finish(&self) {
         self.flags.is_finishing.store(true, Ordering::Release);
     }
@@ -203,7 +221,7 @@ impl UploadLoop {
             );
             self.flags.outcome.lock().busy_since = Some(began);
             let outcome = self.advance(is_last);
-            self.publish(outcome.as_ref().err());
+            self.publish(&outcome);
             // A shutdown waits for a first snapshot, without which the log is of no use.
             let awaits_snapshot = outcome.is_ok() && self.flags.outcome.lock().is_starting_over;
             if is_last && !awaits_snapshot {
@@ -246,6 +264,9 @@ impl UploadLoop {
         };
         let users = (self.id == StreamId::ROOT).then(|| setup.users.definitions());
         upload.set_schedule(setup.settings.lock().interval, is_last);
+        if self.flags.is_check_requested.swap(false, Ordering::Relaxed) {
+            upload.request_check();
+        }
         let keep = setup.settings.lock().keep;
         self.upload
             .insert((target, upload))
@@ -272,7 +293,9 @@ impl UploadLoop {
         })
     }
 
-    fn publish(&self, error: Option<&Error>) {
+    fn publish(&self, outcome: &Result<u64, Error>) {
+        let error = outcome.as_ref().err();
+        let succeeded = self.upload.as_ref().filter(|_| outcome.is_ok());
         let upload = self.upload.as_ref().map(|it| &it.1);
         let moment = upload.and_then(Upload::safe);
         let now = Moment(match &self.stream {
@@ -286,6 +309,10 @@ impl UploadLoop {
             error: error.map(Error::to_string),
             has_rival: upload.is_some_and(Upload::has_rival),
             fork: upload.and_then(Upload::fork).map(ToString::to_string),
+            damage: upload.and_then(Upload::damage).map(Error::to_string),
+            loss: upload.and_then(Upload::loss).map(Error::to_string),
+            head: succeeded.and_then(|it| Some((it.0, it.1.written_head()?))),
+            index: outcome.as_ref().ok().copied(),
             busy_since: None,
         };
     }

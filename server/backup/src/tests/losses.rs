@@ -1,0 +1,113 @@
+//! A target that loses objects while an upload runs.
+
+use super::*;
+
+/// One round with a check, late enough for that to include the log.
+fn check(world: &mut World, upload: &mut Upload) {
+    world.log.now_ms += 20_000;
+    upload.request_check();
+    round(world, upload);
+}
+
+/// No snapshot is due by its age, which would hide a missing repair.
+fn round(world: &mut World, upload: &mut Upload) {
+    let _may_fail = upload.advance(&mut world.log, Some(&Users::new()), 1000 * KEEP);
+    upload.await_snapshot();
+}
+
+fn lose(world: &World, mut is_lost: impl FnMut(&str) -> bool) {
+    world.store.objects.0.lock().retain(|it, _| !is_lost(it));
+}
+
+/// An upload whose generation begins with a real snapshot.
+fn started() -> (World, Upload) {
+    let mut world = World::new();
+    world.log.now_ms += 100_000;
+    let mut upload = world.upload();
+    (0..2).for_each(|_| round(&mut world, &mut upload));
+    (world, upload)
+}
+
+#[test]
+fn what_is_called_safe_after_a_check_restores_whatever_was_lost() {
+    for seed in 0..60 {
+        let ((mut world, mut upload), mut random) = (started(), fastrand::Rng::with_seed(seed));
+        for _ in 0..6 {
+            for _ in 0..random.u32(..4) {
+                world.log.write();
+                round(&mut world, &mut upload);
+            }
+            let rate = random.u32(1..8);
+            let kind = ["log/", "parts/", "snapshots/", "users/", "head", ""][random.usize(..6)];
+            let mut choice = random.fork();
+            lose(&world, |it| it.contains(kind) && choice.u32(..rate) == 0);
+            check(&mut world, &mut upload);
+            for _ in 0..5 {
+                round(&mut world, &mut upload);
+                if let Some(at) = upload.safe() {
+                    let (catalog, expected) = (world.catalog().unwrap(), world.log.digest_at(at));
+                    assert_eq!(digest_at(&catalog, at), Ok(expected), "seed {seed}");
+                    assert_eq!(catalog.users(at), Ok(Users::new()), "seed {seed}");
+                }
+            }
+            assert!(upload.safe().is_some(), "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn repaired_users_serve_earlier_moments_too() {
+    let (mut world, mut upload) = started();
+    let at = upload.safe().unwrap();
+    lose(&world, |it| it.starts_with("users"));
+    check(&mut world, &mut upload);
+    round(&mut world, &mut upload);
+    assert_eq!(world.catalog().unwrap().users(at), Ok(Users::new()));
+    assert!(upload.loss().is_some() && upload.damage().is_none());
+}
+
+#[test]
+fn a_target_that_loses_each_repair_is_never_called_safe() {
+    let (mut world, mut upload) = started();
+    for turn in 0..12 {
+        lose(&world, |it| it.contains("parts"));
+        check(&mut world, &mut upload);
+        assert!(turn == 0 || upload.safe().is_none() && upload.damage().is_some());
+    }
+}
+
+#[test]
+fn pruning_failures_and_a_second_uploader_are_not_taken_for_losses() {
+    for seed in 0..20 {
+        let (mut world, mut random) = (World::new(), fastrand::Rng::with_seed(seed));
+        *world.store.faults.lock() = (100, random.fork());
+        let mut uploads = [world.upload(), world.upload()];
+        for _ in 0..60 {
+            world.log.now_ms += 2000;
+            world.log.write();
+            let upload = &mut uploads[random.usize(..2)];
+            upload.request_check();
+            let _may_fail = upload.advance(&mut world.log, Some(&Users::new()), KEEP);
+            // The check is running.
+            let limit = Moment(world.log.now_ms).before(KEEP);
+            let prune = |it| retention::prune(&it, &[StreamId::ROOT], limit);
+            let _may_fail = world.catalog().and_then(prune);
+            upload.await_snapshot();
+            assert_eq!(upload.loss(), None, "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn a_head_is_read_back_neither_from_another_target_nor_from_an_old_copy() {
+    let ((mut world, mut upload), copy) = (started(), World::new());
+    let head = upload.written_head().unwrap();
+    assert_eq!(head.is_in(&copy.repository), Ok(false));
+    let objects = world.store.objects.0.lock().clone();
+    *copy.store.objects.0.lock() = objects;
+    world.log.now_ms += 100_000;
+    round(&mut world, &mut upload);
+    assert_eq!(head.is_in(&world.repository), Ok(true));
+    let head = upload.written_head().unwrap();
+    assert_eq!(head.is_in(&copy.repository), Ok(false));
+}

@@ -1,0 +1,224 @@
+//! [`BackupCheck`]: finds out whether the target still has what a restore of the latest moment needs.
+//!
+//! Parts and log are checked by their names only; `verify` reads their content.
+//!
+//! *Invariant: once a generation is found damaged, only a check that passes makes it safe again.*
+
+use std::collections::BTreeSet;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use bailiwick_runtime::{Task, threads};
+use serde::{Deserialize, Serialize};
+
+use super::Current;
+use crate::error::Error;
+use crate::generation::Generation;
+use crate::layout::{Head, Manifest, SnapshotName, USERS, Users, UsersName};
+use crate::moment::Moment;
+use crate::repository::Repository;
+use crate::writer::GenerationWriter;
+
+/// Number of names that a bucket lists in one request.
+const PAGE_NAMES: usize = 1000;
+/// A log has many pages, so checks leave it out for this long for each page that it had.
+const REST_PER_PAGE: Duration = Duration::from_secs(20);
+/// A second uploader, or the cache of a file system, may show a head that is this much older.
+const HEAD_LAG: Duration = Duration::from_secs(90);
+
+/// A head that a node has written, which any other node must find in the same target.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct WrittenHead {
+    pub(super) folder: String,
+    pub(super) sealed: Moment,
+}
+
+impl WrittenHead {
+    /// Whether a target has this head or a later one.
+    ///
+    /// # Errors
+    /// The target fails, or the head is damaged or needs another key.
+    pub fn is_in(&self, repository: &Repository) -> Result<bool, Error> {
+        let head = repository.find_json::<Head>(&format!("{}/head", self.folder))?;
+        Ok(head.is_some_and(|it| self.sealed.since(it.sealed) < HEAD_LAG))
+    }
+}
+
+/// The checks of one generation. They run on a thread of their own, so the log goes on meanwhile.
+pub(super) struct BackupCheck {
+    pub(super) is_requested: bool,
+    /// What keeps the latest moment from being restored.
+    pub(super) damage: Option<Error>,
+    pub(super) running: Option<JoinHandle<Result<CheckOutcome, Error>>>,
+    /// When the log was last listed, and its number of pages.
+    listed: (Moment, u32),
+    task: Task,
+}
+
+pub(super) struct CheckOutcome {
+    damage: Option<Error>,
+    lost_users: Option<Error>,
+    log_pages: u32,
+}
+
+impl BackupCheck {
+    pub(super) fn new(now: Moment) -> Self {
+        Self {
+            is_requested: false,
+            damage: None,
+            running: None,
+            listed: (now, 1),
+            task: Task::new("backup-check"),
+        }
+    }
+}
+
+impl Current {
+    /// Starts a check if one is due. `head` has been written.
+    pub(super) fn start_check(&mut self, head: &Head) {
+        let has_base = self.snapshot.is_some() || self.is_branch;
+        let check = &mut self.check;
+        if !check.is_requested || !has_base || check.running.is_some() {
+            return;
+        }
+        let (listed, pages) = check.listed;
+        let with_log = check.damage.is_some() || head.sealed.since(listed) >= REST_PER_PAGE * pages;
+        let (writer, index, users) = (self.writer.clone(), head.index, head.users);
+        let run = move || run_check(&writer, index, users, with_log);
+        check.running = threads::spawn_with_result("backup-check", run).ok();
+        check.is_requested = check.running.is_none();
+    }
+
+    /// Takes the outcome of a check that has ended, starts the repair, and returns what was lost.
+    pub(super) fn finish_check(&mut self, now: Moment) -> Option<Error> {
+        let thread = self.check.running.take_if(|it| it.is_finished())?;
+        let outcome = thread.join().expect("a panic ends the process");
+        let Ok(outcome) = self.check.task.record(outcome) else {
+            self.check.is_requested |= self.check.damage.is_some();
+            return None;
+        };
+        if outcome.log_pages > 0 {
+            self.check.listed = (now, outcome.log_pages);
+        }
+        self.has_lost_users |= outcome.lost_users.is_some();
+        if let Some(damage) = &outcome.damage {
+            // A target that loses each snapshot must not keep the node busy with them.
+            if self.check.damage.is_some() {
+                self.failure = Some((now, damage.clone()));
+            }
+            // That makes a snapshot due, and a check after it.
+            (self.snapshot, self.is_branch) = (None, false);
+            self.check.is_requested = true;
+        }
+        self.check.damage.clone_from(&outcome.damage);
+        outcome.damage.or(outcome.lost_users)
+    }
+}
+
+fn run_check(
+    writer: &GenerationWriter,
+    index: u64,
+    users: Moment,
+    with_log: bool,
+) -> Result<CheckOutcome, Error> {
+    let mut search = ObjectSearch {
+        repository: &writer.repository,
+        with_log,
+        log_pages: 0,
+    };
+    Ok(CheckOutcome {
+        damage: confirmed_damage(|| search.generation(writer.folder.clone(), index, u64::MAX))?,
+        lost_users: confirmed_damage(|| search.users(users))?,
+        log_pages: search.log_pages,
+    })
+}
+
+/// Pruning may remove what a search is about to look for. It removes the manifest first, so the next
+/// search starts from another one, and only real damage shows twice.
+fn confirmed_damage(mut search: impl FnMut() -> Result<(), Error>) -> Result<Option<Error>, Error> {
+    match search() {
+        Err(first) if first.is_damage() => match search() {
+            Err(second) if second == first => Ok(Some(first)),
+            outcome => outcome.map(|()| None),
+        },
+        outcome => outcome.map(|()| None),
+    }
+}
+
+struct ObjectSearch<'a> {
+    repository: &'a Repository,
+    with_log: bool,
+    log_pages: u32,
+}
+
+impl ObjectSearch<'_> {
+    /// Looks for the newest snapshot up to `max_base`, and the log from there to `index`.
+    fn generation(&mut self, folder: String, index: u64, max_base: u64) -> Result<(), Error> {
+        let generation = Generation::read(self.repository, folder)?;
+        let names = generation.snapshots.iter().rev();
+        let names = Vec::from_iter(names.filter(|it| it.index <= max_base));
+        let mut outcome = Err(self.missing(&generation.name("snapshots")));
+        // The repair of an idle stream has the same index as the damaged snapshot.
+        for name in names.iter().take_while(|it| it.index == names[0].index) {
+            outcome = self.snapshot(&generation, **name).map(|()| name.index);
+            if !outcome.as_ref().is_err_and(Error::is_damage) {
+                break;
+            }
+        }
+        self.log(&generation, outcome?, index)
+    }
+
+    fn snapshot(&mut self, generation: &Generation, name: SnapshotName) -> Result<(), Error> {
+        if name.is_reference {
+            return self.generation(generation.referenced_folder(name)?, name.index, name.index);
+        }
+        let manifest: Manifest = self.repository.get_json(&generation.name(name))?;
+        if manifest.parts == 0 {
+            return Ok(());
+        }
+        let (folder, after) = (generation.name("parts"), format!("{:020}", name.index));
+        let found = self.repository.list_after(&folder, &after)?;
+        let found = BTreeSet::from_iter(found.iter().map(|it| format!("{folder}/{it}")));
+        let mut parts = (0..manifest.parts).map(|it| generation.name(name.part(it)));
+        let lost = parts.find(|it| !found.contains(it));
+        lost.map_or(Ok(()), |it| Err(self.missing(&it)))
+    }
+
+    fn log(&mut self, generation: &Generation, base: u64, index: u64) -> Result<(), Error> {
+        if !self.with_log || base >= index {
+            return Ok(());
+        }
+        let (segments, mut next) = (generation.segments_after(base)?, base + 1);
+        self.log_pages = self.log_pages.max((segments.len() / PAGE_NAMES) as u32 + 1);
+        for segment in segments {
+            if (segment.first..=segment.last).contains(&next) {
+                next = segment.last.saturating_add(1);
+            }
+        }
+        match next > index {
+            true => Ok(()),
+            false => Err(generation.missing_entry(next)),
+        }
+    }
+
+    /// Looks for the users that a head names. Later ones of another uploader replace them.
+    fn users(&self, named: Moment) -> Result<(), Error> {
+        if named == Moment(0) {
+            return Ok(());
+        }
+        let after = format!("{:020}", named.0 - 1);
+        let names = self.repository.list_after(USERS, &after)?;
+        let newest = names.iter().rev().find_map(|it| UsersName::parse(it));
+        match newest.filter(|it| it.moment >= named) {
+            Some(name) => self
+                .repository
+                .get_json::<Users>(&name.to_string())
+                .map(drop),
+            None => Err(self.missing(&format!("{USERS}/{:020}", named.0))),
+        }
+    }
+
+    fn missing(&self, name: &str) -> Error {
+        self.repository.damage(name, "is missing")
+    }
+}
