@@ -47,6 +47,7 @@ pub(crate) fn greet(node: &Node, settings: &Settings) {
         );
     }
     settings.log_ignored();
+    settings.backup.log_ambiguous(|_| true);
     if let Some(address) = node.http_addresses().first() {
         let scheme = if settings.http_uses_tls() {
             "https"

@@ -5,6 +5,12 @@ use std::path::PathBuf;
 
 use crate::error::Error;
 
+/// What people write for no backup.
+const OFF_WORDS: [&str; 14] = [
+    "off", "no", "n", "none", "never", "false", "0", "null", "nil", "disable", "disabled", "-",
+    "''", "\"\"",
+];
+
 /// A directory, or a path in a bucket: `[region=]location`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
@@ -68,6 +74,32 @@ impl Target {
             location,
             text: text.to_owned(),
         })
+    }
+
+    /// Says why this may not be meant as the directory that it is, and what to write instead.
+    #[must_use]
+    pub fn ambiguity(&self) -> Option<String> {
+        let text = self.text.to_lowercase();
+        let begins = |starts: &[&str]| starts.iter().any(|it| text.starts_with(it));
+        let options = ["?endpoint=", "?region=", "?credentials="];
+        let advice = if begins(&["s3://", "file://"]) {
+            return None;
+        } else if begins(&["//"]) || options.iter().any(|it| self.to_string().contains(it)) {
+            "a bucket is written s3://bucket/path, and such a directory with file:// before it"
+        } else if matches!(text.split('/').next(), Some("" | "." | "..")) {
+            return None;
+        } else if OFF_WORDS.contains(&text.as_str()) {
+            "an empty value turns the backup off, and a directory begins with / or ./"
+        } else if begins(&["~", "$", "%", "'", "\""]) {
+            "~, variables and quotes are taken literally, so write the path out"
+        } else if !text.trim_end_matches('/').contains(['/', ':', ';', '\\']) {
+            return None;
+        } else {
+            "a bucket is written s3://bucket/path, and a directory begins with / or ./"
+        };
+        Some(format!(
+            "'{self}' is ambiguous, and reads as a local directory; {advice}"
+        ))
     }
 
     /// Whether keys may go here that are confined to each of these sets of regions.

@@ -30,6 +30,7 @@ pub(super) fn plan(context: &mut NodeContext<'_>) -> NodeOutcome {
         );
         plan.users = denial.is_none().then(|| node.users.definitions());
         plan.obstacle = plan.obstacle.or(denial.map(|it| it.to_string()));
+        plan.is_protected = Some(settings.backup.restore_protection);
         (plan.targets, plan.key_file) = (
             list_text(&settings.backup.targets),
             settings.backup.key_file.clone(),

@@ -7,6 +7,7 @@ use anyhow::{Result, anyhow, bail};
 use bailiwick_backup::catalog::{Catalog, Spans};
 use bailiwick_backup::layout::StreamId;
 use bailiwick_backup::moment::{Moment, rough_span};
+use bailiwick_backup::retention::{RetentionHold, has_overtaken};
 use bailiwick_backup::target::{Target, choose, list_text};
 use bailiwick_backup::{Repository, verify};
 use bailiwick_services::node_client::NodeClient;
@@ -36,9 +37,14 @@ fn list(place: &BackupPlace) -> Result<Completion> {
 
 fn check(place: &BackupPlace) -> Result<Completion> {
     let (catalog, mut reading) = (Catalog::read(&open_targets(place)?)?, Reading::start());
+    let _hold = RetentionHold::take(&catalog, None, Moment(now_ms()));
     let found = verify::verify(&catalog, &mut reading)?;
     reading.progress.clear();
     found.damage.iter().for_each(|it| reading.warn(it));
+    if !found.damage.is_empty() && has_overtaken(&catalog, None) {
+        let note = "note: objects older than backup-keep were pruned meanwhile; verify again";
+        reading.progress.say(note);
+    }
     catalog.forks.iter().for_each(|it| reading.warn(it));
     let last = show(&catalog, &found.spans)?;
     let keys = reading.restore(&catalog, last, b"", false)?.keys().count();
@@ -109,6 +115,9 @@ fn take(mut place: BackupPlace, login: &NodeLogin) -> Result<Completion> {
         bail!("the node has no backup-to; name a directory or s3://bucket/path");
     }
     let (repositories, mut reading) = (open_targets(&place)?, Reading::start());
+    for reason in place.targets.iter().filter_map(Target::ambiguity) {
+        reading.progress.say(&format!("note: {reason}"));
+    }
     let choose =
         |rules: &[Vec<String>]| choose(&place.targets, rules).map(|it| repositories[it].clone());
     let captured = capture(&mut client, &plan, &choose, &mut reading.progress)?;

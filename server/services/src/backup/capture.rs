@@ -41,6 +41,8 @@ pub struct CapturePlan {
     /// The settings `backup-to` and `backup-key-file` of the node.
     pub targets: String,
     pub key_file: String,
+    /// Its setting `restore-protection`; `None` from a version without it.
+    pub is_protected: Option<bool>,
     /// The reason why no snapshot can be taken now.
     pub obstacle: Option<String>,
 }
@@ -133,6 +135,7 @@ impl CapturePlan {
             users: None,
             targets: String::new(),
             key_file: String::new(),
+            is_protected: None,
             obstacle: check_level(core).err().map(|it| it.to_string()),
         })
     }

@@ -256,8 +256,7 @@ impl Store {
                     "in a cluster, this changes only with a restart",
                 ));
             }
-            row.apply_bytes(&mut settings, value)
-                .map_err(|reason| failed(name, &reason.to_string()))?;
+            set_value(row, value, &mut settings).map_err(|reason| failed(name, &reason))?;
         }
         if let Some((_, name, _)) = changes.iter().find(|(row, ..)| row.name == "max-clients") {
             make_room_for_clients(&settings).map_err(|reason| failed(name, &reason))?;
@@ -310,6 +309,8 @@ impl Store {
                 &mut reloaded.overruled
             } else if row.changes == Changes::AtStart || self.is_fixed_by_cluster(row) {
                 &mut reloaded.at_start
+            } else if let Some(reason) = read.backup.ambiguity(row.name) {
+                return Err(ConfigError::Usage(format!("{}: {reason}", row.name)));
             } else if let Some(own) = hidden {
                 *own = wanted;
                 &mut reloaded.hidden
@@ -390,8 +391,7 @@ impl Store {
                 let checked = row.kind.canonical(&String::from_utf8_lossy(value));
                 checked.map_err(|reason| failed(name, &reason.to_string()))?;
             }
-            row.apply_bytes(&mut settings, value)
-                .map_err(|reason| failed(name, &reason.to_string()))?;
+            set_value(row, value, &mut settings).map_err(|reason| failed(name, &reason))?;
         }
         let all = settings.encodings.thresholds.iter();
         let is_set = |name| changes.iter().any(|(row, _, _)| row.name == name);
@@ -452,6 +452,15 @@ fn changes<'a>(args: Args<'a>, settings: &Settings) -> Result<Vec<Change<'a>>, C
         changes.push((row, name, value));
     }
     Ok(changes)
+}
+
+/// Applies a value of `CONFIG SET`. What `CONFIG GET` shows is accepted even if it is ambiguous.
+fn set_value(row: &Parameter, value: &[u8], settings: &mut Settings) -> Result<(), String> {
+    let is_new = row.value_bytes(settings) != value;
+    row.apply_bytes(settings, value)
+        .map_err(|reason| reason.to_string())?;
+    let ambiguity = settings.backup.ambiguity(row.name);
+    ambiguity.filter(|_| is_new).map_or(Ok(()), Err)
 }
 
 /// The settings as `CONFIG GET` shows them; a file keeps what was asked for.

@@ -100,6 +100,12 @@ impl ClusterValues {
         for at in (0..args.len()).step_by(2) {
             let (row, name) = parameter(args.arg(at)).ok_or_else(|| unknown(args.arg(at)))?;
             apply(row, args.arg(at + 1), &mut settings).map_err(|it| failed(name, &it))?;
+            let stored = self.0.get(row.name).map(|it| it.text.as_bytes());
+            if stored != Some(args.arg(at + 1))
+                && let Some(reason) = settings.backup.ambiguity(row.name)
+            {
+                return Err(failed(name, &reason));
+            }
             let (subject, _) = find(row.subject()).expect("a view shows a parameter");
             let text = subject.value(&settings);
             if text.len() > VALUE_BYTES_MAX {
@@ -212,6 +218,7 @@ impl ClusterLayer {
         let (row, _) = find(name).ok_or("this version has no such setting")?;
         let mut changed = settings.clone();
         apply(row, text.as_bytes(), &mut changed)?;
+        changed.backup.log_ambiguous(|it| it == name);
         self.hidden
             .insert(name.to_owned(), row.value_bytes(settings));
         *settings = changed;
