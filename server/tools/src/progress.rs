@@ -46,16 +46,26 @@ impl Progress {
     /// Updates the display if it is due: the number of keys and bytes, and the completed part of
     /// the whole, if that is known.
     pub(crate) fn show(&mut self, keys: u64, bytes: u64, part: Option<f64>) {
+        if self.is_due() {
+            self.show_text(&self.line(keys, bytes, part));
+        }
+    }
+
+    fn is_due(&self) -> bool {
         let every = if self.is_terminal {
             BAR_EVERY
         } else {
             LINE_EVERY
         };
-        if self.shown.elapsed() < every {
+        self.shown.elapsed() >= every
+    }
+
+    /// Like [`Progress::show`], for a step that is not measured in keys.
+    pub(crate) fn show_text(&mut self, line: &str) {
+        if !self.is_due() {
             return;
         }
         self.shown = Instant::now();
-        let line = self.line(keys, bytes, part);
         let mut error = io::stderr().lock();
         // If the output is closed, the run goes on.
         let _ = if self.is_terminal {

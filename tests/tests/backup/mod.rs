@@ -5,11 +5,15 @@
 
 mod alone;
 mod bank;
+mod checks;
 mod cluster;
 mod copies;
 mod format;
 mod lost_root;
+mod mistakes;
 mod s3;
+mod shape;
+mod stores;
 
 use std::path::Path;
 use std::process::Command;

@@ -24,7 +24,7 @@ Brings back the data of one moment, from a backup or from the files of stopped n
 directory of a new node, into an RDB file, or into a running node or cluster.
 
 With --to, all keys there, or all that begin with --prefix, are replaced at one instant. Clients go on
-until then. If the run is interrupted, repeat it with the same moment.";
+until then. If the run is interrupted, repeat it with the same moment. At a terminal it asks first.";
 
 const EPILOGUE: &str = "\
 A TARGET is a directory or s3://bucket/path[?endpoint=URL], with AWS_ACCESS_KEY_ID and
@@ -67,9 +67,26 @@ pub struct RestoreArgs {
     pub at: Option<Moment>,
     pub prefix: Vec<u8>,
     pub accepts_gaps: bool,
+    pub is_dry_run: bool,
+    /// Whether `--replace` was given.
+    pub is_confirmed: bool,
     pub into: RestoreInto,
     /// What a running node gets, if the command line says so.
     pub only: Option<Vec<String>>,
+}
+
+impl RestoreArgs {
+    /// What a running node can get.
+    pub const PARTS: &[&str] = &["keys", "functions", "prefixes", "users"];
+
+    /// Whether it gets this part; `is_other` if its database is not that of the backup.
+    #[must_use]
+    pub fn includes(&self, part: &str, is_other: bool) -> bool {
+        match &self.only {
+            Some(only) => only.iter().any(|it| it == part),
+            None => part == "keys" || is_other && self.prefix.is_empty(),
+        }
+    }
 }
 
 /// Where a restore goes.
@@ -116,10 +133,18 @@ pub(super) fn restore() -> Command {
             flag("to", "HOST:PORT", "A running node, whose keys are replaced"),
             flag("only", "WHAT,...", only)
                 .value_delimiter(',')
-                .value_parser(["keys", "functions", "prefixes", "users"]),
+                .value_parser(RestoreArgs::PARTS.to_vec()),
             switch(
                 "partial",
                 "Takes groups whose backup does not reach the moment as far as it goes",
+            ),
+            switch(
+                "dry-run",
+                "With --to: shows what would be replaced, and changes nothing",
+            ),
+            switch(
+                "replace",
+                "With --to: does not ask, and overrides restore-protection",
             ),
             switch(
                 "cancel",
@@ -198,11 +223,19 @@ pub(super) fn read_restore(given: &ArgMatches) -> Result<Startup, ConfigError> {
         at,
         prefix: prefix.unwrap_or_default().into_encoded_bytes(),
         accepts_gaps: given.get_flag("partial"),
+        is_dry_run: given.get_flag("dry-run"),
+        is_confirmed: given.get_flag("replace"),
         only: given.get_many("only").map(|it| it.cloned().collect()),
         into,
     };
     match args.into {
+        RestoreInto::Cancel(_) if args.is_dry_run => return wrong("either --cancel or --dry-run"),
         RestoreInto::Cancel(_) => {}
+        RestoreInto::Directory(_) | RestoreInto::File(_)
+            if args.is_dry_run || args.is_confirmed =>
+        {
+            return wrong("--to with --dry-run or --replace");
+        }
         _ if args.backup.targets.is_empty() == args.from_data.is_empty() => {
             return wrong("either a TARGET or --from-data DIR");
         }

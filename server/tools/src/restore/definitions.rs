@@ -1,10 +1,8 @@
 //! Restores what a database has beside its keys: prefixes, rules, functions and users.
 //!
-//! Groups and nodes are not restored, since the new cluster may have another shape. A prefix goes to the
-//! group of the same name. One that the operator has created already stays as it is.
+//! A prefix goes to the group of the same name. One that the operator has put elsewhere stays there.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, bail};
 use bailiwick_authority::policy::Within;
@@ -13,15 +11,24 @@ use bailiwick_backup::restore::Image;
 use bailiwick_control::open::OpenSettings;
 use bailiwick_frame::reply::Resp2Frame;
 use bailiwick_keyspace::slot_range::{prefix_of, quoted};
-use bailiwick_runtime::Wait;
 use bailiwick_services::node_client::{NodeClient, NodeError};
 use bailiwick_state_machine::commands::dump_libraries;
 
+use super::groups::{HAS_KEYS, PresentShape, is_planned};
+use super::orders::{ShapeOrder, await_none, field, group_name, query, text, text_field, words_of};
+use super::spreads;
 use super::staging::patiently;
 use crate::reading::Reading;
 
-/// Maximum wait for a new prefix to reach its group.
-const ARRIVAL: Duration = Duration::from_secs(10);
+const EXISTS: &str = "the prefix was set up differently here";
+
+/// Where the keys of a prefix were.
+#[derive(Default)]
+struct FormerHome {
+    group: Option<String>,
+    spread: Option<String>,
+    open: Option<OpenSettings>,
+}
 
 /// When a rule is set. Those that place keys come first. A feed that is set afterwards finds its
 /// stream, with its entries and consumer groups.
@@ -45,9 +52,8 @@ pub(super) fn needs_cluster(image: &Image) -> bool {
     !homes(image).is_empty()
 }
 
-/// The options of `PREFIX CREATE` for each prefix.
-fn homes(image: &Image) -> BTreeMap<&[u8], String> {
-    let (root, mut homes) = (&image.root().authority, BTreeMap::new());
+fn homes(image: &Image) -> BTreeMap<&[u8], FormerHome> {
+    let mut homes = BTreeMap::<&[u8], FormerHome>::new();
     for (prefix, domain) in image
         .states()
         .flat_map(|it| it.authority.published_domains())
@@ -56,52 +62,18 @@ fn homes(image: &Image) -> BTreeMap<&[u8], String> {
             .delegated
             .filter(|_| prefix_of(prefix) == prefix)
             .map(|it| it.moving.map_or(it.group, |it| it.to));
-        if let Some((_, record)) = root.groups().find(|it| Some(it.0) == group) {
-            homes.insert(
-                prefix,
-                format!("GROUP {}", String::from_utf8_lossy(&record.name)),
-            );
+        if let Some(name) = group.and_then(|it| group_name(image, it)) {
+            homes.entry(prefix).or_default().group = Some(name);
         }
     }
-    for (prefix, order) in root
-        .placement()
-        .spreads
-        .iter()
-        .filter(|it| image.states().any(|state| state.authority.is_spread(it.0)))
-    {
-        // The log has the numbers of the groups.
-        let name = |word: &str| {
-            root.groups()
-                .find(|it| order.rule.starts_with("GROUPS") && it.0.0.to_string() == word)
-        };
-        let words = order
-            .rule
-            .split(' ')
-            .map(|word| name(word).map_or(word.into(), |it| String::from_utf8_lossy(&it.1.name)));
-        homes.insert(
-            prefix,
-            format!("SPREAD {}", Vec::from_iter(words).join(" ")),
-        );
+    for prefix in image.root().authority.placement().spreads.keys() {
+        if let Some(rule) = spreads::rule_of(image, prefix) {
+            homes.entry(prefix).or_default().spread = Some(rule);
+        }
     }
     for record in image.states().flat_map(|it| it.authority.open_records()) {
-        if let Some(it) = OpenSettings::of(record) {
-            let conflicts = if it.refuses_conflicts {
-                "error"
-            } else {
-                "newest"
-            };
-            let regions = root
-                .policies()
-                .within(&record.prefix)
-                .map(|it| format!(" REGIONS {}", it.1.join(" ")));
-            let options = format!(
-                "COPIES {} READ {} WRITE {} CONFLICTS {conflicts}",
-                it.copies, it.read, it.write
-            );
-            homes.insert(
-                &record.prefix,
-                format!("OPEN{} {options}", regions.unwrap_or_default()),
-            );
+        if let Some(settings) = OpenSettings::of(record) {
+            homes.entry(&record.prefix).or_default().open = Some(settings);
         }
     }
     homes.retain(|prefix, _| concerns(image, prefix));
@@ -112,30 +84,144 @@ fn concerns(image: &Image, prefix: &[u8]) -> bool {
     prefix.starts_with(&image.prefix) || image.prefix.starts_with(prefix)
 }
 
+/// `is_new` if the destination is another database without keys, which takes the whole shape.
 pub(super) fn restore_prefixes(
     client: &mut NodeClient,
     image: &Image,
+    is_new: bool,
     reading: &mut Reading,
 ) -> Result<()> {
-    for (prefix, home) in homes(image) {
-        let options = home.split(' ').map(|it| it.as_bytes().to_vec());
-        if prefix.is_empty() {
-            order(client, "SET", prefix, options.collect(), reading)?;
-        } else if !exists(client, prefix)?
-            && order(
-                client,
-                "CREATE",
-                prefix,
-                options.chain([b"LITERAL".to_vec()]).collect(),
-                reading,
-            )?
-        {
-            let wait = Wait::at_most(ARRIVAL).every(Duration::from_millis(20));
-            while !has_arrived(client, prefix)? && wait.again() {}
+    // The groups of the planner exist only when another prefix has been spread over their region.
+    let (late, early): (Vec<_>, Vec<_>) = homes(image).into_iter().partition(|(_, home)| {
+        let mut words = home
+            .group
+            .iter()
+            .chain(&home.spread)
+            .flat_map(|it| it.split(' '));
+        words.any(|it| is_planned(image, it))
+    });
+    for round in [early, late] {
+        // Spreading comes last, since a new prefix below a spread one has to gather its slots.
+        let mut spread = Vec::new();
+        for (prefix, home) in &round {
+            let is_free = restore_home(client, prefix, home, is_new, reading)?;
+            if let Some(settings) = &home.open {
+                restore_open(client, image, prefix, settings, (is_free, is_new), reading)?;
+            } else if let Some(rule) = &home.spread {
+                spread.push((*prefix, rule.as_str(), is_free));
+            }
+        }
+        for &(prefix, rule, is_free) in &spread {
+            let order = spreads::order_of(prefix, rule);
+            let info = query(client, &[b"PREFIX", b"INFO", prefix])?;
+            match text_field(&info, "spread") {
+                Some(present) if present == rule => {}
+                present if is_free && present.is_none() || prefix.is_empty() => {
+                    order.demand(client, reading)?;
+                }
+                _ => order.leave_out(
+                    if is_new { EXISTS } else { HAS_KEYS },
+                    &mut reading.progress,
+                ),
+            }
+        }
+        for (prefix, ..) in spread.into_iter().filter(|_| is_new) {
+            spreads::await_slots(client, prefix, &mut reading.progress)?;
         }
     }
     restore_rules(client, image, RuleTime::BeforeKeys, reading)?;
     check_residency(client, image)
+}
+
+/// Creates a prefix in its group. Returns whether it may be opened or spread.
+fn restore_home(
+    client: &mut NodeClient,
+    prefix: &[u8],
+    home: &FormerHome,
+    is_new: bool,
+    reading: &mut Reading,
+) -> Result<bool, NodeError> {
+    let is_present = exists(client, prefix)?;
+    let Some(group) = home.group.as_deref() else {
+        return Ok(is_new || !is_present);
+    };
+    let order =
+        |verb: &str| ShapeOrder::of_prefix(verb, prefix, words_of(&format!("GROUP {group}")));
+    if is_present {
+        let info = query(client, &[b"PREFIX", b"INFO", prefix])?;
+        let is_at_home = text_field(&info, "group") == Some(group);
+        if !is_at_home {
+            order("MOVE").leave_out(EXISTS, &mut reading.progress);
+        }
+        return Ok(is_new && is_at_home);
+    }
+    let is_created = match home.spread.is_some() || home.open.is_some() {
+        true => is_new && order("CREATE").offer(client, &mut reading.progress)?,
+        false => order("CREATE").demand(client, reading)?,
+    };
+    if is_created {
+        await_arrival(client, prefix, None, reading)?;
+    }
+    Ok(true)
+}
+
+/// Opens a prefix on the nodes that it had, or else on all that its rules allow.
+fn restore_open(
+    client: &mut NodeClient,
+    image: &Image,
+    prefix: &[u8],
+    settings: &OpenSettings,
+    (is_free, is_new): (bool, bool),
+    reading: &mut Reading,
+) -> Result<(), NodeError> {
+    let is_present = exists(client, prefix)?;
+    if is_present
+        && text_field(&query(client, &[b"PREFIX", b"OWNER", prefix])?, "kind") == Some("open")
+    {
+        return Ok(());
+    }
+    let order = |place: &str| {
+        let conflicts = if settings.refuses_conflicts {
+            "error"
+        } else {
+            "newest"
+        };
+        let options = format!(
+            "OPEN {place} COPIES {} READ {} WRITE {} CONFLICTS {conflicts}",
+            settings.copies, settings.read, settings.write
+        );
+        ShapeOrder::of_prefix(
+            if is_present { "MOVE" } else { "CREATE" },
+            prefix,
+            words_of(&options),
+        )
+    };
+    let nodes = || settings.nodes.iter().filter(|it| it.weight > 0);
+    let exact = order(&if settings.spans_regions {
+        let regions = BTreeSet::from_iter(nodes().map(|it| it.region.as_str()));
+        format!("REGIONS {}", Vec::from_iter(regions).join(" "))
+    } else {
+        let weights = nodes().map(|it| format!("{}:{}", it.id, it.weight));
+        format!("NODES {}", Vec::from_iter(weights).join(" "))
+    });
+    if !is_free {
+        exact.leave_out(EXISTS, &mut reading.progress);
+        return Ok(());
+    }
+    let shape = PresentShape::ask(client)?;
+    let fits = settings.spans_regions
+        || nodes().all(|it| shape.region_of(it.id.0) == Some(it.region.as_str()));
+    if is_new && !fits {
+        exact.leave_out("this cluster lacks the nodes", &mut reading.progress);
+    }
+    let within = image.root().authority.policies().within(prefix);
+    let allowed = within.map(|it| format!("REGIONS {}", it.1.join(" ")));
+    if is_new && fits && exact.offer(client, &mut reading.progress)?
+        || order(&allowed.unwrap_or_default()).demand(client, reading)?
+    {
+        await_arrival(client, prefix, Some("open"), reading)?;
+    }
+    Ok(())
 }
 
 pub(super) fn restore_rules(
@@ -151,12 +237,19 @@ pub(super) fn restore_rules(
         .iter()
         .filter(|it| concerns(image, it.0))
     {
-        for rule in policy.rules() {
+        for mut rule in policy.rules() {
+            // Children would follow the requests of the restore.
+            if rule[0] == b"EACH" && policy.each.is_some_and(|it| it.follow_seconds.is_some()) {
+                let follow = Vec::from_iter(rule.drain(2..4));
+                if time == RuleTime::AfterKeys {
+                    rule = follow;
+                }
+            }
             // The regions of a new cluster may have other names.
             if RuleTime::of(&rule[0]) == time
                 && (rule[0] != b"WITHIN" || !is_confined(client, prefix)?)
             {
-                order(client, "SET", prefix, rule, reading)?;
+                ShapeOrder::of_prefix("SET", prefix, rule).demand(client, reading)?;
             }
         }
     }
@@ -178,48 +271,6 @@ pub(super) fn check_residency(client: &mut NodeClient, image: &Image) -> Result<
     Ok(())
 }
 
-/// Returns whether the node has accepted it.
-fn order(
-    client: &mut NodeClient,
-    verb: &str,
-    prefix: &[u8],
-    options: Vec<Vec<u8>>,
-    reading: &mut Reading,
-) -> Result<bool, NodeError> {
-    let shown = format!(
-        "PREFIX {verb} {} {}",
-        quoted(prefix),
-        options.join(&b' ').escape_ascii()
-    );
-    let shown = shown.trim_end_matches(" LITERAL");
-    let mut words = vec![b"PREFIX", verb.as_bytes(), prefix];
-    words.extend(options.iter().map(Vec::as_slice));
-    match patiently(|| client.expect_ok(shown, &words)) {
-        Err(NodeError::Refused { reply, .. }) => {
-            reading.warn(format_args!("left out {shown}: {reply}"));
-            Ok(false)
-        }
-        outcome => outcome.map(|()| reading.progress.say(shown)).map(|()| true),
-    }
-}
-
-fn field<'a>(reply: &'a Resp2Frame, name: &str) -> Option<&'a Resp2Frame> {
-    let Resp2Frame::Array(parts) = reply else {
-        return None;
-    };
-    parts
-        .chunks(2)
-        .find(|it| text(&it[0]) == Some(name.as_bytes()))?
-        .get(1)
-}
-
-fn text(frame: &Resp2Frame) -> Option<&[u8]> {
-    match frame {
-        Resp2Frame::BulkString(text) | Resp2Frame::SimpleString(text) => Some(text),
-        _ => None,
-    }
-}
-
 fn exists(client: &mut NodeClient, prefix: &[u8]) -> Result<bool, NodeError> {
     Ok(
         field(&client.call(&[b"PREFIX", b"OWNER", prefix])?, "prefix").and_then(text)
@@ -227,11 +278,25 @@ fn exists(client: &mut NodeClient, prefix: &[u8]) -> Result<bool, NodeError> {
     )
 }
 
-fn has_arrived(client: &mut NodeClient, prefix: &[u8]) -> Result<bool, NodeError> {
-    let reply = client.call(&[b"PREFIX", b"INFO", prefix])?;
-    Ok(
-        exists(client, prefix)?
-            && field(&reply, "handoff").is_none_or(|it| *it == Resp2Frame::Null),
+/// Waits until a prefix is in its group, and of this kind.
+fn await_arrival(
+    client: &mut NodeClient,
+    prefix: &[u8],
+    kind: Option<&str>,
+    reading: &mut Reading,
+) -> Result<(), NodeError> {
+    await_none(
+        &format!("move of {}", quoted(prefix)),
+        &mut reading.progress,
+        |_| {
+            let info = client.call(&[b"PREFIX", b"INFO", prefix])?;
+            let owner = client.call(&[b"PREFIX", b"OWNER", prefix])?;
+            let has_arrived = field(&owner, "prefix").and_then(text) == Some(prefix)
+                && text_field(&owner, "kind") == kind
+                && text_field(&info, "state") != Some("opening")
+                && field(&info, "handoff").is_none_or(|it| *it == Resp2Frame::Null);
+            Ok(usize::from(!has_arrived))
+        },
     )
 }
 

@@ -48,6 +48,8 @@ impl DestinationNodes {
             .0
             .iter()
             .filter_map(|it| it["report"]["backup"]["streams"].as_array());
-        streams.flatten().any(|it| !it["error"].is_null())
+        streams
+            .flatten()
+            .any(|it| !it["error"].is_null() || !it["defect"].is_null())
     }
 }

@@ -1,12 +1,18 @@
 //! `bailiwick restore`: builds the keys of a moment in memory (`source`), and writes them into a data
 //! directory (`directory`), an RDB file, or a running node (`running`).
 
+mod children;
+mod cluster_settings;
+mod consent;
 mod definitions;
 mod destination;
 mod directory;
+mod groups;
 mod open_keys;
+mod orders;
 mod running;
 mod source;
+mod spreads;
 mod staging;
 mod stopped;
 
@@ -55,10 +61,14 @@ pub(super) fn run(args: &RestoreArgs) -> Result<Completion> {
             restored
         }
         RestoreInto::Node(login) => {
-            let client = &mut NodeClient::log_in(login)?;
-            staging::patiently(|| super::capture::plan_of(client))?;
+            consent::check_protection(args, login, reading)?;
             let restored = source::read(args, None, reading)?;
-            running::restore(args, login, &restored, reading)?;
+            if args.is_dry_run {
+                consent::try_out(args, login, &restored, reading)?;
+            } else {
+                consent::obtain(args, login, &restored, reading)?;
+                running::restore(args, login, &restored, reading)?;
+            }
             restored
         }
         RestoreInto::Cancel(login) => {

@@ -26,6 +26,8 @@ pub(super) fn replace(
     reading: &mut Reading,
 ) -> Result<(), NodeError> {
     let (mut database, mut refusals) = (0, 0);
+    let (mut sent, mut bytes) = (0, 0);
+    reading.progress.begin("sent");
     while select(client, database as u64)? {
         let own = keys
             .iter()
@@ -40,6 +42,9 @@ pub(super) fn replace(
                 }
                 reading.warn(error);
             }
+            sent += batch.len() as u64;
+            bytes += batch.iter().map(|it| it.booked_bytes()).sum::<u64>();
+            reading.progress.show(sent, bytes, None);
         }
         for (entry, values) in own
             .iter()

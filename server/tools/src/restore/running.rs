@@ -6,6 +6,7 @@ use anyhow::{Result, bail};
 use bailiwick_backup::layout::database_id;
 use bailiwick_backup::moment::Moment;
 use bailiwick_backup::restore::Image;
+use bailiwick_frame::reply::Resp2Frame;
 use bailiwick_keyspace::slot_range::quoted;
 use bailiwick_services::backup::capture::CapturePlan;
 use bailiwick_services::node_client::NodeClient;
@@ -13,10 +14,12 @@ use bailiwick_services::rdb_input::shown_key;
 use bailiwick_settings::clock::now_ms;
 use bailiwick_settings::config::{NodeLogin, RestoreArgs};
 
+use super::children::ChildHomes;
 use super::definitions::{self, RuleTime, shell_word};
 use super::destination::DestinationNodes;
+use super::orders::query;
 use super::staging::{Staging, patiently, undo_moment};
-use super::{Restored, open_keys};
+use super::{Restored, cluster_settings, groups, open_keys, spreads};
 use crate::capture::plan_of;
 use crate::reading::Reading;
 use crate::scanning::{pattern_of, scan_page, select};
@@ -30,26 +33,46 @@ pub(super) fn restore(
     let (client, image) = (&mut NodeClient::log_in(login)?, &restored.image);
     // Going back within one database must not bring back a password that was changed since.
     let is_other = plan_of(client)?.database != database_id(image.root().keyspace.seed());
-    let wants = |what: &str| match &args.only {
-        Some(only) => only.iter().any(|it| it == what),
-        None => what == "keys" || is_other && args.prefix.is_empty(),
-    };
+    let wants = |what: &str| args.includes(what, is_other);
     if wants("keys") && !image.gaps.is_empty() {
         refuse_uncovered_keys(&mut NodeClient::log_in(login)?, image)?;
     }
+    let is_whole = is_other && args.prefix.is_empty() && wants("prefixes");
+    let is_new = is_whole && count_keys(&mut NodeClient::log_in(login)?)? == Some(0);
+    if is_whole {
+        groups::restore(client, image, is_new, &mut reading.progress)?;
+    }
+    let settings = match is_whole && args.only.is_none() {
+        true => cluster_settings::restore(client, image, is_new, &mut reading.progress)?,
+        false => Vec::new(),
+    };
     if wants("prefixes") {
-        definitions::restore_prefixes(client, image, reading)?;
+        definitions::restore_prefixes(client, image, is_new, reading)?;
     } else if is_other && args.only.is_none() {
         definitions::check_residency(client, image)?;
     }
-    if wants("keys") {
-        restore_keys(client, login, image, reading)?;
-    }
+    let releases = match is_new {
+        true => spreads::steer(client, image, &mut reading.progress)?,
+        false => Vec::new(),
+    };
+    let outcome = match wants("keys") {
+        true => restore_keys(client, login, image, is_new, reading),
+        false => Ok(()),
+    };
+    // The planner gets its slots back after a failure too.
+    let released = releases
+        .iter()
+        .try_for_each(|it| it.offer(client, &mut reading.progress).map(drop));
+    outcome?;
+    released?;
     if wants("prefixes") {
         definitions::restore_rules(client, image, RuleTime::AfterKeys, reading)?;
     }
     if wants("functions") {
         definitions::restore_functions(client, image, reading)?;
+    }
+    for order in settings {
+        order.offer(client, &mut reading.progress)?;
     }
     // Last, since they may end the rights of this connection.
     if wants("users") {
@@ -58,8 +81,22 @@ pub(super) fn restore(
     Ok(())
 }
 
+/// `None` if the node refuses to count. Staged keys are not included, so an interrupted restore
+/// continues as it began.
+pub(super) fn count_keys(client: &mut NodeClient) -> Result<Option<i64>> {
+    let (mut database, mut keys) = (0, 0);
+    while select(client, database)? {
+        let Resp2Frame::Integer(count) = query(client, &[b"DBSIZE"])? else {
+            return Ok(None);
+        };
+        keys += count;
+        database += 1;
+    }
+    Ok((database > 0).then_some(keys))
+}
+
 /// A restore deletes the keys that its image lacks, which is wrong where the source has a gap.
-fn refuse_uncovered_keys(client: &mut NodeClient, image: &Image) -> Result<()> {
+pub(super) fn refuse_uncovered_keys(client: &mut NodeClient, image: &Image) -> Result<()> {
     let restored: HashSet<Vec<u8>> = image
         .keys()
         .filter(|(_, it)| !image.covers(it.key()))
@@ -89,11 +126,14 @@ fn restore_keys(
     client: &mut NodeClient,
     login: &NodeLogin,
     image: &Image,
+    is_new: bool,
     reading: &mut Reading,
 ) -> Result<()> {
     let (mut plan, now) = (plan_of(client)?, Moment(now_ms()));
     let nodes = DestinationNodes::ask(client)?;
-    nodes.check_room(image)?;
+    if !is_new {
+        nodes.check_room(image)?;
+    }
     if nodes.has_failing_backup() {
         // The target may even have the backup of another database.
         plan.targets.clear();
@@ -112,8 +152,12 @@ fn restore_keys(
     let before = if is_open(&image.prefix) {
         undo_moment(client)?
     } else {
+        let mut homes = ChildHomes::of(client, image, is_new)?;
         let mut staging = Staging::begin(client, image, &strong, &mut reading.progress)?;
-        staging.send(&mut reading.progress)?;
+        staging.send(&mut reading.progress, |client, keys, progress| {
+            homes.place(client, keys, progress)
+        })?;
+        homes.finish(staging.client(), &mut reading.progress)?;
         staging.commit(&mut reading.progress)?
     };
     reading
@@ -162,6 +206,7 @@ fn undo_advice(plan: &CapturePlan, login: &NodeLogin, prefix: &[u8], before: &st
     ] {
         line.extend((!value.is_empty()).then(|| format!(" --{flag} {}", shell_word(value))));
     }
+    line.extend((plan.is_protected == Some(true)).then_some(" --replace"));
     line + if login.tls.is_some() {
         "  # and the flags for TLS"
     } else {

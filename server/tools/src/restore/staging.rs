@@ -82,14 +82,26 @@ impl<'a> Staging<'a> {
         })
     }
 
-    pub(super) fn send(&mut self, progress: &mut Progress) -> Result<()> {
+    /// `after_batch` gets the keys of each batch that the node has taken.
+    pub(super) fn send(
+        &mut self,
+        progress: &mut Progress,
+        mut after_batch: impl FnMut(
+            &mut NodeClient,
+            &[(usize, Cow<'a, Entry>)],
+            &mut Progress,
+        ) -> Result<(), NodeError>,
+    ) -> Result<()> {
         progress.begin("sent");
         let mut bytes = 0;
         while self.sent < self.keys.len() {
+            let first = self.sent;
             match patiently(|| self.send_batch()) {
                 Ok(batch_bytes) => bytes += batch_bytes as u64,
                 Err(error) => return Err(self.give_up(&error)),
             }
+            after_batch(self.client, &self.keys[first..self.sent], progress)
+                .map_err(|it| self.give_up(&it))?;
             progress.show(
                 self.sent as u64,
                 bytes,
@@ -97,6 +109,10 @@ impl<'a> Staging<'a> {
             );
         }
         Ok(())
+    }
+
+    pub(super) fn client(&mut self) -> &mut NodeClient {
+        self.client
     }
 
     /// Replaces the keys, and returns the last moment before that.

@@ -1,0 +1,205 @@
+//! One command gives empty nodes the shape of the cluster that was lost.
+
+use bailiwick_harness::cluster::{Cluster, Options};
+use bailiwick_harness::lines::Lines;
+use bailiwick_harness::server::{self, wait_until};
+
+use super::s3::{self, S3Server};
+use super::{expect_tool, path_in, run_all};
+
+const SETUP: &[&str] = &[
+    "GROUP CREATE eu REGIONS eu:1",
+    "GROUP CREATE us NODES 2",
+    "GROUP CREATE ap REGIONS ap:1",
+    "PREFIX CREATE eu: GROUP eu WITHIN eu",
+    "PREFIX CREATE us: GROUP us READERS ap",
+    "PREFIX SET us: FEED us:feed MAXLEN 50",
+    "PREFIX SET us: MAXMEMORY 1mb MAXMEMORY-POLICY allkeys-lru MAXOPS 5000",
+    "PREFIX CREATE room: GROUP eu EACH : FOLLOW 3600 MAXMEMORY 1mb",
+    "PREFIX CREATE cart: OPEN NODES 1 2:3 COPIES 2 READ 1 WRITE 2 CONFLICTS error",
+    "PREFIX CREATE s: SPREAD GROUPS eu",
+    "PREFIX MOVE s: SLOTS 0-63 GROUP ap",
+    "PREFIX CREATE t: SPREAD REGION us",
+    "CONFIG CLUSTER SET slowlog-max-len 77 maxmemory 1gb",
+    "CONFIG SET hash-max-listpack-entries 7",
+    "PREFIX SET cold: STORE DISK MAXDISK 1gb",
+    "ACL SETUSER app on >secret ~* +@read",
+    "MSET plain 1 eu:1 2 us:1 3 s:1 4 t:1 5 cold:1 6",
+    "SET cart:1 7",
+    "GROUP SET root REGIONS eu:1",
+];
+
+fn three_regions(arguments: &[&str]) -> Cluster {
+    let mut options = Options::direct(3);
+    options.group = vec![1];
+    options
+        .regions
+        .extend((1..).zip(["eu", "us", "ap"].map(String::from)));
+    options.arguments = Vec::from_iter(
+        ["--threads", "1", "--fsync", "never"]
+            .iter()
+            .chain(arguments)
+            .map(ToString::to_string),
+    );
+    let environment = Vec::from_iter(["env"].into_iter().chain(s3::ENVIRONMENT).map(String::from));
+    options
+        .through
+        .extend((1..=3).map(|it| (it, environment.clone())));
+    Cluster::start(&options).unwrap()
+}
+
+/// Repeats each line until it is accepted, since nodes may be starting and keys moving.
+fn arrange(client: &mut Lines, lines: &[&str]) {
+    for line in lines {
+        let waited = wait_until(line, || !client.call(line).starts_with('-'));
+        assert!(waited.is_ok(), "{line}: {}", client.call(line));
+    }
+}
+
+/// Waits until the root group, which is the home of the prefix, has given away all slots.
+fn await_spread(client: &mut Lines, prefix: &str) {
+    wait_until("the slots", || {
+        let info = client.call(&format!("PREFIX INFO '{prefix}'"));
+        info.split_once("ranges")
+            .is_some_and(|it| !it.1.contains("root"))
+    })
+    .unwrap();
+}
+
+/// The replies about the shape, without the numbers that depend on a cluster's history.
+fn shape_of(client: &mut Lines) -> Vec<String> {
+    let queries = [
+        "GROUP LIST",
+        "PREFIX LIST CURSOR 0",
+        "PREFIX POLICIES",
+        "PREFIX INFO s:",
+        "PREFIX INFO t:",
+        "PREFIX INFO cart:",
+        "CONFIG CLUSTER GET max* slow*",
+        "CONFIG GET hash-max-listpack-entries",
+        "ACL LIST",
+        "MGET plain eu:1 us:1 s:1 t:1 cold:1 room:1:a room:2:a room:3:a cart:1",
+    ];
+    let varying = [
+        "epoch",
+        "configuration",
+        "leader",
+        "bytes",
+        "state",
+        "hints",
+        "differences",
+    ];
+    Vec::from_iter(queries.map(|query| {
+        let reply = client.call(query);
+        let words = Vec::from_iter(reply.split('|').filter(|it| !it.starts_with('$')));
+        assert!(words.len() > 1, "{query}: {reply}");
+        let kept = words.windows(2).filter(|it| !varying.contains(&it[0]));
+        Vec::from_iter(kept.filter_map(|it| it[1].split(",reachable").next())).join(" ")
+    }))
+}
+
+#[test]
+fn three_regions_return_from_s3_with_their_groups_rules_homes_users_and_settings() {
+    let s3 = S3Server::start();
+    let target = s3::target(s3.address);
+    let targets = format!("{target},eu={}", target.replace("shop", "europe"));
+    let old = three_regions(&["--backup-interval", "100ms"]);
+    let client = &mut old.lines(1);
+    arrange(client, SETUP);
+    for (room, group) in [(1, "eu"), (2, "us"), (3, "ap")] {
+        arrange(
+            client,
+            &[
+                &format!("SET room:{room}:a 1"),
+                &format!("PREFIX MOVE room:{room}: GROUP {group}"),
+            ],
+        );
+        wait_until("the move", || {
+            client
+                .call(&format!("PREFIX OWNER room:{room}:"))
+                .ends_with(group)
+        })
+        .unwrap();
+    }
+    await_spread(client, "s:");
+    await_spread(client, "t:");
+    arrange(
+        client,
+        &[&format!("CONFIG CLUSTER SET backup-to '{targets}'")],
+    );
+    for (node, stream) in [(1, "open prefix"), (2, "open prefix"), (3, "group")] {
+        let client = &mut old.lines(node);
+        wait_until(stream, || client.call("INFO backup").contains(stream)).unwrap();
+        super::await_status(client, "ok");
+    }
+    let (before, at) = (shape_of(client), super::moment(client));
+    super::await_moment(&[&targets], &at);
+    drop(old);
+
+    let new = three_regions(&[]);
+    let (client, to) = (&mut new.lines(1), new.address(1).to_string());
+    for node in 1..=3 {
+        arrange(&mut new.lines(node), &["DBSIZE"]);
+    }
+    let restore = ["restore", &targets, "--at", &at, "--to", &to];
+    let said = expect_tool(&restore, 0, "left out CONFIG CLUSTER SET backup-to");
+    assert_eq!(said.matches("left out").count(), 1, "{said}");
+    assert_eq!(shape_of(client), before, "{said}");
+    assert_eq!(client.call("CONFIG CLUSTER GET backup-to"), "*0");
+
+    // Now it has keys.
+    run_all(
+        client,
+        &[
+            "GROUP SET ap MANUAL",
+            "CONFIG CLUSTER UNSET slowlog-max-len",
+            "PREFIX MOVE room:2: GROUP eu",
+        ],
+    );
+    wait_until("the changes", || {
+        client.call("PREFIX OWNER room:2:").ends_with("eu")
+            && !client.call("GROUP LIST").contains("REGIONS ap")
+    })
+    .unwrap();
+    let changed = shape_of(client);
+    let said = expect_tool(&restore, 0, "left out GROUP SET ap");
+    assert_eq!(shape_of(client), changed, "{said}");
+}
+
+#[test]
+fn spread_keys_that_fit_into_no_single_node_return_with_a_rule_each_below_them() {
+    let directory = server::directory().unwrap();
+    let (target, limit) = (path_in(&directory, "backup"), ["--maxmemory", "20mb"]);
+    let old = three_regions(&limit);
+    let client = &mut old.lines(1);
+    arrange(
+        client,
+        &[
+            "GROUP CREATE a NODES 2",
+            "GROUP CREATE b NODES 3",
+            "PREFIX SET '' SPREAD GROUPS a b",
+        ],
+    );
+    await_spread(client, "");
+    let reply = client.call("PREFIX SET room: EACH :");
+    assert!(!reply.starts_with("-ERR"), "{reply}");
+    arrange(client, &["PREFIX SET room: EACH :"]);
+    for key in 0..400 {
+        arrange(client, &[&format!("SET k{key} {}", "x".repeat(56_000))]);
+    }
+    let from = old.address(1).to_string();
+    expect_tool(&["backup", "now", &target, "--from", &from], 0, "written");
+    drop(old);
+
+    let new = three_regions(&limit);
+    for node in 1..=3 {
+        arrange(&mut new.lines(node), &["DBSIZE"]);
+    }
+    let to = new.address(1).to_string();
+    expect_tool(
+        &["restore", &target, "--at", "latest", "--to", &to],
+        0,
+        "400 keys",
+    );
+    assert!(new.lines(1).call("PREFIX POLICIES").contains("EACH"));
+}
