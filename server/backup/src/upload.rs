@@ -27,8 +27,8 @@ use crate::moment::Moment;
 use crate::repository::Repository;
 use crate::writer::{GenerationWriter, SnapshotSource, claim};
 use branch::{Branch, time_of_last};
-use check::BackupCheck;
 pub use check::WrittenHead;
+use check::{BackupCheck, find_damage};
 use ownership::Ownership;
 
 /// A restore replays at most this much log, or twice the size of the snapshot before it.
@@ -246,7 +246,10 @@ impl Upload {
         }
         head.users = current.users.0;
         let had_base = current.snapshot.is_some() || current.is_branch;
-        current.tend_snapshot(source, head.sealed, keep, &self.permit);
+        // A new snapshot would hide from the check what this round's moment needs.
+        if !current.check.is_inherited {
+            current.tend_snapshot(source, head.sealed, keep, &self.permit);
+        }
         head.has_snapshot = current.snapshot.is_some();
         current.writer.put_head(&head)?;
         if rare::fails("backup-head-answer-lost") {
@@ -257,6 +260,13 @@ impl Upload {
         }
         self.ownership.written = Some(head.sealed);
         current.check.is_requested |= std::mem::take(&mut self.is_check_requested);
+        if current.check.is_inherited {
+            let outcome = current.check_inherited(&head);
+            current.tend_snapshot(source, head.sealed, keep, &self.permit);
+            if let Some(loss) = outcome? {
+                (self.loss, self.safe) = (Some((head.sealed, loss)), None);
+            }
+        }
         current.start_check(&head);
         let has_base = had_base || current.snapshot.is_some_and(|it| it.0 <= head.sealed);
         if has_base && current.check.damage.is_none() {
@@ -314,7 +324,7 @@ impl Upload {
 
     /// Makes sure that there is a generation, and from time to time that it is the right one.
     fn review(&mut self, source: &mut dyn StreamSource, head: &Head) -> Result<(), Error> {
-        // Another generation would not know of the damage, and could refer to it.
+        // A change of generation would give up the snapshot that is awaited.
         let is_recent = |it: &Current| {
             it.snapshot.is_none()
                 || it.check.damage.is_some()
@@ -350,16 +360,24 @@ impl Upload {
                     None => break,
                 }
             }
-            self.safe = self.safe.max(generation.span().map(|it| *it.end()));
+            let end = generation.span().map(|it| *it.end());
             match resume(&generation, source) {
                 Ok(Some(resumed)) => {
                     rare::mark("backup-generation-resumed");
-                    self.current = Some(resumed);
+                    (self.current, self.safe) = (Some(resumed), self.safe.max(end));
                     return Ok(());
                 }
                 Err(error) if !error.is_damage() => return Err(error),
                 // Its own generation may still be there.
                 _ if self.current.is_some() => {}
+                // Its end is the last safe moment until the new generation has a base.
+                _ if end > self.safe => {
+                    match find_damage(&generation)? {
+                        Some(loss) => (self.loss, self.safe) = (Some((head.sealed, loss)), None),
+                        None => self.safe = end,
+                    }
+                    break;
+                }
                 _ => break,
             }
         }
@@ -418,6 +436,7 @@ impl Upload {
             current.writer.put_head(&empty_head)?;
             current.writer.put_reference(generation, index, from)?;
             (current.next, current.is_branch) = (index + 1, true);
+            current.check.is_inherited = true;
         } else if let Some(born) = born {
             current.writer.put_head(&empty_head)?;
             // Before its first entry, any other group is empty.
@@ -459,6 +478,7 @@ fn resume(
     let (repository, folder) = (repository.clone(), generation.folder.clone());
     let mut current = Current::new(GenerationWriter { repository, folder }, index + 1, now);
     current.is_branch = snapshot.is_reference;
+    current.check.is_inherited = true;
     if !snapshot.is_reference {
         let manifest: Manifest = generation.repository.get_json(&generation.name(snapshot))?;
         current.snapshot = Some((snapshot.moment, manifest.bytes));

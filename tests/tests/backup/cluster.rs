@@ -121,6 +121,26 @@ fn everything_comes_back_in_the_same_cluster_and_in_one_of_another_shape() {
 }
 
 #[test]
+fn pruning_keeps_the_last_moment_of_a_region_that_is_down_with_its_target() {
+    let directory = server::directory().unwrap();
+    let [main, american, away] = ["main", "american", "away"].map(|it| path_in(&directory, it));
+    let both = format!("{main},us={american}");
+    let mut world = regions(&["eu", "us"], &path_in(&directory, "first"));
+    let client = &mut world.cluster.lines(1);
+    run_all(client, &["PREFIX SET us: WITHIN us", "SET us:1 1"]);
+    run_all(client, &[&format!("CONFIG CLUSTER SET backup-to '{both}'")]);
+    await_all(&world, "group");
+    let at = moment(client);
+    await_moment(&[&both], &at);
+    world.cluster.kill(2).unwrap();
+    std::fs::rename(&american, &away).unwrap();
+    run_all(client, &["CONFIG SET backup-keep 2s"]);
+    let warning = "a group and its target are out of reach";
+    world.cluster.wait_for_output(1, warning).unwrap();
+    await_moment(&[&main, &away], &at);
+}
+
+#[test]
 fn confined_keys_go_only_to_a_target_of_their_region_and_a_lost_region_holds_up_no_other() {
     let directory = server::directory().unwrap();
     let [main, american, file] = ["main", "american", "file"].map(|it| path_in(&directory, it));

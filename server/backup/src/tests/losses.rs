@@ -56,6 +56,33 @@ fn what_is_called_safe_after_a_check_restores_whatever_was_lost() {
 }
 
 #[test]
+fn a_successor_checks_what_it_takes_over() {
+    // It continues the generation, leaves a gap, or refers to the generation.
+    for (directory, trimmed) in [(0, 0), (0, 3), (1, 0)] {
+        for kind in ["parts/", "log/", "nothing"] {
+            let (mut world, mut upload) = started();
+            world.log.write();
+            round(&mut world, &mut upload);
+            world.log.write();
+            world.log.trimmed = trimmed;
+            lose(&world, |it| it.contains(kind));
+            let mut successor = world.upload_from(directory);
+            let case = format!("{directory} {trimmed} {kind}");
+            for _ in 0..6 {
+                world.log.now_ms += 6000;
+                round(&mut world, &mut successor);
+                if let Some(at) = successor.safe() {
+                    let found = digest_at(&world.catalog().unwrap(), at);
+                    assert_eq!(found, Ok(world.log.digest_at(at)), "{case}");
+                    assert!(kind != "nothing" || successor.loss().is_none(), "{case}");
+                }
+            }
+            assert!(successor.safe() > upload.safe(), "{case}");
+        }
+    }
+}
+
+#[test]
 fn repaired_users_serve_earlier_moments_too() {
     let (mut world, mut upload) = started();
     let at = upload.safe().unwrap();

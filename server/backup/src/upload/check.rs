@@ -44,9 +44,11 @@ impl WrittenHead {
     }
 }
 
-/// The checks of one generation. They run on a thread of their own, so the log goes on meanwhile.
+/// The checks of one generation. Periodic ones run on a thread, so the log goes on meanwhile.
 pub(super) struct BackupCheck {
     pub(super) is_requested: bool,
+    /// True while it relies on objects of an earlier upload that this one has not looked for.
+    pub(super) is_inherited: bool,
     /// What keeps the latest moment from being restored.
     pub(super) damage: Option<Error>,
     pub(super) running: Option<JoinHandle<Result<CheckOutcome, Error>>>,
@@ -65,6 +67,7 @@ impl BackupCheck {
     pub(super) fn new(now: Moment) -> Self {
         Self {
             is_requested: false,
+            is_inherited: false,
             damage: None,
             running: None,
             listed: (now, 1),
@@ -74,6 +77,14 @@ impl BackupCheck {
 }
 
 impl Current {
+    /// Checks what was taken over, and returns what was lost. The round waits for that, since it could
+    /// call the stream neither safe nor unsafe. `head` has been written.
+    pub(super) fn check_inherited(&mut self, head: &Head) -> Result<Option<Error>, Error> {
+        let outcome = run_check(&self.writer, head.index, head.users, true)?;
+        (self.check.is_inherited, self.check.is_requested) = (false, false);
+        Ok(self.note_check(outcome, head.sealed))
+    }
+
     /// Starts a check if one is due. `head` has been written.
     pub(super) fn start_check(&mut self, head: &Head) {
         let has_base = self.snapshot.is_some() || self.is_branch;
@@ -97,6 +108,10 @@ impl Current {
             self.check.is_requested |= self.check.damage.is_some();
             return None;
         };
+        self.note_check(outcome, now)
+    }
+
+    fn note_check(&mut self, outcome: CheckOutcome, now: Moment) -> Option<Error> {
         if outcome.log_pages > 0 {
             self.check.listed = (now, outcome.log_pages);
         }
@@ -113,6 +128,13 @@ impl Current {
         self.check.damage.clone_from(&outcome.damage);
         outcome.damage.or(outcome.lost_users)
     }
+}
+
+/// What keeps the end of a generation from being restored.
+pub(super) fn find_damage(generation: &Generation) -> Result<Option<Error>, Error> {
+    let (repository, folder) = (generation.repository.clone(), generation.folder.clone());
+    let writer = GenerationWriter { repository, folder };
+    Ok(run_check(&writer, generation.head.index, Moment(0), true)?.damage)
 }
 
 fn run_check(

@@ -18,7 +18,7 @@ use bailiwick_replication::NodeId;
 use bailiwick_runtime::{Task, Wait, threads};
 use bailiwick_settings::config::BackupSettings;
 
-use super::peers::PeerReports;
+use super::peers::{PeerReports, oldest_backup};
 use super::read_back::ReadBack;
 use super::uploader::{UploadSetup, Uploader};
 use super::{BackupReport, StreamReport};
@@ -375,8 +375,20 @@ impl BackupSupervisor {
             if own.is_empty() {
                 return Ok(());
             }
-            let live = Vec::from_iter(all_groups(&core).into_keys().map(StreamId::Group));
-            retention::prune(&Catalog::read(&own)?, &live, now.before(keep))
+            let catalog = Catalog::read(&own)?;
+            let mut groups = Vec::from_iter(all_groups(&core).into_keys());
+            let live = Vec::from_iter(groups.iter().copied().map(StreamId::Group));
+            // The last common moment also depends on the groups in targets that cannot be read here.
+            let spans = catalog.spans();
+            let is_unseen = |id: u32| spans.get(&StreamId::Group(id)).is_none_or(Vec::is_empty);
+            groups.retain(|id| own.len() < setup.targets.len() && is_unseen(*id));
+            let Some(age) = oldest_backup(&core, &groups) else {
+                tracing::warn!(
+                    "old parts of the backup are kept, since a group and its target are out of reach"
+                );
+                return Ok(());
+            };
+            retention::prune(&catalog, &live, now.before(keep.max(age)))
         };
         self.pruned_at = Instant::now();
         self.pruning = threads::spawn_with_result("backup-prune", prune).ok();
