@@ -81,3 +81,17 @@ fn a_node_with_an_ambiguous_value_starts_and_warns() {
     let has_warned = || node.output().contains("backup-keep: M is ambiguous");
     wait_until("the warning", has_warned).unwrap();
 }
+
+#[test]
+fn a_dry_run_refuses_for_lack_of_memory_where_the_restore_does() {
+    let directory = server::directory().unwrap();
+    let node = server::start(&["--maxmemory-policy", "allkeys-lru"]).unwrap();
+    let (target, port) = (path_in(&directory, "backup"), node.port().to_string());
+    run_all(&mut node.lines(), &["SETRANGE large 3000000 x"]);
+    expect_tool(&["backup", "now", &target, "--from", &port], 0, "written");
+    run_all(&mut node.lines(), &["FLUSHALL", "CONFIG SET maxmemory 2mb"]);
+    for flag in ["--dry-run", "--replace"] {
+        let words = ["restore", &target, "--at", "latest", "--to", &port, flag];
+        expect_tool(&words, 1, "could be evicted");
+    }
+}

@@ -203,3 +203,106 @@ fn spread_keys_that_fit_into_no_single_node_return_with_a_rule_each_below_them()
     );
     assert!(new.lines(1).call("PREFIX POLICIES").contains("EACH"));
 }
+
+fn back_up(cluster: &Cluster, target: &str) {
+    let from = cluster.address(1).to_string();
+    expect_tool(&["backup", "now", target, "--from", &from], 0, "written");
+}
+
+fn expect_restore(cluster: &Cluster, target: &str, code: i32, text: &str) {
+    arrange(&mut cluster.lines(1), &["DBSIZE"]);
+    let to = cluster.address(1).to_string();
+    expect_tool(
+        &["restore", target, "--at", "latest", "--to", &to],
+        code,
+        text,
+    );
+}
+
+/// Writes 80 keys of 4 MB in all, with each of the prefixes `a:` and `b:`.
+fn fill(client: &mut Lines) {
+    let value = "x".repeat(50_000);
+    for key in 0..80 {
+        arrange(
+            client,
+            &[
+                &format!("SET a:{key} {value}"),
+                &format!("SET b:{key} {value}"),
+            ],
+        );
+    }
+}
+
+#[test]
+fn a_limit_that_would_evict_restored_keys_is_left_out() {
+    let directory = server::directory().unwrap();
+    let (target, old) = (path_in(&directory, "backup"), three_regions(&[]));
+    let client = &mut old.lines(1);
+    arrange(
+        client,
+        &["GROUP CREATE b NODES 2", "PREFIX CREATE b: GROUP b"],
+    );
+    wait_until("the move", || {
+        client.call("PREFIX OWNER b:").ends_with("|b")
+    })
+    .unwrap();
+    fill(client);
+    arrange(
+        client,
+        &["CONFIG CLUSTER SET maxmemory 6mb maxmemory-policy allkeys-lru"],
+    );
+    back_up(&old, &target);
+    drop(old);
+
+    let new = three_regions(&[]);
+    arrange(&mut new.lines(1), &["GROUP CREATE b NODES 1"]);
+    expect_restore(&new, &target, 0, "left out CONFIG CLUSTER SET maxmemory ");
+    assert_eq!(new.lines(1).call("DBSIZE"), ":160");
+}
+
+#[test]
+fn keys_that_a_small_new_cluster_evicts_are_reported() {
+    let directory = server::directory().unwrap();
+    let (target, old) = (path_in(&directory, "backup"), three_regions(&[]));
+    let client = &mut old.lines(1);
+    arrange(client, &["PREFIX CREATE b: OPEN NODES 1 COPIES 1"]);
+    fill(client);
+    back_up(&old, &target);
+    drop(old);
+
+    let new = three_regions(&["--maxmemory", "7mb", "--maxmemory-policy", "allkeys-lru"]);
+    expect_restore(&new, &target, 3, "restored keys could be evicted");
+}
+
+#[test]
+fn the_root_group_skips_a_node_that_is_down_and_grows_on_after_an_interruption() {
+    let directory = server::directory().unwrap();
+    let (target, old) = (path_in(&directory, "backup"), three_regions(&[]));
+    arrange(
+        &mut old.lines(1),
+        &["GROUP ADD root 2", "GROUP ADD root 3", "SET a 1"],
+    );
+    back_up(&old, &target);
+    drop(old);
+
+    let mut new = three_regions(&[]);
+    let client = &mut new.lines(1);
+    let await_down = |client: &mut Lines, count: usize| {
+        let mut down = || {
+            client
+                .call("CLUSTER STATUS")
+                .matches(r#""connected":false"#)
+                .count()
+        };
+        wait_until("the links", || down() == count).unwrap();
+    };
+    await_down(client, 0);
+    new.kill(3).unwrap();
+    await_down(client, 1);
+    expect_restore(&new, &target, 0, "or they are down");
+
+    new.restart(3).unwrap();
+    arrange(client, &["DEL a", "GROUP ADD root 2"]);
+    await_down(client, 0);
+    expect_restore(&new, &target, 0, "GROUP ADD root 3\n");
+}

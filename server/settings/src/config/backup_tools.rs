@@ -23,8 +23,8 @@ const ABOUT_RESTORE: &str = "\
 Brings back the data of one moment, from a backup or from the files of stopped nodes: into the data
 directory of a new node, into an RDB file, or into a running node or cluster.
 
-With --to, all keys there, or all that begin with --prefix, are replaced at one instant. Clients go on
-until then. If the run is interrupted, repeat it with the same moment. At a terminal it asks first.";
+With --to, all keys, or those that begin with --prefix, are replaced atomically while clients are
+served. In a terminal, it asks for confirmation. After an interruption, retry with the same --at.";
 
 const EPILOGUE: &str = "\
 A TARGET is a directory or s3://bucket/path[?endpoint=URL], with AWS_ACCESS_KEY_ID and

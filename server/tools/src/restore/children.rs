@@ -42,7 +42,8 @@ impl<'a> ChildHomes<'a> {
             names: BTreeMap::new(),
             left_out: BTreeMap::new(),
         };
-        if !is_new {
+        let policies = image.root().authority.policies();
+        if !is_new || policies.iter().all(|it| it.1.each.is_none()) {
             return Ok(all);
         }
         let shape = PresentShape::ask(client)?;

@@ -9,6 +9,7 @@ use bailiwick_keyspace::Thresholds;
 use bailiwick_services::node_client::{NodeClient, NodeError};
 use bailiwick_settings::config::ClusterValues;
 
+use super::destination::DestinationNodes;
 use super::groups::{HAS_KEYS, PresentShape};
 use super::orders::{ShapeOrder, query, text_field};
 use crate::progress::Progress;
@@ -26,13 +27,14 @@ const IS_SET: &str = "it has another value here";
 pub(super) fn restore(
     client: &mut NodeClient,
     image: &Image,
+    shape: &PresentShape,
     is_new: bool,
     progress: &mut Progress,
-) -> Result<Vec<ShapeOrder>, NodeError> {
+) -> Result<Vec<(String, String)>, NodeError> {
     let shared = query(client, &[b"CONFIG", b"CLUSTER", b"GET", b"*"])?;
     let mut later = Vec::new();
     for (name, value) in values(image) {
-        let order = ShapeOrder::of_line(&format!("CONFIG CLUSTER SET {name}")).with_value(&value);
+        let order = order_of(&name, &value);
         match (name.as_str(), text_field(&shared, &name)) {
             (_, Some(present)) if present == value => {}
             (_, Some(_)) => order.leave_out(IS_SET, progress),
@@ -46,13 +48,45 @@ pub(super) fn restore(
             _ if is_needed_by_keys(client, image, &name, &value)? => {
                 order.offer(client, progress)?;
             }
-            _ => later.push(order),
+            _ => later.push((name, value)),
         }
     }
-    if PresentShape::ask(client)?.is_cluster() {
+    if shape.is_cluster() {
         restore_thresholds(client, image, is_new, progress)?;
     }
     Ok(later)
+}
+
+/// Sets what [`restore`] has returned, unless it would evict restored keys or stop writes. In a cluster
+/// of another shape, a node may have more keys than any had before.
+pub(super) fn finish(
+    client: &mut NodeClient,
+    settings: &[(String, String)],
+    progress: &mut Progress,
+) -> Result<(), NodeError> {
+    for (name, value) in settings {
+        let full = match name.as_str() {
+            "maxmemory" => DestinationNodes::ask(client)?.full_node(Some(limit(value))),
+            "maxmemory-policy" if value != "noeviction" => {
+                DestinationNodes::ask(client)?.full_node(None)
+            }
+            _ => None,
+        };
+        let order = order_of(name, value);
+        if let Some(node) = full {
+            order.leave_out(
+                format_args!("the keys of node {node} reach maxmemory"),
+                progress,
+            );
+        } else {
+            order.offer(client, progress)?;
+        }
+    }
+    Ok(())
+}
+
+fn order_of(name: &str, value: &str) -> ShapeOrder {
+    ShapeOrder::of_line(&format!("CONFIG CLUSTER SET {name}")).with_value(value)
 }
 
 fn is_needed_by_keys(

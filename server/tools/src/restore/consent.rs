@@ -3,7 +3,6 @@
 use std::io::{self, IsTerminal as _, Write as _};
 
 use anyhow::{Result, bail};
-use bailiwick_backup::layout::database_id;
 use bailiwick_frame::reply::Resp2Frame;
 use bailiwick_keyspace::slot_range::quoted;
 use bailiwick_services::node_client::NodeClient;
@@ -11,7 +10,7 @@ use bailiwick_settings::config::{NodeLogin, RestoreArgs};
 
 use super::Restored;
 use super::destination::DestinationNodes;
-use super::running::{count_keys, refuse_uncovered_keys};
+use super::running::{brings_shape, count_keys, is_other_database, refuse_uncovered_keys};
 use super::staging::patiently;
 use crate::capture::plan_of;
 use crate::reading::Reading;
@@ -82,8 +81,10 @@ pub(super) fn try_out(
     reading.progress.say(&describe(args, login, restored)?);
     if args.includes("keys", false) {
         let (client, image) = (&mut NodeClient::log_in(login)?, &restored.image);
-        // An empty database has no keys to evict.
-        if count_keys(&mut NodeClient::log_in(login)?)? != Some(0) {
+        // A new cluster has no keys to evict.
+        if !brings_shape(args, is_other_database(client, image)?)
+            || count_keys(&mut NodeClient::log_in(login)?)? != Some(0)
+        {
             DestinationNodes::ask(client)?.check_room(image)?;
         }
         if !image.gaps.is_empty() {
@@ -96,8 +97,7 @@ pub(super) fn try_out(
 
 fn describe(args: &RestoreArgs, login: &NodeLogin, restored: &Restored) -> Result<String> {
     let (client, image) = (&mut NodeClient::log_in(login)?, &restored.image);
-    let database = patiently(|| plan_of(client))?.database;
-    let is_other = database != database_id(image.root().keyspace.seed());
+    let is_other = is_other_database(client, image)?;
     let relation = match is_other {
         true => "ANOTHER database than that of the backup",
         false => "the database of the backup",

@@ -14,7 +14,7 @@ use bailiwick_keyspace::slot_range::{prefix_of, quoted};
 use bailiwick_services::node_client::{NodeClient, NodeError};
 use bailiwick_state_machine::commands::dump_libraries;
 
-use super::groups::{HAS_KEYS, PresentShape, is_planned};
+use super::groups::{HAS_KEYS, LACKS_NODES, PresentShape, is_planned};
 use super::orders::{ShapeOrder, await_none, field, group_name, query, text, text_field, words_of};
 use super::spreads;
 use super::staging::patiently;
@@ -88,6 +88,7 @@ fn concerns(image: &Image, prefix: &[u8]) -> bool {
 pub(super) fn restore_prefixes(
     client: &mut NodeClient,
     image: &Image,
+    shape: &PresentShape,
     is_new: bool,
     reading: &mut Reading,
 ) -> Result<()> {
@@ -106,7 +107,15 @@ pub(super) fn restore_prefixes(
         for (prefix, home) in &round {
             let is_free = restore_home(client, prefix, home, is_new, reading)?;
             if let Some(settings) = &home.open {
-                restore_open(client, image, prefix, settings, (is_free, is_new), reading)?;
+                restore_open(
+                    client,
+                    image,
+                    shape,
+                    prefix,
+                    settings,
+                    (is_free, is_new),
+                    reading,
+                )?;
             } else if let Some(rule) = &home.spread {
                 spread.push((*prefix, rule.as_str(), is_free));
             }
@@ -126,7 +135,7 @@ pub(super) fn restore_prefixes(
             }
         }
         for (prefix, ..) in spread.into_iter().filter(|_| is_new) {
-            spreads::await_slots(client, prefix, &mut reading.progress)?;
+            spreads::await_slots(client, prefix, shape.is_paused(), &mut reading.progress)?;
         }
     }
     restore_rules(client, image, RuleTime::BeforeKeys, reading)?;
@@ -169,6 +178,7 @@ fn restore_home(
 fn restore_open(
     client: &mut NodeClient,
     image: &Image,
+    shape: &PresentShape,
     prefix: &[u8],
     settings: &OpenSettings,
     (is_free, is_new): (bool, bool),
@@ -208,11 +218,16 @@ fn restore_open(
         exact.leave_out(EXISTS, &mut reading.progress);
         return Ok(());
     }
-    let shape = PresentShape::ask(client)?;
-    let fits = settings.spans_regions
-        || nodes().all(|it| shape.region_of(it.id.0) == Some(it.region.as_str()));
+    let fits = nodes().all(|node| {
+        let is_in_region = |id: u64| shape.region_of(id) == Some(node.region.as_str());
+        if settings.spans_regions {
+            !shape.nodes(false).any(is_in_region)
+        } else {
+            is_in_region(node.id.0) && shape.nodes(true).any(|it| it == node.id.0)
+        }
+    });
     if is_new && !fits {
-        exact.leave_out("this cluster lacks the nodes", &mut reading.progress);
+        exact.leave_out(LACKS_NODES, &mut reading.progress);
     }
     let within = image.root().authority.policies().within(prefix);
     let allowed = within.map(|it| format!("REGIONS {}", it.1.join(" ")));

@@ -9,6 +9,8 @@ use crate::progress::size;
 
 /// Tables take about one part in this many beside their entries, and clients go on writing.
 const MEMORY_MARGIN: u64 = 4;
+/// A node in several groups evicts keys to keep one part in this many of its limit free.
+const EVICTION_MARGIN: u64 = 50;
 
 /// The `nodes` of `CLUSTER STATUS`.
 pub(super) struct DestinationNodes(Vec<Value>);
@@ -41,6 +43,18 @@ impl DestinationNodes {
             }
         }
         Ok(())
+    }
+
+    /// A node whose keys fill this `maxmemory`, or else its own, and cannot go to a disk.
+    pub(super) fn full_node(&self, limit: Option<u64>) -> Option<u64> {
+        let node = self.0.iter().find(|node| {
+            let memory = &node["report"]["memory"];
+            let [used, own] =
+                ["used_bytes", "max_bytes"].map(|it| memory[it].as_u64().unwrap_or(0));
+            let limit = limit.unwrap_or(own);
+            memory["spills"] != true && (1..used).contains(&(limit - limit / EVICTION_MARGIN))
+        })?;
+        node["id"].as_u64()
     }
 
     pub(super) fn has_failing_backup(&self) -> bool {

@@ -13,11 +13,14 @@ use super::orders::{ShapeOrder, await_none, query, text};
 use crate::progress::Progress;
 
 pub(super) const HAS_KEYS: &str = "this cluster has keys, or refuses DBSIZE";
+pub(super) const LACKS_NODES: &str = "this cluster lacks the nodes, or they are down";
 
 /// The nodes and groups of the destination.
+#[derive(Default)]
 pub(super) struct PresentShape(Value);
 
 impl PresentShape {
+    /// Takes a round of reports, of which a node makes only a few in a second.
     pub(super) fn ask(client: &mut NodeClient) -> Result<Self, NodeError> {
         let reply = query(client, &[b"CLUSTER", b"STATUS"])?;
         let status = text(&reply).and_then(|it| serde_json::from_slice(it).ok());
@@ -39,6 +42,13 @@ impl PresentShape {
     pub(super) fn region_of(&self, node: u64) -> Option<&str> {
         let node = list(&self.0["nodes"]).find(|it| it["id"] == node)?;
         Some(node["region"].as_str().unwrap_or_default())
+    }
+
+    /// The nodes that are up, or those that are down. An order that needs one of these waits in vain.
+    pub(super) fn nodes(&self, is_up: bool) -> impl Iterator<Item = u64> {
+        list(&self.0["nodes"])
+            .filter(move |it| it["connected"] == is_up)
+            .filter_map(|it| it["id"].as_u64())
     }
 
     /// The number of members that a rule asks for, and that are not among these nodes.
@@ -69,11 +79,12 @@ pub(super) fn is_of_region(name: &str, region: &str) -> bool {
 pub(super) fn restore(
     client: &mut NodeClient,
     image: &Image,
+    shape: &PresentShape,
     is_new: bool,
     progress: &mut Progress,
 ) -> Result<(), NodeError> {
-    let (root, shape) = (&image.root().authority, PresentShape::ask(client)?);
-    let nodes = BTreeSet::from_iter(list(&shape.0["nodes"]).filter_map(|it| it["id"].as_u64()));
+    let root = &image.root().authority;
+    let nodes = BTreeSet::from_iter(shape.nodes(true));
     let old_nodes = root.groups().flat_map(|it| &it.1.members).map(|it| it.node);
     let was_alone = BTreeSet::from_iter(old_nodes).len() == 1;
     let mut ruled = Vec::<(String, &String)>::new();
@@ -113,8 +124,11 @@ pub(super) fn restore(
                 absent.map(|it| format!("GROUP ADD {name} {it}")).collect()
             }
         };
-        // Nodes that join a cluster do not join its root group, so one member is nobody's choice.
-        let may_grow = present.is_none() || id == ROOT_GROUP && present_members.len() == 1;
+        // Nodes that join a cluster do not join its root group, so one member is nobody's choice. Two of
+        // the former ones are what an interrupted run leaves, and survive no failure either.
+        let is_unfinished = present_members.len() == 1
+            || present_members.len() == 2 && present_members.is_subset(&members);
+        let may_grow = present.is_none() || id == ROOT_GROUP && is_unfinished;
         let obstacle = if !is_new {
             Some(HAS_KEYS)
         } else if !present_rule.is_empty() || rule.is_none() && !may_grow {
@@ -122,7 +136,7 @@ pub(super) fn restore(
         } else if rule.map_or(!members.is_subset(&nodes), |it| {
             shape.shortfall(it, &nodes) > 0
         }) {
-            Some("this cluster lacks the nodes")
+            Some(LACKS_NODES)
         } else {
             None
         };

@@ -42,6 +42,11 @@ pub(super) fn run(args: &RestoreArgs) -> Result<Completion> {
             let restored = source::read(args, Some(work.cache()), reading)?;
             note_conflicts(&restored.image, reading);
             work.finish(&restored, reading)?;
+            if !args.backup.key_file.is_empty() {
+                reading
+                    .progress
+                    .say("add --backup-key-file too, or its backup will not be encrypted");
+            }
             restored
         }
         RestoreInto::File(path) => {

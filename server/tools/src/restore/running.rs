@@ -17,6 +17,7 @@ use bailiwick_settings::config::{NodeLogin, RestoreArgs};
 use super::children::ChildHomes;
 use super::definitions::{self, RuleTime, shell_word};
 use super::destination::DestinationNodes;
+use super::groups::PresentShape;
 use super::orders::query;
 use super::staging::{Staging, patiently, undo_moment};
 use super::{Restored, cluster_settings, groups, open_keys, spreads};
@@ -32,22 +33,26 @@ pub(super) fn restore(
 ) -> Result<()> {
     let (client, image) = (&mut NodeClient::log_in(login)?, &restored.image);
     // Going back within one database must not bring back a password that was changed since.
-    let is_other = plan_of(client)?.database != database_id(image.root().keyspace.seed());
+    let is_other = is_other_database(client, image)?;
     let wants = |what: &str| args.includes(what, is_other);
     if wants("keys") && !image.gaps.is_empty() {
         refuse_uncovered_keys(&mut NodeClient::log_in(login)?, image)?;
     }
-    let is_whole = is_other && args.prefix.is_empty() && wants("prefixes");
+    let is_whole = brings_shape(args, is_other);
     let is_new = is_whole && count_keys(&mut NodeClient::log_in(login)?)? == Some(0);
+    let shape = match is_whole {
+        true => PresentShape::ask(client)?,
+        false => PresentShape::default(),
+    };
     if is_whole {
-        groups::restore(client, image, is_new, &mut reading.progress)?;
+        groups::restore(client, image, &shape, is_new, &mut reading.progress)?;
     }
     let settings = match is_whole && args.only.is_none() {
-        true => cluster_settings::restore(client, image, is_new, &mut reading.progress)?,
+        true => cluster_settings::restore(client, image, &shape, is_new, &mut reading.progress)?,
         false => Vec::new(),
     };
     if wants("prefixes") {
-        definitions::restore_prefixes(client, image, is_new, reading)?;
+        definitions::restore_prefixes(client, image, &shape, is_new, reading)?;
     } else if is_other && args.only.is_none() {
         definitions::check_residency(client, image)?;
     }
@@ -71,14 +76,21 @@ pub(super) fn restore(
     if wants("functions") {
         definitions::restore_functions(client, image, reading)?;
     }
-    for order in settings {
-        order.offer(client, &mut reading.progress)?;
-    }
+    cluster_settings::finish(client, &settings, &mut reading.progress)?;
     // Last, since they may end the rights of this connection.
     if wants("users") {
         definitions::restore_users(client, &restored.users, login.user.as_deref(), reading)?;
     }
     Ok(())
+}
+
+pub(super) fn is_other_database(client: &mut NodeClient, image: &Image) -> Result<bool> {
+    Ok(patiently(|| plan_of(client))?.database != database_id(image.root().keyspace.seed()))
+}
+
+/// Whether a destination without keys counts as a new cluster.
+pub(super) fn brings_shape(args: &RestoreArgs, is_other: bool) -> bool {
+    is_other && args.prefix.is_empty() && args.includes("prefixes", is_other)
 }
 
 /// `None` if the node refuses to count. Staged keys are not included, so an interrupted restore
@@ -131,9 +143,11 @@ fn restore_keys(
 ) -> Result<()> {
     let (mut plan, now) = (plan_of(client)?, Moment(now_ms()));
     let nodes = DestinationNodes::ask(client)?;
-    if !is_new {
-        nodes.check_room(image)?;
-    }
+    // A new cluster has no keys to lose, and its nodes may share the restored ones.
+    let may_evict = match nodes.check_room(image) {
+        Err(error) if !is_new => return Err(error),
+        room => room.is_err(),
+    };
     if nodes.has_failing_backup() {
         // The target may even have the backup of another database.
         plan.targets.clear();
@@ -172,6 +186,9 @@ fn restore_keys(
             open_keys::replace(client, image, prefix.max(&image.prefix), &open, reading)?;
         }
     }
+    if may_evict {
+        warn_of_evictions(&mut NodeClient::log_in(login)?, image, reading)?;
+    }
     let conflicts = strong
         .iter()
         .filter(|it| image.conflicts() > 0 && image.siblings(it.0, it.1.key()).is_some());
@@ -189,6 +206,22 @@ fn restore_keys(
         image.at,
         login.address
     ));
+    Ok(())
+}
+
+/// Only staged keys are safe from eviction, and those of open prefixes are never staged.
+fn warn_of_evictions(client: &mut NodeClient, image: &Image, reading: &mut Reading) -> Result<()> {
+    // In this order, since a node that is no longer full has done its evicting.
+    let full = DestinationNodes::ask(client)?.full_node(None);
+    let present = count_keys(client)?.unwrap_or(0);
+    let now = now_ms();
+    let restored = image.keys().filter(|it| !it.1.is_expired(now)).count();
+    if full.is_some() || (present as usize) < restored {
+        reading.warn(format_args!(
+            "restored keys could be evicted: {present} of {restored} are there now. Raise maxmemory, \
+             and repeat the command"
+        ));
+    }
     Ok(())
 }
 

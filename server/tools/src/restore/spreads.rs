@@ -43,7 +43,12 @@ pub(super) fn steer(
     progress: &mut Progress,
 ) -> Result<Vec<ShapeOrder>, NodeError> {
     let mut later = Vec::new();
-    for (prefix, spread) in &image.root().authority.placement().spreads {
+    let spreads = &image.root().authority.placement().spreads;
+    if spreads.is_empty() {
+        return Ok(later);
+    }
+    let shape = PresentShape::ask(client)?;
+    for (prefix, spread) in spreads {
         let info = query(client, &[b"PREFIX", b"INFO", prefix])?;
         let rule = rule_of(image, prefix);
         let Some(rule) = rule.filter(|it| text_field(&info, "spread") == Some(it.as_str())) else {
@@ -56,7 +61,6 @@ pub(super) fn steer(
                 group_name(image, it.moving.map_or(it.group, |it| it.to))?,
             ))
         }));
-        let shape = PresentShape::ask(client)?;
         let groups = BTreeSet::from_iter(old.iter().map(|it| it.1.as_str()));
         let by_hand = moves(
             prefix,
@@ -77,7 +81,7 @@ pub(super) fn steer(
                 order.offer(client, progress)?;
             }
         }
-        await_slots(client, prefix, progress)?;
+        await_slots(client, prefix, shape.is_paused(), progress)?;
     }
     Ok(later)
 }
@@ -86,9 +90,9 @@ pub(super) fn steer(
 pub(super) fn await_slots(
     client: &mut NodeClient,
     prefix: &[u8],
+    is_paused: bool,
     progress: &mut Progress,
 ) -> Result<(), NodeError> {
-    let is_paused = PresentShape::ask(client)?.is_paused();
     await_none(&format!("slots of {}", quoted(prefix)), progress, |_| {
         let info = query(client, &[b"PREFIX", b"INFO", prefix])?;
         let Some((kind, names)) = text_field(&info, "spread").and_then(|it| it.split_once(' '))
