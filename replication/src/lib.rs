@@ -7,6 +7,7 @@
 //! - [`durable`]: replacing a file so that a crash never leaves half of it.
 //! - [`consensus`]: the replica of a group of a cluster, over omnipaxos, without I/O.
 //! - [`link`]: the connections between nodes.
+//! - [`steady_clock`]: the wall clock without its steps.
 //! - [`Level`]: which logs, checkpoints and messages of other builds a build understands;
 //!   [`Version`]: its name for operators.
 //!
@@ -20,8 +21,8 @@
 //! and reported ([`Recovery`]); damage anywhere else refuses the start and names file and offset
 //! ([`Error`]).
 //!
-//! The meaning of entries is up to the caller. Only [`link`] uses sockets, and clocks are used only
-//! there and where the log checks the free space of the disk.
+//! The meaning of entries is up to the caller. Only [`link`] uses sockets, and [`consensus`] reads
+//! no clock.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 #![cfg_attr(
@@ -48,6 +49,7 @@ mod memory_dir;
 pub mod net;
 mod place;
 pub mod spare;
+pub mod steady_clock;
 mod sys;
 mod version;
 mod wal;

@@ -23,6 +23,20 @@ pub fn uninterrupted<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T
     }
 }
 
+/// Nanoseconds of a monotonic clock that goes on while the machine is suspended: leases are
+/// measured by it.
+#[must_use]
+pub fn boot_ns() -> u64 {
+    let mut time = libc::timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
+    // SAFETY: the pointer refers to a local timespec, which outlives the call.
+    let status = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut time) };
+    assert_eq!(status, 0, "every Linux since 2.6.39 has CLOCK_BOOTTIME");
+    time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
+}
+
 /// Takes an exclusive lock of an open file without waiting; `false` if another open file holds it.
 /// The lock ends with the last descriptor of this open file, also when the process dies.
 pub(crate) fn try_lock(file: &File) -> io::Result<bool> {

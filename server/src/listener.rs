@@ -32,8 +32,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Minimum time between two log lines about such failures.
 const TOLD_EVERY_MS: i64 = 10_000;
-/// Time of the last such line, in milliseconds since 1970.
-static TOLD_MS: AtomicI64 = AtomicI64::new(0);
+/// Time of the last such line, on the monotonic clock.
+static TOLD_MS: AtomicI64 = AtomicI64::new(i64::MIN);
 
 /// Time after the start for which clients wait to be accepted while the node loads. As with Redis,
 /// they learn that it is loading only if it takes longer.
@@ -363,7 +363,7 @@ async fn accepted<T>(worker: &Worker, outcome: io::Result<T>) -> Option<T> {
             Some(accepted)
         }
         Err(error) => {
-            let (now_ms, told_ms) = (clock::now_ms(), TOLD_MS.load(Ordering::Relaxed));
+            let (now_ms, told_ms) = (clock::monotonic_ms(), TOLD_MS.load(Ordering::Relaxed));
             if now_ms.saturating_sub(told_ms) >= TOLD_EVERY_MS {
                 TOLD_MS.store(now_ms, Ordering::Relaxed);
                 tracing::warn!(%error, "connections cannot be accepted; they wait");

@@ -220,6 +220,9 @@ impl Running {
         let node = Arc::new_cyclic(|this| {
             Node::new(this.clone(), settings, addresses, tls, run_id, logging)
         });
+        if let Some(data) = &data {
+            node.core.group_replicas.hooks().clock_file.load(data);
+        }
         if let Some(data) = data.as_ref().filter(|_| membership.is_some()) {
             let users = ClusterUsers::new(node.users.clone(), node.core.clone(), data.path());
             node.cluster_users.get_or_init(|| Arc::new(users));

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, Guard};
 use bailiwick_replication::GroupId;
+use bailiwick_replication::steady_clock::SteadyClock;
 use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::CallRecording;
 use parking_lot::Mutex;
@@ -99,6 +100,8 @@ impl GroupReplicas {
                 memory: Arc::default(),
                 cluster_level: Arc::default(),
                 causal_clock: Some(bailiwick_replication::CausalClock::of_process()),
+                steady_clock: Some(SteadyClock::of_process),
+                clock_file: Arc::default(),
                 regions: Arc::default(),
                 threads: GroupThreads::default(),
                 observer: Some(observer.clone()),

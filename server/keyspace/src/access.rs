@@ -203,6 +203,16 @@ impl AccessClock {
     }
 }
 
+/// Converts an access field to a clock that is `shift_ms` ahead, rounded to the field's unit.
+pub(crate) fn shifted_access(access: u32, shift_ms: i64) -> u32 {
+    let units = |unit_ms: i64| shift_ms.saturating_add(unit_ms / 2).div_euclid(unit_ms) as u32;
+    match access {
+        0 => 0,
+        1..FREQUENCY_END => access.wrapping_add(units(60_000) << 8) % FREQUENCY_END,
+        _ => access.wrapping_add(units(1000)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

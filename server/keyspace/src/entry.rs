@@ -16,6 +16,7 @@ mod defrag;
 mod edit;
 mod expiry;
 mod shape;
+mod shift;
 mod stub;
 
 use std::sync::atomic::Ordering;

@@ -157,6 +157,8 @@ injected_bugs! {
     UpkeepWaitsForGroup,
     /// Election periods, leases and windows do not follow the round trips.
     RoundTripsIgnored,
+    /// A group's steady time follows a step of the wall clocks.
+    ClockStepFollowed,
 }
 
 static OF_PROCESS: OnceLock<InjectedBug> = OnceLock::new();

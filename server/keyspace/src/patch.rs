@@ -10,6 +10,7 @@
 use std::cmp::Ordering;
 use std::collections::HashSet;
 
+use crate::TimeShift;
 use crate::codec::{Reader, put_bytes, put_varint};
 
 /// Adds or replaces an element.
@@ -60,6 +61,8 @@ impl<'a> PatchStep<'a> {
 pub struct PatchWriter {
     steps: Vec<u8>,
     budget: usize,
+    /// Applies to all times that are written.
+    pub shift: TimeShift,
 }
 
 impl PatchWriter {
@@ -69,6 +72,7 @@ impl PatchWriter {
         Self {
             steps: Vec::new(),
             budget: bytes,
+            shift: TimeShift::ZERO,
         }
     }
 

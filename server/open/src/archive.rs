@@ -1,10 +1,12 @@
 //! [`Archive`]: the copies of an open prefix as a backup has them, without an engine.
 
+use bailiwick_keyspace::ClockOffset;
+
 use crate::codec::Input;
 use crate::commands::resolve;
 use crate::config::{Conflicts, Options};
 use crate::edit::Edit;
-use crate::journal::{NOTE, Record, read_records};
+use crate::journal::{NOTE, NodeNote, Record, read_records};
 use crate::key::Key;
 use crate::resolved::ResolvedKey;
 use crate::state::{Kind, WHOLE};
@@ -14,6 +16,8 @@ use crate::store::Store;
 pub struct Archive {
     store: Store,
     options: Options,
+    /// The steady time of the latest note, and the offset then.
+    noted: (u64, ClockOffset),
 }
 
 /// A key as clients see it.
@@ -27,7 +31,11 @@ impl Default for Archive {
     fn default() -> Self {
         let options = Options::new(0, "", 0);
         let store = Store::new(options.range_digits);
-        Self { store, options }
+        Self {
+            store,
+            options,
+            noted: (0, ClockOffset::ZERO),
+        }
     }
 }
 
@@ -38,7 +46,12 @@ impl Archive {
         let mut is_whole = true;
         let end = read_records(bytes, |record| match record {
             Some((Record::Node, _)) => {}
-            Some((Record::Merge, body)) if body.starts_with(NOTE) => {}
+            Some((Record::Merge, body)) if body.starts_with(NOTE) => {
+                let steady = NodeNote::decode(Input(&body[NOTE.len()..])).and_then(|it| it.steady);
+                self.noted = steady
+                    .map(|it| (it.claim.time_ms, it.offset))
+                    .unwrap_or_default();
+            }
             Some((record, body)) => {
                 is_whole &= self.store.replay(record, Input(body), 0) == Some(0)
             }
@@ -47,8 +60,15 @@ impl Archive {
         (is_whole && end == bytes.len()).then_some(self.store.len)
     }
 
+    /// What converts the expiries to Unix time, as of the last records that were read.
+    #[must_use]
+    pub fn clock_offset_ms(&self) -> i64 {
+        self.noted.1.0
+    }
+
     /// Merges the copies of another node into these.
     pub fn merge(&mut self, other: Self) {
+        self.noted = self.noted.max(other.noted);
         let mut body = Vec::new();
         for entry in other.store.ranges.into_iter().flat_map(|it| it.entries) {
             body.clear();
@@ -57,7 +77,7 @@ impl Archive {
         }
     }
 
-    /// Returns the keys that exist at a time, in an order that depends only on their names.
+    /// Returns the keys that exist at a steady time, in an order that depends only on their names.
     #[must_use]
     pub fn into_keys(self, now_ms: u64) -> Vec<ArchivedKey> {
         let mut entries = Vec::from_iter(self.store.ranges.into_iter().flat_map(|it| it.entries));

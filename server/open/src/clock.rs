@@ -1,6 +1,6 @@
-//! The time of a prefix, which one wrong clock does not change.
+//! The visible time of a prefix, which one wrong clock does not change.
 //!
-//! Versions and expiries carry this time. It is the node's own clock as long as that is close to
+//! Clients' timestamps are in this time. It is the node's own clock as long as that is close to
 //! the median of the clocks that it can ask. Otherwise it goes on from the median by the steady
 //! clock, also while the node is cut off.
 //!
@@ -18,9 +18,9 @@ use crate::config::{NodeId, Now};
 use crate::injected_bug::Bug;
 
 /// The node's own clock is used as it is while it is this close.
-const NEAR_MS: i64 = 250;
+pub(crate) const NEAR_MS: i64 = 250;
 /// Clocks agree if they confine the time to an interval of this length.
-const AGREED_MS: i64 = 1000;
+pub(crate) const AGREED_MS: i64 = 1000;
 
 /// What a time rests on, from the weakest to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,7 +71,7 @@ pub(crate) struct Clock {
     pub own: Now,
     offset: i64,
     /// There is nobody to contradict the node's clock.
-    is_alone: bool,
+    pub is_alone: bool,
     peers: BTreeMap<NodeId, Interval>,
 }
 
@@ -87,7 +87,7 @@ impl Clock {
         }
     }
 
-    /// The time of the prefix, with the steady clock.
+    /// The visible time, with the steady clock.
     pub(crate) fn now(&self) -> Now {
         Now {
             unix_ms: self.own.unix_ms.saturating_add_signed(self.correction_ms()),
@@ -184,12 +184,19 @@ impl Clock {
         }
     }
 
+    /// Goes by the node's clock again, unless it hears of others.
+    pub(crate) fn trust_own_if_cut_off(&mut self) {
+        if self.peers.is_empty() {
+            self.offset = self.own_offset();
+        }
+    }
+
     fn own_offset(&self) -> i64 {
         offset_of(self.own.unix_ms, self.own.steady_ms)
     }
 }
 
 /// Absurd times are cut off, so that differences of offsets cannot overflow.
-fn offset_of(time_ms: u64, steady_ms: u64) -> i64 {
+pub(crate) fn offset_of(time_ms: u64, steady_ms: u64) -> i64 {
     time_ms.min(1 << 60) as i64 - steady_ms as i64
 }

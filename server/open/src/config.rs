@@ -120,6 +120,10 @@ pub struct Options {
     pub region: String,
     /// Random, and new for every engine, so that no dot is used twice whatever the disk has lost.
     pub actor: u64,
+    /// Equal for engines that have the same [`Now::steady_ms`]: those of one boot of a machine.
+    pub boot: Option<u64>,
+    /// The sum of the known steps of the node's clock, before the engine's start.
+    pub clock_stepped_ms: i64,
     pub request_timeout_ms: u64,
     /// Period of heartbeats and retries. Other background work runs at multiples of it.
     pub period_ms: u64,
@@ -144,6 +148,8 @@ impl Options {
             node,
             region: region.to_owned(),
             actor,
+            boot: None,
+            clock_stepped_ms: 0,
             request_timeout_ms: 5000,
             period_ms: 200,
             transfer_bytes_per_second: 64 << 20,
@@ -174,8 +180,8 @@ pub enum Link {
 /// The clocks of a node.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Now {
-    /// For versions and expiries, unless other clocks outvote it. May jump.
+    /// The wall clock. May jump.
     pub unix_ms: u64,
-    /// For time-outs. Never goes back.
+    /// The boot clock. Never jumps.
     pub steady_ms: u64,
 }

@@ -2,7 +2,7 @@
 
 use bailiwick_keyspace::{
     Elements, Entry, Hash, Layout, Member, NewValue, Object, ObjectRef, Set, SortedSet, Stamp,
-    ValueRef,
+    TimeShift, ValueRef,
 };
 use bailiwick_state_machine::commands::CommandError;
 
@@ -54,6 +54,15 @@ impl ResolvedKey {
                 .map(|at_ms| at_ms.max(1).unsigned_abs()),
             value,
         })
+    }
+
+    /// Converts the expiry to another clock.
+    #[must_use]
+    pub fn shifted(mut self, shift: TimeShift) -> Self {
+        if let Some(at_ms) = &mut self.expires_at_ms {
+            *at_ms = shift.expiry(at_ms.cast_signed()).cast_unsigned();
+        }
+        self
     }
 
     /// Returns an exported key in the form that a group stores.

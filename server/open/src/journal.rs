@@ -6,11 +6,47 @@
 
 use crc32c::crc32c;
 
+use crate::clock::Memory;
+use crate::codec::{Input, put_numbers};
+use crate::steady_time::TimeNote;
+
 const HEADER_BYTES: usize = 14;
 
 /// An empty key with an empty delta. Builds of level 6 ignore what follows, so a node can return to
 /// such a build, which would take a new type of record for damage.
 pub(crate) const NOTE: &[u8] = &[0; 4];
+
+/// What follows [`NOTE`].
+pub(crate) struct NodeNote {
+    pub has_lost: bool,
+    pub visible: Memory,
+    /// Builds of level 7 ignore it.
+    pub steady: Option<TimeNote>,
+}
+
+impl NodeNote {
+    /// Returns the body of a record, including [`NOTE`].
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut body = [NOTE, &[self.has_lost.into()]].concat();
+        let correction = self.visible.correction_ms.cast_unsigned();
+        put_numbers(&mut body, &[self.visible.time_ms, correction]);
+        if let Some(steady) = &self.steady {
+            steady.put(&mut body);
+        }
+        body
+    }
+
+    pub(crate) fn decode(mut input: Input<'_>) -> Option<Self> {
+        Some(Self {
+            has_lost: input.flag()?,
+            visible: Memory {
+                time_ms: input.number()?,
+                correction_ms: input.number()?.cast_signed(),
+            },
+            steady: TimeNote::take(&mut input),
+        })
+    }
+}
 
 /// The type of a record. Numbers are never used again for another layout.
 #[derive(Clone, Copy)]

@@ -30,6 +30,7 @@ mod placement;
 mod resolved;
 mod state;
 mod status;
+mod steady_time;
 mod store;
 mod trace;
 mod wire;

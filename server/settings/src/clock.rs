@@ -1,4 +1,5 @@
-//! The system's time.
+//! The system's clocks. The wall clock (`now_*`) can be set to any time, so it is only for
+//! timestamps. Durations use a monotonic clock, and keys the time of their group.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -24,11 +25,19 @@ pub fn now_ms() -> i64 {
     now_us() / 1000
 }
 
-/// Like [`now_ms`], but up to a tick of the scheduler old, and several times cheaper.
+/// Returns the milliseconds since the machine has started. Setting the wall clock has no effect.
 #[must_use]
 #[inline]
-pub fn coarse_ms() -> i64 {
-    let time = read(libc::CLOCK_REALTIME_COARSE);
+pub fn monotonic_ms() -> i64 {
+    let time = read(libc::CLOCK_MONOTONIC);
+    time.tv_sec * 1000 + time.tv_nsec / 1_000_000
+}
+
+/// Like [`monotonic_ms`], but up to a tick of the scheduler old, and several times cheaper.
+#[must_use]
+#[inline]
+pub fn coarse_monotonic_ms() -> i64 {
+    let time = read(libc::CLOCK_MONOTONIC_COARSE);
     time.tv_sec * 1000 + time.tv_nsec / 1_000_000
 }
 

@@ -53,7 +53,7 @@ pub(crate) fn is_nearly_full(used: usize, limit: usize) -> bool {
 
 /// Disconnects those of the clients that have waited long and can no longer receive a reply.
 pub(crate) fn disconnect_broken<'a>(clients: impl Iterator<Item = &'a Arc<Client>>) {
-    let since_ms = clock::now_ms() - LONG_WAIT_MS;
+    let since_ms = clock::monotonic_ms() - LONG_WAIT_MS;
     let waiting = clients.filter(|it| {
         it.busy.load(Ordering::Relaxed) && it.active_ms.load(Ordering::Relaxed) < since_ms
     });
@@ -101,7 +101,7 @@ impl Clients {
         closed.retain(|it| it.busy.load(Ordering::Relaxed));
         if free > LAST_FREE {
             // A healthy group is about to answer a recent request.
-            let since_ms = clock::now_ms() - LONG_WAIT_MS;
+            let since_ms = clock::monotonic_ms() - LONG_WAIT_MS;
             closed.retain(|it| it.active_ms.load(Ordering::Relaxed) < since_ms);
         }
         closed.sort_by_cached_key(|it| it.active_ms.load(Ordering::Relaxed));

@@ -85,7 +85,7 @@ pub struct Client {
     pub fd: i32,
     /// The socket that shows whether the client is still connected. For HTTP, it differs from `fd`.
     pub peer_fd: AtomicI32,
-    /// Time when it was accepted, in milliseconds since 1970.
+    /// Time when it was accepted, on the monotonic clock.
     pub created_ms: i64,
     /// `CLIENT SETNAME`.
     pub name: Mutex<String>,
@@ -103,7 +103,7 @@ pub struct Client {
     pub protocol: AtomicU32,
     /// [`ClientFlag`]s, or-ed.
     pub flags: AtomicU32,
-    /// Time when a request last arrived, in milliseconds since 1970.
+    /// Time when a request last arrived, on the monotonic clock.
     pub active_ms: AtomicI64,
     /// Start of its blocking command, on the monotonic clock, if that takes elements; otherwise 0.
     taking_since_ns: AtomicU64,

@@ -309,7 +309,7 @@ pub(super) fn note_failed_login(context: &NodeContext<'_>, name: &[u8]) {
         username: String::from_utf8_lossy(name).into_owned(),
         client: super::client::line::line(
             client,
-            clock::now_ms(),
+            clock::monotonic_ms(),
             Some(&context.command.full_name()),
         ),
         time_ms: clock::now_ms(),

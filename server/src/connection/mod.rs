@@ -90,7 +90,7 @@ pub struct Ends {
 pub fn spawn(worker: &Rc<Worker>, stream: Stream, ends: Ends, port: Port) {
     let node = &worker.node;
     let (id, fd) = (node.next_client_id(), stream.as_raw_fd());
-    let client = Client::new(id, ends.peer, ends.local, fd, clock::now_ms());
+    let client = Client::new(id, ends.peer, ends.local, fd, clock::monotonic_ms());
     let client = client.counted_in(&node.clients.memory);
     client.set(ClientFlag::ClusterPort, port.is_for_clusters());
     if port.is_for_clusters() {
@@ -119,7 +119,7 @@ pub fn spawn_as(
     user: Arc<User>,
 ) -> Option<Arc<Client>> {
     let (id, fd) = (worker.node.next_client_id(), stream.as_raw_fd());
-    let client = Client::new(id, ends.peer, ends.local, fd, clock::now_ms());
+    let client = Client::new(id, ends.peer, ends.local, fd, clock::monotonic_ms());
     let client = client.counted_in(&worker.node.clients.memory);
     if refuse(worker, &client).is_some() {
         return None;
@@ -397,7 +397,7 @@ impl Connection {
     async fn run_batch(&mut self) -> Result<bool, End> {
         // A part of a request shows that the client is active, too.
         let active_ms = &self.guard.client.active_ms;
-        active_ms.store(clock::coarse_ms(), Ordering::Relaxed);
+        active_ms.store(clock::coarse_monotonic_ms(), Ordering::Relaxed);
         let settings = self.guard.worker.node.settings.load();
         let limits = Limits {
             max_bulk_bytes: settings.proto_max_bulk_len_bytes as usize,

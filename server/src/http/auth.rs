@@ -146,7 +146,7 @@ fn by_certificate(peer: &HttpPeer) -> Result<Option<Arc<User>>, HttpError> {
 }
 
 fn log_denial(peer: &HttpPeer, reason: Reason, object: &[u8], name: &str) {
-    let now_ms = clock::now_ms();
+    let now_ms = clock::monotonic_ms();
     let (address, local) = (peer.address.to_string(), peer.local_address.to_string());
     let client = Client::new(0, address, local, -1, now_ms);
     peer.node().users.log.lock().add(acl::AclLogEntry {
@@ -155,7 +155,7 @@ fn log_denial(peer: &HttpPeer, reason: Reason, object: &[u8], name: &str) {
         object: object.to_vec(),
         username: name.to_owned(),
         client: client_line(&client, now_ms, None),
-        time_ms: now_ms,
+        time_ms: clock::now_ms(),
     });
 }
 

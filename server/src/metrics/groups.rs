@@ -19,6 +19,8 @@ pub(super) struct GroupSample {
     group: Arc<Group>,
     /// `None` while a script holds the state.
     pub(super) size: Option<KeyspaceSize>,
+    /// `None` while a script holds the state.
+    clock_offset_ms: Option<i64>,
     /// `None` without a cluster, or if the replica does not answer.
     description: Option<Description>,
 }
@@ -56,6 +58,11 @@ static GROUPS: &[Metric<GroupSample>] = &[
         "bailiwick_group_election_period_seconds",
         "Election period, as adjusted to the round trips between members.",
         |it| Some(it.description.as_ref()?.election_period.as_secs_f64()),
+    ),
+    (
+        "bailiwick_group_clock_offset_seconds",
+        "Sum of the steps of the members' system clocks, which lifetimes of keys do not follow.",
+        |it| Some(it.clock_offset_ms? as f64 / 1e3),
     ),
     ("bailiwick_group_members", "Members of the group.", |it| {
         Some(it.description.as_ref()?.members.len() as f64)
@@ -142,6 +149,9 @@ pub(super) fn sample(node: &Node) -> Vec<(String, GroupSample)> {
         let sample = GroupSample {
             group: group.clone(),
             size: KeyspaceSize::of(group),
+            clock_offset_ms: group
+                .state_unless_held()
+                .map(|it| it.keyspace.clock_offset.0),
             description: replica.and_then(|replica| replica.describe()),
         };
         samples.push((node.core.group_name(group.id()), sample));

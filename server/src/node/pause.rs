@@ -12,7 +12,7 @@ pub enum PauseMode {
     All,
 }
 
-/// The pause in force, if any.
+/// The pause in force, if any. Its times are those of `clock::monotonic_ms`.
 #[derive(Default)]
 pub struct Pause {
     until: Mutex<Option<(PauseMode, i64)>>,

@@ -159,6 +159,9 @@ pub(crate) struct GroupReport {
     pub(crate) in_doubt: BTreeMap<String, u64>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) readers: Vec<ReaderReport>,
+    /// Its visible time minus its steady time, unless they are equal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) clock_offset_ms: Option<i64>,
 }
 
 /// A member, as the leader sees it.
@@ -369,6 +372,7 @@ fn of_group(node: &Node, group: &Group, prefixes: &[(Vec<u8>, GroupId)]) -> Grou
         report.keys = Some(state.keyspace.len() as u64);
         report.bytes = Some(state.keyspace.memory_bytes() as u64);
         report.children = Some(state.authority.served_children()).filter(|it| *it > 0);
+        report.clock_offset_ms = Some(state.keyspace.clock_offset.0).filter(|it| *it != 0);
         let now_ms = group.time_ms(&state);
         for (_, part) in state.authority.transactions.prepared() {
             if part.is_in_doubt(now_ms) {

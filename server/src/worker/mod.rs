@@ -299,7 +299,7 @@ async fn sample_rates(worker: Rc<Worker>) {
 }
 
 async fn tend_replicas_and_saves(worker: Rc<Worker>) {
-    let (node, started_ms) = (&worker.node, clock::now_ms());
+    let (node, started_ms) = (&worker.node, clock::monotonic_ms());
     loop {
         tokio::time::sleep(ticks::until_next(HOUSEKEEPING)).await;
         let settings = node.settings.load_full();
@@ -342,7 +342,7 @@ async fn disconnect_idle(worker: Rc<Worker>) {
         tokio::time::sleep(ticks::until_next(HOUSEKEEPING)).await;
         let timeout_s = worker.node.settings.load().timeout_s;
         if timeout_s > 0 {
-            let since_ms = clock::now_ms() - i64::from(timeout_s) * 1000;
+            let since_ms = clock::monotonic_ms() - i64::from(timeout_s) * 1000;
             worker.end_waiting(|client| {
                 let active_ms = client.active_ms.load(Ordering::Relaxed);
                 let listens = client.has(ClientFlag::Monitor) || client.has(ClientFlag::Pubsub);

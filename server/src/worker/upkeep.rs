@@ -54,7 +54,11 @@ pub(super) async fn run(worker: Rc<Worker>) {
 
 fn is_enabled(worker: &Worker) -> bool {
     worker.node.active_expire.load(Ordering::Relaxed)
-        && worker.node.pause.until_ms(true, clock::now_ms()).is_none()
+        && worker
+            .node
+            .pause
+            .until_ms(true, clock::monotonic_ms())
+            .is_none()
 }
 
 fn has_work(group: &Group) -> bool {

@@ -5,11 +5,13 @@
 //! batch    = ( database | number of arguments | argument* )*
 //! receipt  = sequence | previous | failed | first error | rest of the batch
 //! upstream = mode u8 | token | progress | receipt
+//! time     = milliseconds i64 | differs u8
 //! ```
 
 use std::ops::Range;
 
 use bailiwick_frame::{ArgRange, Args};
+use bailiwick_keyspace::ClockOffset;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bytes::Bytes;
 
@@ -48,6 +50,14 @@ pub struct Receipt {
     pub error: String,
     /// The commands that were not run, from the first one whose keys the group does not serve.
     pub rest: Bytes,
+}
+
+/// The master's time when a request was sent to a group.
+#[derive(Clone, Copy, Debug)]
+pub struct MasterTime {
+    pub unix_ms: i64,
+    /// True if the sender's wall clock showed another time.
+    pub differs: bool,
 }
 
 /// Reads the commands of a batch.
@@ -138,6 +148,44 @@ impl FollowMode {
             [1] => Ok(Self::ReadOnly),
             [2] => Ok(Self::Writable),
             _ => Err(DecodeError::Malformed(reader.at())),
+        }
+    }
+}
+
+impl MasterTime {
+    /// A difference up to this is put down to skew and to the delay of the request.
+    const TOLERANCE_MS: u64 = 10_000;
+
+    /// Returns the encoded time.
+    #[must_use]
+    pub fn encode(self) -> Vec<u8> {
+        let mut out = self.unix_ms.to_le_bytes().to_vec();
+        out.push(self.differs.into());
+        out
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (unix_ms, rest) = bytes.split_first_chunk()?;
+        Some(Self {
+            unix_ms: i64::from_le_bytes(*unix_ms),
+            differs: *rest.first()? != 0,
+        })
+    }
+
+    /// Returns the master's time minus the steady time of a group with the offset `own`.
+    ///
+    /// A measurement makes expiries late by the delay of the request. So `own` or 0 is preferred,
+    /// with which they equal the master's now, or once the step is undone.
+    pub(crate) fn offset(self, own: ClockOffset, now_ms: i64) -> ClockOffset {
+        if own == ClockOffset::ZERO && !self.differs {
+            return own;
+        }
+        let measured_ms = self.unix_ms.saturating_sub(now_ms);
+        let distance = |it: &ClockOffset| it.0.abs_diff(measured_ms);
+        let nearest = std::cmp::min_by_key(own, ClockOffset::ZERO, distance);
+        match distance(&nearest) <= Self::TOLERANCE_MS {
+            true => nearest,
+            false => ClockOffset(measured_ms),
         }
     }
 }

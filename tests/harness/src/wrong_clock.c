@@ -20,7 +20,8 @@ __attribute__((constructor)) static void map_step(void) {
 
 int clock_gettime(clockid_t clock, struct timespec *time) {
     int status = syscall(SYS_clock_gettime, clock, time);
-    const char *shift = clock == CLOCK_REALTIME ? getenv("CLOCK_SHIFT_MS") : NULL;
+    int is_wall = clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE;
+    const char *shift = is_wall ? getenv("CLOCK_SHIFT_MS") : NULL;
     const char *fast = clock == CLOCK_MONOTONIC ? getenv("CLOCK_FAST_PERCENT") : NULL;
     if (status == 0 && (shift || fast)) {
         long long ns = time->tv_sec * 1000000000LL + time->tv_nsec;
@@ -31,6 +32,6 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
         time->tv_sec = ns / 1000000000;
         time->tv_nsec = ns % 1000000000;
     }
-    if (status == 0 && clock == CLOCK_REALTIME && step_seconds) time->tv_sec += *step_seconds;
+    if (status == 0 && is_wall && step_seconds) time->tv_sec += *step_seconds;
     return status;
 }

@@ -26,7 +26,7 @@ pub(crate) fn after_step(cluster: &Cluster) -> Result<(), String> {
                 return Err(format!("a queue is beyond its limit: {queue:?}"));
             }
         }
-        let error_ms = engine.time_ms().abs_diff(START_MS + cluster.now_ms);
+        let error_ms = engine.unix_ms().abs_diff(START_MS + cluster.now_ms);
         if error_ms > MAX_TIME_ERROR_MS {
             return Err(format!("a node's time is wrong by {error_ms} ms"));
         }
@@ -129,7 +129,7 @@ fn check_move(cluster: &mut Cluster, keys: &[ResolvedKey]) -> Result<(), String>
 /// All keys without an expiry. They are so few that they come in one page.
 fn export(cluster: &mut Cluster) -> Result<Vec<ResolvedKey>, String> {
     // A node of level 6 gets no answer from one that has lost copies.
-    let is_mixed = cluster.nodes.iter().any(|it| it.is_level_6);
+    let is_mixed = cluster.nodes.iter().any(|it| it.is_level_6());
     let is_ready = |it: Status| it.drained && !(is_mixed && it.has_lost_copies);
     if !cluster.run_until(|it| it.engines().all(|engine| is_ready(engine.status()))) {
         return Err("the prefix is never drained".into());

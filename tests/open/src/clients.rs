@@ -153,7 +153,7 @@ impl Clients {
                 items[*seen].removals += 1;
                 items[*seen].open_removals += 1;
             }
-            if cluster.nodes.iter().all(|it| !it.is_level_6) && cluster.happens(25) {
+            if cluster.nodes.iter().all(|it| !it.is_level_6()) && cluster.happens(25) {
                 items.pop();
                 return (
                     format!("DELEX {key} CONTEXT {context}"),

@@ -184,6 +184,16 @@ impl Cluster {
         self.nodes[node].error_ms = error_ms;
     }
 
+    /// Starts all nodes again. Later restarts are those of processes; otherwise each is a reboot.
+    pub fn keep_boots(&mut self) {
+        self.set_options(|options| options.boot = Some(1));
+    }
+
+    /// Sets the level of all links of a node.
+    pub fn set_level(&mut self, node: usize, level: Link) {
+        self.nodes[node].level = level;
+    }
+
     /// Fills the disk of a node.
     pub fn fill_disk(&mut self, node: usize) {
         self.nodes[node].set_full(true);
@@ -302,10 +312,8 @@ impl Cluster {
             let is_cut = (self.cuts[node] >> peer | self.cuts[peer] >> node) & 1 == 1;
             let link = if is_cut || self.nodes[peer].engine.is_none() {
                 Link::Down
-            } else if self.nodes[node].is_level_6 || self.nodes[peer].is_level_6 {
-                Link::Level6
             } else {
-                Link::Level8
+                self.nodes[node].level.min(self.nodes[peer].level)
             };
             if peer != node && !self.happens(self.weather.lag) {
                 self.engine(node).set_link(peer as u64, link);

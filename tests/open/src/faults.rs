@@ -8,6 +8,7 @@ use crate::node::Disk;
 /// The node whose clock may be wrong, and the errors that it may have.
 const WRONG_NODE: usize = 2;
 const CLOCK_ERRORS_MS: [i64; 6] = [0, 5000, -5000, 3_600_000, -3_600_000, -1_000_000_000_000];
+const CLOCK_STEPS_MS: [i64; 6] = [0, 1000, -1000, 300_000, 31_536_000_000, -31_536_000_000];
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -21,6 +22,8 @@ enum Fault {
     Emptying,
     ClockJump,
     WrongClock,
+    /// Of any set of nodes.
+    ClockStep,
     Snapshot,
     ChangeOfMembers,
 }
@@ -43,6 +46,7 @@ const FAULTS: [Fault; 12] = [
 #[derive(Default)]
 pub(crate) struct Faults {
     kinds: Vec<Fault>,
+    steps_clocks: bool,
     /// Of node 0, which never leaves.
     backup: Option<Disk>,
     loss: &'static str,
@@ -53,6 +57,13 @@ pub(crate) struct Faults {
 }
 
 impl Faults {
+    /// No node then reboots or loses its files, since it could be cut off with only wrong clocks.
+    pub(crate) fn allow_clock_steps(&mut self, cluster: &mut Cluster) {
+        self.steps_clocks = true;
+        cluster.keep_boots();
+        (0..20).for_each(|_| cluster.step());
+    }
+
     pub(crate) fn begin_storm(&mut self, cluster: &mut Cluster, is_last: bool) {
         let mut pick = |choices: [u8; 3]| choices[cluster.rng.usize(..3)];
         cluster.weather = Weather {
@@ -62,6 +73,16 @@ impl Faults {
         };
         self.kinds = FAULTS.into_iter().filter(|_| cluster.happens(45)).collect();
         self.has_lost_data = false;
+        if self.steps_clocks {
+            self.kinds.retain(|it| {
+                !matches!(
+                    it,
+                    Fault::Emptying | Fault::ChangeOfMembers | Fault::ClockJump
+                )
+            });
+            self.kinds.extend([Fault::ClockStep; 3]);
+            return;
+        }
         // Here all copies agree, so the disk does not have the only one.
         if is_last && cluster.config.copies > 1 && cluster.happens(60) {
             self.lose_data(cluster);
@@ -101,6 +122,9 @@ impl Faults {
         cluster.weather = Weather::default();
         cluster.heal();
         for node in 0..cluster.nodes.len() {
+            if self.steps_clocks {
+                cluster.set_clock(node, 0);
+            }
             cluster.set_stalled(node, false);
             mend(cluster, node);
         }
@@ -131,6 +155,12 @@ impl Faults {
                 if engine.is_some_and(|it| it.status().is_time_agreed) {
                     let error_ms = CLOCK_ERRORS_MS[bits as usize % CLOCK_ERRORS_MS.len()];
                     cluster.set_clock(WRONG_NODE, error_ms);
+                }
+            }
+            Fault::ClockStep => {
+                let error_ms = CLOCK_STEPS_MS[cluster.rng.usize(..CLOCK_STEPS_MS.len())];
+                for node in (0..cluster.nodes.len()).filter(|it| bits >> it & 1 == 1) {
+                    cluster.set_clock(node, error_ms);
                 }
             }
             Fault::Snapshot => cluster.nodes[node].begin_snapshot(),

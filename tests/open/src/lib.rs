@@ -13,9 +13,11 @@ mod faults;
 mod node;
 mod oracle;
 
+use bailiwick_open::Link;
 pub use bailiwick_open::injected_bug::Bug;
 use bailiwick_open::injected_bug::inject;
 pub use cluster::{Cluster, config};
+pub use node::START_MS;
 
 use clients::Clients;
 use faults::Faults;
@@ -34,8 +36,9 @@ pub fn run(seed: u64, bug: Option<Bug>) -> Result<u64, String> {
 fn run_storms(seed: u64) -> Result<u64, String> {
     let mut rng = fastrand::Rng::with_seed(seed);
     let copies = [1, 2, 2, 3, 3, 3][rng.usize(..6)];
+    let steps_clocks = seed.is_multiple_of(8);
     let config = config(
-        rng.u64(3..=4),
+        if steps_clocks { 5 } else { rng.u64(3..=4) },
         copies,
         rng.usize(1..=copies),
         rng.usize(1..=copies),
@@ -50,8 +53,12 @@ fn run_storms(seed: u64) -> Result<u64, String> {
             (options.max_waiting, options.max_unpersisted_bytes) = (40, 2000);
         }
     });
-    cluster.nodes[1].is_level_6 = cluster.happens(15);
     let mut faults = Faults::default();
+    if steps_clocks {
+        faults.allow_clock_steps(&mut cluster);
+    } else if cluster.happens(15) {
+        cluster.set_level(1, Link::Level6);
+    }
     let mut outcome = || {
         for storm in 1..=STORMS {
             faults.begin_storm(&mut cluster, storm == STORMS);
@@ -66,6 +73,11 @@ fn run_storms(seed: u64) -> Result<u64, String> {
             }
             faults.end_storm(&mut cluster);
             checks::after_storm(&mut cluster, &mut clients)?;
+            if steps_clocks
+                && !cluster.run_until(|all| all.engines().all(|it| it.clock_offset_ms() == 0))
+            {
+                return Err("an offset stays although all clocks are right".to_owned());
+            }
         }
         Ok(clients.acknowledged)
     };

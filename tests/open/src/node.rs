@@ -1,10 +1,10 @@
 //! A simulated node: an engine, a clock and a disk.
 
-use bailiwick_open::{Config, Engine, Now, Options};
+use bailiwick_open::{Config, Engine, Link, Now, Options};
 use fastrand::Rng;
 
 /// The true time at the start of a run.
-pub(crate) const START_MS: u64 = 1_800_000_000_000;
+pub const START_MS: u64 = 1_800_000_000_000;
 
 #[derive(Clone, Default)]
 pub(crate) struct Disk {
@@ -24,8 +24,8 @@ pub(crate) struct Node {
     pub skew_ms: u64,
     /// How far the clock is wrong, in addition to its skew.
     pub error_ms: i64,
-    /// The others take it for a build of level 6, and it takes them for such.
-    pub is_level_6: bool,
+    /// The others take it for a build of this level, and it takes them for such.
+    pub level: Link,
     /// The disk takes nothing, and reports no error.
     pub is_stalled: bool,
     pub max_memory_bytes: u64,
@@ -43,12 +43,16 @@ impl Node {
             disk: Disk::default(),
             skew_ms: 0,
             error_ms: 0,
-            is_level_6: false,
+            level: Link::Level8,
             is_stalled: false,
             max_memory_bytes: u64::MAX,
             is_full: false,
             snapshot: None,
         }
+    }
+
+    pub(crate) fn is_level_6(&self) -> bool {
+        self.level == Link::Level6
     }
 
     pub(crate) fn now(&self, steady_ms: u64) -> Now {
@@ -60,6 +64,7 @@ impl Node {
 
     pub(crate) fn start(&mut self, now_ms: u64, rng: &mut Rng) {
         self.options.actor = rng.u64(..);
+        self.options.clock_stepped_ms = self.options.boot.map_or(0, |_| self.error_ms);
         let mut engine = Engine::new(self.config.clone(), self.options.clone(), self.now(now_ms));
         engine.restore(&self.disk.snapshot);
         self.disk.synced = engine.restore(&self.disk.journal);

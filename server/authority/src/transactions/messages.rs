@@ -47,6 +47,8 @@ pub struct TransactionPart<'a> {
     pub whole_group: Option<&'a [u8]>,
     /// The version of the policies by which the decider was chosen; 0 if no rule had a say.
     pub policies: u64,
+    /// For a decider that has reported [`PartReport::UnknownDelay`]: the time in that report.
+    pub before_loans_ms: Option<i64>,
 }
 
 /// A participant, and the keys that it has lent.
@@ -82,6 +84,9 @@ pub enum PartReport<'a> {
     Aborted,
     /// The group no longer has the share that a part about all its keys expects.
     Outdated,
+    /// From level 8: a loan is late, or its lender's time is behind. Has the decider's steady time,
+    /// which bounds the delay of the next attempt's loans.
+    UnknownDelay(i64),
 }
 
 /// How an attempt ends for a participant.
@@ -156,6 +161,9 @@ impl<'a> TransactionPart<'a> {
         out.push(self.is_one_command.into());
         put_bytes(out, self.whole_group.unwrap_or_default());
         put_varint(out, self.policies);
+        if let Some(time_ms) = self.before_loans_ms {
+            put_varint(out, time_ms.cast_unsigned());
+        }
         bytes
     }
 
@@ -185,6 +193,10 @@ impl<'a> TransactionPart<'a> {
                 is_one_command: reader.array()? == [1],
                 whole_group: Some(reader.string()?).filter(|it| !it.is_empty()),
                 policies: reader.varint()?,
+                before_loans_ms: match reader.is_done() {
+                    true => None,
+                    false => Some(reader.varint()?.cast_signed()),
+                },
             })
         })
     }
@@ -222,6 +234,10 @@ impl<'a> PartReport<'a> {
             Self::TooLarge => out.push(5),
             Self::Aborted => out.push(6),
             Self::Outdated => out.push(7),
+            Self::UnknownDelay(time_ms) => {
+                out.push(8);
+                put_varint(out, time_ms.cast_unsigned());
+            }
         }
         bytes
     }
@@ -242,6 +258,7 @@ impl<'a> PartReport<'a> {
             [5] => Ok(Self::TooLarge),
             [6] => Ok(Self::Aborted),
             [7] => Ok(Self::Outdated),
+            [8] => Ok(Self::UnknownDelay(reader.varint()?.cast_signed())),
             _ => Err(DecodeError::Malformed(0)),
         })
     }

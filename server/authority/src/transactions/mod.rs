@@ -14,6 +14,7 @@
 
 mod codec;
 mod ids;
+mod loan_clock;
 mod lost;
 mod messages;
 mod summary;
@@ -27,6 +28,7 @@ use bailiwick_keyspace::slot_range::covers;
 use bytes::Bytes;
 
 pub use ids::{Priority, TransactionId};
+pub use loan_clock::LoanClock;
 pub use lost::Remnant;
 pub use messages::{Loan, MAX_LOAN_BYTES, PartReport, TransactionPart, Verdict, delivery};
 pub use summary::{AttemptList, AttemptState, AttemptSummary, LockCounts, MAX_LISTED_ATTEMPTS};

@@ -94,7 +94,7 @@ impl DatabaseChange {
 pub struct WriteSet {
     /// No value has a higher fencing token.
     pub fence: u64,
-    /// The keyspace events of the writes, encoded.
+    /// The keyspace events of the writes, encoded. In a loan: its [`LoanClock`](super::LoanClock).
     pub events: Vec<u8>,
     /// These come first: `writes` has the keys as they are afterwards.
     pub databases: Vec<DatabaseChange>,

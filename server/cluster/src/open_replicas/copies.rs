@@ -45,6 +45,12 @@ impl OpenCopies {
         (!state.is_closed).then(|| (state.tapped, state.moment_ms()))
     }
 
+    /// See [`Engine::clock_offset_ms`](bailiwick_open::Engine::clock_offset_ms).
+    #[must_use]
+    pub fn clock_offset_ms(&self) -> i64 {
+        self.replica.state.lock().engine.clock_offset_ms()
+    }
+
     /// Whether the node is fetching keys that it has lost.
     #[must_use]
     pub fn lacks_keys(&self) -> bool {

@@ -27,6 +27,8 @@ pub(super) struct TransactionAttempt<'a, G> {
     pub(super) plan: &'a TransactionPlan<'a>,
     /// What the parts of all groups have in common.
     pub(super) head: TransactionPart<'a>,
+    /// The decider of the previous attempt and its time, after [`Setback::UnknownDelay`].
+    pub(super) decider_time: Option<(GroupId, i64)>,
 }
 
 /// The reason why an attempt has had no effect, unless that is uncertain.
@@ -46,6 +48,8 @@ pub(super) enum Setback {
     Changed,
     /// Prefixes have changed hands since the census.
     Outdated,
+    /// This decider, at this steady time, could not tell a late loan from a difference of clocks.
+    UnknownDelay(GroupId, i64),
     /// The client's error.
     Failed(CommandError),
 }
@@ -95,6 +99,8 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
             }
         }
         part.lent = to.lent.len();
+        let own_time = self.decider_time.filter(|it| it.0 == to.group);
+        part.before_loans_ms = own_time.map(|it| it.1);
         part.is_one_command = self.plan.is_one_command;
         self.groups
             .send(to.group, &part_command(command, &part, to.keys(), &words))
@@ -146,6 +152,7 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
             PartReport::TooLarge => Setback::TooLarge(from.group),
             PartReport::Aborted => Setback::Overtaken,
             PartReport::Outdated => Setback::Outdated,
+            PartReport::UnknownDelay(time_ms) => Setback::UnknownDelay(from.group, time_ms),
         })
     }
 

@@ -109,6 +109,8 @@ struct Coordinator<'a, G> {
     reserved: BTreeSet<GroupId>,
     snapshots_left: u32,
     doublings: u32,
+    /// Only for the next attempt, since an older time bounds the delay of loans less tightly.
+    decider_time: Option<(GroupId, i64)>,
     backoff: Backoff,
 }
 
@@ -152,6 +154,7 @@ pub async fn run_on_all_keys<G: GroupAccess>(
         tried: BTreeSet::new(),
         reserved: BTreeSet::new(),
         doublings: 0,
+        decider_time: None,
         backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
     };
     let ended = coordinator
@@ -243,6 +246,7 @@ impl<G: GroupAccess> Coordinator<'_, G> {
                 request,
                 plan: &plan,
                 head,
+                decider_time: self.decider_time.take(),
             };
             let tried = match self.effort.is_snapshot {
                 true => attempt.snapshot().await.map(|it| (it, None)),
@@ -318,6 +322,7 @@ impl<G: GroupAccess> Coordinator<'_, G> {
                     self.findings.keys.extend(keys);
                 }
                 Setback::TooLarge(group) => large.push(group),
+                Setback::UnknownDelay(group, time_ms) => self.decider_time = Some((group, time_ms)),
                 Setback::Changed | Setback::Failed(_) => unreachable!("these end the transaction"),
             }
         }

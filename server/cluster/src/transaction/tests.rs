@@ -1,5 +1,7 @@
 //! Counts what transactions cost without faults: round trips between regions, and log entries.
 
+mod loan_times;
+
 use std::cell::{Cell, RefCell};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -27,6 +29,8 @@ const PLACES: [(&str, Distance); 5] = [
     ("z:", Distance::Far),
 ];
 
+const START_MS: i64 = 1_700_000_000_000;
+
 /// Groups that execute at once, and serve whatever they are asked for.
 struct InstantGroups {
     directory: Directory,
@@ -35,12 +39,16 @@ struct InstantGroups {
     now: Rc<Cell<u32>>,
     ids: Cell<u64>,
     entries: Cell<u32>,
+    /// The steady time of each group.
+    times_ms: Cell<[i64; PLACES.len()]>,
+    /// The time that passes before each command.
+    delay_ms: i64,
 }
 
-fn execute(state: &mut State, fill: impl FnOnce(&mut ProposalWriter<'_>)) -> Vec<u8> {
+fn execute(state: &mut State, time_ms: i64, fill: impl FnOnce(&mut ProposalWriter<'_>)) -> Vec<u8> {
     let head = EntryHead {
         level: Level::CURRENT,
-        time_ms: 1_700_000_000_000,
+        time_ms,
         seed: 1,
     };
     execute_single(state, head, ScriptInput::NONE, Protocol::Resp2, fill).1
@@ -70,7 +78,7 @@ impl InstantGroups {
         for (group, (prefix, _)) in (1..).zip(PLACES) {
             directory.learn_prefix(prefix.as_bytes(), 1, Some(GroupId(group)));
             let mut state = State::empty();
-            execute(&mut state, |entry| entry.genesis(1, 9, ROOT_GROUP));
+            execute(&mut state, 0, |entry| entry.genesis(1, 9, ROOT_GROUP));
             states.push(state);
         }
         Self {
@@ -79,6 +87,8 @@ impl InstantGroups {
             now: Rc::default(),
             ids: Cell::new(0),
             entries: Cell::new(0),
+            times_ms: Cell::new([START_MS; PLACES.len()]),
+            delay_ms: 0,
         }
     }
 
@@ -118,8 +128,11 @@ impl GroupAccess for InstantGroups {
     fn send(&self, group: GroupId, words: &RequestBuf) -> Self::Sent {
         let is_write = lookup_logged(words.get(0)).unwrap().is_write();
         self.entries.set(self.entries.get() + u32::from(is_write));
-        let state = &mut self.states.borrow_mut()[group.0 as usize - 1];
-        let replies = execute(state, |entry| entry.command(0, words.get(0)));
+        let times_ms = self.times_ms.get().map(|it| it + self.delay_ms);
+        self.times_ms.set(times_ms);
+        let at = group.0 as usize - 1;
+        let state = &mut self.states.borrow_mut()[at];
+        let replies = execute(state, times_ms[at], |entry| entry.command(0, words.get(0)));
         let now = self.now.clone();
         let arrival = now.get() + u32::from(self.distance(group) == Distance::Far);
         Box::pin(async move {

@@ -22,7 +22,7 @@ use bailiwick_state_machine::commands::level_command;
 
 use super::job::{POLL, TURN, ask, check_disks, may_go_on, send_libraries, send_policies};
 use super::step::{Answer, End, Step};
-use super::{Convoy, Handoffs, Key, PrefixBatch, order};
+use super::{Convoy, Handoffs, Key, PrefixBatch, clocks, order};
 
 /// Bounds of the interval between the starts of two batches, in milliseconds.
 const MIN_PERIOD_MS: u64 = 128;
@@ -63,8 +63,9 @@ pub(super) fn hand_over(
         // The freeze comes first, so the destination must prove that it can log a batch.
         internal_request::run(node, to, &[level_command(Level::V8)])?;
     }
+    let shift = clocks::shift_to(node, group, to)?;
     let started = Instant::now();
-    let mut convoy = Convoy::of_batch(group.id(), host.me().node, &batch);
+    let mut convoy = Convoy::of_batch(group.id(), host.me().node, &batch).with_shift(shift);
     let end = drive(handoffs, group, &mut convoy, |target, command| {
         // The policies may have changed before the freeze.
         if command[0] == b"_ARRIVALS" {
@@ -187,7 +188,7 @@ fn pause_for_listings(node: &NodeCore, group: &Group, batch: &PrefixBatch, start
     let wait = Wait::at_most(TURN).every(POLL);
     while is_settling() && wait.again() {}
     let blocked = started.elapsed() + settling_time(node, group, &batch.prefixes[0]);
-    let now_ms = group.time_ms(&group.state()).unsigned_abs();
+    let now_ms = visible_ms(group);
     let next_ms = next_start_ms(now_ms, blocked.as_millis() as u64);
     // Only a shutdown ends the pause early.
     let _ = wait::pause(Duration::from_millis(next_ms - now_ms));
@@ -205,9 +206,16 @@ pub(super) fn pause_before_freeze(
         return false;
     }
     let gap = SET_UP_FACTOR * set_up_time + settling_time(node, group, prefix) + POLLING_TIME;
-    let now_ms = group.time_ms(&group.state()).unsigned_abs();
+    let now_ms = visible_ms(group);
     let next_ms = next_freeze_ms(now_ms, gap.as_millis() as u64);
     next_ms > now_ms && wait::pause(Duration::from_millis(next_ms - now_ms))
+}
+
+/// The time by which groups align their pauses. Their steady times may differ permanently.
+fn visible_ms(group: &Group) -> u64 {
+    let state = group.state();
+    let offset = state.keyspace.clock_offset;
+    offset.visible(group.time_ms(&state)).unsigned_abs()
 }
 
 /// Estimates how long another group takes to settle a move, which is not visible here.

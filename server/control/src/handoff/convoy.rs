@@ -7,7 +7,7 @@ use bailiwick_authority::authority::{ChildChange, Delegations, Domain, Moving, P
 use bailiwick_cluster::routing::internal_request::Reply;
 use bailiwick_cluster::routing::steps::{pack, pack_guarded, unpack, unpack_guarded};
 use bailiwick_frame::ErrorCode;
-use bailiwick_keyspace::SlotRange;
+use bailiwick_keyspace::{SlotRange, TimeShift};
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_runtime::rare;
 use bailiwick_state_machine::commands::carrier_of;
@@ -243,6 +243,17 @@ impl Convoy {
                 is_home_checked: false,
             }))
         }))
+    }
+
+    /// Converts the times of all departing keys to the destination's clock.
+    #[must_use]
+    pub fn with_shift(mut self, shift: TimeShift) -> Self {
+        for (member, _) in &mut self.members {
+            if let ConvoyMember::Source(source) = member {
+                source.set_shift(shift);
+            }
+        }
+        self
     }
 
     fn of(members: impl Iterator<Item = ConvoyMember>) -> Self {

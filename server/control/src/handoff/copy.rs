@@ -10,6 +10,7 @@
 //! sent of each key. If it matches the destination, and there are as many keys as in the ledger,
 //! the destination has everything.
 
+use bailiwick_keyspace::TimeShift;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::Level;
 use bailiwick_state_machine::state::tier::NeededValues;
@@ -99,6 +100,11 @@ impl Copying {
             ledger: Exported::default(),
             ..Self::new(prefix, state, chunk_bytes)
         }
+    }
+
+    /// Converts all times to the receiver's clock. Call it before the first chunk.
+    pub fn set_shift(&mut self, shift: TimeShift) {
+        self.ledger.set_shift(shift);
     }
 
     /// Frees old versions of large values. That can take long, so the state must not be locked.

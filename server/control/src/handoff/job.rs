@@ -22,7 +22,7 @@ use super::room::{self, RoomScope};
 use super::source::Stage;
 use super::step::{Answer, End, Step, code};
 use super::window::ChunkWindow;
-use super::{Convoy, batch, convoy, tend_family, upkeep};
+use super::{Convoy, batch, clocks, convoy, tend_family, upkeep};
 use super::{
     Handoffs, JobKind, Key, LeaderTask, Parent, Reshaper, Settlement, Source, Yield, bootstrap,
     settlements,
@@ -118,7 +118,11 @@ fn tend_children(
             } else if let Err(failure) = send_policies(node, group, to) {
                 return End::Failed(failure.to_string());
             }
-            Some(Convoy::departures(&group.state(), host.me().node, to))
+            let shift = match clocks::shift_to(node, group, to) {
+                Ok(shift) => shift,
+                Err(failure) => return End::Failed(failure.to_string()),
+            };
+            Some(Convoy::departures(&group.state(), host.me().node, to).with_shift(shift))
         }
         LeaderTask::Changes(from, to) => Some(Convoy::changes(&group.state(), (from, to))),
         _ => None,
@@ -160,7 +164,7 @@ fn tend_children(
     end
 }
 
-/// Small children are frozen before their destination is asked anything. So it has to be in reach,
+/// Small children are frozen before their destination logs anything. So it has to be in reach,
 /// and after a failure it has to answer, and to have room. Those that are frozen need it anyway.
 fn check_destination(
     handoffs: &Handoffs,
@@ -335,8 +339,12 @@ fn hand_over(
                 let bytes = convoy::moved_bytes(&group.state(), prefix);
                 let room = check_disks(node, group, bytes, to);
                 let ready = room.and_then(|()| send_policies(node, group, to));
-                answer = Some(ready.and_then(|()| ask(node, to, &command)));
+                let arrived = ready.and_then(|()| ask(node, to, &command));
                 set_up_time = Some(started.elapsed());
+                answer = Some(arrived.and_then(|reply| {
+                    source.set_shift(clocks::shift_to(node, group, to)?);
+                    Ok(reply)
+                }));
             }
             // The policies may have changed during the copy. If they cannot be sent, the outcome of
             // the commit counts as unknown.

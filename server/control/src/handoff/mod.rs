@@ -30,6 +30,7 @@ mod advice;
 mod batch;
 pub mod bootstrap;
 mod child_audit;
+mod clocks;
 mod convoy;
 pub(crate) mod copy;
 mod demand;

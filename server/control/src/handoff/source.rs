@@ -35,9 +35,9 @@ use std::collections::VecDeque;
 use bailiwick_authority::authority::{BARRING_ATTEMPT, Delegations, Phase, Refusal};
 use bailiwick_cluster::routing::internal_request::Reply;
 use bailiwick_frame::ErrorCode;
-use bailiwick_keyspace::SlotRange;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::slot_range::prefix_of;
+use bailiwick_keyspace::{SlotRange, TimeShift};
 use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_runtime::rare;
 use bailiwick_state_machine::state::State;
@@ -70,6 +70,7 @@ pub struct Source {
     is_one_message: bool,
     /// The destination and its epoch; set at the first look.
     target: Option<HandoffTarget>,
+    shift: TimeShift,
     attempt: u64,
     stage: Stage,
     neighbors: Option<NeighborCheck>,
@@ -150,6 +151,7 @@ impl Source {
             chunk_bytes: CHUNK_BYTES,
             is_one_message: false,
             target: None,
+            shift: TimeShift::ZERO,
             attempt: 0,
             stage: Stage::Looking,
             neighbors: None,
@@ -229,6 +231,11 @@ impl Source {
     /// Sets the number of bytes that may be in flight. The next step must get an answer.
     pub fn set_window(&mut self, bytes: usize) {
         self.window_bytes = bytes;
+    }
+
+    /// Converts all times to the destination's clock. Call it before the first key is sent.
+    pub fn set_shift(&mut self, shift: TimeShift) {
+        self.shift = shift;
     }
 
     /// Withdraws a request to freeze that was not sent, and copies what has changed since.
@@ -383,6 +390,8 @@ impl Source {
             // No second check follows: below level 8 this is a child, which delegates nothing.
             return self.freeze();
         }
+        let copy = self.copy.as_mut().expect("it was made for the arrival");
+        copy.set_shift(self.shift);
         self.stage = Stage::Copying;
         self.copy(state)
     }
@@ -441,6 +450,7 @@ impl Source {
             return self.give_up("it has been divided, so it cannot move in one message");
         }
         let (first, mut sent) = (ExportPosition::default(), Exported::default());
+        sent.set_shift(self.shift);
         let (payload, _) = state.export_chunk(&self.prefix, first, usize::MAX, &mut sent);
         if sent.lacks_values() {
             return self.give_up(super::copy::DAMAGED);

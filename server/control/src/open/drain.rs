@@ -11,6 +11,7 @@ use bailiwick_cluster::open_replicas::{OpenReplica, PendingReplies};
 use bailiwick_cluster::routing::fan_out::UNEXPECTED_REPLY;
 use bailiwick_cluster::routing::internal_request::{self, SentRequest};
 use bailiwick_cluster::routing::listing::parse_scan_reply;
+use bailiwick_keyspace::TimeShift;
 use bailiwick_open::{Conflicts, Listing, ResolvedKey};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 use bailiwick_state_machine::state::MovedKey;
@@ -45,14 +46,20 @@ fn copy(job: &mut OpenJob) -> Outcome {
     let replica = job.wait_for_nodes(|report| report.is_settled)?;
     databases::align(&job.node, job.group.id(), databases::in_force(&job.node))
         .map_err(|failure| order::explain(&job.node, &failure))?;
-    let ledger = pass(job, &replica, Ledger::new())?;
+    let shift = job.shift_to(&replica)?.reversed();
+    let ledger = pass(job, &replica, shift, Ledger::new())?;
     job.log(job.record.next(OpenStage::Sealed))?;
     let replica = job.wait_for_nodes(|report| report.is_drained)?;
-    pass(job, &replica, ledger).map(drop)
+    pass(job, &replica, shift, ledger).map(drop)
 }
 
 /// Makes the group's keys, which are those of `before`, equal to the open ones.
-fn pass(job: &OpenJob, replica: &OpenReplica, mut before: Ledger) -> Result<Ledger, CommandError> {
+fn pass(
+    job: &OpenJob,
+    replica: &OpenReplica,
+    shift: TimeShift,
+    mut before: Ledger,
+) -> Result<Ledger, CommandError> {
     let layout = job.group.state().keyspace.layout();
     let mut after = Ledger::with_capacity(before.len());
     let mut writer = DrainWriter {
@@ -61,7 +68,9 @@ fn pass(job: &OpenJob, replica: &OpenReplica, mut before: Ledger) -> Result<Ledg
         sent: BatchPipeline::new(),
     };
     export(job, replica, &mut |bytes| {
-        let resolved = ResolvedKey::decode(bytes).ok_or(UNEXPECTED_REPLY)?;
+        let resolved = ResolvedKey::decode(bytes)
+            .ok_or(UNEXPECTED_REPLY)?
+            .shifted(shift);
         let (name, hash) = (
             (resolved.db as usize, resolved.key.clone()),
             xxh3_128(bytes),

@@ -37,6 +37,7 @@ fn copy(job: &mut OpenJob) -> Outcome {
     let replica = job.wait_for_nodes(|report| report.is_settled)?;
     let (group, prefix) = (job.group.clone(), job.record.prefix.clone());
     let mut copying = Copying::of_whole_keys(&prefix, &group.state(), CHUNK_BYTES);
+    copying.set_shift(job.shift_to(&replica)?);
     let mut imports = BatchPipeline::new();
     loop {
         imports.wait_until(BatchPipeline::has_room, PendingReplies::wait)?;

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use bailiwick_authority::authority::{OpenRecord, OpenStage};
 use bailiwick_cluster::node_core::NodeCore;
-use bailiwick_cluster::open_replicas::{OpenReplica, OpenReport, OpenService};
+use bailiwick_cluster::open_replicas::{OpenReplica, OpenReport, OpenService, now};
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::Group;
+use bailiwick_keyspace::{ClockOffset, TimeShift};
 use bailiwick_runtime::{Wait, rare};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
@@ -22,6 +23,8 @@ use super::settings::OpenSettings;
 const PATIENCE: Duration = Duration::from_secs(60);
 const SEALED_PATIENCE: Duration = Duration::from_secs(20);
 const ASK_AGAIN: Duration = Duration::from_millis(25);
+/// A comparison of two clocks is repeated if it takes longer.
+const MEASUREMENT_MAX_MS: i64 = 50;
 /// Maximum length of the error that a record keeps, in characters.
 const FAILURE_MAX_CHARS: usize = 1024;
 
@@ -61,6 +64,38 @@ impl OpenJob {
     pub(super) fn check_leads(&self) -> Outcome {
         let leads = self.group.standing().leads() && !self.node.attention.has(Condition::Ended);
         leads.then_some(()).ok_or(SUPERSEDED)
+    }
+
+    /// Measures the shift from the group's steady time to that of the open prefix.
+    pub(super) fn shift_to(&self, replica: &OpenReplica) -> Result<TimeShift, CommandError> {
+        let group_clock = || {
+            let state = self.group.state();
+            (self.group.time_ms(&state), state.keyspace.clock_offset)
+        };
+        let wait = Wait::at_most(PATIENCE).every(ASK_AGAIN);
+        loop {
+            let (before_ms, _) = group_clock();
+            let mut state = replica.state.lock();
+            state.engine.set_time(now());
+            let open_ms = state.engine.unix_ms().cast_signed();
+            let open_offset = ClockOffset(state.engine.clock_offset_ms());
+            let is_known = !state.engine.awaits_clocks();
+            drop(state);
+            let (after_ms, offset) = group_clock();
+            if is_known && after_ms - before_ms <= MEASUREMENT_MAX_MS {
+                return Ok(TimeShift::measured(
+                    before_ms..=after_ms,
+                    offset,
+                    open_ms,
+                    open_offset,
+                ));
+            }
+            if !wait.again() {
+                return Err(CommandError::text(
+                    "TRYAGAIN The time of the open prefix could not be read",
+                ));
+            }
+        }
     }
 
     /// Waits until all nodes of the prefix follow the job's record and are ready. Returns this

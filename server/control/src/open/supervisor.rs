@@ -18,7 +18,9 @@ use bailiwick_cluster::residency;
 use bailiwick_directory::directory::OpenPrefixId;
 use bailiwick_group::service::Service;
 use bailiwick_open::{Engine, Options};
+use bailiwick_replication::steady_clock::{boot_id, steady_ms, wall_ms};
 use bailiwick_runtime::{NextTurn, Task, Wait, rare, threads};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::duty::OpenDuties;
 use super::journal::Journal;
@@ -266,6 +268,8 @@ impl OpenSupervisor {
         let actor = RandomState::new().hash_one(host.incarnation());
         let mut options = Options::new(me.0, region, actor);
         options.request_timeout_ms = host.config().request_timeout.as_millis() as u64;
+        options.boot = boot_id().map(|id| xxh3_64(id.as_bytes()));
+        options.clock_stepped_ms = wall_ms() - steady_ms();
         let mut engine = Engine::new(settings.config(record), options, now());
         let journal = (copies.zip(settings.node(me)))
             .map(|(copies, own)| self.load(&mut engine, record, own.since, copies))

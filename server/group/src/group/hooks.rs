@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use bailiwick_replication::CausalClock;
+use bailiwick_replication::steady_clock::SteadyClock;
 use bailiwick_runtime::ThreadPool;
 
+use super::clock::ClockFile;
 use super::wakeups::Wakeups;
 use super::{ClusterLevel, DiskSpace, NodeMemory, Observer, ProposalForwarder};
 use crate::group::NodeRegions;
@@ -37,6 +39,9 @@ pub struct GroupHooks {
     pub cluster_level: Arc<ClusterLevel>,
     /// Gives entries their moments.
     pub causal_clock: Option<&'static CausalClock>,
+    /// Returns the node's steady clock, from which new groups start.
+    pub steady_clock: Option<fn() -> SteadyClock>,
+    pub clock_file: Arc<ClockFile>,
     /// Where the nodes are.
     pub regions: Arc<NodeRegions>,
     pub threads: GroupThreads,

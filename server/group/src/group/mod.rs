@@ -52,6 +52,7 @@ use std::thread;
 use std::time::Duration;
 
 use arc_swap::Guard;
+use bailiwick_replication::steady_clock::ClockReadings;
 use bailiwick_replication::{ConfigurationId, DataDir, GroupId, Level, NodeId, SyncTimes, Wal};
 use bailiwick_runtime::{Wait, threads};
 use bytes::Bytes;
@@ -519,16 +520,42 @@ impl Group {
         }
     }
 
+    /// Lets reads on a node that runs alone follow the clock even without writes.
+    fn keep_idle_time(&self) {
+        let Engine::Alone(alone) = self.engine() else {
+            return;
+        };
+        // The lock keeps the node from entering a cluster meanwhile.
+        let committer = alone.committer.try_lock();
+        if committer.is_some() && self.replica.get().is_none() {
+            self.shared.steer_clock(ClockReadings::now());
+            if self
+                .try_state()
+                .is_some_and(|it| self.shared.unlogged_offset(&it).is_some())
+            {
+                alone.queue.call();
+            }
+        }
+    }
+
+    /// Saves the clocks of the node and of all its groups.
+    fn save_clocks(&self) {
+        if self.has_files() {
+            let groups = self.disk_space().groups();
+            let guides = groups.iter().map(|it| (it.id, it.shared.clock.guide()));
+            self.shared.hooks.clock_file.save(self.data(), guides);
+        }
+    }
+
     /// Syncs the log for all groups of the node, until this one is closed.
     fn run_syncs(&self) {
         let requests = &self.disk_space().sync_requests;
         let wait = Wait::unlimited().despite_shutdown().on(requests);
         let is_open = || !self.checkpoints.wait_closed(Duration::ZERO);
+        self.save_clocks();
         while is_open() && wait.again_within(SYNC_INTERVAL) && is_open() {
-            if matches!(self.engine(), Engine::Alone(_)) {
-                // Reads follow the clock even without writes.
-                self.shared.own_time_ms();
-            }
+            self.keep_idle_time();
+            self.save_clocks();
             self.shared.hooks.threads.checkpoints.retry();
             if self.tuning().fsync != Fsync::Interval {
                 continue;
@@ -548,6 +575,7 @@ impl Group {
                 synced.store(written, Ordering::Release);
             }
         }
+        self.save_clocks();
     }
 }
 

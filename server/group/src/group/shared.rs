@@ -9,13 +9,14 @@ use std::time::Duration;
 use arc_swap::{ArcSwap, Guard};
 use bailiwick_replication::consensus::{Configuration, GroupShape};
 use bailiwick_replication::log_tap::LogTaps;
+use bailiwick_replication::steady_clock::ClockReadings;
 use bailiwick_replication::{ConfigurationId, GroupId, LogIndex, NodeId};
 use bailiwick_state_machine::commands::{CommandError, ScriptObserver, ScriptView};
 use bailiwick_state_machine::copies::Copies;
 use bailiwick_state_machine::state::State;
 use parking_lot::RwLock;
 
-use super::clock::{GroupClock, boot_ns};
+use super::clock::{GroupClock, Guide, GuideCheck, KnownTime, boot_ns};
 use super::disk::stall::StallWatch;
 use super::leases::ReaderPort;
 use super::memory::GroupMemory;
@@ -45,7 +46,7 @@ pub struct Shared {
     /// See [`Shared::lacks_keys`].
     pub(super) lacks_keys: AtomicBool,
     /// The clock that decides when keys expire.
-    pub(super) clock: GroupClock,
+    pub clock: GroupClock,
     /// Durable length of each member's log.
     pub(super) copies: Arc<Copies>,
     /// The running script.
@@ -206,6 +207,35 @@ impl Shared {
     #[inline]
     pub fn time_ms(&self, state: &State, now: u64) -> i64 {
         self.clock.now_ms(now).max(state.time_ms)
+    }
+
+    /// Updates this node's guide, and returns it.
+    pub(super) fn observe_clocks(&self, readings: ClockReadings, known: KnownTime) -> Guide {
+        let mut guide = self.clock.guide.lock();
+        guide.observe(readings, known, self.hooks.steady_clock);
+        *guide
+    }
+
+    /// The same if `known` is the leader's time.
+    pub(super) fn align_guide(
+        &self,
+        readings: ClockReadings,
+        known: KnownTime,
+        check: GuideCheck,
+    ) -> Guide {
+        let mut guide = self.clock.guide.lock();
+        guide.observe(readings, known, self.hooks.steady_clock);
+        guide.align(readings, known, check);
+        *guide
+    }
+
+    /// Logs that the time of a group below level 8 has followed a step.
+    pub(super) fn warn_of_leap(&self, leap_ms: i64) {
+        tracing::warn!(
+            group = self.name(),
+            leap_ms,
+            "the system clock was set forward; keys expire as if that time had passed"
+        );
     }
 
     /// Logs a message when this node's wall clock has drifted far from the group's time, or is

@@ -43,6 +43,13 @@ impl Group {
         self.shared.clock.now_ms(super::clock::boot_ns())
     }
 
+    /// The same by this node's own clocks, for a group that has no leader.
+    #[must_use]
+    pub fn estimated_now_ms(&self) -> i64 {
+        let offset = self.shared.clock.guide().offset();
+        offset.steady(super::clock::clock_ms())
+    }
+
     /// Reads about `max_bytes` of applied entries, one at least; `None` if the log lacks the first.
     /// Blocks.
     #[must_use]

@@ -25,7 +25,7 @@ fn the_keyspace_holds_every_property_except_tracking() {
         read_log => [AccessAge, AccessFrequency];
         ledger => [QuotaAccount];
         // Of the group as a whole.
-        seed, thresholds, stage_id, ignores_expiry => [];
+        seed, thresholds, clock_offset, stage_id, ignores_expiry => [];
         // Derived from the partitions.
         index, range_names, ranges, sorting, upkeep, shares, staged, vacant, only => [];
         totals, memory_bytes => [];

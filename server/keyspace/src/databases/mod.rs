@@ -39,8 +39,8 @@ pub use watch::{CREATION_SLOTS, WatchState};
 
 use super::partition::Partition;
 use super::{
-    Awaited, Entry, Expiry, Garbage, KeyHash, Layout, Ledger, NewValue, PrefixMap, RangeMap, Stamp,
-    Table, Thresholds, Visibility,
+    Awaited, ClockOffset, Entry, Expiry, Garbage, KeyHash, Layout, Ledger, NewValue, PrefixMap,
+    RangeMap, Stamp, Table, Thresholds, Visibility,
 };
 use crate::slot_range::covers;
 use change::Totals;
@@ -56,6 +56,8 @@ pub struct Keyspace {
     seed: u64,
     /// Thresholds at which values get a large representation.
     pub thresholds: Thresholds,
+    /// Converts stored times to those that clients see.
+    pub clock_offset: ClockOffset,
     /// Slots of the visible partitions of whole prefixes.
     pub(super) index: PrefixMap<u32>,
     /// Slots of the visible partitions of ranges, by name and for keys.
@@ -123,6 +125,7 @@ impl Keyspace {
         Self {
             seed,
             thresholds: Thresholds::DEFAULT,
+            clock_offset: ClockOffset::ZERO,
             index: PrefixMap::new(),
             range_names: BTreeMap::new(),
             ranges: RangeMap::default(),

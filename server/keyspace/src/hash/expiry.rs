@@ -4,8 +4,8 @@
 
 use super::view::{FieldsRef, HashRef};
 use super::{Fields, Hash, HashField, small};
-use crate::Elements;
 use crate::packed::Packed;
+use crate::{Elements, TimeShift};
 
 impl<'a> HashRef<'a> {
     /// Returns a field unless it has expired at `now_ms`.
@@ -69,6 +69,29 @@ impl<'a> HashRef<'a> {
 }
 
 impl Hash {
+    /// Shifts all expiries. The representation and the order of the fields stay.
+    pub(crate) fn shift_times(&mut self, shift: TimeShift) {
+        let shifted = |at_ms: Option<i64>| at_ms.map(|at_ms| shift.field_expiry(at_ms));
+        match &mut self.0 {
+            Fields::Expiring(packed) => {
+                let mut fields = Packed::default();
+                for mut field in small::expiring(packed.view()) {
+                    field.expires_at_ms = shifted(field.expires_at_ms);
+                    small::push_expiring(&mut fields, field);
+                }
+                *packed = fields.into_tight();
+            }
+            Fields::Large(large) if large.expiries.len() > 0 => {
+                let before = large.tree.clone();
+                for mut record in before.iter_from(0).filter(|it| it.expires_at_ms.is_some()) {
+                    record.expires_at_ms = shifted(record.expires_at_ms);
+                    large.put(record);
+                }
+            }
+            Fields::Packed(_) | Fields::Large(_) => {}
+        }
+    }
+
     /// Removes fields that have expired at `now_ms` and passes their names to `gone`: all of a
     /// small hash, up to `limit` of a large one. Returns the number of fields that it looked at.
     pub fn remove_expired(

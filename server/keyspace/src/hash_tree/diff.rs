@@ -18,7 +18,7 @@ impl HashTree {
             (Some((_, old)), Some((_, new)))
                 if old.expires_at_ms == new.expires_at_ms && out.is_same(old.value, new.value) => {}
             (_, Some((_, new))) => {
-                let at_ms = new.expires_at_ms.unwrap_or(0);
+                let at_ms = new.expires_at_ms.map_or(0, |it| out.shift.field_expiry(it));
                 out.step(PUT, at_ms as u64, new.key, new.value);
             }
             (Some((_, old)), None) => out.step(REMOVE, 0, old.key, b""),

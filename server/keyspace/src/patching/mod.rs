@@ -164,6 +164,7 @@ impl PatchSender {
                 (expires_at_ms, is_last)
             }
         };
+        let expires_at_ms = expires_at_ms.map(|at_ms| out.shift.expiry(at_ms));
         let mut patch = vec![self.patch_type as u8, u8::from(expires_at_ms.is_some())];
         patch.extend(expires_at_ms.into_iter().flat_map(i64::to_le_bytes));
         patch.extend_from_slice(&out.take_steps());

@@ -275,8 +275,9 @@ fn diff_group(
     if is_new && slot.map(|slot| times(other.consumer(slot))) != Some(times(consumer)) {
         let mut value = Vec::new();
         put_string(&mut value, consumer.name());
-        put_signed(&mut value, consumer.seen_ms);
-        put_signed(&mut value, consumer.active_ms.unwrap_or(0));
+        put_signed(&mut value, out.shift.time(consumer.seen_ms));
+        let active_ms = consumer.active_ms.map_or(0, |it| out.shift.time(it));
+        put_signed(&mut value, active_ms);
         let was_active = consumer.active_ms.is_some();
         out.step(PUT_CONSUMER, was_active.into(), name, &value);
     } else if slot.is_none() {
@@ -303,11 +304,12 @@ fn diff_pending(
     patch::merge(cursors, out, |before, after, out| match (before, after) {
         (Some(before), Some(after)) if content(old, before.1) == content(new, after.1) => {}
         (_, Some(&(id, pending))) => {
-            let (consumer, delivered_ms, deliveries) = content(new, pending);
+            let (consumer, mut delivered_ms, deliveries) = content(new, pending);
             value.clear();
             put_id(&mut value, id);
             if let Some(consumer) = consumer {
                 put_string(&mut value, consumer);
+                delivered_ms = out.shift.time(delivered_ms);
             }
             put_signed(&mut value, delivered_ms);
             let action = consumer.map_or(PUT_UNOWNED, |_| PUT_PENDING);

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use super::Entries;
 use super::id::StreamId;
 use super::id_map::{IdCursor, IdMap};
+use crate::TimeShift;
 use crate::patch::DiffPlace;
 
 /// Estimated memory for a name in a map of groups or consumers, without its bytes.
@@ -267,6 +268,22 @@ impl Group {
         }
         self.by_time.insert((pending.delivered_ms, id), ());
         self.pending.insert(id, pending);
+    }
+
+    /// Shifts the times of consumers and deliveries. Unowned entries have a position instead.
+    pub(super) fn shift_times(&mut self, shift: TimeShift) {
+        let slots: Vec<_> = self.names.values().copied().collect();
+        for slot in slots {
+            self.edit(slot, |consumer| {
+                consumer.seen_ms = shift.time(consumer.seen_ms);
+                consumer.active_ms = consumer.active_ms.map(|at_ms| shift.time(at_ms));
+            });
+        }
+        let before = self.pending.clone();
+        for (id, mut pending) in before.skip(0).filter(|(_, it)| it.is_owned()) {
+            pending.delivered_ms = shift.time(pending.delivered_ms);
+            self.set_pending(id, pending);
+        }
     }
 
     /// Makes an entry the last of the unowned ones.

@@ -31,6 +31,7 @@ use super::defrag::Mover;
 use super::elements::{Elements, Restore};
 use super::layout::{Layout, Thresholds};
 use super::packed::Parts;
+use super::shift::TimeShift;
 use log::Log;
 
 pub use group::{Consumer, Group, Pending, Slot};
@@ -233,6 +234,14 @@ impl Stream {
         self.body.group_bytes -= group_bytes(name, &group);
         self.body.log.unhold_all();
         true
+    }
+
+    /// Shifts the times of all groups.
+    pub(crate) fn shift_times(&mut self, shift: TimeShift) {
+        let names: Vec<_> = self.body.groups.keys().cloned().collect();
+        for name in names {
+            self.edit_group(&name, |group, _| group.shift_times(shift));
+        }
     }
 
     /// Changes a group; `None` if the name does not exist. The entries can be read at the same

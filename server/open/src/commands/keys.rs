@@ -32,9 +32,11 @@ pub(super) const HANDLERS: &[Row] = &[
     }),
     ("persist", None, persist),
     ("ttl", None, |edit, _, out| {
-        ttl(edit, 1000, edit.now_ms, out)
+        ttl(edit, 1000, edit.visible_ms(), out)
     }),
-    ("pttl", None, |edit, _, out| ttl(edit, 1, edit.now_ms, out)),
+    ("pttl", None, |edit, _, out| {
+        ttl(edit, 1, edit.visible_ms(), out)
+    }),
     ("expiretime", None, |edit, _, out| ttl(edit, 1000, 0, out)),
     ("pexpiretime", None, |edit, _, out| ttl(edit, 1, 0, out)),
 ];
@@ -84,7 +86,7 @@ fn expire(
     out: &mut Encoder<'_>,
 ) -> Outcome {
     let conditions = ExpireConditions::parse(args)?;
-    let at_ms = expiry_ms(args.arg(2), unit, base(edit.now_ms as i64), name)?;
+    let at_ms = edit.deadline(expiry_ms(args.arg(2), unit, base(edit.visible_ms()), name)?);
     let before = edit.expires_at_ms().map(u64::cast_signed);
     let is_set = edit.kind().is_some() && conditions.allow(before, at_ms);
     if is_set {
@@ -94,12 +96,15 @@ fn expire(
     Ok(())
 }
 
-/// Tells the time of the expiry in units of `unit` milliseconds since `base`.
-fn ttl(edit: &Edit<'_>, unit: u64, base: u64, out: &mut Encoder<'_>) -> Outcome {
+/// Tells the time of the expiry in units of `unit` milliseconds since the visible time `base`.
+fn ttl(edit: &Edit<'_>, unit: u64, base: i64, out: &mut Encoder<'_>) -> Outcome {
     out.integer(match (edit.kind(), edit.expires_at_ms()) {
         (None, _) => -2,
         (_, None) => -1,
-        (_, Some(at_ms)) => (at_ms.saturating_sub(base).saturating_add(unit / 2) / unit) as i64,
+        (_, Some(at_ms)) => {
+            let at_ms = edit.clock_offset.visible(at_ms.cast_signed());
+            ((at_ms.saturating_sub(base).max(0).unsigned_abs() + unit / 2) / unit) as i64
+        }
     });
     Ok(())
 }

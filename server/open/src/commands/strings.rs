@@ -82,8 +82,8 @@ fn set(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
         }
         Ok(true)
     })?;
-    let expiry = match options.expiry(edit.now_ms as i64, "set")? {
-        Expiry::At(at_ms) => Some(at_ms as u64),
+    let expiry = match options.expiry(edit.visible_ms(), "set")? {
+        Expiry::At(at_ms) => Some(edit.deadline(at_ms) as u64),
         Expiry::Keep => edit.expires_at_ms(),
         Expiry::None => None,
     };
@@ -153,13 +153,14 @@ fn getdel(edit: &mut Edit<'_>, _: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
 
 fn getex(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     get(edit, WHOLE, out)?;
-    let time = time_option(args.get(2).unwrap_or_default(), edit.now_ms as i64);
+    let time = time_option(args.get(2).unwrap_or_default(), edit.visible_ms());
     match (args.len(), time) {
         (2, _) => {}
         (3, _) if is_option(args, 2, "persist") => _ = make_persistent(edit),
         (4, Some(_)) if edit.kind().is_none() => {}
         (4, Some((unit, base))) => {
-            expire_at(edit, positive_expiry_ms(args.arg(3), unit, base, "getex")?)
+            let at_ms = edit.deadline(positive_expiry_ms(args.arg(3), unit, base, "getex")?);
+            expire_at(edit, at_ms);
         }
         _ => return Err(CommandError::Syntax.into()),
     }

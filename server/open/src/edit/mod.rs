@@ -4,6 +4,7 @@ mod writes;
 
 use std::borrow::Cow;
 
+use bailiwick_keyspace::{ClockOffset, TimeShift};
 use bailiwick_state_machine::commands::CommandError;
 
 use crate::config::{Conflicts, Options};
@@ -35,7 +36,9 @@ impl From<CommandError> for Refusal {
 pub(crate) struct Edit<'a> {
     pub options: &'a Options,
     pub conflicts: Conflicts,
+    /// Steady time, like all times of the key.
     pub now_ms: u64,
+    pub clock_offset: ClockOffset,
     entry: &'a mut Entry,
     /// Above every counter that the actor has used, for any key.
     unused_counter: &'a mut u64,
@@ -62,6 +65,7 @@ impl<'a> Edit<'a> {
             options,
             conflicts,
             now_ms,
+            clock_offset: ClockOffset::ZERO,
             unused_counter,
             is_hidden: entry.state.kind_at(now_ms).is_none(),
             covered: Context::default(),
@@ -82,6 +86,16 @@ impl<'a> Edit<'a> {
             self.entry.key.encode(out);
             self.entry.state.encode_part(&self.covered, out);
         }
+    }
+
+    /// The time as clients see it.
+    pub(crate) fn visible_ms(&self) -> i64 {
+        self.clock_offset.visible(self.now_ms.cast_signed())
+    }
+
+    /// The expiry to store for a time as clients see it.
+    pub(crate) fn deadline(&self, visible_ms: i64) -> i64 {
+        TimeShift(self.clock_offset.0).reversed().expiry(visible_ms)
     }
 
     pub(crate) fn key(&self) -> &Key {

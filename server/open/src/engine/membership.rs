@@ -96,6 +96,7 @@ impl Engine {
         let (peer, reachable) = (self.peers.entry(node).or_default(), link != Link::Down);
         if reachable {
             peer.has_level_7 = link >= Link::Level7;
+            self.timekeeping.note_level(node, link);
             match link >= Link::Level8 {
                 true => self.outbox.level_8_nodes.insert(node),
                 false => self.outbox.level_8_nodes.remove(&node),

@@ -38,6 +38,7 @@ use crate::journal::Journal;
 use crate::key::Key;
 use crate::placement::Placement;
 use crate::status::Counters;
+use crate::steady_time::SteadyTime;
 use crate::store::Store;
 use crate::wire::Outbox;
 pub use listing::Listing;
@@ -63,7 +64,8 @@ pub struct Engine {
     config: Config,
     options: Options,
     clock: Clock,
-    /// What `clock` shows.
+    steady: SteadyTime,
+    /// What `steady` shows.
     now: Now,
     timekeeping: timekeeping::Timekeeping,
     /// The wait for the first links counts from here, since reading the files can take long.
@@ -110,6 +112,7 @@ impl Engine {
             store: Store::new(options.range_digits),
             // An answer to an earlier run must not fit a question of this one.
             last_id: crate::key::mix(outbox.header.actor, 0) >> 9,
+            steady: SteadyTime::new(now, options.clock_stepped_ms),
             config,
             options,
             clock: Clock::new(now),
@@ -137,6 +140,7 @@ impl Engine {
             forgetting: forgetting::Forgetting::default(),
             traces: traces::Traces::default(),
         };
+        engine.set_time(now);
         engine.update_report();
         if engine.config.members.len() > 1 {
             engine.await_clocks();

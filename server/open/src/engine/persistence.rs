@@ -4,14 +4,14 @@ use smallvec::SmallVec;
 
 use super::requests::Origin;
 use super::{BATCH_BYTES, Engine, UNCERTAIN};
-use crate::clock::Memory;
 use crate::codec::{Input, put_numbers};
 use crate::config::NodeId;
 use crate::injected_bug::Bug;
-use crate::journal::{Flush, NOTE, Record, put_record, read_records};
+use crate::journal::{Flush, NOTE, NodeNote, Record, put_record, read_records};
 use crate::key::Key;
 use crate::state::{Slot, Version};
 use crate::status::Counters;
+use crate::steady_time::SteadyTime;
 use crate::wire::Message;
 
 /// What happens when the journal is on disk.
@@ -37,6 +37,7 @@ impl Engine {
         if self.counters.damaged > 0 {
             self.note_loss();
         }
+        self.resume_steady_time();
         self.forgetting.has_restored_keys = self.store.len > 0;
         self.update_report();
         end
@@ -49,11 +50,6 @@ impl Engine {
         self.outbox.fences.clear();
         self.note_loss();
         self.record_node();
-    }
-
-    /// The time by the clocks of all members, in milliseconds since 1970.
-    pub fn unix_ms(&self) -> u64 {
-        self.now.unix_ms
     }
 
     /// The events since the start.
@@ -145,6 +141,7 @@ impl Engine {
             self.journal.append_twice(Record::Merge, &self.note());
             self.journal.append_twice(Record::Node, &self.node_record());
             self.journal.must_sync = true;
+            self.timekeeping.recorded_steady = self.steady_note();
             self.timekeeping.recorded =
                 (self.clock.memory, self.journal.position, self.now.steady_ms);
         }
@@ -231,25 +228,22 @@ impl Engine {
     }
 
     fn note(&self) -> Vec<u8> {
-        let (mut body, memory) = (
-            [NOTE, &[self.may_have_lost().into()]].concat(),
-            self.clock.memory,
-        );
-        put_numbers(
-            &mut body,
-            &[memory.time_ms, memory.correction_ms.cast_unsigned()],
-        );
-        body
+        let note = NodeNote {
+            has_lost: self.may_have_lost(),
+            visible: self.clock.memory,
+            steady: self.steady_note(),
+        };
+        note.encode()
     }
 
-    fn replay_note(&mut self, mut body: Input<'_>) -> Option<()> {
-        self.has_lost = Some(body.flag()?);
-        self.clock.resume(Memory {
-            time_ms: body.number()?,
-            correction_ms: body.number()?.cast_signed(),
-        });
-        self.timekeeping.recorded.0 = self.clock.memory;
-        self.now = self.clock.now();
+    fn replay_note(&mut self, body: Input<'_>) -> Option<()> {
+        let note = NodeNote::decode(body)?;
+        self.has_lost = Some(note.has_lost);
+        self.clock.resume(note.visible);
+        self.timekeeping.recorded.0 = note.visible;
+        self.timekeeping.recorded_steady = note.steady;
+        // This stays if the note is from below level 8.
+        self.steady = SteadyTime::without_offset(self.clock.now());
         Some(())
     }
 

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bailiwick_frame::{Args, Encoder, Protocol, ReplyRef, RequestBuf};
-use bailiwick_keyspace::{Layout, rdb};
+use bailiwick_keyspace::{Layout, TimeShift, rdb};
 use bailiwick_state_machine::commands::{CommandError, CommandRef, restored_entry};
 
 use super::differences::Marks;
@@ -27,6 +27,8 @@ use crate::wire::Message;
 
 /// Size up to which the reply of a write is kept even if there is no room.
 const SHORT_BYTES: usize = 1024;
+const NO_TIME: CommandError =
+    CommandError::text("TRYAGAIN this node is still asking for the time of the open prefix");
 const DROPPED: CommandError = CommandError::text(
     "UNCERTAIN The command was executed, but its reply was too long for the memory that a node has \
      for replies; see maxmemory-clients",
@@ -185,8 +187,13 @@ impl Engine {
         db: u32,
         args: Args<'_>,
     ) -> Result<(), CommandError> {
-        let (entry, replaces) = restored_entry(args, self.time_ms().cast_signed())?;
-        let key = ResolvedKey::from_entry(db as usize, &entry)?;
+        let to_visible = TimeShift(self.clock_offset_ms());
+        let (entry, replaces) =
+            restored_entry(args, to_visible.time(self.unix_ms().cast_signed()))?;
+        let key = ResolvedKey::from_entry(db as usize, &entry)?.shifted(to_visible.reversed());
+        if key.expires_at_ms.is_some() && self.awaits_clocks() {
+            return Err(NO_TIME);
+        }
         let rule = if replaces { "replace" } else { "keep" };
         let rest: [&[u8]; 3] = [&key.key, &key.encode(), rule.as_bytes()];
         self.submit_own(origin, db, RESTORE, &rest);

@@ -1,9 +1,13 @@
-//! Asking other nodes for their clocks, from which [`Clock`](crate::clock::Clock) makes the time.
+//! Asking other nodes for their clocks, from which [`Clock`](crate::clock::Clock) makes the visible
+//! time, and for their [`SteadyTime`].
+
+use std::collections::BTreeSet;
 
 use super::Engine;
-use crate::clock::{Basis, Memory, Reading};
+use crate::clock::{AGREED_MS, Basis, Memory, Reading};
 use crate::codec::{Input, put_numbers};
-use crate::config::{NodeId, Now};
+use crate::config::{Link, NodeId, Now};
+use crate::steady_time::{SteadyTime, TimeClaim, TimeNote};
 use crate::wire::Message;
 
 /// Periods between two questions once clocks have agreed, and for which an answer counts.
@@ -25,23 +29,69 @@ pub(super) struct Timekeeping {
     pub round_trip_ms: u64,
     /// What the journal has, and its position and the steady clock at that time.
     pub recorded: (Memory, u64, u64),
+    pub recorded_steady: Option<TimeNote>,
+    /// The nodes that have told their steady time.
+    heard: BTreeSet<NodeId>,
+    below_level_8: BTreeSet<NodeId>,
+    /// A member is below level 8, so all must put the visible time into versions, as it does.
+    follows_steps: bool,
+}
+
+impl Timekeeping {
+    pub(super) fn note_level(&mut self, node: NodeId, link: Link) {
+        match link < Link::Level8 {
+            true => self.below_level_8.insert(node),
+            false => self.below_level_8.remove(&node),
+        };
+    }
 }
 
 impl Engine {
     /// Sets the node's clocks for the following calls.
     pub fn set_time(&mut self, now: Now) {
         self.clock.own = now;
-        self.now = self.clock.now();
+        self.update_now();
     }
 
-    /// The time by which keys expire, in milliseconds since 1970.
-    pub fn time_ms(&self) -> u64 {
+    /// The steady time of the prefix, which versions and expiries carry.
+    pub fn unix_ms(&self) -> u64 {
         self.now.unix_ms
     }
 
+    /// The time that clients see minus [`Engine::unix_ms`]; 0 unless clocks were stepped.
+    pub fn clock_offset_ms(&self) -> i64 {
+        self.steady.offset.0
+    }
+
     /// Whether requests have to wait, because other clocks are about to confirm this node's or not.
-    pub(super) fn awaits_clocks(&self) -> bool {
-        self.clock.basis != Basis::Agreed && !self.is_due(self.timekeeping.waits_until_ms)
+    pub fn awaits_clocks(&self) -> bool {
+        !self.is_due(self.timekeeping.waits_until_ms)
+            && (self.clock.basis != Basis::Agreed || self.is_time_estimated())
+    }
+
+    fn is_time_estimated(&self) -> bool {
+        !self.steady.is_running() && !self.timekeeping.follows_steps
+    }
+
+    pub(super) fn steady_note(&self) -> Option<TimeNote> {
+        (!self.timekeeping.follows_steps).then(|| self.steady.note(self.options.boot))
+    }
+
+    /// Continues the steady time from the files that have been read.
+    pub(super) fn resume_steady_time(&mut self) {
+        if let Some(note) = &self.timekeeping.recorded_steady {
+            // Versions that are newer than the note help to tell whether its offset still holds.
+            // Any beyond the time of the next note are from a wrong clock.
+            let renewal_ms = RECORD_PERIODS * self.options.period_ms;
+            let reached_ms = match note.offset.0 {
+                0 => 0,
+                _ => {
+                    (self.store.newest_us / 1000).min(note.claim.time_ms.saturating_add(renewal_ms))
+                }
+            };
+            self.steady = SteadyTime::resume(self.clock.now(), note, self.options.boot, reached_ms);
+        }
+        self.update_now();
     }
 
     pub(super) fn await_clocks(&mut self) {
@@ -59,6 +109,7 @@ impl Engine {
     /// Once a period.
     pub(super) fn keep_time(&mut self) {
         self.steer_clock();
+        self.start_steady_time();
         if self.is_due(self.timekeeping.ask_at_ms) || self.awaits_clocks() {
             self.timekeeping.ask_at_ms = self.after_periods(ASK_PERIODS);
             self.timekeeping.round_trip_ms -= self.timekeeping.round_trip_ms / 4;
@@ -73,8 +124,24 @@ impl Engine {
             && (recorded.time_ms == 0
                 || self.is_due(at_ms + RECORD_PERIODS * self.options.period_ms))
             && (position < self.journal.position || recorded.correction_ms != 0);
-        if (is_old || self.clock.has_outdated(recorded)) && !self.is_disk_behind() {
+        let is_outdated = self.clock.has_outdated(recorded) || self.is_steady_note_outdated();
+        if (is_old || is_outdated) && !self.is_disk_behind() {
             self.record_node();
+        }
+    }
+
+    fn is_steady_note_outdated(&self) -> bool {
+        if self.is_time_estimated() && !self.clock.is_alone || self.disk_full_since.is_some() {
+            return false;
+        }
+        let (_, position, at_ms) = self.timekeeping.recorded;
+        match (self.steady_note(), &self.timekeeping.recorded_steady) {
+            (Some(note), Some(recorded)) => {
+                note.outdates(recorded)
+                    || self.is_due(at_ms + RECORD_PERIODS * self.options.period_ms)
+                        && (position < self.journal.position || note.offset.0 != 0)
+            }
+            (note, recorded) => note.is_some() != recorded.is_some(),
         }
     }
 
@@ -87,8 +154,16 @@ impl Engine {
         let mut answer = vec![self.clock.basis as u8];
         put_numbers(
             &mut answer,
-            &[body.number()?, self.clock.own.unix_ms, self.now.unix_ms],
+            &[
+                body.number()?,
+                self.clock.own.unix_ms,
+                self.clock.now().unix_ms,
+            ],
         );
+        if !self.timekeeping.follows_steps {
+            // Builds of level 7 ignore the rest.
+            self.steady.claim().put(&mut answer);
+        }
         self.send(from, Message::Clock, id, &answer);
         Some(())
     }
@@ -107,6 +182,15 @@ impl Engine {
             let has_waited = self.awaits_clocks();
             self.clock.add(from, &reading);
             self.steer_clock();
+            if let Some(claim) = TimeClaim::take(&mut body)
+                && round_trip_ms <= AGREED_MS.unsigned_abs()
+            {
+                self.timekeeping.heard.insert(from);
+                self.steady.hear(&claim, reading.asked_at_ms);
+            }
+            self.steady.estimate();
+            self.update_now();
+            self.start_steady_time();
             if has_waited && !self.awaits_clocks() {
                 self.retry_reads();
             }
@@ -116,8 +200,39 @@ impl Engine {
 
     fn steer_clock(&mut self) {
         let max_age_ms = VALID_PERIODS * self.options.period_ms;
+        if self.steady.is_step_undone(self.clock.own) {
+            self.clock.trust_own_if_cut_off();
+        }
         self.clock.steer(max_age_ms, self.config.members.len() == 1);
-        self.now = self.clock.now();
+        let mut earlier = self.timekeeping.below_level_8.iter();
+        self.timekeeping.follows_steps = earlier.any(|it| self.config.has(*it));
+        self.update_now();
+    }
+
+    /// Any member may know better than this node's estimate, so all are awaited for a while.
+    fn start_steady_time(&mut self) {
+        let is_heard = |it: NodeId| it == self.me() || self.timekeeping.heard.contains(&it);
+        let has_heard_all = self.members().all(is_heard);
+        let is_final = if self.clock.is_alone {
+            // Nodes without copies may yet outvote the clock of an only member.
+            let wait_ms = VALID_PERIODS * self.options.period_ms;
+            self.first_tick_ms
+                .is_some_and(|it| self.is_due(it + wait_ms))
+        } else {
+            self.clock.basis == Basis::Agreed
+                && (has_heard_all || self.is_due(self.timekeeping.waits_until_ms))
+        };
+        if is_final {
+            self.steady.start(has_heard_all);
+        }
+    }
+
+    fn update_now(&mut self) {
+        let visible = self.clock.now();
+        if self.timekeeping.follows_steps {
+            self.steady = SteadyTime::without_offset(visible);
+        }
+        self.now = self.steady.follow(visible);
     }
 
     fn nodes_with_clocks(&self) -> Vec<NodeId> {

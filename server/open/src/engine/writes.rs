@@ -134,6 +134,7 @@ impl Engine {
                 self.now.unix_ms,
                 &mut self.unused_counter,
             );
+            edit.clock_offset = self.steady.offset;
             change(&mut edit);
             edit.finish(delta);
         });

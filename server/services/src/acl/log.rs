@@ -153,7 +153,7 @@ impl AclLog {
             text(out, "object", &entry.object);
             text(out, "username", entry.username.as_bytes());
             out.bulk(b"age-seconds");
-            out.double((now_ms - entry.time_ms) as f64 / 1000.0);
+            out.double((now_ms - entry.time_ms).max(0) as f64 / 1000.0);
             text(out, "client-info", entry.client.as_bytes());
             number(out, "entry-id", counted.id);
             number(out, "timestamp-created", counted.first_ms);

@@ -27,7 +27,9 @@ pub struct Saves {
     running: AtomicU32,
     /// Time when the last file was complete, in milliseconds since 1970; 0 before the first.
     last_ms: AtomicI64,
-    /// Time of the last attempt if it failed, otherwise 0.
+    /// The same on the monotonic clock.
+    saved_ms: AtomicI64,
+    /// Monotonic time of the last attempt if it failed, otherwise 0.
     failed_ms: AtomicI64,
     /// Number of changes that the last file includes.
     saved_changes: AtomicU64,
@@ -74,16 +76,17 @@ impl Saves {
     }
 
     /// Writes the file in the background if a point of the setting `save` has been reached.
+    /// `started_ms` is on the monotonic clock.
     pub fn start_if_due(
         self: &Arc<Self>,
         core: &Arc<NodeCore>,
         settings: Arc<Settings>,
         started_ms: i64,
     ) {
-        let (now_ms, last_ms) = (clock::now_ms(), self.last_ms().unwrap_or(started_ms));
+        let now_ms = clock::monotonic_ms();
+        let age_ms = now_ms - self.saved_ms.load(Ordering::Acquire).max(started_ms);
         let is_reached = |(seconds, changes): (u32, u32)| {
-            now_ms - last_ms >= i64::from(seconds) * 1000
-                && self.unsaved_changes(core) >= changes.into()
+            age_ms >= i64::from(seconds) * 1000 && self.unsaved_changes(core) >= changes.into()
         };
         if !settings.rdb {
             return Task::shared("save").withdraw();
@@ -95,7 +98,7 @@ impl Saves {
         {
             return;
         }
-        let saving = Saving::begin(core, self, last_ms);
+        let saving = Saving::begin(core, self, clock::now_ms() - age_ms);
         // A failure is logged, and shown by INFO.
         if let Err(error) = threads::spawn("save", move || drop(saving.write(&settings))) {
             tracing::error!(%error, "no thread could be started to write the RDB file");
@@ -179,9 +182,10 @@ impl Saving {
 
 impl Drop for Saving {
     fn drop(&mut self) {
-        let (saves, now_ms) = (&self.saves, clock::now_ms());
+        let (saves, now_ms) = (&self.saves, clock::monotonic_ms());
         if self.is_complete {
-            saves.last_ms.store(now_ms, Ordering::Release);
+            saves.saved_ms.store(now_ms, Ordering::Release);
+            saves.last_ms.store(clock::now_ms(), Ordering::Release);
             saves.completed.fetch_add(1, Ordering::Release);
         }
         let failed_ms = if self.is_complete { 0 } else { now_ms };

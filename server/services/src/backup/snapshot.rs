@@ -14,7 +14,7 @@ use bailiwick_group::group::Group;
 use bailiwick_keyspace::rdb::file::put;
 use bailiwick_keyspace::rdb::portable::{Recipient, STREAM_LOSS};
 use bailiwick_keyspace::rdb::{self, Crc, ListpackForm};
-use bailiwick_keyspace::{Frozen, SharedSegment, SlotRange};
+use bailiwick_keyspace::{Frozen, SharedSegment, SlotRange, TimeShift};
 use bailiwick_replication::Level;
 use bailiwick_runtime::Wait;
 use bailiwick_settings::clock;
@@ -110,7 +110,8 @@ fn overlap(states: &[&State]) -> bool {
 pub struct Snapshot {
     /// Libraries of functions, encoded as in an RDB file.
     functions: Vec<u8>,
-    tables: Vec<(usize, Frozen)>,
+    /// Each with its database, and the shift to the visible time of its group.
+    tables: Vec<(usize, Frozen, TimeShift)>,
     /// Seconds since 1970.
     taken_s: i64,
     /// Version of the file if there are hash fields that expire.
@@ -126,12 +127,14 @@ impl Snapshot {
         let dump = states.first().map(|state| dump_libraries(&state.scripts));
         let dump = dump.unwrap_or_default();
         let functions = rdb::without_footer(&dump).unwrap_or_default().to_vec();
-        let tables = states
-            .iter()
-            .flat_map(|state| state.keyspace.freeze().visible);
+        let tables = states.iter().flat_map(|state| {
+            let shift = TimeShift(state.keyspace.clock_offset.0);
+            let tables = state.keyspace.freeze().visible.into_iter();
+            tables.map(move |(database, table)| (database, table, shift))
+        });
         let mut tables: Vec<_> = tables.collect();
         // One database after the other, as readers expect it.
-        tables.sort_by_key(|(database, _)| *database);
+        tables.sort_by_key(|(database, ..)| *database);
         let form = states
             .first()
             .map(|state| ListpackForm::of(&state.keyspace.thresholds));
@@ -163,7 +166,7 @@ impl Snapshot {
 
     /// Returns the segments with their databases.
     pub fn segments(&self) -> impl Iterator<Item = (usize, SharedSegment)> {
-        self.tables.iter().flat_map(|(database, table)| {
+        self.tables.iter().flat_map(|(database, table, _)| {
             table
                 .clone()
                 .into_segments()
@@ -183,7 +186,10 @@ impl Snapshot {
             out.clear();
             written
         };
-        let expires = self.tables.iter().any(|(_, it)| it.has_expiring_fields());
+        let expires = self
+            .tables
+            .iter()
+            .any(|(_, it, _)| it.has_expiring_fields());
         let version = if expires {
             self.field_version
         } else {
@@ -200,10 +206,10 @@ impl Snapshot {
         put::aux(WRITER_FIELD, env!("CARGO_PKG_VERSION"), &mut out);
         out.extend_from_slice(&self.functions);
         let (mut selected, mut reduced_streams) = (None, 0);
-        for (database, table) in self
+        for (database, table, shift) in self
             .tables
             .into_iter()
-            .filter(|(_, table)| !table.is_empty())
+            .filter(|(_, table, _)| !table.is_empty())
         {
             if selected.replace(database) != Some(database) {
                 put::select(database as u64, &mut out);
@@ -212,6 +218,7 @@ impl Snapshot {
                 segment.prefetch_all();
                 for entry in segment.iter() {
                     entry.load().map_err(io::Error::other)?;
+                    let entry = shift.entry(&entry);
                     reduced_streams += u64::from(recipient.has_stream_loss(&entry));
                     let mut written = Ok(());
                     // Expired keys and fields are included: the reader decides.
@@ -229,5 +236,32 @@ impl Snapshot {
         flush(&mut out)?;
         put::end(crc, &mut out);
         sink(&out)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bailiwick_keyspace::{ClockOffset, Expiry, Keyspace, NewValue};
+
+    use super::*;
+
+    #[test]
+    fn a_file_has_the_visible_times_of_each_group() {
+        let group = |key: &[u8], offset_ms| {
+            let mut state = State::empty();
+            state.keyspace = Keyspace::new(1, 0);
+            state.keyspace.clock_offset = ClockOffset(offset_ms);
+            (state.keyspace).set(0, key, NewValue::from_bytes(b"v"), Expiry::At(5000), 0);
+            state
+        };
+        let (ahead, behind) = (group(b"a", 2000), group(b"b", -2000));
+        let mut file = Vec::new();
+        let snapshot = Snapshot::of(&[&ahead, &behind], rdb::WRITE_VERSION);
+        let written = snapshot.write(&mut |piece| io::Write::write_all(&mut file, piece));
+        written.unwrap();
+        let mut expected = Vec::new();
+        put::entry(b"a", b"\x00\x01v", Some(7000), &mut expected);
+        put::entry(b"b", b"\x00\x01v", Some(3000), &mut expected);
+        assert!(file.windows(expected.len()).any(|it| it == expected));
     }
 }

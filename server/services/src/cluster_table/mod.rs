@@ -111,7 +111,7 @@ pub trait TableKeeper: Send + Sync + 'static {
 /// A node's copy of a table.
 pub struct TableCopy<L> {
     kind: &'static TableKind,
-    core: Arc<NodeCore>,
+    pub(crate) core: Arc<NodeCore>,
     path: PathBuf,
     pub state: Mutex<CopyState<L>>,
     pub(crate) state_changed: Condvar,

@@ -15,12 +15,15 @@ use bailiwick_state_machine::upstream::{BatchReader, FollowMode, Receipt};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::groups::{GroupClient, take_other_groups};
+use super::master_clock::MasterClock;
 use super::progress::{FollowProgress, Master};
 use super::{Result, fail, plan};
 
 pub(super) struct Feeder {
     client: GroupClient,
     pub(super) progress: FollowProgress,
+    /// The clocks of the masters that have told their time, by index.
+    pub(super) clocks: BTreeMap<usize, MasterClock>,
     token: u64,
     sequence: u64,
     mode: FollowMode,
@@ -40,6 +43,7 @@ impl Feeder {
         let mut feeder = Self {
             client,
             progress: FollowProgress::decode(&upstream.progress)?,
+            clocks: BTreeMap::new(),
             token: upstream.token,
             sequence: upstream.receipt.sequence,
             mode: upstream.mode,
@@ -77,6 +81,7 @@ impl Feeder {
     /// Logs a change of masters in all groups.
     pub(super) fn set_masters(&mut self, masters: Vec<Master>) -> Result<()> {
         self.progress.set_masters(masters);
+        self.clocks.clear();
         self.drain()
     }
 
@@ -126,7 +131,8 @@ impl Feeder {
 
     fn begin_step(&mut self) -> Result<Receipt> {
         self.mode = self.wanted_mode();
-        plan::next_parts(&mut self.progress, &self.others, &self.client)?;
+        let clock = self.clocks.get(&self.progress.sender).copied();
+        plan::next_parts(&mut self.progress, &self.others, &self.client, clock)?;
         for group in &self.others {
             if self.modes.get(group) != Some(&self.mode) {
                 self.progress.parts.entry(*group).or_default();
@@ -214,10 +220,14 @@ impl Feeder {
     }
 
     fn head(&self) -> [Vec<u8>; 3] {
+        let mut mode = vec![self.mode as u8];
+        if let Some(clock) = self.clocks.get(&self.progress.sender) {
+            mode.extend(clock.time().encode());
+        }
         [
             self.token.to_string().into(),
             self.sequence.to_string().into(),
-            vec![self.mode as u8],
+            mode,
         ]
     }
 }

@@ -11,7 +11,7 @@ use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_keyspace::codec::Reader;
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_runtime::{rare, wait};
-use bailiwick_state_machine::upstream::Upstream;
+use bailiwick_state_machine::upstream::{MasterTime, Upstream};
 
 use super::progress::take_group;
 use super::{FollowHost, Result, fail};
@@ -90,15 +90,24 @@ impl GroupClient {
     }
 
     /// Returns a batch that recreates a key, from whichever group has it.
-    pub(super) fn fetch(&self, database: usize, key: &[u8]) -> Result<Vec<u8>> {
+    pub(super) fn fetch(
+        &self,
+        database: usize,
+        key: &[u8],
+        time: impl Fn() -> Option<MasterTime>,
+    ) -> Result<Vec<u8>> {
         let database = database.to_string();
+        let takes_time = self.host.core().lasting_level() >= Level::V8;
         loop {
             let group = self
                 .host
                 .core()
                 .routes()
                 .map_or(ROOT_GROUP, |it| it.group_of(key));
-            match bulk(self.send(group, &[b"_RECREATE", key, database.as_bytes()])?) {
+            let encoded = time().filter(|_| takes_time).map(MasterTime::encode);
+            let mut words: Vec<&[u8]> = vec![b"_RECREATE", key, database.as_bytes()];
+            words.extend(encoded.as_deref());
+            match bulk(self.send(group, &words)?) {
                 Ok(batch) => return Ok(batch),
                 Err(failure) => self.pause(&failure.to_string())?,
             }

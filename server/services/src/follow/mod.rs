@@ -18,6 +18,7 @@ mod feeder;
 mod following;
 mod groups;
 mod link;
+mod master_clock;
 mod plan;
 mod progress;
 mod redis_files;

@@ -20,6 +20,7 @@ use bailiwick_state_machine::upstream::{BatchCommand, BatchReader, put_command};
 
 use super::Result;
 use super::groups::GroupClient;
+use super::master_clock::MasterClock;
 use super::progress::FollowProgress;
 
 enum Placement {
@@ -35,6 +36,7 @@ pub(super) fn next_parts(
     progress: &mut FollowProgress,
     others: &BTreeSet<GroupId>,
     client: &GroupClient,
+    master_clock: Option<MasterClock>,
 ) -> Result<()> {
     let mut queue = std::mem::take(&mut progress.queue);
     if others.is_empty() && !client.knows_other_groups() {
@@ -75,7 +77,7 @@ pub(super) fn next_parts(
                 break;
             }
             Placement::Computed => {
-                let results = compute(&next, bytes, client, progress)?;
+                let results = compute(&next, bytes, client, master_clock, progress)?;
                 let mut commands = BatchReader::new(&results);
                 while let Some(result) = commands.read()? {
                     let part = progress.parts.entry(group_of(result.args.arg(1)));
@@ -125,6 +127,7 @@ fn compute(
     command: &BatchCommand<'_>,
     bytes: &[u8],
     client: &GroupClient,
+    master_clock: Option<MasterClock>,
     progress: &mut FollowProgress,
 ) -> Result<Vec<u8>> {
     let (keys, mut scratch) = (keys_of(command.args), State::empty());
@@ -132,7 +135,9 @@ fn compute(
     for key in &keys {
         run_on(
             &mut scratch,
-            &client.fetch(command.database, key)?,
+            &client.fetch(command.database, key, || {
+                master_clock.map(MasterClock::time)
+            })?,
             progress,
         );
         versions.push(

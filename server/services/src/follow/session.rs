@@ -22,6 +22,7 @@ use super::dialect::Dialect;
 use super::discover::has_other_slots;
 use super::feeder::Feeder;
 use super::link::MasterLink;
+use super::master_clock::MasterClock;
 use super::progress::StreamPosition;
 use super::refetch::Refetcher;
 use super::stale_keys::StaleKeys;
@@ -193,6 +194,9 @@ impl MasterSession<'_> {
             let info = String::from_utf8_lossy(&info);
             if info.contains(self.host.run_id()) {
                 return fail(OWN_ADDRESS);
+            }
+            if let Some(clock) = MasterClock::from_info(&info) {
+                self.feeder.lock().clocks.insert(self.index, clock);
             }
             if info.contains("redis_version:8") {
                 warn_of_filter_settings(link, &self.host.settings())?;
@@ -366,10 +370,21 @@ impl MasterSession<'_> {
 
     fn apply(&self, batch: Vec<u8>, update: &dyn Fn(&mut Master)) -> Result<()> {
         let mut feeder = self.feeder.lock();
+        let clock = feeder.clocks.get(&self.index).copied();
+        if let Some(clock) = clock.filter(|it| !batch.is_empty() && it.is_due()) {
+            let clock = MutexGuard::unlocked(&mut feeder, || self.ask_time(clock));
+            feeder.clocks.insert(self.index, clock);
+        }
         feeder.apply(self.index, batch, update)?;
         self.status()
             .note_logged(&feeder.progress.masters[self.index]);
         Ok(())
+    }
+
+    fn ask_time(&self, clock: MasterClock) -> MasterClock {
+        let address = self.status().address.clone();
+        let is_cancelled = || self.task.is_cancelled();
+        clock.ask_again(|| MasterLink::open(&address, &self.host.settings(), &is_cancelled))
     }
 
     fn idle_step(&self) -> Result<()> {

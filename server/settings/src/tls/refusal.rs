@@ -15,7 +15,7 @@ const PERIOD_MS: i64 = 10_000;
 /// Maximum number of lines in that time. A client that cannot connect tries again and again.
 const LINES_MAX: u32 = 10;
 
-/// When the present period began, in milliseconds since 1970, and the lines since then.
+/// When the present period began, on the monotonic clock, and the lines since then.
 static BEGAN_MS: AtomicI64 = AtomicI64::new(0);
 static LINES: AtomicU32 = AtomicU32::new(0);
 
@@ -29,7 +29,7 @@ pub fn log(client: &str, error: &io::Error) {
     let Some(reason) = reason(error) else {
         return;
     };
-    let now_ms = clock::now_ms();
+    let now_ms = clock::monotonic_ms();
     if now_ms - BEGAN_MS.load(Ordering::Relaxed) >= PERIOD_MS {
         BEGAN_MS.store(now_ms, Ordering::Relaxed);
         let before = LINES.swap(0, Ordering::Relaxed);

@@ -91,7 +91,7 @@ impl<'a> ClientFilter<'a> {
 
     /// Returns the selected clients, in the order in which they connected.
     pub(crate) fn select(&self, context: &NodeContext<'_>) -> Vec<Arc<Client>> {
-        let (own_id, now_ms) = (context.session.client.id, clock::now_ms());
+        let (own_id, now_ms) = (context.session.client.id, clock::monotonic_ms());
         let mut clients = context.node.clients.all();
         clients.retain(|client| {
             let mut conditions = self.conditions.iter();

@@ -58,7 +58,7 @@ pub(super) fn list(context: &mut NodeContext<'_>) -> NodeOutcome {
 }
 
 fn write_lines(clients: &[Arc<Client>], context: &mut NodeContext<'_>) -> NodeOutcome {
-    let (now_ms, own_id) = (clock::now_ms(), context.session.client.id);
+    let (now_ms, own_id) = (clock::monotonic_ms(), context.session.client.id);
     let own_command = context.command.full_name();
     // The request is in the client's buffer while it runs.
     let own_input = &context.session.client.input_bytes;
@@ -195,10 +195,12 @@ pub(super) fn pause(context: &mut NodeContext<'_>) -> NodeOutcome {
     if timeout_ms < 0 {
         return Err(CommandError::text("ERR timeout is negative"));
     }
-    let now_ms = clock::now_ms();
-    let until_ms = now_ms
-        .checked_add(timeout_ms)
-        .ok_or(CommandError::text("ERR timeout is out of range"))?;
+    // Redis refuses an end that is no Unix time.
+    if clock::now_ms().checked_add(timeout_ms).is_none() {
+        return Err(CommandError::text("ERR timeout is out of range"));
+    }
+    let now_ms = clock::monotonic_ms();
+    let until_ms = now_ms.saturating_add(timeout_ms);
     context.node.pause.start(mode, until_ms, now_ms);
     context.node.attention.set(Condition::Paused, true);
     context.ok()

@@ -21,7 +21,6 @@ use bailiwick_keyspace::{
 };
 use bailiwick_runtime::wait;
 use bailiwick_services::backup::{at_one_instant, own_groups};
-use bailiwick_settings::clock;
 use bailiwick_settings::config::DebugAccess;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 use bailiwick_state_machine::state::State;
@@ -124,9 +123,11 @@ pub(super) fn debug(context: &mut NodeContext<'_>) -> NodeOutcome {
             Ok(Flow::Continue)
         }
         ("htstats", 3..=4) => table_stats(context),
-        ("htstats-key", 3..=4) => with_key(context, |_, _| Err(CommandError::text(NO_HASH_TABLE))),
-        ("listpack", 3) => with_key(context, |_, _| Err(CommandError::text(NO_LISTPACK))),
-        ("quicklist", 3..=4) => with_key(context, |_, _| Err(CommandError::text(NO_QUICKLIST))),
+        ("htstats-key", 3..=4) => {
+            with_key(context, |_, _, _| Err(CommandError::text(NO_HASH_TABLE)))
+        }
+        ("listpack", 3) => with_key(context, |_, _, _| Err(CommandError::text(NO_LISTPACK))),
+        ("quicklist", 3..=4) => with_key(context, |_, _, _| Err(CommandError::text(NO_QUICKLIST))),
         ("change-repl-id", 2) => change_replication_id(context),
         ("config-rewrite-force-all", 2) => config::rewrite(context),
         ("error", 3) => {
@@ -196,20 +197,22 @@ fn with_keys(
     })
 }
 
-/// Calls `tell` with the entry of the requested key, which may have expired.
+/// Calls `tell` with the entry of the requested key, which may have expired, and its group's time.
 fn with_key(
     context: &NodeContext<'_>,
-    tell: impl FnOnce(&Entry, &mut Encoder<'_>) -> Outcome + Send + 'static,
+    tell: impl FnOnce(&Entry, i64, &mut Encoder<'_>) -> Outcome + Send + 'static,
 ) -> NodeOutcome {
     let key = context.args.arg(2).to_vec();
     with_keys(context, move |keys, out| {
-        tell(&keys.find(&key)?.entry.ok_or(CommandError::NoSuchKey)?, out)
+        let found = keys.find(&key)?;
+        let entry = found.entry.ok_or(CommandError::NoSuchKey)?;
+        tell(&entry, found.now_ms, out)
     })
 }
 
 fn object(context: &mut NodeContext<'_>) -> NodeOutcome {
-    with_key(context, |entry, out| {
-        let clock = AccessClock::new(Default::default(), clock::now_ms(), 1);
+    with_key(context, |entry, now_ms, out| {
+        let clock = AccessClock::new(Default::default(), now_ms, 1);
         let (address, value) = (entry.key().as_ptr(), entry.value());
         let access = entry.access() & 0xff_ffff;
         out.simple(&format!(

@@ -10,7 +10,6 @@ use bailiwick_frame::Encoder;
 use bailiwick_group::group::{Group, GroupReplica, Survey};
 use bailiwick_replication::NodeId;
 use bailiwick_runtime::Wait;
-use bailiwick_settings::clock::now_ms;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use super::{NO_CLUSTER, NamedGroup};
@@ -97,7 +96,7 @@ pub(crate) fn here(group: &Group, is_forced: bool, out: &mut Encoder<'_>) -> Out
         )));
     }
     if !is_forced {
-        let lines = describe(&name, &survey);
+        let lines = describe(&name, &survey, group.estimated_now_ms());
         out.array(lines.len());
         lines.iter().for_each(|line| out.simple(line));
         return Ok(());
@@ -144,8 +143,8 @@ fn missing_majority(
     }
 }
 
-fn describe(name: &str, survey: &Survey) -> Vec<String> {
-    let age_s = now_ms().saturating_sub(survey.time_ms).max(0) / 1000;
+fn describe(name: &str, survey: &Survey, now_ms: i64) -> Vec<String> {
+    let age_s = now_ms.saturating_sub(survey.time_ms).max(0) / 1000;
     vec![
         format!(
             "Of the members {} of group '{name}' this node can reach {} only",

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use bailiwick_settings::clock;
-
 use super::Lines;
 use crate::node::Node;
 
@@ -28,12 +26,12 @@ pub(crate) enum Detail {
 
 /// Returns the databases that have keys. A group is left out while a script keeps it busy.
 pub(crate) fn databases(node: &Node, detail: Detail) -> BTreeMap<usize, DatabaseSize> {
-    let (mut sizes, now_ms) = (BTreeMap::<usize, DatabaseSize>::new(), clock::now_ms());
+    let mut sizes = BTreeMap::<usize, DatabaseSize>::new();
     for group in node.core.group_replicas.all().values() {
         let Some(state) = group.glance() else {
             continue;
         };
-        let keyspace = &state.keyspace;
+        let (keyspace, now_ms) = (&state.keyspace, group.time_ms(&state));
         for number in (0..keyspace.databases()).filter(|it| keyspace.len_of(*it) > 0) {
             let size = sizes.entry(number).or_default();
             let expiring = keyspace.expiring_len_of(number) as u64;

@@ -30,7 +30,7 @@ pub(crate) fn server(lines: &mut Lines) {
 }
 
 pub(crate) fn clients(node: &Node, lines: &mut Lines) {
-    let (clients, now_ms) = (node.clients.all(), clock::now_ms());
+    let (clients, now_ms) = (node.clients.all(), clock::monotonic_ms());
     let times = clients
         .iter()
         .map(|it| it.active_ms.load(Ordering::Relaxed));

@@ -7,6 +7,7 @@ use bailiwick_cluster::cluster_node::ClusterNode;
 use bailiwick_control::upgrade::UpgradeStatus;
 use bailiwick_directory::cluster_file::Port;
 use bailiwick_group::attention::Condition;
+use bailiwick_group::group::clock::boot_ns;
 use bailiwick_group::group::{Group, Totals};
 use bailiwick_keyspace::slot_range::{SlotRange, prefix_of};
 use bailiwick_replication::Level;
@@ -71,6 +72,7 @@ pub(crate) fn server(node: &Node, came_by: Port, lines: &mut Lines) {
     lines.field("run_id", &node.run_id);
     lines.field("tcp_port", port);
     lines.field("server_time_usec", now_us);
+    lines.field("clock_offset_ms", largest_clock_offset_ms(node));
     lines.field("uptime_in_seconds", uptime_s);
     lines.field("uptime_in_days", uptime_s / SECONDS_A_DAY);
     lines.field("hz", HZ);
@@ -310,9 +312,9 @@ fn checkpoints(node: &Node, group: &Group, lines: &mut Lines) {
     } else {
         (status.last_duration_ms / 1000) as i64
     };
-    let since_start_s = (clock::now_ms() - status.started_ms) / 1000;
+    let since_start_s = boot_ns().saturating_sub(status.started_ns) / 1_000_000_000;
     let current_s = if status.in_progress {
-        since_start_s.max(0)
+        since_start_s as i64
     } else {
         -1
     };
@@ -356,6 +358,14 @@ pub(crate) fn last_save_ms(node: &Node, group: &Group) -> i64 {
         }
         (at_ms, _) => at_ms,
     }
+}
+
+/// A group is left out while a script holds its state.
+fn largest_clock_offset_ms(node: &Node) -> i64 {
+    let groups = node.core.group_replicas.all();
+    let own = groups.values().filter(|it| it.standing().takes_part());
+    let offsets = own.filter_map(|it| Some(it.state_unless_held()?.keyspace.clock_offset.0));
+    offsets.max_by_key(|it| it.unsigned_abs()).unwrap_or(0)
 }
 
 /// Writes the fields of Redis's append-only file, whose place the log takes; a checkpoint takes

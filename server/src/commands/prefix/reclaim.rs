@@ -18,8 +18,8 @@ use bailiwick_directory::directory::{Directory, OwnerClaim, View};
 use bailiwick_frame::ErrorCode;
 use bailiwick_keyspace::slot_range::{SlotRange, prefix_of, quoted, runs, slots_of};
 use bailiwick_replication::GroupId;
+use bailiwick_replication::steady_clock::steady_ms;
 use bailiwick_runtime::Wait;
-use bailiwick_settings::clock::now_ms;
 use bailiwick_state_machine::commands::CommandError;
 
 use super::in_doubt::{LostDeciders, is_bare};
@@ -104,13 +104,13 @@ pub(crate) fn reclaim(context: &mut NodeContext<'_>) -> NodeOutcome {
     })
 }
 
-/// The time from which fencing tokens go on. That of a group follows the majority of its clocks, so
+/// The steady time from which fencing tokens go on. That of a group rests on several clocks, so
 /// this node's own counts only if it is in none.
 fn time_ms(node: &Node) -> u64 {
     let groups = node.core.group_replicas.all();
     let current = groups.values().filter(|it| it.standing().shows_copies());
     let times = current.filter_map(|group| Some(group.time_ms(&*group.state_unless_held()?)));
-    times.max().unwrap_or_else(now_ms) as u64
+    times.max().unwrap_or_else(steady_ms) as u64
 }
 
 /// Finds out what is lost.

@@ -2,10 +2,11 @@
 //!
 //! Timers follow the monotonic clock, which runs fast while a time service corrects it. A timeout
 //! must never end early, so it also has to pass on the wall clock and on the uncorrected hardware
-//! clock. They can extend it by `clock-drift` at most, because the wall clock may be set back.
+//! clock. They can extend it by `clock-drift` at most. A wall clock that was set back is ignored.
 
 use std::time::{Duration, SystemTime};
 
+use bailiwick_replication::steady_clock::STEP_MS;
 use bailiwick_settings::clock;
 use tokio::time::Instant;
 
@@ -53,13 +54,37 @@ impl WaitDeadline {
         let monotonic = now.monotonic.duration_since(start.monotonic);
         let hardware = now.hardware.saturating_sub(start.hardware);
         let wall = now.wall.duration_since(start.wall).unwrap_or_default();
-        let by_slowest = self
-            .timeout
-            .saturating_sub(monotonic.min(hardware).min(wall));
+        let mut slowest = monotonic.min(hardware);
+        if slowest.saturating_sub(wall).as_millis() <= STEP_MS as u128 {
+            slowest = slowest.min(wall);
+        }
+        let by_slowest = self.timeout.saturating_sub(slowest);
         by_slowest.min(self.limit.saturating_sub(monotonic))
     }
 
     pub(super) fn has_passed(&self) -> bool {
         self.remaining().is_zero()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wall_clock_that_was_set_back_extends_no_wait() {
+        let (timeout, limit) = (Duration::from_secs(1), Duration::from_secs(3600));
+        let now = ClockReadings::now();
+        let start = ClockReadings {
+            monotonic: now.monotonic - timeout,
+            hardware: now.hardware.saturating_sub(timeout),
+            wall: now.wall + limit,
+        };
+        let deadline = WaitDeadline {
+            timeout,
+            limit,
+            start,
+        };
+        assert!(deadline.has_passed());
     }
 }

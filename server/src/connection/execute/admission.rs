@@ -136,7 +136,7 @@ impl Connection {
         if !node.attention.has(Condition::Paused) {
             return None;
         }
-        let now_ms = clock::now_ms();
+        let now_ms = clock::monotonic_ms();
         if node.pause.is_over(now_ms) {
             node.attention.set(Condition::Paused, false);
             return None;

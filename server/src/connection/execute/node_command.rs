@@ -274,10 +274,10 @@ impl Connection {
         let pause = &self.guard.worker.node.pause;
         let ended = pause.ended.notified();
         // The pause may have ended since the request was checked, and that is not signalled again.
-        if pause.is_over(clock::now_ms()) {
+        if pause.is_over(clock::monotonic_ms()) {
             return;
         }
-        let left_ms = (until_ms - clock::now_ms()).max(0) as u64;
+        let left_ms = (until_ms - clock::monotonic_ms()).max(0) as u64;
         tokio::select! {
             () = ended => {}
             () = tokio::time::sleep(Duration::from_millis(left_ms)) => {}

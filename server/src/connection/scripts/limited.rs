@@ -92,7 +92,7 @@ impl Connection {
         (reason, object): (Reason, Vec<u8>),
         command: CommandRef,
     ) {
-        let now_ms = clock::now_ms();
+        let now_ms = clock::monotonic_ms();
         let node = &self.guard.worker.node;
         let rule =
             node.rule_against(std::iter::once(&object[..]).filter(|_| reason == Reason::Key));
@@ -103,7 +103,7 @@ impl Connection {
             object,
             username: self.session.user.name.clone(),
             client: client_line(&self.guard.client, now_ms, Some(&command.full_name())),
-            time_ms: now_ms,
+            time_ms: clock::now_ms(),
         };
         node.users.log.lock().add(entry);
     }

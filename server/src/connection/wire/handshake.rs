@@ -68,14 +68,14 @@ impl Connection {
             self.session.is_authenticated = true;
             return true;
         }
-        let now_ms = clock::now_ms();
+        let now_ms = clock::monotonic_ms();
         let entry = acl::AclLogEntry {
             reason: Reason::TlsCertificate,
             context: acl::AclLogContext::Toplevel,
             object: Vec::new(),
             username: name.to_owned(),
             client: client_line(&self.guard.client, now_ms, None),
-            time_ms: now_ms,
+            time_ms: clock::now_ms(),
         };
         node.users.log.lock().add(entry);
         !is_known

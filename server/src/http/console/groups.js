@@ -27,7 +27,8 @@ function row(group, model) {
   const { name, leader, members, report, rule } = group;
   const action = (label, show) => h("button", { "aria-label": `${label} of group ${name}`, onclick: () => show(group, model) }, label);
   return h("tr", { "data-key": name },
-    h("td.name", {}, groupTag(group), rule && h("small.rule", {}, rule)),
+    h("td.name", {}, groupTag(group), rule && h("small.rule", {}, rule),
+      report?.clock_offset_ms && h("small", {}, `clock offset ${(report.clock_offset_ms / 1000).toFixed(1)} s`)),
     h("td.leader", {}, leader ? `Node ${leader.id} in ${leader.region}` : h("span.state.bad", {}, "none")),
     h("td.number", {}, count(report?.keys), report?.children && ` (children: ${count(report.children)})`),
     h("td.number", {}, size(report?.bytes)),

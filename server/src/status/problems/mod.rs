@@ -2,6 +2,7 @@
 //! `bailiwick status` both come from here.
 
 mod backup;
+mod clocks;
 mod limits;
 mod maintenance;
 mod network;
@@ -116,7 +117,9 @@ pub(crate) fn judge(status: &mut ClusterStatus, gaps: Vec<Problem>) {
         Some(Severity::Notice) | None => Verdict::Healthy,
     };
     status.problems = found;
+    let clock_advice = clocks::advice(status);
     status.advice = Vec::from_iter(differing_views(status));
+    status.advice.extend(clock_advice);
 }
 
 fn differing_views(status: &ClusterStatus) -> Option<String> {

@@ -3,7 +3,7 @@
 use bailiwick_authority::authority::{Holdings, NotServed, Refusal, Status};
 use bailiwick_frame::{Args, Encoder};
 
-use super::flags::{INTERNAL, READONLY};
+use super::flags::{INTERNAL, LEVEL_8, READONLY};
 use super::{Command, CommandError, DEFAULT, Flag, Handler, Outcome, ReadContext, ReadHandler};
 
 pub(super) static COMMANDS: &[Command] = &[
@@ -19,6 +19,12 @@ pub(super) static COMMANDS: &[Command] = &[
     },
     // name -> the number of the group with this name, for the root group; -1 if there is none.
     row("_named", named),
+    // -> the group's steady time and its clock offset in milliseconds, separated by a space.
+    Command {
+        arity: 1,
+        flags: INTERNAL | READONLY | LEVEL_8,
+        ..row("_clock", clock)
+    },
     // reason -> nothing: it stands in the log for a request that was not served for this reason.
     Command {
         flags: INTERNAL | READONLY | Flag::Level7 as u32,
@@ -67,6 +73,12 @@ fn status(context: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
 
 fn held(context: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     out.bulk(&Holdings::of(context.authority, args.arg(1)).encode());
+    Ok(())
+}
+
+fn clock(context: &ReadContext<'_>, _: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let offset = context.keyspace.clock_offset;
+    out.bulk(format!("{} {}", context.now_ms, offset.0).as_bytes());
     Ok(())
 }
 

@@ -21,6 +21,7 @@
 //! are handled by the client's node; here they are only validated.
 
 use bailiwick_frame::{Args, Encoder, Protocol};
+use bailiwick_ids::Level;
 
 use super::decimal::Decimal;
 use super::flags::{DENYOOM, INTERNAL, WRITE};
@@ -336,10 +337,7 @@ fn block(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
     if is_too_long(request) {
         return Err(TOO_LONG);
     }
-    let arrival_ms = match arrival_ms {
-        0 => ctx.now_ms,
-        arrival_ms => arrival_ms,
-    };
+    let arrival_ms = arrival_here(ctx, arrival_ms);
     ctx.waiters.register(
         id,
         (ctx.database, protocol),
@@ -350,6 +348,17 @@ fn block(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
     let waiter = ctx.waiters.get(id).expect("it was just registered");
     out.simple(&Blocked::of(waiter));
     Ok(())
+}
+
+/// After a move, an arrival is a time of another group. If that is far ahead, all new waiters would be
+/// served first.
+fn arrival_here(ctx: &WriteContext<'_>, arrival_ms: i64) -> i64 {
+    const MAX_SKEW_MS: i64 = 1000;
+    let is_ahead = ctx.level >= Level::V8 && arrival_ms > ctx.now_ms + MAX_SKEW_MS;
+    match arrival_ms == 0 || is_ahead {
+        true => ctx.now_ms,
+        false => arrival_ms,
+    }
 }
 
 fn look(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

@@ -2,12 +2,14 @@
 //!
 //! The format is defined in `rdb`. RESTORE counts a relative expiry from log time; if the time has
 //! passed, nothing is restored, as in Redis. The time and frequency of accesses are only used for
-//! eviction, and are kept as far as the node's policy records them.
+//! eviction, and are kept as far as the node's policy records them. Times within a dump are visible.
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Level;
 use bailiwick_keyspace::rdb::{self, Edition, ListpackForm, Value, portable, stream_value};
-use bailiwick_keyspace::{Entry, Expiry, Layout, NewValue, Object, Sketch, Stamp, Thresholds};
+use bailiwick_keyspace::{
+    Entry, Expiry, Layout, NewValue, Object, Sketch, Stamp, Thresholds, TimeShift,
+};
 
 use super::flags::{DENYOOM, READONLY, WRITE};
 use super::{
@@ -59,7 +61,7 @@ pub(super) static COMMANDS: &[Command] = &[
 fn dump(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     match ctx.get(args.arg(1)) {
         Some(entry) if ctx.level >= Level::V8 => out.bulk(&portable::dump(
-            entry,
+            &TimeShift(ctx.keyspace.clock_offset.0).entry(entry),
             ListpackForm::of(&ctx.keyspace.thresholds),
         )),
         Some(entry) if ctx.level >= Level::V7 => out.bulk(&rdb::dump_with_active_times(entry)),
@@ -122,9 +124,12 @@ fn restore(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     if let Value::Object(Object::Sketch(digest @ Sketch::TDigest(_))) = &value {
         ctx.claim(digest.array_bytes())?;
     }
-    let base_ms = if options.is_absolute { 0 } else { ctx.now_ms };
-    // A time beyond the range never comes.
-    let at_ms = base_ms.saturating_add_unsigned(ttl);
+    let to_steady = TimeShift(ctx.keyspace.clock_offset.0).reversed();
+    let at_ms = match options.is_absolute {
+        true => to_steady.expiry(ttl.cast_signed()),
+        // A time beyond the range never comes.
+        false => ctx.now_ms.saturating_add_unsigned(ttl),
+    };
     if ttl > 0 && at_ms <= ctx.now_ms {
         ctx.remove(key);
         Counters::add(&ctx.counters.expired, 1);
@@ -140,7 +145,8 @@ fn restore(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     match &value {
         Value::String(bytes) => ctx.set(key, NewValue::from_bytes(bytes), expiry),
         Value::Object(_) | Value::Stream(_) => {
-            ctx.set(key, object_of(value, &ctx.keyspace.thresholds)?, expiry)
+            let object = object_of(value, &ctx.keyspace.thresholds)?;
+            ctx.set(key, to_steady.value(object), expiry)
         }
     }
     if let Some(entry) = ctx.peek(key) {
@@ -225,6 +231,7 @@ pub(super) fn object_of(
 
 #[cfg(test)]
 mod tests {
+    mod clocks;
     mod levels;
 
     use crate::commands::testing::{Fixture, START_MS, check, run};

@@ -106,7 +106,9 @@ pub(super) static COMMANDS: &[Command] = &[
         since: "7.0.0",
         summary: "Tells the Unix time in seconds at which a key expires.",
         handler: Handler::Read(|ctx, args, out| {
-            tell(ctx, args, out, |at_ms, _| round_to_seconds(at_ms))
+            tell(ctx, args, out, |at_ms, _| {
+                round_to_seconds(ctx.keyspace.clock_offset.visible(at_ms))
+            })
         }),
         key_uses: &[key_uses::READ],
         ..EXPIRY
@@ -115,7 +117,11 @@ pub(super) static COMMANDS: &[Command] = &[
         name: "pexpiretime",
         since: "7.0.0",
         summary: "Tells the Unix time in milliseconds at which a key expires.",
-        handler: Handler::Read(|ctx, args, out| tell(ctx, args, out, |at_ms, _| at_ms)),
+        handler: Handler::Read(|ctx, args, out| {
+            tell(ctx, args, out, |at_ms, _| {
+                ctx.keyspace.clock_offset.visible(at_ms)
+            })
+        }),
         key_uses: &[key_uses::READ],
         ..EXPIRY
     },
@@ -191,7 +197,9 @@ fn expire(
     base: fn(i64) -> Base,
 ) -> Outcome {
     let conditions = ExpireConditions::parse(args)?;
-    let at_ms = parse::expiry_ms(args.arg(2), unit, base(ctx.now_ms), name)?;
+    let clock = ctx.client_clock();
+    let unix_ms = parse::expiry_ms(args.arg(2), unit, base(clock.unix_ms), name)?;
+    let at_ms = clock.deadline(unix_ms);
     let allows = |present| conditions.allow(present, at_ms);
     let is_set = ctx.set_expiry(args.arg(1), Some(at_ms), allows);
     out.integer(i64::from(is_set));

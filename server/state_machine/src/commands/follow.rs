@@ -4,9 +4,10 @@
 //! master's commands no key has expired: the master sends a DEL when one does.
 
 use bailiwick_frame::{Args, Encoder, Protocol, ReplyRef};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_varint};
 use bailiwick_keyspace::hash_slot::slot_of;
-use bailiwick_keyspace::{LOOK_AHEAD, rdb};
+use bailiwick_keyspace::{ClockOffset, LOOK_AHEAD, TimeShift, rdb};
 use bytes::Bytes;
 
 use super::levels::known_at;
@@ -14,7 +15,7 @@ use super::{
     Command, CommandError, DEFAULT, Flag, Group, Handler, Keys, Outcome, ReadContext, WriteCaller,
     WriteContext, events, is_option, lookup_logged, not_served_of, parse,
 };
-use crate::upstream::{BatchReader, FollowMode, Receipt, likely_keys, put_command};
+use crate::upstream::{BatchReader, FollowMode, MasterTime, Receipt, likely_keys, put_command};
 
 const INTERNAL: u32 = Flag::Internal as u32 | Flag::Level6 as u32;
 const WRITE: u32 = INTERNAL | Flag::Write as u32;
@@ -37,7 +38,8 @@ pub(super) static COMMANDS: &[Command] = &[
         handler: Handler::Write(upstream),
         ..DEFAULT
     },
-    // token sequence mode progress batch -> receipt, ids of groups.
+    // token sequence mode progress batch -> receipt, ids of groups. The master's time may be
+    // appended to the mode, where builds below level 8 do not look.
     Command {
         name: "_follow",
         arity: 6,
@@ -61,10 +63,10 @@ pub(super) static COMMANDS: &[Command] = &[
         handler: Handler::Write(flush_slots),
         ..DEFAULT
     },
-    // key database -> a batch that recreates the key, even if its time has passed.
+    // key database [master's time] -> a batch that recreates the key, even if it has expired.
     Command {
         name: "_recreate",
-        arity: 3,
+        arity: -3,
         flags: INTERNAL,
         keys: Keys::FIRST,
         handler: Handler::Read(recreate),
@@ -114,10 +116,13 @@ fn follow(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
         // The master's scripts may write.
         ctx.upstream.mode = FollowMode::Writable;
         ctx.keyspace.ignores_expiry = true;
+        let (own, time) = (ctx.keyspace.clock_offset, args.arg(3).get(1..));
+        ctx.keyspace.clock_offset = master_offset(time, own, ctx.now_ms, ctx.level);
         if let Err(error) = run_batch(ctx, args.arg(5), &mut receipt) {
             receipt.failed += 1;
             receipt.error = format!("the batch is {error}");
         }
+        ctx.keyspace.clock_offset = own;
         ctx.keyspace.ignores_expiry = false;
         ctx.upstream.mode = mode;
         ctx.upstream.progress = Bytes::copy_from_slice(args.arg(4));
@@ -127,6 +132,15 @@ fn follow(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     ctx.upstream.receipt.put(&mut reply);
     reply_with_groups(ctx, reply, out);
     Ok(())
+}
+
+/// Returns the offset for a master's absolute times. The group's `own` would store an error of its
+/// clocks in each deadline, where the correction does not reach it.
+fn master_offset(time: Option<&[u8]>, own: ClockOffset, now_ms: i64, level: Level) -> ClockOffset {
+    match time.and_then(MasterTime::decode) {
+        Some(time) if level >= Level::V8 => time.offset(own, now_ms),
+        _ => own,
+    }
 }
 
 fn fingerprint(ctx: &mut WriteContext<'_>, _: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
@@ -294,12 +308,15 @@ fn recreate(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
     let database = usize::try_from(parse::integer(args.arg(2))?).map_err(|_| NO_DATABASE)?;
     let mut batch = Vec::new();
     if let Some(entry) = ctx.keyspace.entry(database, args.arg(1)) {
+        let own = ctx.keyspace.clock_offset;
+        let offset = master_offset(args.get(3), own, ctx.now_ms, ctx.level);
+        let entry = TimeShift(offset.0).entry(entry);
         put_restore(
             &mut batch,
             database,
             entry.key(),
             entry.expires_at_ms(),
-            &rdb::dump(entry),
+            &rdb::dump(&entry),
         );
     }
     out.bulk(&batch);

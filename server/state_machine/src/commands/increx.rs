@@ -106,7 +106,9 @@ impl<'a> IncrexOptions<'a> {
 }
 
 fn increx(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let options = IncrexOptions::parse(args, ctx.now_ms)?;
+    let clock = ctx.client_clock();
+    let mut options = IncrexOptions::parse(args, clock.unix_ms)?;
+    options.expiry = options.expiry.map(|it| clock.stored(it));
     match options.is_float {
         true => add_float(ctx, args.arg(1), &options, out),
         false => add_integer(ctx, args.arg(1), &options, out),

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::{Entry, rdb};
+use bailiwick_keyspace::{Entry, TimeShift, rdb};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::flags::{INTERNAL, READONLY, WRITE};
@@ -141,7 +141,11 @@ fn dumped(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outco
     out.array(3);
     out.bulk(fingerprint(entry, &dump).as_bytes());
     out.bulk_display(at_ms.map_or(0, |at_ms| (at_ms - ctx.now_ms).max(1)));
-    out.bulk(&dump);
+    // The fingerprint is of steady times, so that a step of the clock is no change of the key.
+    match TimeShift(ctx.keyspace.clock_offset.0) {
+        TimeShift::ZERO => out.bulk(&dump),
+        to_visible => out.bulk(&rdb::dump(&to_visible.entry(entry))),
+    }
     Ok(())
 }
 

@@ -22,6 +22,7 @@ mod calls;
 mod categories;
 mod children;
 mod client;
+mod client_clock;
 mod cluster;
 mod cluster_tables;
 mod command;

@@ -61,7 +61,7 @@ pub(super) fn non_negative(arg: &[u8]) -> Result<u64, CommandError> {
     number.ok_or(CommandError::text(NEGATIVE))
 }
 
-/// Parses `arg` as a time and returns it in milliseconds of log time; it may be in the past.
+/// Parses `arg` as a time and returns it in Unix milliseconds; it may be in the past.
 /// `command` is the full name for the error about times that exceed 64 bits.
 pub fn expiry_ms(
     arg: &[u8],

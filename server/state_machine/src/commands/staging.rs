@@ -10,7 +10,7 @@ use bailiwick_authority::transactions::{DatabaseChange, StageChange};
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::codec::put_varint;
 use bailiwick_keyspace::rdb::Value;
-use bailiwick_keyspace::{Expiry, NewValue};
+use bailiwick_keyspace::{Expiry, NewValue, TimeShift};
 
 use super::dump::object_of;
 use super::flags::{DENYOOM, INTERNAL, READONLY, WRITE};
@@ -219,15 +219,16 @@ fn stage_key(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) 
     if ctx.keyspace.stage_id() > id {
         return Err(stale(id, ctx.keyspace.stage_id()));
     }
+    let to_steady = TimeShift(ctx.keyspace.clock_offset.0).reversed();
     let expiry = match parse::integer(args.arg(3))? {
         ..0 => return Err(BAD_EXPIRY),
         0 => Expiry::None,
-        at_ms => Expiry::At(at_ms),
+        at_ms => Expiry::At(to_steady.expiry(at_ms)),
     };
     let restored = super::dump::decode(ctx, payload)?;
     let value = match restored {
         Value::String(ref bytes) => NewValue::from_bytes(bytes),
-        other => object_of(other, &ctx.keyspace.thresholds)?,
+        other => to_steady.value(object_of(other, &ctx.keyspace.thresholds)?),
     };
     let access = ctx.fresh_access(key);
     (ctx.keyspace).set_shadow(ctx.database, key, value, expiry, access);

@@ -161,7 +161,8 @@ fn set(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
     {
         return Err(CommandError::Syntax);
     }
-    let expiry = options.expiry(ctx.now_ms, "set")?;
+    let clock = ctx.client_clock();
+    let expiry = clock.stored(options.expiry(clock.unix_ms, "set")?);
     if options.get {
         write_string(ctx.string(key)?, out);
     }
@@ -238,7 +239,9 @@ fn set_expiring(
     command: &str,
     out: &mut Encoder<'_>,
 ) -> Outcome {
-    let at_ms = positive_expiry_ms(args.arg(2), unit, Base::Now(ctx.now_ms), command)?;
+    let clock = ctx.client_clock();
+    let unix_ms = positive_expiry_ms(args.arg(2), unit, Base::Now(clock.unix_ms), command)?;
+    let at_ms = clock.deadline(unix_ms);
     ctx.set(args.arg(1), NewValue::from_arg(args, 3), Expiry::At(at_ms));
     out.ok();
     Ok(())
@@ -267,7 +270,8 @@ fn getex(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
         out.null();
         return Ok(());
     };
-    let expiry = options.expiry(ctx.now_ms, "getex")?;
+    let clock = ctx.client_clock();
+    let expiry = clock.stored(options.expiry(clock.unix_ms, "getex")?);
     write_string(Some(found), out);
     match (expiry, options.ttl) {
         (Expiry::At(at_ms), _) => {

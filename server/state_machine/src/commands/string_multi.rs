@@ -127,7 +127,8 @@ fn msetex(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
         return Err(CommandError::text("ERR wrong number of key-value pairs"));
     }
     let options = SetOptions::parse(args, end, Setter::Msetex)?;
-    let expiry = options.expiry(ctx.now_ms, "msetex")?;
+    let clock = ctx.client_clock();
+    let expiry = clock.stored(options.expiry(clock.unix_ms, "msetex")?);
     let keys = (2..end).step_by(2);
     let is_allowed = options.condition.is_none_or(|condition| {
         let must_exist = condition == Condition::Present;

@@ -86,7 +86,8 @@ impl<'a> Applier<'a> {
         let previous_ms = std::mem::replace(&mut state.time_ms, head.time_ms);
         let is_upgrade = state.level < head.level;
         state.level = state.level.max(head.level);
-        (state.outlet).begin_entry(&state.authority, &self.counters.effects);
+        let offset = state.keyspace.clock_offset;
+        (state.outlet).begin_entry(&state.authority, offset, &self.counters.effects);
         if is_upgrade {
             // Until now, replicas may have differed in these keys; see `digest`.
             self.expire_keys(previous_ms, usize::MAX);
@@ -316,7 +317,8 @@ impl<'a> Applier<'a> {
         self.state.keep_accounts();
         if self.counters.effects.is_on() {
             let effects = self.counters.effects.take();
-            self.state.outlet.end_entry(&self.state.authority, &effects);
+            let offset = self.state.keyspace.clock_offset;
+            (self.state.outlet).end_entry(&self.state.authority, offset, &effects);
         }
         let index = self.state.applied;
         let is_wanted = std::mem::take(&mut self.state.digests.is_wanted);

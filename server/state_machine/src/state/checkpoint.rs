@@ -11,6 +11,7 @@
 //!         | [TRANSACTIONS u8 | locks and decisions] | [SWAPS u8 | count u32 of each database]
 //!         | [UNWATCHED_EDITS u8 | count u32 of each slot]
 //!         | (FROZEN_POLICIES u8 | prefix | version u64 | policies)*
+//!         | [CLOCK_OFFSET u8 | milliseconds i64]
 //!         | [STAGE_ID u8 | id u64] | mark of a full prefix* | record* | staged*
 //! group   = origins | replies | 0 u8 or 1 u8, configuration, sealed at | waiters
 //! staged  = Partition u8 | prefix | record*
@@ -43,7 +44,7 @@ use bailiwick_ids::Mark;
 use bailiwick_ids::{ConfigurationId, GroupId, Level, LogIndex};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bailiwick_keyspace::{
-    AccessPolicy, CREATION_SLOTS, Frozen, FrozenKeyspace, Fullness, Layout, PrefixMap,
+    AccessPolicy, CREATION_SLOTS, ClockOffset, Frozen, FrozenKeyspace, Fullness, Layout, PrefixMap,
     SharedSegment, Thresholds,
 };
 
@@ -92,6 +93,9 @@ const FROZEN_POLICIES: u8 = 0x54;
 /// First byte of the item with the number of the latest restore. No record begins with it.
 const STAGE_ID: u8 = 0x6a;
 
+/// First byte of the item with the clock offset, from level 8. No record begins with it.
+const CLOCK_OFFSET: u8 = 0x53;
+
 /// From level 8, in place of `THRESHOLDS` if one of the extended settings is used.
 const EXTENDED_THRESHOLDS: u8 = 0x55;
 
@@ -109,6 +113,8 @@ pub struct FrozenState {
     last_entry: Mark,
     /// Log time at that entry.
     pub time_ms: i64,
+    /// Visible time minus log time at that entry.
+    pub clock_offset: ClockOffset,
     /// The highest level of any entry up to it.
     pub level: Level,
     /// The configuration started by the last SEAL; 0 before the first.
@@ -157,6 +163,7 @@ impl FrozenState {
             stage_id: state.keyspace.stage_id(),
             full: state.keyspace.ledger.full().clone(),
             thresholds: state.keyspace.thresholds,
+            clock_offset: state.keyspace.clock_offset,
             group: group_part(state),
             databases: state.keyspace.databases(),
             authority: state.authority.clone(),
@@ -269,6 +276,10 @@ impl FrozenState {
             put_bytes(&mut out, name);
             out.extend_from_slice(&policies.version().to_le_bytes());
             put_bytes(&mut out, &policies.table().content);
+        }
+        if self.clock_offset != ClockOffset::ZERO {
+            out.push(CLOCK_OFFSET);
+            out.extend_from_slice(&self.clock_offset.0.to_le_bytes());
         }
         if self.stage_id > 0 {
             out.push(STAGE_ID);
@@ -643,6 +654,11 @@ fn read_record(
         let [_] = take(rest)?;
         let restored = keyspace.restore_partitions(take_bytes(rest)?);
         return restored.map_err(|_| Stop::Malformed);
+    }
+    if rest.first() == Some(&CLOCK_OFFSET) {
+        let [_] = take(rest)?;
+        keyspace.clock_offset = ClockOffset(i64::from_le_bytes(take(rest)?));
+        return Ok(());
     }
     if rest.first() == Some(&STAGE_ID) {
         let [_] = take(rest)?;

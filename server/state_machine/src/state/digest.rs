@@ -186,6 +186,9 @@ fn put_frame(out: &mut Vec<u8>, state: &State) {
         let thresholds = state.keyspace.thresholds.in_use();
         thresholds.for_each(|(_, value)| out.extend_from_slice(&value.to_le_bytes()));
     }
+    if state.keyspace.clock_offset.0 != 0 {
+        out.extend_from_slice(&state.keyspace.clock_offset.0.to_le_bytes());
+    }
     if !state.authority.transactions.is_empty() {
         out.extend(state.authority.transactions.encode_for_digest());
     }

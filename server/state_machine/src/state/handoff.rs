@@ -20,7 +20,8 @@
 //! noticed. A patch adds its own hash, which the destination does only if it finds every step of it
 //! in the value afterwards. Neither side takes these out again, so neither reads a whole large value.
 //!
-//! Expired keys are sent like others until they are removed.
+//! Expired keys are sent like others until they are removed. All times in a chunk are already those
+//! of the destination ([`Exported::set_shift`]).
 
 mod large_keys;
 
@@ -28,7 +29,7 @@ use std::collections::HashMap;
 
 use bailiwick_authority::record::{DISCARD, GONE, put_key_item, put_transferred};
 use bailiwick_ids::Level;
-use bailiwick_keyspace::{Entry, Table};
+use bailiwick_keyspace::{Entry, Table, TimeShift};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::State;
@@ -58,9 +59,15 @@ pub struct Exported {
     /// True if keys are taken from whichever partition has them.
     is_of_visible_keys: bool,
     lacks_values: bool,
+    shift: TimeShift,
 }
 
 impl Exported {
+    /// Converts all times to the destination's clock. Call it before the first key is exported.
+    pub fn set_shift(&mut self, shift: TimeShift) {
+        self.shift = shift;
+    }
+
     /// Returns the number of keys that the destination must have.
     #[must_use]
     pub fn count(&self) -> u64 {
@@ -234,7 +241,7 @@ fn put_whole(entry: &Entry, database: usize, chunk: &mut Vec<u8>, exported: &mut
     if exported.large.forget(database, entry.key()) {
         put_key_item(DISCARD, database, entry.key(), chunk);
     }
-    let hash = put_transferred(entry, database, chunk);
+    let hash = put_transferred(&exported.shift.entry(entry), database, chunk);
     exported.note(database, entry.key(), Some(hash));
 }
 

@@ -69,7 +69,7 @@ pub use origins::{Admission, Origins};
 pub use outlet::{EffectSink, Outlet};
 pub use read_view::{ReadView, TransactionRefusal, as_step};
 pub use removals::{is_removal, removes};
-pub use restoring::put_restored_key;
+pub use restoring::{commits_in, put_restored_key};
 
 use crate::commands::{
     Command, CommandError, Counters, Outcome, ReadContext, ScriptInput, Scripts, not_served_of,

@@ -1,12 +1,12 @@
 //! What a restore does to states that no log continues.
 
 use bailiwick_authority::record::{put_record, record_hash};
-use bailiwick_authority::transactions::TransactionId;
+use bailiwick_authority::transactions::{TransactionId, Verdict};
 use bailiwick_frame::{Protocol, RequestBuf};
 use bailiwick_ids::{Level, LogIndex};
 use bailiwick_keyspace::{Entry, Keyspace, Stamp};
 
-use super::{EntryHead, Origins, State, execute_single};
+use super::{EntryHead, ItemReader, Origins, State, execute_single};
 use crate::commands::{Outcome, ScriptInput};
 use crate::waiters::Waiters;
 
@@ -25,6 +25,8 @@ impl State {
             level: Level::CURRENT,
             ..Self::empty()
         };
+        // Its steady time may be earlier than this one, and TIME in scripts would stay ahead.
+        next.scripts.untell_time(0);
         if self.authority.policies().has_disk_rules() {
             next.authority
                 .set_policies(self.authority.policies().only_stores());
@@ -83,6 +85,26 @@ impl State {
         }
         sum
     }
+}
+
+/// The attempts that an entry releases as committed; `None` if it is malformed.
+#[must_use]
+pub fn commits_in(entry: &[u8]) -> Option<Vec<TransactionId>> {
+    let (mut reader, mut ids) = (ItemReader::of_entry(entry).ok()?.1, Vec::new());
+    while reader.next_proposal().ok()?.is_some() {
+        while let Some(item) = reader.next_item().ok()? {
+            for args in item.calls().map(|call| reader.args(call)) {
+                if args.len() == 3
+                    && args.arg(0).eq_ignore_ascii_case(b"_RELEASE")
+                    && matches!(Verdict::decode(args.arg(2)), Some((Verdict::Commit(_), _)))
+                {
+                    ids.extend(TransactionId::parse(args.arg(1)));
+                }
+            }
+            reader.forget_args();
+        }
+    }
+    Some(ids)
 }
 
 /// Appends a key to the content of a checkpoint of a [`State::successor`].

@@ -1,6 +1,6 @@
 //! One wrong clock of three.
 
-use bailiwick_open::Listing;
+use bailiwick_open::{Link, Listing};
 use bailiwick_open_simulator::{Cluster, config};
 
 use crate::{cut_off, list, pass, run, started};
@@ -92,14 +92,16 @@ fn nodes_without_copies_outvote_the_clock_of_the_only_member() {
 }
 
 #[test]
-fn the_time_follows_if_most_clocks_are_set() {
-    for (nodes, error_ms) in [(3, HOUR_MS), (3, -HOUR_MS), (1, HOUR_MS)] {
-        let cluster = &mut started(nodes, config(nodes, 3, 1, 1));
+fn the_time_follows_most_clocks_while_a_member_is_below_level_8() {
+    for error_ms in [HOUR_MS, -HOUR_MS] {
+        let cluster = &mut started(3, config(3, 3, 1, 1));
+        cluster.set_level(1, Link::Level7);
+        pass(cluster, 50);
         run(cluster, 0, "SET k 1 EX 7200");
-        (0..nodes.min(2)).for_each(|node| cluster.set_clock(node as usize, error_ms));
+        (0..2).for_each(|node| cluster.set_clock(node, error_ms));
         pass(cluster, 300);
         let expected = format!(":{}", 7200 - error_ms / 1000);
-        assert_eq!(run(cluster, nodes as usize - 1, "TTL k"), expected);
+        assert_eq!(run(cluster, 2, "TTL k"), expected);
     }
 }
 

@@ -5,6 +5,7 @@
     reason = "a test that fails by panicking fails as it should"
 )]
 
+mod clock_steps;
 mod clocks;
 mod costs;
 mod disks;

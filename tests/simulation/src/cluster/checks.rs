@@ -12,8 +12,7 @@ use bailiwick_state_machine::state::State;
 use super::case::Case;
 use super::{Simulation, clocks};
 
-/// Maximum time by which a group's clock may be ahead of the true one while most clocks are nearly
-/// right.
+/// Maximum time by which a group's clock may be ahead of the true one.
 const MAX_AHEAD_MS: i64 = 1000;
 /// Longer values are only compared in part.
 const LOOKED_AT: usize = 4 << 10;
@@ -51,9 +50,10 @@ impl<C: Case> Simulation<C> {
         drop(state);
         replica.compared = applied;
         self.tell(|| format!("node {id} has applied {applied} of group {group}: {digest:016x}"));
-        if self.plan.bad_clock.is_some() && ahead_ms > MAX_AHEAD_MS {
+        if (self.plan.bad_clock.is_some() || self.plan.steps_all_clocks) && ahead_ms > MAX_AHEAD_MS
+        {
             return self.fail(format!(
-                "one bad clock has moved the group's time {ahead_ms} ms ahead"
+                "bad clocks have moved the group's time {ahead_ms} ms ahead"
             ));
         }
         match self.digests.entry((group, applied)) {

@@ -37,8 +37,28 @@ impl<C: Case> Simulation<C> {
             Some(SimulatedFault::Change) => C::change_members(self),
             Some(SimulatedFault::Transfer) => C::change_leader(self, node),
             Some(SimulatedFault::Wipe) => self.wipe(node),
+            Some(SimulatedFault::ClockJump) if self.plan.steps_all_clocks => self.step_clocks(),
             Some(SimulatedFault::ClockJump) => self.set_wall_clock(node),
             Some(SimulatedFault::Upgrade) => self.upgrade(node),
+        }
+    }
+
+    /// Gives some wall clocks the same error, or corrects them.
+    fn step_clocks(&mut self) {
+        let seconds = [0, 1, 3, 3600, 31_536_000][self.rng.usize(..5)];
+        let step_ms = seconds * if self.rng.bool() { 1000 } else { -1000 };
+        // A group that is founded or rebooted under wrong clocks has nothing to measure them by.
+        if self.digests.is_empty() || self.nodes.values().any(|it| it.clocks.has_rebooted) {
+            return;
+        }
+        for id in 1..=self.plan.nodes {
+            if let Some(node) = self.nodes.get_mut(&id)
+                && self.rng.u32(..4) > 0
+            {
+                node.clocks.step_ms = step_ms;
+                self.tell(|| format!("the clock of node {id} is {step_ms} ms ahead"));
+                self.wake_all(id);
+            }
         }
     }
 

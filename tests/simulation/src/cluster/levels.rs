@@ -50,6 +50,7 @@ pub(super) fn mix(mut plan: Plan, rng: &mut Rng) -> Plan {
     let levels = (0..plan.nodes).map(|_| Level(rng.u8(oldest..=Level::CURRENT.0)));
     plan.levels = levels.collect();
     plan.weights.upgrade = rng.u32(1..=12);
+    plan.steps_all_clocks = false;
     // Level 5 does not notice that disks have lost decided entries, and follows the leader's clock.
     if oldest == Level::V5.0 {
         (plan.power_cut_at, plan.bad_clock) = (0, None);

@@ -246,6 +246,7 @@ impl<S: Services> Node<S> {
             clock,
             plan,
         );
+        (replica.shared.clock).resume(self.clocks.guides.remove(&group).unwrap_or_default());
         replica.member.share_heartbeats(process.heartbeats.clone());
         // The links come first, then the messages that arrived over them: a session loses nothing.
         for (&peer, &of) in &process.sessions {
@@ -266,6 +267,7 @@ impl<S: Services> Node<S> {
             return;
         };
         for (group, replica) in process.group_replicas {
+            (self.clocks.guides).insert(group, replica.shared.clock.guide());
             let disk = &self.disks[&group];
             let writing = match replica.phase {
                 Phase::Writing(write) => Some(write),
@@ -283,6 +285,9 @@ impl<S: Services> Node<S> {
     /// Handles a power cut of the machine, which may lose unsynced writes.
     pub(super) fn lose_power(&mut self, rng: &mut fastrand::Rng) {
         self.running = None;
+        // A reboot sets the clock.
+        (self.clocks.guides, self.clocks.step_ms) = (BTreeMap::new(), 0);
+        self.clocks.has_rebooted = true;
         for disk in self.disks.values() {
             disk.lose_power(rng);
         }
@@ -293,6 +298,7 @@ impl<S: Services> Node<S> {
     pub(super) fn empty(&mut self, disk: u64, plan: &Plan) {
         self.disk = disk;
         self.disks.clear();
+        self.clocks.guides.clear();
         self.root_history.clear();
         if plan.injected == Some(InjectedBug::IncarnationsBeginAnew) {
             self.incarnation = 0;

@@ -58,6 +58,8 @@ pub(super) struct Plan {
     pub(super) weights: Weights,
     /// The node whose wall clock jumps by hours. The others are always a majority.
     pub(super) bad_clock: Option<u64>,
+    /// True if any number of wall clocks are stepped, by a second to a year.
+    pub(super) steps_all_clocks: bool,
     /// The policy for syncing writes.
     pub(super) fsync: Fsync,
     /// Time at which all machines lose power, in nanoseconds; 0 for never. Most seeds never reach

@@ -15,6 +15,7 @@ use bailiwick_group::proposal::Proposal;
 use bailiwick_replication::consensus::{
     Configuration, LogWrite, Member as MemberId, Meta, Options, Outgoing, Replica, Timing,
 };
+use bailiwick_replication::steady_clock::ClockReadings;
 use bailiwick_replication::{ConfigurationId, Level, LogIndex, NodeId};
 use bailiwick_state_machine::state::State;
 use bailiwick_state_machine::state::tier::{MemoryFiles, Tier};
@@ -296,7 +297,10 @@ impl Running {
         if self.stuck.is_none() && self.stalled.is_none() {
             member.set_full(moment.is_full);
         }
-        member.advance(moment.clock, moment.wall_ms);
+        member.advance(ClockReadings {
+            boot_ns: moment.clock,
+            wall_ms: moment.wall_ms,
+        });
         self.phase = Phase::Decided(member.ready(moment.clock));
         Ok(())
     }

@@ -4,6 +4,7 @@
 //! Everything follows from a seed, which is printed when a test fails.
 
 mod chance;
+mod clocks;
 mod in_doubt;
 mod large_keys;
 mod world;

@@ -21,7 +21,7 @@ use bailiwick_state_machine::state::{ContentWriter, FrozenState};
 use parking_lot::{Condvar, Mutex};
 
 use super::trimming::CheckpointSizes;
-use crate::group::clock::clock_ms;
+use crate::group::clock::{boot_ns, clock_ms};
 use crate::group::disk::space::has_shrunk;
 use crate::group::shared::Shared;
 use crate::group::{Engine, Fsync, Group, Rests, SpaceClaim, stop_process};
@@ -55,7 +55,7 @@ pub struct Checkpoints {
     /// The last checkpoint to which the log was trimmed because space was short.
     pub(crate) trimmed: AtomicU64,
     pub(crate) sizes: Mutex<CheckpointSizes>,
-    started_ms: AtomicI64,
+    started_ns: AtomicU64,
     completed: AtomicU64,
     /// Number of callers waiting for a checkpoint.
     waiting: AtomicUsize,
@@ -94,8 +94,8 @@ pub struct CheckpointStatus {
     /// Duration of the last successful one.
     pub last_duration_ms: u64,
     pub last_bytes: u64,
-    /// Start time of the last attempt, in milliseconds since 1970; 0 before the first.
-    pub started_ms: i64,
+    /// Start time of the last attempt, by [`boot_ns`]; 0 before the first.
+    pub started_ns: u64,
     /// Number of successful ones since the start.
     pub completed: u64,
 }
@@ -110,7 +110,7 @@ impl Checkpoints {
             last_failed: self.last_failed.load(Ordering::Acquire),
             last_duration_ms: self.last_duration_ms.load(Ordering::Acquire),
             last_bytes: self.last_bytes.load(Ordering::Acquire),
-            started_ms: self.started_ms.load(Ordering::Acquire),
+            started_ns: self.started_ns.load(Ordering::Acquire),
             completed: self.completed.load(Ordering::Acquire),
         }
     }
@@ -185,10 +185,11 @@ impl Checkpoints {
     /// Requests a checkpoint so that others can remove files of the log, unless there was one
     /// recently. Two checkpoints free all that the group has in old files, as the log is trimmed
     /// one checkpoint behind.
-    pub(crate) fn request_for_others(&self, now_ms: i64) {
+    pub(crate) fn request_for_others(&self) {
         let last = self.status();
         let rest_ms = (RETRY_AFTER.as_millis() as i64).max(SPARED * last.last_duration_ms as i64);
-        if now_ms.saturating_sub(last.started_ms) >= rest_ms {
+        let age_ms = boot_ns().saturating_sub(last.started_ns) / 1_000_000;
+        if last.started_ns == 0 || age_ms as i64 >= rest_ms {
             self.request_automatic();
         }
     }
@@ -397,8 +398,8 @@ impl Group {
         let log_file = self.wal().file_number();
         let started = Instant::now();
         self.checkpoints
-            .started_ms
-            .store(clock_ms(), Ordering::Release);
+            .started_ns
+            .store(boot_ns(), Ordering::Release);
         let (frozen, moment_ms, changes, log_bytes, memory_bytes) = {
             // Changes are counted under the state's lock; the log may be a little ahead.
             let state = self.shared.state.read();

@@ -10,15 +10,17 @@ use std::time::{Duration, Instant};
 
 use bailiwick_directory::cluster_file::DEFAULT_GROUP;
 use bailiwick_directory::node_key::KeyError;
+use bailiwick_replication::steady_clock::ClockReadings;
 use bailiwick_replication::{
-    CheckpointHeader, CheckpointReader, DataDir, Error, GroupId, LogIndex, Recovery, Wal, WalError,
-    WalOptions, checkpoint,
+    CausalClock, CheckpointHeader, CheckpointReader, DataDir, Error, GroupId, LogIndex, Recovery,
+    Wal, WalError, WalOptions, checkpoint,
 };
 use bailiwick_runtime::rare;
 use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::tier::{NeededValues, Tier};
 use bailiwick_state_machine::state::{
     CONTENT_VERSION, ExecuteError, Executor, Origin, PROXIED, RestoreError, Restorer, State,
+    moment_of,
 };
 use parking_lot::Mutex;
 
@@ -236,7 +238,8 @@ impl Group {
             replica: OnceLock::new(),
             checkpoints: Arc::default(),
         });
-        group.shared.begin_own_time();
+        (group.shared.clock).resume(group.shared.hooks.clock_file.guide(ROOT_GROUP));
+        group.shared.begin_own_time(ClockReadings::now());
         if is_new {
             group.begin_log()?;
         }
@@ -356,6 +359,8 @@ pub(crate) fn read_checkpoint(
     stop: &AtomicBool,
 ) -> Result<(CheckpointHeader, State), RecoverError> {
     let (header, mut reader) = CheckpointReader::open(path)?;
+    // Moments must not go back, and may have been far ahead of the time of any group here.
+    CausalClock::of_process().hear(header.log_time_ms.cast_signed());
     let mut restorer = Restorer::of_version(header.content_version)
         .ok_or_else(|| {
             let (path, found) = (path.to_owned(), header.content_version);
@@ -452,6 +457,7 @@ pub fn replay(
                     needed.add_entry(&state.keyspace, entry);
                     readers.fetch_now(needed.unread());
                 }
+                CausalClock::of_process().raise(moment_of(entry));
                 record.begin(index, entry, executor.skipped());
                 executor.replay(&mut state, index, entry, tuning.access, &counters)?;
                 drop(state.keyspace.take_garbage());

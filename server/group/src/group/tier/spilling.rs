@@ -17,7 +17,7 @@ use bailiwick_runtime::{rare, wait};
 use bailiwick_state_machine::state::tier::{SpillGoal, SpillWalk};
 
 use super::{DiskWait, GroupTier};
-use crate::group::clock::clock_ms;
+use crate::group::clock::boot_ns;
 use crate::group::memory::{Allowance, MemoryPressure};
 use crate::group::{Group, GroupHooks, Shared, Tuning};
 
@@ -173,7 +173,7 @@ impl Shared {
                 .map_or(0, |it| 1 + it + limit / BATCH),
             may_write: state.may_spill() && node.room_bytes.load(Relaxed) >= 0,
             has_room: used < limit - limit / ROOM,
-            clock: &AccessClock::new(tuning.access, clock_ms(), 0),
+            clock: &AccessClock::new(tuning.access, self.time_ms(&state, boot_ns()), 0),
         };
         let seen = (state.authority.changes(), goal.has_room);
         if std::mem::replace(&mut *tier.seen.lock(), seen) != seen {

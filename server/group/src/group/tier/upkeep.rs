@@ -9,7 +9,6 @@ use bailiwick_replication::{LogIndex, checkpoint};
 use bailiwick_state_machine::state::tier::{CheckpointPin, TierUsage};
 
 use super::{GroupTier, TierFiles};
-use crate::group::clock::clock_ms;
 use crate::group::{Group, Shared};
 
 /// Checkpoints are renewed when they alone keep one part in this many of the values, and this much.
@@ -138,7 +137,7 @@ impl Group {
                 .state_unless_held()
                 .is_some_and(|it| it.applied.0 == newest);
             if !(is_idle && self.trim_to_newest_checkpoint()) {
-                checkpoints.request_for_others(clock_ms());
+                checkpoints.request_for_others();
             }
         }
         Ok(())

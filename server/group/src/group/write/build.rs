@@ -9,7 +9,7 @@ use std::borrow::Cow;
 
 use bailiwick_authority::policy::FEED_DATABASE;
 use bailiwick_frame::{RequestBuf, Splices};
-use bailiwick_keyspace::AccessClock;
+use bailiwick_keyspace::{AccessClock, ClockOffset};
 use bailiwick_replication::consensus::Member;
 use bailiwick_replication::{ConfigurationId, GroupId, Level, LogIndex};
 use bailiwick_state_machine::commands::Shortage;
@@ -33,6 +33,8 @@ pub(crate) struct EntryBuilder {
     random: fastrand::Rng,
     /// The time of the last entry.
     time_ms: i64,
+    /// The offset that it set. An entry that a full disk refuses is built again and again.
+    clock_offset: Option<ClockOffset>,
     /// True if large arguments stay in their buffers.
     splices: bool,
     limits: LimitKeeper,
@@ -56,6 +58,8 @@ pub(crate) struct Draft<'a> {
 #[derive(Default)]
 pub(crate) struct Housekeeping<'a> {
     pub(crate) genesis: Option<Genesis>,
+    /// The group's new offset.
+    pub(crate) clock_offset: Option<ClockOffset>,
     /// Internal commands, for database 0.
     pub(crate) commands: &'a [RequestBuf],
     /// A digest of the state after this entry.
@@ -101,6 +105,7 @@ impl EntryBuilder {
         Self {
             random,
             time_ms: 0,
+            clock_offset: None,
             splices: false,
             limits: LimitKeeper::default(),
         }
@@ -202,6 +207,17 @@ impl EntryBuilder {
             return None;
         }
         self.time_ms = head.time_ms;
+        let clock_offset = draft.housekeeping.clock_offset;
+        if std::mem::replace(&mut self.clock_offset, clock_offset) != clock_offset
+            && let Some(offset) = clock_offset
+        {
+            tracing::warn!(
+                group = shared.name(),
+                offset_ms = offset.0,
+                "the system clock was stepped; the group's clock offset changes, and keys keep their \
+                 time to live"
+            );
+        }
         // A log may keep it in memory and counts only its length. Reads took no room in it.
         entry.shrink_to(2 * entry.len() + HEADS_BYTES);
         Some(BuiltEntry {
@@ -250,6 +266,9 @@ impl Housekeeping<'_> {
         }
         if let Some(it) = self.genesis {
             writer.genesis(it.databases.min(MAX_DATABASES), it.hash_seed, it.group);
+        }
+        if let Some(offset) = self.clock_offset {
+            writer.clock_offset(offset);
         }
         for command in self.commands {
             writer.command(0, command.get(0));

@@ -14,8 +14,10 @@ use std::sync::Arc;
 
 use bailiwick_authority::cluster_table::ClusterTable;
 use bailiwick_cluster::NodeCore;
+use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::service::Service;
 use bailiwick_replication::Level;
+use bailiwick_replication::steady_clock::steady_ms;
 use bailiwick_settings::clock;
 use bailiwick_state_machine::acl::DEFAULT_USER;
 use bytes::Bytes;
@@ -36,7 +38,7 @@ pub static KIND: TableKind = TableKind {
     of_root: |state| &state.users,
 };
 
-/// Age from which a table counts as late. Its version is the time when it was made.
+/// Age from which a table counts as late.
 const LATE_MS: u64 = 3000;
 
 /// A node's part in the users of its cluster.
@@ -103,6 +105,18 @@ impl ClusterUsers {
         state.local.in_force = wanted;
     }
 
+    /// A table's version is the root group's steady time when it was made. Other nodes cannot know
+    /// whether a step of their clock was an error or its correction, and take the nearer reading.
+    fn age_ms(&self, version: u64) -> u64 {
+        let root = self.copy.core.group_replicas.get(ROOT_GROUP);
+        let distance = |ms: &i64| ms.unsigned_abs().abs_diff(version);
+        let now_ms = match root.filter(|it| it.standing().shows_copies()) {
+            Some(root) => root.now_ms(),
+            None => std::cmp::min_by_key(steady_ms(), clock::now_ms(), distance),
+        };
+        now_ms.unsigned_abs().saturating_sub(version)
+    }
+
     /// Logs the users of the node's own settings that the cluster defines differently, or not at all.
     fn report_overruled(&self, state: &UsersState, of_cluster: &Definitions) {
         let mut own = self.users.definitions();
@@ -163,7 +177,7 @@ impl TableKeeper for ClusterUsers {
             "the cluster's users are in force"
         );
         // Clients may have been let in with passwords that the cluster had withdrawn already.
-        let age_ms = clock::now_ms().unsigned_abs().saturating_sub(version);
+        let age_ms = self.age_ms(version);
         let is_late = !state.is_confirmed || state.exchange.has_missed() || age_ms > LATE_MS;
         state.local.definitions = definitions;
         state.exchange.set_table(table);

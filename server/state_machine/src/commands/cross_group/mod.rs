@@ -169,6 +169,9 @@ fn peek(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome
     if part.has_changed(ctx.keyspace, ctx.now_ms) {
         return report_only(&PartReport::Changed, start, out);
     }
+    if part.lacks_shift(ctx) {
+        return report_only(&PartReport::UnknownDelay(ctx.now_ms), start, out);
+    }
     let Some(values) = part.loan(ctx) else {
         return report_only(&PartReport::TooLarge, start, out);
     };
@@ -232,6 +235,9 @@ fn obstacle<'a>(
     if let Some(key) = transactions.conflict(part.keys.iter(), priority, takes_locks) {
         transactions.reserve(part.keys.iter(), priority, false, ctx.now_ms);
         return Ok(Some(PartReport::Conflict(key)));
+    }
+    if part.lacks_shift(&ctx.reader()) {
+        return Ok(Some(PartReport::UnknownDelay(ctx.now_ms)));
     }
     let lacks_memory = ctx.lacks_memory || part.head.lacks_memory;
     let grows = |step: &PartStep<'_>| {

@@ -3,12 +3,12 @@
 use std::ops::Range;
 
 use bailiwick_authority::transactions::{
-    KeyWrite, MAX_LOAN_BYTES, PartReport, TransactionPart, WriteSet,
+    KeyWrite, Loan, LoanClock, MAX_LOAN_BYTES, PartReport, TransactionPart, WriteSet,
 };
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Level;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
-use bailiwick_keyspace::{Entry, Keyspace};
+use bailiwick_keyspace::{Entry, Keyspace, TimeShift};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{handles_locks, needs_whole_groups};
@@ -162,10 +162,24 @@ impl<'a> ParsedPart<'a> {
                 .filter_map(|it| Some((it.into(), *keyspace.ledger.full().get(it)?)))
                 .collect(),
             fence: keyspace.fence(),
+            events: loan_clock(ctx).map(LoanClock::encode).unwrap_or_default(),
             writes: writes.collect(),
             ..WriteSet::default()
         };
         values.encode(self.head.loan_bytes.min(MAX_LOAN_BYTES))
+    }
+
+    /// What this group adds to the times in a loan; `None` if that takes another attempt.
+    pub(super) fn shift_of(&self, loan: &Loan<'_>, ctx: &ReadContext<'_>) -> Option<TimeShift> {
+        match LoanClock::of_loan(loan.values).zip(loan_clock(ctx)) {
+            Some((lender, own)) => lender.shift_to(own, self.head.before_loans_ms),
+            None => Some(TimeShift::ZERO),
+        }
+    }
+
+    /// Whether the shift of some loan is unknown.
+    pub(super) fn lacks_shift(&self, ctx: &ReadContext<'_>) -> bool {
+        (self.head.loans.iter()).any(|it| self.shift_of(it, ctx).is_none())
     }
 
     /// A number that changes whenever one of the keys does.
@@ -212,6 +226,13 @@ impl<'a> ParsedPart<'a> {
         }
         Ok(())
     }
+}
+
+fn loan_clock(ctx: &ReadContext<'_>) -> Option<LoanClock> {
+    (ctx.level >= Level::V8).then_some(LoanClock {
+        steady_ms: ctx.now_ms,
+        offset: ctx.keyspace.clock_offset,
+    })
 }
 
 /// The number of databases that a transaction may name. From level 8, a group that has missed an

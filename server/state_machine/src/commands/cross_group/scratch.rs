@@ -10,7 +10,7 @@ use bailiwick_authority::authority::Authority;
 use bailiwick_authority::transactions::{KeyWrite, WriteSet};
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::GroupId;
-use bailiwick_keyspace::{Entry, Expiry, Keyspace, NewValue, Stamp};
+use bailiwick_keyspace::{Entry, Expiry, Keyspace, NewValue, Stamp, TimeShift};
 
 use super::install::put_event;
 use super::part::{ParsedPart, PartStep, usable_databases};
@@ -33,6 +33,8 @@ pub(super) struct Scratch<'a> {
     scope: KeyScope<'a>,
     events: Vec<KeyChange>,
     whole_group: Option<WholeGroup<'a>>,
+    /// The index of each loan whose times were shifted, and the shift.
+    shifts: Vec<(usize, TimeShift)>,
 }
 
 impl<'a> Scratch<'a> {
@@ -50,18 +52,25 @@ impl<'a> Scratch<'a> {
             scope: KeyScope::new(own.iter().chain(borrowed.clone())),
             events: Vec::new(),
             whole_group: (part.head.whole_group).map(|_| WholeGroup::new(part.keys, from)),
+            shifts: Vec::new(),
         };
         scratch.keyspace.thresholds = from.thresholds;
+        scratch.keyspace.clock_offset = from.clock_offset;
         scratch.keyspace.raise_fence(from.fence());
         scratch.keyspace.ledger.copy_marks(&from.ledger);
         (scratch.keyspace.ledger).copy_clocks(&from.ledger, own.iter().chain(borrowed));
         for (database, entry) in part.entries(own, from, ctx.now_ms) {
             scratch.add(database, entry, entry.access());
         }
-        for loan in loans.iter().filter(|it| !it.keys.is_empty()) {
+        for (at, loan) in loans.iter().enumerate().filter(|it| !it.1.keys.is_empty()) {
             let values =
                 WriteSet::decode(loan.values, from.seed(), usable_databases(from, ctx.level));
-            let values = values.ok_or(MALFORMED)?;
+            let mut values = values.ok_or(MALFORMED)?;
+            let shift = part.shift_of(loan, ctx).ok_or(MALFORMED)?;
+            if shift != TimeShift::ZERO {
+                shift_times(&mut values, shift);
+                scratch.shifts.push((at, shift));
+            }
             add_databases(&mut scratch.keyspace, &values, ctx.level);
             scratch.keyspace.raise_fence(values.fence);
             for (prefix, mark) in &values.full {
@@ -178,7 +187,7 @@ impl<'a> Scratch<'a> {
         self.scope.take_missing()
     }
 
-    /// Returns the changes of the group's own keys, and those for each loan of the part.
+    /// Returns the changes of the group's own keys, and those for each loan in its lender's time.
     pub(super) fn into_writes(
         self,
         part: &ParsedPart<'_>,
@@ -211,7 +220,16 @@ impl<'a> Scratch<'a> {
                 .map_or(&mut own, |at| &mut lent[*at]);
             put_event(event, &mut set.events);
         }
+        for (at, shift) in self.shifts {
+            shift_times(&mut lent[at], shift.reversed());
+        }
         Ok((own, lent))
+    }
+}
+
+fn shift_times(set: &mut WriteSet, shift: TimeShift) {
+    for entry in set.writes.iter_mut().filter_map(|it| it.entry.as_mut()) {
+        *entry = shift.entry(entry).into_owned();
     }
 }
 

@@ -65,6 +65,7 @@ impl Executed<'_> {
         let mut by_time = BTreeMap::<i64, Vec<&[u8]>>::new();
         for field in fields {
             if let Some(at_ms) = field.expires_at_ms {
+                let at_ms = self.visible_shift().field_expiry(at_ms);
                 by_time.entry(at_ms).or_default().push(field.name);
             }
         }

@@ -6,7 +6,7 @@
 use bailiwick_frame::{Args, ReplyRef};
 use bailiwick_keyspace::rdb::StreamTail;
 use bailiwick_keyspace::rdb::portable::Recipient;
-use bailiwick_keyspace::{Sketch, rdb};
+use bailiwick_keyspace::{Sketch, TimeShift, rdb};
 
 use crate::commands::json::has_same_effect_in_redis;
 use crate::commands::sketch::is_sketch_command;
@@ -116,8 +116,10 @@ impl<'a> Executed<'a> {
             return self.ctx.counters.effects.delete(self.ctx.database, key);
         };
         let mut digits = itoa::Buffer::new();
-        let at_ms = entry.expires_at_ms();
-        let at = digits.format(at_ms.unwrap_or(0)).as_bytes();
+        let (shift, at_ms) = (self.visible_shift(), entry.expires_at_ms());
+        let at = digits
+            .format(at_ms.map_or(0, |it| shift.expiry(it)))
+            .as_bytes();
         if let Ok(string) = StringRef::of(entry) {
             return string.with_bytes(|value| match at_ms {
                 Some(_) => self.send(&[b"SET", key, value, b"PXAT", at]),
@@ -128,7 +130,7 @@ impl<'a> Executed<'a> {
             version: rdb::WRITE_VERSION,
             form: None,
         };
-        let dump = recipient.dump(entry, self.ctx.now_ms);
+        let dump = recipient.dump(&shift.entry(entry), shift.time(self.ctx.now_ms));
         self.send(&[b"RESTORE", key, at, &dump, b"REPLACE", b"ABSTTL"]);
         self.all_field_times(entry);
         if let Some(tail) = StreamTail::of(entry) {
@@ -148,9 +150,10 @@ impl<'a> Executed<'a> {
             .filter_map(|it| parse::int32(it).ok())
             .last();
         let database = named.map_or(self.ctx.database, |it| it as usize);
+        let sketch = self.visible_shift().entry(sketch);
         let (at, dump) = (
             sketch.expires_at_ms().unwrap_or(0).to_string(),
-            rdb::dump(sketch),
+            rdb::dump(&sketch),
         );
         let words: [&[u8]; 6] = [
             b"RESTORE",
@@ -168,8 +171,16 @@ impl<'a> Executed<'a> {
         match self.ctx.peek(key).map(|entry| entry.expires_at_ms()) {
             None => self.value(key),
             Some(None) => self.send(&[b"PERSIST", key]),
-            Some(Some(at_ms)) => self.send(&[b"PEXPIREAT", key, at_ms.to_string().as_bytes()]),
+            Some(Some(at_ms)) => {
+                let at = self.visible_shift().expiry(at_ms).to_string();
+                self.send(&[b"PEXPIREAT", key, at.as_bytes()]);
+            }
         }
+    }
+
+    /// Converts stored times to those that a replica gets.
+    pub(super) fn visible_shift(&self) -> TimeShift {
+        TimeShift(self.ctx.keyspace.clock_offset.0)
     }
 
     fn functions(&self) {

@@ -138,7 +138,8 @@ impl Executed<'_> {
                 && pending.consumer == slot
                 && stream.has(id)
             {
-                let (time, count) = (pending.delivered_ms, pending.deliveries);
+                let time = self.visible_shift().time(pending.delivered_ms);
+                let count = pending.deliveries;
                 let rest = format!("0 {id} TIME {time} RETRYCOUNT {count} FORCE JUSTID");
                 self.send_with(&[b"XCLAIM", key, name, consumer], words(&rest));
             }

@@ -1,5 +1,7 @@
 //! Effects that a comparison of the final data with a real replica would not show.
 
+use bailiwick_keyspace::ClockOffset;
+
 use crate::commands::testing::{Fixture, START_MS, run};
 use crate::commands::{Flag, Group, all};
 
@@ -43,6 +45,31 @@ fn effects_leave_nothing_to_the_replica() {
     ] {
         assert_eq!(effects_of(&mut fixture, line), expected, "{line}");
     }
+}
+
+#[test]
+fn effects_depend_only_on_the_visible_time() {
+    const LINES: &str = "SET k 1 PX 5; PEXPIRE k 6; HSETEX h PX 5 FIELDS 1 f v; BF.ADD b x; \
+        PEXPIRE b 5; COPY b c; XADD x 1-1 f v; XGROUP CREATE x g 0; \
+        XREADGROUP GROUP g c STREAMS x >";
+    let all_effects = |offset_ms: i64| {
+        let mut fixture = Fixture::default();
+        fixture.keyspace.clock_offset = ClockOffset(offset_ms);
+        fixture.now_ms -= offset_ms;
+        let mut all = Vec::from_iter(LINES.split("; ").map(|it| effects_of(&mut fixture, it)));
+        for key in ["h", "x"] {
+            let dump = run(&mut fixture, &format!("DUMP {key}"));
+            all.push(effects_of(
+                &mut fixture,
+                &format!("RESTORE {key}2 9 {dump}"),
+            ));
+        }
+        all
+    };
+    let expected = all_effects(0);
+    assert!(!expected.iter().any(String::is_empty), "{expected:?}");
+    assert_eq!(all_effects(3_600_000), expected);
+    assert_eq!(all_effects(-3_600_000), expected);
 }
 
 #[test]

@@ -229,7 +229,8 @@ fn append_transaction(ctx: &mut WriteContext<'_>, entries: &[FeedEntry<'_>], acr
         .name_last(name, (class::STREAM, "xadd"));
 }
 
-/// `None` if a client has used up the IDs.
+/// `None` if a client has used up the IDs. They follow steady time, so that a stream that is created
+/// again continues behind the positions of consumers, even if the clocks were set back.
 fn next_id(last: StreamId, now_ms: i64) -> Option<StreamId> {
     // Consumers may have a position in a stream that was deleted in this millisecond.
     let ms = now_ms.max(0).unsigned_abs() + u64::from(last == StreamId::MIN);

@@ -2,7 +2,7 @@
 
 use bailiwick_authority::record::put_record_within;
 use bailiwick_ids::Level;
-use bailiwick_keyspace::{Entry, Stamp, rdb};
+use bailiwick_keyspace::{Entry, Stamp, TimeShift, rdb};
 
 use crate::commands::{StringRef, WriteContext};
 
@@ -28,7 +28,7 @@ impl NewState {
             kind: entry.map_or("none", |it| it.type_name()),
             expires_at_ms: entry
                 .and_then(Entry::expires_at_ms)
-                .map(|it| it.to_string()),
+                .map(|it| ctx.keyspace.clock_offset.visible(it).to_string()),
             value,
         }
     }
@@ -66,7 +66,7 @@ fn dump_within(ctx: &WriteContext<'_>, entry: &Entry, max_bytes: usize) -> Optio
         form: Some(rdb::ListpackForm::of(&ctx.keyspace.thresholds)),
     };
     let dump = match ctx.level >= Level::V8 {
-        true => recipient.dump(entry, 0),
+        true => recipient.dump(&TimeShift(ctx.keyspace.clock_offset.0).entry(entry), 0),
         false => rdb::dump(entry),
     };
     Some(dump).filter(|it| it.len() <= max_bytes)

@@ -52,7 +52,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
 
 fn hgetex(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     ctx.peek_object::<Hash>(args.arg(1))?;
-    let (options, names) = FieldOptions::parse(args, false, ctx.now_ms)?;
+    let (options, names) = FieldOptions::parse(args, false, ctx.client_clock())?;
     get_fields(
         ctx,
         args.arg(1),
@@ -92,7 +92,8 @@ fn get_fields(
 }
 
 fn hsetex(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let (key, (options, pairs)) = (args.arg(1), FieldOptions::parse(args, true, ctx.now_ms)?);
+    let key = args.arg(1);
+    let (options, pairs) = FieldOptions::parse(args, true, ctx.client_clock())?;
     let names = || pairs.iter().step_by(2);
     ctx.drop_expired_fields(key, names());
     let hash = ctx.peek_object::<Hash>(key)?;

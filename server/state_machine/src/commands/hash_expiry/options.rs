@@ -5,6 +5,7 @@ use std::ops::Range;
 use bailiwick_frame::Args;
 use bailiwick_keyspace::{Expiry, FIELD_EXPIRY_MAX_MS};
 
+use crate::commands::client_clock::ClientClock;
 use crate::commands::parse::{self, Base, TimeUnit};
 use crate::commands::{CommandError, Outcome, is_option};
 
@@ -24,10 +25,11 @@ pub(super) fn only_fields(args: Args<'_>) -> Result<Args<'_>, CommandError> {
     Err(CommandError::text(text))
 }
 
-/// Parses the expiry of a field, which may be in the past.
+/// Parses the expiry of a field, which may be in the past, and returns the deadline to store.
 pub(super) fn time_ms(
     arg: &[u8],
     (unit, base): (TimeUnit, Base),
+    clock: ClientClock,
     command: &[u8],
 ) -> Result<i64, CommandError> {
     if parse::integer(arg)? < 0 {
@@ -36,6 +38,7 @@ pub(super) fn time_ms(
     let at_ms = parse::expiry_ms(arg, unit, base, "").ok();
     at_ms
         .filter(|&at_ms| at_ms <= FIELD_EXPIRY_MAX_MS)
+        .map(|at_ms| clock.deadline(at_ms).min(FIELD_EXPIRY_MAX_MS))
         .ok_or_else(|| {
             CommandError::invalid_expire(&String::from_utf8_lossy(command).to_ascii_lowercase())
         })
@@ -111,12 +114,12 @@ impl FieldOptions {
     pub(super) fn parse(
         args: Args<'_>,
         sets: bool,
-        now_ms: i64,
+        clock: ClientClock,
     ) -> Result<(Self, Args<'_>), CommandError> {
         let (mut options, mut fields, mut at) = (Self::default(), None, 2);
         while at < args.len() {
             if !is_option(args, at, "fields") {
-                at += options.take(args, at, sets, now_ms)?;
+                at += options.take(args, at, sets, clock)?;
             } else if fields.is_some() {
                 return Err(REPEATED);
             } else if at + 2 >= args.len() {
@@ -137,19 +140,19 @@ impl FieldOptions {
         args: Args<'_>,
         at: usize,
         sets: bool,
-        now_ms: i64,
+        clock: ClientClock,
     ) -> Result<usize, CommandError> {
         let is = |name| is_option(args, at, name);
         let (word, untimed, names) = match sets {
             true => ("keepttl", Expiry::Keep, "EX, PX, EXAT, PXAT or KEEPTTL"),
             false => ("persist", Expiry::None, "EX, PX, EXAT, PXAT or PERSIST"),
         };
-        if let Some(scale) = parse::time_option(args.arg(at), now_ms) {
+        if let Some(scale) = parse::time_option(args.arg(at), clock.unix_ms) {
             once(&mut self.expiry, untimed, names)?;
             let time = args
                 .get(at + 1)
                 .ok_or(CommandError::text("ERR missing expire time"))?;
-            self.expiry = Some(Expiry::At(time_ms(time, scale, args.arg(0))?));
+            self.expiry = Some(Expiry::At(time_ms(time, scale, clock, args.arg(0))?));
             return Ok(2);
         } else if is(word) {
             once(&mut self.expiry, untimed, names)?;

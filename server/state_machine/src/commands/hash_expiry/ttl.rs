@@ -37,7 +37,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Lets fields of a hash expire after a number of seconds.",
         syntax: "key seconds [NX | XX | GT | LT] <FIELDS numfields field [field ...]>",
         handler: Handler::Write(|ctx, args, out| {
-            expire(ctx, args, (TimeUnit::Seconds, Base::Now(ctx.now_ms)), out)
+            expire(ctx, args, (TimeUnit::Seconds, Base::Now), out)
         }),
         ..WRITING
     },
@@ -46,12 +46,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Lets fields of a hash expire after a number of milliseconds.",
         syntax: "key milliseconds [NX | XX | GT | LT] <FIELDS numfields field [field ...]>",
         handler: Handler::Write(|ctx, args, out| {
-            expire(
-                ctx,
-                args,
-                (TimeUnit::Milliseconds, Base::Now(ctx.now_ms)),
-                out,
-            )
+            expire(ctx, args, (TimeUnit::Milliseconds, Base::Now), out)
         }),
         ..WRITING
     },
@@ -61,7 +56,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         syntax: "key unix-time-seconds [NX | XX | GT | LT] \
                  <FIELDS numfields field [field ...]>",
         handler: Handler::Write(|ctx, args, out| {
-            expire(ctx, args, (TimeUnit::Seconds, Base::Epoch), out)
+            expire(ctx, args, (TimeUnit::Seconds, |_| Base::Epoch), out)
         }),
         ..WRITING
     },
@@ -71,7 +66,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         syntax: "key unix-time-milliseconds [NX | XX | GT | LT] \
                  <FIELDS numfields field [field ...]>",
         handler: Handler::Write(|ctx, args, out| {
-            expire(ctx, args, (TimeUnit::Milliseconds, Base::Epoch), out)
+            expire(ctx, args, (TimeUnit::Milliseconds, |_| Base::Epoch), out)
         }),
         ..WRITING
     },
@@ -92,13 +87,13 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "hexpiretime",
         summary: "Tells the Unix time in seconds at which fields expire.",
-        handler: Handler::Read(|ctx, args, out| write_times(ctx, args, (1000, 0), out)),
+        handler: Handler::Read(|ctx, args, out| write_times(ctx, args, (1000, epoch_ms(ctx)), out)),
         ..READING
     },
     Command {
         name: "hpexpiretime",
         summary: "Tells the Unix time in milliseconds at which fields expire.",
-        handler: Handler::Read(|ctx, args, out| write_times(ctx, args, (1, 0), out)),
+        handler: Handler::Read(|ctx, args, out| write_times(ctx, args, (1, epoch_ms(ctx)), out)),
         ..READING
     },
     Command {
@@ -113,11 +108,12 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
 fn expire(
     ctx: &mut WriteContext<'_>,
     args: Args<'_>,
-    scale: (TimeUnit, Base),
+    (unit, base): (TimeUnit, fn(i64) -> Base),
     out: &mut Encoder<'_>,
 ) -> Outcome {
     ctx.peek_object::<Hash>(args.arg(1))?;
-    let at_ms = time_ms(args.arg(2), scale, args.arg(0))?;
+    let clock = ctx.client_clock();
+    let at_ms = time_ms(args.arg(2), (unit, base(clock.unix_ms)), clock, args.arg(0))?;
     let (condition, names) = FieldCondition::parse(args)?;
     let done = if at_ms <= ctx.now_ms {
         REMOVED
@@ -147,6 +143,11 @@ fn hpersist(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -
         out.integer(reply);
         reply == CHANGED
     })
+}
+
+/// The Unix epoch in steady time.
+fn epoch_ms(ctx: &ReadContext<'_>) -> i64 {
+    ctx.keyspace.clock_offset.steady(0)
 }
 
 /// Writes the times since `base_ms` in units of `unit_ms`. Unlike those of keys, they are rounded

@@ -122,7 +122,7 @@ pub(super) fn run_node_command(
     };
     let is_released = running.level < Level::V6;
     let now_us = match which {
-        NodeCommand::Time => running.now_us(),
+        NodeCommand::Time => running.unix_us(),
         _ => 0,
     };
     let mut out = Encoder::new(reply, running.protocol);
@@ -152,7 +152,18 @@ pub(super) fn run_node_command(
 }
 
 impl ScriptContext<'_, '_> {
-    /// The script's time in microseconds.
+    /// The reply of TIME in microseconds. Only the steady part is kept from running backwards, so a
+    /// step that was undone leaves no trace.
+    fn unix_us(&mut self) -> i64 {
+        let offset_ms = match &self.access {
+            Access::Write(context) => context.keyspace.clock_offset.0,
+            Access::Read(context) => context.keyspace.clock_offset.0,
+            Access::Nothing => 0,
+        };
+        self.now_us().saturating_add(offset_ms.saturating_mul(1000))
+    }
+
+    /// The script's steady time in microseconds.
     fn now_us(&mut self) -> i64 {
         if let Some(told_us) = self.told_us {
             return told_us;

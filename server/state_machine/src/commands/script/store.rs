@@ -175,7 +175,7 @@ impl Scripts {
     }
 
     /// Restores the latest time after a script was undone.
-    pub(super) fn untell_time(&mut self, told_us: i64) {
+    pub(crate) fn untell_time(&mut self, told_us: i64) {
         self.told_us = told_us;
     }
 

@@ -218,14 +218,15 @@ fn xadd(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
         write_id(original, out);
         return Ok(());
     }
-    let id = choose_id(options.id, last_id, ctx.now_ms)?;
+    let unix_ms = ctx.client_clock().unix_ms;
+    let id = choose_id(options.id, last_id, unix_ms)?;
     if words.iter().map(<[u8]>::len).sum::<usize>() > ENTRY_MAX_BYTES {
         return Err(TOO_LARGE);
     }
-    let (thresholds, now_ms) = (ctx.keyspace.thresholds, ctx.now_ms);
+    let thresholds = ctx.keyspace.thresholds;
     let trimmed = ctx.edit_or_create(key, |stream: &mut Stream| {
         stream.append(id, &pairs, &thresholds);
-        stream.remove_expired_records(now_ms);
+        stream.remove_expired_records(unix_ms);
         if let Some(record) = record {
             stream
                 .producers_mut(&thresholds)
@@ -246,7 +247,7 @@ fn xadd(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
 }
 
 /// Returns the ID of an entry after `last_id`.
-fn choose_id(wanted: NewId, last_id: StreamId, now_ms: i64) -> Result<StreamId, CommandError> {
+fn choose_id(wanted: NewId, last_id: StreamId, unix_ms: i64) -> Result<StreamId, CommandError> {
     if last_id == StreamId::MAX {
         return Err(EXHAUSTED);
     }
@@ -255,7 +256,7 @@ fn choose_id(wanted: NewId, last_id: StreamId, now_ms: i64) -> Result<StreamId, 
         NewId::AutoSeq(ms) if ms == last_id.ms => last_id.next().filter(|next| next.ms == ms),
         NewId::AutoSeq(ms) => Some(StreamId { ms, seq: 0 }),
         NewId::Auto => {
-            let ms = u64::try_from(now_ms).unwrap_or(0);
+            let ms = u64::try_from(unix_ms).unwrap_or(0);
             if ms > last_id.ms {
                 Some(StreamId { ms, seq: 0 })
             } else {
@@ -271,9 +272,9 @@ fn xtrim(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
     let trim = options
         .trim
         .expect("options without a strategy were refused");
-    let now_ms = ctx.now_ms;
+    let unix_ms = ctx.client_clock().unix_ms;
     let trimmed = ctx.edit(args.arg(1), |stream: &mut Stream| {
-        stream.remove_expired_records(now_ms);
+        stream.remove_expired_records(unix_ms);
         let trimmed = stream.trim_with(trim, options.references.unwrap_or_default());
         let changes = trimmed.count;
         (trimmed, changes)

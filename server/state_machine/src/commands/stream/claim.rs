@@ -10,6 +10,7 @@ use super::super::{Command, CommandError, Handler, Outcome, WriteContext, is_opt
 use super::group::{CONSUMER_CREATED, announce};
 use super::reply::{write_entry, write_id};
 use super::{ROW, id, no_group};
+use crate::commands::client_clock::ClientClock;
 use crate::commands::flags::{FAST, WRITE};
 use crate::commands::key_uses;
 
@@ -121,7 +122,8 @@ struct ClaimOptions {
 }
 
 impl ClaimOptions {
-    fn parse(args: Args<'_>, now_ms: i64, level: Level) -> Result<Self, CommandError> {
+    fn parse(args: Args<'_>, ctx: &WriteContext<'_>) -> Result<Self, CommandError> {
+        let (now_ms, level) = (ctx.now_ms, ctx.level);
         let words = args.iter().skip(5);
         let ids: Vec<_> = words.map_while(|arg| id::strict(arg, 0).ok()).collect();
         let mut options = Self {
@@ -139,13 +141,18 @@ impl ClaimOptions {
         };
         let mut at = 5 + options.ids.len();
         while at < args.len() {
-            at += options.take_option(args, at)?;
+            at += options.take_option(args, at, ctx.client_clock())?;
         }
         Ok(options)
     }
 
     /// Parses an option and returns its number of arguments.
-    fn take_option(&mut self, args: Args<'_>, at: usize) -> Result<usize, CommandError> {
+    fn take_option(
+        &mut self,
+        args: Args<'_>,
+        at: usize,
+        clock: ClientClock,
+    ) -> Result<usize, CommandError> {
         let claim = &mut self.claim;
         let number = |option: &str| {
             integer(args.arg(at + 1)).map_err(|_| {
@@ -157,11 +164,11 @@ impl ClaimOptions {
             () if is_option(args, at, "force") => claim.force = true,
             () if is_option(args, at, "justid") => claim.just_id = true,
             () if has_value && is_option(args, at, "idle") => {
-                let delivered_ms = claim.now_ms.wrapping_sub(number("IDLE")?);
-                claim.delivered_ms = sane(delivered_ms, claim.now_ms);
+                let delivered_ms = clock.unix_ms.wrapping_sub(number("IDLE")?);
+                claim.delivered_ms = sane(delivered_ms, clock);
             }
             () if has_value && is_option(args, at, "time") => {
-                claim.delivered_ms = sane(number("TIME")?, claim.now_ms);
+                claim.delivered_ms = sane(number("TIME")?, clock);
             }
             () if has_value && is_option(args, at, "retrycount") => {
                 claim.deliveries = u64::try_from(number("RETRYCOUNT")?).ok();
@@ -181,11 +188,11 @@ impl ClaimOptions {
     }
 }
 
-/// Returns the delivery time if it is in the past, otherwise the current time.
-fn sane(delivered_ms: i64, now_ms: i64) -> i64 {
-    match (0..=now_ms).contains(&delivered_ms) {
-        true => delivered_ms,
-        false => now_ms,
+/// Returns the steady time of a delivery if it is in the past, otherwise the current time.
+fn sane(unix_ms: i64, clock: ClientClock) -> i64 {
+    match (0..=clock.unix_ms).contains(&unix_ms) {
+        true => clock.offset.steady(unix_ms),
+        false => clock.offset.steady(clock.unix_ms),
     }
 }
 
@@ -208,7 +215,7 @@ pub(super) fn check_group(ctx: &WriteContext<'_>, key: &[u8], name: &[u8]) -> Ou
 fn xclaim(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let (key, name, consumer) = (args.arg(1), args.arg(2), args.arg(3));
     check_group(ctx, key, name)?;
-    let options = ClaimOptions::parse(args, ctx.now_ms, ctx.level)?;
+    let options = ClaimOptions::parse(args, ctx)?;
     let claim = &options.claim;
     let mut is_new = false;
     let run = |group: &mut Group, entries: &Entries<'_>| {

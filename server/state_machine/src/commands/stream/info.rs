@@ -3,13 +3,14 @@
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Level;
 use bailiwick_keyspace::stream::{Consumer, Group, ProducerLimits, Stream};
-use bailiwick_keyspace::{StreamId, Threshold};
+use bailiwick_keyspace::{ClockOffset, StreamId, Threshold};
 
 use super::super::parse::integer;
 use super::super::{
     Command, CommandError, DEFAULT, Flag, Handler, Keys, NodeCommand, Outcome, ReadContext,
     is_option,
 };
+use super::pending::delivery_time;
 use super::reply::{at_most, write_entries, write_entry, write_id};
 use super::{ROW, bad_subcommand, lag, no_group_in};
 use crate::commands::flags::READONLY;
@@ -167,7 +168,9 @@ fn shows_all_fields(ctx: &ReadContext<'_>) -> bool {
 fn write_producers(ctx: &ReadContext<'_>, stream: &Stream, out: &mut Encoder<'_>) {
     let head = stream.producers().map(|it| it.head);
     let limits = head.map_or(ProducerLimits::of(&ctx.keyspace.thresholds), |it| it.limits);
-    let tracked = stream.producers().map(|it| it.tracked(ctx.now_ms));
+    let tracked = stream
+        .producers()
+        .map(|it| it.tracked(ctx.client_clock().unix_ms));
     let (head, (producers, records)) = head.zip(tracked).unwrap_or_default();
     number("idmp-duration", limits.duration_s as i64, out);
     number("idmp-maxsize", limits.max_records as i64, out);
@@ -214,6 +217,7 @@ fn write_ends(stream: &Stream, out: &mut Encoder<'_>) {
 }
 
 fn write_full(ctx: &ReadContext<'_>, stream: &Stream, count: u64, out: &mut Encoder<'_>) {
+    let offset = ctx.keyspace.clock_offset;
     out.bulk(b"entries");
     write_entries(stream.range(StreamId::MIN, StreamId::MAX), count, out);
     out.bulk(b"groups");
@@ -234,23 +238,30 @@ fn write_full(ctx: &ReadContext<'_>, stream: &Stream, count: u64, out: &mut Enco
             out.array(4);
             write_id(id, out);
             out.bulk(group.owner(pending).unwrap_or_default());
-            out.integer(pending.shown_ms());
+            out.integer(delivery_time(pending, offset));
             out.integer(pending.deliveries as i64);
         }
         out.bulk(b"consumers");
         out.array(group.consumer_count());
         for consumer in group.consumers() {
-            write_consumer(group, consumer, count, out);
+            write_consumer(group, consumer, count, offset, out);
         }
     }
 }
 
-fn write_consumer(group: &Group, consumer: &Consumer, count: u64, out: &mut Encoder<'_>) {
+fn write_consumer(
+    group: &Group,
+    consumer: &Consumer,
+    count: u64,
+    offset: ClockOffset,
+    out: &mut Encoder<'_>,
+) {
     out.map(5);
     out.bulk(b"name");
     out.bulk(consumer.name());
-    number("seen-time", consumer.seen_ms, out);
-    number("active-time", consumer.active_ms.unwrap_or(-1), out);
+    number("seen-time", offset.visible(consumer.seen_ms), out);
+    let active_ms = consumer.active_ms.map_or(-1, |it| offset.visible(it));
+    number("active-time", active_ms, out);
     number("pel-count", consumer.pending_len() as i64, out);
     out.bulk(b"pending");
     out.array(consumer.pending_len().min(at_most(count)));
@@ -259,7 +270,7 @@ fn write_consumer(group: &Group, consumer: &Consumer, count: u64, out: &mut Enco
         let pending = pending.expect("what a consumer has is pending in its group");
         out.array(3);
         write_id(id, out);
-        out.integer(pending.delivered_ms);
+        out.integer(delivery_time(pending, offset));
         out.integer(pending.deliveries as i64);
     }
 }

@@ -1,8 +1,8 @@
 //! XPENDING: lists or summarizes entries that were delivered and not acknowledged.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::{Group, Pending, Stream};
+use bailiwick_keyspace::{ClockOffset, StreamId};
 
 use super::super::parse::integer;
 use super::super::{Command, CommandError, Handler, Outcome, ReadContext, is_option};
@@ -133,4 +133,12 @@ fn write_pending(
         count += 1;
     }
     out.finish_array(list, count);
+}
+
+/// Returns the Unix time of the last delivery in milliseconds; as in Redis, 0 if the entry is unowned.
+pub(super) fn delivery_time(pending: Pending, offset: ClockOffset) -> i64 {
+    match pending.is_owned() {
+        true => offset.visible(pending.delivered_ms),
+        false => 0,
+    }
 }

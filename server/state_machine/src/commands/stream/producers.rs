@@ -124,7 +124,8 @@ pub(super) fn note_duplicate(
     wanted: NewId,
 ) -> Result<Option<StreamId>, CommandError> {
     let producers = ctx.peek_object::<Stream>(key)?.and_then(Stream::producers);
-    let found = producers.and_then(|it| it.find(&record.producer, &record.message, ctx.now_ms));
+    let unix_ms = ctx.client_clock().unix_ms;
+    let found = producers.and_then(|it| it.find(&record.producer, &record.message, unix_ms));
     // A master sends a new message with its ID, and a duplicate with `*`.
     let original = match is_from_master(ctx) {
         true => (wanted == NewId::Auto).then(|| found.unwrap_or_default()),
@@ -139,9 +140,9 @@ pub(super) fn note_duplicate(
 }
 
 fn edit(ctx: &mut WriteContext<'_>, key: &[u8], change: impl FnOnce(&mut Producers)) -> Outcome {
-    let (settings, now_ms) = (ctx.keyspace.thresholds, ctx.now_ms);
+    let (settings, unix_ms) = (ctx.keyspace.thresholds, ctx.client_clock().unix_ms);
     ctx.edit(key, |stream: &mut Stream| {
-        stream.remove_expired_records(now_ms);
+        stream.remove_expired_records(unix_ms);
         (change(stream.producers_mut(&settings)), 0)
     })?;
     Ok(())
@@ -218,7 +219,7 @@ fn xidmprecord(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>
         return Err(CommandError::text("ERR No such message in stream"));
     }
     let producers = stream.producers();
-    match producers.and_then(|it| it.find(producer, message, ctx.now_ms)) {
+    match producers.and_then(|it| it.find(producer, message, ctx.client_clock().unix_ms)) {
         Some(known) if known == id => {}
         Some(_) if !is_from_master(ctx) => return Err(OTHER_ENTRY),
         _ => {

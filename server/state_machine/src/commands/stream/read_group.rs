@@ -9,12 +9,13 @@
 
 use bailiwick_frame::{Args, Encoder, Protocol};
 use bailiwick_ids::Level;
-use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::{Entries, Group, Pending, Slot, Stream};
+use bailiwick_keyspace::{ClockOffset, StreamId};
 
 use super::super::{CommandError, Outcome, ReadContext, WriteContext, feeds};
 use super::claim::redelivered;
 use super::group::{CONSUMER_CREATED, announce};
+use super::pending::delivery_time;
 use super::read::{ReadRequest, nothing_new, write_stream_header};
 use super::reply::{at_most, write_entry, write_entry_with, write_id};
 use super::{id, lag, no_group};
@@ -35,7 +36,7 @@ pub(super) fn xreadgroup(
     args: Args<'_>,
     out: &mut Encoder<'_>,
 ) -> Outcome {
-    let (now_ms, level) = (ctx.now_ms, ctx.level);
+    let (now_ms, offset, level) = (ctx.now_ms, ctx.keyspace.clock_offset, ctx.level);
     let request = ReadRequest::parse(args, true, now_ms, level)?;
     let (group, consumer) = request
         .group
@@ -62,6 +63,7 @@ pub(super) fn xreadgroup(
                 entries,
                 slot,
                 now_ms,
+                offset,
                 level,
             };
             match start {
@@ -160,6 +162,7 @@ struct Delivery<'a> {
     entries: &'a Entries<'a>,
     slot: Slot,
     now_ms: i64,
+    offset: ClockOffset,
     level: Level,
 }
 
@@ -211,7 +214,8 @@ impl Delivery<'_> {
             .entries
             .get(id)
             .expect("only existing entries are claimable");
-        let idle_ms = self.now_ms.saturating_sub(before.shown_ms());
+        let unix_ms = self.offset.visible(self.now_ms);
+        let idle_ms = unix_ms.saturating_sub(delivery_time(before, self.offset));
         write_entry_with(entry, &[idle_ms, before.deliveries as i64], out);
         let pending = Pending {
             consumer: self.slot,

@@ -5,6 +5,7 @@ use std::ops::Range;
 use bailiwick_authority::configuration::take_members;
 use bailiwick_frame::{ArgRange, Args, LARGE_BYTES, Protocol, Splices};
 use bailiwick_ids::{ConfigurationId, GroupId, LogIndex, NodeId};
+use bailiwick_keyspace::ClockOffset;
 use bailiwick_keyspace::codec::{DecodeError, Reader};
 use bailiwick_keyspace::{Fullness, LOOK_AHEAD, WatchState, same_bytes};
 
@@ -12,8 +13,9 @@ use super::super::Member;
 use super::heads::{ProposalHead, VERSION_1, entry_head, origin, proposal_head};
 use super::{
     AUTHOR, BUDGET, COMMAND, DIGEST, ENTRY_VERSION, EVICT, EXPIRE, EntryBytes, EntryHead, FULL,
-    GENESIS, MOMENT, NO_SPLICES, PIPELINE, PROXIED_COMMAND, PROXIED_TRANSACTION, PipelineHead,
-    REFUSE_GROWTH, REPORTER, SEAL, STEP_ANSWERED, STEP_COMMAND, TIER_FULL, TRANSACTION, Watched,
+    GENESIS, MOMENT, NO_SPLICES, OFFSET, PIPELINE, PROXIED_COMMAND, PROXIED_TRANSACTION,
+    PipelineHead, REFUSE_GROWTH, REPORTER, SEAL, STEP_ANSWERED, STEP_COMMAND, TIER_FULL,
+    TRANSACTION, Watched,
 };
 use crate::commands::{MemoryBudget, Shortage};
 
@@ -37,6 +39,8 @@ pub(crate) enum LoggedItem<'a> {
     Moment,
     /// The node that reports the entry's keyspace events to Redis Cluster clients.
     Reporter(NodeId),
+    /// The group's new clock offset.
+    Offset(ClockOffset),
     /// The client that makes the following changes; 0 for none.
     Author(u64),
     Pipeline(PipelineHead),
@@ -347,6 +351,7 @@ impl<'a> ItemReader<'a> {
                 script_bytes: reader.varint()?,
             }),
             MOMENT => reader.varint().map(|_| LoggedItem::Moment)?,
+            OFFSET => LoggedItem::Offset(ClockOffset(i64::from_le_bytes(reader.array()?))),
             REPORTER => LoggedItem::Reporter(NodeId(reader.varint()?)),
             AUTHOR => match reader.varint()? {
                 number @ PIPELINE.. => LoggedItem::Pipeline(PipelineHead::of_number(number)),

@@ -34,6 +34,7 @@ fn item_text(reader: &ItemReader<'_>, item: &LoggedItem<'_>) -> String {
         }
         LoggedItem::Full(prefix, mark) => format!("full {prefix:?} {mark:?}"),
         LoggedItem::Moment => "moment".to_owned(),
+        LoggedItem::Offset(offset) => format!("offset {}", offset.0),
         LoggedItem::Reporter(node) => format!("reporter {}", node.0),
         LoggedItem::RefuseGrowth(_) => "refuse growth".to_owned(),
         LoggedItem::Budget(budget) => format!("{budget:?}"),

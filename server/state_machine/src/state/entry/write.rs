@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bailiwick_authority::configuration::put_members;
 use bailiwick_frame::{Args, Protocol, Splices};
 use bailiwick_ids::{ConfigurationId, GroupId, LogIndex, NodeId};
+use bailiwick_keyspace::ClockOffset;
 use bailiwick_keyspace::Fullness;
 use bailiwick_keyspace::codec::{put_bytes, put_varint};
 use bytes::Bytes;
@@ -13,7 +14,7 @@ use bytes::Bytes;
 use super::super::Member;
 use super::{
     AUTHOR, BUDGET, COMMAND, DIGEST, EVICT, EXPIRE, EntryHead, FULL, GENESIS,
-    MAX_PENDING_PROPOSALS, MOMENT, Origin, PROPOSAL_HEAD_BYTES, PROXIED_COMMAND,
+    MAX_PENDING_PROPOSALS, MOMENT, OFFSET, Origin, PROPOSAL_HEAD_BYTES, PROXIED_COMMAND,
     PROXIED_TRANSACTION, PipelineHead, ProxiedStep, REFUSE_GROWTH, REPORTER, SEAL, STEP_ANSWERED,
     STEP_COMMAND, TIER_FULL, TRANSACTION, Watched,
 };
@@ -213,6 +214,12 @@ impl<'a> ProposalWriter<'a> {
     pub fn reporter(&mut self, node: NodeId) {
         self.item(REPORTER);
         put_varint(self.out, node.0);
+    }
+
+    /// Adds the group's new clock offset; from level 8 on.
+    pub fn clock_offset(&mut self, offset: ClockOffset) {
+        self.item(OFFSET);
+        self.out.extend_from_slice(&offset.0.to_le_bytes());
     }
 
     /// Adds whether a prefix is over its `MAXMEMORY` until further notice; from level 7 on.

@@ -289,6 +289,7 @@ impl<'a> Execution<'a> {
                 self.applier.serve();
             }
             LoggedItem::Moment => {}
+            LoggedItem::Offset(offset) => applier.state.keyspace.clock_offset = offset,
             LoggedItem::Reporter(node) => applier.counters.reporter.set(Some(node)),
             LoggedItem::Full(prefix, mark) => applier.state.keyspace.ledger.mark(prefix, mark),
             LoggedItem::RefuseGrowth(shortage) => applier.progress.shortage = Some(shortage),

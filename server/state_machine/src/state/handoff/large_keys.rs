@@ -135,6 +135,7 @@ impl State {
         exported: &mut Exported,
     ) -> Vec<u8> {
         let (mut chunk, mut out) = (Vec::new(), PatchWriter::new(max_bytes));
+        out.shift = exported.shift;
         while !out.is_full()
             && let Some((database, key)) = exported.large.waiting.pop_front()
         {
@@ -211,7 +212,7 @@ impl State {
         // A reader needs no access clocks, and may run an older build than the group.
         if is_last && self.level >= Level::V8 && !exported.is_of_visible_keys {
             put_key_item(ACCESS, database, entry.key(), chunk);
-            chunk.extend_from_slice(&entry.access().to_le_bytes());
+            chunk.extend_from_slice(&exported.shift.access(entry.access()).to_le_bytes());
         }
         is_last
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! head    = databases | seed | coverage
-//! changes = count | digest | has scripts u8 [scripts] | has point u8 [point] | chunk
+//! changes = count | digest | has scripts u8 [scripts] | has point u8 [point] | chunk | [clock offset]
 //! point   = index | time | locked keys | expected keys
 //! ```
 
@@ -13,7 +13,7 @@ use bailiwick_authority::record::{ImportRules, import_chunk};
 use bailiwick_ids::{Level, LogIndex};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
-use bailiwick_keyspace::{AccessClock, AccessPolicy, Garbage, Keyspace, Layout};
+use bailiwick_keyspace::{AccessClock, AccessPolicy, ClockOffset, Garbage, Keyspace, Layout};
 use bytes::Bytes;
 
 use super::checksums::{ChecksumScope, KeyChecksum, SliceHasher};
@@ -43,6 +43,8 @@ pub struct CopyChanges {
     /// The number of keys that the copy must have afterwards, and their digest.
     pub(super) count: u64,
     pub(super) digest: u64,
+    /// The group's. It is encoded last and only if it is not 0; readers of level 7 ignore it.
+    pub(super) clock_offset: ClockOffset,
     /// `None` if the copy is between two states afterwards.
     pub point: Option<CopyPoint>,
 }
@@ -51,7 +53,7 @@ pub struct CopyChanges {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyPoint {
     pub index: LogIndex,
-    /// The group's time when the state was read.
+    /// The group's steady time when the state was read.
     pub time_ms: i64,
     /// Keys that may have had other values even then, such as those of a committed transaction.
     pub locked: KeySet,
@@ -162,6 +164,7 @@ impl ReaderCopy {
         // Any of these keys may replace a shared one.
         self.shared_bytes = self.shared_bytes.saturating_sub(changes.bytes());
         let keyspace = &mut self.state.keyspace;
+        keyspace.clock_offset = changes.clock_offset;
         let rules = ImportRules {
             layout: Layout::of_anything(keyspace.seed()),
             patches: Some(Level::CURRENT),
@@ -292,9 +295,12 @@ impl CopyChanges {
             point.expected.put(out);
         }
         put_bytes(out, &self.chunk);
+        if self.clock_offset != ClockOffset::ZERO {
+            put_varint(out, self.clock_offset.0.cast_unsigned());
+        }
     }
 
-    /// Reads what [`CopyChanges::put`] wrote, from a reader of `payload`.
+    /// Reads what [`CopyChanges::put`] wrote, from a reader of `payload`, which ends with it.
     ///
     /// # Errors
     /// It is malformed.
@@ -316,6 +322,10 @@ impl CopyChanges {
         };
         Ok(Self {
             chunk: payload.slice_ref(reader.string()?),
+            clock_offset: match reader.is_done() {
+                true => ClockOffset::ZERO,
+                false => ClockOffset(reader.varint()?.cast_signed()),
+            },
             scripts,
             count,
             digest,

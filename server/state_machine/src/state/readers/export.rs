@@ -213,6 +213,7 @@ impl CopyExport {
             scripts: has_new_scripts.then(|| state.scripts.shared()),
             count: self.ledger.count(),
             digest: self.ledger.digest(),
+            clock_offset: state.keyspace.clock_offset,
             point: is_complete.then(|| self.point(state, now_ms)),
         })
     }

@@ -7,7 +7,9 @@ use bailiwick_authority::policy::{Policies, PolicyChange};
 use bailiwick_authority::transactions::{Priority, TransactionPart, Verdict};
 use bailiwick_frame::{Protocol, RequestBuf};
 use bailiwick_ids::{GroupId, Level};
-use bailiwick_keyspace::SlotRange;
+use bailiwick_keyspace::codec::Reader;
+use bailiwick_keyspace::{ClockOffset, SlotRange};
+use bytes::Bytes;
 
 use super::*;
 use crate::commands::{Counters, ScriptInput};
@@ -83,6 +85,26 @@ fn read(copy: &ReaderCopy, is_under_lease: bool, words: &str) -> Option<String> 
         panic!("{words} has failed");
     };
     Some(String::from_utf8_lossy(reply).replace("\r\n", " "))
+}
+
+#[test]
+fn a_copy_follows_the_clock_offset_of_its_group() {
+    let mut state = group();
+    run(&mut state, "SET r:k v PX 9000");
+    let mut stream = begin(&state);
+    catch_up(&state, &mut stream);
+    let (mut export, mut copy) = stream;
+    for offset_ms in [3_600_000, -1000, 0] {
+        state.keyspace.clock_offset = ClockOffset(offset_ms);
+        let mut sent = Vec::new();
+        export.next(&state, 1000, 4096).unwrap().put(&mut sent);
+        let sent = Bytes::from(sent);
+        let changes = CopyChanges::take(&mut Reader::new(&sent), &sent);
+        copy.apply(changes.unwrap()).unwrap();
+        let deadline = format!(":{} ", 10_000 + offset_ms);
+        assert_eq!(read(&copy, false, "PEXPIRETIME r:k"), Some(deadline));
+        assert_eq!(read(&copy, false, "PTTL r:k").unwrap(), ":8990 ");
+    }
 }
 
 #[test]

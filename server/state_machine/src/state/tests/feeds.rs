@@ -5,7 +5,7 @@ use bailiwick_authority::transactions::{TransactionPart, Verdict, WriteSet};
 use bailiwick_frame::{Protocol, RequestBuf};
 use bailiwick_ids::{GroupId, Level};
 use bailiwick_keyspace::stream::Stream;
-use bailiwick_keyspace::{AccessClock, AccessPolicy, Aggregate, StreamId, ValueRef};
+use bailiwick_keyspace::{AccessClock, AccessPolicy, Aggregate, ClockOffset, StreamId, ValueRef};
 use proptest::prelude::*;
 
 use crate::commands::testing::{show, with_args};
@@ -197,6 +197,20 @@ fn expiry_and_eviction_are_changes_and_the_stream_is_not_evicted() {
         group.news("event key"),
         "expired d:b, incrby d:b, expired d:a, hexpired d:h, evicted d:b"
     );
+}
+
+#[test]
+fn entries_have_unix_times_and_steady_ids() {
+    let mut group = FedGroup::new("VALUES");
+    group.state.keyspace.clock_offset = ClockOffset(7000);
+    group.call("SET d:a 1 PX 50");
+    assert_eq!(group.news("expires"), "8050");
+    assert_eq!(group.seen.ms, 1001);
+    group.call("HSETEX d:h PX 50 FIELDS 2 f v g v");
+    group.news("dump");
+    group.call("HDEL d:h g");
+    let dump = format!("\"{}\"", group.news("dump"));
+    assert_eq!(dump, group.call("DUMP d:h"));
 }
 
 #[test]

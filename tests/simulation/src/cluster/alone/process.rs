@@ -115,8 +115,7 @@ impl Simulation<Alone> {
     }
 
     fn time_ms(&self, shared: &Shared) -> i64 {
-        let clocks = &self.case.clocks;
-        shared.steer_clock(clocks.clock(self.now), clocks.wall_ms(self.now))
+        shared.steer_clock(self.case.clocks.readings(self.now))
     }
 
     fn end_write(
@@ -274,6 +273,7 @@ impl Simulation<Alone> {
             is_busy: false,
             is_doomed: false,
         };
+        (process.shared).begin_own_time(self.case.clocks.readings(self.now));
         let time_ms = self.time_ms(&process.shared);
         if is_new {
             let first = Write {

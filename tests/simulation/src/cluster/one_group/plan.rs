@@ -47,6 +47,7 @@ pub(in crate::cluster) fn draw(rng: &mut Rng, injected: Option<InjectedBug>) -> 
         },
         nodes,
         groups: vec![(1..=founders).collect()],
+        steps_all_clocks: injected.is_none() && weights.clock_jump > 0 && power.bool(),
         bad_clock: is_steady.then_some(1 + u64::from(weights.clock_jump)),
         clients: nodes * rng.u64(1..=3),
         duration_ns: rng.u64(3..7) * SECOND,

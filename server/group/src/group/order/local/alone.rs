@@ -9,11 +9,15 @@
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
+use bailiwick_keyspace::ClockOffset;
+use bailiwick_replication::Level;
+use bailiwick_replication::steady_clock::ClockReadings;
+use bailiwick_state_machine::state::State;
 use parking_lot::{Condvar, Mutex};
 
 use super::commit::Committer;
 use crate::group::Shared;
-use crate::group::clock::{FAR_MS, both_clocks};
+use crate::group::clock::{FAR_MS, GuideCheck, KnownTime};
 use crate::proposal::Proposal;
 
 /// The number of a node that runs alone. It keeps it as the first member of a cluster, so that its
@@ -48,30 +52,46 @@ impl Alone {
 }
 
 impl Shared {
-    /// The group's time now, which follows the node's clock.
-    pub(crate) fn own_time_ms(&self) -> i64 {
-        let (now, clock_ms) = both_clocks();
-        self.steer_clock(now, clock_ms)
-    }
-
-    /// The same for these readings of the monotonic clock and the wall clock.
-    pub fn steer_clock(&self, now: u64, clock_ms: i64) -> i64 {
-        let leap_ms = self.clock.steer(clock_ms * 1000, now);
-        if leap_ms >= FAR_MS {
-            tracing::warn!(
-                leap_ms,
-                "the clock was set forward; keys expire as if that time had passed"
-            );
+    /// Advances the time of a node that runs alone, and returns it.
+    pub fn steer_clock(&self, readings: ClockReadings) -> i64 {
+        let (now, mut guide_ms) = (readings.boot_ns, readings.wall_ms);
+        if self.hooks.cluster_level.get() >= Level::V8 {
+            let known = KnownTime {
+                time_ms: self.clock.now_ms(now),
+                ..KnownTime::default()
+            };
+            // No report can be late here, so any difference is the guide's.
+            let guide = self.align_guide(readings, known, GuideCheck::Ahead);
+            guide_ms = guide.offset().steady(readings.wall_ms);
         }
-        self.watch_clock(clock_ms, now);
+        let leap_ms = self.clock.steer(guide_ms * 1000, now);
+        if leap_ms >= FAR_MS {
+            self.warn_of_leap(leap_ms);
+        }
+        self.watch_clock(guide_ms, now);
         self.clock.now_ms(now)
     }
 
-    /// Starts the group's clock, no earlier than the time in the log.
-    pub(crate) fn begin_own_time(&self) {
-        let (now, clock_ms) = both_clocks();
-        self.clock.steer(clock_ms * 1000, now);
-        self.clock.raise(self.state.read().time_ms, now);
+    /// Starts that time, no earlier than the time in the log.
+    pub fn begin_own_time(&self, readings: ClockReadings) {
+        let logged = KnownTime::of(&self.state.read());
+        let is_steady = logged.time_ms == 0 || self.hooks.cluster_level.get() >= Level::V8;
+        let offset = match is_steady {
+            true => self.observe_clocks(readings, logged).offset(),
+            false => ClockOffset::ZERO,
+        };
+        let time_ms = offset.steady(readings.wall_ms).max(logged.time_ms);
+        self.clock.raise(time_ms, readings.boot_ns);
+        if is_steady {
+            self.align_guide(readings, KnownTime { time_ms, ..logged }, GuideCheck::Ahead);
+        }
+    }
+
+    /// The offset of a node that runs alone, if its state has another.
+    pub(crate) fn unlogged_offset(&self, state: &State) -> Option<ClockOffset> {
+        let guide = self.clock.guide();
+        let is_steady = guide.is_aligned() && self.hooks.cluster_level.get() >= Level::V8;
+        Some(guide.offset()).filter(|it| is_steady && *it != state.keyspace.clock_offset)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bailiwick_replication::steady_clock::ClockReadings;
 use bailiwick_runtime::wait;
 use bailiwick_state_machine::commands::Keys;
 use bailiwick_state_machine::state::ExecuteError;
@@ -133,7 +134,7 @@ impl Group {
             times: trace.as_mut().map(|(_, times)| times),
         };
         let steps = (thread == CommitThread::Connection).then_some(ENTRY_STEPS);
-        let now_ms = self.shared.own_time_ms();
+        let now_ms = self.shared.steer_clock(ClockReadings::now());
         let committed = order.commit(&self.shared, now_ms, proposals, steps, &mut log);
         self.conclude(alone, committer, committed, proposals, thread);
     }

@@ -108,9 +108,11 @@ impl Group {
         let mut state = self.shared.state.write();
         *state = State::with_tier(state.tier.take());
         self.shared.hooks.cluster_level.forget();
+        self.shared.clock.forget();
         self.shared.databases.store(0, Ordering::Relaxed);
         self.shared.note_replaced(self.id, &state);
         drop(state);
+        self.save_clocks();
         if let Some(observer) = &self.shared.hooks.observer {
             observer.replaced(self.id);
         }

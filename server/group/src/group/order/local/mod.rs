@@ -218,6 +218,7 @@ impl LocalOrder {
             own: (origin, floor + 1, floor),
             housekeeping: Housekeeping {
                 genesis: (index == LogIndex(1)).then_some(self.genesis),
+                clock_offset: shared.unlogged_offset(&shared.state.read()),
                 ..Housekeeping::default()
             },
             request_bytes: refusals.writes.is_none().then_some(request_bytes),

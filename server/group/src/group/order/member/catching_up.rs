@@ -37,6 +37,7 @@ impl Shared {
         }
         let keyspace = &state.keyspace;
         let mut empty = Keyspace::without_partitions(keyspace.databases(), keyspace.seed());
+        empty.clock_offset = keyspace.clock_offset;
         for (prefix, visibility) in keyspace.partitions() {
             empty.add_partition(prefix, visibility);
         }

@@ -86,6 +86,11 @@ impl Leading {
         self.since.is_some()
     }
 
+    /// Whether this node leads, and has applied the entries of earlier leaders.
+    pub(super) fn has_applied_earlier(&self, applied: LogIndex) -> bool {
+        self.since.is_some_and(|(_, end)| applied >= end)
+    }
+
     /// The wait under way, unless this many proposals are enough to end it.
     pub(super) fn lingers(&self, waiting: usize) -> Option<(u64, usize)> {
         let linger = self.linger.filter(|linger| waiting < linger.enough)?;
@@ -227,6 +232,7 @@ impl Member {
             own: self.proposal_batches.next_own(),
             housekeeping: Housekeeping {
                 genesis: (self.replica.end() == LogIndex::ZERO).then_some(genesis),
+                clock_offset: self.time.next_offset().filter(|_| level >= Level::V8),
                 commands: &commands,
                 digest: digest.filter(|(index, _)| *index > self.leading.digest),
                 seal: None,
@@ -281,6 +287,9 @@ impl Member {
         debug_assert!(proposed.is_some(), "there was room");
         if let Some(index) = proposed {
             self.leading.level = level;
+            if draft.housekeeping.clock_offset.is_some() {
+                self.time.note_offset_proposed();
+            }
             if !commands.is_empty() {
                 self.contacts.wait_for(index);
             }

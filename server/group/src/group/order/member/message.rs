@@ -6,6 +6,7 @@
 //! sent to it.
 
 use bailiwick_authority::configuration::{put_members, take_members};
+use bailiwick_keyspace::ClockOffset;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_tagged};
 #[cfg(doc)]
 use bailiwick_replication::Level;
@@ -14,6 +15,7 @@ use bailiwick_replication::{ConfigurationId, LogIndex};
 use bytes::Bytes;
 
 use super::{Change, ChangeGuard};
+use crate::group::clock::GuideCheck;
 use crate::group::memory::MemoryPressure;
 
 /// A message to another member.
@@ -81,6 +83,58 @@ pub(crate) struct Report {
     pub(crate) serves_ms: u64,
     /// Its priority as leader.
     pub(crate) priority: u32,
+    /// Its wall clock minus its guide. Builds before level 8 ignore this field and the following.
+    pub(crate) clock_offset: ClockOffset,
+    /// True if its guide is more than an estimate.
+    pub(crate) is_aligned: bool,
+    /// From a leader that keeps steady time: how the receiver's guide compares with that.
+    pub(crate) check: Option<GuideCheck>,
+}
+
+impl Report {
+    fn put(&self, out: &mut Vec<u8>) {
+        let check = match self.check {
+            None => 0,
+            Some(GuideCheck::Pending) => 1,
+            Some(GuideCheck::NotAhead) => 2,
+            Some(GuideCheck::Ahead) => 3,
+        };
+        let fields = [
+            self.clock_us as u64,
+            self.leadership,
+            self.promised,
+            self.time_us as u64,
+            self.serves_ms,
+            u64::from(self.priority),
+            self.clock_offset.0 as u64,
+            check << 1 | u64::from(self.is_aligned),
+        ];
+        put_tagged(out, REPORT, &fields);
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let mut report = Self {
+            clock_us: reader.varint()? as i64,
+            leadership: reader.varint()?,
+            promised: reader.varint()?,
+            time_us: reader.varint()? as i64,
+            serves_ms: reader.varint()?,
+            priority: reader.varint()? as u32,
+            ..Self::default()
+        };
+        if !reader.is_done() {
+            report.clock_offset = ClockOffset(reader.varint()? as i64);
+            let flags = reader.varint()?;
+            report.is_aligned = flags & 1 != 0;
+            report.check = match flags >> 1 & 3 {
+                0 => None,
+                1 => Some(GuideCheck::Pending),
+                2 => Some(GuideCheck::NotAhead),
+                _ => Some(GuideCheck::Ahead),
+            };
+        }
+        Ok(report)
+    }
 }
 
 const INTRODUCTION: u8 = 1;
@@ -149,13 +203,7 @@ impl Message {
                 put_tagged(&mut out, ANSWERED, &[*request]);
                 out.extend_from_slice(error.as_bytes());
             }
-            Self::Report(report) => {
-                let (clock_us, time_us) = (report.clock_us as u64, report.time_us as u64);
-                let (serves_ms, priority) = (report.serves_ms, u64::from(report.priority));
-                let (leadership, promised) = (report.leadership, report.promised);
-                let fields = [clock_us, leadership, promised, time_us, serves_ms, priority];
-                put_tagged(&mut out, REPORT, &fields);
-            }
+            Self::Report(report) => report.put(&mut out),
             Self::Pressure(it) => {
                 // Builds of level 7 ignore all but the lowest four bits.
                 let flags = u64::from(it.is_coldest)
@@ -237,14 +285,7 @@ impl Message {
                 request: reader.varint()?,
                 error: String::from_utf8_lossy(&rest(payload, &reader)).into_owned(),
             },
-            REPORT => Self::Report(Report {
-                clock_us: reader.varint()? as i64,
-                leadership: reader.varint()?,
-                promised: reader.varint()?,
-                time_us: reader.varint()? as i64,
-                serves_ms: reader.varint()?,
-                priority: reader.varint()? as u32,
-            }),
+            REPORT => Self::Report(Report::take(&mut reader)?),
             PRESSURE => {
                 let (limit_bytes, others_bytes) = (reader.varint()?, reader.varint()?);
                 let flags = reader.varint()?;
@@ -355,6 +396,9 @@ mod tests {
                 time_us: -1,
                 serves_ms: 5,
                 priority: 3,
+                clock_offset: ClockOffset(-9000),
+                is_aligned: true,
+                check: Some(GuideCheck::NotAhead),
             }),
             Message::Pressure(MemoryPressure {
                 limit_bytes: 1 << 40,

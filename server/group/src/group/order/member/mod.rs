@@ -58,6 +58,7 @@ mod proposal_batches;
 mod proxied;
 mod quiet;
 mod reads;
+mod reports;
 mod residency;
 mod retiring;
 mod roll_call;
@@ -77,6 +78,7 @@ use std::sync::Arc;
 use bailiwick_keyspace::Garbage;
 use bailiwick_replication::consensus::{LogWrite, Member as MemberId, Outgoing, Replica};
 use bailiwick_replication::link::Class;
+use bailiwick_replication::steady_clock::ClockReadings;
 use bailiwick_replication::{ConfigurationId, GroupId, Level, LogIndex, NodeId};
 use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::{Executor, Origin};
@@ -106,11 +108,12 @@ use memory::MemoryReports;
 use message::Message;
 use proposal_batches::ProposalBatches;
 use proxied::Proxied;
+use reports::Reports;
 use retiring::Retiring;
 use room::DiskRoom;
 use shipping::{Arrival, Shipping};
 use succession::ElectionClock;
-use timekeeping::Reports;
+use timekeeping::Timekeeping;
 
 /// Maximum size of one client's requests that go into the log together: a value of the largest
 /// size, and some spare room. Together with the rest of an entry, this is less than one write of
@@ -195,6 +198,7 @@ pub struct Member {
     resumed_at: u64,
     reminders: waiter_notices::Reminders,
     reports: Reports,
+    time: Timekeeping,
     memory: MemoryReports,
     copies: Copies,
     /// The leader to which there is no link, and since when.
@@ -259,6 +263,7 @@ impl Member {
             resumed_at: 0,
             reminders: waiter_notices::Reminders::default(),
             reports: Reports::default(),
+            time: Timekeeping::default(),
             memory: MemoryReports::default(),
             copies: Copies::default(),
             lost: None,
@@ -373,7 +378,8 @@ impl Member {
     }
 
     /// Does the work that is due at this time: proposes, forwards, asks, gives up.
-    pub fn advance(&mut self, now: u64, clock_ms: i64) {
+    pub fn advance(&mut self, readings: ClockReadings) {
+        let now = readings.boot_ns;
         let tuning = self.shared.tuning.load();
         self.replica.set_reads_under_lease(tuning.lease_reads);
         self.replica.set_thrifty(tuning.thrifty_replication);
@@ -385,7 +391,7 @@ impl Member {
         self.tick(now);
         self.note_leadership(now);
         self.leave_if_shut_out();
-        self.keep_time(now, clock_ms);
+        self.keep_time(readings);
         self.exchange_memory(now);
         self.pass_on();
         self.ask_members(now);

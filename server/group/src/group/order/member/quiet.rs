@@ -56,6 +56,7 @@ impl Member {
         let pressure = self.memory.told_pressure();
         let is_short = pressure.is_some()
             || self.shared.clock.is_in_doubt()
+            || self.time.has_work()
             || self.replica.is_leader() && self.may_give_way(now);
         let longest = if is_short { SHORT_REST_NS } else { REST_NS };
         // Groups that fell quiet together do not all take their turns at once.

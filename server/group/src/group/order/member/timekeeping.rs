@@ -1,135 +1,119 @@
-//! The group's time, as kept by its members.
+//! The group's time, as kept by its members. `docs/internals/groups.md` has the invariants.
 //!
-//! Keys expire by one time for the whole group, which its log carries and which never runs
-//! backwards ([`GroupClock`](crate::group::clock::GroupClock)). The leader keeps it, guided by the
-//! *median* of the members' wall clocks (of two, the one that is behind): so a single wrong clock
-//! changes nothing, not even the leader's own. The others take over the leader's time and never use
-//! their own clocks for it; their time is late by as long as a message takes.
+//! The leader steers steady time by the median of the members' [guides](Guide), and logs the median
+//! of their offsets. The others take over the leader's time, so theirs is late by as long as a
+//! message takes. Below level 8 the guides are the wall clocks as they are.
 //!
-//! For this, members send each other their clock readings ([`Report`]): once a second (less often
-//! in a quiet group), when a link comes up or a clock is set, and when a member begins to lead.
-//! Links preserve the order, so a leader knows the
-//! clocks of all members that voted for it before it logs anything.
-//!
-//! Members of older builds send no reports, and are not counted; if one of them leads, this node
-//! uses its own clock.
-//!
-//! Invariant: a leader's time is not before that of any entry that it has applied.
+//! Members of level 5 send no reports, and are not counted; if one of them leads, this node uses its
+//! own clock.
 
 use std::collections::BTreeMap;
 
+use bailiwick_keyspace::ClockOffset;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
-use bailiwick_replication::link::Class;
-use bailiwick_replication::{ConfigurationId, Level, NodeId};
+use bailiwick_replication::steady_clock::{ClockReadings, STEP_MS};
+use bailiwick_replication::{Level, NodeId};
 
 use super::Member;
-use super::message::{Message, Report};
-use crate::group::clock::{FAR_MS, SET_US};
+use super::message::Report;
+use super::reports::REPORT_NS;
+use crate::group::clock::median::{MemberClock, changed_offset, median_guide_us};
+use crate::group::clock::{FAR_MS, Guide, GuideCheck, KnownTime, SET_MS};
 
-/// Interval between a member's reports, in nanoseconds.
-const REPORT_NS: u64 = 1_000_000_000;
+/// A guide is corrected after it was ahead in this many rounds of reports. At first, the leader's
+/// own time may rest on a late report.
+const ROUNDS_AHEAD: u8 = 4;
+/// The longest delay that is inferred from a round trip. An error of this size is not a step.
+const MAX_LINK_DELAY_NS: u64 = 250_000_000;
 
-/// The members' reports.
+/// A member's part in keeping the time.
 #[derive(Default)]
-pub(super) struct Reports {
-    of: BTreeMap<NodeId, ReceivedReport>,
-    /// Time of this node's last report, and its state then; `None` if a report is due.
-    pub(super) told: Option<(u64, ReportedState)>,
+pub(super) struct Timekeeping {
     /// The latest leadership whose time was adopted.
     adopted: u64,
-    /// Time since which this node takes part.
-    serves_since: Option<u64>,
-    /// True if an operator wants this node to lead.
-    pub(super) is_chosen: bool,
+    /// The leader's last report and the time of its sending, until the guide was compared with it.
+    unchecked: Option<(Report, u64)>,
+    /// Present while this node leads at level 8 and has applied the entries of earlier leaders.
+    leading: Option<SteadyLeading>,
 }
 
-/// A report and its time of arrival.
-#[derive(Clone, Copy)]
-struct ReceivedReport {
-    report: Report,
-    at: u64,
-    /// True if its link was lost since, so that the member may have been restarted.
-    is_old: bool,
+struct SteadyLeading {
+    leadership: u64,
+    /// The offset after the entries in flight.
+    offset: ClockOffset,
+    /// The offset that the next entry is to set.
+    next_offset: Option<ClockOffset>,
+    /// For each member that reports, the number of rounds for which its guide has been ahead.
+    rounds_ahead: BTreeMap<NodeId, u8>,
+    next_round_at: u64,
 }
 
-impl ReceivedReport {
-    /// The present time of the member's clock, in microseconds since 1970.
-    fn clock_us(&self, now: u64) -> i64 {
-        self.report.clock_us + (now.saturating_sub(self.at) / 1000) as i64
+impl Timekeeping {
+    /// The offset that the leader has to log.
+    pub(super) fn next_offset(&self) -> Option<ClockOffset> {
+        self.leading.as_ref()?.next_offset
     }
-}
 
-impl Reports {
-    /// Notes that the link to a member is down. Its clock reading remains valid.
-    pub(super) fn note_silence(&mut self, node: NodeId) {
-        if let Some(heard) = self.of.get_mut(&node) {
-            heard.is_old = true;
+    /// Notes that an entry with [`Self::next_offset`] was proposed.
+    pub(super) fn note_offset_proposed(&mut self) {
+        if let Some(leading) = &mut self.leading {
+            leading.offset = leading.next_offset.take().unwrap_or(leading.offset);
         }
     }
-}
 
-/// The state that is reported at once when it changes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct ReportedState {
-    configuration: ConfigurationId,
-    leadership: Option<u64>,
-    promised: u64,
-    /// Difference between the wall clock and the monotonic clock, in microseconds.
-    ahead_us: i64,
-}
+    /// What to tell a member about its guide; `None` unless this node keeps the steady time.
+    pub(super) fn check_of(&self, node: NodeId) -> Option<GuideCheck> {
+        Some(match self.leading.as_ref()?.rounds_ahead.get(&node) {
+            Some(0) => GuideCheck::NotAhead,
+            Some(ROUNDS_AHEAD..) => GuideCheck::Ahead,
+            _ => GuideCheck::Pending,
+        })
+    }
 
-impl ReportedState {
-    fn differs(&self, other: &Self) -> bool {
-        (self.configuration, self.leadership) != (other.configuration, other.leadership)
-            || self.promised != other.promised
-            || (self.ahead_us - other.ahead_us).abs() > SET_US
+    /// Whether the leader needs further turns.
+    pub(super) fn has_work(&self) -> bool {
+        self.leading.as_ref().is_some_and(|it| {
+            it.next_offset.is_some() || it.rounds_ahead.values().any(|rounds| *rounds > 0)
+        })
     }
 }
 
 impl Member {
-    /// Advances the group's time; this node's wall clock shows `clock_ms`.
-    pub(super) fn keep_time(&mut self, now: u64, clock_ms: i64) {
-        let takes_part = self.replica.is_member() && !self.replica.is_idle();
-        let since = self.reports.serves_since.filter(|_| takes_part);
-        self.reports.serves_since = takes_part.then(|| since.unwrap_or(now));
-        self.reports.is_chosen &= takes_part;
-        let clock = &self.shared.clock;
-        if self.replica.is_leader() {
-            let is_used_to_it = self.reports.adopted == self.replica.leadership().unwrap_or(0);
-            if !is_used_to_it {
-                clock.raise(self.shared.state.read().time_ms, now);
-            }
-            let leap_ms = clock.steer(self.median_us(now, clock_ms), now);
-            if leap_ms * 1000 > SET_US {
-                // The others learn of it from the next report.
-                self.reports.told = None;
-            }
-            if leap_ms >= FAR_MS && is_used_to_it {
-                tracing::warn!(
-                    group = self.shared.name(),
-                    leap_ms,
-                    "the clocks of most members were set forward; keys expire as if that time had \
-                     passed"
-                );
-            }
-            self.reports.adopted = self.replica.leadership().unwrap_or(0);
-            self.shared.watch_clock(clock_ms, now);
-        } else if self.has_older_leader() {
-            clock.adopt(clock_ms * 1000, now);
-        } else if self.hears_timekeeper() {
-            self.shared.watch_clock(clock_ms, now);
+    /// Advances the group's time.
+    pub(super) fn keep_time(&mut self, readings: ClockReadings) {
+        let (logged, now) = (KnownTime::of(&self.shared.state.read()), readings.boot_ns);
+        let leadership = self.replica.leadership();
+        (self.time.leading).take_if(|it| Some(it.leadership) != leadership);
+        if let Some((report, at)) = self.time.unchecked.take()
+            && let Some(check) = report.check
+        {
+            let time_ms = report.time_us / 1000 + (now.saturating_sub(at) / 1_000_000) as i64;
+            (self.shared).align_guide(readings, KnownTime { time_ms, ..logged }, check);
         }
-        self.report(now, clock_ms);
+        let mut guide = self.shared.observe_clocks(readings, logged);
+        if self.replica.is_leader() {
+            guide = self.lead_time(readings, logged, guide);
+        } else if self.has_older_leader() {
+            self.shared.clock.adopt(readings.wall_ms * 1000, now);
+        }
+        // After a pause, the last report of a leader that has gone is old, and any clock would seem
+        // ahead of it.
+        if self.replica.is_leader() || self.reports.hears(self.time.adopted) {
+            (self.shared).watch_clock(logged.offset.steady(readings.wall_ms), now);
+        }
+        self.report(readings, guide);
     }
 
-    /// Whether the leader whose time was adopted is still linked. After a pause, the last report of
-    /// a leader that has gone is old, and any clock would seem ahead of it.
-    fn hears_timekeeper(&self) -> bool {
-        let Reports { of, adopted, .. } = &self.reports;
-        *adopted > 0
-            && of
-                .values()
-                .any(|it| !it.is_old && it.report.leadership == *adopted)
+    /// Takes over the time in a report, if it comes from the latest leader.
+    pub(super) fn follow_time(&mut self, from: NodeId, report: Report, now: u64) {
+        let is_latest = report.leadership > 0 && report.leadership >= self.time.adopted;
+        if is_latest && !self.replica.is_leader() {
+            self.time.adopted = report.leadership;
+            let delay_ns = self.peers.get(&from).map_or(0, |it| it.round_trip_ns / 2);
+            let sent_at = now.saturating_sub(delay_ns.min(MAX_LINK_DELAY_NS));
+            self.time.unchecked = Some((report, sent_at));
+            self.shared.clock.adopt(report.time_us, now);
+        }
     }
 
     /// Whether the leader does not report its time.
@@ -139,96 +123,95 @@ impl Member {
         leader.is_some_and(|leader| self.replica.level_of(leader) < Level::V6)
     }
 
-    /// The median of the members' clocks, as far as they are known, in microseconds since 1970.
-    fn median_us(&self, now: u64, clock_ms: i64) -> i64 {
-        let own = self.replica.member().node;
+    /// Steers the group's time, and returns this node's guide afterwards.
+    fn lead_time(&mut self, readings: ClockReadings, logged: KnownTime, guide: Guide) -> Guide {
+        let (now, leadership) = (readings.boot_ns, self.replica.leadership().unwrap_or(0));
         let members = self.replica.configuration().members;
-        let clocks = members.iter().filter_map(|member| match member.node {
-            node if node == own => Some(clock_ms * 1000),
-            node => Some(self.reports.of.get(&node)?.clock_us(now)),
-        });
-        let mut clocks: Vec<i64> = clocks.collect();
-        clocks.sort_unstable();
-        let middle = clocks.len().saturating_sub(1) / 2;
-        clocks.get(middle).copied().unwrap_or(clock_ms * 1000)
-    }
-
-    /// Reports to the others, if a report is due.
-    fn report(&mut self, now: u64, clock_ms: i64) {
-        let stand = ReportedState {
-            configuration: self.replica.configuration_id(),
-            leadership: self.replica.leadership(),
-            promised: self.replica.promised(),
-            ahead_us: clock_ms * 1000 - (now / 1000) as i64,
-        };
-        let told = self.reports.told;
-        if told.is_some_and(|(at, told)| now < at + REPORT_NS && !stand.differs(&told)) {
-            return;
+        let nodes = members.iter().map(|it| it.node);
+        let clock_of = |node| self.member_clock(node, readings, logged, guide);
+        let mut clocks = Vec::from_iter(nodes.clone().map(clock_of));
+        // Until then, neither the level nor the offset is known.
+        let knows_log = self.leading.has_applied_earlier(self.replica.applied());
+        let has_level_8 = self.next_level() >= Level::V8;
+        let is_steady = knows_log
+            && (guide.is_aligned() || has_level_8)
+            && !injected_bug::is_on(InjectedBug::ClockStepFollowed);
+        if knows_log && !is_steady {
+            (clocks.iter_mut().flatten()).for_each(|it| it.offset = ClockOffset::ZERO);
         }
-        self.reports.told = Some((now, stand));
-        self.note_lagging_members();
-        let report = self.own_report(now, clock_ms);
-        for member in self.replica.configuration().members {
-            self.tell(member.node, report);
+        let own_us = || guide.offset().steady(readings.wall_ms).saturating_mul(1000);
+        let guide_us = median_guide_us(&clocks).unwrap_or_else(own_us);
+        let (clock, begins) = (&self.shared.clock, is_steady && self.time.leading.is_none());
+        if begins && !guide.is_aligned() && logged.offset > ClockOffset::ZERO {
+            // The time so far may rest on estimates that did not know of this offset.
+            clock.adopt(guide_us, now);
         }
-    }
-
-    /// This node's report on itself.
-    fn own_report(&self, now: u64, clock_ms: i64) -> Report {
-        let leadership = self.replica.leadership().unwrap_or(0);
-        Report {
-            clock_us: clock_ms * 1000,
+        clock.raise(logged.time_ms, now);
+        let leap_ms = clock.steer(guide_us, now);
+        if begins || leap_ms.unsigned_abs() > SET_MS {
+            self.reports.told = None;
+        }
+        let has_led = std::mem::replace(&mut self.time.adopted, leadership) == leadership;
+        if !is_steady {
+            if leap_ms >= FAR_MS && has_led && knows_log {
+                self.shared.warn_of_leap(leap_ms);
+            }
+            return guide;
+        }
+        let time_ms = clock.now_ms(now);
+        let leading = self.time.leading.get_or_insert_with(|| SteadyLeading {
             leadership,
-            promised: self.replica.promised(),
-            time_us: self.shared.clock.now_us(now),
-            serves_ms: self.serves_ms(now),
-            priority: self.replica.priority(),
+            offset: logged.offset,
+            next_offset: None,
+            rounds_ahead: BTreeMap::new(),
+            next_round_at: now,
+        });
+        leading.next_offset =
+            changed_offset(&clocks, time_ms, leading.offset).filter(|_| has_level_8);
+        if now >= leading.next_round_at {
+            let known = nodes.zip(clocks).filter_map(|(node, it)| Some((node, it?)));
+            let linked = known.filter(|(_, clock)| clock.is_linked);
+            let count = |(node, clock): (NodeId, MemberClock)| {
+                let rounds = leading.rounds_ahead.get(&node).copied().unwrap_or(0);
+                let is_ahead = clock.lead_ms(time_ms) > STEP_MS;
+                (
+                    node,
+                    if is_ahead {
+                        rounds.saturating_add(1)
+                    } else {
+                        0
+                    },
+                )
+            };
+            leading.rounds_ahead = linked.map(count).collect();
+            leading.next_round_at = now + REPORT_NS;
         }
+        let check = self.time.check_of(self.replica.member().node);
+        let known = KnownTime { time_ms, ..logged };
+        (self.shared).align_guide(readings, known, check.unwrap_or(GuideCheck::Pending))
     }
 
-    /// Time for which this node has taken part, in milliseconds.
-    pub(super) fn serves_ms(&self, now: u64) -> u64 {
-        let since = self.reports.serves_since;
-        since.map_or(0, |since| (now - since) / 1_000_000)
-    }
-
-    fn tell(&mut self, node: NodeId, report: Report) {
-        let understands = self.replica.level_of(node) >= Level::V6
-            || injected_bug::is_on(InjectedBug::NewerMessageSent);
-        if understands && self.peers.contains_key(&node) {
-            self.send(node, Class::Ordered, &Message::Report(report));
+    /// A member's clock; `None` if it has not reported.
+    fn member_clock(
+        &self,
+        node: NodeId,
+        readings: ClockReadings,
+        logged: KnownTime,
+        own_guide: Guide,
+    ) -> Option<MemberClock> {
+        if node == self.replica.member().node {
+            return Some(MemberClock {
+                wall_us: readings.wall_ms * 1000,
+                offset: own_guide.offset(),
+                is_aligned: own_guide.is_aligned(),
+                is_linked: true,
+            });
         }
-    }
-
-    /// Handles a member's report.
-    pub(super) fn note_report(&mut self, from: NodeId, report: Report, now: u64) {
-        let heard = ReceivedReport {
-            report,
-            at: now,
-            is_old: false,
-        };
-        self.reports.of.insert(from, heard);
-        let is_latest = report.leadership > 0 && report.leadership >= self.reports.adopted;
-        if is_latest && !self.replica.is_leader() {
-            self.reports.adopted = report.leadership;
-            self.shared.clock.adopt(report.time_us, now);
+        let mut clock = self.reports.clock_of(node, readings.boot_ns)?;
+        if !clock.is_aligned {
+            // The member may have applied less of the log.
+            clock.offset = logged.estimate(clock.wall_us / 1000, clock.offset);
         }
-    }
-
-    /// Whether a linked member has promised to follow a later leadership than this one.
-    pub(super) fn has_left(&self, node: NodeId, leadership: u64) -> bool {
-        let heard = self.reports.of.get(&node);
-        heard.is_some_and(|heard| !heard.is_old && heard.report.promised > leadership)
-    }
-
-    /// The last report of a member, and the time for which it has served, in milliseconds.
-    pub(super) fn report_of(&self, node: NodeId, now: u64) -> Option<(Report, u64)> {
-        let heard = self.reports.of.get(&node)?;
-        let since_ms = now.saturating_sub(heard.at) / 1_000_000;
-        let serves_ms = match heard.is_old {
-            true => 0,
-            false => heard.report.serves_ms + since_ms,
-        };
-        Some((heard.report, serves_ms))
+        Some(clock)
     }
 }

@@ -364,6 +364,7 @@ impl Group {
         };
         let applied = state.applied;
         let shared = Arc::new(Shared::new(state, tuning, Standing::default(), hooks));
+        shared.clock.resume(shared.hooks.clock_file.guide(id));
         let checkpoints = Arc::new(Checkpoints::default());
         checkpoints.set_last(applied, checkpoint_time_ms);
         let replica = GroupReplica::new(host, &group_config, meta, &shared, &checkpoints);

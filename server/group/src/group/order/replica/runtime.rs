@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 
 use bailiwick_replication::consensus::{Contradiction, LogWrite, Meta, Outgoing};
 use bailiwick_replication::link::{Frame, Links};
+use bailiwick_replication::steady_clock::ClockReadings;
 use bailiwick_replication::{GroupId, LogIndex, NodeId, Wal, WalError};
 use bailiwick_runtime::rare;
 use bailiwick_state_machine::state::Durability;
@@ -27,7 +28,7 @@ use parking_lot::MutexGuard;
 use super::inbox::{Event, Inbox};
 use super::pace::Pace;
 use crate::group::checkpoint::checkpointer::Checkpoints;
-use crate::group::clock::{boot_ns, both_clocks, clock_ms};
+use crate::group::clock::boot_ns;
 use crate::group::disk::space::RoomWait;
 use crate::group::disk::stall;
 use crate::group::order::member::{Member, Rest};
@@ -192,7 +193,8 @@ impl Runtime {
         proposals: &mut Vec<Box<Proposal>>,
         events: &mut Vec<Event>,
     ) -> Option<LogWrite> {
-        let (now, clock_ms) = both_clocks();
+        let readings = ClockReadings::now();
+        let now = readings.boot_ns;
         let input_bytes = proposals.iter().map(|proposal| proposal.request.bytes());
         let input_bytes: usize = input_bytes.chain(events.iter().map(Event::bytes)).sum();
         let announcements = self.member.announce(input_bytes as u64, now);
@@ -207,7 +209,7 @@ impl Runtime {
         if !self.member.is_write_stalled() {
             self.use_disk(now);
         }
-        self.member.advance(now, clock_ms);
+        self.member.advance(readings);
         self.review_links(now);
         let work = self.member.ready(now);
         self.trace(work.write.as_ref(), now);
@@ -330,7 +332,7 @@ impl Runtime {
                 let newest = LogIndex(self.checkpoints.newest().load(Ordering::Acquire));
                 self.covered = self.covered.max(index.min(newest));
             }
-            Event::KeepsFiles => self.checkpoints.request_for_others(clock_ms()),
+            Event::KeepsFiles => self.checkpoints.request_for_others(),
             Event::Proxied(from, proposal) => {
                 if let Err(error) = self.member.receive_proxied(from, proposal) {
                     tracing::error!(

@@ -14,13 +14,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bailiwick_replication::link::Links;
+use bailiwick_replication::steady_clock::ClockReadings;
 use bailiwick_replication::{GroupId, NodeId, Wal};
 use bailiwick_runtime::ticks;
 use parking_lot::Mutex;
 
 use super::inbox::{Event, Inbox};
 use super::runtime::Runtime;
-use crate::group::clock::{SET_US, boot_ns, both_clocks};
+use crate::group::clock::{SET_MS, boot_ns};
 use crate::group::disk::stall::{LOOK, StallLooks};
 use crate::group::order::member::Rest;
 use crate::group::shared::Shared;
@@ -41,8 +42,8 @@ pub(crate) struct Scheduler {
 struct SchedulerState {
     replicas: BTreeMap<GroupId, Watched>,
     looks: u64,
-    /// Difference between the wall clock and the monotonic clock, in microseconds.
-    ahead_us: i64,
+    /// It changes when the wall clock is set.
+    booted_at_ms: i64,
 }
 
 /// A replica, as its threads see it.
@@ -109,11 +110,12 @@ impl Scheduler {
 
     /// Looks at all replicas; to be called every [`LOOK`] unless the node is idle.
     pub(crate) fn look(self: &Arc<Self>, links: &Links, wal: &Arc<Wal>) {
-        let (now, clock_ms) = both_clocks();
-        let ahead_us = clock_ms * 1000 - (now / 1000) as i64;
+        let readings = ClockReadings::now();
+        let (now, booted_at_ms) = (readings.boot_ns, readings.booted_at_ms());
         let mut inner = self.inner.lock();
-        let is_clock_set =
-            (std::mem::replace(&mut inner.ahead_us, ahead_us) - ahead_us).abs() > SET_US;
+        let is_clock_set = std::mem::replace(&mut inner.booted_at_ms, booted_at_ms)
+            .abs_diff(booted_at_ms)
+            > SET_MS;
         let (mut needed, mut has_rests) = (BTreeSet::new(), false);
         for watched in inner.replicas.values_mut() {
             let shared = &watched.task.shared;

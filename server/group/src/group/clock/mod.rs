@@ -1,23 +1,30 @@
 //! The clocks that a group reads, and the time that it keeps itself.
 //!
-//! **A group's time** ([`GroupClock`]) decides when keys expire: log entries carry it, and reads
-//! use it. It is guided by wall clocks, which people and time services set forward and back, but
-//! advances by a monotonic clock:
+//! **A group's steady time** ([`GroupClock`]) decides when keys expire: log entries carry it, and
+//! reads use it. It advances by a monotonic clock, and is steered by a [`Guide`], which is a wall clock
+//! without its steps:
 //!
-//! * it never stands still and never runs backwards, whatever happens to a wall clock;
-//! * if the wall clock is ahead, it jumps forward at once;
-//! * if the wall clock is behind, it runs slower by one part in `SLOWER` until both agree. So a key
-//!   with a relative expiry expires at most a hundredth late, and one with an absolute expiry is on
-//!   time again in the end.
+//! * it never stands still and never runs backwards;
+//! * if the guide is ahead, it jumps forward at once;
+//! * if the guide is behind, it runs slower by one part in `SLOWER` until both agree.
 //!
-//! The guide is the node's own clock if it is alone, and the median of the members' clocks in a
-//! group (`member/timekeeping.rs`).
+//! A node that runs alone uses its own guide, and a leader the median of the members' guides
+//! (`member/timekeeping.rs`). Below level 8 the wall clocks guide it, including their steps.
+
+mod file;
+mod guide;
+pub(super) mod median;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwap;
+pub use bailiwick_replication::steady_clock::{boot_ns, wall_ms as clock_ms};
+use parking_lot::Mutex;
+
+pub use file::ClockFile;
+pub use guide::Guide;
+pub(super) use guide::{GuideCheck, KnownTime};
 
 const MS: i64 = 1_000_000;
 /// While a group's time is ahead of the clocks, it runs slower by one part in this many.
@@ -26,45 +33,17 @@ const SLOWER: i64 = 100;
 const GRAIN_NS: i64 = MS;
 /// A clock that is off by this many milliseconds is reported.
 pub(super) const FAR_MS: i64 = 1000;
-/// A wall clock that has moved by this many microseconds against the monotonic clock was set.
-pub(super) const SET_US: i64 = 100_000;
+/// A wall clock that has moved by this many milliseconds against the monotonic clock was set.
+pub(super) const SET_MS: u64 = 100;
 /// Time for which a clock must be far off before that is reported, in nanoseconds. After a pause,
 /// a node first reads old reports of the leader, by which any clock is ahead.
 const ALARM_DELAY_NS: u64 = 2_000_000_000;
-
-/// The node's wall clock, in milliseconds since 1970. It may jump.
-#[must_use]
-pub fn clock_ms() -> i64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    now.map_or(0, |since| since.as_millis() as i64)
-}
-
-/// Nanoseconds of a monotonic clock that goes on while the machine is suspended: leases are
-/// measured by it.
-#[must_use]
-pub fn boot_ns() -> u64 {
-    let mut time = libc::timespec {
-        tv_sec: 0,
-        tv_nsec: 0,
-    };
-    // SAFETY: the pointer refers to a local timespec, which outlives the call.
-    let status = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut time) };
-    assert_eq!(status, 0, "every Linux since 2.6.39 has CLOCK_BOOTTIME");
-    time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
-}
-
-/// Returns [`boot_ns`] and [`clock_ms`]. The wall clock is read first: after a pause of the process
-/// between the two it then seems behind for a moment, and not ahead, which would make time jump.
-#[must_use]
-pub(super) fn both_clocks() -> (u64, i64) {
-    let clock_ms = clock_ms();
-    (boot_ns(), clock_ms)
-}
 
 /// The time of a group, as this node keeps it. All methods take a reading of [`boot_ns`].
 #[derive(Debug, Default)]
 pub struct GroupClock {
     course: ArcSwap<ClockSegment>,
+    pub(super) guide: Mutex<Guide>,
     /// True if the node's wall clock was found to be far from the group's time.
     is_far: AtomicBool,
     /// Time at which a clock that seems far off is reported; 0 if it does not seem so.
@@ -94,6 +73,22 @@ impl ClockSegment {
 }
 
 impl GroupClock {
+    /// This node's guide.
+    pub fn guide(&self) -> Guide {
+        *self.guide.lock()
+    }
+
+    /// Continues with the guide of an earlier start.
+    pub fn resume(&self, guide: Guide) {
+        *self.guide.lock() = guide;
+    }
+
+    /// Forgets the time of a node that discards its log to join a cluster.
+    pub(super) fn forget(&self) {
+        self.resume(Guide::default());
+        self.course.store(Arc::default());
+    }
+
     /// The time, in milliseconds since 1970.
     #[must_use]
     #[inline]

@@ -1,0 +1,149 @@
+//! Moves between groups whose steady times differ.
+
+use std::cell::Cell;
+
+use bailiwick_cluster::routing::internal_request::{self, Failure, Reply};
+use bailiwick_frame::{Protocol, RequestBuf};
+use bailiwick_keyspace::{ClockOffset, TimeShift};
+use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_state_machine::commands::ScriptInput;
+use bailiwick_state_machine::state::{EntryHead, State, execute_single};
+
+use super::world::begun;
+use crate::handoff::clocks::measure;
+use crate::handoff::{Convoy, End, PrefixBatch, Source, Step};
+
+const HOUR_MS: i64 = 3_600_000;
+
+/// Runs a command at the time of the state, and returns its reply.
+fn execute<'a>(state: &mut State, words: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+    let head = EntryHead {
+        level: Level::CURRENT,
+        time_ms: state.time_ms,
+        seed: 5,
+    };
+    let request = RequestBuf::of(words);
+    let (outcome, reply) = execute_single(state, head, ScriptInput::NONE, Protocol::Resp2, |it| {
+        it.command(0, request.get(0));
+    });
+    outcome.unwrap();
+    reply
+}
+
+fn run(state: &mut State, line: &str) -> String {
+    String::from_utf8(execute(state, line.split(' ').map(str::as_bytes))).unwrap()
+}
+
+fn fill(state: &mut State) {
+    let large_hash = format!("HSET a:large f {} g kept", "x".repeat(900));
+    for line in [
+        "_DELEGATE a: 0",
+        "SET a:string value EX 1800",
+        "HSET a:small f value g kept",
+        "HEXPIRE a:small 600 FIELDS 1 f",
+        &large_hash,
+        "HEXPIRE a:large 700 FIELDS 1 f",
+        "EXPIRE a:large 900",
+        "XADD a:stream 1-1 f value",
+        "XADD a:stream 1-2 f value",
+        "XGROUP CREATE a:stream g 0",
+        "XREADGROUP GROUP g c STREAMS a:stream >",
+        "XGROUP CREATECONSUMER a:stream g inactive",
+        "XNACK a:stream g FAIL IDS 1 1-2",
+    ] {
+        run(state, line);
+    }
+}
+
+fn durations(state: &mut State) -> [String; 8] {
+    let replies = [
+        "OBJECT IDLETIME a:string",
+        "OBJECT IDLETIME a:large",
+        "PTTL a:string",
+        "PTTL a:large",
+        "HPTTL a:small FIELDS 2 f g",
+        "HPTTL a:large FIELDS 2 f g",
+        "XPENDING a:stream g - + 9",
+        "XINFO CONSUMERS a:stream g",
+    ];
+    replies.map(|line| run(state, line))
+}
+
+/// Moves a prefix in chunks of this size, or else in a batch.
+fn check_move(leads_ms: [i64; 2], chunk_bytes: Option<usize>) {
+    let aged = || {
+        let mut state = begun(GroupId(0));
+        state.time_ms += leads_ms[0];
+        fill(&mut state);
+        state.time_ms += 60_000;
+        state
+    };
+    let mut groups = [aged(), begun(GroupId(1))];
+    groups[1].time_ms += leads_ms[1];
+    run(&mut groups[0], "_MOVE a: 1");
+
+    let own_clock = (groups[0].time_ms, ClockOffset::ZERO);
+    let ask = || internal_request::parse(run(&mut groups[1], "_CLOCK").as_bytes());
+    let shift = measure(|| own_clock, ask, 0).unwrap();
+    let mut source =
+        chunk_bytes.map(|it| Source::new(GroupId(0), NodeId(1), b"a:").with_chunks_of(it));
+    let batch = PrefixBatch {
+        prefixes: vec![b"a:".to_vec()],
+        ..PrefixBatch::default()
+    };
+    let mut convoy = Convoy::of_batch(GroupId(0), NodeId(1), &batch).with_shift(shift);
+    if let Some(source) = &mut source {
+        source.set_shift(shift);
+    }
+    let mut answer = None;
+    let last = loop {
+        let step = match &mut source {
+            Some(source) => source.next(&groups[0], answer.take()),
+            None => convoy.next(&groups[0], answer.take()),
+        };
+        let (Step::Ask { group, command } | Step::Send { group, command }) = &step else {
+            break step;
+        };
+        let words = command.iter().map(Vec::as_slice);
+        let reply = execute(&mut groups[group.0 as usize], words);
+        answer = Some(internal_request::parse(&reply));
+    };
+    assert_eq!(last, Step::End(End::Done));
+    groups[1].check_invariants();
+    assert_eq!(
+        durations(&mut groups[1]),
+        durations(&mut aged()),
+        "{leads_ms:?} {chunk_bytes:?}"
+    );
+}
+
+#[test]
+fn lifetimes_and_idle_times_survive_records_patches_and_batches() {
+    for leads_ms in [[0, HOUR_MS], [HOUR_MS, 0], [0, 300_000 * HOUR_MS]] {
+        for chunk_bytes in [Some(1 << 20), Some(200), None] {
+            check_move(leads_ms, chunk_bytes);
+        }
+    }
+}
+
+#[test]
+fn a_delayed_request_does_not_change_the_shift() {
+    let (now_ms, mut delays_ms) = (Cell::new(0), [9000, 0].into_iter());
+    let ask = || {
+        now_ms.set(now_ms.get() + delays_ms.next().unwrap());
+        let reply = format!("{} 0", now_ms.get() + HOUR_MS);
+        Ok(Reply::Bulk(Some(reply.into_bytes())))
+    };
+    let shift = measure(|| (now_ms.get(), ClockOffset::ZERO), ask, 0);
+    assert_eq!(shift, Ok(TimeShift(HOUR_MS)));
+}
+
+#[test]
+fn only_an_older_build_gets_keys_without_a_measurement() {
+    let after = |error: &str| {
+        let ask = || Err(Failure::Refused(error.to_owned()));
+        measure(|| (0, ClockOffset::ZERO), ask, 0).ok()
+    };
+    assert_eq!(after("ERR unknown command '_CLOCK'"), Some(TimeShift::ZERO));
+    assert_eq!(after("CLUSTERDOWN no leader"), None);
+}

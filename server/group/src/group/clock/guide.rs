@@ -1,0 +1,166 @@
+//! [`Guide`]: what this node's own clocks say about a group's steady time.
+
+use bailiwick_keyspace::ClockOffset;
+use bailiwick_replication::Level;
+use bailiwick_replication::steady_clock::{ClockReadings, STEP_MS, SteadyClock};
+use bailiwick_state_machine::state::State;
+
+/// An estimate that is further ahead of the leader's time than this is given up at once. A smaller
+/// lead may be the delay of a report.
+const MAX_DELAY_MS: i64 = 5000;
+
+/// A steady time that a group has certainly reached, and its offset.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct KnownTime {
+    /// 0 for a group without a log.
+    pub(crate) time_ms: i64,
+    pub(crate) offset: ClockOffset,
+    /// True below level 8, where the time slowly follows a clock that was set back.
+    pub(crate) follows_steps: bool,
+}
+
+impl KnownTime {
+    pub(crate) fn of(state: &State) -> Self {
+        Self {
+            time_ms: state.time_ms,
+            offset: state.keyspace.clock_offset,
+            follows_steps: state.level < Level::V8,
+        }
+    }
+
+    /// Estimates the offset of a wall clock that has not measured the group's time yet. `hint` is
+    /// what its node takes it to be.
+    pub(crate) fn estimate(self, wall_ms: i64, hint: ClockOffset) -> ClockOffset {
+        match self.time_ms {
+            0 => hint,
+            time_ms if self.follows_steps => {
+                hint.max(ClockOffset::ZERO).after_downtime(time_ms, wall_ms)
+            }
+            time_ms => ClockOffset::of_shortest_downtime(&[self.offset, hint], time_ms, wall_ms),
+        }
+    }
+}
+
+/// How a member's guide compares with the group's time, as the leader sees it. A member cannot tell
+/// by itself that it is ahead, since a late report looks the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GuideCheck {
+    Pending,
+    NotAhead,
+    Ahead,
+}
+
+/// This node's wall clock, minus an offset that makes it the steady time of one group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Guide {
+    pub(super) clock: SteadyClock,
+    /// True if it has agreed with the group's time during this boot. Until then it is an estimate.
+    pub(super) is_aligned: bool,
+    /// The offset before the last reboot.
+    pub(super) offset_before_boot: ClockOffset,
+}
+
+impl Guide {
+    /// Whether it has agreed with the group's time during this boot.
+    #[must_use]
+    pub fn is_aligned(&self) -> bool {
+        self.is_aligned
+    }
+
+    /// The wall clock minus the guide.
+    pub(crate) fn offset(&self) -> ClockOffset {
+        ClockOffset(self.clock.offset_ms)
+    }
+
+    /// Takes new readings. `of_node` returns the steady clock of the process.
+    pub(crate) fn observe(
+        &mut self,
+        readings: ClockReadings,
+        known: KnownTime,
+        of_node: Option<fn() -> SteadyClock>,
+    ) {
+        if !self.is_aligned {
+            let of_node = of_node.filter(|_| self.offset_before_boot == ClockOffset::ZERO);
+            let hint = of_node.map_or(self.offset_before_boot, |of_node| {
+                let mut clock = of_node();
+                clock.observe(readings, known.offset.0);
+                ClockOffset(clock.offset_ms)
+            });
+            self.clock = SteadyClock::new(readings, known.estimate(readings.wall_ms, hint).0);
+        }
+        self.clock.observe(readings, known.offset.0);
+    }
+
+    /// Compares the guide with the leader's time, and corrects it if it is provably wrong.
+    /// [`Guide::observe`] must precede, with the same arguments.
+    pub(crate) fn align(&mut self, readings: ClockReadings, known: KnownTime, check: GuideCheck) {
+        let lead_ms = (self.offset().steady(readings.wall_ms)).saturating_sub(known.time_ms);
+        let is_wrong = lead_ms < -STEP_MS
+            || lead_ms > STEP_MS && check == GuideCheck::Ahead
+            || lead_ms > MAX_DELAY_MS && !self.is_aligned;
+        if is_wrong {
+            self.clock = SteadyClock::new(readings, readings.wall_ms.saturating_sub(known.time_ms));
+            self.clock.observe(readings, known.offset.0);
+        }
+        self.is_aligned |= is_wrong || lead_ms <= STEP_MS || check == GuideCheck::NotAhead;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::GuideCheck::{Ahead, NotAhead, Pending};
+    use super::*;
+
+    const NOW_MS: i64 = 1_700_000_000_000;
+    const HOUR_MS: i64 = 3_600_000;
+
+    /// Returns the guide's error after a report, if it is aligned.
+    fn hear(guide: &mut Guide, error_ms: i64, delay_ms: i64, check: GuideCheck) -> Option<i64> {
+        let readings = ClockReadings {
+            boot_ns: 0,
+            wall_ms: NOW_MS + error_ms,
+        };
+        let known = KnownTime {
+            time_ms: NOW_MS - delay_ms,
+            ..KnownTime::default()
+        };
+        guide.observe(readings, known, None);
+        guide.align(readings, known, check);
+        guide.is_aligned.then_some(error_ms - guide.offset().0)
+    }
+
+    #[test]
+    fn neither_steps_nor_late_reports_move_an_aligned_guide() {
+        let guide = &mut Guide::default();
+        for error_ms in [0, 1000, -1000, HOUR_MS, -HOUR_MS, 0] {
+            for delay_ms in [100, 1000, HOUR_MS] {
+                assert_eq!(hear(guide, error_ms, delay_ms, Pending), Some(0));
+            }
+        }
+    }
+
+    #[test]
+    fn a_member_that_boots_with_a_wrong_clock_takes_the_leaders_time() {
+        for error_ms in [HOUR_MS, -HOUR_MS, -2000] {
+            let guide = &mut Guide::default();
+            assert_eq!(hear(guide, error_ms, 100, Pending), Some(-100));
+            assert_eq!(hear(guide, 0, 100, Pending), Some(0));
+        }
+    }
+
+    #[test]
+    fn the_leader_tells_a_small_error_from_a_delay() {
+        for (error_ms, delay_ms, check) in [(2000, 0, Ahead), (0, 2000, NotAhead)] {
+            let guide = &mut Guide::default();
+            assert_eq!(hear(guide, error_ms, delay_ms, Pending), None);
+            assert_eq!(hear(guide, error_ms, delay_ms, check), Some(0));
+        }
+    }
+
+    #[test]
+    fn a_punctual_report_corrects_what_a_late_one_has_begun() {
+        let guide = &mut Guide::default();
+        assert_eq!(hear(guide, 0, 9000, Pending), Some(-9000));
+        assert_eq!(hear(guide, 0, 100, Pending), Some(0));
+    }
+}
