@@ -5,17 +5,24 @@
 //!
 //! *Invariant: an entry's moment is not before that of any entry, of any group, that has led to it
 //! through the nodes.* So all entries up to a moment are a consistent cut. Keys do not expire by it.
+//!
+//! The times of groups can differ by years. Where this clock is that far ahead it ticks on by itself,
+//! or all entries would have one moment. It ticks from when it has heard a moment, so it never
+//! overtakes the source, and nodes do not drive each other ahead.
 
-use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use crate::steady_clock::{STEP_MS, boot_ns};
 
 /// Nodes in one process have one wall clock, so they may share this one, too.
-static OF_PROCESS: CausalClock = CausalClock::new();
+static OF_PROCESS: CausalClock = CausalClock::new(boot_ns);
 
 /// [`CausalClock::divide`] steps beyond the wall clocks once in this time on average, and this often
 /// in a row.
 const STEP_EVERY_MS: i64 = 100;
 const STEPS_IN_A_ROW: i64 = 32;
+/// No system clock reaches this, and sums of moments below it do not overflow.
+const MAX_MOMENT_MS: i64 = 1 << 48;
 
 /// A hybrid logical clock, in milliseconds since 1970. It needs no counter, as a cut never falls
 /// between entries of the same moment.
@@ -24,17 +31,21 @@ pub struct CausalClock {
     latest_ms: AtomicI64,
     /// The time by which the steps so far would have been taken at the average rate.
     stepped_ms: AtomicI64,
+    /// The ticking moment minus the boot time, in microseconds.
+    anchor_us: AtomicI64,
+    /// True once it has been ahead of a group by more than skew.
+    is_ticking: AtomicBool,
+    boot_ns: fn() -> u64,
 }
 
 impl CausalClock {
-    /// A moment that is further ahead is from a wrong clock. Following it would give all later entries
-    /// of the cluster the same moment.
-    pub const MAX_LEAD_MS: i64 = 60_000;
-
-    const fn new() -> Self {
+    const fn new(boot_ns: fn() -> u64) -> Self {
         Self {
             latest_ms: AtomicI64::new(0),
             stepped_ms: AtomicI64::new(0),
+            anchor_us: AtomicI64::new(i64::MIN),
+            is_ticking: AtomicBool::new(false),
+            boot_ns,
         }
     }
 
@@ -55,10 +66,26 @@ impl CausalClock {
     #[must_use]
     #[inline]
     pub fn moment_at(&self, time_ms: i64) -> i64 {
-        match self.latest_ms() {
-            latest if latest.saturating_sub(time_ms) > Self::MAX_LEAD_MS => time_ms,
-            latest => latest.max(time_ms),
+        let moment_ms = self.latest_ms().max(time_ms);
+        if !self.is_ticking.load(Ordering::Relaxed) {
+            if moment_ms - time_ms <= STEP_MS {
+                return moment_ms;
+            }
+            self.is_ticking.store(true, Ordering::Relaxed);
         }
+        let ticked_ms = self
+            .anchor_us
+            .load(Ordering::Relaxed)
+            .saturating_add(self.boot_us())
+            / 1000;
+        match ticked_ms - time_ms > STEP_MS {
+            true => moment_ms.max(ticked_ms),
+            false => moment_ms,
+        }
+    }
+
+    fn boot_us(&self) -> i64 {
+        ((self.boot_ns)() / 1000).cast_signed()
     }
 
     /// Takes a moment of one of this node's groups.
@@ -66,19 +93,19 @@ impl CausalClock {
     pub fn raise(&self, moment_ms: i64) {
         // Most entries are of the same millisecond as the last, and need not take the cache line.
         if moment_ms > self.latest_ms() {
+            let anchor_us = moment_ms.saturating_mul(1000) - self.boot_us();
+            if self.is_ticking.load(Ordering::Relaxed) {
+                self.anchor_us.fetch_max(anchor_us, Ordering::Relaxed);
+            } else {
+                self.anchor_us.store(anchor_us, Ordering::Relaxed);
+            }
             self.latest_ms.fetch_max(moment_ms, Ordering::AcqRel);
         }
     }
 
     /// Takes the clock of another node.
     pub fn hear(&self, moment_ms: i64) {
-        let is_near = |own_ms: i64| moment_ms.saturating_sub(own_ms) <= Self::MAX_LEAD_MS;
-        let wall = || {
-            SystemTime::now()
-                .duration_since(UNIX_EPOCH)
-                .unwrap_or_default()
-        };
-        if is_near(self.latest_ms()) || is_near(wall().as_millis() as i64) {
+        if moment_ms < MAX_MOMENT_MS {
             self.raise(moment_ms);
         }
     }
@@ -111,17 +138,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_that_is_far_ahead_is_not_followed() {
-        let clock = CausalClock::new();
-        clock.hear(100_000);
-        clock.hear(i64::MAX);
-        let moments = [1_000, 99_000, 101_000].map(|time_ms| clock.moment_at(time_ms));
-        assert_eq!(moments, [1_000, 100_000, 101_000]);
+    fn a_clock_ticks_on_from_a_far_moment_but_not_from_skew() {
+        static NOW_MS: AtomicI64 = AtomicI64::new(0);
+        for (lead_ms, kept_ms) in [(300, 0), (1 << 40, 1 << 40)] {
+            NOW_MS.store(0, Ordering::Relaxed);
+            let [one, other] = [(); 2].map(|()| {
+                CausalClock::new(|| NOW_MS.load(Ordering::Relaxed).unsigned_abs() * 1_000_000)
+            });
+            one.hear(lead_ms);
+            one.hear(i64::MAX);
+            for now_ms in (1000..9000).step_by(7) {
+                NOW_MS.store(now_ms, Ordering::Relaxed);
+                other.hear(one.moment_at(now_ms));
+                one.hear(other.moment_at(now_ms));
+                assert_eq!(one.moment_at(now_ms), now_ms + kept_ms);
+            }
+        }
     }
 
     #[test]
     fn dividing_separates_past_and_future_and_does_not_outrun_time() {
-        let clock = CausalClock::new();
+        let clock = CausalClock::new(|| 0);
         clock.raise(5_020);
         for call in 0..1000 {
             let moment_ms = 5_020 + call.min(STEPS_IN_A_ROW - 1);

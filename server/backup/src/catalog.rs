@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use crate::clocks::{ClockHistory, TranslatedTime};
 use crate::error::Error;
 use crate::fork::Fork;
 use crate::generation::Generation;
@@ -13,6 +14,8 @@ use crate::repository::Repository;
 
 /// The stream of an open prefix that ends this long before the groups has lost its node, or is closed.
 const OPEN_LAG: Duration = Duration::from_secs(4);
+/// Groups record the same step of their clocks within this time.
+const STEP_LAG: Duration = Duration::from_secs(3);
 
 /// Ranges of moments, in order and apart from each other.
 pub type Spans = Vec<RangeInclusive<Moment>>;
@@ -108,6 +111,78 @@ impl Catalog {
         common
     }
 
+    /// The clocks of a stream, and its last moment. `None` if it has no intact head.
+    pub(crate) fn stream_clocks(&self, id: StreamId) -> Option<(ClockHistory, Moment)> {
+        let mut heads = Vec::from_iter(self.generations(id).iter().map(|it| &it.head));
+        heads.retain(|it| it.database != 0 && it.sealed > Moment(0));
+        heads.sort_by_key(|it| it.sealed);
+        let (first, rest) = heads.split_first()?;
+        let (mut clocks, mut last) = (first.clocks.clone(), first.sealed);
+        for head in rest {
+            let sample = head.clocks.last_sample();
+            if !head.is_single && !head.clocks.is_empty() {
+                clocks.overlay(&head.clocks);
+            } else if sample != clocks.last_sample() {
+                clocks.add_sample(last, head.sealed, sample, None);
+            }
+            last = head.sealed;
+        }
+        Some((clocks, last))
+    }
+
+    pub(crate) fn all_clocks(&self) -> impl Iterator<Item = ClockHistory> {
+        self.streams
+            .keys()
+            .filter_map(|id| Some(self.stream_clocks(*id)?.0))
+    }
+
+    /// The wall time of the whole backup. That is the root group's, unless its clocks were stepped
+    /// while those of another group were not.
+    #[must_use]
+    pub fn clocks(&self) -> ClockHistory {
+        let root = self.stream_clocks(StreamId::ROOT).unwrap_or_default().0;
+        let steps = root.lasting_steps();
+        let witness = |id: StreamId| {
+            let (first, last) = (*steps.first()?, *steps.last()?);
+            let (clocks, end) = self.stream_clocks(id)?;
+            let has_watched =
+                self.generations(id).first()?.began() < first && end.since(last) > STEP_LAG;
+            (has_watched && clocks.lasting_steps().is_empty()).then_some(clocks)
+        };
+        self.live_groups()
+            .into_iter()
+            .find_map(witness)
+            .unwrap_or(root)
+    }
+
+    /// The moment of a wall time.
+    #[must_use]
+    pub fn translate(&self, wall: Moment) -> TranslatedTime {
+        let last = self
+            .head(StreamId::ROOT)
+            .map_or(Moment::END, |it| it.sealed);
+        self.clocks()
+            .translate(wall, self.earliest().unwrap_or_default(), last)
+    }
+
+    /// A group whose wall time at a moment was far from that of the backup, and that time.
+    #[must_use]
+    pub fn dissenter(&self, at: Moment) -> Option<(StreamId, Moment)> {
+        let wall = self.clocks().wall(at);
+        self.live_groups().into_iter().find_map(|id| {
+            let own = self.stream_clocks(id)?.0.wall(at);
+            (own.since(wall).max(wall.since(own)) > STEP_LAG).then_some((id, own))
+        })
+    }
+
+    /// The latest moment that is older than `age` by the clocks of all streams.
+    #[must_use]
+    pub fn older_than(&self, age: Duration, now: Moment) -> Moment {
+        self.all_clocks()
+            .map(|it| it.older_than(age, now))
+            .fold(now.before(age), Moment::min)
+    }
+
     /// A stream's name for people.
     #[must_use]
     pub fn title(&self, id: StreamId) -> String {
@@ -191,7 +266,7 @@ impl Catalog {
         self.streams.get(&id).map_or(&[], Vec::as_slice)
     }
 
-    fn head(&self, id: StreamId) -> Option<&Head> {
+    pub(crate) fn head(&self, id: StreamId) -> Option<&Head> {
         self.generations(id)
             .iter()
             .map(|it| &it.head)

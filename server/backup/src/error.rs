@@ -1,5 +1,7 @@
 //! [`Error`]: why a backup cannot be written or read.
 
+use crate::moment::Moment;
+
 /// A failure, in words for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -12,6 +14,9 @@ pub enum Error {
     /// The backup does not reach a moment.
     #[error("{0}")]
     Uncovered(String),
+    /// The groups do not fit together at a moment. `since` is the first such moment, if it is known.
+    #[error("the groups are not consistent at that moment: {what}")]
+    Torn { what: String, since: Option<Moment> },
     /// A key, a version, a rule or the state of a node stands in the way.
     #[error("{0}")]
     Refused(String),

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 use crate::layout::{FORKS, StreamId};
-use crate::moment::Moment;
+use crate::moment::{Moment, RecoveryPoint};
 use crate::repository::Repository;
 
 /// A change of uploader after which the stream has different data than the earlier uploader had.
@@ -17,6 +17,9 @@ pub struct Fork {
     pub(crate) earlier: String,
     /// The last moment of the earlier history.
     pub until: Moment,
+    /// The lead of that moment over wall time.
+    #[serde(default)]
+    pub(crate) lead_ms: i64,
     pub(crate) later: String,
 }
 
@@ -48,6 +51,7 @@ impl Fork {
             title: stream.to_owned(),
             earlier: "one node".to_owned(),
             until: Moment(until.parse().ok()?),
+            lead_ms: 0,
             later: "another node".to_owned(),
         })
     }
@@ -62,6 +66,7 @@ impl fmt::Display for Fork {
             later,
             ..
         } = self;
+        let until = RecoveryPoint::new(*until, self.lead_ms);
         write!(
             f,
             "{title} has two histories in the backup: that of {earlier} up to {until}, and that of \

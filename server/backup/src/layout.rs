@@ -22,6 +22,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::clocks::ClockHistory;
 use crate::moment::Moment;
 
 pub(crate) const OWNER: &str = "OWNER";
@@ -109,6 +110,19 @@ pub struct Head {
     /// True if a tool has written the generation, and nobody continues it yet.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_single: bool,
+    /// A seal has only the present clocks, and an upload adds their past. Version 0.2.0 ignores them.
+    #[serde(skip_serializing_if = "ClockHistory::is_empty")]
+    pub clocks: ClockHistory,
+    /// The boot time of the seal, in the process that has made it.
+    #[serde(skip)]
+    pub boot_ms: Option<i64>,
+}
+
+impl Head {
+    /// A time of the seal by which waits are measured, since moments can jump.
+    pub(crate) fn uptime(&self) -> Moment {
+        self.boot_ms.map_or(self.sealed, Moment)
+    }
 }
 
 /// Who has written a head, and when the next one is due.

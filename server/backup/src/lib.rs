@@ -8,13 +8,14 @@
 //! From the bottom: `store` has objects, `object` protects each, `repository` joins the two, and
 //! `layout` names them. `writer` and `upload` add to a backup, and `retention` removes from it.
 //! `generation` and `catalog` read it, for `restore` and `verify`. A `fork` records that a copy of a
-//! node has taken over the backup.
+//! node has taken over the backup. `clocks` relates moments to wall time.
 //!
 //! Not here: nodes. They provide a [`upload::StreamSource`], and decide who uploads.
 
 #![forbid(unsafe_code)]
 
 pub mod catalog;
+pub mod clocks;
 mod error;
 pub mod fork;
 mod generation;

@@ -58,6 +58,54 @@ impl fmt::Display for Moment {
     }
 }
 
+/// A value of `--at`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecoveryPoint {
+    pub wall: Moment,
+    /// After a clock error, wall time alone is imprecise or ambiguous.
+    pub exact: Option<Moment>,
+}
+
+impl RecoveryPoint {
+    /// A moment that is ahead of wall time by `lead_ms`.
+    #[must_use]
+    pub fn new(at: Moment, lead_ms: i64) -> Self {
+        Self {
+            wall: Moment(at.0 - lead_ms),
+            exact: (lead_ms != 0).then_some(at),
+        }
+    }
+
+    /// Parses its display form, or what [`Moment::parse`] takes.
+    #[must_use]
+    pub fn parse(text: &str, now: Moment) -> Option<Self> {
+        let (wall, exact) = match text.trim().split_once('@').filter(|it| !it.0.is_empty()) {
+            Some((wall, exact)) => (
+                wall,
+                Some(Moment(exact.parse().ok().filter(|it: &i64| *it >= 0)?)),
+            ),
+            None => (text, None),
+        };
+        Moment::parse(wall, now).map(|wall| Self { wall, exact })
+    }
+
+    /// The point that is earlier by this span.
+    #[must_use]
+    pub fn before(self, span: Duration) -> Self {
+        Self {
+            wall: self.wall.before(span),
+            exact: self.exact.map(|it| it.before(span)),
+        }
+    }
+}
+
+impl fmt::Display for RecoveryPoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.wall)?;
+        self.exact.map_or(Ok(()), |it| write!(f, "@{}", it.0))
+    }
+}
+
 /// Parses a span such as `90s`, `1h30m` or `7d`. `M` means minutes, too.
 #[must_use]
 pub fn parse_span(text: &str) -> Option<Duration> {
@@ -93,6 +141,9 @@ mod tests {
             "10 minutes ago",
         ] {
             assert_eq!(Moment::parse(text, now), Some(moment), "{text}");
+        }
+        for point in [0, -5000].map(|lead_ms| RecoveryPoint::new(moment, lead_ms)) {
+            assert_eq!(RecoveryPoint::parse(&point.to_string(), now), Some(point));
         }
         for text in ["", "2026-12-26 09:14:00", "-10", "10m", "20261226", "nan"] {
             assert_eq!(Moment::parse(text, now), None, "{text}");

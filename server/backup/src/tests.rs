@@ -1,6 +1,7 @@
 //! A simulation: nodes upload one log at once, while the target fails, logs are trimmed, uploads start
 //! again and the history forks. Each entry increments a counter, so a restore shows how many it has.
 
+mod clock_errors;
 mod copies;
 mod losses;
 mod sharing;
@@ -120,8 +121,8 @@ impl ModelLog {
 }
 
 impl StreamSource for ModelLog {
-    fn seal(&mut self, _: Moment) -> Result<Head, Error> {
-        self.now_ms += 1;
+    fn seal(&mut self, at_least: Moment) -> Result<Head, Error> {
+        self.now_ms = at_least.0.max(self.now_ms + 1);
         let (index, time_ms) = (
             self.entries.len() as u64,
             moment_of(self.entries.last().unwrap()),
@@ -241,7 +242,7 @@ impl World {
 fn digest_at(catalog: &Catalog, at: Moment) -> Result<u64, Error> {
     catalog
         .group(GroupId(0), at, &mut ())
-        .map(|it| it.digest_of_keys())
+        .map(|it| it.0.digest_of_keys())
 }
 
 #[test]

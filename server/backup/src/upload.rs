@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use bailiwick_replication::log_tap::EntryRun;
+use bailiwick_replication::log_tap::{EntryRun, entries_in};
 use bailiwick_runtime::{rare, threads};
 
 use crate::error::Error;
@@ -100,6 +100,8 @@ pub struct Upload {
 struct Current {
     writer: GenerationWriter,
     next: u64,
+    /// The first moment after the seal of an earlier upload, which new entries must not precede.
+    floor_ms: i64,
     reviewed: Moment,
     /// Moment and size of the newest snapshot.
     snapshot: Option<(Moment, u64)>,
@@ -219,6 +221,7 @@ impl Upload {
         if !self.may_write(source, &head)? {
             return Ok(head.index);
         }
+        head = self.ownership.succeed(source, head)?;
         head.mark = Some(self.ownership.mark());
         self.review(source, &head)?;
         self.lacks_log_since = None;
@@ -293,7 +296,8 @@ impl Upload {
             return Ok(false);
         };
         (self.permit)()?;
-        current.next = current.writer.put_log(run)?;
+        let delayed = current.delayed(run);
+        current.next = current.writer.put_log(delayed.as_ref().unwrap_or(run))?;
         current.log_bytes += run.bytes().len() as u64;
         Ok(true)
     }
@@ -410,11 +414,9 @@ impl Upload {
 
     fn begin(&mut self, source: &mut dyn StreamSource, head: &Head) -> Result<Current, Error> {
         // After a fork, the earlier moments belong to the other history.
-        let born = source
-            .time_of(1)
-            .map(Moment)
-            .filter(|_| self.fork().is_none());
-        let born = born.filter(|it| head.sealed.since(*it) < YOUNG_LOG && source.read(1).is_some());
+        let born = source.time_of(1).filter(|_| self.fork().is_none());
+        let born = born.and_then(|_| Some(Moment(entries_in(source.read(1)?.bytes()).next()?.0)));
+        let born = born.filter(|it| head.sealed.since(*it) < YOUNG_LOG);
         let branch = match born.is_some() || self.ownership.is_contested() {
             true => None,
             false => self.find_branch(source, head.sealed)?,
@@ -484,6 +486,7 @@ fn resume(
         current.snapshot = Some((snapshot.moment, manifest.bytes));
     }
     current.users.0 = head.users;
+    current.floor_ms = head.sealed.0 + 1;
     // Each entry has a byte at least.
     current.log_bytes = index - snapshot.index;
     Ok(Some(current))
@@ -494,6 +497,7 @@ impl Current {
         Self {
             writer,
             next,
+            floor_ms: 0,
             reviewed: now,
             snapshot: None,
             is_branch: false,
@@ -506,6 +510,18 @@ impl Current {
             failure: None,
             is_given_up: Arc::default(),
         }
+    }
+
+    /// The new entries of a run with their moments raised to the floor, if the first is below it.
+    fn delayed(&self, run: &EntryRun) -> Option<EntryRun> {
+        let known = (self.next - run.indexes().start) as usize;
+        let mut entries = entries_in(run.bytes()).skip(known).peekable();
+        entries.peek().filter(|it| it.0 < self.floor_ms)?;
+        let mut delayed = EntryRun::new(self.next, Vec::new());
+        for (moment_ms, entry) in entries {
+            delayed.push(moment_ms.max(self.floor_ms), &[entry]);
+        }
+        Some(delayed)
     }
 
     /// Writes the users if they have changed, or if the target has lost them.

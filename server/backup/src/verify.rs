@@ -101,7 +101,7 @@ impl Findings {
                 name.index + 1..=last,
                 Moment::END,
                 &mut |index, moment, entry| {
-                    watcher.read(entry.len(), result.apply(index, entry)?, None);
+                    watcher.read(entry.len(), result.apply(index, moment, entry)?, None);
                     *latest = moment.max(*latest);
                     self.entries += 1;
                     Ok(())

@@ -9,7 +9,7 @@ use bailiwick_backup::layout::StreamId;
 use bailiwick_backup::moment::{Moment, rough_span};
 use bailiwick_backup::retention::{RetentionHold, has_overtaken};
 use bailiwick_backup::target::{Target, choose, list_text};
-use bailiwick_backup::{Repository, verify};
+use bailiwick_backup::{Error as BackupError, Repository, verify};
 use bailiwick_services::node_client::NodeClient;
 use bailiwick_settings::clock::now_ms;
 use bailiwick_settings::config::{BackupArgs, BackupPlace, NodeLogin};
@@ -47,7 +47,14 @@ fn check(place: &BackupPlace) -> Result<Completion> {
     }
     catalog.forks.iter().for_each(|it| reading.warn(it));
     let last = show(&catalog, &found.spans)?;
-    let keys = reading.restore(&catalog, last, b"", false)?.keys().count();
+    let image = match reading.restore(&catalog, last, b"", false) {
+        Err(error @ BackupError::Torn { since, .. }) => bail!(
+            "{error}. {}",
+            reading.advise_on_tear(&catalog, last, since, b"")
+        ),
+        image => image?,
+    };
+    let (last, keys) = (image.at, image.stored_keys().count());
     reading.progress.clear();
     print(&format!(
         "{} snapshots and {} log entries were read; {} snapshots were compared with the log before them.\n\
@@ -66,6 +73,7 @@ fn check(place: &BackupPlace) -> Result<Completion> {
 
 /// Prints the moments of each stream and of the whole, and returns the last of these.
 fn show(catalog: &Catalog, spans: &BTreeMap<StreamId, Spans>) -> Result<Moment> {
+    let clocks = catalog.clocks();
     let width = spans
         .keys()
         .map(|it| catalog.title(*it).chars().count())
@@ -80,16 +88,19 @@ fn show(catalog: &Catalog, spans: &BTreeMap<StreamId, Spans>) -> Result<Moment> 
         for span in own {
             let from = Some(span.start())
                 .filter(|it| it.0 > 1)
-                .map_or("its creation".into(), Moment::to_string);
-            text += &format!("{title:width$}  {from:24}  {}\n", span.end());
+                .map_or("its creation".into(), |it| clocks.wall(*it).to_string());
+            text += &format!("{title:width$}  {from:24}  {}\n", clocks.point(*span.end()));
         }
     }
     text += "\n";
     let common = catalog.common(spans);
-    for (from, to) in common.iter().map(|it| (it.start(), it.end())) {
+    for (from, to) in common
+        .iter()
+        .map(|it| (clocks.point(*it.start()), clocks.point(*it.end())))
+    {
         text += &format!(
             "Restorable from {from} to {to} ({} ago)\n",
-            rough_span(Moment(now_ms()).since(*to))
+            rough_span(Moment(now_ms()).since(to.wall))
         );
     }
     print(&text);
@@ -131,7 +142,7 @@ fn take(mut place: BackupPlace, login: &NodeLogin) -> Result<Completion> {
     let bytes: u64 = repositories.iter().map(Repository::written_bytes).sum();
     reading.conclude(&format!(
         "backup of {} written to {} ({}, {})",
-        captured.at,
+        captured.wall,
         list_text(&place.targets),
         size(bytes as f64),
         if place.key_file.is_empty() {

@@ -24,6 +24,7 @@ pub(super) type ChooseTarget<'a> = dyn Fn(&[Vec<String>]) -> Result<Repository, 
 /// A snapshot that was written.
 pub(super) struct Captured {
     pub(super) at: Moment,
+    pub(super) wall: Moment,
     /// The streams that it lacks, each with the reason.
     pub(super) missing: Vec<String>,
 }
@@ -100,6 +101,7 @@ pub(super) fn capture(
             repository,
         ));
     }
+    let wall = sealed.first().map_or(at, |it| it.3.clocks.wall(at));
     // The logs come first, because nodes do not keep them for long.
     let mut begun = Vec::new();
     for (id, number, position, head, repository) in sealed {
@@ -134,7 +136,7 @@ pub(super) fn capture(
             ..head
         })?;
     }
-    Ok(Captured { at, missing })
+    Ok(Captured { at, wall, missing })
 }
 
 impl CaptureClient<'_> {

@@ -4,6 +4,7 @@
 //! are missing, and its copy of the others may be out of date. So this is a last resort, and the
 //! report says how old each group's part is.
 
+use std::borrow::Cow;
 use std::path::Path;
 
 use anyhow::{Context, Result};
@@ -12,7 +13,9 @@ use bailiwick_control::open;
 use bailiwick_group::group::read_states;
 use bailiwick_keyspace::rdb::ListpackForm;
 use bailiwick_keyspace::slot_range::{RANGE_SLOTS, SlotRange};
+use bailiwick_keyspace::{ClockOffset, Entry, TimeShift};
 use bailiwick_settings::clock::now_ms;
+use bailiwick_state_machine::state::State;
 
 use super::export_file::ExportFile;
 use super::progress::{Progress, size};
@@ -34,7 +37,7 @@ pub(super) fn run(args: &ExportArgs, data: &Path) -> Result<Completion> {
             prefixes(&state.authority),
             state.keyspace.len(),
             state.applied,
-            (now_ms - state.time_ms).max(0) / 1000
+            (now_ms - shift_of(state, now_ms).time(state.time_ms)).max(0) / 1000
         ));
     }
     let mut out = ExportFile::create(&args.file, args.rdb_version)?;
@@ -49,12 +52,13 @@ pub(super) fn run(args: &ExportArgs, data: &Path) -> Result<Completion> {
             .iter()
             .filter(move |it| database < it.1.keyspace.databases());
         present.flat_map(move |it| {
+            let shift = shift_of(&it.1, now_ms);
             it.1.keyspace
                 .iter(database)
-                .map(move |entry| (database, entry))
+                .filter(move |entry| args.wants(database, entry.key()))
+                .map(move |entry| (database, shifted(entry, shift)))
         })
     });
-    let keys = keys.filter(|(database, entry)| args.wants(*database, entry.key()));
     let keys = out.write_whole(scripts.map(|it| &it.1.scripts), keys, now_ms, &mut progress)?;
     progress.say(&format!(
         "{keys} keys exported to {} ({}) in {:.1} s",
@@ -76,6 +80,22 @@ pub(super) fn run(args: &ExportArgs, data: &Path) -> Result<Completion> {
     })
 }
 
+/// Converts a group's times as a start after a reboot would. A clock that is behind the data is
+/// ignored, because the file's reader may have a correct one.
+fn shift_of(state: &State, now_ms: i64) -> TimeShift {
+    let logged = state.keyspace.clock_offset;
+    let estimate = logged.after_downtime(state.time_ms, now_ms);
+    TimeShift(estimate.max(logged.min(ClockOffset::ZERO)).0)
+}
+
+fn shifted(entry: Cow<'_, Entry>, shift: TimeShift) -> Cow<'_, Entry> {
+    // The writer reports a value that cannot be read.
+    if shift == TimeShift::ZERO || entry.load().is_err() {
+        return entry;
+    }
+    Cow::Owned(shift.entry(&entry).into_owned())
+}
+
 /// Names the prefixes whose keys a group has.
 fn prefixes(authority: &Authority) -> String {
     let owned = authority.owned().map(|(name, _)| name);
@@ -89,5 +109,26 @@ fn prefixes(authority: &Authority) -> String {
     match names.is_empty() {
         true => "(none)".to_owned(),
         false => names.join(" "),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_clock_step_makes_exported_expiries_early() {
+        const HOUR: i64 = 3_600_000;
+        for (logged, clock_lead, expected) in [
+            (HOUR, HOUR, HOUR),
+            (-HOUR, -HOUR, -HOUR),
+            (HOUR, 0, 0),
+            (-HOUR, 0, 0),
+            (0, -HOUR, 0),
+        ] {
+            let mut state = State::empty();
+            (state.time_ms, state.keyspace.clock_offset) = (9 * HOUR, ClockOffset(logged));
+            assert_eq!(shift_of(&state, 9 * HOUR + clock_lead), TimeShift(expected));
+        }
     }
 }

@@ -52,7 +52,7 @@ pub(super) fn export(
     let keys = image.keys().filter(|it| args.wants(it.0, it.1.key()));
     let scripts = pattern.is_none().then(|| &image.root().scripts);
     file.form = ListpackForm::of(&image.root().keyspace.thresholds);
-    let count = file.write_whole(scripts, keys, image.at.0, &mut reading.progress)?;
+    let count = file.write_whole(scripts, keys, image.unix_ms(), &mut reading.progress)?;
     reading.conclude(&format!(
         "{count} keys exported to {} ({})",
         args.file.display(),

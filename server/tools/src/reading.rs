@@ -16,6 +16,7 @@ use bailiwick_backup::{Error as BackupError, Repository};
 use bailiwick_control::open::OpenSettings;
 use bailiwick_group::group::{NodeTier, ROOT_GROUP};
 use bailiwick_services::backup::read_key;
+use bailiwick_settings::clock::now_ms;
 use bailiwick_settings::config::BackupPlace;
 use bailiwick_settings::system;
 use bailiwick_state_machine::state::tier::Tier;
@@ -26,12 +27,16 @@ use super::progress::Progress;
 
 /// A group may take one part in this many of the memory that is left.
 const MEMORY_SHARE: u64 = 3;
+/// Number of moments that are tried in place of a torn one.
+const MAX_CUTS: u32 = 12;
 /// What the names of the directories for values begin with.
 const SPILL_FOLDER: &str = "bailiwick-restore-";
 
 /// The progress and the warnings of a run.
 pub(super) struct Reading {
     pub(super) progress: Progress,
+    /// Its start, by the clock that restored keys will expire by.
+    pub(super) now: Moment,
     bytes: u64,
     warnings: BTreeSet<String>,
     /// The directories of the values that did not fit into memory.
@@ -66,6 +71,7 @@ impl Reading {
     pub(super) fn start() -> Self {
         Self {
             progress: Progress::start("read"),
+            now: Moment(now_ms()),
             bytes: 0,
             warnings: BTreeSet::new(),
             spilled: Vec::new(),
@@ -91,6 +97,7 @@ impl Reading {
             history,
             &Selection {
                 at,
+                now: self.now,
                 prefix,
                 accepts_gaps,
                 open_nodes,
@@ -99,6 +106,32 @@ impl Reading {
         )?;
         image.gaps.iter().for_each(|it| self.warn(it));
         Ok(image)
+    }
+
+    /// Looks for a consistent moment before one that is [torn](BackupError::Torn), and words advice.
+    pub(super) fn advise_on_tear(
+        &mut self,
+        history: &dyn History,
+        mut at: Moment,
+        mut since: Option<Moment>,
+        prefix: &[u8],
+    ) -> String {
+        self.progress
+            .say("looking for a moment at which the groups are consistent");
+        for round in 0..MAX_CUTS {
+            at = Moment(since.map_or(at.0 - (100 << (2 * round)), |it| it.min(at).0 - 1));
+            match self.restore(history, at, prefix, false) {
+                Ok(image) => {
+                    return format!(
+                        "The last consistent moment found is \"{}\"; --partial takes what is there",
+                        image.at
+                    );
+                }
+                Err(BackupError::Torn { since: earlier, .. }) => since = earlier,
+                Err(_) => break,
+            }
+        }
+        "No consistent moment was found; --partial takes what is there".to_owned()
     }
 
     /// Names something that is damaged or left out.

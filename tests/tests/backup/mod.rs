@@ -6,6 +6,7 @@
 mod alone;
 mod bank;
 mod checks;
+mod clocks;
 mod cluster;
 mod copies;
 mod format;

@@ -12,21 +12,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bailiwick_authority::authority::{OpenRecord, Phase};
-use bailiwick_keyspace::Visibility;
 use bailiwick_keyspace::slot_range::{prefix_of, quoted};
+use bailiwick_keyspace::{TimeShift, Visibility};
 use bailiwick_open::Archive;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::state::State;
 
-use super::image::Absent;
+use super::image::{Absent, StreamTime};
+use super::tears::{CommitTrail, States, torn_move, torn_transaction};
 use super::{History, Image, Selection, Watcher};
+use crate::clocks::ClockHistory;
 use crate::error::Error;
 use crate::layout::StreamId;
 use crate::moment::Moment;
 
 const ROOT: GroupId = GroupId(0);
-
-type States = BTreeMap<GroupId, State>;
 
 struct Cut<'a> {
     history: &'a dyn History,
@@ -34,6 +34,8 @@ struct Cut<'a> {
     watcher: &'a mut dyn Watcher,
     gaps: Vec<String>,
     absent: Absent,
+    clocks: ClockHistory,
+    trails: BTreeMap<GroupId, CommitTrail>,
 }
 
 /// Returns the selected keys. Scripts run again, so the thread needs their stack.
@@ -51,6 +53,8 @@ pub fn restore(
         watcher,
         gaps: Vec::new(),
         absent: Absent::default(),
+        clocks: history.wall_clocks(),
+        trails: BTreeMap::new(),
     };
     let orphans = history.orphaned_groups();
     let mut wanted = history.truncated_groups();
@@ -72,7 +76,7 @@ pub fn restore(
         .get(&ROOT)
         .is_none_or(|it| it.keyspace.databases() == 0)
     {
-        let gap = format!("there is no backup of the root group at {}", selection.at);
+        let gap = format!("there is no backup of the root group at {}", cut.wall());
         return Err(Error::Uncovered(gap));
     }
     align_databases(&mut states);
@@ -80,21 +84,30 @@ pub fn restore(
     let owners = owners(&states, selection.prefix);
     if cut.gaps.is_empty() {
         cut.check_delegations(&states, &owners)?;
+        cut.check_tears(&states, &owners)?;
     }
     let (mut partitions, mut open) = (Vec::new(), Vec::new());
     for (name, id) in owners {
         let authority = &states[&id].authority;
         match authority.open_record(&name).filter(|it| it.stage.is_open()) {
-            Some(record) => open.extend(
-                cut.load_open(&record)?
-                    .into_keys(selection.at.0.unsigned_abs()),
-            ),
+            Some(record) => {
+                let archive = cut.load_open(&record)?;
+                let time = cut.open_time(&record, &archive);
+                let keys = archive.into_keys(time.steady_ms.max(0).unsigned_abs());
+                open.extend(keys.into_iter().map(|it| (it, time)));
+            }
             None if authority.visibility(&name) == Some(Visibility::Staged) => {}
             None => partitions.push((id, name)),
         }
     }
+    let times = states.iter().map(|(id, state)| {
+        let mut time = cut.time_of(StreamId::Group(id.0), state.keyspace.clock_offset.0);
+        time.steady_ms = time.steady_ms.max(state.time_ms);
+        (*id, time)
+    });
+    let times = (cut.clocks.point(selection.at), times.collect());
     Ok(Image::new(
-        selection, states, partitions, open, cut.gaps, cut.absent,
+        selection, times, states, partitions, open, cut.gaps, cut.absent,
     ))
 }
 
@@ -108,6 +121,64 @@ fn align_databases(states: &mut States) {
 }
 
 impl Cut<'_> {
+    fn wall(&self) -> Moment {
+        self.clocks.wall(self.selection.at)
+    }
+
+    /// `logged_ms` is the offset in the stream's state, which may be that of a clock error.
+    fn time_of(&self, id: StreamId, logged_ms: i64) -> StreamTime {
+        let Selection { at, now, .. } = *self.selection;
+        let (offset_ms, steady_ms) = match self.history.clocks_of(id) {
+            Some((clocks, last)) => (clocks.offset_ms(at, last, now), clocks.steady_ms(at)),
+            None => (logged_ms, at.0),
+        };
+        StreamTime {
+            shift: TimeShift(offset_ms),
+            steady_ms: steady_ms.min(now.0 - offset_ms),
+        }
+    }
+
+    /// Each node of an open prefix has its own offset, so the median counts.
+    fn open_time(&self, record: &OpenRecord, archive: &Archive) -> StreamTime {
+        let nodes = (self.selection.open_nodes)(record).0.into_iter();
+        let ids = nodes.map(|it| StreamId::open(&record.prefix, record.instance, it));
+        let mut times = Vec::from_iter(ids.map(|id| self.time_of(id, archive.clock_offset_ms())));
+        times.sort_by_key(|it| it.shift.0);
+        times.get(times.len() / 2).copied().unwrap_or_default()
+    }
+
+    fn check_tears(
+        &mut self,
+        states: &States,
+        owners: &BTreeMap<Vec<u8>, GroupId>,
+    ) -> Result<(), Error> {
+        if let Some(what) = torn_move(states, owners, |it| touches(it, self.selection.prefix)) {
+            self.note_tear(what, None)?;
+        }
+        // A snapshot with a wrong moment can hide either half of a transaction.
+        if states.len() > 1 && self.history.has_doubtful_moments()
+            || torn_transaction(states, &self.trails).is_some()
+        {
+            for id in states.keys() {
+                let trail = self
+                    .history
+                    .long_trail(*id, self.selection.at, self.watcher)?;
+                self.trails.extend(trail.map(|it| (*id, it)));
+            }
+            if let Some((since, what)) = torn_transaction(states, &self.trails) {
+                self.note_tear(what, Some(since))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn note_tear(&mut self, what: String, since: Option<Moment>) -> Result<(), Error> {
+        match self.selection.accepts_gaps {
+            true => self.note_gap(what),
+            false => Err(Error::Torn { what, since }),
+        }
+    }
+
     /// Every group has a copy of the functions and of the rules of prefixes, so these survive.
     fn load_without_root(&mut self, orphans: Vec<GroupId>) -> Result<States, Error> {
         self.note_gap(
@@ -120,7 +191,8 @@ impl Cut<'_> {
         let serving = states
             .values()
             .filter(|it| it.authority.owned().next().is_some());
-        if let Some(newest) = serving.max_by_key(|it| it.time_ms) {
+        if let Some(newest) = serving.max_by_key(|it| it.keyspace.clock_offset.visible(it.time_ms))
+        {
             let mut root = newest.successor(newest.keyspace.seed(), 0);
             root.authority
                 .set_policies(newest.authority.policies().as_ref().clone());
@@ -148,14 +220,17 @@ impl Cut<'_> {
             let reach = self.reach(StreamId::Group(id.0));
             match reach {
                 Some(at) if at == self.selection.at => {}
-                Some(at) => self.note_gap(format!("the backup of {title} ends at {at}"))?,
-                None => self.note_gap(format!(
-                    "there is no backup of {title} at {}",
-                    self.selection.at
+                Some(at) => self.note_gap(format!(
+                    "the backup of {title} ends at {}",
+                    self.clocks.point(at)
                 ))?,
+                None => {
+                    self.note_gap(format!("there is no backup of {title} at {}", self.wall()))?
+                }
             }
             if let Some(at) = reach {
-                let state = self.history.group(id, at, self.watcher)?;
+                let (state, trail) = self.history.group(id, at, self.watcher)?;
+                self.trails.extend(trail.map(|it| (id, it)));
                 wanted
                     .extend(partners(&state, self.selection.prefix).filter(|it| seen.insert(*it)));
                 states.insert(id, state);
@@ -184,7 +259,7 @@ impl Cut<'_> {
         if behind.len() + damage.len() >= copies {
             damage.pop().map_or(Ok(()), Err)?;
             let nodes = Vec::from_iter(behind.iter().map(|it| it.0.to_string())).join(", ");
-            let (prefix, at) = (quoted(&record.prefix), self.selection.at);
+            let (prefix, at) = (quoted(&record.prefix), self.wall());
             self.note_gap(format!(
                 "there is no backup of open prefix {prefix} at {at} from nodes {nodes}"
             ))?;
@@ -228,10 +303,10 @@ impl Cut<'_> {
                     && touches(name, self.selection.prefix)
                     && !owners.contains_key(name)
                 {
-                    let (prefix, at) = (quoted(name), self.selection.at);
-                    self.note_gap(format!(
-                        "no group has prefix {prefix} at {at}: one was lost, or a clock was wrong"
-                    ))?;
+                    let prefix = quoted(name);
+                    let what =
+                        format!("no group has prefix {prefix}: one was lost, or a clock was wrong");
+                    self.note_tear(what, None)?;
                 }
             }
         }

@@ -2,10 +2,12 @@
 //!
 //! `replay` brings one stream to a moment. `cut` finds the groups that matter, and settles the moves and
 //! transactions that were under way. The result is an [`Image`], which has each key once.
+//! `tears` checks that the groups fit together.
 
 mod cut;
 mod image;
 pub(crate) mod replay;
+mod tears;
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -16,15 +18,19 @@ use bailiwick_replication::GroupId;
 use bailiwick_state_machine::state::State;
 use bailiwick_state_machine::state::tier::Tier;
 
+use crate::clocks::ClockHistory;
 use crate::error::Error;
 use crate::layout::StreamId;
 use crate::moment::Moment;
 pub use cut::restore;
 pub use image::Image;
+pub use tears::CommitTrail;
 
 /// What is to be restored.
 pub struct Selection<'a> {
     pub at: Moment,
+    /// The time by the clock that the restored keys will expire by.
+    pub now: Moment,
     /// Only keys that begin with this.
     pub prefix: &'a [u8],
     /// True if a stream that does not reach the moment is taken as far as it goes, or left out.
@@ -48,11 +54,42 @@ pub trait History {
         Vec::new()
     }
 
+    /// Its wall time.
+    fn wall_clocks(&self) -> ClockHistory;
+
+    /// The clocks of one stream and its last moment, if they were recorded.
+    fn clocks_of(&self, _stream: StreamId) -> Option<(ClockHistory, Moment)> {
+        None
+    }
+
+    /// Whether there are signs that effects have earlier moments than their causes.
+    fn has_doubtful_moments(&self) -> bool {
+        false
+    }
+
+    /// The trail of a group from its oldest snapshot on, if that is intact.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    fn long_trail(
+        &self,
+        _id: GroupId,
+        _at: Moment,
+        _watcher: &mut dyn Watcher,
+    ) -> Result<Option<CommitTrail>, Error> {
+        Ok(None)
+    }
+
     /// The state of a group at one of those moments.
     ///
     /// # Errors
     /// It cannot be read.
-    fn group(&self, id: GroupId, at: Moment, watcher: &mut dyn Watcher) -> Result<State, Error>;
+    fn group(
+        &self,
+        id: GroupId,
+        at: Moment,
+        watcher: &mut dyn Watcher,
+    ) -> Result<(State, Option<CommitTrail>), Error>;
 
     /// A node's copies of an open prefix at one of those.
     ///

@@ -1,6 +1,7 @@
 //! Brings one stream of a backup to a moment: the last snapshot before it, and then the log.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use bailiwick_keyspace::AccessPolicy;
 use bailiwick_open::Archive;
@@ -8,12 +9,16 @@ use bailiwick_replication::{GroupId, LogIndex};
 use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::{EntryName, Executor, Restorer, State};
 
-use super::{History, Watcher};
+use super::{CommitTrail, History, Watcher};
 use crate::catalog::{Catalog, union};
+use crate::clocks::ClockHistory;
 use crate::error::Error;
 use crate::generation::Generation;
 use crate::layout::{SnapshotName, StreamId};
 use crate::moment::Moment;
+
+/// Version 0.2.0 does not follow a moment that is further ahead.
+const OLD_MAX_LEAD: Duration = Duration::from_secs(60);
 
 /// What the snapshots and entries of a stream result in.
 pub(crate) trait Replay: Sized {
@@ -24,7 +29,7 @@ pub(crate) trait Replay: Sized {
     ) -> Result<Self, Error>;
 
     /// Applies the next entry, and returns the number of keys.
-    fn apply(&mut self, index: u64, entry: &[u8]) -> Result<usize, String>;
+    fn apply(&mut self, index: u64, at: Moment, entry: &[u8]) -> Result<usize, String>;
 
     /// A digest of the keys, if snapshot and log lead to the same at one index.
     fn digest(&self) -> Option<u64>;
@@ -32,6 +37,7 @@ pub(crate) trait Replay: Sized {
 
 pub(crate) struct GroupReplay {
     state: State,
+    trail: CommitTrail,
     executor: Executor,
     counters: Counters,
 }
@@ -75,16 +81,18 @@ impl Replay for GroupReplay {
             index: LogIndex(index),
             seed,
         });
+        let state = state
+            .filter(|it| it.applied.0 == name.index)
+            .ok_or_else(malformed)?;
         Ok(Self {
-            state: state
-                .filter(|it| it.applied.0 == name.index)
-                .ok_or_else(malformed)?,
+            trail: CommitTrail::begin(&state, name.moment),
+            state,
             executor: Executor::skipping(&Vec::from_iter(skipped)),
             counters: Counters::default(),
         })
     }
 
-    fn apply(&mut self, index: u64, entry: &[u8]) -> Result<usize, String> {
+    fn apply(&mut self, index: u64, at: Moment, entry: &[u8]) -> Result<usize, String> {
         let (state, policy) = (&mut self.state, AccessPolicy::default());
         let replayed = self
             .executor
@@ -95,6 +103,7 @@ impl Replay for GroupReplay {
             state.waiters.take_woken(),
             self.counters.published.take(),
         ));
+        self.trail.note(state, at, entry);
         Ok(state.keyspace.len())
     }
 
@@ -111,13 +120,13 @@ impl Replay for Archive {
     ) -> Result<Self, Error> {
         let mut archive = Self::default();
         generation.read_snapshot(name, &mut |_, part| {
-            watcher.read(part.len(), archive.apply(0, part)?, None);
+            watcher.read(part.len(), archive.apply(0, name.moment, part)?, None);
             Ok(())
         })?;
         Ok(archive)
     }
 
-    fn apply(&mut self, _: u64, entry: &[u8]) -> Result<usize, String> {
+    fn apply(&mut self, _: u64, _: Moment, entry: &[u8]) -> Result<usize, String> {
         self.replay(entry)
             .ok_or_else(|| "has a damaged copy of a key".to_owned())
     }
@@ -133,8 +142,53 @@ impl History for Catalog {
         union(self.generations(stream).iter().filter_map(Generation::span))
     }
 
-    fn group(&self, id: GroupId, at: Moment, watcher: &mut dyn Watcher) -> Result<State, Error> {
-        replay::<GroupReplay>(self, StreamId::Group(id.0), at, watcher).map(|it| it.state)
+    fn wall_clocks(&self) -> ClockHistory {
+        self.clocks()
+    }
+
+    fn clocks_of(&self, stream: StreamId) -> Option<(ClockHistory, Moment)> {
+        self.stream_clocks(stream)
+    }
+
+    fn has_doubtful_moments(&self) -> bool {
+        let heads = Vec::from_iter(
+            self.live_groups()
+                .into_iter()
+                .filter_map(|id| self.head(id)),
+        );
+        let first_end = heads.iter().map(|it| it.sealed).min().unwrap_or_default();
+        heads
+            .iter()
+            .any(|it| it.mark.is_none() && it.sealed.since(first_end) > OLD_MAX_LEAD / 2)
+    }
+
+    fn long_trail(
+        &self,
+        id: GroupId,
+        at: Moment,
+        watcher: &mut dyn Watcher,
+    ) -> Result<Option<CommitTrail>, Error> {
+        let mut generations = self.generations(StreamId::Group(id.0)).iter();
+        let Some(generation) = generations.rfind(|it| it.span().is_some_and(|it| it.contains(&at)))
+        else {
+            return Ok(None);
+        };
+        let name = generation.snapshots[0];
+        let loaded = load_snapshot::<GroupReplay>(generation, name, watcher);
+        match loaded.and_then(|it| replay_log(it, generation, name, at, watcher)) {
+            Err(error) if error.is_damage() => Ok(None),
+            replayed => Ok(Some(replayed?.trail)),
+        }
+    }
+
+    fn group(
+        &self,
+        id: GroupId,
+        at: Moment,
+        watcher: &mut dyn Watcher,
+    ) -> Result<(State, Option<CommitTrail>), Error> {
+        replay::<GroupReplay>(self, StreamId::Group(id.0), at, watcher)
+            .map(|it| (it.state, Some(it.trail)))
     }
 
     fn copies(
@@ -167,8 +221,26 @@ pub(crate) fn load_snapshot<R: Replay>(
     earlier.read_log(
         base.index + 1..=name.index,
         Moment::END,
-        &mut |index, _, entry| {
-            watcher.read(entry.len(), result.apply(index, entry)?, None);
+        &mut |index, moment, entry| {
+            watcher.read(entry.len(), result.apply(index, moment, entry)?, None);
+            Ok(())
+        },
+    )?;
+    Ok(result)
+}
+
+fn replay_log<R: Replay>(
+    mut result: R,
+    generation: &Generation,
+    base: SnapshotName,
+    at: Moment,
+    watcher: &mut dyn Watcher,
+) -> Result<R, Error> {
+    generation.read_log(
+        base.index + 1..=u64::MAX,
+        at,
+        &mut |index, moment, entry| {
+            watcher.read(entry.len(), result.apply(index, moment, entry)?, None);
             Ok(())
         },
     )?;
@@ -197,13 +269,7 @@ fn replay<R: Replay>(
         {
             let loaded = load_snapshot::<R>(generation, name, watcher);
             let has_loaded = loaded.is_ok();
-            let replayed = loaded.and_then(|mut result| {
-                generation.read_log(name.index + 1..=u64::MAX, at, &mut |index, _, entry| {
-                    watcher.read(entry.len(), result.apply(index, entry)?, None);
-                    Ok(())
-                })?;
-                Ok(result)
-            });
+            let replayed = loaded.and_then(|it| replay_log(it, generation, name, at, watcher));
             match replayed {
                 Err(error) if error.is_damage() => damage.push(error),
                 outcome => {
@@ -216,6 +282,7 @@ fn replay<R: Replay>(
             }
         }
     }
+    let at = catalog.clocks().wall(at);
     let uncovered = || Error::Uncovered(format!("{} does not reach {at}", catalog.title(id)));
     Err(damage.into_iter().next().unwrap_or_else(uncovered))
 }

@@ -87,7 +87,15 @@ pub fn has_overtaken(catalog: &Catalog, at: Option<Moment>) -> bool {
 pub(super) fn lower_limit(catalog: &Catalog, mut limit: Moment) -> Result<Moment, Error> {
     let now = backup_time(catalog);
     let life = now.since(limit).clamp(MIN_LIFE, MAX_LIFE);
-    let is_recent = |it: Moment| now.since(it).max(it.since(now)) < life;
+    let mut aliases = vec![now];
+    for clocks in catalog.all_clocks() {
+        aliases.extend(clocks.aliases(now));
+    }
+    let is_recent = |it: Moment| {
+        aliases
+            .iter()
+            .any(|now| now.since(it).max(it.since(*now)) < life)
+    };
     for repository in &catalog.repositories {
         for name in repository.list("")? {
             let Some(fields) = name.strip_prefix(PREFIX).and_then(numbers::<4>) else {

@@ -221,7 +221,9 @@ fn explain(error: object_store::Error) -> io::Error {
         .and_then(|it| it.1.get(..3)?.parse::<u16>().ok());
     let kind = match (&error, status) {
         (object_store::Error::AlreadyExists { .. }, _) => ErrorKind::AlreadyExists,
-        _ if tag("Code") == Some("RequestTimeout") => ErrorKind::Interrupted,
+        _ if matches!(tag("Code"), Some("RequestTimeout" | "RequestTimeTooSkewed")) => {
+            ErrorKind::Interrupted
+        }
         (object_store::Error::NotImplemented { .. }, _) | (_, Some(400 | 501)) => {
             ErrorKind::Unsupported
         }

@@ -177,6 +177,7 @@ fn a_reference_is_not_combined_with_the_former_history_of_another_stream() {
         title: String::new(),
         earlier: String::new(),
         until: Moment(16_000),
+        lead_ms: 0,
         later: String::new(),
     };
     fork.write(&world.repository).unwrap();

@@ -48,6 +48,8 @@ pub(super) struct Ownership {
     pub(super) written: Option<Moment>,
     /// True if the latest head was that of a generation that can be restored.
     pub(super) has_predecessor: bool,
+    /// The latest head that this upload has made, or has found when it became the owner.
+    latest: Option<Head>,
     checked: Moment,
     watched: Option<WatchedOwner>,
     replaced: Option<Predecessor>,
@@ -56,7 +58,10 @@ pub(super) struct Ownership {
 /// A foreign owner.
 struct WatchedOwner {
     head: Head,
+    /// By [`Head::uptime`].
     unchanged_since: Moment,
+    /// The age of the head at that time.
+    age: Duration,
     advances: u32,
     /// This node's last entry when the owner was first seen.
     first_index: u64,
@@ -73,6 +78,7 @@ impl Ownership {
             fork: None,
             written: None,
             has_predecessor: false,
+            latest: None,
             checked: Moment(0),
             watched: None,
             replaced: None,
@@ -92,7 +98,7 @@ impl Ownership {
             .rfind(|it| it.stream == stream);
         let latest = self.latest_head(repository, stream)?;
         self.has_predecessor = latest.as_ref().is_some_and(|it| it.has_snapshot);
-        let may_write = match latest {
+        let may_write = match latest.clone() {
             Some(head)
                 if !self
                     .uploaders
@@ -106,11 +112,34 @@ impl Ownership {
                 true
             }
         };
+        if may_write && self.written.is_none() {
+            self.latest = latest;
+        }
         match may_write {
             true => self.checked = own.sealed,
             false => self.written = None,
         }
         Ok(may_write)
+    }
+
+    /// Makes a head continue the moments and the clock history of the one before it.
+    pub(super) fn succeed(
+        &mut self,
+        source: &mut dyn StreamSource,
+        mut head: Head,
+    ) -> Result<Head, Error> {
+        if let Some(latest) = self.latest.as_ref().filter(|it| it.sealed > Moment(0)) {
+            // No log has the moments of an idle time, so a restart may have forgotten them.
+            if head.sealed < latest.sealed {
+                head = source.seal(Moment(latest.sealed.0 + 1))?;
+            }
+            let sample = std::mem::replace(&mut head.clocks, latest.clocks.clone()).last_sample();
+            let elapsed_ms = head.boot_ms.zip(latest.boot_ms).map(|it| it.0 - it.1);
+            head.clocks
+                .add_sample(latest.sealed, head.sealed, sample, elapsed_ms);
+        }
+        self.latest = Some(head.clone());
+        Ok(head)
     }
 
     /// Whether this upload has written so regularly that nobody can have replaced it.
@@ -189,24 +218,27 @@ impl Ownership {
         let present = source.seal(Moment(0))?;
         let watched = self.watched.get_or_insert_with(|| WatchedOwner {
             head: head.clone(),
-            unchanged_since: present.sealed,
+            unchanged_since: present.uptime(),
+            age: present.sealed.since(head.sealed),
             advances: 0,
             first_index: own.index,
             is_recorded: false,
         });
         if watched.head != head {
             watched.advances = watched.advances.saturating_add(1);
-            (watched.head, watched.unchanged_since) = (head.clone(), present.sealed);
+            (watched.head, watched.unchanged_since) = (head.clone(), present.uptime());
+            watched.age = Duration::ZERO;
         }
         let uploader = self.uploaders.own();
-        let is_gone = watched.is_gone(own.sealed, self.interval);
+        let is_gone = watched.is_gone(own.uptime(), self.interval);
         let displaced = head.mark.as_ref().and_then(|it| it.replaced.as_ref());
         let displaced = displaced.filter(|it| self.uploaders.knows(Some(&it.uploader)));
-        let fork = |earlier, until, later| Fork {
+        let fork = |earlier, until: Moment, later| Fork {
             stream,
             title: own.title.clone(),
             earlier,
             until,
+            lead_ms: until.0 - head.clocks.wall(until).0,
             later,
         };
         let fork = match displaced {
@@ -243,10 +275,7 @@ impl WatchedOwner {
         let mark = self.head.mark.as_ref();
         // An idle stream gets a head in every second interval.
         let period = 2 * mark.map_or(own_interval, |it| Duration::from_millis(it.interval_ms));
-        let elapsed = self
-            .unchanged_since
-            .since(self.head.sealed)
-            .saturating_sub(CLOCK_ERROR);
+        let elapsed = self.age.saturating_sub(CLOCK_ERROR);
         let next_due = period.saturating_sub(elapsed);
         let patience = match mark {
             _ if self.is_rival() => period + RIVAL_SILENCE,

@@ -5,14 +5,16 @@ use std::sync::Arc;
 
 use bailiwick_authority::policy::Within;
 use bailiwick_backup::Error;
+use bailiwick_backup::clocks::{ClockHistory, ClockSample};
 use bailiwick_backup::layout::{Head, StreamId, database_id};
-use bailiwick_backup::moment::Moment;
+use bailiwick_backup::moment::{Moment, RecoveryPoint};
 use bailiwick_backup::upload::{SnapshotJob, StreamSource};
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::open_replicas::OpenCopies;
 use bailiwick_group::group::{Group, ROOT_GROUP};
 use bailiwick_keyspace::slot_range::quoted;
 use bailiwick_replication::log_tap::{EntryRun, LogTap, RUN_BYTES, entries_in};
+use bailiwick_replication::steady_clock::{STEP_MS, boot_ns, steady_ms};
 use bailiwick_replication::{CausalClock, Level};
 use bailiwick_settings::clock;
 use bailiwick_state_machine::state::decode_head;
@@ -44,9 +46,31 @@ pub(super) fn own_number(core: &NodeCore) -> u64 {
 }
 
 /// Returns the moment to which a restore has to go in order to undo what this node does next.
-pub fn undo_moment(core: &NodeCore) -> Moment {
+pub fn undo_moment(core: &NodeCore) -> RecoveryPoint {
+    // The caller may hold the state of a group, so the wall time is this node's.
+    let before_ms = clock::now_ms();
     let time_ms = own_groups(core).iter().map(|it| it.now_ms()).max();
-    Moment(CausalClock::of_process().divide(time_ms.unwrap_or_else(clock::now_ms)))
+    let at = CausalClock::of_process().divide(time_ms.unwrap_or_else(steady_ms));
+    let mut point = RecoveryPoint::new(Moment(at), lead_ms(at, before_ms, clock::now_ms()));
+    // A restore may read the time by the clocks of a group that is behind.
+    if own_groups(core).iter().any(|it| at - it.now_ms() > STEP_MS) {
+        point.exact = Some(Moment(at));
+    }
+    point
+}
+
+/// The lead of a moment over a clock that was read before and after it; 0 if it may be skew.
+fn lead_ms(moment_ms: i64, before_ms: i64, after_ms: i64) -> i64 {
+    let least_ms = moment_ms - moment_ms.max(before_ms).min(after_ms);
+    if least_ms.abs() > STEP_MS {
+        least_ms
+    } else {
+        0
+    }
+}
+
+fn boot_ms() -> i64 {
+    (boot_ns() / 1_000_000).cast_signed()
 }
 
 /// The numbers and names of all groups.
@@ -138,26 +162,33 @@ impl TappedStream {
     fn seal_group(&self, group: &Arc<Group>, at_least: Moment) -> Result<Head, Error> {
         let (core, clock) = (&*self.core, CausalClock::of_process());
         check_level(core)?;
-        let (groups, now_ms) = (all_groups(core), group.now_ms());
-        let lead_ms = (now_ms - clock::now_ms())
-            .abs()
-            .max(clock.latest_ms().max(at_least.0) - now_ms);
-        if lead_ms > CausalClock::MAX_LEAD_MS
-            && (groups.len() > 1 || at_least.0 - now_ms == lead_ms)
-        {
-            // Only its first entry sets a group's clock.
-            if group.state().keyspace.databases() == 0 {
-                return Err(refused(NO_ENTRY));
-            }
-            return Err(refused(
-                "clocks differ by more than a minute, so the groups have no common moment; check the time services",
-            ));
+        // Only its first entry sets a group's clock.
+        if group.last_applied() == 0 {
+            catch_up(core, std::slice::from_ref(group)).map_err(refused)?;
         }
+        if group.state().keyspace.databases() == 0 {
+            return Err(refused(NO_ENTRY));
+        }
+        let (groups, wall_ms, now_ms) = (all_groups(core), clock::now_ms(), group.now_ms());
         let sealed = Moment(now_ms.max(clock.moment_at(now_ms) - 1)).max(at_least);
+        let (sealed_at_ms, moments_lead_ms) =
+            (boot_ms(), lead_ms(sealed.0, now_ms, group.now_ms()));
+        let time_lead_ms = lead_ms(now_ms, wall_ms, clock::now_ms());
         // The leader hears of this with the read. So all that follows from a later entry is after the seal.
         clock.raise(sealed.0 + 1);
         catch_up(core, std::slice::from_ref(group)).map_err(refused)?;
         let (state, tuning) = (group.state(), group.tuning());
+        let offset_ms = state.keyspace.clock_offset.0;
+        // Below level 8, a group's time stays ahead of clocks that were set back.
+        let time_lead_ms = if core.upgrade.level.get() >= Level::V8 {
+            -offset_ms
+        } else {
+            time_lead_ms.max(0)
+        };
+        let sample = ClockSample {
+            lead_ms: moments_lead_ms + time_lead_ms,
+            offset_ms,
+        };
         if state.keyspace.databases() == 0 {
             return Err(refused(NO_ENTRY));
         }
@@ -166,6 +197,8 @@ impl TappedStream {
             index: state.applied.0,
             time_ms: state.time_ms,
             sealed,
+            clocks: ClockHistory::of(sealed, sample),
+            boot_ms: Some(sealed_at_ms),
             skipped: tuning
                 .skipped_entries
                 .iter()
@@ -186,9 +219,17 @@ impl StreamSource for TappedStream {
         let head = match &self.stream {
             LocalStream::Group(group) => self.seal_group(group, at_least)?,
             LocalStream::Open(copies) => {
+                CausalClock::of_process().raise(at_least.0);
+                let (offset_ms, wall_ms) = (copies.clock_offset_ms(), clock::now_ms());
                 let ((index, time_ms), database) = (position_of(copies)?, database_of(&self.core)?);
                 let sealed = Moment(time_ms - 1).max(at_least);
+                let sample = ClockSample {
+                    lead_ms: lead_ms(sealed.0, wall_ms, clock::now_ms()),
+                    offset_ms,
+                };
                 Head {
+                    clocks: ClockHistory::of(sealed, sample),
+                    boot_ms: Some(boot_ms()),
                     database,
                     index,
                     time_ms,

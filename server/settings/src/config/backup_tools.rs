@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use bailiwick_backup::moment::Moment;
+use bailiwick_backup::moment::{Moment, RecoveryPoint};
 use bailiwick_backup::target::Target;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
@@ -64,7 +64,7 @@ pub struct RestoreArgs {
     /// Data directories to read in place of a backup.
     pub from_data: Vec<PathBuf>,
     /// `None` for the latest.
-    pub at: Option<Moment>,
+    pub at: Option<RecoveryPoint>,
     pub prefix: Vec<u8>,
     pub accepts_gaps: bool,
     pub is_dry_run: bool,
@@ -200,7 +200,7 @@ pub(super) fn read_restore(given: &ArgMatches) -> Result<Startup, ConfigError> {
             return wrong("--at TIME or --at latest, since --to replaces keys");
         }
         Some(time) if !time.eq_ignore_ascii_case("latest") => {
-            match Moment::parse(&time, Moment(crate::clock::now_ms())) {
+            match RecoveryPoint::parse(&time, Moment(crate::clock::now_ms())) {
                 None => {
                     return wrong(
                         "after --at a time with its zone, as in \"2026-12-26 09:14:03Z\" or \"2026-12-26 10:14+01:00\", or -10m, or latest",

@@ -121,7 +121,7 @@ fn describe(args: &RestoreArgs, login: &NodeLogin, restored: &Restored) -> Resul
                 };
                 format!(
                     "{scope}, by the {} keys of {}",
-                    image.keys().count(),
+                    image.stored_keys().count(),
                     image.at
                 )
             }

@@ -26,7 +26,7 @@ impl DestinationNodes {
     /// Refuses if a node could evict present keys to make room, which a failed restore would not bring
     /// back. Any node is taken to get all keys.
     pub(super) fn check_room(&self, image: &Image) -> Result<()> {
-        let bytes: u64 = image.keys().map(|it| it.1.booked_bytes()).sum();
+        let bytes: u64 = image.stored_keys().map(|it| it.1.booked_bytes()).sum();
         for node in &self.0 {
             let memory = &node["report"]["memory"];
             let [used, limit] =

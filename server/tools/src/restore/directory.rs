@@ -182,7 +182,7 @@ fn write_checkpoint(
     let frozen = FrozenState::of(state);
     let header = CheckpointHeader {
         index: state.applied,
-        log_time_ms: image.at.0.unsigned_abs(),
+        log_time_ms: image.unix_ms().unsigned_abs(),
         group: ROOT_GROUP,
         configuration: FIRST_CONFIGURATION,
         content_version: frozen.content_version(),

@@ -56,8 +56,12 @@ pub(super) fn run(args: &RestoreArgs) -> Result<Completion> {
             note_conflicts(image, reading);
             file.form = ListpackForm::of(&image.root().keyspace.thresholds);
             let scripts = args.prefix.is_empty().then(|| &image.root().scripts);
-            let keys =
-                file.write_whole(scripts, image.keys(), image.at.0, &mut reading.progress)?;
+            let keys = file.write_whole(
+                scripts,
+                image.keys(),
+                image.unix_ms(),
+                &mut reading.progress,
+            )?;
             reading.conclude(&format!(
                 "{keys} keys of {} restored to {}",
                 image.at,
@@ -67,6 +71,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<Completion> {
         }
         RestoreInto::Node(login) => {
             consent::check_protection(args, login, reading)?;
+            reading.now = running::time_of(login)?.unwrap_or(reading.now);
             let restored = source::read(args, None, reading)?;
             if args.is_dry_run {
                 consent::try_out(args, login, &restored, reading)?;

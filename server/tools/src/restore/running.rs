@@ -11,7 +11,6 @@ use bailiwick_keyspace::slot_range::quoted;
 use bailiwick_services::backup::capture::CapturePlan;
 use bailiwick_services::node_client::NodeClient;
 use bailiwick_services::rdb_input::shown_key;
-use bailiwick_settings::clock::now_ms;
 use bailiwick_settings::config::{NodeLogin, RestoreArgs};
 
 use super::children::ChildHomes;
@@ -84,6 +83,20 @@ pub(super) fn restore(
     Ok(())
 }
 
+/// The destination's time, unless this user may not ask for it.
+pub(super) fn time_of(login: &NodeLogin) -> Result<Option<Moment>> {
+    let Resp2Frame::Array(parts) = NodeClient::log_in(login)?.call(&[b"TIME"])? else {
+        return Ok(None);
+    };
+    let number = |at: usize| match parts.get(at)? {
+        Resp2Frame::BulkString(text) => String::from_utf8_lossy(text).parse::<i64>().ok(),
+        _ => None,
+    };
+    Ok(number(0)
+        .zip(number(1))
+        .map(|(seconds, micros)| Moment(seconds * 1000 + micros / 1000)))
+}
+
 pub(super) fn is_other_database(client: &mut NodeClient, image: &Image) -> Result<bool> {
     Ok(patiently(|| plan_of(client))?.database != database_id(image.root().keyspace.seed()))
 }
@@ -141,7 +154,7 @@ fn restore_keys(
     is_new: bool,
     reading: &mut Reading,
 ) -> Result<()> {
-    let (mut plan, now) = (plan_of(client)?, Moment(now_ms()));
+    let (mut plan, now) = (plan_of(client)?, image.now);
     let nodes = DestinationNodes::ask(client)?;
     // A new cluster has no keys to lose, and its nodes may share the restored ones.
     let may_evict = match nodes.check_room(image) {
@@ -155,7 +168,10 @@ fn restore_keys(
         reading.progress.say("note: a backup fails, so only the nodes' own files may undo this; see bailiwick status");
     }
     let is_open = |key: &[u8]| plan.open_prefixes.iter().any(|it| key.starts_with(it));
-    let (open, strong): (Vec<_>, Vec<_>) = image.keys().partition(|it| is_open(it.1.key()));
+    let (open, strong): (Vec<_>, Vec<_>) = image.stored_keys().partition(|it| is_open(it.1.key()));
+    let (strong, shifts): (Vec<_>, Vec<_>) =
+        strong.into_iter().map(|it| ((it.0, it.1), it.2)).unzip();
+    let open = Vec::from_iter(open.iter().map(|it| (it.0, it.2.entry(&it.1))));
     let open = Vec::from_iter(open.iter().map(|it| (it.0, &*it.1)));
     if strong.is_empty() && open.is_empty() {
         reading.warn(format_args!(
@@ -167,7 +183,7 @@ fn restore_keys(
         undo_moment(client)?
     } else {
         let mut homes = ChildHomes::of(client, image, is_new)?;
-        let mut staging = Staging::begin(client, image, &strong, &mut reading.progress)?;
+        let mut staging = Staging::begin(client, image, &strong, &shifts, &mut reading.progress)?;
         staging.send(&mut reading.progress, |client, keys, progress| {
             homes.place(client, keys, progress)
         })?;
@@ -195,7 +211,11 @@ fn restore_keys(
     if let count @ 1.. = conflicts.count() {
         reading.warn(format_args!("{count} keys were in conflict, and have got their newest value, as their prefix is not open here"));
     }
-    if let count @ 1.. = image.keys().filter(|it| it.1.is_expired(now.0)).count() {
+    if let count @ 1.. = image
+        .stored_keys()
+        .filter(|it| it.1.is_expired(it.2.reversed().time(now.0)))
+        .count()
+    {
         reading
             .progress
             .say(&format!("note: {count} of the keys have expired since"));
@@ -214,8 +234,11 @@ fn warn_of_evictions(client: &mut NodeClient, image: &Image, reading: &mut Readi
     // In this order, since a node that is no longer full has done its evicting.
     let full = DestinationNodes::ask(client)?.full_node(None);
     let present = count_keys(client)?.unwrap_or(0);
-    let now = now_ms();
-    let restored = image.keys().filter(|it| !it.1.is_expired(now)).count();
+    let now = image.now.0 + reading.progress.elapsed().as_millis() as i64;
+    let restored = image
+        .stored_keys()
+        .filter(|it| !it.1.is_expired(it.2.reversed().time(now)))
+        .count();
     if full.is_some() || (present as usize) < restored {
         reading.warn(format_args!(
             "restored keys could be evicted: {present} of {restored} are there now. Raise maxmemory, \

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use bailiwick_backup::catalog::{Catalog, Spans};
+use bailiwick_backup::clocks::ClockHistory;
 use bailiwick_backup::layout::{StreamId, Users};
-use bailiwick_backup::moment::{Moment, rough_span};
+use bailiwick_backup::moment::{Moment, RecoveryPoint, rough_span};
 use bailiwick_backup::restore::{History as _, Image};
 use bailiwick_backup::retention::{RetentionHold, has_overtaken};
 use bailiwick_backup::{Error as BackupError, Repository, verify};
@@ -31,7 +32,12 @@ pub(super) fn read(
 ) -> Result<Restored> {
     if !args.from_data.is_empty() {
         let nodes = StoppedNodes::open(args, reading)?;
-        let at = announce(args.at.unwrap_or(nodes.latest()), reading);
+        let clocks = nodes.wall_clocks();
+        let at = args.at.map_or(nodes.latest(), |it| {
+            it.exact
+                .unwrap_or_else(|| clocks.translate(it.wall, Moment(0), Moment::END).moment)
+        });
+        announce(clocks.point(at), reading);
         let image = reading.restore(&nodes, at, &args.prefix, args.accepts_gaps);
         let image = image.map_err(|it| nodes.explain(it))?;
         let users = match nodes.orphaned_groups().is_empty() {
@@ -48,10 +54,13 @@ pub(super) fn read(
     }
     let catalog = await_catalog(&repositories, args.at)?;
     catalog.damage().for_each(|it| reading.warn(it));
-    let at = args
-        .at
-        .map_or_else(|| latest(&catalog, args.accepts_gaps, reading), Ok)?;
-    let at = announce(at, reading);
+    let at = match args.at {
+        Some(point) => point
+            .exact
+            .unwrap_or_else(|| translate(&catalog, point.wall, reading)),
+        None => latest(&catalog, args.accepts_gaps, reading)?,
+    };
+    announce(catalog.clocks().point(at), reading);
     let _hold = RetentionHold::take(&catalog, Some(at), Moment(now_ms()));
     // Without the right to write a hold, they may be pruned while the keys are read.
     let recorded_users = catalog.users(at);
@@ -62,7 +71,7 @@ pub(super) fn read(
         }
     }
     let image = reading.restore(&catalog, at, &args.prefix, args.accepts_gaps);
-    let image = image.map_err(|error| explain(error, &catalog, at, args.accepts_gaps, reading))?;
+    let image = image.map_err(|error| explain(error, &catalog, at, args, reading))?;
     let users = match recorded_users {
         Err(error) if error.is_damage() => {
             reading.warn(format_args!(
@@ -103,23 +112,53 @@ fn with_users(image: Image, mut users: Users) -> Restored {
     Restored { image, users }
 }
 
-fn announce(at: Moment, reading: &mut Reading) -> Moment {
-    reading.progress.say(&format!(
-        "restoring the moment \"{at}\" ({} ago)",
-        rough_span(Moment(now_ms()).since(at))
-    ));
-    at
+/// Returns the moment of a wall time, and says what is uncertain about it.
+fn translate(catalog: &Catalog, wall: Moment, reading: &mut Reading) -> Moment {
+    let (found, clocks) = (catalog.translate(wall), catalog.clocks());
+    let mut note = |text: String| reading.progress.say(&format!("note: {text}"));
+    if found.is_inferred {
+        note(format!(
+            "the nodes' clocks were set, and {wall} is read by their other setting"
+        ));
+    }
+    for other in found.others.iter().map(|it| clocks.point(*it)) {
+        note(format!(
+            "that time occurred twice, and the later one is taken; the earlier is --at \"{other}\""
+        ));
+    }
+    if let Some((id, own)) = catalog.dissenter(found.moment) {
+        note(format!(
+            "the clocks of {} showed {own} then",
+            catalog.title(id)
+        ));
+    }
+    found.moment
 }
 
-fn await_catalog(repositories: &[Repository], at: Option<Moment>) -> Result<Catalog, BackupError> {
+fn announce(at: RecoveryPoint, reading: &mut Reading) {
+    reading.progress.say(&format!(
+        "restoring the moment \"{at}\" ({} ago)",
+        rough_span(Moment(now_ms()).since(at.wall))
+    ));
+}
+
+fn await_catalog(
+    repositories: &[Repository],
+    point: Option<RecoveryPoint>,
+) -> Result<Catalog, BackupError> {
     let wait = Wait::at_most(UPLOAD_DELAY).every(POLL);
     loop {
         let (catalog, now) = (Catalog::read(repositories)?, Moment(now_ms()));
-        let is_recent = at.is_some_and(|at| now.since(at).max(at.since(now)) < UPLOAD_DELAY);
-        if !is_recent
-            || catalog.common(&catalog.spans()).last().map(|it| *it.end()) >= at
-            || !wait.again()
-        {
+        let at = point.map(|it| {
+            it.exact
+                .unwrap_or_else(|| catalog.translate(it.wall).moment)
+        });
+        let end = catalog.common(&catalog.spans()).last().map(|it| *it.end());
+        let is_near = |a: Moment, b: Moment| a.since(b).max(b.since(a)) < UPLOAD_DELAY;
+        let is_recent = point.is_some_and(|it| {
+            is_near(it.wall, now) || it.exact.zip(end).is_some_and(|(at, end)| is_near(at, end))
+        });
+        if !is_recent || end >= at || !wait.again() {
             return Ok(catalog);
         }
     }
@@ -146,6 +185,7 @@ fn latest(catalog: &Catalog, accepts_gaps: bool, reading: &mut Reading) -> Resul
                 .min()
                 .map(|it| catalog.title(it.1))
                 .unwrap_or_default();
+            let newest = catalog.clocks().wall(newest);
             reading.progress.say(&format!("note: the backup of {behind} ends first; others reach {newest}, which --partial takes"));
             Ok(at)
         }
@@ -157,14 +197,19 @@ fn explain(
     error: BackupError,
     catalog: &Catalog,
     at: Moment,
-    is_partial: bool,
+    args: &RestoreArgs,
     reading: &mut Reading,
 ) -> anyhow::Error {
+    let clocks = &catalog.clocks();
+    let point = clocks.point(at);
     let advice = match &error {
+        BackupError::Torn { since, .. } => {
+            reading.advise_on_tear(catalog, at, *since, &args.prefix)
+        }
         BackupError::Damaged { .. } if has_overtaken(catalog, Some(at)) => {
             reading.progress.clear();
             return anyhow!(
-                "the moment \"{at}\" became older than backup-keep and was pruned while it was read. \
+                "the moment \"{point}\" became older than backup-keep and was pruned while it was read. \
                  Nothing was restored. Choose a later one, and raise backup-keep or let the restore \
                  write to the target"
             );
@@ -174,26 +219,32 @@ fn explain(
                 .progress
                 .say("damage was found; looking for the moments that are good");
             match verify::verify(catalog, reading) {
-                Ok(found) => nearest(&catalog.common(&found.spans), at),
+                Ok(found) => nearest(clocks, &catalog.common(&found.spans), at),
                 Err(_) => "bailiwick backup verify finds the last good moment".to_owned(),
             }
         }
-        BackupError::Uncovered(_) if is_partial => nearest(&catalog.spans()[&StreamId::ROOT], at),
-        BackupError::Uncovered(_) => {
-            nearest(&catalog.common(&catalog.spans()), at) + ". --partial takes what is there"
+        BackupError::Uncovered(_) if args.accepts_gaps => {
+            nearest(clocks, &catalog.spans()[&StreamId::ROOT], at)
         }
-        BackupError::Target { .. } => format!("Repeat the command with --at \"{at}\""),
+        BackupError::Uncovered(_) => {
+            nearest(clocks, &catalog.common(&catalog.spans()), at)
+                + ". --partial takes what is there"
+        }
+        BackupError::Target { .. } => format!("Repeat the command with --at \"{point}\""),
         BackupError::Refused(_) => return error.into(),
     };
     reading.progress.clear();
     anyhow!("{error}. Nothing was restored. {advice}")
 }
 
-fn nearest(good: &Spans, at: Moment) -> String {
+fn nearest(clocks: &ClockHistory, good: &Spans, at: Moment) -> String {
     let before = good.iter().map(|it| it.end()).rfind(|it| **it < at);
     match (
-        before,
-        good.iter().map(|it| it.start()).find(|it| **it > at),
+        before.map(|it| clocks.point(*it)),
+        good.iter()
+            .map(|it| it.start())
+            .find(|it| **it > at)
+            .map(|it| clocks.point(*it)),
     ) {
         _ if good.iter().any(|it| it.contains(&at)) => {
             "bailiwick backup list shows the moments of each part".to_owned()

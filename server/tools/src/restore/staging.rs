@@ -12,7 +12,7 @@ use bailiwick_backup::moment::Moment;
 use bailiwick_backup::restore::Image;
 use bailiwick_frame::reply::Resp2Frame;
 use bailiwick_frame::{ErrorCode, ErrorRetry};
-use bailiwick_keyspace::{Entry, rdb};
+use bailiwick_keyspace::{Entry, TimeShift, rdb};
 use bailiwick_runtime::wait;
 use bailiwick_services::node_client::{NodeClient, NodeError, Requests};
 use bailiwick_services::rdb_input::shown_key;
@@ -35,6 +35,8 @@ pub(super) struct Staging<'a> {
     client: &'a mut NodeClient,
     image: &'a Image,
     keys: &'a [(usize, Cow<'a, Entry>)],
+    /// For each key, from its stored times to Unix time.
+    shifts: &'a [TimeShift],
     id: i64,
     /// The number of keys that the node has.
     sent: usize,
@@ -51,10 +53,12 @@ impl<'a> Staging<'a> {
         client: &'a mut NodeClient,
         image: &'a Image,
         keys: &'a [(usize, Cow<'a, Entry>)],
+        shifts: &'a [TimeShift],
         progress: &mut Progress,
     ) -> Result<Self, NodeError> {
         let prefix = &image.prefix;
-        let origin = image.states().fold(image.at.0.unsigned_abs(), |sum, it| {
+        let at = image.at.exact.unwrap_or(image.at.wall);
+        let origin = image.states().fold(at.0.unsigned_abs(), |sum, it| {
             xxh3_64_with_seed(&it.applied.0.to_le_bytes(), sum ^ it.keyspace.seed())
         });
         let hash = keys
@@ -77,6 +81,7 @@ impl<'a> Staging<'a> {
             client,
             image,
             keys,
+            shifts,
             id,
             sent,
         })
@@ -158,14 +163,16 @@ impl<'a> Staging<'a> {
             &format!("SELECT {database}"),
             &[b"SELECT", database.to_string().as_bytes()],
         )?;
-        for (_, entry) in rest
+        for ((_, entry), shift) in rest
             .iter()
             .take(BATCH_KEYS)
             .take_while(|it| it.0 == database)
+            .zip(&self.shifts[self.sent..])
         {
             let entry = &*entry
                 .read_once()
                 .map_err(|it| self.client.refused("the restore", it.to_string()))?;
+            let entry = &*shift.entry(entry);
             let expiry = entry.expires_at_ms().unwrap_or(0).to_string();
             requests.push(&[
                 b"STAGEKEY",

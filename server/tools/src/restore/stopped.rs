@@ -5,12 +5,14 @@ use std::ops::RangeInclusive;
 
 use anyhow::{Result, anyhow, bail};
 use bailiwick_backup::Error as BackupError;
+use bailiwick_backup::clocks::{ClockHistory, ClockSample};
 use bailiwick_backup::layout::StreamId;
 use bailiwick_backup::moment::Moment;
-use bailiwick_backup::restore::{Archive, History, Watcher};
+use bailiwick_backup::restore::{Archive, CommitTrail, History, Watcher};
 use bailiwick_control::open::StoredCopies;
 use bailiwick_group::group::{ROOT_GROUP, StoppedNode};
 use bailiwick_replication::GroupId;
+use bailiwick_replication::steady_clock::STEP_MS;
 use bailiwick_settings::config::RestoreArgs;
 use bailiwick_state_machine::state::State;
 use tempfile::TempDir;
@@ -24,6 +26,7 @@ pub(super) struct StoppedNodes {
     copies: BTreeMap<StreamId, StoredCopies>,
     /// The intact parts of damaged logs.
     scratch: Vec<TempDir>,
+    clocks: ClockHistory,
 }
 
 impl StoppedNodes {
@@ -62,7 +65,27 @@ impl StoppedNodes {
             let text = "there is no checkpoint and no usable log. Nothing was restored";
             bail!(text);
         }
+        all.clocks = all.last_clocks().unwrap_or_default();
         Ok(all)
+    }
+
+    /// The files have no history of the clocks, so those of the last entry apply to all moments.
+    fn last_clocks(&self) -> Option<ClockHistory> {
+        let groups = self.nodes.iter().flat_map(|node| {
+            node.groups()
+                .filter_map(move |id| Some((node.latest_ms(id)?, node, id)))
+        });
+        let (at_ms, node, id) = groups.max_by_key(|it| it.0)?;
+        let state = node.state_at(id, at_ms).ok().filter(|it| it.time_ms > 0)?;
+        let offset_ms = state.keyspace.clock_offset.0;
+        let lead_ms = Some(at_ms - state.time_ms)
+            .filter(|it| *it > STEP_MS)
+            .unwrap_or(0)
+            - offset_ms;
+        Some(ClockHistory::of(
+            Moment(at_ms),
+            ClockSample { lead_ms, offset_ms },
+        ))
     }
 
     /// The moment of the last entry of any group.
@@ -75,7 +98,7 @@ impl StoppedNodes {
     }
 
     pub(super) fn explain(&self, error: BackupError) -> anyhow::Error {
-        let BackupError::Uncovered(gap) = error else {
+        let (BackupError::Uncovered(gap) | BackupError::Torn { what: gap, .. }) = error else {
             return error.into();
         };
         let groups = self.nodes.iter().flat_map(StoppedNode::groups);
@@ -83,6 +106,7 @@ impl StoppedNodes {
             .filter_map(|it| self.earliest(it))
             .max()
             .unwrap_or_default();
+        let first = self.clocks.point(first);
         anyhow!(
             "{}. Nothing was restored. The files reach back to \"{first}\". Each group needs the directory of \
              a member, and open prefixes a backup; --prefix or --partial do without",
@@ -117,6 +141,10 @@ impl History for StoppedNodes {
         }
     }
 
+    fn wall_clocks(&self) -> ClockHistory {
+        self.clocks.clone()
+    }
+
     fn orphaned_groups(&self) -> Vec<GroupId> {
         // A node that has never been a member has an empty replica of the root group.
         let mut groups = BTreeSet::new();
@@ -134,7 +162,12 @@ impl History for StoppedNodes {
         Vec::from_iter(BTreeSet::from_iter(nodes.flat_map(StoppedNode::groups)))
     }
 
-    fn group(&self, id: GroupId, at: Moment, _: &mut dyn Watcher) -> Result<State, BackupError> {
+    fn group(
+        &self,
+        id: GroupId,
+        at: Moment,
+        _: &mut dyn Watcher,
+    ) -> Result<(State, Option<CommitTrail>), BackupError> {
         let reaching = self
             .members(id)
             .filter(|it| it.earliest_ms(id).is_some_and(|it| it <= at.0));
@@ -147,9 +180,13 @@ impl History for StoppedNodes {
             .min(Some(at.0));
         let node = node.filter(|it| it.latest_ms(id) >= needed);
         let node = node.ok_or_else(|| {
-            BackupError::Uncovered(format!("no directory has group {id} at {at}"))
+            BackupError::Uncovered(format!(
+                "no directory has group {id} at {}",
+                self.clocks.wall(at)
+            ))
         })?;
         node.state_at(id, at.0)
+            .map(|it| (it, None))
             .map_err(|it| BackupError::Refused(it.to_string()))
     }
 

@@ -388,7 +388,7 @@ impl BackupSupervisor {
                 );
                 return Ok(());
             };
-            retention::prune(&catalog, &live, now.before(keep.max(age)))
+            retention::prune(&catalog, &live, catalog.older_than(keep.max(age), now))
         };
         self.pruned_at = Instant::now();
         self.pruning = threads::spawn_with_result("backup-prune", prune).ok();

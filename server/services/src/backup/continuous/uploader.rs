@@ -13,6 +13,7 @@ use bailiwick_backup::target::{Location, Target, choose};
 use bailiwick_backup::upload::{Permit, Upload, WrittenHead};
 use bailiwick_backup::{BackupKey, Error, Repository};
 use bailiwick_cluster::NodeCore;
+use bailiwick_replication::CausalClock;
 use bailiwick_runtime::{threads, wait};
 use bailiwick_settings::config::BackupSettings;
 use parking_lot::Mutex;
@@ -299,7 +300,7 @@ impl UploadLoop {
         let upload = self.upload.as_ref().map(|it| &it.1);
         let moment = upload.and_then(Upload::safe);
         let now = Moment(match &self.stream {
-            LocalStream::Group(group) => group.now_ms(),
+            LocalStream::Group(group) => CausalClock::of_process().moment_at(group.now_ms()),
             LocalStream::Open(copies) => copies.position().map_or(i64::MAX, |it| it.1),
         });
         *self.flags.outcome.lock() = UploadOutcome {

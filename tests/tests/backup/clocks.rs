@@ -1,0 +1,86 @@
+//! Backups across clock errors.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use bailiwick_harness::lines::Lines;
+use bailiwick_harness::server::{self, Launch, wait_until};
+use bailiwick_harness::wrong_clock::WrongClock;
+
+use super::{
+    await_moment, await_status, expect_tool, moment, path_in, quoted_after, restored_node, run_all,
+    tool,
+};
+
+const DAY: i64 = 86_400;
+
+fn integer(client: &mut Lines, line: &str) -> i64 {
+    client.call(line).trim_start_matches(':').parse().unwrap()
+}
+
+/// Version 0.2.0 wrote this backup. The MSET of `later` and `us:later` followed a clock error.
+#[test]
+fn a_torn_moment_is_refused_and_a_consistent_one_is_named() {
+    let directory = server::directory().unwrap();
+    let [target, file] = ["backup", "keys.rdb"].map(|it| path_in(&directory, it));
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/backup/torn");
+    let copied = std::process::Command::new("cp")
+        .args(["-r", source, &target])
+        .status();
+    assert!(copied.unwrap().success());
+    expect_tool(&["backup", "verify", &target], 1, "is committed in group");
+    let said = expect_tool(
+        &["restore", &target, "--rdb", &file],
+        1,
+        "is committed in group",
+    );
+    let node = restored_node(
+        &[&target, "--at", &quoted_after(&said, "consistent moment")],
+        0,
+    );
+    assert_eq!(integer(&mut node.lines(), "EXISTS later us:later"), 0);
+    assert_eq!(integer(&mut node.lines(), "EXISTS early us:early"), 2);
+}
+
+#[test]
+fn times_and_lifetimes_are_restored_after_a_wrong_clock_is_corrected() {
+    for error in [-DAY, DAY] {
+        let clock = WrongClock::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let directory = server::directory().unwrap();
+        let target = path_in(&directory, "backup");
+        clock.set_ahead(error).unwrap();
+        let launch = Launch::unsynced().unwrap().through(clock.settable());
+        let node = launch
+            .args(["--backup-to", target.as_str()])
+            .start()
+            .unwrap();
+        let (client, address) = (&mut node.lines(), node.port().to_string());
+        run_all(
+            client,
+            &["SET k v EX 3600", "HSET h f v", "HEXPIRE h 3600 FIELDS 1 f"],
+        );
+        await_status(client, "ok");
+        clock.set_ahead(0).unwrap();
+        wait_until("the record of the step", || {
+            tool(&["backup", "list", &target]).1.contains("Z@")
+        })
+        .unwrap();
+        std::thread::sleep(Duration::from_millis(100));
+        let at = UNIX_EPOCH.elapsed().unwrap().as_millis().to_string();
+        std::thread::sleep(Duration::from_millis(100));
+        run_all(client, &["DEL k h"]);
+        await_moment(&[&target], &moment(client));
+        let new = restored_node(&[&target, "--at", &at], 0);
+        expect_tool(
+            &["restore", &target, "--at", &at, "--to", &address],
+            0,
+            "2 keys",
+        );
+        for client in [client, &mut new.lines()] {
+            for line in ["TTL k", "HTTL h FIELDS 1 f"] {
+                let reply = client.call(line);
+                let seconds: i64 = reply.rsplit(':').next().unwrap().parse().unwrap();
+                assert!((3000..=3601).contains(&seconds), "{error}, {line}: {reply}");
+            }
+        }
+    }
+}
