@@ -111,21 +111,14 @@ long_injected() {
     step find_bug LibraryFailureIgnored 'ran after' three-nodes,functions,spread,move,rare-windows
     step find_bug UpkeepWaitsForGroup 'isolation' five-nodes,isolation,kill-majority,long-faults
     step find_bug LookupWithinConnectTimeout 'name-server' three-nodes,registers,name-server
-    # Nothing is injected: groups keep different times after a clock step. The long faults keep the
-    # steps apart, since each excuses the lifetimes around it.
-    step find_failure 'the lifetime of .* is wrong' --seed 15 --only regions,expiry,clock-step,slow-links,long-faults
+    step find_bug ClockStepFollowed 'the lifetime of .* is wrong' regions,expiry,clock-step
 }
 
 # Arguments: an injected bug, a pattern for the expected failure, and the features.
 find_bug() {
-    find_failure "$2" --inject "$1" --only "$3"
-}
-
-# Arguments: a pattern for the expected failure, and those of the chaos run.
-find_failure() {
     local output
-    output=$("$target/debug/chaos" --directory "${scratch:?}/chaos" --seconds 600 "${@:2}") || true
-    grep -E "^FAILED.*($1)" <<<"$output" || fail "chaos ${*:2} did not find '$1': $output"
+    output=$("$target/debug/chaos" --directory "${scratch:?}/chaos" --seconds 600 --inject "$1" --only "$3") || true
+    grep -E "^FAILED.*($2)" <<<"$output" || fail "chaos with $1 did not find '$2': $output"
 }
 
 long_steady() {

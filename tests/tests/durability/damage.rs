@@ -94,7 +94,8 @@ impl Contents {
         let have_groups_run = damaged.starts_with(data.join("open"));
         for (path, before) in &self.0 {
             let name = path.file_name().unwrap().to_str().unwrap();
-            let is_of_start = ["LOCK", "INCARNATION", "LOGFILES", "PLACE"].contains(&name);
+            let is_of_start =
+                ["LOCK", "INCARNATION", "LOGFILES", "PLACE", "clocks"].contains(&name);
             if is_of_start || have_groups_run && has_values(path) {
                 continue;
             }

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::scrape::Scrape;
 
-const HEALTHY: i32 = 0;
+pub(super) const HEALTHY: i32 = 0;
 const CANNOT_ASK: i32 = 1;
 const DEGRADED: i32 = 3;
 const OUTAGE: i32 = 4;
@@ -36,7 +36,7 @@ fn status(from: impl ToString, flags: &str) -> (i32, String) {
 
 /// Waits until the program exits with this code and prints all these parts, and returns its text.
 #[track_caller]
-fn expect(from: impl ToString, flags: &str, code: i32, parts: &[&str]) -> String {
+pub(super) fn expect(from: impl ToString, flags: &str, code: i32, parts: &[&str]) -> String {
     let mut seen = (0, String::new());
     let waited = wait_until("the status", || {
         seen = status(from.to_string(), flags);

@@ -8,12 +8,13 @@
 //! messages between clients, `caching` clients that cache, `replies` requests whose keys are
 //! separated meanwhile, `scripts` scripts and functions in all groups, `pipelines` what the
 //! requests of a pipeline share, `open` open prefixes, `near` reads from copies, `children`
-//! homes by first use, `transfers` what travels with a key.
+//! homes by first use, `transfers` what travels with a key, `clocks` steps of wall clocks.
 
 mod blocking;
 mod caching;
 mod children;
 mod clients;
+mod clocks;
 mod cut;
 mod listings;
 mod locks;

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 
 use super::Scenario;
 use super::caller::Caller;
+use super::clock_errors::ClockErrors;
 use super::excuses::{Complaint, Episode};
 use super::features::{FIXED_GROUPS, HOMES, MOVING};
 use super::history_file::HistoryFile;
@@ -32,6 +33,7 @@ pub(crate) struct Context {
     pub movable: Mutex<Vec<String>>,
     /// All faults so far. Each is entered before it takes effect.
     pub episodes: Mutex<Vec<Episode>>,
+    pub clock_errors: Mutex<ClockErrors>,
     pub complaints: Mutex<Vec<Complaint>>,
     history: Mutex<HistoryFile>,
     started: Instant,
@@ -50,6 +52,7 @@ impl Context {
             addresses,
             movable: Mutex::new(vec![MOVING.to_owned()]),
             episodes: Mutex::default(),
+            clock_errors: Mutex::default(),
             complaints: Mutex::default(),
             history: Mutex::new(HistoryFile::create(directory, HISTORY_FILE_BYTES)?),
             started: Instant::now(),

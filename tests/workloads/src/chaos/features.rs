@@ -87,6 +87,9 @@ const fn timing(name: &'static str, flags: &'static str) -> Setting {
     }
 }
 
+/// Some clocks are wrong until the groups exist, so that their steady times differ for ever.
+pub(crate) const WRONG_FIRST_CLOCKS: &str = "wrong-first-clocks";
+
 pub(crate) const SETTINGS: &[Setting] = &[
     // Round trips of 80 or 200 ms between regions.
     setting("far", ""),
@@ -94,6 +97,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
     setting("rare-windows", ""),
     // Every fault that may do so outlasts `request-timeout`.
     setting("long-faults", ""),
+    setting(WRONG_FIRST_CLOCKS, ""),
     setting(super::restricted_user::FEATURE, ""),
     // It is never reached, but entries get budgets.
     setting("memory-limit", "--maxmemory 1gb"),
@@ -168,6 +172,8 @@ pub(crate) const NEED_REGIONS: [&str; 2] = ["far", "fresh-readers"];
 pub(crate) const EXCLUSIONS: &[(&str, &str)] = &[
     // The released build lacks the setting.
     ("standalone-view", "upgrade"),
+    // In the released build, the correction would change lifetimes.
+    (WRONG_FIRST_CLOCKS, "upgrade"),
     // The timeout would be shorter than a request between regions.
     ("impatient", "far"),
     // Redis 7.0 cannot load documents.
@@ -180,9 +186,7 @@ pub(crate) const EXCLUSIONS: &[(&str, &str)] = &[
     ("following", "isolation"),
     ("following", "quotas"),
     ("following", "residency"),
-    // The workload compares moments with the machine's clock.
-    ("clock-step", "backups"),
 ];
 
 /// Features that are drawn only on request.
-pub(crate) const ON_REQUEST: &[&str] = &["clock-step", "churn", "long-faults"];
+pub(crate) const ON_REQUEST: &[&str] = &["churn", "long-faults"];

@@ -8,6 +8,7 @@
 
 mod caller;
 mod checks;
+mod clock_errors;
 mod context;
 pub mod coverage;
 mod excuses;

@@ -1,7 +1,8 @@
 //! Makes the faults of a scenario one after the other, with actions of an operator among them.
 //!
 //! *Invariant: when a fault begins, all members of all groups work, and the fixed groups have the
-//! members of the shape.* So each fault has to excuse only what it causes alone.
+//! members of the shape.* So each fault has to excuse only what it causes alone. Wrong clocks
+//! excuse no error, and so may last through further faults.
 
 use std::sync::mpsc;
 use std::thread;
@@ -11,7 +12,9 @@ use anyhow::{Context as _, Result};
 use fastrand::Rng;
 
 use super::context::Context;
-use super::faults::{Effect, FAULTS, Fault, Operator, Strike, Target, await_members, pause};
+use super::faults::{
+    Effect, FAULTS, Fault, Operator, Strike, Target, await_members, correct_clocks, pause,
+};
 use super::stage::Stage;
 
 /// Makes each drawn kind of fault once, and goes on until the scenario's time is over.
@@ -47,9 +50,16 @@ pub(crate) fn run(stage: &mut Stage, context: &Context, rng: &mut Rng) -> Result
         let action = rng
             .choice(Vec::from_iter(actions))
             .filter(|_| rng.u8(..3) > 0);
+        let had_wrong_clocks = context.clock_errors.lock().is_lasting();
         // With its own generator, a fault's timing has no effect on the order of the next ones.
         let made = make(fault, action, stage, context, rng.fork());
         stage.ensure_running().and(made).context(fault.name)?;
+        if had_wrong_clocks && rng.u8(..3) == 0 {
+            correct_clocks(stage, context)?;
+        }
+    }
+    if context.clock_errors.lock().is_lasting() {
+        correct_clocks(stage, context)?;
     }
     Ok(())
 }

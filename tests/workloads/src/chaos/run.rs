@@ -10,8 +10,10 @@ use anyhow::{Context as _, Result, ensure};
 use fastrand::Rng;
 
 use super::caller::Caller;
+use super::clock_errors::now_ms;
 use super::context::Context;
-use super::stage::Stage;
+use super::faults::correct_clocks;
+use super::stage::{Stage, wrong_first_clocks};
 use super::workloads::{WORKLOADS, Workload};
 use super::{Scenario, checks, coverage, excuses, nemesis, restricted_user};
 
@@ -71,6 +73,13 @@ fn run_on(stage: &mut Stage, context: &Context) -> Result<Summary> {
     let scenario = &context.scenario;
     let mut rng = Rng::with_seed(scenario.seed);
     stage.set_up_homes(context)?;
+    if let Some((nodes, seconds)) = wrong_first_clocks(scenario) {
+        context.log(format_args!(
+            "FAULT the clocks of {nodes:?} have started {seconds} s ahead"
+        ));
+        context.clock_errors.lock().begin(seconds, now_ms());
+        correct_clocks(stage, context)?;
+    }
     let mut all = Vec::new();
     for kind in WORKLOADS.iter().filter(|it| scenario.has(it.name)) {
         let workload = (kind.set_up)(context, &mut rng)

@@ -7,8 +7,10 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use fastrand::Rng;
 
-use super::faults::FAULTS;
-use super::features::{EXCLUSIONS, HOMES, NEED_REGIONS, ON_REQUEST, SETTINGS, SHAPES, Shape};
+use super::faults::{FAULTS, can_preload};
+use super::features::{
+    EXCLUSIONS, HOMES, NEED_REGIONS, ON_REQUEST, SETTINGS, SHAPES, Shape, WRONG_FIRST_CLOCKS,
+};
 use super::gaps::Gaps;
 use super::workloads::WORKLOADS;
 
@@ -228,6 +230,7 @@ fn excludes(one: &str, other: &str) -> bool {
 fn fits(name: &str, shape: &Shape) -> bool {
     (name == shape.name || SHAPES.iter().all(|it| it.name != name))
         && (shape.has_regions() || !NEED_REGIONS.contains(&name))
+        && (name != WRONG_FIRST_CLOCKS || can_preload(shape))
         && WORKLOADS
             .iter()
             .all(|it| it.name != name || (it.fits)(shape))

@@ -20,8 +20,9 @@ use bailiwick_harness::wrong_clock::WrongClock;
 use fastrand::Rng;
 
 use super::caller::Caller;
+use super::clock_errors::draw_seconds;
 use super::context::Context;
-use super::features::{FIXED_GROUPS, HOMES, MOVING, SETTINGS};
+use super::features::{FIXED_GROUPS, HOMES, MOVING, SETTINGS, WRONG_FIRST_CLOCKS};
 use super::{Scenario, checks};
 
 /// The name by which nodes reach each other if there is a name server, and its address.
@@ -215,8 +216,13 @@ impl Libraries {
             if scenario.has("power-cut") || scenario.has("power-cut-all") {
                 libraries.logs.insert(node, UnsyncedLog::new(parent)?);
             }
-            if scenario.has("clock-step") {
+            if scenario.has("clock-step") || scenario.has(WRONG_FIRST_CLOCKS) {
                 libraries.clocks.insert(node, WrongClock::new(parent)?);
+            }
+        }
+        if let Some((nodes, seconds)) = wrong_first_clocks(scenario) {
+            for node in &nodes {
+                libraries.clocks[node].set_ahead(seconds)?;
             }
         }
         if scenario.has("name-server") {
@@ -236,6 +242,16 @@ impl Libraries {
         ];
         all.into_iter().flatten().flatten().collect()
     }
+}
+
+/// The nodes that start with wrong clocks, and the seconds by which these are ahead.
+pub(crate) fn wrong_first_clocks(scenario: &Scenario) -> Option<(Vec<u32>, i64)> {
+    let (shape, mut rng) = (scenario.shape, Rng::with_seed(scenario.seed).fork());
+    let mut nodes = shape.members[rng.usize(1..=2)].to_vec();
+    let region = shape.region_of(nodes[rng.usize(..nodes.len())]);
+    nodes.retain(|it| shape.region_of(*it) == region);
+    let error = (nodes, draw_seconds(&mut rng));
+    scenario.has(WRONG_FIRST_CLOCKS).then_some(error)
 }
 
 /// The build from which nodes are upgraded, if there is one.

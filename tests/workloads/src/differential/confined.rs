@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use super::generate::has_time;
 use super::pair::{LOOKS, with_key};
 use super::{Step, sequence};
 
@@ -20,7 +19,17 @@ const UNCONFINED: [&str; 9] = [
 ];
 /// A watched key that moves counts as changed, and a key that is loaded again may change its encoding.
 const SHOW_TRANSFERS: [&str; 2] = ["WATCH", "OBJECT"];
-const SHOW_IDLE_TIMES: [&str; 2] = ["XINFO", "XPENDING"];
+/// Commands and options that take or show a Unix time.
+const TIMESTAMP_WORDS: [&str; 8] = [
+    "EXPIREAT",
+    "PEXPIREAT",
+    "EXPIRETIME",
+    "PEXPIRETIME",
+    "EXAT",
+    "PXAT",
+    "TIME",
+    "FULL",
+];
 
 /// A sequence that uses only keys below given prefixes.
 pub(crate) struct Confined {
@@ -67,7 +76,7 @@ fn suits(step: &Step, with_times: bool) -> bool {
     let is_heavy = step.is("LCS")
         || is_among(&["SETBIT", "SETRANGE", "BITFIELD"]) && step.words.iter().any(is_far_offset);
     let is_unconfined = is_among(&UNCONFINED) || step.is("COPY") && step.has("DB");
-    let needs_clock = has_time(&step.words) || is_among(&SHOW_IDLE_TIMES);
+    let needs_clock = TIMESTAMP_WORDS.iter().any(|it| step.has(it));
     step.pause_ms == 0
         && !is_heavy
         && !is_unconfined

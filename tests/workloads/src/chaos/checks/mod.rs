@@ -5,6 +5,7 @@ pub(crate) mod level;
 mod logs;
 mod rest;
 mod signals;
+mod time;
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -19,6 +20,7 @@ use super::context::Context;
 
 pub(crate) use rest::await_rest;
 pub(crate) use signals::watch_signals;
+pub(crate) use time::check_time;
 
 /// Checks the logs and the data of all nodes. It changes their `client-view`, so it comes last.
 pub(crate) fn check_data(context: &Context) -> Result<()> {

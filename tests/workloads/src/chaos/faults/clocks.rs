@@ -1,29 +1,45 @@
-//! Wall clocks that are wrong for a moment.
+//! Wall clocks that are wrong, briefly or during further faults.
 
 use anyhow::Result;
 
-use super::Strike;
+use super::{Strike, persist};
+use crate::chaos::checks::check_time;
+use crate::chaos::clock_errors::{draw_seconds, now_ms};
+use crate::chaos::context::Context;
 use crate::chaos::excuses::Impact;
+use crate::chaos::stage::Stage;
 
-/// Sets the clocks of the leader or its region an hour forwards or backwards, for two seconds.
+/// Sets the clocks of some nodes. Half of the time, it leaves their correction to the nemesis.
 pub(crate) fn step(strike: &mut Strike<'_>) -> Result<()> {
-    let nodes = if strike.rng.bool() {
-        strike.region()
-    } else {
-        vec![strike.target.leader]
+    let nodes = match strike.rng.u8(..4) {
+        0 => vec![strike.leader_or_follower()],
+        1 => strike.majority(),
+        2 => strike.region(),
+        _ => strike.all_nodes(),
     };
-    let seconds = if strike.rng.bool() { 3600 } else { -3600 };
+    let (context, seconds) = (strike.context, draw_seconds(&mut strike.rng));
     strike.begin(Impact::default());
-    set_ahead(strike, &nodes, seconds)?;
-    strike.hold_for(2000..=2000)?;
-    set_ahead(strike, &nodes, 0)
-}
-
-fn set_ahead(strike: &Strike<'_>, nodes: &[u32], seconds: i64) -> Result<()> {
-    strike.context.log(format_args!(
+    context.log(format_args!(
         "FAULT the clocks of {nodes:?} are {seconds} s ahead"
     ));
-    nodes
-        .iter()
-        .try_for_each(|it| strike.stage.libraries.clocks[it].set_ahead(seconds))
+    context.clock_errors.lock().begin(seconds, now_ms());
+    for node in &nodes {
+        strike.stage.libraries.clocks[node].set_ahead(seconds)?;
+    }
+    strike.hold()?;
+    if strike.rng.bool() {
+        correct_clocks(strike.stage, context)?;
+    }
+    Ok(())
+}
+
+/// Corrects all clocks, and waits until clients see the right time.
+pub(crate) fn correct_clocks(stage: &Stage, context: &Context) -> Result<()> {
+    context.log(format_args!("FAULT all clocks are corrected"));
+    for clock in stage.libraries.clocks.values() {
+        clock.set_ahead(0)?;
+    }
+    persist(context, "the right time", || check_time(context))?;
+    context.clock_errors.lock().end_all(now_ms());
+    Ok(())
 }

@@ -29,6 +29,7 @@ use super::context::Context;
 use super::features::Shape;
 use super::stage::released_program;
 
+pub(crate) use clocks::correct_clocks;
 pub(crate) use groups::{Target, await_members};
 pub(crate) use operator::Operator;
 pub(crate) use strike::Strike;
@@ -67,7 +68,7 @@ pub(crate) const FAULTS: &[Fault] = &[
     harm("replace", has_peers, files::replace).with_fixed_members(),
     harm("damaged-file", has_peers, files::damage).after_upgrade().with_fixed_members(),
     harm("copied-directory", has_peers, files::use_copies).after_upgrade().with_fixed_members(),
-    harm("clock-step", can_preload, clocks::step),
+    harm("clock-step", can_preload, clocks::step).after_upgrade(),
     harm("missing-log", always, mistakes::start_without_log).after_upgrade(),
     harm("wrong-removal", has_peers, mistakes::remove_wrong_member).after_upgrade().with_fixed_members(),
     action("mistakes", always, mistakes::give_wrong_orders).after_upgrade(),
@@ -141,7 +142,7 @@ fn has_peers(shape: &Shape) -> bool {
     shape.regions.len() > 1
 }
 
-fn can_preload(_: &Shape) -> bool {
+pub(crate) fn can_preload(_: &Shape) -> bool {
     static HAS_COMPILER: LazyLock<bool> =
         LazyLock::new(|| Command::new("cc").arg("--version").output().is_ok());
     *HAS_COMPILER

@@ -7,7 +7,6 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::UNIX_EPOCH;
 
 use anyhow::{Context as _, Result, ensure};
 use bailiwick_harness::child::die_with_this_thread;
@@ -18,6 +17,7 @@ use fastrand::Rng;
 use parking_lot::Mutex;
 
 use super::{Caller, Context, Shape, Workload, WorkloadKind, open_prefixes, residency, some_nodes};
+use crate::chaos::clock_errors::now_ms;
 use crate::chaos::context::PATIENCE;
 
 pub(super) const KIND: WorkloadKind = WorkloadKind {
@@ -29,8 +29,10 @@ pub(super) const KIND: WorkloadKind = WorkloadKind {
 const WRITERS: usize = 2;
 /// Long enough for the disk tier.
 const PADDING_BYTES: usize = 600;
-/// How far a moment may be from the machine's clock, which all nodes share.
+/// How far a moment may be from the machine's clock, while the nodes' clocks are right.
 const CLOCK_ERROR_MS: i64 = 50;
+/// A node knows only that a step was between two readings of its clock.
+const STEP_NOTICE_MS: i64 = 1000;
 /// Time between two restores during the faults.
 const RESTORE_PERIOD_MS: i64 = 8000;
 /// Bounds the backup, and the log that a restore replays.
@@ -126,12 +128,17 @@ impl Workload for Backups {
 
     fn check(&self, context: &Context) -> Result<()> {
         await_status_ok(context)?;
-        let end_ms = now_ms() + CLOCK_ERROR_MS;
+        let end_ms = context.eventually("a time that no wrong clock has shown", || {
+            let end_ms = now_ms() + CLOCK_ERROR_MS;
+            ensure!(!is_ambiguous(context, end_ms), "{end_ms} is ambiguous");
+            Ok(end_ms)
+        })?;
         let spans = await_restorable(context, end_ms, || self.restorable_spans())?;
         self.restore(context, end_ms, false)?;
         let mut rng = Rng::with_seed(context.scenario.seed);
-        for span in spans.iter().cycle().take(3) {
-            self.restore(context, rng.i64(span.clone()), true)?;
+        let drawn = spans.iter().cycle().take(100).map(|it| rng.i64(it.clone()));
+        for at_ms in drawn.filter(|it| !is_ambiguous(context, *it)).take(3) {
+            self.restore(context, at_ms, true)?;
         }
         self.run_tool(&["backup", "verify"])?.check()
     }
@@ -161,7 +168,7 @@ impl Backups {
                 .split_once(" to ")
                 .and_then(|(from, to)| parse_moment(from).zip(parse_moment(to)));
             let (from, to) = ends.with_context(|| listing.clone())?;
-            spans.extend((to >= oldest_ms).then_some(from.max(oldest_ms)..=to));
+            spans.extend(Some(from.max(oldest_ms)..=to).filter(|it| !it.is_empty()));
         }
         Ok(spans)
     }
@@ -177,24 +184,48 @@ impl Backups {
         );
         let outcome = self.run_tool(&words)?;
         context.log(format_args!("RESTORE of {at}: {outcome:?}"));
+        // Only now is it known, since a clock may have been set back while the tool ran.
+        if is_ambiguous(context, at_ms) {
+            return self.restore_without_time(context);
+        }
         outcome.check().with_context(|| format!("restoring {at}"))?;
         let node = launch.start()?;
-        self.check_restored(context, node.connect()?, at_ms)
+        self.check_restored(context, node.connect()?, Some(at_ms))
     }
 
-    fn check_restored(&self, context: &Context, mut client: Client, at_ms: i64) -> Result<()> {
+    /// Restores the latest moment, whose transactions must be whole whatever the clocks say.
+    fn restore_without_time(&self, context: &Context) -> Result<()> {
+        // Their gaps need `--partial`, with which the latest moment need not be one of all groups.
+        if context.scenario.has(open_prefixes::KIND.name) {
+            return Ok(());
+        }
+        let launch = Launch::unsynced()?;
+        let data = launch.data_path().display().to_string();
+        let outcome = self.run_tool(&["restore", "--data", &data])?;
+        context.log(format_args!("RESTORE of the latest moment: {outcome:?}"));
+        outcome.check().context("restoring the latest moment")?;
+        let node = launch.start()?;
+        self.check_restored(context, node.connect()?, None)
+    }
+
+    fn check_restored(
+        &self,
+        context: &Context,
+        mut client: Client,
+        at_ms: Option<i64>,
+    ) -> Result<()> {
         for (writer, receipts) in self.receipts.iter().enumerate() {
             let mut counts = Vec::new();
             for key in counters(context, writer) {
                 let padding = client.call(["HGET", &key, "padding"])?;
                 ensure!(
                     padding.text() == "p".repeat(PADDING_BYTES),
-                    "restored at {at_ms}, {key} has {padding:?}"
+                    "restored at {at_ms:?}, {key} has {padding:?}"
                 );
                 counts.push(client.call(["HGET", &key, "count"])?.text().parse()?);
             }
             check_counts(&counts, &receipts.lock(), at_ms)
-                .with_context(|| format!("writer {writer}, restored at {at_ms}"))?;
+                .with_context(|| format!("writer {writer}, restored at {at_ms:?}"))?;
         }
         Ok(())
     }
@@ -238,12 +269,15 @@ impl ToolOutcome {
     }
 }
 
-fn check_counts(counts: &[i64], receipts: &[Receipt], at_ms: i64) -> Result<()> {
+fn check_counts(counts: &[i64], receipts: &[Receipt], at_ms: Option<i64>) -> Result<()> {
     let count = counts[0];
     ensure!(
         counts.iter().all(|it| *it == count),
         "a transaction is there in part: {counts:?}"
     );
+    let Some(at_ms) = at_ms else {
+        return Ok(());
+    };
     for receipt in receipts {
         match receipt.count <= count {
             true => ensure!(
@@ -291,8 +325,10 @@ fn counters(context: &Context, writer: usize) -> Vec<String> {
     context.keys(&format!("backed-up-{writer}"))
 }
 
-fn now_ms() -> i64 {
-    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64
+/// Whether a clock error leaves it open which moment this time means.
+fn is_ambiguous(context: &Context, at_ms: i64) -> bool {
+    let errors = context.clock_errors.lock();
+    errors.is_ambiguous(at_ms + STEP_NOTICE_MS, now_ms()) || errors.is_ambiguous(at_ms, now_ms())
 }
 
 /// Parses a text that begins like `2026-12-26 09:14:03.417Z`.
@@ -324,8 +360,9 @@ mod tests {
             acknowledged_ms: count * 1000 + 500,
         });
         let accepted = [[1, 1], [2, 2], [0, 0], [1, 2], [3, 3]]
-            .map(|it| check_counts(&it, &receipts, 2200).is_ok());
+            .map(|it| check_counts(&it, &receipts, Some(2200)).is_ok());
         assert_eq!(accepted, [true, true, false, false, false]);
+        assert_fails(check_counts(&[1, 2], &receipts, None), "in part");
     }
 
     #[test]
@@ -380,7 +417,7 @@ mod tests {
                 "padding" => Value::bytes("p".repeat(bytes)),
                 _ => Value::bytes("0"),
             });
-            backups.check_restored(&mock, mock.connect().unwrap(), 0)
+            backups.check_restored(&mock, mock.connect().unwrap(), Some(0))
         };
         check(PADDING_BYTES).unwrap();
         assert_fails(check(1), "backed-up-0 has");

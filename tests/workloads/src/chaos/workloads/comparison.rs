@@ -1,7 +1,8 @@
 //! Generated commands get the same replies as from Redis, on keys in up to three homes.
 //!
 //! Redis repeats what Bailiwick has answered. After a failure the two may differ, so the client
-//! begins another sequence, on new keys.
+//! begins another sequence, on new keys. It does the same if a clock is set during a sequence with
+//! timestamps, since Redis keeps the right time.
 
 use anyhow::{Context as _, Result, bail};
 use bailiwick_frame::Protocol;
@@ -13,6 +14,7 @@ use parking_lot::Mutex;
 use super::support::is_restricted;
 use super::{Workload, WorkloadKind, pick};
 use crate::chaos::caller::Caller;
+use crate::chaos::clock_errors::now_ms;
 use crate::chaos::context::Context;
 use crate::chaos::excuses::Trouble;
 use crate::chaos::features::SETTINGS;
@@ -40,6 +42,15 @@ struct Replay {
     referee: Referee,
     /// True if it only remains to delete its keys.
     is_over: bool,
+    /// When it began, if it may give or read timestamps.
+    timestamps_since_ms: Option<i64>,
+}
+
+impl Replay {
+    fn is_comparable(&self, context: &Context) -> bool {
+        self.timestamps_since_ms
+            .is_none_or(|it| !context.clock_errors.lock().has_any_since(it))
+    }
 }
 
 fn set_up(context: &Context, _: &mut Rng) -> Result<Box<dyn Workload>> {
@@ -87,7 +98,8 @@ impl Workload for Comparison {
             Some(length) => steps.drain(..length).collect(),
             None => looks.clone(),
         };
-        let Some(replies) = exchange(caller, &batch) else {
+        let replies = exchange(caller, &batch);
+        let Some(replies) = replies.filter(|_| replay.is_comparable(caller.context)) else {
             // A transaction may be open.
             caller.disconnect();
             replay.is_over = true;
@@ -102,7 +114,7 @@ impl Workload for Comparison {
             .clients
             .iter()
             .filter_map(|it| it.lock().take())
-            .filter(|it| !it.is_over)
+            .filter(|it| !it.is_over && it.is_comparable(context))
         {
             let looks = &replay.sequence.looks;
             let replies = context.eventually("the last looks", || {
@@ -119,12 +131,9 @@ impl Comparison {
         let seed = rng.u64(..);
         let all = context.keys(&format!("compared:{seed:x}:"));
         let prefixes = Vec::from_iter((0..rng.usize(1..=3)).map(|_| pick(&all, rng).clone()));
-        let mut sequence = Confined::generate(
-            seed,
-            GENERATED_STEPS,
-            &prefixes,
-            !context.scenario.has("clock-step"),
-        );
+        let began_ms = now_ms();
+        let with_timestamps = !context.clock_errors.lock().has_any_since(began_ms);
+        let mut sequence = Confined::generate(seed, GENERATED_STEPS, &prefixes, with_timestamps);
         if is_restricted(context) {
             // They may be in a transaction, so no other connection can run them.
             sequence.steps.retain(|it| !needs_all_rights(it));
@@ -133,6 +142,7 @@ impl Comparison {
             sequence,
             referee: self.referee()?,
             is_over: false,
+            timestamps_since_ms: with_timestamps.then_some(began_ms),
         })
     }
 

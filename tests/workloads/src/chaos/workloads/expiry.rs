@@ -8,7 +8,7 @@ use bailiwick_harness::client::Value;
 use fastrand::Rng;
 use parking_lot::Mutex;
 
-use super::support::{CLOCK_SLACK_US, finish, has_clock_stepped, run_in_any_form};
+use super::support::{CLOCK_SLACK_US, finish, run_in_any_form};
 use super::{Workload, WorkloadKind, pick};
 use crate::chaos::caller::Caller;
 use crate::chaos::context::Context;
@@ -156,10 +156,8 @@ impl Mortal {
 
     fn judge(&self, context: &Context, sight: Sight, invoked: u64) -> Result<()> {
         let now = context.now();
-        let is_right =
-            self.explains(sight, invoked..now) || has_clock_stepped(context, self.born.start..now);
         ensure!(
-            is_right,
+            self.explains(sight, invoked..now),
             "between {invoked} and {now}, the lifetime of {self:?} is wrong: {sight:?}"
         );
         Ok(())
@@ -206,10 +204,10 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_key_and_a_lost_expiry_fail_and_a_clock_step_excuses_only_the_first() {
-        let look = |reply: Value, fault: &'static str| {
+    fn a_lost_key_and_a_lost_expiry_fail_even_during_a_clock_step() {
+        let look = |reply: Value| {
             let mock = Mock::always(reply);
-            mock.episodes.lock().push(episode(fault, &[]));
+            mock.episodes.lock().push(episode("clock-step", &[]));
             let mortal = Mortal {
                 key: "key".into(),
                 is_field: false,
@@ -218,9 +216,8 @@ mod tests {
             };
             mortal.look(&mut mock.caller(), &mut Rng::with_seed(0))
         };
-        look(Value::bytes("value"), "move").unwrap();
-        assert_fails(look(Value::Null, "move"), "is wrong: Absent");
-        look(Value::Null, "clock-step").unwrap();
-        assert_fails(look(Value::Integer(-1), "clock-step"), "is answered with");
+        look(Value::bytes("value")).unwrap();
+        assert_fails(look(Value::Null), "is wrong: Absent");
+        assert_fails(look(Value::Integer(-1)), "is answered with");
     }
 }

@@ -13,9 +13,7 @@ use bailiwick_harness::client::Value;
 use fastrand::Rng;
 use parking_lot::Mutex;
 
-use super::support::{
-    CLOCK_SLACK_US, finish, has_clock_stepped, in_focus, is_upgraded, lines, run_in_any_form,
-};
+use super::support::{CLOCK_SLACK_US, finish, in_focus, is_upgraded, lines, run_in_any_form};
 use super::{Workload, WorkloadKind, pick};
 use crate::chaos::caller::Caller;
 use crate::chaos::context::Context;
@@ -101,12 +99,6 @@ impl Workload for Locks {
             finish(context, || self.spin(&key, 1, &mut caller))
                 .with_context(|| format!("acquiring {key}"))?;
             let mut holds = self.holds.lock().remove(&key).unwrap_or_default();
-            for hold in holds
-                .iter_mut()
-                .filter(|it| has_clock_stepped(context, it.acquired.start..it.until))
-            {
-                hold.until = 0;
-            }
             check_holds(&mut holds).context(key)?;
         }
         Ok(())
@@ -137,10 +129,8 @@ impl Locks {
             let Ok(reply) = caller.run(&command) else {
                 return Ok(false);
             };
-            let may_be_lost =
-                context.now() >= hold.until || has_clock_stepped(context, invoked..context.now());
             ensure!(
-                reply == expected || may_be_lost,
+                reply == expected || context.now() >= hold.until,
                 "{command:.80} returns {reply:?} during {hold:?}"
             );
             Ok(reply == expected)

@@ -1,7 +1,5 @@
 //! Requests and questions about the run that several workloads share.
 
-use std::ops::Range;
-
 use anyhow::{Result, bail};
 use fastrand::Rng;
 
@@ -58,15 +56,6 @@ pub(super) fn upgraded_at(context: &Context) -> u64 {
     let episodes = context.episodes.lock();
     let upgrade = episodes.iter().find(|it| it.name == "upgrade");
     upgrade.and_then(|it| it.ended).unwrap_or(u64::MAX)
-}
-
-/// Whether a clock was wrong during this time, which may end a lifetime early.
-pub(super) fn has_clock_stepped(context: &Context, time: Range<u64>) -> bool {
-    context
-        .episodes
-        .lock()
-        .iter()
-        .any(|it| it.name == "clock-step" && it.overlaps(time.start, time.end))
 }
 
 /// Whether the episode has removed, damaged or exchanged files of this node. A stall does not.
