@@ -1,7 +1,7 @@
 //! [`TimeShift`]: converts the times of a key from one clock to another.
 //!
-//! These are its expiry, its access clock, the expiries of hash fields, and the times of consumers
-//! and pending entries. Stream IDs are data and stay; the records of producers expire by them.
+//! These are its expiry, its access clock, the expiries of hash fields, and the times of consumers,
+//! pending entries and producers' records. Stream IDs are data and stay.
 //!
 //! [`TimeShift::entry`], [`TimeShift::value`] and [`TimeShift::object`] are in `entry/shift.rs`.
 //! Patches are shifted by their writer.

@@ -57,7 +57,9 @@ impl TimeShift {
 fn has_times(value: ValueRef<'_>) -> bool {
     match value {
         ValueRef::Object(ObjectRef::Hash(hash)) => hash.next_expiry_ms().is_some(),
-        ValueRef::Object(ObjectRef::Stream(stream)) => stream.groups().next().is_some(),
+        ValueRef::Object(ObjectRef::Stream(stream)) => {
+            stream.groups().next().is_some() || stream.producers().is_some()
+        }
         _ => false,
     }
 }

@@ -111,13 +111,11 @@ fn edit_stream(stream: &mut Stream, dice: &mut Dice, name: &[u8]) {
         })),
         12..=30 => drop(stream.delete([some, stream.top_id()][dice.below(2)])),
         31..=90 => stream.append(id(last + 1), &[(b"f", name)], &layout().thresholds),
-        91..=110 => stream
-            .producers_mut(&layout().thresholds)
-            .add(ProducerRecord {
-                id: some,
-                producer: group.into(),
-                message: name.into(),
-            }),
+        91..=110 => stream.producers_mut(&layout().thresholds).add_at(
+            ProducerRecord::new(some, group.into(), name.into()),
+            now_ms,
+            crate::ClockOffset(now_ms % 3),
+        ),
         111 => stream.remove_expired_records(100_000 + now_ms),
         _ => drop(stream.edit_group(&group, |group, _| {
             let name = dice.word(5);

@@ -32,20 +32,19 @@ pub(super) fn take(input: &mut Input<'_>) -> Result<RdbProducers, Stop> {
     for _ in 0..input.count(2)? {
         let producer: Arc<[u8]> = input.string()?.into();
         for _ in 0..input.count(3)? {
-            records.push(ProducerRecord {
-                producer: producer.clone(),
-                message: input.string()?.into(),
-                id: StreamId {
-                    ms: input.length()?,
-                    seq: input.length()?,
-                },
-            });
+            let message = input.string()?.into();
+            let id = StreamId {
+                ms: input.length()?,
+                seq: input.length()?,
+            };
+            records.push(ProducerRecord::new(id, producer.clone(), message));
         }
     }
     let head = ProducersHead {
         limits,
         added: input.length()?,
         duplicates: input.length()?,
+        top_unix_ms: 0,
     };
     Ok(RdbProducers { head, records })
 }

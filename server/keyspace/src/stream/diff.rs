@@ -227,11 +227,11 @@ impl Stream {
         let is_done = patch::merge(cursors, out, |old, new, out| {
             let (action, record) = match (walk, old, new) {
                 (OLD_RECORDS, Some((_, record)), None) => (REMOVE_RECORD, record),
-                (NEW_RECORDS, None, Some((_, record))) => (PUT_RECORD, record),
+                (NEW_RECORDS, _, Some((_, record))) if old != new => (PUT_RECORD, record),
                 _ => return,
             };
             value.clear();
-            record.put(&mut value);
+            record.put(out.shift, &mut value);
             out.step(action, 0, b"", &value);
         });
         if is_done {

@@ -236,8 +236,11 @@ impl Stream {
         true
     }
 
-    /// Shifts the times of all groups.
+    /// Shifts the times of all groups and producers.
     pub(crate) fn shift_times(&mut self, shift: TimeShift) {
+        if let Some(producers) = &mut self.body.producers {
+            producers.shift_times(shift);
+        }
         let names: Vec<_> = self.body.groups.keys().cloned().collect();
         for name in names {
             self.edit_group(&name, |group, _| group.shift_times(shift));
@@ -283,6 +286,13 @@ impl Stream {
             producers.head.limits = ProducerLimits::of(settings);
             producers
         })
+    }
+
+    /// Tells the producers, if there are any, that an entry was added at this Unix time.
+    pub fn note_clock(&mut self, unix_ms: i64) {
+        if let Some(producers) = &mut self.body.producers {
+            producers.head.top_unix_ms = producers.head.top_unix_ms.max(unix_ms);
+        }
     }
 
     /// Removes a limited number of the producers' expired records.

@@ -4,11 +4,11 @@
 //! ```text
 //! pieces   = head | node * | (group | deliveries *) * | records *
 //! head     = last ID | greatest deleted ID | entries added | nodes | groups
-//!          | [duration | maximum records | records added | duplicates | records]
+//!          | [duration | maximum records | records added | duplicates | top Unix time | records]
 //! group    = name | last ID | entries read + 1, or 0 | pending | consumers
 //!          | (name | seen i64 | 0, or 1 and active i64) *
 //! deliveries = (ID | consumer | delivered i64 | deliveries) *
-//! records  = (ID | producer | message) *
+//! records  = (ID | producer | message | since) *
 //! ```
 //!
 //! Nodes are encoded by `node`. Groups and consumers are in the order of their names, and a pending
@@ -24,6 +24,7 @@ use super::bytes::{SliceReader, put_id, put_number, put_signed, put_string};
 use super::group::{Group, NOBODY, Pending, Slot};
 use super::node::StreamNode;
 use super::{Parts, ProducerRecord, Producers, ProducersHead, Stream, StreamId};
+use crate::TimeShift;
 use crate::layout::Thresholds;
 
 /// Number of pending entries in a piece.
@@ -81,7 +82,11 @@ impl Stream {
                     .records
                     .skip((number - first) * RECORDS)
                     .take(RECORDS);
-                write(&mut |out| records.by_ref().for_each(|(_, record)| record.put(out)));
+                write(&mut |out| {
+                    records
+                        .by_ref()
+                        .for_each(|(_, record)| record.put(TimeShift::ZERO, out));
+                });
             }
         }
     }

@@ -1,7 +1,7 @@
 //! The records by which a stream recognizes a message that its producer sends again.
 //!
-//! A record expires by the time in the ID of its entry. Invariant: expired records are removed only
-//! by writes, so replicas hold the same ones, and commands treat them as absent until then.
+//! A record expires in steady time. Invariant: expired records are removed only by writes,
+//! so replicas hold the same ones, and commands treat them as absent until then.
 
 use std::mem::size_of;
 use std::ops::RangeInclusive;
@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::bytes::{SliceReader, put_id, put_number, put_string};
+use super::bytes::{SliceReader, put_id, put_number, put_signed, put_string};
 use super::id::StreamId;
 use super::id_map::IdMap;
-use crate::{Threshold, Thresholds};
+use crate::{ClockOffset, Threshold, Thresholds, TimeShift};
 
 /// Maximum number of expired records that one command removes.
 const EXPIRED_AT_ONCE: usize = 256;
@@ -39,9 +39,8 @@ impl ProducerLimits {
         }
     }
 
-    fn has_expired(self, id: StreamId, now_ms: i64) -> bool {
-        let end_ms = id.ms.saturating_add(self.duration_s.saturating_mul(1000));
-        u64::try_from(now_ms).is_ok_and(|now_ms| end_ms <= now_ms)
+    fn has_expired(self, since_ms: i64, now_ms: i64) -> bool {
+        since_ms.saturating_add_unsigned(self.duration_s.saturating_mul(1000)) <= now_ms
     }
 }
 
@@ -59,6 +58,8 @@ pub struct ProducersHead {
     pub added: u64,
     /// Number of repeated messages ever recognized.
     pub duplicates: u64,
+    /// The highest Unix time at which an entry was added. Like the IDs, it is never shifted.
+    pub top_unix_ms: i64,
 }
 
 impl ProducersHead {
@@ -67,6 +68,7 @@ impl ProducersHead {
         put_number(out, self.limits.max_records);
         put_number(out, self.added);
         put_number(out, self.duplicates);
+        put_signed(out, self.top_unix_ms);
     }
 
     pub(super) fn take(reader: &mut SliceReader<'_>) -> Option<Self> {
@@ -77,6 +79,7 @@ impl ProducersHead {
             },
             added: reader.number()?,
             duplicates: reader.number()?,
+            top_unix_ms: reader.signed()?,
         })
     }
 }
@@ -87,13 +90,29 @@ pub struct ProducerRecord {
     pub id: StreamId,
     pub producer: Arc<[u8]>,
     pub message: Box<[u8]>,
+    /// The time from which its lifetime counts.
+    since_ms: i64,
 }
 
 impl ProducerRecord {
-    pub(super) fn put(&self, out: &mut Vec<u8>) {
+    /// Creates a record that is as old as its ID, as in Redis. That is a Unix time, which
+    /// [`Producers::add_at`] or a [`TimeShift`] makes steady.
+    #[must_use]
+    pub fn new(id: StreamId, producer: Arc<[u8]>, message: Box<[u8]>) -> Self {
+        let since_ms = i64::try_from(id.ms).unwrap_or(i64::MAX);
+        Self {
+            id,
+            producer,
+            message,
+            since_ms,
+        }
+    }
+
+    pub(super) fn put(&self, shift: TimeShift, out: &mut Vec<u8>) {
         put_id(out, self.id);
         put_string(out, &self.producer);
         put_string(out, &self.message);
+        put_signed(out, shift.time(self.since_ms));
     }
 
     pub(super) fn take(reader: &mut SliceReader<'_>) -> Option<Self> {
@@ -101,6 +120,7 @@ impl ProducerRecord {
             id: reader.id()?,
             producer: reader.string()?.into(),
             message: reader.string()?.into(),
+            since_ms: reader.signed()?,
         })
     }
 
@@ -116,7 +136,7 @@ impl ProducerRecord {
     }
 }
 
-/// Orders records by age. Several may refer to one entry.
+/// Orders records by their entries. Several may refer to the same one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ProducerKey {
     id: StreamId,
@@ -132,6 +152,8 @@ pub struct Producers {
     pub(super) records: IdMap<Arc<ProducerRecord>, ProducerKey>,
     by_message: IdMap<StreamId, u128>,
     by_producer: IdMap<(), (u128, ProducerKey)>,
+    /// After a clock step, this order can differ from that of the IDs.
+    by_age: IdMap<(), (i64, ProducerKey)>,
     /// Number of records of each producer that has any.
     counts: IdMap<u64, u128>,
     record_bytes: usize,
@@ -141,8 +163,21 @@ impl Producers {
     /// Returns the entry that a message became, if that is still remembered.
     #[must_use]
     pub fn find(&self, producer: &[u8], message: &[u8], now_ms: i64) -> Option<StreamId> {
-        let id = self.by_message.get(digest_of(producer, message));
-        id.filter(|&id| !self.head.limits.has_expired(id, now_ms))
+        let digest = digest_of(producer, message);
+        let id = self.by_message.get(digest)?;
+        let record = self.records.get(ProducerKey { id, digest })?;
+        (!self.head.limits.has_expired(record.since_ms, now_ms)).then_some(id)
+    }
+
+    /// Like [`Self::add`], for a [new](ProducerRecord::new) record in a group with this clock.
+    pub fn add_at(&mut self, mut record: ProducerRecord, now_ms: i64, offset: ClockOffset) {
+        // An ID that the clock has reached before is ahead only because of a step back.
+        let was_reached = record.since_ms <= self.head.top_unix_ms;
+        record.since_ms = offset.steady(record.since_ms);
+        if was_reached {
+            record.since_ms = record.since_ms.min(now_ms);
+        }
+        self.add(record);
     }
 
     /// Remembers a message, and forgets the oldest one of a producer that then has too many.
@@ -185,9 +220,10 @@ impl Producers {
     /// Returns the numbers of producers and of records, without expired ones.
     #[must_use]
     pub fn tracked(&self, now_ms: i64) -> (usize, usize) {
-        let has_expired = |key: &ProducerKey| self.head.limits.has_expired(key.id, now_ms);
         let (mut counts, mut records) = (self.counts.clone(), self.records.len());
-        for (_, record) in self.records.skip(0).take_while(|(key, _)| has_expired(key)) {
+        let ages = self.by_age.skip(0).map(|(age, ())| age);
+        let expired = ages.take_while(|it| self.head.limits.has_expired(it.0, now_ms));
+        for record in expired.filter_map(|(_, key)| self.records.get(key)) {
             count_down(&mut counts, xxh3_128(&record.producer));
             records -= 1;
         }
@@ -196,10 +232,22 @@ impl Producers {
 
     pub(super) fn remove_expired(&mut self, now_ms: i64) {
         for _ in 0..EXPIRED_AT_ONCE {
-            match self.records.ends() {
-                Some((key, _)) if self.head.limits.has_expired(key.id, now_ms) => self.remove(key),
+            match self.by_age.ends() {
+                Some(((since_ms, key), _)) if self.head.limits.has_expired(since_ms, now_ms) => {
+                    self.remove(key)
+                }
                 _ => return,
             };
+        }
+    }
+
+    pub(super) fn shift_times(&mut self, shift: TimeShift) {
+        let old = std::mem::take(self);
+        self.head = old.head;
+        for record in old.records_from(StreamId::MIN) {
+            let mut record = Arc::unwrap_or_clone(record);
+            record.since_ms = shift.time(record.since_ms);
+            self.insert(record);
         }
     }
 
@@ -211,6 +259,7 @@ impl Producers {
         }
         self.by_message.insert(key.digest, key.id);
         self.by_producer.insert((producer, key), ());
+        self.by_age.insert((record.since_ms, key), ());
         self.counts
             .insert(producer, self.counts.get(producer).unwrap_or(0) + 1);
         self.record_bytes += record.heap_bytes();
@@ -225,6 +274,7 @@ impl Producers {
         let producer = xxh3_128(&record.producer);
         self.by_message.remove(key.digest);
         self.by_producer.remove((producer, key));
+        self.by_age.remove((record.since_ms, key));
         count_down(&mut self.counts, producer);
         self.record_bytes -= record.heap_bytes();
         true
@@ -235,6 +285,7 @@ impl Producers {
             + self.records.heap_bytes()
             + self.by_message.heap_bytes()
             + self.by_producer.heap_bytes()
+            + self.by_age.heap_bytes()
             + self.counts.heap_bytes()
             + self.record_bytes
     }

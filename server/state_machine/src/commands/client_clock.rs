@@ -4,7 +4,7 @@
 
 use bailiwick_keyspace::{ClockOffset, Expiry, TimeShift};
 
-use super::{ReadContext, WriteContext};
+use super::WriteContext;
 
 /// The time of a command as clients see it.
 #[derive(Clone, Copy)]
@@ -14,13 +14,6 @@ pub(super) struct ClientClock {
 }
 
 impl ClientClock {
-    fn new(now_ms: i64, offset: ClockOffset) -> Self {
-        Self {
-            unix_ms: offset.visible(now_ms),
-            offset,
-        }
-    }
-
     /// Returns the deadline to store for a Unix time.
     pub(super) fn deadline(self, unix_ms: i64) -> i64 {
         TimeShift(self.offset.0).reversed().expiry(unix_ms)
@@ -35,15 +28,13 @@ impl ClientClock {
     }
 }
 
-impl ReadContext<'_> {
-    pub(super) fn client_clock(&self) -> ClientClock {
-        ClientClock::new(self.now_ms, self.keyspace.clock_offset)
-    }
-}
-
 impl WriteContext<'_> {
     pub(super) fn client_clock(&self) -> ClientClock {
-        ClientClock::new(self.now_ms, self.keyspace.clock_offset)
+        let offset = self.keyspace.clock_offset;
+        ClientClock {
+            unix_ms: offset.visible(self.now_ms),
+            offset,
+        }
     }
 }
 

@@ -176,3 +176,38 @@ fn a_waiter_from_a_group_that_is_ahead_arrives_now() {
     let blocked = format!("+BLOCKED {UNIX_MS} 0");
     check(&mut with_offset(0), &[(&block, &blocked)]);
 }
+
+#[test]
+fn messages_from_before_during_and_after_a_step_are_remembered_equally_long() {
+    let add = |it: &mut Fixture, message| run(it, &format!("XADD s IDMP p {message} * f v"));
+    for step in OFFSETS {
+        let (mut fixture, mut originals) = (with_offset(0), Vec::new());
+        for (message, offset) in [(0, 0), (1, step), (2, 0)] {
+            fixture.now_ms = UNIX_MS + message;
+            fixture.keyspace.clock_offset = ClockOffset(offset);
+            originals.push((message, add(&mut fixture, message)));
+        }
+        fixture.now_ms = UNIX_MS + 99_999;
+        for (message, original) in originals {
+            for offset in [step, 0] {
+                fixture.keyspace.clock_offset = ClockOffset(offset);
+                run(&mut fixture, "XTRIM s MAXLEN 9");
+                assert_eq!(add(&mut fixture, message), original, "{step}");
+            }
+            fixture.now_ms += 1;
+            assert_ne!(add(&mut fixture, message), original, "{step}");
+        }
+    }
+}
+
+#[test]
+fn a_record_with_an_id_that_a_client_has_set_ahead_expires_by_it_as_in_redis() {
+    let (mut fixture, add) = (with_offset(0), "XADD s IDMP p m * f v");
+    run(&mut fixture, "XADD s IDMP p earlier * f v");
+    run(&mut fixture, &format!("XADD s {} f v", UNIX_MS + YEAR_MS));
+    let original = run(&mut fixture, add);
+    fixture.now_ms += YEAR_MS + 99_999;
+    assert_eq!(run(&mut fixture, add), original);
+    fixture.now_ms += 1;
+    assert_ne!(run(&mut fixture, add), original);
+}

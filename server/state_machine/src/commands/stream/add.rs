@@ -218,20 +218,22 @@ fn xadd(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
         write_id(original, out);
         return Ok(());
     }
-    let unix_ms = ctx.client_clock().unix_ms;
-    let id = choose_id(options.id, last_id, unix_ms)?;
+    let (now_ms, clock) = (ctx.now_ms, ctx.client_clock());
+    let id = choose_id(options.id, last_id, clock.unix_ms)?;
     if words.iter().map(<[u8]>::len).sum::<usize>() > ENTRY_MAX_BYTES {
         return Err(TOO_LARGE);
     }
     let thresholds = ctx.keyspace.thresholds;
     let trimmed = ctx.edit_or_create(key, |stream: &mut Stream| {
         stream.append(id, &pairs, &thresholds);
-        stream.remove_expired_records(unix_ms);
+        stream.remove_expired_records(now_ms);
         if let Some(record) = record {
+            let record = ProducerRecord::new(id, record.producer, record.message);
             stream
                 .producers_mut(&thresholds)
-                .add(ProducerRecord { id, ..record });
+                .add_at(record, now_ms, clock.offset);
         }
+        stream.note_clock(clock.unix_ms);
         let trimmed = options.trim.map_or_else(Trimmed::default, |trim| {
             stream.trim_with(trim, options.references.unwrap_or_default())
         });
@@ -272,9 +274,9 @@ fn xtrim(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
     let trim = options
         .trim
         .expect("options without a strategy were refused");
-    let unix_ms = ctx.client_clock().unix_ms;
+    let now_ms = ctx.now_ms;
     let trimmed = ctx.edit(args.arg(1), |stream: &mut Stream| {
-        stream.remove_expired_records(unix_ms);
+        stream.remove_expired_records(now_ms);
         let trimmed = stream.trim_with(trim, options.references.unwrap_or_default());
         let changes = trimmed.count;
         (trimmed, changes)

@@ -168,9 +168,7 @@ fn shows_all_fields(ctx: &ReadContext<'_>) -> bool {
 fn write_producers(ctx: &ReadContext<'_>, stream: &Stream, out: &mut Encoder<'_>) {
     let head = stream.producers().map(|it| it.head);
     let limits = head.map_or(ProducerLimits::of(&ctx.keyspace.thresholds), |it| it.limits);
-    let tracked = stream
-        .producers()
-        .map(|it| it.tracked(ctx.client_clock().unix_ms));
+    let tracked = stream.producers().map(|it| it.tracked(ctx.now_ms));
     let (head, (producers, records)) = head.zip(tracked).unwrap_or_default();
     number("idmp-duration", limits.duration_s as i64, out);
     number("idmp-maxsize", limits.max_records as i64, out);

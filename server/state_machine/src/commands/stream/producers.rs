@@ -81,13 +81,10 @@ impl<'a> ProducerOption<'a> {
 
     /// Returns the record of a message with this content, which has no entry yet.
     pub(super) fn record(self, pairs: Pairs<'_>) -> ProducerRecord {
-        ProducerRecord {
-            id: StreamId::MIN,
-            producer: self.producer.into(),
-            message: self
-                .message
-                .map_or_else(|| content_digest(pairs), Box::from),
-        }
+        let message = self
+            .message
+            .map_or_else(|| content_digest(pairs), Box::from);
+        ProducerRecord::new(StreamId::MIN, self.producer.into(), message)
     }
 }
 
@@ -124,8 +121,7 @@ pub(super) fn note_duplicate(
     wanted: NewId,
 ) -> Result<Option<StreamId>, CommandError> {
     let producers = ctx.peek_object::<Stream>(key)?.and_then(Stream::producers);
-    let unix_ms = ctx.client_clock().unix_ms;
-    let found = producers.and_then(|it| it.find(&record.producer, &record.message, unix_ms));
+    let found = producers.and_then(|it| it.find(&record.producer, &record.message, ctx.now_ms));
     // A master sends a new message with its ID, and a duplicate with `*`.
     let original = match is_from_master(ctx) {
         true => (wanted == NewId::Auto).then(|| found.unwrap_or_default()),
@@ -140,9 +136,9 @@ pub(super) fn note_duplicate(
 }
 
 fn edit(ctx: &mut WriteContext<'_>, key: &[u8], change: impl FnOnce(&mut Producers)) -> Outcome {
-    let (settings, unix_ms) = (ctx.keyspace.thresholds, ctx.client_clock().unix_ms);
+    let (settings, now_ms) = (ctx.keyspace.thresholds, ctx.now_ms);
     ctx.edit(key, |stream: &mut Stream| {
-        stream.remove_expired_records(unix_ms);
+        stream.remove_expired_records(now_ms);
         (change(stream.producers_mut(&settings)), 0)
     })?;
     Ok(())
@@ -219,16 +215,13 @@ fn xidmprecord(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>
         return Err(CommandError::text("ERR No such message in stream"));
     }
     let producers = stream.producers();
-    match producers.and_then(|it| it.find(producer, message, ctx.client_clock().unix_ms)) {
+    match producers.and_then(|it| it.find(producer, message, ctx.now_ms)) {
         Some(known) if known == id => {}
         Some(_) if !is_from_master(ctx) => return Err(OTHER_ENTRY),
         _ => {
-            let record = ProducerRecord {
-                id,
-                producer: producer.into(),
-                message: message.into(),
-            };
-            edit(ctx, key, |producers| producers.add(record))?;
+            let record = ProducerRecord::new(id, producer.into(), message.into());
+            let (now_ms, offset) = (ctx.now_ms, ctx.keyspace.clock_offset);
+            edit(ctx, key, |it| it.add_at(record, now_ms, offset))?;
             ctx.note_changes(1);
         }
     }

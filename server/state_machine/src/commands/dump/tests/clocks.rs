@@ -98,3 +98,18 @@ fn expiries_of_a_master_count_from_its_own_time() {
         assert!(copy.contains(&at), "{copy}");
     }
 }
+
+#[test]
+fn a_restored_record_of_a_producer_is_as_old_as_its_id() {
+    let (mut source, add) = (group_with(HOUR), "XADD x IDMP p m * f v");
+    let original = run(&mut source, add);
+    let dump = quoted(ReplyRef::bulk(&run_raw(&mut source, "DUMP x")).unwrap());
+    for offset_ms in [0, HOUR, -HOUR] {
+        let mut target = group_with(offset_ms);
+        target.now_ms += 99_999;
+        run(&mut target, &format!("RESTORE x 0 {dump}"));
+        assert_eq!(run(&mut target, add), original);
+        target.now_ms += 1;
+        assert_ne!(run(&mut target, add), original);
+    }
+}
