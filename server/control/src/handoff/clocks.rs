@@ -1,5 +1,7 @@
-//! Measures the [`TimeShift`] for keys that are sent to another group.
+//! What follows from the clocks of other groups: the [`TimeShift`] for keys that are sent there, and
+//! the [`TokenFloor`] for a prefix that is reclaimed.
 
+use bailiwick_authority::authority::LEAP;
 use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::routing::internal_request::{self, Failure, Reply};
 use bailiwick_group::group::Group;
@@ -12,6 +14,58 @@ use super::step::Answer;
 const MAX_PROBES: usize = 3;
 /// A request is repeated if it takes this much longer than two round trips, in milliseconds.
 const MAX_DELAY_MS: i64 = 100;
+/// Number of tokens that a group can issue per millisecond without overtaking the clock.
+const TOKENS_PER_MS: u64 = 1024;
+/// A counter that is further ahead of all clocks was raised by a wrong one.
+const MAX_TOKEN_LEAD: u64 = 60_000 * TOKENS_PER_MS;
+/// Number of tokens that a lost group may have issued beyond such a counter.
+const UNSEEN_TOKENS: u64 = 1 << 40;
+
+/// Estimates a fencing token above all that a lost group has issued.
+///
+/// An earlier reclaim or restore may have raised its counter by any clock, so the latest one counts.
+/// If that clock has been corrected since, only the counters of other groups still show it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TokenFloor {
+    time_ms: Option<i64>,
+    fence: u64,
+}
+
+impl TokenFloor {
+    /// Includes a steady time, and the visible time that belongs to it.
+    pub fn note_time(&mut self, steady_ms: i64, offset: ClockOffset) {
+        let later_ms = steady_ms.max(offset.visible(steady_ms));
+        self.time_ms = self.time_ms.max(Some(later_ms));
+    }
+
+    /// Includes a group's fencing counter.
+    pub fn note_fence(&mut self, fence: u64) {
+        self.fence = self.fence.max(fence);
+    }
+
+    /// Includes a group's answer to `_CLOCK`.
+    ///
+    /// # Errors
+    /// The request has failed, and not because the group's build is too old.
+    pub fn note_answer(&mut self, answer: Answer) -> Result<(), Failure> {
+        let (steady_ms, offset, fence) = match answer {
+            Err(failure) if failure.is_unsupported() => return Ok(()),
+            answer => parse(&answer?).ok_or_else(unexpected)?,
+        };
+        self.note_time(steady_ms, offset);
+        self.note_fence(fence);
+        Ok(())
+    }
+
+    /// Returns the token. With correct clocks it stays close to them, so that a later order gets
+    /// above it even if all groups that know it are lost. `own_ms` counts only if no time was noted.
+    #[must_use]
+    pub fn token(self, own_ms: i64) -> u64 {
+        let by_clock = self.time_ms.unwrap_or(own_ms).max(0).unsigned_abs() * TOKENS_PER_MS;
+        let is_ahead = self.fence > by_clock + MAX_TOKEN_LEAD;
+        by_clock.max(self.fence + if is_ahead { UNSEEN_TOKENS } else { LEAP })
+    }
+}
 
 /// Measures the shift from a group that this node leads to the group `to`. It is 0 if that group's
 /// build cannot report its time.
@@ -44,8 +98,7 @@ pub(super) fn measure(
             answer => answer?,
         };
         let (answered_ms, own_offset) = own_clock();
-        let (their_ms, their_offset) = parse(&reply)
-            .ok_or_else(|| Failure::Refused("ERR unexpected reply from a group".to_owned()))?;
+        let (their_ms, their_offset, _) = parse(&reply).ok_or_else(unexpected)?;
         if answered_ms - asked_ms < shortest_ms {
             shortest_ms = answered_ms - asked_ms;
             shift = TimeShift::measured(asked_ms..=answered_ms, own_offset, their_ms, their_offset);
@@ -57,10 +110,16 @@ pub(super) fn measure(
     Ok(shift)
 }
 
-fn parse(reply: &Reply) -> Option<(i64, ClockOffset)> {
+fn unexpected() -> Failure {
+    Failure::Refused("ERR unexpected reply from a group".to_owned())
+}
+
+fn parse(reply: &Reply) -> Option<(i64, ClockOffset, u64)> {
     let Reply::Bulk(Some(bytes)) = reply else {
         return None;
     };
-    let (time, offset) = std::str::from_utf8(bytes).ok()?.split_once(' ')?;
-    Some((time.parse().ok()?, ClockOffset(offset.parse().ok()?)))
+    let (time, rest) = std::str::from_utf8(bytes).ok()?.split_once(' ')?;
+    let (offset, fence) = rest.split_once(' ')?;
+    let offset = ClockOffset(offset.parse().ok()?);
+    Some((time.parse().ok()?, offset, fence.parse().ok()?))
 }

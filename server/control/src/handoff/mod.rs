@@ -74,6 +74,7 @@ use bailiwick_state_machine::state::State;
 use parking_lot::Mutex;
 
 pub use advice::{Advice, advise};
+pub use clocks::TokenFloor;
 pub use convoy::{Convoy, PrefixBatch};
 pub use dropping::{AskGroups, DropError, drop_evacuated, drop_group};
 pub use evacuation::Evacuation;

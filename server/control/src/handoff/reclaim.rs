@@ -20,7 +20,7 @@
 //! ([`LEAP`]).
 //!
 //! If the lost group comes back, it releases what it had ([`Yield`](super::Yield)). *Fencing tokens*
-//! must not decrease either: they continue from the clock, which no token counter has reached.
+//! must not decrease either: they continue from a [`TokenFloor`](super::TokenFloor).
 //!
 //! **An interrupted order** is given again, even if the lost group has come back. What it has left
 //! unfinished then stays with the group that has the newest keys. Leaders do not finish it by
@@ -47,8 +47,6 @@ use super::step::{Answer, Order};
 /// Maximum number of rounds of asking all groups until two are the same; more are a sign of many
 /// moves.
 const MAX_LOOKS: usize = 20;
-/// Number of tokens that a lock can issue per millisecond without overtaking the clock.
-const TOKENS_PER_MS: u64 = 1024;
 const BEING_MOVED: &str = "TRYAGAIN prefixes are being moved; try again";
 const UNEXPECTED: &str = "ERR unexpected reply from a group";
 
@@ -124,19 +122,17 @@ pub struct Reclaim<'a> {
     groups: Vec<GroupId>,
     /// Groups that did not answer. Each is waited for only once.
     silent: BTreeSet<GroupId>,
-    now_ms: u64,
     /// The prefixes with `EACH`.
     parents: Vec<Vec<u8>>,
 }
 
 impl<'a> Reclaim<'a> {
     /// Creates an order that asks `groups`, the groups that exist, through `ask`.
-    pub fn new(ask: &'a mut RunCommand<'a>, groups: Vec<GroupId>, now_ms: u64) -> Self {
+    pub fn new(ask: &'a mut RunCommand<'a>, groups: Vec<GroupId>) -> Self {
         Self {
             ask,
             groups,
             silent: BTreeSet::new(),
-            now_ms,
             parents: Vec::new(),
         }
     }
@@ -265,13 +261,13 @@ impl<'a> Reclaim<'a> {
         })
     }
 
-    /// Carries out a plan.
+    /// Carries out a plan. `fence` is above all tokens that the lost groups may have issued.
     ///
     /// # Errors
     /// A group refuses or does not answer, or a prefix above has to be reclaimed as well. The steps
     /// before that remain done, and the order may be given again.
-    pub fn carry_out(&mut self, plan: &ReclaimPlan) -> Result<(), Failure> {
-        self.take_over(&plan.takeovers)?;
+    pub fn carry_out(&mut self, plan: &ReclaimPlan, fence: u64) -> Result<(), Failure> {
+        self.take_over(&plan.takeovers, fence)?;
         // The ranges of a prefix that is being dropped follow those of its parent. So its home may
         // have sent them to a lost group again, until the last of those was taken over.
         let has_ranges = plan.takeovers.iter().any(Takeover::is_of_range);
@@ -286,7 +282,7 @@ impl<'a> Reclaim<'a> {
         }
         let living = self.look_until_still(prefix)?;
         let stuck = self.stuck_ranges(plan, *parent, &living);
-        self.take_over(&stuck)?;
+        self.take_over(&stuck, fence)?;
         let living = self.look(prefix)?;
         match self.stuck_ranges(plan, *parent, &living).first() {
             None => Ok(()),
@@ -365,9 +361,7 @@ impl<'a> Reclaim<'a> {
         stuck
     }
 
-    fn take_over(&mut self, takeovers: &[Takeover]) -> Result<(), Failure> {
-        // A token above all those that the lost group may have issued.
-        let fence = self.now_ms * TOKENS_PER_MS;
+    fn take_over(&mut self, takeovers: &[Takeover], fence: u64) -> Result<(), Failure> {
         let is_simple = |it: &&Takeover| {
             is_child_epoch(it.epoch) && it.heir == it.decider && it.copies.is_empty()
         };

@@ -12,14 +12,15 @@ use bailiwick_authority::policy::Within;
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::residency::outsider_of;
 use bailiwick_cluster::routing::internal_request::Failure;
-use bailiwick_control::handoff::{Keys, Reclaim, ReclaimPlan, Takeover, order};
+use bailiwick_control::handoff::{Keys, Reclaim, ReclaimPlan, Takeover, TokenFloor, order};
 use bailiwick_directory::directory::record::Record;
 use bailiwick_directory::directory::{Directory, OwnerClaim, View};
 use bailiwick_frame::ErrorCode;
 use bailiwick_keyspace::slot_range::{SlotRange, prefix_of, quoted, runs, slots_of};
-use bailiwick_replication::GroupId;
 use bailiwick_replication::steady_clock::steady_ms;
+use bailiwick_replication::{GroupId, Level};
 use bailiwick_runtime::Wait;
+use bailiwick_settings::clock::now_ms;
 use bailiwick_state_machine::commands::CommandError;
 
 use super::in_doubt::{LostDeciders, is_bare};
@@ -60,7 +61,7 @@ pub(crate) fn reclaim(context: &mut NodeContext<'_>) -> NodeOutcome {
         let policies = node.core.policies().clone();
         let parents = policies.iter().filter(|(_, policy)| policy.each.is_some());
         let parents = parents.map(|(prefix, _)| prefix.to_vec()).collect();
-        let mut reclaim = Reclaim::new(&mut ask, groups, time_ms(&node)).with_parents(parents);
+        let mut reclaim = Reclaim::new(&mut ask, groups).with_parents(parents);
         let plan = plan(&node, &prefix, &mut reclaim)?;
         let deciders = LostDeciders::of(&node.core, &plan);
         let in_doubt = deciders.describe()?;
@@ -75,7 +76,8 @@ pub(crate) fn reclaim(context: &mut NodeContext<'_>) -> NodeOutcome {
         }
         // This comes first, since an order that is repeated finds the lost groups by their prefixes.
         deciders.settle()?;
-        let done = reclaim.carry_out(&plan);
+        let fence = token_floor(&node.core, &view, &plan);
+        let done = fence.and_then(|fence| reclaim.carry_out(&plan, fence));
         done.map_err(|failure| order::explain(&node.core, &failure))?;
         let children = plan.takeovers.iter().filter(|it| it.is_of_child()).count();
         if children > 0 {
@@ -104,13 +106,29 @@ pub(crate) fn reclaim(context: &mut NodeContext<'_>) -> NodeOutcome {
     })
 }
 
-/// The steady time from which fencing tokens go on. That of a group rests on several clocks, so
-/// this node's own counts only if it is in none.
-fn time_ms(node: &Node) -> u64 {
-    let groups = node.core.group_replicas.all();
-    let current = groups.values().filter(|it| it.standing().shows_copies());
-    let times = current.filter_map(|group| Some(group.time_ms(&*group.state_unless_held()?)));
-    times.max().unwrap_or_else(steady_ms) as u64
+/// The token from which fencing goes on. A group's time rests on several clocks, so this node's own
+/// counts only if no group's is known.
+fn token_floor(core: &NodeCore, view: &View, plan: &ReclaimPlan) -> Result<u64, Failure> {
+    let (mut floor, replicas) = (TokenFloor::default(), core.group_replicas.all());
+    // These may include a copy of the lost group.
+    for group in replicas.values() {
+        let is_current = group.standing().shows_copies();
+        if let Some(state) = group.state_unless_held() {
+            floor.note_fence(state.keyspace.fence());
+            if is_current {
+                floor.note_time(group.time_ms(&state), state.keyspace.clock_offset);
+            }
+        }
+    }
+    // An older node would log an error for the request.
+    if core.lasting_level() >= Level::V8 {
+        let mut living = Vec::from_iter(view.groups().map(|group| group.id));
+        living.retain(|it| !plan.lost.contains(it) && !plan.silent.contains(it));
+        for answer in order::run_in_all(core, &living, &[b"_CLOCK".to_vec()]) {
+            floor.note_answer(answer)?;
+        }
+    }
+    Ok(floor.token(steady_ms().max(now_ms())))
 }
 
 /// Finds out what is lost.

@@ -19,7 +19,7 @@ pub(super) static COMMANDS: &[Command] = &[
     },
     // name -> the number of the group with this name, for the root group; -1 if there is none.
     row("_named", named),
-    // -> the group's steady time and its clock offset in milliseconds, separated by a space.
+    // -> the group's steady time, clock offset and fencing counter, separated by spaces.
     Command {
         arity: 1,
         flags: INTERNAL | READONLY | LEVEL_8,
@@ -77,8 +77,8 @@ fn held(context: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
 }
 
 fn clock(context: &ReadContext<'_>, _: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let offset = context.keyspace.clock_offset;
-    out.bulk(format!("{} {}", context.now_ms, offset.0).as_bytes());
+    let (offset, fence) = (context.keyspace.clock_offset, context.keyspace.fence());
+    out.bulk(format!("{} {} {fence}", context.now_ms, offset.0).as_bytes());
     Ok(())
 }
 

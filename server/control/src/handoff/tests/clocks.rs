@@ -1,4 +1,4 @@
-//! Moves between groups whose steady times differ.
+//! Moves and reclaims between groups whose steady times differ.
 
 use std::cell::Cell;
 
@@ -11,7 +11,7 @@ use bailiwick_state_machine::state::{EntryHead, State, execute_single};
 
 use super::world::begun;
 use crate::handoff::clocks::measure;
-use crate::handoff::{Convoy, End, PrefixBatch, Source, Step};
+use crate::handoff::{Convoy, End, PrefixBatch, Source, Step, TokenFloor};
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -36,8 +36,10 @@ fn run(state: &mut State, line: &str) -> String {
 
 fn fill(state: &mut State) {
     let large_hash = format!("HSET a:large f {} g kept", "x".repeat(900));
+    let large_entry = format!("XADD a:once IDMP p m * f {}", "x".repeat(900));
     for line in [
         "_DELEGATE a: 0",
+        &large_entry,
         "SET a:string value EX 1800",
         "HSET a:small f value g kept",
         "HEXPIRE a:small 600 FIELDS 1 f",
@@ -115,6 +117,11 @@ fn check_move(leads_ms: [i64; 2], chunk_bytes: Option<usize>) {
         durations(&mut aged()),
         "{leads_ms:?} {chunk_bytes:?}"
     );
+    for (later_ms, len) in [(39_999, ":1\r\n"), (1, ":2\r\n")] {
+        groups[1].time_ms += later_ms;
+        run(&mut groups[1], "XADD a:once IDMP p m * f v");
+        assert_eq!(run(&mut groups[1], "XLEN a:once"), len);
+    }
 }
 
 #[test]
@@ -131,7 +138,7 @@ fn a_delayed_request_does_not_change_the_shift() {
     let (now_ms, mut delays_ms) = (Cell::new(0), [9000, 0].into_iter());
     let ask = || {
         now_ms.set(now_ms.get() + delays_ms.next().unwrap());
-        let reply = format!("{} 0", now_ms.get() + HOUR_MS);
+        let reply = format!("{} 0 0", now_ms.get() + HOUR_MS);
         Ok(Reply::Bulk(Some(reply.into_bytes())))
     };
     let shift = measure(|| (now_ms.get(), ClockOffset::ZERO), ask, 0);
@@ -146,4 +153,34 @@ fn only_an_older_build_gets_keys_without_a_measurement() {
     };
     assert_eq!(after("ERR unknown command '_CLOCK'"), Some(TimeShift::ZERO));
     assert_eq!(after("CLUSTERDOWN no leader"), None);
+}
+
+#[test]
+fn reclaimed_tokens_continue_above_every_clock_and_counter() {
+    const NOW_MS: i64 = 600_000 * HOUR_MS;
+    let at = |lead_ms: i64| (NOW_MS + lead_ms).unsigned_abs() * 1024;
+    for (lead_ms, offset_ms, fence, expected, case) in [
+        (0, 0, at(-5000), at(0), "correct clocks"),
+        (0, 0, at(300), at(300) + 1_000_000, "skew"),
+        (-HOUR_MS, HOUR_MS, 0, at(0), "booted behind"),
+        (HOUR_MS, -HOUR_MS, 0, at(HOUR_MS), "booted ahead"),
+        (0, 0, at(HOUR_MS), at(HOUR_MS) + (1 << 40), "an undone step"),
+    ] {
+        let (mut state, mut floor) = (begun(GroupId(0)), TokenFloor::default());
+        state.time_ms = NOW_MS + lead_ms;
+        state.keyspace.clock_offset = ClockOffset(offset_ms);
+        state.keyspace.raise_fence(fence);
+        for mut group in [state, begun(GroupId(1))] {
+            let answer = internal_request::parse(run(&mut group, "_CLOCK").as_bytes());
+            floor.note_answer(answer).unwrap();
+        }
+        for (error, is_ok) in [
+            ("ERR unknown command '_CLOCK'", true),
+            ("CLUSTERDOWN", false),
+        ] {
+            let answer = Err(Failure::Refused(error.to_owned()));
+            assert_eq!(floor.note_answer(answer).is_ok(), is_ok);
+        }
+        assert_eq!(floor.token(2 * NOW_MS), expected, "{case}");
+    }
 }

@@ -118,9 +118,9 @@ fn order_for(
         answer
     };
     let groups = (0..GROUPS as u32).map(GroupId).collect();
-    let mut reclaim = Reclaim::new(&mut ask, groups, 1);
+    let mut reclaim = Reclaim::new(&mut ask, groups);
     let plan = reclaim.plan(prefix, ROOT_GROUP, &claims)?;
-    reclaim.carry_out(&plan).map(|()| plan)
+    reclaim.carry_out(&plan, 1024).map(|()| plan)
 }
 
 fn interrupt_after(world: &mut World, steps: usize) {
@@ -369,9 +369,9 @@ fn an_order_fails_if_the_prefix_above_keeps_drawing_ranges_to_the_lost_group() {
         advance_drop(&mut world);
         world.ask(group, order)
     };
-    let mut reclaim = Reclaim::new(&mut ask, vec![ROOT_GROUP, GroupId(1)], 1);
+    let mut reclaim = Reclaim::new(&mut ask, vec![ROOT_GROUP, GroupId(1)]);
     let plan = reclaim.plan(b"a:b", ROOT_GROUP, &[].into()).unwrap();
-    let text = reclaim.carry_out(&plan).unwrap_err().to_string();
+    let text = reclaim.carry_out(&plan, 1024).unwrap_err().to_string();
     assert!(text.contains("the spread prefix above it"), "{text}");
 }
 

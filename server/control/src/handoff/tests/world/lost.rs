@@ -104,9 +104,9 @@ impl World {
                 }
                 self.ask(group, order)
             };
-            let mut reclaim = Reclaim::new(&mut ask, groups, 1);
+            let mut reclaim = Reclaim::new(&mut ask, groups);
             let done = match reclaim.plan(&prefix, parent.group, &below) {
-                Ok(plan) => reclaim.carry_out(&plan),
+                Ok(plan) => reclaim.carry_out(&plan, 1024),
                 // The prefix was dropped meanwhile, or the parent prefix comes first.
                 Err(failure)
                     if [ErrorCode::NoPrefix, ErrorCode::ClusterDown].contains(&failure.code()) =>
@@ -238,9 +238,9 @@ fn order_reclaim(world: &mut World, prefix: &[u8], missed: Option<&[u8]>) -> Res
         world.ask(group, order)
     };
     let groups = (0..GROUPS as u32).map(GroupId).collect();
-    let mut reclaim = Reclaim::new(&mut ask, groups, 1);
+    let mut reclaim = Reclaim::new(&mut ask, groups);
     let plan = reclaim.plan(prefix, ROOT_GROUP, &BTreeMap::new())?;
-    reclaim.carry_out(&plan)
+    reclaim.carry_out(&plan, 1024)
 }
 
 /// Group 1 is lost with `a:`, and was to get `a:b:c:d` from group 0 by a decision of group 2.
