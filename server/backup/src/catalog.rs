@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clocks::{ClockHistory, TranslatedTime};
@@ -10,12 +11,15 @@ use crate::fork::Fork;
 use crate::generation::Generation;
 use crate::layout::{Head, StreamId, USERS, Users, UsersName};
 use crate::moment::Moment;
-use crate::repository::Repository;
+use crate::parallel;
+use crate::repository::{NodeHeads, Repository};
 
 /// The stream of an open prefix that ends this long before the groups has lost its node, or is closed.
 const OPEN_LAG: Duration = Duration::from_secs(4);
 /// Groups record the same step of their clocks within this time.
 const STEP_LAG: Duration = Duration::from_secs(3);
+/// Number of streams that are read at once.
+const LANES: usize = 12;
 
 /// Ranges of moments, in order and apart from each other.
 pub type Spans = Vec<RangeInclusive<Moment>>;
@@ -25,6 +29,8 @@ pub struct Catalog {
     /// The moments after which a stream has another history.
     pub forks: Vec<Fork>,
     pub(crate) repositories: Vec<Repository>,
+    /// Those of each repository, which were read before its generations.
+    pub(crate) node_heads: Vec<Arc<NodeHeads>>,
     /// The generations of each stream, the oldest first.
     pub(crate) streams: BTreeMap<StreamId, Vec<Generation>>,
 }
@@ -36,19 +42,25 @@ impl Catalog {
     /// A target fails, has no backup or one of another database, or needs another key.
     pub fn read(repositories: &[Repository]) -> Result<Self, Error> {
         let mut streams = BTreeMap::<_, Vec<_>>::new();
-        let mut forks = Vec::new();
+        let (mut forks, mut node_heads) = (Vec::new(), Vec::new());
         for repository in repositories {
             forks.extend(Fork::read_all(repository)?);
-            for stream in repository
-                .list("")?
-                .iter()
-                .filter_map(|it| StreamId::parse(it))
-            {
-                for folder in Generation::folders(repository, stream)? {
-                    let generation = Generation::read(repository, folder)?;
-                    streams.entry(stream).or_default().push(generation);
-                }
+            node_heads.push(repository.node_heads()?);
+            let names = repository.list("")?;
+            let ids = Vec::from_iter(names.iter().filter_map(|it| StreamId::parse(it)));
+            let found = parallel::map(&ids, LANES, |stream| {
+                let folders = Generation::folders(repository, *stream)?.into_iter();
+                let read = folders.map(|it| Ok((*stream, Generation::read(repository, it)?)));
+                read.collect::<Result<Vec<_>, Error>>()
+            })?;
+            for (stream, generation) in found.into_iter().flatten() {
+                streams.entry(stream).or_default().push(generation);
             }
+        }
+        for (repository, heads) in repositories.iter().zip(&node_heads) {
+            let all = streams.values_mut().flatten();
+            all.filter(|it| it.repository.is_same(repository))
+                .try_for_each(|it| it.find_end(heads))?;
         }
         (streams.values_mut()).for_each(|all| all.sort_by(|a, b| a.folder.cmp(&b.folder)));
         keep_histories_apart(&mut streams, &forks);
@@ -68,6 +80,7 @@ impl Catalog {
         Ok(Self {
             forks,
             repositories,
+            node_heads,
             streams,
         })
     }
@@ -105,10 +118,39 @@ impl Catalog {
                 .iter()
                 .filter(|it| matches!(it.0, StreamId::Open { .. }));
             let ends = open.filter_map(|it| Some(*it.1.last()?.end()));
-            let near = ends.filter(|it| last.contains(it) && last.end().since(*it) < OPEN_LAG);
+            let lag = OPEN_LAG + self.idle_lag();
+            let near = ends.filter(|it| last.contains(it) && last.end().since(*it) < lag);
             *last = *last.start()..=near.min().unwrap_or(*last.end());
         }
         common
+    }
+
+    /// The longest pause that the last head of a group announces.
+    #[must_use]
+    pub fn rest(&self) -> Duration {
+        self.rests().max().unwrap_or_default()
+    }
+
+    /// How far apart the streams may end although none lacks a write. Zero unless all groups rest.
+    #[must_use]
+    pub fn idle_lag(&self) -> Duration {
+        match self.rests().any(|it| it.is_zero()) {
+            true => Duration::ZERO,
+            false => self.rest(),
+        }
+    }
+
+    fn rests(&self) -> impl Iterator<Item = Duration> {
+        self.live_groups()
+            .into_iter()
+            .filter_map(move |id| self.head(id))
+            .map(Head::rest)
+    }
+
+    /// Whether a part of a node head may be the end of its generation.
+    pub(crate) fn needs(&self, folder: &str, head: &Head) -> bool {
+        let mut all = self.streams.values().flatten();
+        all.any(|it| it.folder == folder && (it.head.sealed <= head.sealed || it.damage.is_some()))
     }
 
     /// The clocks of a stream, and its last moment. `None` if it has no intact head.
@@ -158,9 +200,9 @@ impl Catalog {
     /// The moment of a wall time.
     #[must_use]
     pub fn translate(&self, wall: Moment) -> TranslatedTime {
-        let last = self
-            .head(StreamId::ROOT)
-            .map_or(Moment::END, |it| it.sealed);
+        let last = self.head(StreamId::ROOT).map_or(Moment::END, |it| {
+            Moment(it.sealed.0 + it.rest().as_millis() as i64)
+        });
         self.clocks()
             .translate(wall, self.earliest().unwrap_or_default(), last)
     }
@@ -183,6 +225,13 @@ impl Catalog {
             .fold(now.before(age), Moment::min)
     }
 
+    /// The regions of the nodes when the root group was last backed up.
+    #[must_use]
+    pub fn node_regions(&self) -> BTreeMap<u64, String> {
+        let head = self.head(StreamId::ROOT);
+        head.map(|it| it.regions.clone()).unwrap_or_default()
+    }
+
     /// A stream's name for people.
     #[must_use]
     pub fn title(&self, id: StreamId) -> String {
@@ -200,10 +249,12 @@ impl Catalog {
 
     /// The damage that shows without reading snapshots and logs.
     pub fn damage(&self) -> impl Iterator<Item = &Error> {
+        let node_heads = self.node_heads.iter().flat_map(|it| it.values());
         self.streams
             .values()
             .flatten()
             .filter_map(|it| it.damage.as_ref())
+            .chain(node_heads.filter_map(|it| it.as_ref().err()))
     }
 
     /// The users that a node had at a moment, or else the first that were recorded.

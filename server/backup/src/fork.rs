@@ -28,7 +28,9 @@ impl Fork {
     pub(crate) fn read_all(repository: &Repository) -> Result<Vec<Self>, Error> {
         let mut all = Vec::new();
         for name in repository.list(FORKS)? {
-            match repository.find_json::<Self>(&format!("{FORKS}/{name}")) {
+            let path = format!("{FORKS}/{name}");
+            repository.note_found(&path);
+            match repository.find_json::<Self>(&path) {
                 // The name has all that a restore needs.
                 Err(error) if error.is_damage() => all.extend(Self::of_name(&name)),
                 fork => all.extend(fork?),

@@ -5,9 +5,11 @@ use std::ops::RangeInclusive;
 use bailiwick_replication::log_tap::entries_in;
 
 use crate::error::Error;
-use crate::layout::{Head, Manifest, Reference, SegmentName, SnapshotName, StreamId, numbers};
+use crate::layout::{
+    HEADS, Head, Manifest, Reference, STUB_GROUP, SegmentName, SnapshotName, StreamId, numbers,
+};
 use crate::moment::Moment;
-use crate::repository::Repository;
+use crate::repository::{NodeHeads, Repository};
 
 /// Takes a part of a snapshot with the version of its content, or says what is wrong with it.
 pub(crate) type TakePart<'a> = dyn FnMut(&Manifest, &[u8]) -> Result<(), String> + 'a;
@@ -34,6 +36,45 @@ impl Generation {
         Ok(names.map(|name| format!("{stream}/{name}")).collect())
     }
 
+    pub(crate) fn read_latest(
+        repository: &Repository,
+        folder: String,
+        node_heads: &NodeHeads,
+    ) -> Result<Self, Error> {
+        let mut this = Self::read(repository, folder)?;
+        this.find_end(node_heads).map(|()| this)
+    }
+
+    /// Takes the latest head. That is a stub only if the node head is lost.
+    pub(crate) fn find_end(&mut self, node_heads: &NodeHeads) -> Result<(), Error> {
+        // It is being created or removed, which a node head must not make look like damage.
+        if self.snapshots.is_empty() && !self.head.has_snapshot {
+            return Ok(());
+        }
+        update_head(&mut self.head, &self.folder, node_heads);
+        if self.head.is_stub {
+            // The stub may be newer than what was read before it.
+            update_head(
+                &mut self.head,
+                &self.folder,
+                &*self.repository.node_heads()?,
+            );
+        }
+        if self.head.is_stub {
+            let what = format!("is missing the head of {}", self.folder);
+            self.damage = Some(self.repository.damage(HEADS, what));
+            self.head.groups.remove(&STUB_GROUP.0);
+            let log = self.segments_after(self.head.index)?;
+            let snapshots = self.snapshots.iter().map(|it| (it.index, it.moment));
+            for (index, moment) in snapshots.chain(log.iter().map(|it| (it.last, it.moment))) {
+                self.head.index = self.head.index.max(index);
+                self.head.sealed = self.head.sealed.max(moment);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads it with the head in its folder, which need not be the latest.
     pub(crate) fn read(repository: &Repository, folder: String) -> Result<Self, Error> {
         // The head comes first, so that all that it claims is there by the time it is looked for.
         let head = repository.get_json(&format!("{folder}/head"));
@@ -171,5 +212,19 @@ impl Generation {
     pub(crate) fn missing_entry(&self, index: u64) -> Error {
         let what = format!("is missing the object with entry {index}");
         self.repository.damage(&self.name("log"), what)
+    }
+}
+
+/// Replaces the head from a generation's folder by the latest that any node has written.
+pub(crate) fn update_head(head: &mut Head, folder: &str, node_heads: &NodeHeads) {
+    for other in node_heads
+        .values()
+        .flatten()
+        .filter_map(|it| it.get(folder))
+    {
+        // Pruning rewrites a head with the same seal.
+        if other.sealed > head.sealed || other.sealed == head.sealed && head.is_stub {
+            head.clone_from(other);
+        }
     }
 }

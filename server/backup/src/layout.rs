@@ -5,18 +5,21 @@
 //! users/<moment>[-<previous>]            its users from then on; names the object before it
 //! hold-<moment>-<time>-<time>-<random>   empty; a reader needs the moments from that one on
 //! forks/<moment>-<stream>                the stream has another history after that moment
+//! heads/<directory>-<target>             a node head: the heads of all that a node uploads
 //! <stream>/<moment>-<random>/            a generation: a run of a log without a gap
-//!     head                               how far it is complete; the only object that is replaced
+//!     head                               how far it is complete, unless a node head has a later one
 //!     log/<last>-<first>-<moment>        entries, as an `EntryRun` has them
 //!     parts/<index>-<random>-N           the content of a snapshot
 //!     snapshots/<index>-<moment>-<random>    written after its parts
 //!     snapshots/<index>-<moment>-0-reference the earlier generation that has the log up to that entry
 //! ```
 //!
-//! The other objects are JSON. The first number of a name has 20 digits, so names sort by it.
+//! The other objects are JSON, and only heads are replaced. The first number of a name has 20 digits,
+//! so names sort by it.
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
@@ -28,6 +31,14 @@ use crate::moment::Moment;
 pub(crate) const OWNER: &str = "OWNER";
 pub(crate) const FORKS: &str = "forks";
 pub(crate) const USERS: &str = "users";
+pub(crate) const HEADS: &str = "heads";
+
+/// Version 0.2.0 does not read node heads. This group, of which it finds no backup, keeps it from
+/// taking a stub for the latest moment. It still restores earlier ones.
+pub(crate) const STUB_GROUP: (u32, &str) = (u32::MAX, "(later moments need version 0.3.0)");
+
+/// Heads by the folders of their generations.
+pub(crate) type NodeHead = BTreeMap<String, Head>;
 
 /// The rules of each user, as `ACL LIST` shows them.
 pub type Users = BTreeMap<String, String>;
@@ -102,6 +113,9 @@ pub struct Head {
     pub skipped: Vec<(u64, u64)>,
     /// The names of all groups; only from the root group.
     pub groups: BTreeMap<u32, String>,
+    /// The regions of all nodes; only from the root group, and not from version 0.2.0.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub regions: BTreeMap<u64, String>,
     /// The name of the last object of users, so that its loss does not bring back older passwords.
     pub users: Moment,
     /// `None` in a single backup, and from version 0.2.0.
@@ -110,6 +124,9 @@ pub struct Head {
     /// True if a tool has written the generation, and nobody continues it yet.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_single: bool,
+    /// True if a node head has this head or a later one, so that its loss shows.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_stub: bool,
     /// A seal has only the present clocks, and an upload adds their past. Version 0.2.0 ignores them.
     #[serde(skip_serializing_if = "ClockHistory::is_empty")]
     pub clocks: ClockHistory,
@@ -119,6 +136,20 @@ pub struct Head {
 }
 
 impl Head {
+    /// The pause that its uploader has announced because the cluster was idle.
+    pub(crate) fn rest(&self) -> Duration {
+        Duration::from_millis(self.mark.as_ref().map_or(0, |it| it.rest_ms))
+    }
+
+    pub(crate) fn to_stub(&self) -> Self {
+        let mut stub = self.clone();
+        stub.is_stub = true;
+        if !stub.groups.is_empty() {
+            stub.groups.insert(STUB_GROUP.0, STUB_GROUP.1.to_owned());
+        }
+        stub
+    }
+
     /// A time of the seal by which waits are measured, since moments can jump.
     pub(crate) fn uptime(&self) -> Moment {
         self.boot_ms.map_or(self.sealed, Moment)
@@ -130,6 +161,8 @@ impl Head {
 pub struct HeadClaim {
     pub(crate) uploader: UploaderId,
     pub(crate) interval_ms: u64,
+    #[serde(default)]
+    pub(crate) rest_ms: u64,
     /// True if the uploader was shutting down.
     pub(crate) is_final: bool,
     pub(crate) replaced: Option<Predecessor>,

@@ -8,7 +8,8 @@
 //! From the bottom: `store` has objects, `object` protects each, `repository` joins the two, and
 //! `layout` names them. `writer` and `upload` add to a backup, and `retention` removes from it.
 //! `generation` and `catalog` read it, for `restore` and `verify`. A `fork` records that a copy of a
-//! node has taken over the backup. `clocks` relates moments to wall time.
+//! node has taken over the backup. `clocks` relates moments to wall time. An `inventory` has the objects
+//! that an upload relies on.
 //!
 //! Not here: nodes. They provide a [`upload::StreamSource`], and decide who uploads.
 
@@ -19,9 +20,11 @@ pub mod clocks;
 mod error;
 pub mod fork;
 mod generation;
+mod inventory;
 pub mod layout;
 pub mod moment;
 mod object;
+mod parallel;
 mod repository;
 pub mod restore;
 pub mod retention;

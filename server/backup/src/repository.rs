@@ -1,19 +1,23 @@
 //! [`Repository`]: the objects of one target, with their key.
 
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bailiwick_runtime::{Wait, rare, threads};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::Error;
+use crate::inventory::Inventory;
+use crate::layout::{HEADS, NodeHead, numbers};
 use crate::object::{self, BackupKey, FORMAT_VERSION, Unreadable};
-use crate::store::{DirectoryStore, MemoryStore, S3Store, Store};
+use crate::store::{DirectoryStore, MemoryStore, ObjectSizes, S3Store, Store};
 use crate::target::{Location, Target};
 
 /// Number of objects that are fetched at once from a bucket, and from a disk.
@@ -22,7 +26,12 @@ const LOCAL_LANES: usize = 2;
 /// How long an outage may last before a snapshot is given up, and before a restore is.
 const PUT_PATIENCE: Duration = Duration::from_secs(120);
 const GET_PATIENCE: Duration = Duration::from_secs(20);
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const RETRY_PAUSE: Duration = Duration::from_millis(if cfg!(test) { 1 } else { 500 });
+
+/// The node heads of a target by name, or their damage.
+pub(crate) type NodeHeads = BTreeMap<String, Result<NodeHead, Error>>;
+/// When a read of them began, and its result.
+type NodeHeadsRead = (Instant, Result<Arc<NodeHeads>, Error>);
 
 /// An open target. Clones share the connections and the counters.
 #[derive(Clone)]
@@ -32,6 +41,9 @@ pub struct Repository {
     key: Option<BackupKey>,
     cache: Option<Arc<DirectoryStore>>,
     written_bytes: Arc<AtomicU64>,
+    last_read: Arc<Mutex<Option<NodeHeadsRead>>>,
+    /// That of the upload which uses this clone.
+    pub(crate) inventory: Option<Arc<Inventory>>,
 }
 
 impl Repository {
@@ -69,6 +81,8 @@ impl Repository {
             key,
             cache: None,
             written_bytes: Arc::default(),
+            last_read: Arc::default(),
+            inventory: None,
         }
     }
 
@@ -87,6 +101,44 @@ impl Repository {
     #[must_use]
     pub fn written_bytes(&self) -> u64 {
         self.written_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Whether it is a bucket, whose requests may be billed.
+    #[must_use]
+    pub fn is_remote(&self) -> bool {
+        self.store.is_remote()
+    }
+
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.store, &other.store)
+    }
+
+    /// See [`Inventory::note_found`].
+    pub(crate) fn note_found(&self, name: &str) -> bool {
+        self.inventory
+            .as_ref()
+            .is_some_and(|it| it.note_found(name))
+    }
+
+    /// Reads all node heads. Callers share a read that has begun after their calls.
+    pub(crate) fn node_heads(&self) -> Result<Arc<NodeHeads>, Error> {
+        let called = Instant::now();
+        let mut last = self.last_read.lock();
+        last.take_if(|it| it.0 <= called);
+        let read = last.get_or_insert_with(|| (Instant::now(), self.read_node_heads()));
+        read.1.clone()
+    }
+
+    fn read_node_heads(&self) -> Result<Arc<NodeHeads>, Error> {
+        let (mut all, names) = (NodeHeads::new(), self.list(HEADS)?);
+        for name in names.iter().filter(|it| numbers::<2>(it).is_some()) {
+            let name = format!("{HEADS}/{name}");
+            match self.find_json::<NodeHead>(&name) {
+                Err(error) if !error.is_damage() => return Err(error),
+                found => all.extend(found.transpose().map(|it| (name, it))),
+            }
+        }
+        Ok(Arc::new(all))
     }
 
     pub(crate) fn put(&self, name: &str, content: &[u8]) -> Result<(), Error> {
@@ -124,6 +176,9 @@ impl Repository {
         rare::delay("backup-put");
         self.store.put(name, object)?;
         self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
+        if let Some(inventory) = &self.inventory {
+            inventory.note_written(name, bytes);
+        }
         Ok(())
     }
 
@@ -208,6 +263,11 @@ impl Repository {
         names.retain(|name| **name > *after);
         names.sort_unstable();
         Ok(names)
+    }
+
+    /// See [`Store::list_sizes`].
+    pub(crate) fn list_sizes(&self, after: &str, wanted: &[String]) -> Result<ObjectSizes, Error> {
+        self.answer(self.store.list_sizes(after, wanted))
     }
 
     /// Removes the objects of a folder whose names pass a test.

@@ -3,7 +3,7 @@
 //! *Invariant: every moment from the limit on that could be restored before still can, and so can
 //! the last moment that the live groups have in common.* A backup that has stopped does not age away.
 
-mod hold;
+pub(crate) mod hold;
 
 use std::collections::BTreeMap;
 
@@ -57,6 +57,7 @@ pub fn prune(catalog: &Catalog, live: &[StreamId], limit: Moment) -> Result<(), 
             }
         }
     }
+    remove_node_heads(catalog, limit)?;
     if catalog.forks.iter().any(|it| it.until < limit) {
         let first_kept = format!("{:020}", limit.0);
         for repository in &catalog.repositories {
@@ -74,6 +75,24 @@ pub fn prune(catalog: &Catalog, live: &[StreamId], limit: Moment) -> Result<(), 
     Ok(())
 }
 
+/// Removes the heads of nodes that have left or rebooted.
+fn remove_node_heads(catalog: &Catalog, limit: Moment) -> Result<(), Error> {
+    for (repository, all) in catalog.repositories.iter().zip(&catalog.node_heads) {
+        for (name, heads) in all.iter() {
+            let is_needed = match heads {
+                Ok(heads) => heads
+                    .iter()
+                    .any(|(folder, it)| it.sealed >= limit || catalog.needs(folder, it)),
+                Err(_) => catalog.streams.values().flatten().any(|it| it.head.is_stub),
+            };
+            if !is_needed {
+                repository.delete_named(std::slice::from_ref(name))?;
+            }
+        }
+    }
+    Ok(())
+}
+
 /// At no step does the rest look damaged.
 fn remove(generation: &Generation) -> Result<(), Error> {
     let (repository, folder) = (generation.repository.clone(), generation.folder.clone());
@@ -81,6 +100,7 @@ fn remove(generation: &Generation) -> Result<(), Error> {
     if generation.head.has_snapshot {
         writer.put_head(&Head {
             has_snapshot: false,
+            is_stub: false,
             ..generation.head.clone()
         })?;
     }

@@ -1,10 +1,12 @@
-//! A simulation: nodes upload one log at once, while the target fails, logs are trimmed, uploads start
-//! again and the history forks. Each entry increments a counter, so a restore shows how many it has.
+//! Uploads of a model log. Each entry increments a counter, so a restore shows how many it has.
 
+mod bucket;
 mod clock_errors;
 mod copies;
 mod losses;
+mod node_heads;
 mod sharing;
+mod simulation;
 
 use std::io;
 use std::sync::Arc;
@@ -28,49 +30,11 @@ use crate::store::{MemoryStore, Store};
 use crate::upload::{SnapshotJob, StreamSource, Upload, Uploaders};
 use crate::writer::SnapshotSource;
 use crate::{Error, Repository, retention, verify};
+use bucket::FailingStore;
 
 const KEEP: Duration = Duration::from_secs(40);
 
-/// Fails one request in this many, before or after its effect; none at 0.
-#[derive(Default)]
-struct FailingStore {
-    objects: MemoryStore,
-    faults: Mutex<(u32, fastrand::Rng)>,
-}
-
-impl FailingStore {
-    fn run<T>(&self, request: impl FnOnce(&MemoryStore) -> io::Result<T>) -> io::Result<T> {
-        let fail = || match &mut *self.faults.lock() {
-            (0, _) => Ok(()),
-            (rate, random) => (random.u32(..*rate) > 0)
-                .then_some(())
-                .ok_or(io::ErrorKind::TimedOut),
-        };
-        fail()?;
-        let outcome = request(&self.objects);
-        fail()?;
-        outcome
-    }
-}
-
-impl Store for FailingStore {
-    fn put(&self, name: &str, bytes: Vec<u8>) -> io::Result<()> {
-        self.run(|it| it.put(name, bytes))
-    }
-    fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        self.run(|it| it.get(name))
-    }
-    fn list(&self, folder: &str) -> io::Result<Vec<String>> {
-        self.run(|it| it.list(folder))
-    }
-    fn delete(&self, names: &[String]) -> io::Result<()> {
-        names
-            .chunks(1)
-            .try_for_each(|name| self.run(|it| it.delete(name)))
-    }
-}
-
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct ModelLog {
     now_ms: i64,
     entries: Vec<Vec<u8>>,
@@ -243,60 +207,6 @@ fn digest_at(catalog: &Catalog, at: Moment) -> Result<u64, Error> {
     catalog
         .group(GroupId(0), at, &mut ())
         .map(|it| it.0.digest_of_keys())
-}
-
-#[test]
-fn every_moment_that_was_called_safe_restores_to_what_the_log_had() {
-    for seed in 0..100 {
-        let (mut world, mut random) = (World::new(), fastrand::Rng::with_seed(seed));
-        *world.store.faults.lock() = (40, random.fork());
-        let (mut uploads, mut safe) = ([world.upload(), world.upload()], Vec::new());
-        let (mut limit, mut forked) = (Moment(0), Moment(0));
-        for _ in 0..300 {
-            let (node, last) = (random.usize(..2), world.log.entries.len() as u64);
-            match random.u32(..100) {
-                0..50 => world.log.write(),
-                50..90 => safe.extend(
-                    world
-                        .advance(&mut uploads[node])
-                        .then(|| uploads[node].safe())
-                        .flatten(),
-                ),
-                90..94 => uploads[node] = world.upload(),
-                94..96 => world.log.trimmed = last,
-                // A power cut takes the last entries.
-                96 if last > world.log.trimmed + 2 => {
-                    world.log.entries.truncate(last as usize - 2);
-                    world.log.write();
-                    (uploads, forked) =
-                        ([world.upload(), world.upload()], Moment(world.log.now_ms));
-                }
-                _ => {
-                    limit = Moment(world.log.now_ms).before(KEEP);
-                    let _may_fail = world
-                        .catalog()
-                        .and_then(|it| retention::prune(&it, &[StreamId::ROOT], limit));
-                }
-            }
-        }
-        world.store.faults.lock().0 = 0;
-        let catalog = world.catalog().unwrap();
-        assert_eq!(
-            verify::verify(&catalog, &mut ()).unwrap().damage,
-            [],
-            "seed {seed}"
-        );
-        assert!(safe.len() > 10, "seed {seed}");
-        for at in safe.into_iter().filter(|it| *it >= limit) {
-            let found = digest_at(&catalog, at).unwrap_or_else(|it| panic!("seed {seed}: {it}"));
-            // Before a fork, either history is right.
-            assert!(
-                at < forked || found == world.log.digest_at(at),
-                "seed {seed} at {}",
-                at.0
-            );
-        }
-    }
 }
 
 #[test]

@@ -9,7 +9,9 @@
 
 mod branch;
 mod check;
+mod node_head;
 mod ownership;
+mod scan;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,6 +24,7 @@ use bailiwick_runtime::{rare, threads};
 use crate::error::Error;
 use crate::fork::Fork;
 use crate::generation::Generation;
+pub use crate::inventory::Inventory;
 use crate::layout::{Head, Manifest, StreamId, UploaderId, Users};
 use crate::moment::Moment;
 use crate::repository::Repository;
@@ -29,8 +32,12 @@ use crate::writer::{GenerationWriter, SnapshotSource, claim};
 use branch::{Branch, time_of_last};
 pub use check::WrittenHead;
 use check::{BackupCheck, find_damage};
+pub use node_head::{HeadSharing, NodeHeadWriter};
 use ownership::Ownership;
+pub use scan::scan_page;
 
+/// The pause between two heads of a node while the cluster is idle.
+pub const IDLE_REST: Duration = Duration::from_secs(30);
 /// A restore replays at most this much log, or twice the size of the snapshot before it.
 const MIN_LOG_BYTES: u64 = 256 << 20;
 /// Nor more than the log of this time, whose many small objects take long to fetch.
@@ -94,6 +101,8 @@ pub struct Upload {
     lacks_log_since: Option<Moment>,
     loss: Option<(Moment, Error)>,
     is_check_requested: bool,
+    inventory: Arc<Inventory>,
+    sharing: Option<HeadSharing>,
 }
 
 /// The generation that is being written.
@@ -103,6 +112,9 @@ struct Current {
     /// The first moment after the seal of an earlier upload, which new entries must not precede.
     floor_ms: i64,
     reviewed: Moment,
+    is_review_requested: bool,
+    /// The head in its folder, if that leaves later ones to the node head.
+    stub: Option<Head>,
     /// Moment and size of the newest snapshot.
     snapshot: Option<(Moment, u64)>,
     /// True if earlier moments can be restored with the help of an earlier generation.
@@ -123,11 +135,13 @@ impl Upload {
     /// Creates an upload that has done nothing yet.
     #[must_use]
     pub fn new(
-        repository: Repository,
+        mut repository: Repository,
         stream: StreamId,
         permit: Permit,
         uploaders: Arc<dyn Uploaders>,
     ) -> Self {
+        let inventory = Arc::<Inventory>::default();
+        repository.inventory = Some(inventory.clone());
         Self {
             repository,
             stream,
@@ -138,6 +152,8 @@ impl Upload {
             lacks_log_since: None,
             loss: None,
             is_check_requested: false,
+            inventory,
+            sharing: None,
         }
     }
 
@@ -150,6 +166,30 @@ impl Upload {
     /// Makes the next round check that the target has what the latest moment needs, and repair it.
     pub fn request_check(&mut self) {
         self.is_check_requested = true;
+    }
+
+    /// What [`scan_page`] has to look for.
+    #[must_use]
+    pub fn inventory(&self) -> Arc<Inventory> {
+        self.inventory.clone()
+    }
+
+    /// Sends the next heads to a node head, which version 0.2.0 cannot read. The caller has to scan.
+    pub fn share_heads(&mut self, sharing: Option<HeadSharing>) {
+        self.sharing = sharing;
+    }
+
+    /// Whether another round would only move the seal, unless there are new entries or users.
+    #[must_use]
+    pub fn is_settled(&self) -> bool {
+        let is_done = |it: &Current| {
+            let is_running = it.running.is_some() || it.check.running.is_some();
+            it.stub.is_some() && !(is_running || it.check.is_requested || it.is_review_requested)
+        };
+        self.current.as_ref().is_some_and(is_done)
+            && self.safe == self.ownership.written
+            && !self.is_check_requested
+            && !self.inventory.has_doubt()
     }
 
     /// What a check has found missing, until it is repaired.
@@ -167,8 +207,11 @@ impl Upload {
     /// The head of the last round, if that has succeeded.
     #[must_use]
     pub fn written_head(&self) -> Option<WrittenHead> {
+        let current = self.current.as_ref()?;
+        let sharing = self.sharing.as_ref().filter(|_| current.stub.is_some());
         Some(WrittenHead {
-            folder: self.current.as_ref()?.writer.folder.clone(),
+            folder: current.writer.folder.clone(),
+            node_head: sharing.map(|it| it.writer.name.clone()),
             sealed: self.ownership.written?,
         })
     }
@@ -217,12 +260,16 @@ impl Upload {
         users: Option<&Users>,
         keep: Duration,
     ) -> Result<u64, Error> {
+        if self.inventory.take_doubt() {
+            (self.is_check_requested, self.ownership.is_in_doubt) = (true, true);
+        }
         let mut head = source.seal(Moment(0))?;
         if !self.may_write(source, &head)? {
             return Ok(head.index);
         }
         head = self.ownership.succeed(source, head)?;
-        head.mark = Some(self.ownership.mark());
+        let rest = self.sharing.as_ref().map_or(Duration::ZERO, |it| it.rest);
+        head.mark = Some(self.ownership.mark(rest));
         self.review(source, &head)?;
         self.lacks_log_since = None;
         while self
@@ -254,14 +301,19 @@ impl Upload {
             current.tend_snapshot(source, head.sealed, keep, &self.permit);
         }
         head.has_snapshot = current.snapshot.is_some();
-        current.writer.put_head(&head)?;
+        // A request that fails may still have had its effect.
+        self.ownership.rest = self.ownership.rest.min(rest);
+        // The stub may be what is lost.
+        current.stub.take_if(|_| self.is_check_requested);
+        current.put_head(self.stream, &head, self.sharing.as_ref())?;
         if rare::fails("backup-head-answer-lost") {
             return Err(Error::Target {
                 place: self.repository.place().to_owned(),
                 reason: "injected failure".to_owned(),
             });
         }
-        self.ownership.written = Some(head.sealed);
+        (self.ownership.written, self.ownership.rest) = (Some(head.sealed), rest);
+        current.is_review_requested |= self.is_check_requested;
         current.check.is_requested |= std::mem::take(&mut self.is_check_requested);
         if current.check.is_inherited {
             let outcome = current.check_inherited(&head);
@@ -302,9 +354,18 @@ impl Upload {
         Ok(true)
     }
 
+    /// Whether scans show new generations and forks, so that the upload need not pay for looking.
+    fn is_scanned(&self) -> bool {
+        self.sharing.is_some() && self.repository.is_remote()
+    }
+
     /// False while it is open whether the last uploader still runs.
     fn may_write(&mut self, source: &mut dyn StreamSource, head: &Head) -> Result<bool, Error> {
-        if self.ownership.is_certain(head.sealed) {
+        let is_unchanged = self.current.as_ref().is_some_and(|it| it.next > head.index);
+        if self
+            .ownership
+            .is_certain(head.sealed, is_unchanged && self.is_scanned())
+        {
             return Ok(true);
         }
         (self.permit)()?;
@@ -328,19 +389,22 @@ impl Upload {
 
     /// Makes sure that there is a generation, and from time to time that it is the right one.
     fn review(&mut self, source: &mut dyn StreamSource, head: &Head) -> Result<(), Error> {
+        let is_covered = self.is_scanned() && self.ownership.is_punctual(head.sealed);
         // A change of generation would give up the snapshot that is awaited.
         let is_recent = |it: &Current| {
             it.snapshot.is_none()
                 || it.check.damage.is_some()
-                || head.sealed.since(it.reviewed) < REVIEW_EVERY
+                || !it.is_review_requested
+                    && (is_covered || head.sealed.since(it.reviewed) < REVIEW_EVERY)
         };
         if self.current.as_ref().is_some_and(is_recent) {
             return Ok(());
         }
         (self.permit)()?;
+        let node_heads = self.repository.node_heads()?;
         let mut folders = Generation::folders(&self.repository, self.stream)?;
         while let Some(folder) = folders.pop() {
-            let generation = Generation::read(&self.repository, folder)?;
+            let generation = Generation::read_latest(&self.repository, folder, &node_heads)?;
             if let Some(own) =
                 (self.current.as_mut()).filter(|it| it.writer.folder == generation.folder)
             {
@@ -352,7 +416,7 @@ impl Upload {
                     // Older generations may have lost objects, too, so none of them is continued.
                     own.check.is_requested = true;
                 }
-                own.reviewed = head.sealed;
+                (own.reviewed, own.is_review_requested) = (head.sealed, false);
                 return Ok(());
             }
             if generation.snapshots.is_empty() {
@@ -368,6 +432,7 @@ impl Upload {
             match resume(&generation, source) {
                 Ok(Some(resumed)) => {
                     rare::mark("backup-generation-resumed");
+                    self.inventory.switch_to(&generation.folder);
                     (self.current, self.safe) = (Some(resumed), self.safe.max(end));
                     return Ok(());
                 }
@@ -422,6 +487,7 @@ impl Upload {
             false => self.find_branch(source, head.sealed)?,
         };
         let writer = GenerationWriter::begin(&self.repository, self.stream, head)?;
+        self.inventory.switch_to(&writer.folder);
         let mut current = Current::new(writer, head.index + 1, head.sealed);
         // It covers no moment until the entries before the present head are written.
         let empty_head = Head {
@@ -447,6 +513,7 @@ impl Upload {
             } else {
                 Moment(1)
             };
+            let from = from.max(self.ownership.first_own_moment());
             current.writer.put_origin(from)?;
             (current.next, current.snapshot) = (1, Some((born, 0)));
         }
@@ -499,17 +566,40 @@ impl Current {
             next,
             floor_ms: 0,
             reviewed: now,
+            is_review_requested: false,
+            stub: None,
             snapshot: None,
             is_branch: false,
             log_bytes: 0,
             users: (Moment(0), None),
             previous_users: Moment(0),
             has_lost_users: false,
-            check: BackupCheck::new(now),
+            check: BackupCheck::new(),
             running: None,
             failure: None,
             is_given_up: Arc::default(),
         }
+    }
+
+    fn put_head(
+        &mut self,
+        stream: StreamId,
+        head: &Head,
+        sharing: Option<&HeadSharing>,
+    ) -> Result<(), Error> {
+        // Rounds that wait for a snapshot are out of step with those of the other uploads.
+        let Some(sharing) = sharing.filter(|_| head.has_snapshot) else {
+            self.stub = None;
+            return self.writer.put_head(head);
+        };
+        sharing.put(stream, &self.writer.folder, head)?;
+        // A reader that lacks the node head could not tell these from the names of objects.
+        let suffices = |it: &Head| it.skipped == head.skipped && it.groups == head.groups;
+        if !self.stub.as_ref().is_some_and(suffices) {
+            self.writer.put_head(&head.to_stub())?;
+            self.stub = Some(head.clone());
+        }
+        Ok(())
     }
 
     /// The new entries of a run with their moments raised to the floor, if the first is below it.

@@ -3,6 +3,7 @@
 use bailiwick_replication::log_tap::{EntryRun, entries_in};
 
 use crate::error::Error;
+use crate::generation::Generation;
 use crate::layout::{
     Head, Manifest, OWNER, Reference, SegmentName, SnapshotName, StreamId, Users, UsersName,
 };
@@ -174,7 +175,9 @@ impl GenerationWriter {
 /// the backup under its empty state, and remove it in the end.
 pub(crate) fn claim(repository: &Repository, database: u64) -> Result<(), Error> {
     let found = repository.find_json::<u64>(OWNER).transpose();
-    match found.unwrap_or_else(|| repository.create_json(OWNER, &database)) {
+    let create = || repository.create_json(OWNER, &former_owner(repository)?.unwrap_or(database));
+    repository.note_found(OWNER);
+    match found.unwrap_or_else(create) {
         Ok(owner) if owner == database => Ok(()),
         Ok(_) => Err(Error::Refused(format!(
             "{} has the backup of another database, which is left alone; a new or restored one needs \
@@ -186,4 +189,22 @@ pub(crate) fn claim(repository: &Repository, database: u64) -> Result<(), Error>
         ))),
         Err(error) => Err(error),
     }
+}
+
+/// The database of any intact head. A lifecycle rule removes [`OWNER`] first, since it is the oldest.
+fn former_owner(repository: &Repository) -> Result<Option<u64>, Error> {
+    let node_heads = repository.node_heads()?;
+    if let Some((_, head)) = node_heads.values().flatten().flatten().next() {
+        return Ok(Some(head.database));
+    }
+    let names = repository.list("")?;
+    for stream in names.iter().filter_map(|it| StreamId::parse(it)) {
+        for folder in Generation::folders(repository, stream)? {
+            match Generation::read(repository, folder)?.head.database {
+                0 => {}
+                database => return Ok(Some(database)),
+            }
+        }
+    }
+    Ok(None)
 }

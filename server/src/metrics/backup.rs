@@ -9,7 +9,7 @@ use crate::node::Node;
 static STREAMS: &[Metric<StreamReport>] = &[
     (
         "bailiwick_backup_age_seconds",
-        "Age of the last moment to which a group or open prefix can be restored; before the first, time since its backup began.",
+        "Age of the last moment to which a group or open prefix can be restored; 0 while the cluster is idle; before the first, time since its backup began.",
         |it| Some(it.age_ms as f64 / 1000.0),
     ),
     (

@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 use bailiwick_authority::authority::Placement;
 use bailiwick_group::group::{Group, MemberDescription, ROOT_GROUP};
 use bailiwick_keyspace::slot_range::prefix_of;
-use bailiwick_replication::GroupId;
 use bailiwick_replication::link::LinkState;
+use bailiwick_replication::{GroupId, Level};
 use bailiwick_services::backup::BackupReport;
 use bailiwick_settings::config::EvictionPolicy;
 use bailiwick_settings::system;
@@ -162,6 +162,9 @@ pub(crate) struct GroupReport {
     /// Its visible time minus its steady time, unless they are equal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) clock_offset_ms: Option<i64>,
+    /// Its visible time. `None` below level 8, where that does not follow a correction.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) time_ms: Option<i64>,
 }
 
 /// A member, as the leader sees it.
@@ -374,6 +377,8 @@ fn of_group(node: &Node, group: &Group, prefixes: &[(Vec<u8>, GroupId)]) -> Grou
         report.children = Some(state.authority.served_children()).filter(|it| *it > 0);
         report.clock_offset_ms = Some(state.keyspace.clock_offset.0).filter(|it| *it != 0);
         let now_ms = group.time_ms(&state);
+        let visible_ms = state.keyspace.clock_offset.visible(now_ms);
+        report.time_ms = (state.level >= Level::V8).then_some(visible_ms);
         for (_, part) in state.authority.transactions.prepared() {
             if part.is_in_doubt(now_ms) {
                 let decider = node.core.group_name(part.decider);

@@ -145,6 +145,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_line_has_what_is_known_and_a_bar_only_in_a_terminal() {
+        let mut progress = Progress::start("read");
+        progress.is_terminal = false;
+        assert!(progress.line(0, 5, None).starts_with("5 bytes at "));
+        progress.begin("sent");
+        let line = progress.line(7, 2048, Some(0.5));
+        assert!(line.starts_with("50%, 7 keys sent, 2.0 KiB at "), "{line}");
+        progress.shown -= LINE_EVERY;
+        let before = progress.shown;
+        progress.show_text("");
+        assert!(progress.shown > before && !progress.has_bar);
+        progress.is_terminal = true;
+        assert!(progress.line(7, 0, Some(0.1)).starts_with("[###."));
+    }
+
+    #[test]
     fn sizes_have_a_unit_that_fits() {
         assert_eq!(size(0.0), "0 bytes");
         assert_eq!(size(1023.0), "1023 bytes");

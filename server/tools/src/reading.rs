@@ -25,7 +25,7 @@ use tempfile::TempDir;
 use super::Completion;
 use super::progress::Progress;
 
-/// A group may take one part in this many of the memory that is left.
+/// The groups that are being loaded may take one part in this many of the memory that is left.
 const MEMORY_SHARE: u64 = 3;
 /// Number of moments that are tried in place of a torn one.
 const MAX_CUTS: u32 = 12;
@@ -171,14 +171,16 @@ pub(super) fn scratch_directory() -> std::io::Result<tempfile::TempDir> {
 }
 
 impl Watcher for Reading {
+    fn spare_bytes(&self) -> u64 {
+        system::usable_memory_bytes().saturating_sub(system::resident_bytes()) / MEMORY_SHARE
+    }
+
     fn tier(&mut self) -> Option<Arc<Tier>> {
         let directory = scratch_directory().ok()?;
         let tier = Arc::<NodeTier>::default()
             .open(ROOT_GROUP, directory.path().to_owned(), true)
             .ok()?;
-        tier.limit_loading(
-            system::usable_memory_bytes().saturating_sub(system::resident_bytes()) / MEMORY_SHARE,
-        );
+        tier.limit_loading(self.spare_bytes());
         self.spilled.retain(|it| it.0.strong_count() > 0);
         self.spilled.push((Arc::downgrade(&tier), directory));
         Some(tier)

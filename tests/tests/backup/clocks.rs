@@ -2,6 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::server::{self, Launch, wait_until};
 use bailiwick_harness::wrong_clock::WrongClock;
@@ -83,4 +84,30 @@ fn times_and_lifetimes_are_restored_after_a_wrong_clock_is_corrected() {
             }
         }
     }
+}
+
+#[test]
+fn an_open_prefix_that_is_ahead_of_all_groups_shares_their_moments() {
+    let clock = WrongClock::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let directory = server::directory().unwrap();
+    let target = path_in(&directory, "backup");
+    let mut options = Options::direct(3);
+    options.group = vec![1];
+    options
+        .through
+        .extend([2, 3].map(|it| (it, clock.settable())));
+    clock.set_ahead(DAY).unwrap();
+    let cluster = Cluster::start(&options).unwrap();
+    let client = &mut cluster.lines(1);
+    let setting = format!("CONFIG CLUSTER SET backup-to {target}");
+    for line in ["PREFIX CREATE open: OPEN", "SET open:k v", &setting] {
+        wait_until(line, || client.call(line) == "+OK").unwrap();
+    }
+    clock.set_ahead(0).unwrap();
+    wait_until("a complete moment", || {
+        tool(&["backup", "verify", &target]).0 == 0
+    })
+    .unwrap();
+    let restored = restored_node(&[&target], 0);
+    assert_eq!(restored.lines().call("GET open:k"), "$1|v");
 }

@@ -135,9 +135,15 @@ fn pruning_keeps_the_last_moment_of_a_region_that_is_down_with_its_target() {
     world.cluster.kill(2).unwrap();
     std::fs::rename(&american, &away).unwrap();
     run_all(client, &["CONFIG SET backup-keep 2s"]);
-    let warning = "a group and its target are out of reach";
+    let warning = "finds no recent backup of group";
     world.cluster.wait_for_output(1, warning).unwrap();
+    await_status(client, "err");
+    assert!(client.call("INFO backup").contains("GROUP DROP us"));
     await_moment(&[&main, &away], &at);
+    for line in ["PREFIX RECLAIM us: FORCE", "GROUP DROP us"] {
+        wait_until(line, || !client.call(line).starts_with('-')).unwrap();
+    }
+    await_status(client, "ok");
 }
 
 #[test]

@@ -39,7 +39,13 @@ fn a_copy_is_refused_while_the_original_uploads_and_is_named_when_it_takes_over(
 
     let mut copy = copied.start().unwrap();
     run_all(&mut copy.lines(), &["SET who copy"]);
-    await_status(&mut copy.lines(), "err");
+    // The heads of an idle original would be rare.
+    let [owner, rival] = &mut [original.lines(), copy.lines()];
+    wait_until("the refusal", || {
+        run_all(owner, &["INCR n"]);
+        rival.call("INFO backup").contains("backup_status:err")
+    })
+    .unwrap();
     expect_tool(
         &["status", "--from", &copy.port().to_string()],
         3,

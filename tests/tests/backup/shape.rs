@@ -3,6 +3,7 @@
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::server::{self, wait_until};
+use bailiwick_harness::wrong_clock::WrongClock;
 
 use super::s3::{self, S3Server};
 use super::{expect_tool, path_in, run_all};
@@ -30,6 +31,10 @@ const SETUP: &[&str] = &[
 ];
 
 fn three_regions(arguments: &[&str]) -> Cluster {
+    Cluster::start(&options_of(arguments)).unwrap()
+}
+
+fn options_of(arguments: &[&str]) -> Options {
     let mut options = Options::direct(3);
     options.group = vec![1];
     options
@@ -45,7 +50,7 @@ fn three_regions(arguments: &[&str]) -> Cluster {
     options
         .through
         .extend((1..=3).map(|it| (it, environment.clone())));
-    Cluster::start(&options).unwrap()
+    options
 }
 
 /// Repeats each line until it is accepted, since nodes may be starting and keys moving.
@@ -313,4 +318,107 @@ fn the_root_group_skips_a_node_that_is_down_and_grows_on_after_an_interruption()
     arrange(client, &["DEL a", "GROUP ADD root 2"]);
     await_down(client, 0);
     expect_restore(&new, &target, 0, "GROUP ADD root 3\n");
+}
+
+fn await_reply(client: &mut Lines, line: &str, accepts: impl Fn(&str) -> bool) {
+    let waited = wait_until(line, || accepts(&client.call(line)));
+    assert!(waited.is_ok(), "{line}: {}", client.call(line));
+}
+
+#[test]
+fn a_second_run_finishes_one_that_ended_after_its_commit_and_groups_keep_their_regions() {
+    let directory = server::directory().unwrap();
+    let (target, old) = (path_in(&directory, "backup"), three_regions(&[]));
+    arrange(
+        &mut old.lines(1),
+        &[
+            "GROUP CREATE us NODES 2",
+            "CONFIG CLUSTER SET slowlog-max-len 77",
+            "ACL SETUSER app on",
+            "SET a old",
+        ],
+    );
+    back_up(&old, &target);
+    drop(old);
+
+    let mut options = options_of(&[]);
+    options.regions = (1..).zip(["eu", "ap", "us"].map(String::from)).collect();
+    let new = Cluster::start(&options).unwrap();
+    let client = &mut new.lines(1);
+    await_reply(client, "CLUSTER STATUS", |it| {
+        it.matches(r#""connected":true"#).count() >= 3
+    });
+    arrange(client, &["ACL SETUSER default -function"]);
+    expect_restore(&new, &target, 1, "GROUP CREATE us NODES 3\n");
+    arrange(client, &["ACL SETUSER default +@all", "SET a new"]);
+    expect_restore(&new, &target, 0, "finishing an earlier run");
+    assert!(client.call("CONFIG CLUSTER GET slow*").ends_with("77"));
+    assert!(client.call("ACL USERS").contains("app"));
+    assert!(client.call("GET a").ends_with("new"));
+    for _ in 0..2 {
+        expect_restore(&new, &target, 0, "to undo this");
+    }
+    assert!(client.call("GET a").ends_with("old"));
+}
+
+#[test]
+fn lifetimes_of_an_open_prefix_with_an_offset_return_once_all_clocks_are_right() {
+    const DAY: i64 = 86_400;
+    let clock = WrongClock::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let directory = server::directory().unwrap();
+    let (target, mut options) = (path_in(&directory, "backup"), options_of(&[]));
+    options.through = (1..=3).map(|it| (it, clock.settable())).collect();
+    clock.set_ahead(-DAY).unwrap();
+    let old = Cluster::start(&options).unwrap();
+    let client = &mut old.lines(1);
+    let number = |reply: &str| reply[1..].parse::<i64>().unwrap_or(0);
+    arrange(client, &["PREFIX CREATE o: OPEN NODES 1 COPIES 1"]);
+    await_reply(client, "PREFIX INFO o:", |it| it.contains("balanced"));
+    arrange(client, &["SET o:k v EX 3600", "SET k v EX 3600"]);
+    let deadline = number(&client.call("EXPIRETIME k"));
+    clock.set_ahead(0).unwrap();
+    for line in ["EXPIRETIME k", "EXPIRETIME o:k"] {
+        await_reply(client, line, |it| number(it) > deadline + DAY / 2);
+    }
+    back_up(&old, &target);
+    drop(old);
+
+    options.through = [(2, clock.settable())].into_iter().collect();
+    let new = Cluster::start(&options).unwrap();
+    let client = &mut new.lines(1);
+    arrange(
+        client,
+        &[
+            "GROUP CREATE us NODES 2",
+            "PREFIX CREATE k GROUP us LITERAL",
+        ],
+    );
+    await_reply(client, "PREFIX OWNER k", |it| it.ends_with("us"));
+    for (error, code, text) in [(DAY, 1, "the clock of group us"), (0, 0, "2 keys")] {
+        clock.set_ahead(error).unwrap();
+        await_reply(client, "CLUSTER STATUS", |it| {
+            it.contains("clock_offset_ms") == (error != 0)
+        });
+        expect_restore(&new, &target, code, text);
+    }
+    for line in ["TTL k", "TTL o:k"] {
+        let reply = client.call(line);
+        assert!((3000..=3601).contains(&number(&reply)), "{line}: {reply}");
+    }
+}
+
+#[test]
+fn a_time_before_the_backup_gets_no_advice_to_take_a_part() {
+    let directory = server::directory().unwrap();
+    let [target, file] = ["backup", "keys.rdb"].map(|it| path_in(&directory, it));
+    let node = server::Launch::unsynced().unwrap().start().unwrap();
+    run_all(&mut node.lines(), &["SET a 1"]);
+    let from = node.port().to_string();
+    expect_tool(&["backup", "now", &target, "--from", &from], 0, "written");
+    let said = expect_tool(
+        &["restore", &target, "--at", "-10m", "--rdb", &file],
+        1,
+        "The first good moment",
+    );
+    assert!(!said.contains("--partial"), "{said}");
 }

@@ -27,6 +27,7 @@ use crate::layout::StreamId;
 use crate::moment::Moment;
 
 const ROOT: GroupId = GroupId(0);
+const NO_ROOT: &str = "there is no backup of the root group";
 
 struct Cut<'a> {
     history: &'a dyn History,
@@ -57,7 +58,7 @@ pub fn restore(
         trails: BTreeMap::new(),
     };
     let orphans = history.orphaned_groups();
-    let mut wanted = history.truncated_groups();
+    let wanted = history.truncated_groups();
     if !wanted.is_empty() {
         cut.note_gap(
             "recent writes may be missing, and transactions and moves between groups incomplete"
@@ -66,9 +67,7 @@ pub fn restore(
     }
     let mut states = if orphans.is_empty() {
         // The root group is loaded first, because it knows which groups were dropped.
-        wanted.retain(|it| *it != ROOT);
-        wanted.push(ROOT);
-        cut.load_groups(wanted)?
+        cut.load_groups(vec![ROOT], wanted)?
     } else {
         cut.load_without_root(orphans)?
     };
@@ -76,7 +75,7 @@ pub fn restore(
         .get(&ROOT)
         .is_none_or(|it| it.keyspace.databases() == 0)
     {
-        let gap = format!("there is no backup of the root group at {}", cut.wall());
+        let gap = format!("{NO_ROOT} at {}", cut.wall());
         return Err(Error::Uncovered(gap));
     }
     align_databases(&mut states);
@@ -109,6 +108,12 @@ pub fn restore(
     Ok(Image::new(
         selection, times, states, partitions, open, cut.gaps, cut.absent,
     ))
+}
+
+/// Whether a restore has failed for want of the root group, so that accepting gaps would not help.
+#[must_use]
+pub fn lacks_root(error: &Error) -> bool {
+    matches!(error, Error::Uncovered(gap) if gap.starts_with(NO_ROOT))
 }
 
 /// Gives all groups the highest number of databases, since some may have missed an increase.
@@ -187,7 +192,7 @@ impl Cut<'_> {
                 .to_owned(),
         )?;
         self.absent.root = true;
-        let mut states = self.load_groups(orphans)?;
+        let mut states = self.load_groups(orphans, Vec::new())?;
         let serving = states
             .values()
             .filter(|it| it.authority.owned().next().is_some());
@@ -201,11 +206,36 @@ impl Cut<'_> {
         Ok(states)
     }
 
-    /// Loads these groups, and those that they lead to.
-    fn load_groups(&mut self, mut wanted: Vec<GroupId>) -> Result<States, Error> {
+    /// Loads the `wanted` groups, then the `later` ones, and those that they lead to.
+    fn load_groups(
+        &mut self,
+        mut wanted: Vec<GroupId>,
+        mut later: Vec<GroupId>,
+    ) -> Result<States, Error> {
         let mut states = States::new();
         let mut seen = BTreeSet::from_iter(wanted.iter().copied().chain([ROOT]));
-        while let Some(id) = wanted.pop() {
+        while !wanted.is_empty() {
+            let reaches = self.reaches(&wanted, &states)?;
+            let loaded = self.history.groups_at(&reaches, self.watcher)?;
+            for ((id, _), (state, trail)) in reaches.into_iter().zip(loaded) {
+                self.trails.extend(trail.map(|it| (id, it)));
+                later.extend(partners(&state, self.selection.prefix));
+                states.insert(id, state);
+            }
+            later.retain(|it| seen.insert(*it));
+            wanted = std::mem::take(&mut later);
+        }
+        Ok(states)
+    }
+
+    /// The moments to which these groups can be brought. Notes their gaps.
+    fn reaches(
+        &mut self,
+        wanted: &[GroupId],
+        states: &States,
+    ) -> Result<Vec<(GroupId, Moment)>, Error> {
+        let mut reaches = Vec::new();
+        for &id in wanted {
             let record = states
                 .get(&ROOT)
                 .and_then(|it| it.authority.groups_ever().find(|it| it.0 == id));
@@ -224,19 +254,14 @@ impl Cut<'_> {
                     "the backup of {title} ends at {}",
                     self.clocks.point(at)
                 ))?,
+                None if id == ROOT => self.note_gap(format!("{NO_ROOT} at {}", self.wall()))?,
                 None => {
                     self.note_gap(format!("there is no backup of {title} at {}", self.wall()))?
                 }
             }
-            if let Some(at) = reach {
-                let (state, trail) = self.history.group(id, at, self.watcher)?;
-                self.trails.extend(trail.map(|it| (id, it)));
-                wanted
-                    .extend(partners(&state, self.selection.prefix).filter(|it| seen.insert(*it)));
-                states.insert(id, state);
-            }
+            reaches.extend(reach.map(|at| (id, at)));
         }
-        Ok(states)
+        Ok(reaches)
     }
 
     /// Merges the copies of those nodes that reach the moment. Older ones could bring back keys whose

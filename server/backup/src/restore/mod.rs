@@ -6,6 +6,8 @@
 
 mod cut;
 mod image;
+mod lanes;
+mod packed;
 pub(crate) mod replay;
 mod tears;
 
@@ -22,7 +24,7 @@ use crate::clocks::ClockHistory;
 use crate::error::Error;
 use crate::layout::StreamId;
 use crate::moment::Moment;
-pub use cut::restore;
+pub use cut::{lacks_root, restore};
 pub use image::Image;
 pub use tears::CommitTrail;
 
@@ -91,6 +93,21 @@ pub trait History {
         watcher: &mut dyn Watcher,
     ) -> Result<(State, Option<CommitTrail>), Error>;
 
+    /// The same for several groups, in their order.
+    ///
+    /// # Errors
+    /// One cannot be read.
+    fn groups_at(
+        &self,
+        wanted: &[(GroupId, Moment)],
+        watcher: &mut dyn Watcher,
+    ) -> Result<Vec<(State, Option<CommitTrail>)>, Error> {
+        wanted
+            .iter()
+            .map(|it| self.group(it.0, it.1, watcher))
+            .collect()
+    }
+
     /// A node's copies of an open prefix at one of those.
     ///
     /// # Errors
@@ -100,12 +117,17 @@ pub trait History {
 }
 
 /// Is told how a restore goes.
-pub trait Watcher {
+pub trait Watcher: Send {
     /// More bytes were read. The stream has this many keys so far, and this part of its snapshot.
     fn read(&mut self, bytes: usize, keys: usize, part: Option<f64>);
 
     /// Damage was found, for which other objects have made up.
     fn avoided(&mut self, damage: &Error);
+
+    /// The memory that the states which are being loaded may take together.
+    fn spare_bytes(&self) -> u64 {
+        0
+    }
 
     /// A place for the values of the next state that do not fit into memory.
     fn tier(&mut self) -> Option<Arc<Tier>> {

@@ -9,6 +9,7 @@ use bailiwick_replication::{GroupId, LogIndex};
 use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::{EntryName, Executor, Restorer, State};
 
+use super::lanes::replay_each;
 use super::{CommitTrail, History, Watcher};
 use crate::catalog::{Catalog, union};
 use crate::clocks::ClockHistory;
@@ -189,6 +190,14 @@ impl History for Catalog {
     ) -> Result<(State, Option<CommitTrail>), Error> {
         replay::<GroupReplay>(self, StreamId::Group(id.0), at, watcher)
             .map(|it| (it.state, Some(it.trail)))
+    }
+
+    fn groups_at(
+        &self,
+        wanted: &[(GroupId, Moment)],
+        watcher: &mut dyn Watcher,
+    ) -> Result<Vec<(State, Option<CommitTrail>)>, Error> {
+        replay_each(wanted, watcher, |it, lane| self.group(it.0, it.1, lane))
     }
 
     fn copies(

@@ -3,7 +3,7 @@
 //! A state forgets a transaction that has ended, so a replay keeps a [`CommitTrail`]. A step may be
 //! missing from it only if the snapshot with which the replay began is late enough to have it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bailiwick_authority::authority::Place;
 use bailiwick_authority::transactions::TransactionId;
@@ -11,6 +11,7 @@ use bailiwick_keyspace::slot_range::{prefix_of, quoted};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::state::{State, commits_in};
 
+use super::packed::{PackedCommits, PackedIds};
 use crate::moment::Moment;
 
 pub(super) type States = BTreeMap<GroupId, State>;
@@ -23,9 +24,9 @@ pub struct CommitTrail {
     /// The attempts that hold locks, with their deciders.
     locked: BTreeMap<TransactionId, GroupId>,
     /// The attempts that were prepared or decided here.
-    seen: BTreeSet<TransactionId>,
+    seen: PackedIds,
     /// Each commit, with a group that must have seen it before.
-    commits: Vec<(Moment, TransactionId, GroupId)>,
+    commits: PackedCommits,
 }
 
 impl CommitTrail {
@@ -48,7 +49,9 @@ impl CommitTrail {
                     .locked
                     .get(&id)
                     .filter(|_| !transactions.is_prepared(id));
-                self.commits.extend(decider.map(|it| (at, id, *it)));
+                if let Some(decider) = decider {
+                    self.commits.push(at, id, *decider);
+                }
             }
             self.locked.retain(|id, _| transactions.is_prepared(*id));
         }
@@ -59,8 +62,9 @@ impl CommitTrail {
         }
         for (id, record) in transactions.committed() {
             if self.seen.insert(id) {
-                self.commits
-                    .extend(record.verdicts.keys().map(|it| (at, id, *it)));
+                for other in record.verdicts.keys() {
+                    self.commits.push(at, id, *other);
+                }
             }
         }
     }
@@ -80,7 +84,7 @@ pub(super) fn torn_transaction(
     let torn = commits.filter(|(at, id, other, _)| {
         trails
             .get(other)
-            .is_some_and(|it| *at > it.base && !it.seen.contains(id))
+            .is_some_and(|it| *at > it.base && !it.seen.contains(*id))
             || states
                 .get(other)
                 .is_some_and(|it| it.authority.transactions.is_prepared(*id))
@@ -146,4 +150,51 @@ pub(super) fn torn_move(
         }
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use bailiwick_authority::authority::{Authority, Delegations};
+    use bailiwick_keyspace::Keyspace;
+
+    use super::*;
+
+    /// Checks a move of `eu:` of which the source has taken this many steps.
+    fn tear_after(steps: usize, has_arrived: bool) -> Option<String> {
+        let (from, to) = (GroupId(0), GroupId(1));
+        let [mut source, mut heir] = [from, to].map(|id| {
+            let mut state = State::empty();
+            (state.keyspace, state.authority) = (Keyspace::new(1, 7), Authority::new(id));
+            state
+        });
+        let mut owners = BTreeMap::from([(Vec::new(), from)]);
+        assert!(steps < 1 || source.authority.delegate(b"eu:", to).is_ok());
+        assert!(steps < 2 || source.authority.freeze(b"eu:", 2, 1).is_ok());
+        assert!(steps < 3 || source.authority.depart(b"eu:", 2, to).is_ok());
+        if has_arrived {
+            assert!(heir.authority.arrive(b"eu:", 2, from, 1).is_ok());
+            let committed = heir
+                .authority
+                .commit(b"eu:", 2, 1, (0, 0), Delegations::default());
+            assert!(committed.is_ok());
+            owners.insert(b"eu:".to_vec(), to);
+        } else if (1..3).contains(&steps) {
+            owners.insert(b"eu:".to_vec(), from);
+        }
+        torn_move(&States::from([(from, source), (to, heir)]), &owners, |_| {
+            true
+        })
+    }
+
+    #[test]
+    fn a_move_is_torn_unless_it_arrives_while_its_source_is_frozen() {
+        for steps in [0, 1] {
+            assert_eq!(tear_after(steps, false), None);
+            assert!(tear_after(steps, true).unwrap().contains("both serve"));
+        }
+        assert_eq!(tear_after(2, false), None);
+        assert_eq!(tear_after(2, true), None);
+        assert!(tear_after(3, false).unwrap().contains("has not arrived"));
+        assert_eq!(tear_after(3, true), None);
+    }
 }

@@ -129,7 +129,7 @@ fn backup_time(catalog: &Catalog) -> Moment {
         .unwrap_or_default()
 }
 
-fn renew(held: &mut [(Repository, Option<String>)], name: &str) {
+pub(crate) fn renew(held: &mut [(Repository, Option<String>)], name: &str) {
     for (repository, last) in held {
         if repository.put(name, &[]).is_ok() {
             release(repository, last.replace(name.to_owned()));

@@ -55,6 +55,10 @@ impl Store for DirectoryStore {
             .collect()
     }
 
+    fn size(&self, name: &str) -> io::Result<Option<u64>> {
+        unless_absent(fs::metadata(self.0.join(name)).map(|it| it.len()))
+    }
+
     fn delete(&self, names: &[String]) -> io::Result<()> {
         for path in names.iter().map(|name| self.0.join(name)) {
             unless_absent(fs::remove_file(&path))?;

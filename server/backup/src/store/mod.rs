@@ -4,6 +4,7 @@ mod directory;
 mod memory;
 mod s3;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
@@ -15,6 +16,11 @@ pub(crate) use s3::S3Store;
 
 /// Time in which another writer that has found a name free is expected to have written it.
 const RIVAL_DELAY: Duration = Duration::from_secs(2);
+/// Number of names that a bucket lists in one request.
+pub(crate) const PAGE_NAMES: usize = 1000;
+
+/// Sizes by the whole names of objects.
+pub(crate) type ObjectSizes = BTreeMap<String, u64>;
 
 /// Names have folders, separated by slashes. All calls block.
 ///
@@ -42,6 +48,20 @@ pub(crate) trait Store: Send + Sync {
     /// Likewise, but it may leave out the names from `_before` on.
     fn list_before(&self, folder: &str, _before: &str) -> io::Result<Vec<String>> {
         self.list(folder)
+    }
+
+    /// The objects among `wanted`, which all come after `_after`. A remote store returns the first
+    /// [`PAGE_NAMES`] objects from there instead, wanted or not.
+    fn list_sizes(&self, _after: &str, wanted: &[String]) -> io::Result<ObjectSizes> {
+        let mut sizes = ObjectSizes::new();
+        for name in wanted {
+            sizes.extend(self.size(name)?.map(|it| (name.clone(), it)));
+        }
+        Ok(sizes)
+    }
+
+    fn size(&self, name: &str) -> io::Result<Option<u64>> {
+        Ok(self.get(name)?.map(|it| it.len() as u64))
     }
 
     /// Removes objects, as far as they exist.

@@ -17,7 +17,7 @@ use object_store::{
 };
 use tokio::runtime::{Builder, Runtime};
 
-use super::{Store, await_rivals, create_unconditionally};
+use super::{ObjectSizes, PAGE_NAMES, Store, await_rivals, create_unconditionally};
 use crate::target::{S3Location, is_endpoint, is_name};
 
 /// A request that fails is repeated within this time: a few times, or throughout if it is throttled.
@@ -287,6 +287,23 @@ impl Store for S3Store {
             let names = names.try_take_while(move |it| ready(Ok(it.as_str() < before)));
             names.try_collect::<Vec<_>>()
         })
+    }
+
+    fn list_sizes(&self, after: &str, _wanted: &[String]) -> io::Result<ObjectSizes> {
+        let (root, after) = (self.path(""), self.path(after));
+        let page = self.wait(|| {
+            let found = self.client.list_with_offset(Some(&root), &after);
+            found.take(PAGE_NAMES).try_collect::<Vec<_>>()
+        })?;
+        let root = format!("{root}/");
+        let sizes = page.into_iter().map(|it| {
+            let path = it.location.to_string();
+            (
+                path.strip_prefix(&root).unwrap_or(&path).to_owned(),
+                it.size,
+            )
+        });
+        Ok(sizes.collect())
     }
 
     fn delete(&self, names: &[String]) -> io::Result<()> {

@@ -107,6 +107,19 @@ fn a_moved_directory_is_no_fork_unless_the_original_comes_back() {
     }
 }
 
+#[test]
+fn a_copy_with_a_young_log_leaves_the_earlier_moments_to_the_original() {
+    let world = World::new();
+    let [mut original, mut copy] = original_and_copy(&world);
+    copy.log.write();
+    original.round(5000, false).unwrap();
+    for second in 6..15 {
+        copy.round(second * 1000, false).unwrap();
+    }
+    original.assert_restored(&world, original.upload.safe().unwrap());
+    copy.assert_restored(&world, copy.upload.safe().unwrap());
+}
+
 /// Each reboot gives the directory another id. The power cut takes `lost` entries.
 fn rebooted_three_times(world: &World, lost: usize) -> ModelNode {
     let mut node = ModelNode::copy_of(&world.log, world, 1);

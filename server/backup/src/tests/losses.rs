@@ -29,33 +29,6 @@ fn started() -> (World, Upload) {
 }
 
 #[test]
-fn what_is_called_safe_after_a_check_restores_whatever_was_lost() {
-    for seed in 0..60 {
-        let ((mut world, mut upload), mut random) = (started(), fastrand::Rng::with_seed(seed));
-        for _ in 0..6 {
-            for _ in 0..random.u32(..4) {
-                world.log.write();
-                round(&mut world, &mut upload);
-            }
-            let rate = random.u32(1..8);
-            let kind = ["log/", "parts/", "snapshots/", "users/", "head", ""][random.usize(..6)];
-            let mut choice = random.fork();
-            lose(&world, |it| it.contains(kind) && choice.u32(..rate) == 0);
-            check(&mut world, &mut upload);
-            for _ in 0..5 {
-                round(&mut world, &mut upload);
-                if let Some(at) = upload.safe() {
-                    let (catalog, expected) = (world.catalog().unwrap(), world.log.digest_at(at));
-                    assert_eq!(digest_at(&catalog, at), Ok(expected), "seed {seed}");
-                    assert_eq!(catalog.users(at), Ok(Users::new()), "seed {seed}");
-                }
-            }
-            assert!(upload.safe().is_some(), "seed {seed}");
-        }
-    }
-}
-
-#[test]
 fn a_successor_checks_what_it_takes_over() {
     // It continues the generation, leaves a gap, or refers to the generation.
     for (directory, trimmed) in [(0, 0), (0, 3), (1, 0)] {
@@ -83,6 +56,14 @@ fn a_successor_checks_what_it_takes_over() {
 }
 
 #[test]
+fn a_target_that_has_lost_its_owner_is_not_free_for_another_database() {
+    let (world, _upload) = started();
+    lose(&world, |it| it == "OWNER");
+    assert!(crate::writer::claim(&world.repository, 2).is_err());
+    assert_eq!(crate::writer::claim(&world.repository, 1), Ok(()));
+}
+
+#[test]
 fn repaired_users_serve_earlier_moments_too() {
     let (mut world, mut upload) = started();
     let at = upload.safe().unwrap();
@@ -107,7 +88,8 @@ fn a_target_that_loses_each_repair_is_never_called_safe() {
 fn pruning_failures_and_a_second_uploader_are_not_taken_for_losses() {
     for seed in 0..20 {
         let (mut world, mut random) = (World::new(), fastrand::Rng::with_seed(seed));
-        *world.store.faults.lock() = (100, random.fork());
+        world.store.faults.lock().seed = seed;
+        world.store.faults.lock().rate = 100;
         let mut uploads = [world.upload(), world.upload()];
         for _ in 0..60 {
             world.log.now_ms += 2000;

@@ -51,3 +51,14 @@ fn the_first_to_create_a_file_keeps_it() {
     assert_eq!(owners, [Ok(1), Ok(1)]);
     assert_eq!(names, ["OWNER"]);
 }
+
+#[test]
+fn a_renewal_replaces_a_hold_only_if_it_succeeds() {
+    let store = Arc::new(FailingStore::default());
+    let mut held = [(Repository::on(store.clone(), "test", None), None)];
+    for (name, fault_rate, kept) in [("a", 0, "a"), ("b", 1, "a"), ("c", 0, "c")] {
+        store.faults.lock().rate = fault_rate;
+        retention::hold::renew(&mut held, name);
+        assert_eq!(store.objects.list("").unwrap(), [kept]);
+    }
+}

@@ -39,9 +39,10 @@ impl Branch {
             return Ok(None);
         }
         let mut covered = Moment(0);
+        let node_heads = repository.node_heads()?;
         let folders = Generation::folders(repository, stream)?;
         for folder in folders.into_iter().rev().take(RECENT_GENERATIONS) {
-            let generation = Generation::read(repository, folder)?;
+            let generation = Generation::read_latest(repository, folder, &node_heads)?;
             let Some(span) = generation.span() else {
                 continue;
             };

@@ -1,6 +1,7 @@
 //! [`BackupCheck`]: finds out whether the target still has what a restore of the latest moment needs.
 //!
-//! Parts and log are checked by their names only; `verify` reads their content.
+//! Parts and log are checked by their names, and read only if a scan has seen their size change.
+//! `verify` reads them all.
 //!
 //! *Invariant: once a generation is found damaged, only a check that passes makes it safe again.*
 
@@ -14,15 +15,11 @@ use serde::{Deserialize, Serialize};
 use super::Current;
 use crate::error::Error;
 use crate::generation::Generation;
-use crate::layout::{Head, Manifest, SnapshotName, USERS, Users, UsersName};
+use crate::layout::{Head, Manifest, NodeHead, SnapshotName, USERS, Users, UsersName};
 use crate::moment::Moment;
 use crate::repository::Repository;
 use crate::writer::GenerationWriter;
 
-/// Number of names that a bucket lists in one request.
-const PAGE_NAMES: usize = 1000;
-/// A log has many pages, so checks leave it out for this long for each page that it had.
-const REST_PER_PAGE: Duration = Duration::from_secs(20);
 /// A second uploader, or the cache of a file system, may show a head that is this much older.
 const HEAD_LAG: Duration = Duration::from_secs(90);
 
@@ -31,6 +28,8 @@ const HEAD_LAG: Duration = Duration::from_secs(90);
 pub struct WrittenHead {
     pub(super) folder: String,
     pub(super) sealed: Moment,
+    /// The name of the node head that has it, if it is not in its folder.
+    pub(super) node_head: Option<String>,
 }
 
 impl WrittenHead {
@@ -39,12 +38,17 @@ impl WrittenHead {
     /// # Errors
     /// The target fails, or the head is damaged or needs another key.
     pub fn is_in(&self, repository: &Repository) -> Result<bool, Error> {
-        let head = repository.find_json::<Head>(&format!("{}/head", self.folder))?;
+        let head = match &self.node_head {
+            Some(name) => repository
+                .find_json::<NodeHead>(name)?
+                .and_then(|mut it| it.remove(&self.folder)),
+            None => repository.find_json::<Head>(&format!("{}/head", self.folder))?,
+        };
         Ok(head.is_some_and(|it| self.sealed.since(it.sealed) < HEAD_LAG))
     }
 }
 
-/// The checks of one generation. Periodic ones run on a thread, so the log goes on meanwhile.
+/// The checks of one generation. Requested ones run on a thread, so the log goes on meanwhile.
 pub(super) struct BackupCheck {
     pub(super) is_requested: bool,
     /// True while it relies on objects of an earlier upload that this one has not looked for.
@@ -52,25 +56,21 @@ pub(super) struct BackupCheck {
     /// What keeps the latest moment from being restored.
     pub(super) damage: Option<Error>,
     pub(super) running: Option<JoinHandle<Result<CheckOutcome, Error>>>,
-    /// When the log was last listed, and its number of pages.
-    listed: (Moment, u32),
     task: Task,
 }
 
 pub(super) struct CheckOutcome {
     damage: Option<Error>,
     lost_users: Option<Error>,
-    log_pages: u32,
 }
 
 impl BackupCheck {
-    pub(super) fn new(now: Moment) -> Self {
+    pub(super) fn new() -> Self {
         Self {
             is_requested: false,
             is_inherited: false,
             damage: None,
             running: None,
-            listed: (now, 1),
             task: Task::new("backup-check"),
         }
     }
@@ -80,7 +80,7 @@ impl Current {
     /// Checks what was taken over, and returns what was lost. The round waits for that, since it could
     /// call the stream neither safe nor unsafe. `head` has been written.
     pub(super) fn check_inherited(&mut self, head: &Head) -> Result<Option<Error>, Error> {
-        let outcome = run_check(&self.writer, head.index, head.users, true)?;
+        let outcome = run_check(&self.writer, head.index, head.users)?;
         (self.check.is_inherited, self.check.is_requested) = (false, false);
         Ok(self.note_check(outcome, head.sealed))
     }
@@ -92,10 +92,8 @@ impl Current {
         if !check.is_requested || !has_base || check.running.is_some() {
             return;
         }
-        let (listed, pages) = check.listed;
-        let with_log = check.damage.is_some() || head.sealed.since(listed) >= REST_PER_PAGE * pages;
         let (writer, index, users) = (self.writer.clone(), head.index, head.users);
-        let run = move || run_check(&writer, index, users, with_log);
+        let run = move || run_check(&writer, index, users);
         check.running = threads::spawn_with_result("backup-check", run).ok();
         check.is_requested = check.running.is_none();
     }
@@ -105,16 +103,13 @@ impl Current {
         let thread = self.check.running.take_if(|it| it.is_finished())?;
         let outcome = thread.join().expect("a panic ends the process");
         let Ok(outcome) = self.check.task.record(outcome) else {
-            self.check.is_requested |= self.check.damage.is_some();
+            self.check.is_requested = true;
             return None;
         };
         self.note_check(outcome, now)
     }
 
     fn note_check(&mut self, outcome: CheckOutcome, now: Moment) -> Option<Error> {
-        if outcome.log_pages > 0 {
-            self.check.listed = (now, outcome.log_pages);
-        }
         self.has_lost_users |= outcome.lost_users.is_some();
         if let Some(damage) = &outcome.damage {
             // A target that loses each snapshot must not keep the node busy with them.
@@ -134,24 +129,16 @@ impl Current {
 pub(super) fn find_damage(generation: &Generation) -> Result<Option<Error>, Error> {
     let (repository, folder) = (generation.repository.clone(), generation.folder.clone());
     let writer = GenerationWriter { repository, folder };
-    Ok(run_check(&writer, generation.head.index, Moment(0), true)?.damage)
+    Ok(run_check(&writer, generation.head.index, Moment(0))?.damage)
 }
 
-fn run_check(
-    writer: &GenerationWriter,
-    index: u64,
-    users: Moment,
-    with_log: bool,
-) -> Result<CheckOutcome, Error> {
-    let mut search = ObjectSearch {
+fn run_check(writer: &GenerationWriter, index: u64, users: Moment) -> Result<CheckOutcome, Error> {
+    let search = ObjectSearch {
         repository: &writer.repository,
-        with_log,
-        log_pages: 0,
     };
     Ok(CheckOutcome {
         damage: confirmed_damage(|| search.generation(writer.folder.clone(), index, u64::MAX))?,
         lost_users: confirmed_damage(|| search.users(users))?,
-        log_pages: search.log_pages,
     })
 }
 
@@ -169,13 +156,11 @@ fn confirmed_damage(mut search: impl FnMut() -> Result<(), Error>) -> Result<Opt
 
 struct ObjectSearch<'a> {
     repository: &'a Repository,
-    with_log: bool,
-    log_pages: u32,
 }
 
 impl ObjectSearch<'_> {
     /// Looks for the newest snapshot up to `max_base`, and the log from there to `index`.
-    fn generation(&mut self, folder: String, index: u64, max_base: u64) -> Result<(), Error> {
+    fn generation(&self, folder: String, index: u64, max_base: u64) -> Result<(), Error> {
         let generation = Generation::read(self.repository, folder)?;
         let names = generation.snapshots.iter().rev();
         let names = Vec::from_iter(names.filter(|it| it.index <= max_base));
@@ -190,7 +175,8 @@ impl ObjectSearch<'_> {
         self.log(&generation, outcome?, index)
     }
 
-    fn snapshot(&mut self, generation: &Generation, name: SnapshotName) -> Result<(), Error> {
+    fn snapshot(&self, generation: &Generation, name: SnapshotName) -> Result<(), Error> {
+        self.rely_on(&generation.name(name))?;
         if name.is_reference {
             return self.generation(generation.referenced_folder(name)?, name.index, name.index);
         }
@@ -202,18 +188,20 @@ impl ObjectSearch<'_> {
         let found = self.repository.list_after(&folder, &after)?;
         let found = BTreeSet::from_iter(found.iter().map(|it| format!("{folder}/{it}")));
         let mut parts = (0..manifest.parts).map(|it| generation.name(name.part(it)));
-        let lost = parts.find(|it| !found.contains(it));
-        lost.map_or(Ok(()), |it| Err(self.missing(&it)))
+        parts.try_for_each(|it| match found.contains(&it) {
+            true => self.rely_on(&it),
+            false => Err(self.missing(&it)),
+        })
     }
 
-    fn log(&mut self, generation: &Generation, base: u64, index: u64) -> Result<(), Error> {
-        if !self.with_log || base >= index {
+    fn log(&self, generation: &Generation, base: u64, index: u64) -> Result<(), Error> {
+        if base >= index {
             return Ok(());
         }
         let (segments, mut next) = (generation.segments_after(base)?, base + 1);
-        self.log_pages = self.log_pages.max((segments.len() / PAGE_NAMES) as u32 + 1);
         for segment in segments {
             if (segment.first..=segment.last).contains(&next) {
+                self.rely_on(&generation.name(segment))?;
                 next = segment.last.saturating_add(1);
             }
         }
@@ -237,6 +225,14 @@ impl ObjectSearch<'_> {
                 .get_json::<Users>(&name.to_string())
                 .map(drop),
             None => Err(self.missing(&format!("{USERS}/{:020}", named.0))),
+        }
+    }
+
+    /// Has scans look for an object from now on.
+    fn rely_on(&self, name: &str) -> Result<(), Error> {
+        match self.repository.note_found(name) {
+            true => self.repository.get(name).map(drop),
+            false => Ok(()),
         }
     }
 

@@ -12,10 +12,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{StreamSource, Uploaders};
+use super::{IDLE_REST, StreamSource, Uploaders};
 use crate::error::Error;
 use crate::fork::Fork;
-use crate::generation::Generation;
+use crate::generation::{Generation, update_head};
 use crate::layout::{Head, HeadClaim, Predecessor, StreamId};
 use crate::moment::Moment;
 use crate::repository::Repository;
@@ -46,6 +46,10 @@ pub(super) struct Ownership {
     pub(super) fork: Option<Fork>,
     /// When this upload last wrote a head; `None` unless it is the owner.
     pub(super) written: Option<Moment>,
+    /// The shortest pause that its head in the target may announce.
+    pub(super) rest: Duration,
+    /// True if the target has changed unexpectedly.
+    pub(super) is_in_doubt: bool,
     /// True if the latest head was that of a generation that can be restored.
     pub(super) has_predecessor: bool,
     /// The latest head that this upload has made, or has found when it became the owner.
@@ -77,6 +81,8 @@ impl Ownership {
             is_final: false,
             fork: None,
             written: None,
+            rest: Duration::ZERO,
+            is_in_doubt: false,
             has_predecessor: false,
             latest: None,
             checked: Moment(0),
@@ -116,7 +122,7 @@ impl Ownership {
             self.latest = latest;
         }
         match may_write {
-            true => self.checked = own.sealed,
+            true => (self.checked, self.is_in_doubt) = (own.sealed, false),
             false => self.written = None,
         }
         Ok(may_write)
@@ -143,9 +149,16 @@ impl Ownership {
     }
 
     /// Whether this upload has written so regularly that nobody can have replaced it.
-    pub(super) fn is_certain(&self, now: Moment) -> bool {
-        let is_recent = |written| now.since(written) < 2 * self.interval + SILENCE / 2;
-        self.written.is_some_and(is_recent) && now.since(self.checked) < CHECK_EVERY
+    pub(super) fn is_punctual(&self, now: Moment) -> bool {
+        let longest = self.rest + 2 * self.interval + SILENCE / 2;
+        self.written.is_some_and(|it| now.since(it) < longest)
+    }
+
+    /// Whether the upload may write without reading heads. A dormant one adds nothing to its log,
+    /// so it cannot mix two histories, and leaves the periodic check to its node's scan.
+    pub(super) fn is_certain(&self, now: Moment, is_dormant: bool) -> bool {
+        let is_checked = is_dormant || now.since(self.checked) < CHECK_EVERY;
+        self.is_punctual(now) && is_checked && !self.is_in_doubt
     }
 
     /// The name of a foreign owner that is known to run at the same time as this node.
@@ -162,6 +175,12 @@ impl Ownership {
         self.watched.as_ref().is_some_and(WatchedOwner::is_rival)
     }
 
+    /// Earlier moments are those of a replaced owner, which lacks what a copy has written meanwhile.
+    pub(super) fn first_own_moment(&self) -> Moment {
+        let replaced = self.replaced.as_ref().filter(|_| self.has_predecessor);
+        replaced.map_or(Moment(0), |it| Moment(it.until.0 + 1))
+    }
+
     /// Whether nobody with other data can add to the generation that has this head.
     pub(super) fn may_continue(&self, head: &Head) -> bool {
         let is_contested = self.is_contested();
@@ -174,10 +193,11 @@ impl Ownership {
     }
 
     /// The mark for the next head.
-    pub(super) fn mark(&self) -> HeadClaim {
+    pub(super) fn mark(&self, rest: Duration) -> HeadClaim {
         HeadClaim {
             uploader: self.uploaders.own(),
             interval_ms: self.interval.as_millis() as u64,
+            rest_ms: rest.as_millis() as u64,
             is_final: self.is_final,
             replaced: self.replaced.clone(),
         }
@@ -188,17 +208,19 @@ impl Ownership {
         repository: &Repository,
         stream: StreamId,
     ) -> Result<Option<Head>, Error> {
-        let mut heads = Vec::new();
+        let (mut heads, node_heads) = (Vec::new(), repository.node_heads()?);
         for folder in Generation::folders(repository, stream)?
             .iter()
             .rev()
             .take(RECENT_GENERATIONS)
         {
-            match repository.find_json::<Head>(&format!("{folder}/head")) {
+            let mut head = match repository.find_json::<Head>(&format!("{folder}/head")) {
                 // A running owner soon replaces a damaged head.
-                Err(error) if error.is_damage() => {}
-                head => heads.extend(head?),
-            }
+                Err(error) if error.is_damage() => Head::default(),
+                head => head?.unwrap_or_default(),
+            };
+            update_head(&mut head, folder, &node_heads);
+            heads.extend((head != Head::default()).then_some(head));
         }
         // A head without a mark may also be a single backup by an earlier version of the tool.
         heads.retain(|it| !it.is_single && (it.mark.is_some() || self.written.is_none()));
@@ -225,7 +247,11 @@ impl Ownership {
             is_recorded: false,
         });
         if watched.head != head {
-            watched.advances = watched.advances.saturating_add(1);
+            // The heads of an idle owner are rare, and one that comes this late was not in flight.
+            let is_late = !watched.head.rest().is_zero()
+                && present.uptime().since(watched.unchanged_since) > SILENCE;
+            let weight = if is_late { ADVANCES_OF_A_RIVAL } else { 1 };
+            watched.advances = watched.advances.saturating_add(weight);
             (watched.head, watched.unchanged_since) = (head.clone(), present.uptime());
             watched.age = Duration::ZERO;
         }
@@ -273,11 +299,14 @@ impl WatchedOwner {
 
     fn is_gone(&self, now: Moment, own_interval: Duration) -> bool {
         let mark = self.head.mark.as_ref();
-        // An idle stream gets a head in every second interval.
-        let period = 2 * mark.map_or(own_interval, |it| Duration::from_millis(it.interval_ms));
+        // An upload may leave out every second interval.
+        let period = self.head.rest()
+            + 2 * mark.map_or(own_interval, |it| Duration::from_millis(it.interval_ms));
         let elapsed = self.age.saturating_sub(CLOCK_ERROR);
         let next_due = period.saturating_sub(elapsed);
         let patience = match mark {
+            // Its node head is lost, and may have announced a rest.
+            _ if self.head.is_stub => period + IDLE_REST + RIVAL_SILENCE,
             _ if self.is_rival() => period + RIVAL_SILENCE,
             Some(mark) if mark.is_final => FINAL_SILENCE,
             _ => next_due + SILENCE,

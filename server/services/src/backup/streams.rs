@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bailiwick_authority::policy::Within;
 use bailiwick_backup::Error;
@@ -23,6 +24,8 @@ use super::content::{OpenContent, SnapshotContent, position_of, refused};
 use super::snapshot::{catch_up, own_groups};
 
 const NO_ENTRY: &str = "the group has no entry yet";
+
+static UNDO_MOMENTS: AtomicU64 = AtomicU64::new(0);
 
 /// A stream that this node has.
 #[derive(Clone)]
@@ -47,6 +50,7 @@ pub(super) fn own_number(core: &NodeCore) -> u64 {
 
 /// Returns the moment to which a restore has to go in order to undo what this node does next.
 pub fn undo_moment(core: &NodeCore) -> RecoveryPoint {
+    UNDO_MOMENTS.fetch_add(1, Ordering::Relaxed);
     // The caller may hold the state of a group, so the wall time is this node's.
     let before_ms = clock::now_ms();
     let time_ms = own_groups(core).iter().map(|it| it.now_ms()).max();
@@ -57,6 +61,11 @@ pub fn undo_moment(core: &NodeCore) -> RecoveryPoint {
         point.exact = Some(Moment(at));
     }
     point
+}
+
+/// Rises with each moment that is handed out, which even an idle backup should reach soon.
+pub(super) fn undo_moment_count() -> u64 {
+    UNDO_MOMENTS.load(Ordering::Relaxed)
 }
 
 /// The lead of a moment over a clock that was read before and after it; 0 if it may be skew.
@@ -81,6 +90,12 @@ pub(super) fn all_groups(core: &NodeCore) -> BTreeMap<u32, String> {
         groups.extend(view.groups().map(|it| (it.id.0, core.group_name(it.id))));
     }
     groups
+}
+
+fn node_regions(core: &NodeCore) -> BTreeMap<u64, String> {
+    let cluster = core.host().map(|host| host.cluster());
+    let nodes = cluster.iter().flat_map(|it| it.nodes.iter());
+    nodes.map(|it| (it.id.0, it.region.clone())).collect()
 }
 
 /// What tells this database from others.
@@ -116,6 +131,14 @@ impl LocalStream {
             )
         });
         groups.chain(open).collect()
+    }
+
+    /// Its last entry, and its clock offset if that can change without one. Wakes no group.
+    pub(super) fn progress(&self) -> (u64, i64) {
+        match self {
+            Self::Group(group) => (group.last_applied(), 0),
+            Self::Open(it) => (it.position().map_or(0, |it| it.0), it.clock_offset_ms()),
+        }
     }
 
     pub(super) fn title(&self, core: &NodeCore) -> String {
@@ -204,6 +227,10 @@ impl TappedStream {
                 .iter()
                 .map(|it| (it.index.0, it.seed))
                 .collect(),
+            regions: match group.id() == ROOT_GROUP {
+                true => node_regions(core),
+                false => BTreeMap::new(),
+            },
             groups: if group.id() == ROOT_GROUP {
                 groups
             } else {
@@ -223,6 +250,8 @@ impl StreamSource for TappedStream {
                 let (offset_ms, wall_ms) = (copies.clock_offset_ms(), clock::now_ms());
                 let ((index, time_ms), database) = (position_of(copies)?, database_of(&self.core)?);
                 let sealed = Moment(time_ms - 1).max(at_least);
+                // The time of the prefix may be ahead of all groups, which have to reach this moment.
+                CausalClock::of_process().raise(sealed.0);
                 let sample = ClockSample {
                     lead_ms: lead_ms(sealed.0, wall_ms, clock::now_ms()),
                     offset_ms,

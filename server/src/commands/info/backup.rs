@@ -23,6 +23,7 @@ pub(super) fn section(node: &Node, lines: &mut Lines) {
     };
     lines.field("backup_status", status);
     lines.field("backup_age_ms", age_ms);
+    lines.field("backup_check_age_ms", report.check_age_ms);
     lines.counters(counters::backup::ALL, &report);
     lines.field(
         "backup_forks",

@@ -14,7 +14,7 @@ use bailiwick_keyspace::slot_range::quoted;
 use bailiwick_replication::GroupId;
 use bailiwick_services::node_client::{NodeClient, NodeError};
 
-use super::groups::PresentShape;
+use super::destination::DestinationStatus;
 use super::orders::{
     ShapeOrder, await_none, field, group_name, items, query, text, text_field, words_of,
 };
@@ -46,7 +46,7 @@ impl<'a> ChildHomes<'a> {
         if !is_new || policies.iter().all(|it| it.1.each.is_none()) {
             return Ok(all);
         }
-        let shape = PresentShape::ask(client)?;
+        let shape = DestinationStatus::ask(client)?;
         let children = image
             .states()
             .flat_map(|it| it.authority.children_from(b"", b""));

@@ -9,8 +9,8 @@ use bailiwick_keyspace::Thresholds;
 use bailiwick_services::node_client::{NodeClient, NodeError};
 use bailiwick_settings::config::ClusterValues;
 
-use super::destination::DestinationNodes;
-use super::groups::{HAS_KEYS, PresentShape};
+use super::destination::DestinationStatus;
+use super::groups::HAS_KEYS;
 use super::orders::{ShapeOrder, query, text_field};
 use crate::progress::Progress;
 
@@ -27,7 +27,7 @@ const IS_SET: &str = "it has another value here";
 pub(super) fn restore(
     client: &mut NodeClient,
     image: &Image,
-    shape: &PresentShape,
+    shape: &DestinationStatus,
     is_new: bool,
     progress: &mut Progress,
 ) -> Result<Vec<(String, String)>, NodeError> {
@@ -66,9 +66,9 @@ pub(super) fn finish(
 ) -> Result<(), NodeError> {
     for (name, value) in settings {
         let full = match name.as_str() {
-            "maxmemory" => DestinationNodes::ask(client)?.full_node(Some(limit(value))),
+            "maxmemory" => DestinationStatus::ask(client)?.full_node(Some(limit(value))),
             "maxmemory-policy" if value != "noeviction" => {
-                DestinationNodes::ask(client)?.full_node(None)
+                DestinationStatus::ask(client)?.full_node(None)
             }
             _ => None,
         };

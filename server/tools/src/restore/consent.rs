@@ -8,10 +8,9 @@ use bailiwick_keyspace::slot_range::quoted;
 use bailiwick_services::node_client::NodeClient;
 use bailiwick_settings::config::{NodeLogin, RestoreArgs};
 
-use super::Restored;
-use super::destination::DestinationNodes;
 use super::running::{brings_shape, count_keys, is_other_database, refuse_uncovered_keys};
 use super::staging::patiently;
+use super::{Restored, clocks};
 use crate::capture::plan_of;
 use crate::reading::Reading;
 
@@ -81,11 +80,12 @@ pub(super) fn try_out(
     reading.progress.say(&describe(args, login, restored)?);
     if args.includes("keys", false) {
         let (client, image) = (&mut NodeClient::log_in(login)?, &restored.image);
+        let is_other = is_other_database(client, image)?;
+        let status = clocks::check(client, image, is_other)?;
         // A new cluster has no keys to evict.
-        if !brings_shape(args, is_other_database(client, image)?)
-            || count_keys(&mut NodeClient::log_in(login)?)? != Some(0)
+        if !brings_shape(args, is_other) || count_keys(&mut NodeClient::log_in(login)?)? != Some(0)
         {
-            DestinationNodes::ask(client)?.check_room(image)?;
+            status.check_room(image)?;
         }
         if !image.gaps.is_empty() {
             refuse_uncovered_keys(client, image)?;

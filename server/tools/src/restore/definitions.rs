@@ -14,7 +14,8 @@ use bailiwick_keyspace::slot_range::{prefix_of, quoted};
 use bailiwick_services::node_client::{NodeClient, NodeError};
 use bailiwick_state_machine::commands::dump_libraries;
 
-use super::groups::{HAS_KEYS, LACKS_NODES, PresentShape, is_planned};
+use super::destination::DestinationStatus;
+use super::groups::{HAS_KEYS, LACKS_NODES, is_planned};
 use super::orders::{ShapeOrder, await_none, field, group_name, query, text, text_field, words_of};
 use super::spreads;
 use super::staging::patiently;
@@ -88,7 +89,7 @@ fn concerns(image: &Image, prefix: &[u8]) -> bool {
 pub(super) fn restore_prefixes(
     client: &mut NodeClient,
     image: &Image,
-    shape: &PresentShape,
+    shape: &DestinationStatus,
     is_new: bool,
     reading: &mut Reading,
 ) -> Result<()> {
@@ -178,7 +179,7 @@ fn restore_home(
 fn restore_open(
     client: &mut NodeClient,
     image: &Image,
-    shape: &PresentShape,
+    shape: &DestinationStatus,
     prefix: &[u8],
     settings: &OpenSettings,
     (is_free, is_new): (bool, bool),

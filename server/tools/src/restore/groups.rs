@@ -1,68 +1,21 @@
 //! Restores groups and their rules.
 //!
-//! A backup does not have the regions of nodes, so a group without a rule returns to the same node ids.
+//! A group without a rule returns to nodes of the same regions, or else to the same node ids.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bailiwick_backup::restore::Image;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_services::node_client::{NodeClient, NodeError};
 use serde_json::Value;
 
-use super::orders::{ShapeOrder, await_none, query, text};
+use super::Restored;
+use super::destination::{DestinationStatus, list};
+use super::orders::{ShapeOrder, await_none};
 use crate::progress::Progress;
 
 pub(super) const HAS_KEYS: &str = "this cluster has keys, or refuses DBSIZE";
 pub(super) const LACKS_NODES: &str = "this cluster lacks the nodes, or they are down";
-
-/// The nodes and groups of the destination.
-#[derive(Default)]
-pub(super) struct PresentShape(Value);
-
-impl PresentShape {
-    /// Takes a round of reports, of which a node makes only a few in a second.
-    pub(super) fn ask(client: &mut NodeClient) -> Result<Self, NodeError> {
-        let reply = query(client, &[b"CLUSTER", b"STATUS"])?;
-        let status = text(&reply).and_then(|it| serde_json::from_slice(it).ok());
-        Ok(Self(status.unwrap_or_default()))
-    }
-
-    pub(super) fn is_cluster(&self) -> bool {
-        self.0["cluster"].is_string()
-    }
-
-    pub(super) fn is_paused(&self) -> bool {
-        self.0["plan"]["state"] == "paused"
-    }
-
-    pub(super) fn group(&self, name: &str) -> Option<&Value> {
-        list(&self.0["groups"]).find(|it| it["name"] == name)
-    }
-
-    pub(super) fn region_of(&self, node: u64) -> Option<&str> {
-        let node = list(&self.0["nodes"]).find(|it| it["id"] == node)?;
-        Some(node["region"].as_str().unwrap_or_default())
-    }
-
-    /// The nodes that are up, or those that are down. An order that needs one of these waits in vain.
-    pub(super) fn nodes(&self, is_up: bool) -> impl Iterator<Item = u64> {
-        list(&self.0["nodes"])
-            .filter(move |it| it["connected"] == is_up)
-            .filter_map(|it| it["id"].as_u64())
-    }
-
-    /// The number of members that a rule asks for, and that are not among these nodes.
-    fn shortfall(&self, rule: &str, nodes: &BTreeSet<u64>) -> usize {
-        let lacking = |word: &str| {
-            let (region, count) = word.rsplit_once(':')?;
-            let there = nodes
-                .iter()
-                .filter(|it| self.region_of(**it) == Some(region));
-            Some(count.parse::<usize>().ok()?.saturating_sub(there.count()))
-        };
-        rule.split(' ').filter_map(lacking).sum()
-    }
-}
 
 /// Whether the planner creates this group for a rule `SPREAD REGION`. It drops one that comes earlier.
 pub(super) fn is_planned(image: &Image, name: &str) -> bool {
@@ -78,13 +31,14 @@ pub(super) fn is_of_region(name: &str, region: &str) -> bool {
 /// A cluster that is not new only gets a list of the differences.
 pub(super) fn restore(
     client: &mut NodeClient,
-    image: &Image,
-    shape: &PresentShape,
+    Restored { image, regions, .. }: &Restored,
+    shape: &DestinationStatus,
     is_new: bool,
     progress: &mut Progress,
 ) -> Result<(), NodeError> {
     let root = &image.root().authority;
     let nodes = BTreeSet::from_iter(shape.nodes(true));
+    let successors = successors(regions, &shape.regions());
     let old_nodes = root.groups().flat_map(|it| &it.1.members).map(|it| it.node);
     let was_alone = BTreeSet::from_iter(old_nodes).len() == 1;
     let mut ruled = Vec::<(String, &String)>::new();
@@ -101,6 +55,14 @@ pub(super) fn restore(
         let members = BTreeSet::from_iter(members.iter().map(|it| it.node.0));
         let (rule, present) = (root.placement().rules.get(&id), shape.group(&name));
         let present_members = members_of(present);
+        let moved: Option<BTreeSet<u64>> = members
+            .iter()
+            .map(|it| successors.get(it).copied())
+            .collect();
+        // A restore removes no member, so a group that has its former ids would only grow.
+        let members = moved
+            .filter(|it| present_members.is_subset(it) || !present_members.is_subset(&members))
+            .unwrap_or(members);
         let present_rule = present
             .and_then(|it| it["rule"].as_str())
             .unwrap_or_default();
@@ -164,7 +126,7 @@ pub(super) fn restore(
     }
     // A rule `WITHIN` is checked against the members.
     await_none("changes of members", progress, |_| {
-        let shape = PresentShape::ask(client)?;
+        let shape = DestinationStatus::ask(client)?;
         let changes = ruled.iter().map(|(name, rule)| {
             let (members, size) = (
                 members_of(shape.group(name)),
@@ -181,6 +143,15 @@ fn members_of(group: Option<&Value>) -> BTreeSet<u64> {
     members.filter_map(Value::as_u64).collect()
 }
 
-fn list(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
+/// Pairs former nodes with present ones of the same region. Those that can, keep their ids.
+fn successors(old: &BTreeMap<u64, String>, new: &BTreeMap<u64, String>) -> BTreeMap<u64, u64> {
+    let mut free = Vec::from_iter(new.iter().filter(|it| old.get(it.0) != Some(it.1)));
+    let pairs = old.iter().filter_map(|(id, region)| {
+        if new.get(id) == Some(region) {
+            return Some((*id, *id));
+        }
+        let index = free.iter().position(|it| it.1 == region)?;
+        Some((*id, *free.remove(index).0))
+    });
+    pairs.collect()
 }

@@ -2,6 +2,7 @@
 //! directory (`directory`), an RDB file, or a running node (`running`).
 
 mod children;
+mod clocks;
 mod cluster_settings;
 mod consent;
 mod definitions;
@@ -15,6 +16,8 @@ mod source;
 mod spreads;
 mod staging;
 mod stopped;
+
+use std::collections::BTreeMap;
 
 use anyhow::Result;
 use bailiwick_backup::layout::Users;
@@ -31,6 +34,8 @@ use super::reading::Reading;
 struct Restored {
     image: Image,
     users: Users,
+    /// The regions of its nodes, as far as they are known.
+    regions: BTreeMap<u64, String>,
 }
 
 pub(super) fn run(args: &RestoreArgs) -> Result<Completion> {
@@ -71,7 +76,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<Completion> {
         }
         RestoreInto::Node(login) => {
             consent::check_protection(args, login, reading)?;
-            reading.now = running::time_of(login)?.unwrap_or(reading.now);
+            reading.now = clocks::time_of(&mut NodeClient::log_in(login)?)?.unwrap_or(reading.now);
             let restored = source::read(args, None, reading)?;
             if args.is_dry_run {
                 consent::try_out(args, login, &restored, reading)?;

@@ -1,10 +1,10 @@
 //! Restores into a running node or cluster, as a client of it.
 
 use std::collections::HashSet;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use bailiwick_backup::layout::database_id;
-use bailiwick_backup::moment::Moment;
 use bailiwick_backup::restore::Image;
 use bailiwick_frame::reply::Resp2Frame;
 use bailiwick_keyspace::slot_range::quoted;
@@ -15,14 +15,25 @@ use bailiwick_settings::config::{NodeLogin, RestoreArgs};
 
 use super::children::ChildHomes;
 use super::definitions::{self, RuleTime, shell_word};
-use super::destination::DestinationNodes;
-use super::groups::PresentShape;
+use super::destination::DestinationStatus;
 use super::orders::query;
-use super::staging::{Staging, patiently, undo_moment};
-use super::{Restored, cluster_settings, groups, open_keys, spreads};
+use super::staging::{self, Staging, patiently, undo_moment};
+use super::{Restored, clocks, cluster_settings, groups, open_keys, spreads};
 use crate::capture::plan_of;
 use crate::reading::Reading;
 use crate::scanning::{pattern_of, scan_page, select};
+
+/// If sending takes longer, the clocks are checked again, which waits for a round of reports.
+const RECHECK_AFTER: Duration = Duration::from_secs(1);
+
+/// What the destination is to a restore.
+#[derive(Clone, Copy)]
+struct DestinationKind {
+    is_other: bool,
+    is_new: bool,
+    /// True if it was new to an earlier run, which has ended between its commit and its last step.
+    is_unfinished: bool,
+}
 
 pub(super) fn restore(
     args: &RestoreArgs,
@@ -38,13 +49,21 @@ pub(super) fn restore(
         refuse_uncovered_keys(&mut NodeClient::log_in(login)?, image)?;
     }
     let is_whole = brings_shape(args, is_other);
-    let is_new = is_whole && count_keys(&mut NodeClient::log_in(login)?)? == Some(0);
+    let is_empty = is_whole && count_keys(&mut NodeClient::log_in(login)?)? == Some(0);
+    let is_unfinished =
+        is_whole && !is_empty && wants("keys") && staging::is_unfinished(client, image)?;
+    let is_new = is_empty || is_unfinished;
+    let kind = DestinationKind {
+        is_other,
+        is_new,
+        is_unfinished,
+    };
     let shape = match is_whole {
-        true => PresentShape::ask(client)?,
-        false => PresentShape::default(),
+        true => DestinationStatus::ask(client)?,
+        false => DestinationStatus::default(),
     };
     if is_whole {
-        groups::restore(client, image, &shape, is_new, &mut reading.progress)?;
+        groups::restore(client, restored, &shape, is_new, &mut reading.progress)?;
     }
     let settings = match is_whole && args.only.is_none() {
         true => cluster_settings::restore(client, image, &shape, is_new, &mut reading.progress)?,
@@ -60,7 +79,7 @@ pub(super) fn restore(
         false => Vec::new(),
     };
     let outcome = match wants("keys") {
-        true => restore_keys(client, login, image, is_new, reading),
+        true => restore_keys(client, login, image, kind, reading),
         false => Ok(()),
     };
     // The planner gets its slots back after a failure too.
@@ -80,21 +99,15 @@ pub(super) fn restore(
     if wants("users") {
         definitions::restore_users(client, &restored.users, login.user.as_deref(), reading)?;
     }
+    if is_new
+        && wants("keys")
+        && let Err(error) = staging::finish(client, image)
+    {
+        reading.progress.say(&format!(
+            "note: {error}; a second run would take this one for unfinished"
+        ));
+    }
     Ok(())
-}
-
-/// The destination's time, unless this user may not ask for it.
-pub(super) fn time_of(login: &NodeLogin) -> Result<Option<Moment>> {
-    let Resp2Frame::Array(parts) = NodeClient::log_in(login)?.call(&[b"TIME"])? else {
-        return Ok(None);
-    };
-    let number = |at: usize| match parts.get(at)? {
-        Resp2Frame::BulkString(text) => String::from_utf8_lossy(text).parse::<i64>().ok(),
-        _ => None,
-    };
-    Ok(number(0)
-        .zip(number(1))
-        .map(|(seconds, micros)| Moment(seconds * 1000 + micros / 1000)))
 }
 
 pub(super) fn is_other_database(client: &mut NodeClient, image: &Image) -> Result<bool> {
@@ -151,14 +164,14 @@ fn restore_keys(
     client: &mut NodeClient,
     login: &NodeLogin,
     image: &Image,
-    is_new: bool,
+    kind: DestinationKind,
     reading: &mut Reading,
 ) -> Result<()> {
     let (mut plan, now) = (plan_of(client)?, image.now);
-    let nodes = DestinationNodes::ask(client)?;
+    let (nodes, checked) = (clocks::check(client, image, kind.is_other)?, Instant::now());
     // A new cluster has no keys to lose, and its nodes may share the restored ones.
     let may_evict = match nodes.check_room(image) {
-        Err(error) if !is_new => return Err(error),
+        Err(error) if !kind.is_new => return Err(error),
         room => room.is_err(),
     };
     if nodes.has_failing_backup() {
@@ -179,20 +192,41 @@ fn restore_keys(
             quoted(&image.prefix)
         ));
     }
-    let before = if is_open(&image.prefix) {
-        undo_moment(client)?
+    let before = if kind.is_unfinished {
+        // There may be no room for a second copy.
+        reading.progress.say(
+            "note: finishing an earlier run, which has replaced the keys; writes since then stay",
+        );
+        None
+    } else if is_open(&image.prefix) {
+        Some(undo_moment(client)?)
     } else {
-        let mut homes = ChildHomes::of(client, image, is_new)?;
-        let mut staging = Staging::begin(client, image, &strong, &shifts, &mut reading.progress)?;
+        let mut homes = ChildHomes::of(client, image, kind.is_new)?;
+        let mut staging = Staging::begin(
+            client,
+            image,
+            &strong,
+            &shifts,
+            kind.is_new,
+            &mut reading.progress,
+        )?;
         staging.send(&mut reading.progress, |client, keys, progress| {
             homes.place(client, keys, progress)
         })?;
         homes.finish(staging.client(), &mut reading.progress)?;
-        staging.commit(&mut reading.progress)?
+        if checked.elapsed() > RECHECK_AFTER
+            && let Err(error) = clocks::check(staging.client(), image, kind.is_other)
+        {
+            staging.discard();
+            return Err(error);
+        }
+        Some(staging.commit(&mut reading.progress)?)
     };
-    reading
-        .progress
-        .say(&undo_advice(&plan, login, &image.prefix, &before));
+    if let Some(before) = before {
+        reading
+            .progress
+            .say(&undo_advice(&plan, login, &image.prefix, &before));
+    }
     for prefix in &plan.open_prefixes {
         if prefix.starts_with(&image.prefix) || image.prefix.starts_with(prefix) {
             reading.progress.say(&format!(
@@ -202,7 +236,7 @@ fn restore_keys(
             open_keys::replace(client, image, prefix.max(&image.prefix), &open, reading)?;
         }
     }
-    if may_evict {
+    if may_evict || kind.is_unfinished {
         warn_of_evictions(&mut NodeClient::log_in(login)?, image, reading)?;
     }
     let conflicts = strong
@@ -232,7 +266,7 @@ fn restore_keys(
 /// Only staged keys are safe from eviction, and those of open prefixes are never staged.
 fn warn_of_evictions(client: &mut NodeClient, image: &Image, reading: &mut Reading) -> Result<()> {
     // In this order, since a node that is no longer full has done its evicting.
-    let full = DestinationNodes::ask(client)?.full_node(None);
+    let full = DestinationStatus::ask(client)?.full_node(None);
     let present = count_keys(client)?.unwrap_or(0);
     let now = image.now.0 + reading.progress.elapsed().as_millis() as i64;
     let restored = image
@@ -241,8 +275,8 @@ fn warn_of_evictions(client: &mut NodeClient, image: &Image, reading: &mut Readi
         .count();
     if full.is_some() || (present as usize) < restored {
         reading.warn(format_args!(
-            "restored keys could be evicted: {present} of {restored} are there now. Raise maxmemory, \
-             and repeat the command"
+            "restored keys could be evicted or deleted: {present} of {restored} are there now. Check \
+             maxmemory, and repeat the command"
         ));
     }
     Ok(())

@@ -1,5 +1,6 @@
 //! Reads the moment that the command line asks for, or says which could be had in its place.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use bailiwick_backup::catalog::{Catalog, Spans};
 use bailiwick_backup::clocks::ClockHistory;
 use bailiwick_backup::layout::{StreamId, Users};
 use bailiwick_backup::moment::{Moment, RecoveryPoint, rough_span};
-use bailiwick_backup::restore::{History as _, Image};
+use bailiwick_backup::restore::{History as _, Image, lacks_root};
 use bailiwick_backup::retention::{RetentionHold, has_overtaken};
 use bailiwick_backup::{Error as BackupError, Repository, verify};
 use bailiwick_runtime::Wait;
@@ -23,6 +24,7 @@ use crate::reading::{Reading, no_common_moment, open_targets};
 /// A moment that is this close to now may still be on its way to the target.
 const UPLOAD_DELAY: Duration = Duration::from_secs(8);
 const POLL: Duration = Duration::from_millis(250);
+const IDLE_POLL: Duration = Duration::from_secs(1);
 
 /// `cache` is a directory for downloads.
 pub(super) fn read(
@@ -44,7 +46,7 @@ pub(super) fn read(
             true => Users::new(),
             false => copied_users(&args.from_data, reading),
         };
-        return Ok(with_users(image, users));
+        return Ok(with_users(image, users, BTreeMap::new()));
     }
     let mut repositories = open_targets(&args.backup)?;
     if let Some(cache) = cache {
@@ -52,7 +54,7 @@ pub(super) fn read(
             .iter_mut()
             .for_each(|it| it.cache_in(cache.clone()));
     }
-    let catalog = await_catalog(&repositories, args.at)?;
+    let catalog = await_catalog(&repositories, args.at, reading)?;
     catalog.damage().for_each(|it| reading.warn(it));
     let at = match args.at {
         Some(point) => point
@@ -81,7 +83,7 @@ pub(super) fn read(
         }
         users => users?,
     };
-    Ok(with_users(image, users))
+    Ok(with_users(image, users, catalog.node_regions()))
 }
 
 /// The newest copy of the cluster's users in these data directories.
@@ -101,7 +103,7 @@ fn copied_users(directories: &[PathBuf], reading: &mut Reading) -> Users {
 }
 
 /// The users in the root group's log are exact. Only the default user may be a node's own beside them.
-fn with_users(image: Image, mut users: Users) -> Restored {
+fn with_users(image: Image, mut users: Users, regions: BTreeMap<u64, String>) -> Restored {
     if let Some(logged) = Some(&image.root().users)
         .filter(|it| it.exists())
         .and_then(|it| acl::decode_definitions(&it.content))
@@ -109,7 +111,11 @@ fn with_users(image: Image, mut users: Users) -> Restored {
         users.retain(|name, _| name == "default");
         users.extend(logged);
     }
-    Restored { image, users }
+    Restored {
+        image,
+        users,
+        regions,
+    }
 }
 
 /// Returns the moment of a wall time, and says what is uncertain about it.
@@ -145,8 +151,9 @@ fn announce(at: RecoveryPoint, reading: &mut Reading) {
 fn await_catalog(
     repositories: &[Repository],
     point: Option<RecoveryPoint>,
+    reading: &mut Reading,
 ) -> Result<Catalog, BackupError> {
-    let wait = Wait::at_most(UPLOAD_DELAY).every(POLL);
+    let (mut wait, mut rest) = (Wait::at_most(UPLOAD_DELAY).every(POLL), Duration::ZERO);
     loop {
         let (catalog, now) = (Catalog::read(repositories)?, Moment(now_ms()));
         let at = point.map(|it| {
@@ -154,11 +161,24 @@ fn await_catalog(
                 .unwrap_or_else(|| catalog.translate(it.wall).moment)
         });
         let end = catalog.common(&catalog.spans()).last().map(|it| *it.end());
-        let is_near = |a: Moment, b: Moment| a.since(b).max(b.since(a)) < UPLOAD_DELAY;
+        let delay = UPLOAD_DELAY + rest.max(catalog.rest());
+        let is_near = |earlier: Moment, later: Moment| {
+            later.since(earlier) < delay && earlier.since(later) < UPLOAD_DELAY
+        };
         let is_recent = point.is_some_and(|it| {
-            is_near(it.wall, now) || it.exact.zip(end).is_some_and(|(at, end)| is_near(at, end))
+            is_near(it.wall, now) || it.exact.zip(end).is_some_and(|(at, end)| is_near(end, at))
         });
-        if !is_recent || end >= at || !wait.again() {
+        if !is_recent || end >= at {
+            return Ok(catalog);
+        }
+        if catalog.rest() > rest {
+            (wait, rest) = (Wait::at_most(delay).every(IDLE_POLL), catalog.rest());
+            reading.progress.say(&format!(
+                "note: the cluster was idle; waiting up to {} for its next recovery point",
+                rough_span(delay)
+            ));
+        }
+        if !wait.again() {
             return Ok(catalog);
         }
     }
@@ -169,7 +189,8 @@ fn latest(catalog: &Catalog, accepts_gaps: bool, reading: &mut Reading) -> Resul
     let end = |id: StreamId| Some((*spans.get(&id)?.last()?.end(), id));
     let ends = Vec::from_iter(catalog.live_groups().into_iter().filter_map(end));
     let newest = ends.iter().map(|it| it.0).max().unwrap_or_default();
-    let is_current = |at: &Moment| newest.since(*at) < UPLOAD_DELAY;
+    let lag = UPLOAD_DELAY + catalog.idle_lag();
+    let is_current = |at: &Moment| newest.since(*at) < lag;
     match catalog.common(&spans).last().map(|it| *it.end()) {
         Some(at) if is_current(&at) => Ok(at),
         // The groups that have gone on are still cut together.
@@ -225,6 +246,9 @@ fn explain(
         }
         BackupError::Uncovered(_) if args.accepts_gaps => {
             nearest(clocks, &catalog.spans()[&StreamId::ROOT], at)
+        }
+        BackupError::Uncovered(_) if lacks_root(&error) => {
+            nearest(clocks, &catalog.common(&catalog.spans()), at)
         }
         BackupError::Uncovered(_) => {
             nearest(clocks, &catalog.common(&catalog.spans()), at)

@@ -12,7 +12,8 @@ use bailiwick_keyspace::slot_range::{SlotRange, quoted, runs};
 use bailiwick_replication::GroupId;
 use bailiwick_services::node_client::{NodeClient, NodeError};
 
-use super::groups::{PresentShape, is_of_region};
+use super::destination::DestinationStatus;
+use super::groups::is_of_region;
 use super::orders::{
     ShapeOrder, await_none, field, group_name, items, query, text_field, words_of,
 };
@@ -47,7 +48,7 @@ pub(super) fn steer(
     if spreads.is_empty() {
         return Ok(later);
     }
-    let shape = PresentShape::ask(client)?;
+    let shape = DestinationStatus::ask(client)?;
     for (prefix, spread) in spreads {
         let info = query(client, &[b"PREFIX", b"INFO", prefix])?;
         let rule = rule_of(image, prefix);

@@ -26,6 +26,8 @@ const BATCH_KEYS: usize = 2048;
 const BATCH_BYTES: usize = 2 << 20;
 /// The low bits of an id that are the hash. The lowest is set by the commit.
 const HASH_BITS: u32 = 29;
+/// The low bits of the hash that depend on the order of the keys, which may differ between runs.
+const ORDER_BITS: u32 = 9;
 /// Time for which a step is repeated while a group has no leader, or keys are moving.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Time after which the user is told why.
@@ -48,25 +50,54 @@ pub(super) fn cancel(client: &mut NodeClient, prefix: &[u8]) -> Result<i64, Node
     start_over(client, 0, 0, prefix).map(|_| keys)
 }
 
+/// Whether a restore of this image into a new cluster was committed, but not [finished](finish).
+pub(super) fn is_unfinished(client: &mut NodeClient, image: &Image) -> Result<bool, NodeError> {
+    let hash = ask(client, "STAGEID", &image.prefix)? % (1 << HASH_BITS);
+    Ok(hash % 2 == 1 && hash >> ORDER_BITS == hash_of(image, true, &[]) >> ORDER_BITS)
+}
+
+/// Ends the time in which a cluster counts as new although it has keys.
+pub(super) fn finish(client: &mut NodeClient, image: &Image) -> Result<(), NodeError> {
+    if is_unfinished(client, image)? {
+        start_over(client, 0, 0, &image.prefix)?;
+    }
+    Ok(())
+}
+
+fn hash_of(image: &Image, is_new: bool, keys: &[(usize, Cow<'_, Entry>)]) -> i64 {
+    let at = image.at.exact.unwrap_or(image.at.wall);
+    let seed = xxh3_64_with_seed(&[u8::from(is_new)], at.0.unsigned_abs());
+    // Runs that differ only in the few bits of the order have the same keys. So if these bits
+    // collide, no stray key can make up for a skipped one in the count before the commit.
+    let seed = image
+        .stored_keys()
+        .fold(seed, |sum, it| add_key(sum, it.0, it.1.key()));
+    let origin = image
+        .states()
+        .fold(xxh3_64_with_seed(&image.prefix, seed), |sum, it| {
+            xxh3_64_with_seed(&it.applied.0.to_le_bytes(), sum ^ it.keyspace.seed())
+        });
+    let order = keys
+        .iter()
+        .fold(origin, |sum, it| xxh3_64_with_seed(it.1.key(), sum));
+    ((origin >> (64 - HASH_BITS)) ^ (order % (1 << ORDER_BITS))) as i64 & !1
+}
+
+/// Extends the hash of a set of keys.
+fn add_key(sum: u64, database: usize, key: &[u8]) -> u64 {
+    sum.wrapping_add(xxh3_64_with_seed(key, database as u64))
+}
+
 impl<'a> Staging<'a> {
     pub(super) fn begin(
         client: &'a mut NodeClient,
         image: &'a Image,
         keys: &'a [(usize, Cow<'a, Entry>)],
         shifts: &'a [TimeShift],
+        is_new: bool,
         progress: &mut Progress,
     ) -> Result<Self, NodeError> {
-        let prefix = &image.prefix;
-        let at = image.at.exact.unwrap_or(image.at.wall);
-        let origin = image.states().fold(at.0.unsigned_abs(), |sum, it| {
-            xxh3_64_with_seed(&it.applied.0.to_le_bytes(), sum ^ it.keyspace.seed())
-        });
-        let hash = keys
-            .iter()
-            .fold(xxh3_64_with_seed(prefix, origin), |sum, it| {
-                xxh3_64_with_seed(it.1.key(), sum)
-            });
-        let hash = (hash >> (64 - HASH_BITS)) as i64 & !1;
+        let (prefix, hash) = (&image.prefix, hash_of(image, is_new, keys));
         let (mut id, mut sent) = (ask(client, "STAGEID", prefix)?, 0);
         if id % (1 << HASH_BITS) == hash {
             // Any keys of the last pipeline may be missing.
@@ -126,7 +157,7 @@ impl<'a> Staging<'a> {
         let staged = ask(self.client, "STAGECOUNT", prefix).map_err(|it| self.give_up(&it))?;
         if staged as usize != self.keys.len() {
             let reply = format!(
-                "{staged} in place of {}: another restore has begun, or a prefix was opened or reclaimed",
+                "{staged} in place of {}: another restore has begun, or a prefix was opened or reclaimed, or an earlier run cannot be continued; repeat the command",
                 self.keys.len()
             );
             return Err(self.give_up(&self.client.refused("STAGECOUNT", reply)));
@@ -199,15 +230,21 @@ impl<'a> Staging<'a> {
         Ok(bytes)
     }
 
+    /// Drops the keys that were sent.
+    pub(super) fn discard(&mut self) {
+        let prefix = &self.image.prefix;
+        if ask(self.client, "STAGEID", prefix).is_ok_and(|it| it == self.id) {
+            // If this fails, the next restore drops them.
+            let _ = start_over(self.client, 0, 0, prefix);
+        }
+    }
+
     /// Frees the node's memory, unless another run can go on.
     fn give_up(&mut self, error: &NodeError) -> anyhow::Error {
-        let (prefix, at) = (&self.image.prefix, self.image.at);
+        let at = self.image.at;
         let advice = match error {
             NodeError::Refused { reply, .. } if !is_passing(error) => {
-                if ask(self.client, "STAGEID", prefix).is_ok_and(|it| it == self.id) {
-                    // If this fails, the next restore drops them.
-                    let _ = start_over(self.client, 0, 0, prefix);
-                }
+                self.discard();
                 let hint = "; old and restored keys need memory side by side, so raise maxmemory, make room for a disk tier, or restore one --prefix at a time";
                 if ErrorCode::of(reply) == ErrorCode::OutOfMemory {
                     hint.to_owned()
@@ -279,4 +316,21 @@ pub(super) fn patiently<T>(mut step: impl FnMut() -> Result<T, NodeError>) -> Re
 
 fn is_passing(error: &NodeError) -> bool {
     matches!(error, NodeError::Refused { reply, .. } if ErrorCode::of(reply).retry() == ErrorRetry::Soon)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::add_key;
+
+    #[test]
+    fn the_hash_of_a_set_covers_keys_and_databases_but_not_their_order() {
+        let hash = |keys: [(usize, &str); 2]| {
+            keys.iter()
+                .fold(0, |sum, it| add_key(sum, it.0, it.1.as_bytes()))
+        };
+        let first = hash([(0, "a"), (0, "b")]);
+        assert_eq!(first, hash([(0, "b"), (0, "a")]));
+        assert_ne!(first, hash([(0, "a"), (0, "c")]));
+        assert_ne!(first, hash([(0, "a"), (1, "b")]));
+    }
 }

@@ -8,7 +8,7 @@ use bailiwick_backup::Error as BackupError;
 use bailiwick_backup::clocks::{ClockHistory, ClockSample};
 use bailiwick_backup::layout::StreamId;
 use bailiwick_backup::moment::Moment;
-use bailiwick_backup::restore::{Archive, CommitTrail, History, Watcher};
+use bailiwick_backup::restore::{Archive, CommitTrail, History, Watcher, lacks_root};
 use bailiwick_control::open::StoredCopies;
 use bailiwick_group::group::{ROOT_GROUP, StoppedNode};
 use bailiwick_replication::GroupId;
@@ -98,6 +98,10 @@ impl StoppedNodes {
     }
 
     pub(super) fn explain(&self, error: BackupError) -> anyhow::Error {
+        let way_out = match lacks_root(&error) {
+            true => "",
+            false => "; --prefix or --partial do without",
+        };
         let (BackupError::Uncovered(gap) | BackupError::Torn { what: gap, .. }) = error else {
             return error.into();
         };
@@ -109,7 +113,7 @@ impl StoppedNodes {
         let first = self.clocks.point(first);
         anyhow!(
             "{}. Nothing was restored. The files reach back to \"{first}\". Each group needs the directory of \
-             a member, and open prefixes a backup; --prefix or --partial do without",
+             a member, and open prefixes a backup{way_out}",
             gap.replace("backup", "data")
         )
     }

@@ -9,14 +9,18 @@ use bailiwick_runtime::threads;
 use super::*;
 use crate::repository::Repository;
 
-/// Answers with each status in turn, and passes on the heads of the requests.
-fn bucket(statuses: &'static [u16], body: &'static str) -> (S3Store, mpsc::Receiver<String>) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let builder = AmazonS3Builder::new()
+fn builder_for(listener: &TcpListener) -> AmazonS3Builder {
+    AmazonS3Builder::new()
         .with_endpoint(format!("http://{}", listener.local_addr().unwrap()))
         .with_bucket_name("bucket")
         .with_access_key_id("made-up")
-        .with_secret_access_key("made-up");
+        .with_secret_access_key("made-up")
+}
+
+/// Answers with each status in turn, and passes on the heads of the requests.
+fn bucket(statuses: &'static [u16], body: &'static str) -> (S3Store, mpsc::Receiver<String>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let builder = builder_for(&listener);
     let (sender, requests) = mpsc::channel();
     threads::spawn_early("bucket", move || {
         for status in statuses {
@@ -83,4 +87,14 @@ fn a_listing_ends_at_the_first_name_that_is_kept() {
         </ListBucketResult>";
     let (store, _) = bucket(&[200, 403], page);
     assert_eq!(store.list_before("log", "2").unwrap(), ["1"]);
+}
+
+#[test]
+fn requests_to_a_silent_bucket_end() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let builder = builder_for(&listener).with_config(Key::Client(ClientConfigKey::Timeout), "10ms");
+    let store = S3Store::with_builder(builder, "shop".to_owned()).unwrap();
+    let error = store.put("a", vec![1]).unwrap_err();
+    assert!(error.to_string().contains(TIMEOUT_ADVICE), "{error}");
+    assert_eq!(store.get("a").unwrap_err().kind(), ErrorKind::Interrupted);
 }

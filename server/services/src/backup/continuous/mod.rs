@@ -2,13 +2,17 @@
 //!
 //! One thread (`supervisor`) follows the settings, and decides by the reports of the other members
 //! (`peers`) which streams this node uploads. Each of these has a thread of its own (`uploader`).
-//! `read_back` makes sure that all nodes write to the same place.
+//! `read_back` makes sure that all nodes write to the same place, and `scans` that it loses nothing.
+//! `activity` lets all of them rest while the cluster is idle.
 //!
 //! *Invariant: no thread that clients or groups need ever waits for a target.*
 
+mod activity;
 mod identity;
 mod peers;
+mod pruning;
 mod read_back;
+mod scans;
 mod supervisor;
 mod uploader;
 
@@ -57,6 +61,12 @@ pub struct BackupReport {
     pub prune_error: Option<String>,
     /// A head for each target that the node writes to, with the target's number.
     pub(crate) heads: Vec<(usize, WrittenHead)>,
+    /// The time since the last complete scan of the node's uploads began.
+    pub check_age_ms: u64,
+    /// True if something has just changed on this node.
+    pub(crate) is_active: bool,
+    /// True if a node that this one asks is active, or does not answer.
+    pub(crate) sees_activity: bool,
 }
 
 /// A stream that the node has, whichever member uploads it.
@@ -68,9 +78,13 @@ pub struct StreamReport {
     /// False until there is a moment to go back to.
     pub is_restorable: bool,
     /// The age of the last such moment; before the first, the time since the backup began.
+    /// 0 while the cluster is idle and nothing has changed since that moment.
     pub age_ms: u64,
     /// What keeps this node from uploading it.
     pub error: Option<String>,
+    /// True if its rules allow none of the targets, so that pruning need not wait for it.
+    #[serde(default)]
+    pub(crate) lacks_target: bool,
     /// Describes the two histories that the target has of it.
     pub fork: Option<String>,
     /// Why it cannot be restored even if uploads succeed. Unlike an error, it makes no member take over.

@@ -1,4 +1,4 @@
-//! [`PeerReports`]: what the other members of this node's groups say about their backups.
+//! [`PeerReports`]: what other nodes say about their backups.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_runtime::threads;
 use parking_lot::Mutex;
 
-use super::BackupReport;
+use super::{BackupReport, StreamReport};
 
 const ASK_EVERY: Duration = Duration::from_millis(500);
 /// A member that has not answered for this long is not relied on.
@@ -44,30 +44,38 @@ fn ask(core: &NodeCore, node: NodeId) -> Option<BackupReport> {
     Some(report.unwrap_or_default())
 }
 
-/// Asks the members of these groups for the age of their backups, and returns the highest.
-/// `None` if no member of one answers. A group that has no backup does not count.
-pub(super) fn oldest_backup(core: &NodeCore, groups: &[u32]) -> Option<Duration> {
-    let Some(cluster_node) = core.cluster_node() else {
-        return Some(Duration::ZERO);
-    };
-    let view = cluster_node.directory.view();
+/// Asks the members of these groups for the age of their backups, and returns the group with the
+/// highest. That is `Duration::MAX` if no member knows it.
+pub(super) fn oldest_backup(core: &NodeCore, groups: &[u32]) -> Option<(Duration, u32)> {
+    let view = core.cluster_node()?.directory.view();
     let mut reports = BTreeMap::<NodeId, Option<BackupReport>>::new();
-    let mut oldest_ms = 0;
+    let mut oldest = None;
     for &id in groups {
-        let members = &view.group(GroupId(id))?.members;
-        for node in members.iter().map(|it| it.node) {
+        let Some(group) = view.group(GroupId(id)) else {
+            continue;
+        };
+        for node in group.members.iter().map(|it| it.node) {
             reports.entry(node).or_insert_with(|| ask(core, node));
         }
-        let answers = members.iter().filter_map(|it| reports[&it.node].as_ref());
-        oldest_ms = age_ms(&Vec::from_iter(answers), StreamId::Group(id))?.max(oldest_ms);
+        let answers = group
+            .members
+            .iter()
+            .filter_map(|it| reports[&it.node].as_ref());
+        let rows = answers.flat_map(|it| &it.streams);
+        let rows = Vec::from_iter(rows.filter(|it| it.id == StreamId::Group(id)));
+        oldest = oldest.max(Some((backup_age(&rows), id)));
     }
-    Some(Duration::from_millis(oldest_ms))
+    oldest
 }
 
-fn age_ms(answers: &[&BackupReport], id: StreamId) -> Option<u64> {
-    let rows = answers.iter().flat_map(|it| &it.streams);
-    let rows = rows.filter(|it| it.id == id && it.is_restorable);
-    (!answers.is_empty()).then(|| rows.map(|it| it.age_ms).min().unwrap_or(0))
+/// A member that has restarted knows nothing of its backup until it has read the target.
+fn backup_age(rows: &[&StreamReport]) -> Duration {
+    let restorable = rows.iter().filter(|it| it.is_restorable);
+    match restorable.map(|it| it.age_ms).min() {
+        Some(age_ms) => Duration::from_millis(age_ms),
+        None if rows.iter().any(|it| it.lacks_target) => Duration::ZERO,
+        None => Duration::MAX,
+    }
 }
 
 impl PeerReports {
@@ -81,8 +89,8 @@ impl PeerReports {
         let peer = all.entry(node).or_default();
         if !peer.is_awaited && peer.asked.is_none_or(|it| it.elapsed() >= ASK_EVERY) {
             let (core, all) = (core.clone(), self.0.clone());
-            let ask = move || {
-                let report = ask_for_report(&core, node);
+            let run = move || {
+                let report = ask(&core, node);
                 let mut all = all.lock();
                 let peer = all.entry(node).or_default();
                 (peer.is_awaited, peer.last) =
@@ -90,10 +98,36 @@ impl PeerReports {
             };
             (peer.asked, peer.is_awaited) = (
                 Some(Instant::now()),
-                threads::spawn("backup-peer", ask).is_ok(),
+                threads::spawn("backup-peer", run).is_ok(),
             );
         }
         let (at, report) = peer.last.as_ref()?;
         Some((at.elapsed(), report.clone())).filter(|it| it.0 < VALID_FOR)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_that_no_member_knows_may_have_any_age() {
+        let row = |is_restorable, lacks_target, age_ms| StreamReport {
+            id: StreamId::ROOT,
+            title: String::new(),
+            is_uploader: true,
+            is_restorable,
+            age_ms,
+            error: None,
+            lacks_target,
+            fork: None,
+            defect: None,
+            loss: None,
+        };
+        let (restarted, informed) = (row(false, false, 1), row(true, false, 9000));
+        assert_eq!(backup_age(&[]), Duration::MAX);
+        assert_eq!(backup_age(&[&restarted]), Duration::MAX);
+        assert_eq!(backup_age(&[&restarted, &informed]), Duration::from_secs(9));
+        assert_eq!(backup_age(&[&row(false, true, 1)]), Duration::ZERO);
     }
 }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use bailiwick_backup::Error;
-use bailiwick_backup::target::{Location, list_text};
+use bailiwick_backup::target::list_text;
+use bailiwick_backup::{Error, Repository};
 use bailiwick_cluster::NodeCore;
 use bailiwick_runtime::threads;
 
@@ -22,6 +22,8 @@ const FIRST_PAUSE: Duration = Duration::from_secs(2);
 const DIRECTORY_PAUSE: Duration = Duration::from_secs(10);
 /// Requests to a bucket are billed.
 const BUCKET_PAUSE: Duration = Duration::from_secs(120);
+/// While the cluster is idle, the pause for a bucket is at least this many rests.
+const IDLE_RESTS: u32 = 4;
 
 /// What is wrong, by the number of the target.
 type TargetDefects = BTreeMap<usize, String>;
@@ -48,15 +50,19 @@ impl ReadBack {
 
     /// Notes the end of a round, and begins one that is due.
     pub(super) fn tend(&mut self, core: &Arc<NodeCore>, setup: &Arc<UploadSetup>) {
+        let is_billed = setup.repositories().any(Repository::is_remote);
         if let Some(thread) = self.running.take_if(|it| it.is_finished()) {
-            let mut targets = setup.targets.iter();
-            let longest = match targets.any(|it| matches!(it.location, Location::S3(_))) {
+            let longest = match is_billed {
                 true => BUCKET_PAUSE,
                 false => DIRECTORY_PAUSE,
             };
             self.note(thread.join().expect("a panic ends the process"), longest);
         }
-        if self.running.is_none() && self.ended.elapsed() >= self.pause && core.host().is_some() {
+        let idle = setup
+            .idle()
+            .filter(|_| is_billed && self.suspected.is_empty());
+        let pause = idle.map_or(self.pause, |it| self.pause.max(IDLE_RESTS * it.rest));
+        if self.running.is_none() && self.ended.elapsed() >= pause && core.host().is_some() {
             let (core, setup) = (core.clone(), setup.clone());
             let run = move || read_heads(&core, &setup);
             self.running = threads::spawn_with_result("backup-check", run).ok();

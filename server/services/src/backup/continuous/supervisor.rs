@@ -8,23 +8,25 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use bailiwick_backup::catalog::Catalog;
 use bailiwick_backup::layout::StreamId;
 use bailiwick_backup::target::list_text;
-use bailiwick_backup::{Error, Repository, retention};
+use bailiwick_backup::upload::IDLE_REST;
+use bailiwick_backup::{Error, Repository};
 use bailiwick_cluster::NodeCore;
 use bailiwick_group::attention::Condition;
 use bailiwick_replication::NodeId;
 use bailiwick_runtime::{Task, Wait, threads};
 use bailiwick_settings::config::BackupSettings;
 
-use super::peers::{PeerReports, oldest_backup};
+use super::activity::ClusterActivity;
+use super::peers::PeerReports;
 use super::read_back::ReadBack;
+use super::scans::{Inventories, TargetScans};
 use super::uploader::{UploadSetup, Uploader};
-use super::{BackupReport, StreamReport};
+use super::{BackupReport, StreamReport, pruning};
 use crate::acl::Users;
 use crate::backup::key_file::read_key;
-use crate::backup::streams::{LocalStream, all_groups, database_of, own_number, undo_moment};
+use crate::backup::streams::{LocalStream, own_number, undo_moment};
 
 /// Interval for looking at the streams.
 pub(super) const LOOK: Duration = Duration::from_millis(200);
@@ -33,14 +35,15 @@ const GRACE: Duration = Duration::from_millis(1500);
 /// Age of a backup, beyond three intervals, at which it needs attention.
 const LATE_AFTER: Duration = Duration::from_secs(30);
 const PRUNE_EVERY: Duration = Duration::from_secs(600);
+/// Pruning makes several requests for each group, changed or not.
+const PRUNE_PAUSE_PER_GROUP: Duration = Duration::from_secs(60);
 /// Pruning is reported after this many failures in a row, which are this far apart.
 const PRUNE_ATTEMPTS: u32 = 3;
 const PRUNE_RETRY: Duration = Duration::from_secs(10);
-/// The node checks one stream at a time, so the requests do not grow with the number of groups.
-const CHECK_EVERY: Duration = Duration::from_secs(10);
-/// The same once no stream has had an entry for `IDLE_AFTER`.
-const IDLE_CHECK_EVERY: Duration = Duration::from_secs(300);
-const IDLE_AFTER: Duration = Duration::from_secs(45);
+/// A node may take the cluster for idle this long after a write elsewhere.
+const IDLE_DOUBT: Duration = Duration::from_secs(3);
+/// The age of a resting stream counts again if its next head is this late.
+const REST_OVERRUN: Duration = Duration::from_secs(5);
 const READ_KEY_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) struct BackupSupervisor {
@@ -57,9 +60,8 @@ pub(super) struct BackupSupervisor {
     /// The number of failures in a row, and the last.
     prune_failure: Option<(u32, Error)>,
     read_back: ReadBack,
-    checked_at: Instant,
-    /// When this node last uploaded an entry.
-    changed_at: Instant,
+    scans: TargetScans,
+    activity: ClusterActivity,
     key_read_at: Instant,
 }
 
@@ -72,8 +74,9 @@ struct WatchedStream {
     error: Option<String>,
     fork: Option<String>,
     loss: Option<String>,
-    index: Option<u64>,
-    checked_at: Option<Instant>,
+    /// `None` unless this node uploads it.
+    is_settled: Option<bool>,
+    has_other_uploader: bool,
 }
 
 impl BackupSupervisor {
@@ -90,8 +93,8 @@ impl BackupSupervisor {
             pruning: None,
             prune_failure: None,
             read_back: ReadBack::new(),
-            checked_at: Instant::now(),
-            changed_at: Instant::now(),
+            scans: TargetScans::new(),
+            activity: ClusterActivity::default(),
             key_read_at: Instant::now(),
         }
     }
@@ -103,11 +106,14 @@ impl BackupSupervisor {
             || self.has_new_key()
         {
             (self.setup, self.streams) = (None, BTreeMap::new());
-            self.read_back = ReadBack::new();
+            (self.read_back, self.scans) = (ReadBack::new(), TargetScans::new());
             self.forget_pruning();
             Task::shared("backup-key").withdraw();
         }
-        self.settings.clone_from(settings);
+        if self.settings != *settings {
+            self.settings.clone_from(settings);
+            self.activity.note_change();
+        }
         settings.targets.first()?;
         // A key file may appear later.
         let kept = self.setup.take().filter(Result::is_ok);
@@ -120,6 +126,11 @@ impl BackupSupervisor {
         };
         if !self.core.attention.has(Condition::Loading) {
             let streams = LocalStream::all(&self.core);
+            self.activity.observe(&streams, &self.users);
+            let is_idle = self.activity.is_idle(&self.core, &self.peers, &mut report);
+            if let Ok(setup) = &setup {
+                setup.set_rest(is_idle.then(|| self.rest(self.inventories().len())));
+            }
             self.streams.retain(|id, _| streams.contains_key(id));
             let mut uploaders = self.streams.values().filter_map(|it| it.uploader.as_ref());
             self.has_rival = uploaders.any(|it| it.outcome().has_rival);
@@ -136,7 +147,9 @@ impl BackupSupervisor {
             let heads = BTreeMap::from_iter(uploaders.filter_map(|it| it.outcome().head));
             report.heads = Vec::from_iter(heads);
             self.read_back.tend(&self.core, setup);
-            self.check_if_due();
+            let inventories = self.inventories();
+            self.scans.tend(setup, inventories);
+            report.check_age_ms = self.scans.checked.elapsed().as_millis() as u64;
             report.prune_error = self.note_pruning();
             self.prune_if_due(setup);
         }
@@ -169,10 +182,13 @@ impl BackupSupervisor {
             error: None,
             fork: None,
             loss: None,
-            index: None,
-            checked_at: None,
+            is_settled: None,
+            has_other_uploader: false,
         });
         let (mut is_due, mut defect) = (true, None);
+        let idle = setup.as_ref().ok().and_then(|it| it.idle());
+        let (mut is_current, mut is_settled) = (false, None);
+        let had_other_uploader = std::mem::take(&mut watched.has_other_uploader);
         for (node, is_before) in others {
             let report = self
                 .peers
@@ -189,10 +205,15 @@ impl BackupSupervisor {
             is_due &= !is_before
                 || row.map_or(watched.since.elapsed() > GRACE, |it| it.1.error.is_some());
             defect = defect.or_else(|| row.filter(|it| it.1.is_uploader)?.1.defect.clone());
+            watched.has_other_uploader |=
+                row.is_some_and(|it| it.1.is_uploader && it.1.error.is_none());
             if let Some((age, row)) = row.filter(|it| it.1.is_uploader && it.1.is_restorable) {
-                watched.safe = watched
-                    .safe
-                    .max(Instant::now().checked_sub(age + Duration::from_millis(row.age_ms)));
+                is_current |= row.age_ms == 0 && idle.is_some();
+                let lag = match row.age_ms {
+                    0 => IDLE_DOUBT,
+                    ms => Duration::from_millis(ms),
+                };
+                watched.safe = watched.safe.max(Instant::now().checked_sub(age + lag));
             }
         }
         watched.uploader.take_if(|it| it.has_ended());
@@ -234,9 +255,21 @@ impl BackupSupervisor {
                 );
             }
             (watched.loss, defect) = (outcome.loss, outcome.damage);
-            if outcome.index.is_some() && outcome.index != watched.index {
-                (watched.index, self.changed_at) = (outcome.index, Instant::now());
+            is_settled = Some(outcome.is_settled && error.is_none());
+            if let (Some(period), Some(safe), Some(true)) = (idle, outcome.safe, is_settled) {
+                is_current |= outcome.idle == idle && safe.elapsed() < period.rest + REST_OVERRUN;
             }
+            // The other one may have replaced the stub, or begun a generation.
+            if had_other_uploader && !watched.has_other_uploader {
+                uploader.request_check();
+            }
+        }
+        // A new snapshot is of no use until all streams are sealed after it.
+        if std::mem::replace(&mut watched.is_settled, is_settled) != is_settled {
+            self.activity.note_change();
+        }
+        if is_current && watched.safe.is_some() {
+            watched.safe = watched.safe.max(Instant::now().checked_sub(IDLE_DOUBT));
         }
         let defects = &self.read_back.defects;
         if let (Ok(setup), false) = (setup, defects.is_empty()) {
@@ -259,7 +292,14 @@ impl BackupSupervisor {
             title,
             is_uploader: watched.uploader.is_some(),
             is_restorable: watched.safe.is_some(),
-            age_ms: watched.safe.unwrap_or(watched.since).elapsed().as_millis() as u64,
+            age_ms: match watched.safe {
+                Some(_) if is_current => 0,
+                safe => (safe.unwrap_or(watched.since).elapsed().as_millis() as u64).max(1),
+            },
+            lacks_target: error.is_some()
+                && setup
+                    .as_ref()
+                    .is_ok_and(|it| it.target_of(stream).is_none()),
             error,
             fork: watched.fork.clone().filter(|_| watched.uploader.is_some()),
             defect,
@@ -305,21 +345,19 @@ impl BackupSupervisor {
         key.is_ok_and(|it| it != setup.key)
     }
 
-    /// Gives the turn to the stream that has waited longest.
-    fn check_if_due(&mut self) {
-        let own = Vec::from_iter(self.streams.values_mut().filter(|it| it.uploader.is_some()));
-        let pause = match self.changed_at.elapsed() < IDLE_AFTER {
-            true => CHECK_EVERY,
-            false => IDLE_CHECK_EVERY,
-        };
-        let share_of_keep = self.settings.keep / (4 * own.len().max(1) as u32);
-        if self.checked_at.elapsed() >= pause.min(share_of_keep)
-            && let Some(next) = own.into_iter().min_by_key(|it| it.checked_at)
-        {
-            next.uploader.iter().for_each(Uploader::request_check);
-            self.checked_at = Instant::now();
-            next.checked_at = Some(self.checked_at);
+    fn inventories(&self) -> Inventories {
+        let mut all = Inventories::new();
+        let uploaders = self.streams.values().filter_map(|it| it.uploader.as_ref());
+        for (target, inventory) in uploaders.filter_map(|it| it.outcome().inventory) {
+            all.entry(target).or_default().push(inventory);
         }
+        all
+    }
+
+    /// The pause between idle rounds on a node that writes to this many targets.
+    fn rest(&self, targets: usize) -> Duration {
+        let rest = IDLE_REST * targets.max(1) as u32;
+        rest.min(self.settings.keep / 4).max(self.settings.interval)
     }
 
     fn forget_pruning(&mut self) {
@@ -350,7 +388,9 @@ impl BackupSupervisor {
         let keep = self.settings.keep;
         let pause = match self.prune_failure {
             Some((..PRUNE_ATTEMPTS, _)) => PRUNE_RETRY,
-            _ => PRUNE_EVERY,
+            Some(_) => PRUNE_EVERY,
+            None if setup.idle().is_some() => Duration::MAX,
+            None => PRUNE_EVERY.max(PRUNE_PAUSE_PER_GROUP * self.streams.len() as u32),
         };
         if self.has_rival
             || self.pruned_at.elapsed() < pause.min(keep / 4)
@@ -363,33 +403,10 @@ impl BackupSupervisor {
         let Some(now) = uploaders.filter_map(|it| it.outcome().moment).min() else {
             return;
         };
+        // An age leaves out the idle time after the last head.
+        let rest = self.rest(setup.targets.len()) + REST_OVERRUN;
         let (core, setup) = (self.core.clone(), setup.clone());
-        let prune = move || -> Result<(), Error> {
-            let database = database_of(&core)?;
-            // The target of another region may be closed to this node.
-            let own = setup
-                .repositories()
-                .filter(|it| retention::is_owner(it, database));
-            let own = Vec::from_iter(own.cloned());
-            // The uploads report a target that is gone, and notice its return sooner.
-            if own.is_empty() {
-                return Ok(());
-            }
-            let catalog = Catalog::read(&own)?;
-            let mut groups = Vec::from_iter(all_groups(&core).into_keys());
-            let live = Vec::from_iter(groups.iter().copied().map(StreamId::Group));
-            // The last common moment also depends on the groups in targets that cannot be read here.
-            let spans = catalog.spans();
-            let is_unseen = |id: u32| spans.get(&StreamId::Group(id)).is_none_or(Vec::is_empty);
-            groups.retain(|id| own.len() < setup.targets.len() && is_unseen(*id));
-            let Some(age) = oldest_backup(&core, &groups) else {
-                tracing::warn!(
-                    "old parts of the backup are kept, since a group and its target are out of reach"
-                );
-                return Ok(());
-            };
-            retention::prune(&catalog, &live, catalog.older_than(keep.max(age), now))
-        };
+        let prune = move || pruning::prune(&core, &setup, now, keep, rest);
         self.pruned_at = Instant::now();
         self.pruning = threads::spawn_with_result("backup-prune", prune).ok();
     }

@@ -10,10 +10,12 @@ use std::time::{Duration, Instant};
 use bailiwick_backup::layout::StreamId;
 use bailiwick_backup::moment::Moment;
 use bailiwick_backup::target::{Location, Target, choose};
-use bailiwick_backup::upload::{Permit, Upload, WrittenHead};
+use bailiwick_backup::upload::{
+    HeadSharing, Inventory, NodeHeadWriter, Permit, Upload, WrittenHead,
+};
 use bailiwick_backup::{BackupKey, Error, Repository};
 use bailiwick_cluster::NodeCore;
-use bailiwick_replication::CausalClock;
+use bailiwick_replication::{CausalClock, Level};
 use bailiwick_runtime::{threads, wait};
 use bailiwick_settings::config::BackupSettings;
 use parking_lot::Mutex;
@@ -32,6 +34,16 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 const STALLED_AFTER: Duration = Duration::from_secs(15);
 /// Space that a target on the node's own disk leaves to the log, beside room for two checkpoints.
 const SPARED_BYTES: u64 = 64 << 20;
+/// The longest wait for the heads of other streams. It must not make an owner seem gone.
+const HEAD_PATIENCE: Duration = Duration::from_secs(2);
+
+/// A time in which nothing has changed in the whole cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct IdlePeriod {
+    since: Instant,
+    /// The pause between rounds.
+    pub(super) rest: Duration,
+}
 
 /// What the uploaders of a node share.
 pub(super) struct UploadSetup {
@@ -42,6 +54,9 @@ pub(super) struct UploadSetup {
     pub(super) targets: Vec<Target>,
     pub(super) repositories: Vec<Result<Repository, Error>>,
     pub(super) settings: Mutex<BackupSettings>,
+    pub(super) node_heads: Vec<Option<Arc<NodeHeadWriter>>>,
+    created: Instant,
+    idle: Mutex<Option<IdlePeriod>>,
 }
 
 /// How an upload goes.
@@ -60,8 +75,11 @@ pub(super) struct UploadOutcome {
     pub(super) loss: Option<String>,
     /// With the number of its target.
     pub(super) head: Option<(usize, WrittenHead)>,
-    /// The index of that head.
-    pub(super) index: Option<u64>,
+    pub(super) inventory: Option<(usize, Arc<Inventory>)>,
+    /// See [`Upload::is_settled`].
+    pub(super) is_settled: bool,
+    /// The period in which the round began.
+    pub(super) idle: Option<IdlePeriod>,
     /// The start of the step that is under way.
     busy_since: Option<Instant>,
 }
@@ -100,19 +118,47 @@ impl UploadSetup {
         settings: &BackupSettings,
     ) -> Result<Self, Error> {
         let key = read_key(&settings.key_file)?;
+        let identity = Arc::new(UploaderIdentity::new(core));
+        let open = |it| Repository::open(it, key.clone());
+        let repositories = Vec::from_iter(settings.targets.iter().map(open));
+        let node_heads = Vec::from_iter(repositories.iter().enumerate().map(|(target, it)| {
+            let writer = NodeHeadWriter::new(it.clone().ok()?, identity.directory, target);
+            Some(Arc::new(writer))
+        }));
         Ok(Self {
             core: core.clone(),
             users: users.clone(),
-            identity: Arc::new(UploaderIdentity::new(core)),
+            identity,
             targets: settings.targets.clone(),
-            repositories: settings
-                .targets
-                .iter()
-                .map(|it| Repository::open(it, key.clone()))
-                .collect(),
+            repositories,
             key,
             settings: Mutex::new(settings.clone()),
+            node_heads,
+            created: Instant::now(),
+            idle: Mutex::default(),
         })
+    }
+
+    pub(super) fn idle(&self) -> Option<IdlePeriod> {
+        *self.idle.lock()
+    }
+
+    /// Lets the uploaders rest for this long between rounds, or wakes them.
+    pub(super) fn set_rest(&self, rest: Option<Duration>) {
+        let (mut idle, since) = (self.idle.lock(), Instant::now());
+        *idle = rest.map(|rest| idle.unwrap_or(IdlePeriod { since, rest }));
+    }
+
+    /// The next multiple of a period. Uploaders begin their rounds together, so one head seals all.
+    fn next_round(&self, period: Duration) -> Instant {
+        let now = Instant::now();
+        let phase_ns = (now - self.created).as_nanos() % period.as_nanos().max(1);
+        now + period.saturating_sub(Duration::from_nanos(phase_ns as u64))
+    }
+
+    /// Until the upgrade is finished, the previous version has to be able to read the backup.
+    fn shares_heads(&self) -> bool {
+        self.core.upgrade.level.get() >= Level::V8
     }
 
     pub(super) fn repositories(&self) -> impl Iterator<Item = &Repository> {
@@ -221,8 +267,9 @@ impl UploadLoop {
                 self.flags.is_finishing.load(Ordering::Acquire),
             );
             self.flags.outcome.lock().busy_since = Some(began);
-            let outcome = self.advance(is_last);
-            self.publish(&outcome);
+            let idle = self.setup.idle().filter(|_| !is_last);
+            let outcome = self.advance(is_last, idle);
+            self.publish(&outcome, idle);
             // A shutdown waits for a first snapshot, without which the log is of no use.
             let awaits_snapshot = outcome.is_ok() && self.flags.outcome.lock().is_starting_over;
             if is_last && !awaits_snapshot {
@@ -232,6 +279,12 @@ impl UploadLoop {
             match outcome {
                 Err(_) => self.pause(Instant::now() + RETRY_AFTER, false),
                 Ok(_) if awaits_snapshot => self.pause(began + interval.min(3 * LOOK), true),
+                Ok(_) if self.setup.shares_heads() => {
+                    let next = self.setup.next_round(interval);
+                    if idle.is_none_or(|it| !self.rest(it)) {
+                        self.pause(next, true);
+                    }
+                }
                 // Each round wakes an idle group, and costs a request.
                 Ok(index) if last.replace(index) == Some(index) => {
                     self.pause(began + 2 * interval, true)
@@ -239,6 +292,21 @@ impl UploadLoop {
                 Ok(_) => self.pause(began + interval, true),
             }
         }
+    }
+
+    /// Waits for the next round of an idle period. False if there is work before that.
+    fn rest(&mut self, idle: IdlePeriod) -> bool {
+        let until = self.setup.next_round(idle.rest);
+        while Instant::now() < until {
+            let is_settled = self.upload.as_ref().is_some_and(|it| it.1.is_settled());
+            let is_called = self.flags.is_finishing.load(Ordering::Acquire)
+                || self.flags.is_check_requested.load(Ordering::Relaxed);
+            if !is_settled || is_called || self.has_ended() || self.setup.idle() != Some(idle) {
+                return false;
+            }
+            self.pause(until.min(Instant::now() + LOOK), true);
+        }
+        true
     }
 
     fn has_ended(&self) -> bool {
@@ -251,7 +319,7 @@ impl UploadLoop {
             || matches!(&self.stream, LocalStream::Open(it) if it.position().is_none())
     }
 
-    fn advance(&mut self, is_last: bool) -> Result<u64, Error> {
+    fn advance(&mut self, is_last: bool, idle: Option<IdlePeriod>) -> Result<u64, Error> {
         let setup = self.setup.clone();
         let target = choose(&setup.targets, &self.stream.confinement(&setup.core))?;
         let mut upload = match self.upload.take().filter(|it| it.0 == target) {
@@ -264,7 +332,20 @@ impl UploadLoop {
             ),
         };
         let users = (self.id == StreamId::ROOT).then(|| setup.users.definitions());
-        upload.set_schedule(setup.settings.lock().interval, is_last);
+        let interval = setup.settings.lock().interval;
+        upload.set_schedule(interval, is_last);
+        let writer = setup.node_heads[target]
+            .clone()
+            .filter(|_| setup.shares_heads());
+        upload.share_heads(writer.map(|writer| HeadSharing {
+            writer,
+            patience: match idle {
+                Some(_) => HEAD_PATIENCE,
+                None if is_last => 2 * LOOK,
+                None => HEAD_PATIENCE.min(interval),
+            },
+            rest: idle.map_or(Duration::ZERO, |it| it.rest),
+        }));
         if self.flags.is_check_requested.swap(false, Ordering::Relaxed) {
             upload.request_check();
         }
@@ -294,7 +375,7 @@ impl UploadLoop {
         })
     }
 
-    fn publish(&self, outcome: &Result<u64, Error>) {
+    fn publish(&self, outcome: &Result<u64, Error>, idle: Option<IdlePeriod>) {
         let error = outcome.as_ref().err();
         let succeeded = self.upload.as_ref().filter(|_| outcome.is_ok());
         let upload = self.upload.as_ref().map(|it| &it.1);
@@ -313,7 +394,9 @@ impl UploadLoop {
             damage: upload.and_then(Upload::damage).map(Error::to_string),
             loss: upload.and_then(Upload::loss).map(Error::to_string),
             head: succeeded.and_then(|it| Some((it.0, it.1.written_head()?))),
-            index: outcome.as_ref().ok().copied(),
+            inventory: self.upload.as_ref().map(|it| (it.0, it.1.inventory())),
+            is_settled: succeeded.is_some_and(|it| it.1.is_settled()),
+            idle,
             busy_since: None,
         };
     }
