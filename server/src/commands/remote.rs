@@ -96,8 +96,8 @@ fn answer(node: &Node, request: RemoteRequest, out: &mut Encoder<'_>) -> Outcome
                 .report(order, bailiwick_group::group::clock::boot_ns() / 1_000_000),
         ),
         RemoteRequest::Backup => {
-            if let Some(report) = node.backups.report() {
-                out.bulk(&serde_json::to_vec(&*report).unwrap_or_default());
+            if let Some(report) = node.backups.report_for_peer(&node.core) {
+                out.bulk(&serde_json::to_vec(&report).unwrap_or_default());
             }
         }
         RemoteRequest::Capture(step) => super::snapshot::answer(node, &step, out)?,

@@ -3,11 +3,12 @@
 use std::fs;
 use std::time::UNIX_EPOCH;
 
+use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::server::{self, wait_until};
 
-use super::{await_status, path_in, restored_node, run_all};
+use super::{await_moment, await_status, moment, path_in, restored_node, run_all};
 
 fn is_idle(client: &mut Lines) -> bool {
     let info = client.call("INFO backup");
@@ -52,4 +53,23 @@ fn an_idle_time_is_restored_and_a_broken_target_is_noticed() {
     })
     .unwrap();
     await_status(client, "err");
+}
+
+#[test]
+fn a_quiet_group_is_sealed_without_being_woken() {
+    let directory = server::directory().unwrap();
+    let target = path_in(&directory, "backup");
+    let cluster = Cluster::start(&Options::direct(3)).unwrap();
+    let client = &mut cluster.lines(1);
+    let setting = format!("CONFIG CLUSTER SET backup-interval 100ms backup-to {target}");
+    run_all(client, &["SET a 1", &setting]);
+    await_status(client, "ok");
+    // Each moment keeps the backup from resting.
+    wait_until("a quiet group", || {
+        await_moment(&[&target], &moment(client));
+        cluster
+            .nodes()
+            .all(|it| cluster.group_info(it, "is_quiet") == Some(1))
+    })
+    .unwrap();
 }

@@ -45,6 +45,14 @@ impl OpenCopies {
         (!state.is_closed).then(|| (state.tapped, state.moment_ms()))
     }
 
+    /// The steady time of the prefix.
+    #[must_use]
+    pub fn steady_ms(&self) -> i64 {
+        let mut state = self.replica.state.lock();
+        state.engine.set_time(super::replica::now());
+        state.engine.unix_ms().cast_signed()
+    }
+
     /// See [`Engine::clock_offset_ms`](bailiwick_open::Engine::clock_offset_ms).
     #[must_use]
     pub fn clock_offset_ms(&self) -> i64 {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bailiwick_authority::policy::Within;
 use bailiwick_backup::Error;
@@ -26,6 +26,8 @@ use super::snapshot::{catch_up, own_groups};
 const NO_ENTRY: &str = "the group has no entry yet";
 
 static UNDO_MOMENTS: AtomicU64 = AtomicU64::new(0);
+/// True if moments differed from the root group's wall time at its last seal, on whichever node.
+pub(super) static ROOT_HAS_LEAD: AtomicBool = AtomicBool::new(false);
 
 /// A stream that this node has.
 #[derive(Clone)]
@@ -41,6 +43,9 @@ pub(super) struct TappedStream {
     pub(super) tap: Arc<LogTap>,
     /// The entries that were read last. They stay until they are in the target.
     held: EntryRun,
+    /// Stands in for the read of a group that has not changed since the last seal.
+    pub(super) is_up_to_date: Box<dyn Fn(&Group) -> bool + Send + Sync>,
+    sealed_index: u64,
 }
 
 /// This node's number; 0 if it runs alone.
@@ -56,8 +61,10 @@ pub fn undo_moment(core: &NodeCore) -> RecoveryPoint {
     let time_ms = own_groups(core).iter().map(|it| it.now_ms()).max();
     let at = CausalClock::of_process().divide(time_ms.unwrap_or_else(steady_ms));
     let mut point = RecoveryPoint::new(Moment(at), lead_ms(at, before_ms, clock::now_ms()));
-    // A restore may read the time by the clocks of a group that is behind.
-    if own_groups(core).iter().any(|it| at - it.now_ms() > STEP_MS) {
+    // A restore may read the time by the clocks of the root group, or of one that is behind.
+    if ROOT_HAS_LEAD.load(Ordering::Relaxed)
+        || own_groups(core).iter().any(|it| at - it.now_ms() > STEP_MS)
+    {
         point.exact = Some(Moment(at));
     }
     point
@@ -177,6 +184,8 @@ impl LocalStream {
                 Self::Open(copies) => copies.tap(),
             },
             held: EntryRun::default(),
+            is_up_to_date: Box::new(|_| false),
+            sealed_index: 0,
         }
     }
 }
@@ -192,14 +201,17 @@ impl TappedStream {
         if group.state().keyspace.databases() == 0 {
             return Err(refused(NO_ENTRY));
         }
-        let (groups, wall_ms, now_ms) = (all_groups(core), clock::now_ms(), group.now_ms());
+        let groups = (group.id() == ROOT_GROUP).then(|| all_groups(core));
+        let (wall_ms, now_ms) = (clock::now_ms(), group.now_ms());
         let sealed = Moment(now_ms.max(clock.moment_at(now_ms) - 1)).max(at_least);
         let (sealed_at_ms, moments_lead_ms) =
             (boot_ms(), lead_ms(sealed.0, now_ms, group.now_ms()));
         let time_lead_ms = lead_ms(now_ms, wall_ms, clock::now_ms());
         // The leader hears of this with the read. So all that follows from a later entry is after the seal.
         clock.raise(sealed.0 + 1);
-        catch_up(core, std::slice::from_ref(group)).map_err(refused)?;
+        if group.last_applied() != self.sealed_index || !(self.is_up_to_date)(group) {
+            catch_up(core, std::slice::from_ref(group)).map_err(refused)?;
+        }
         let (state, tuning) = (group.state(), group.tuning());
         let offset_ms = state.keyspace.clock_offset.0;
         // Below level 8, a group's time stays ahead of clocks that were set back.
@@ -212,6 +224,9 @@ impl TappedStream {
             lead_ms: moments_lead_ms + time_lead_ms,
             offset_ms,
         };
+        if group.id() == ROOT_GROUP {
+            ROOT_HAS_LEAD.store(sample.lead_ms != 0, Ordering::Relaxed);
+        }
         if state.keyspace.databases() == 0 {
             return Err(refused(NO_ENTRY));
         }
@@ -231,11 +246,7 @@ impl TappedStream {
                 true => node_regions(core),
                 false => BTreeMap::new(),
             },
-            groups: if group.id() == ROOT_GROUP {
-                groups
-            } else {
-                BTreeMap::new()
-            },
+            groups: groups.unwrap_or_default(),
             ..Head::default()
         })
     }
@@ -247,13 +258,14 @@ impl StreamSource for TappedStream {
             LocalStream::Group(group) => self.seal_group(group, at_least)?,
             LocalStream::Open(copies) => {
                 CausalClock::of_process().raise(at_least.0);
-                let (offset_ms, wall_ms) = (copies.clock_offset_ms(), clock::now_ms());
+                let before_ms = copies.steady_ms();
                 let ((index, time_ms), database) = (position_of(copies)?, database_of(&self.core)?);
                 let sealed = Moment(time_ms - 1).max(at_least);
                 // The time of the prefix may be ahead of all groups, which have to reach this moment.
                 CausalClock::of_process().raise(sealed.0);
+                let offset_ms = copies.clock_offset_ms();
                 let sample = ClockSample {
-                    lead_ms: lead_ms(sealed.0, wall_ms, clock::now_ms()),
+                    lead_ms: lead_ms(sealed.0, before_ms, copies.steady_ms()) - offset_ms,
                     offset_ms,
                 };
                 Head {
@@ -267,6 +279,7 @@ impl StreamSource for TappedStream {
                 }
             }
         };
+        self.sealed_index = head.index;
         Ok(Head {
             title: self.stream.title(&self.core),
             ..head

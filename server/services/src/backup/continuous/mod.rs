@@ -3,12 +3,13 @@
 //! One thread (`supervisor`) follows the settings, and decides by the reports of the other members
 //! (`peers`) which streams this node uploads. Each of these has a thread of its own (`uploader`).
 //! `read_back` makes sure that all nodes write to the same place, and `scans` that it loses nothing.
-//! `activity` lets all of them rest while the cluster is idle.
+//! `activity` lets all of them rest while the cluster is idle, and `leaders` lets quiet groups rest.
 //!
 //! *Invariant: no thread that clients or groups need ever waits for a target.*
 
 mod activity;
 mod identity;
+mod leaders;
 mod peers;
 mod pruning;
 mod read_back;
@@ -67,6 +68,10 @@ pub struct BackupReport {
     pub(crate) is_active: bool,
     /// True if a node that this one asks is active, or does not answer.
     pub(crate) sees_activity: bool,
+    /// Whether moments differ from the root group's wall time; only from its uploader.
+    pub(crate) root_has_lead: Option<bool>,
+    /// Read for each request of another node.
+    leased: leaders::LeasedPositions,
 }
 
 /// A stream that the node has, whichever member uploads it.
@@ -138,6 +143,15 @@ impl Backups {
     /// `None` without `backup-to`.
     pub fn report(&self) -> Option<Arc<BackupReport>> {
         self.report.load_full()
+    }
+
+    /// The report for another node.
+    pub fn report_for_peer(&self, core: &NodeCore) -> Option<BackupReport> {
+        let report = BackupReport::clone(&*self.report()?);
+        Some(BackupReport {
+            leased: leaders::leased_positions(core),
+            ..report
+        })
     }
 
     /// Uploads the last entries, if the target is quick enough.

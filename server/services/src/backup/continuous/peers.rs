@@ -2,17 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bailiwick_backup::layout::StreamId;
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::remote::RemoteRequest;
 use bailiwick_frame::{Protocol, ReplyRef};
+use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_runtime::threads;
 use parking_lot::Mutex;
 
 use super::{BackupReport, StreamReport};
+use crate::backup::streams::ROOT_HAS_LEAD;
 
 const ASK_EVERY: Duration = Duration::from_millis(500);
 /// A member that has not answered for this long is not relied on.
@@ -79,6 +82,25 @@ fn backup_age(rows: &[&StreamReport]) -> Duration {
 }
 
 impl PeerReports {
+    /// Passes [`ROOT_HAS_LEAD`] from the root group's uploader to the other nodes. A region whose
+    /// clocks are all ahead has no other sign that its times would select later moments.
+    pub(super) fn share_root_lead(&self, core: &Arc<NodeCore>, report: &mut BackupReport) {
+        let mut rows = report.streams.iter();
+        if rows.any(|it| it.id == StreamId::ROOT && it.is_uploader) {
+            report.root_has_lead = Some(ROOT_HAS_LEAD.load(Ordering::Relaxed));
+        } else if let (Some(host), Some(cluster_node)) = (core.host(), core.cluster_node()) {
+            let view = cluster_node.directory.view();
+            let Some(root) = view.group(ROOT_GROUP) else {
+                return;
+            };
+            let others = root.members.iter().filter(|it| it.node != host.me().node);
+            let answers = others.filter_map(|it| self.of(core, it.node)?.1.root_has_lead);
+            if let Some(has_lead) = answers.max() {
+                ROOT_HAS_LEAD.store(has_lead, Ordering::Relaxed);
+            }
+        }
+    }
+
     /// Returns a node's recent report with its age, and asks for the next without waiting.
     pub(super) fn of(
         &self,

@@ -69,14 +69,19 @@ impl ReadBack {
         }
     }
 
+    /// Whether the next round decides about a defect.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.defects.len() < self.suspected.len()
+    }
+
     fn note(&mut self, found: TargetDefects, longest: Duration) {
         self.defects.clone_from(&found);
         self.defects.retain(|it, _| self.suspected.contains_key(it));
-        self.pause = match self.defects.len() < found.len() {
+        (self.suspected, self.ended) = (found, Instant::now());
+        self.pause = match self.is_in_doubt() {
             true => FIRST_PAUSE,
             false => longest.min(2 * self.pause),
         };
-        (self.suspected, self.ended) = (found, Instant::now());
     }
 }
 
@@ -123,8 +128,11 @@ mod tests {
         let counts = [true, false, true, true, false].map(|is_found| {
             let found = TargetDefects::from_iter(is_found.then(|| (0, String::new())));
             read_back.note(found, BUCKET_PAUSE);
-            read_back.defects.len()
+            (read_back.defects.len(), read_back.is_in_doubt())
         });
-        assert_eq!(counts, [0, 0, 0, 1, 0]);
+        assert_eq!(
+            counts,
+            [(0, true), (0, false), (0, true), (1, false), (0, false)]
+        );
     }
 }

@@ -138,6 +138,7 @@ impl BackupSupervisor {
                 .iter()
                 .map(|(id, it)| self.tend(*id, it, &setup, &report.targets)))
             .collect();
+            self.peers.share_root_lead(&self.core, &mut report);
         }
         if let Ok(setup) = &setup {
             setup.settings.lock().clone_from(settings);
@@ -147,6 +148,10 @@ impl BackupSupervisor {
             let heads = BTreeMap::from_iter(uploaders.filter_map(|it| it.outcome().head));
             report.heads = Vec::from_iter(heads);
             self.read_back.tend(&self.core, setup);
+            // The head may only have been deleted, and a resting node would not write it again in time.
+            if self.read_back.is_in_doubt() {
+                self.activity.note_change();
+            }
             let inventories = self.inventories();
             self.scans.tend(setup, inventories);
             report.check_age_ms = self.scans.checked.elapsed().as_millis() as u64;

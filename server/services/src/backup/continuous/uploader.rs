@@ -21,6 +21,7 @@ use bailiwick_settings::config::BackupSettings;
 use parking_lot::Mutex;
 
 use super::identity::UploaderIdentity;
+use super::leaders::LeaderPositions;
 use crate::acl::Users;
 use crate::backup::content::refused;
 use crate::backup::key_file::read_key;
@@ -55,6 +56,7 @@ pub(super) struct UploadSetup {
     pub(super) repositories: Vec<Result<Repository, Error>>,
     pub(super) settings: Mutex<BackupSettings>,
     pub(super) node_heads: Vec<Option<Arc<NodeHeadWriter>>>,
+    leaders: Arc<LeaderPositions>,
     created: Instant,
     idle: Mutex<Option<IdlePeriod>>,
 }
@@ -134,6 +136,7 @@ impl UploadSetup {
             key,
             settings: Mutex::new(settings.clone()),
             node_heads,
+            leaders: Arc::default(),
             created: Instant::now(),
             idle: Mutex::default(),
         })
@@ -205,7 +208,9 @@ impl Uploader {
         let own = Arc::<UploaderFlags>::default();
         let flags = own.clone();
         let run = move || {
-            let (source, upload) = (stream.tapped(&setup.core), None);
+            let (mut source, upload) = (stream.tapped(&setup.core), None);
+            let (leaders, core) = (setup.leaders.clone(), setup.core.clone());
+            source.is_up_to_date = Box::new(move |group| leaders.is_up_to_date(&core, group));
             UploadLoop {
                 setup,
                 flags,
@@ -285,7 +290,7 @@ impl UploadLoop {
                         self.pause(next, true);
                     }
                 }
-                // Each round wakes an idle group, and costs a request.
+                // Each round costs a request.
                 Ok(index) if last.replace(index) == Some(index) => {
                     self.pause(began + 2 * interval, true)
                 }
