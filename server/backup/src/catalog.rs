@@ -125,6 +125,17 @@ impl Catalog {
         common
     }
 
+    /// The last upload of any damaged generation. Without its head, a stream ends at its last write.
+    #[must_use]
+    pub fn damaged_end(&self) -> Option<Moment> {
+        let damaged = self
+            .streams
+            .values()
+            .flatten()
+            .filter(|it| it.damage.is_some());
+        damaged.filter_map(|it| Some(*it.span()?.end())).max()
+    }
+
     /// The longest pause that the last head of a group announces.
     #[must_use]
     pub fn rest(&self) -> Duration {
@@ -207,11 +218,12 @@ impl Catalog {
             .translate(wall, self.earliest().unwrap_or_default(), last)
     }
 
-    /// A group whose wall time at a moment was far from that of the backup, and that time.
+    /// A group that existed at a moment with a wall time far from the backup's, and that time.
     #[must_use]
     pub fn dissenter(&self, at: Moment) -> Option<(StreamId, Moment)> {
         let wall = self.clocks().wall(at);
         self.live_groups().into_iter().find_map(|id| {
+            self.generations(id).first().filter(|it| it.began() <= at)?;
             let own = self.stream_clocks(id)?.0.wall(at);
             (own.since(wall).max(wall.since(own)) > STEP_LAG).then_some((id, own))
         })

@@ -66,6 +66,9 @@ pub struct TranslatedTime {
     pub others: Vec<Moment>,
     /// True if it was read by a clock from before or after a step.
     pub is_inferred: bool,
+    /// Set if `moment` is only that of a step over this time: its moments by the clocks from before
+    /// and after the step, which may be outside the backup.
+    pub skipped: Option<[Moment; 2]>,
 }
 
 impl ClockHistory {
@@ -90,6 +93,12 @@ impl ClockHistory {
             lead_ms, offset_ms, ..
         } = self.record_at(Moment::END);
         ClockSample { lead_ms, offset_ms }
+    }
+
+    /// Whether the last samples differ by no more than skew.
+    pub(crate) fn ends_like(&self, other: &Self) -> bool {
+        let (own, other) = (self.last_sample(), other.last_sample());
+        own.offset_ms == other.offset_ms && (own.lead_ms - other.lead_ms).abs() <= 2 * STEP_MS
     }
 
     /// Adds a sample. `elapsed_ms` is the time since the one at `previous`, if that was measured.
@@ -246,20 +255,21 @@ impl ClockHistory {
             }
         }
         // A time that no clock has shown is that of the step over it.
-        let later = corrected
-            .0
-            .iter()
-            .skip(1)
-            .find(|it| it.from - it.lead_ms > wall.0);
+        let mut pairs = corrected.0.windows(2);
+        let gap = pairs.find(|it| shown.is_empty() && it[1].from - it[1].lead_ms > wall.0);
         let fallback = shown
             .last()
             .copied()
-            .or(later.map(|it| Moment(it.from - 1)));
+            .or(gap.map(|it| Moment(it[1].from - 1)));
         let is_covered =
             |it: &Moment| first <= *it && it.0.saturating_sub(READER_SKEW_MS) <= last.0;
         shown.retain(is_covered);
         inferred.retain(is_covered);
         let is_inferred = shown.is_empty() && !inferred.is_empty();
+        let skipped = gap
+            .filter(|it| !is_inferred && it[1].step_ms(&it[0]) > STEP_MS)
+            .map(|it| [it[0].lead_ms + it[1].jump_ms, it[1].lead_ms - it[1].jump_ms])
+            .map(|leads| leads.map(|it| Moment(wall.0 + it)));
         let mut others = if is_inferred { inferred } else { shown };
         others.sort_unstable();
         let moment = others.pop().or(fallback).unwrap_or(wall);
@@ -268,6 +278,7 @@ impl ClockHistory {
             moment,
             others,
             is_inferred,
+            skipped,
         }
     }
 
@@ -278,24 +289,86 @@ impl ClockHistory {
     }
 
     /// What converts the deadlines of a moment to the clock that shows `now`. The stream ends at
-    /// `last`. Of two possible offsets this is the one that lets keys live longer.
-    pub(crate) fn offset_ms(&self, at: Moment, last: Moment, now: Moment) -> i64 {
+    /// `last`. Of two possible offsets this is the one that lets keys live longer. An offset that
+    /// leads into the reader's future is impossible. `witness` has [credible](Self::is_credible) clocks.
+    pub(crate) fn offset_ms(
+        &self,
+        at: Moment,
+        last: Moment,
+        now: Moment,
+        witness: Option<&Self>,
+    ) -> i64 {
         let corrected = self.corrected();
         let (all, latest_ms) = (&corrected.0, self.last_sample().offset_ms);
-        let before = all.iter().rposition(|it| it.offset_ms != latest_ms);
+        // An open prefix refines its offset after a step.
+        let before = all
+            .iter()
+            .rposition(|it| (it.offset_ms - latest_ms).abs() > STEP_MS);
         let since = all
             .get(before.map_or(0, |it| it + 1))
             .map_or(0, |it| it.from);
-        let previous_ms = before.map_or(0, |it| all[it].offset_ms);
-        // The backup may have ended during an error. No offset can put its end into the future.
+        // A stream that began during an error has recorded only its correction.
+        if before.is_some() && witness.is_some_and(|it| self.shares_step(it, since)) {
+            return latest_ms;
+        }
+        // The backup may have ended during an error.
         let most_ms = now.0.saturating_sub(self.steady_ms(last));
-        let is_undone = last.0 - since < DOUBT_MS
-            && previous_ms - STEP_MS <= most_ms
-            && (previous_ms > latest_ms || latest_ms - READER_SKEW_MS > most_ms);
+        let is_ahead = latest_ms - READER_SKEW_MS > most_ms;
+        // If it has also begun during the error, its moments show how far steady time is behind.
+        let lag_ms = last.0 - self.steady_ms(last);
+        let previous_ms = match before {
+            Some(index) => all[index].offset_ms,
+            None if is_ahead && lag_ms - STEP_MS <= most_ms => lag_ms.max(0),
+            None => 0,
+        };
+        // A reader's clock that is somewhat slow says nothing against a much larger step.
+        let is_impossible = |offset_ms: i64, other_ms: i64, moment: Moment| {
+            let slack_ms = READER_SKEW_MS.max((offset_ms - other_ms) / 2);
+            offset_ms - slack_ms > now.0.saturating_sub(self.steady_ms(moment))
+        };
+        let is_doubtful = previous_ms > latest_ms && last.0 - since < DOUBT_MS;
+        let is_undone = previous_ms - STEP_MS <= most_ms
+            && (is_doubtful || is_impossible(latest_ms, previous_ms, last));
         let settled_ms = if is_undone { previous_ms } else { latest_ms };
-        match before.is_some() && at.0 < since {
-            true => settled_ms.max(corrected.record_at(at).offset_ms),
-            false => settled_ms,
+        let then_ms = corrected.record_at(at).offset_ms;
+        let own_ms =
+            match before.is_some() && at.0 < since && !is_impossible(then_ms, settled_ms, at) {
+                true => settled_ms.max(then_ms),
+                false => settled_ms,
+            };
+        witness.map_or(own_ms, |it| self.raised_offset_ms(own_ms, at, it))
+    }
+
+    /// Whether another stream's clocks were also stepped at about `from`, and end with the same time.
+    fn shares_step(&self, other: &Self, from: i64) -> bool {
+        let is_step = |it: &[ClockRecord]| {
+            (it[1].from - from).abs() <= READER_SKEW_MS && it[1].step_ms(&it[0]).abs() > STEP_MS
+        };
+        // A node of an open prefix may have the right time before it has the right offset.
+        let has_own = self
+            .0
+            .windows(2)
+            .rfind(|it| is_step(it))
+            .is_some_and(|it| it[1].from <= from);
+        has_own
+            && other.0.windows(2).any(is_step)
+            && (self.last_sample().lead_ms - other.last_sample().lead_ms).abs() <= STEP_MS
+    }
+
+    /// Whether nothing speaks against the wall time of a stream that ends at `last`.
+    pub(crate) fn is_credible(&self, last: Moment, now: Moment) -> bool {
+        self.lasting_steps().is_empty() && self.wall(last).0 - READER_SKEW_MS <= now.0
+    }
+
+    /// Raises an offset if this stream's clocks have stayed far behind those of another.
+    fn raised_offset_ms(&self, offset_ms: i64, at: Moment, witness: &Self) -> i64 {
+        let (own, other) = (self.last_sample(), witness.last_sample());
+        // Streams record a jump at different moments, so one comparison could mislead.
+        let raised_ms = (witness.wall(at).0 - self.steady_ms(at))
+            .min(own.offset_ms + own.lead_ms - other.lead_ms);
+        match raised_ms - offset_ms > READER_SKEW_MS {
+            true => raised_ms,
+            false => offset_ms,
         }
     }
 

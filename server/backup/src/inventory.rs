@@ -8,7 +8,7 @@ use std::ops::Bound;
 
 use parking_lot::Mutex;
 
-use crate::layout::{FORKS, OWNER, USERS};
+use crate::layout::{FORKS, HEADS, OWNER, USERS};
 use crate::store::{ObjectSizes, PAGE_NAMES};
 
 /// Objects by name. Those of an earlier upload have no size until they are listed.
@@ -21,10 +21,12 @@ pub struct Inventory(Mutex<InventoryState>);
 #[derive(Default)]
 struct InventoryState {
     objects: ExpectedSizes,
-    resized: BTreeSet<String>,
+    suspects: BTreeSet<String>,
     /// The folder of the stream's newest generation that is known.
     newest: String,
     has_doubt: bool,
+    /// True if a piece of the last snapshot or of the log since is missing or resized.
+    has_loss: bool,
 }
 
 impl Inventory {
@@ -40,22 +42,28 @@ impl Inventory {
 
     /// Adds an object that was written, and removes those that it replaces.
     pub(crate) fn note_written(&self, name: &str, bytes: u64) {
-        let objects = &mut self.0.lock().objects;
+        let state = &mut *self.0.lock();
+        let objects = &mut state.objects;
         if let Some(("snapshots", base)) = kind_and_index(name) {
             let is_needed =
                 |(kind, index): (&str, u64)| index > base || index == base && kind != "log";
             objects.retain(|it, _| kind_and_index(it).is_none_or(is_needed));
+            state.has_loss = false;
         } else if name.starts_with(USERS) {
             objects.retain(|it, _| !it.starts_with(USERS));
         }
         objects.insert(name.to_owned(), Some(bytes));
     }
 
-    /// Adds an object that was found. True if its size has ever changed.
+    /// Adds an object that was found. True if it has to be read: its size has changed, or it is to
+    /// make up for a loss and no scan has seen it.
     pub(crate) fn note_found(&self, name: &str) -> bool {
         let mut state = self.0.lock();
-        state.objects.entry(name.to_owned()).or_default();
-        state.resized.contains(name)
+        let is_unknown = state.objects.entry(name.to_owned()).or_default().is_none();
+        if is_unknown && state.has_loss {
+            state.suspects.insert(name.to_owned());
+        }
+        state.suspects.contains(name)
     }
 
     pub(crate) fn page_after(&self, cursor: &str) -> ExpectedSizes {
@@ -79,12 +87,18 @@ impl Inventory {
             }
             if found.is_none() {
                 state.objects.remove(&name);
+                state.has_loss |= kind_and_index(&name).is_some();
                 state.has_doubt = true;
+                continue;
+            }
+            // Other uploads change its size.
+            if name.starts_with(HEADS) {
                 continue;
             }
             // No object is empty, whoever has written it.
             if found != bytes && (bytes.is_some() || found == Some(0)) {
-                state.resized.insert(name.clone());
+                state.suspects.insert(name.clone());
+                state.has_loss |= kind_and_index(&name).is_some();
                 state.has_doubt = true;
             }
             state.objects.insert(name, found);

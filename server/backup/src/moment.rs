@@ -76,17 +76,18 @@ impl RecoveryPoint {
         }
     }
 
-    /// Parses its display form, or what [`Moment::parse`] takes.
+    /// Parses its unedited display form, or what [`Moment::parse`] takes.
     #[must_use]
     pub fn parse(text: &str, now: Moment) -> Option<Self> {
-        let (wall, exact) = match text.trim().split_once('@').filter(|it| !it.0.is_empty()) {
-            Some((wall, exact)) => (
-                wall,
-                Some(Moment(exact.parse().ok().filter(|it: &i64| *it >= 0)?)),
-            ),
-            None => (text, None),
+        let Some((wall, suffix)) = text.trim().split_once('@').filter(|it| !it.0.is_empty()) else {
+            return Moment::parse(text, now).map(|wall| Self { wall, exact: None });
         };
-        Moment::parse(wall, now).map(|wall| Self { wall, exact })
+        let (exact, check) = suffix.split_once('-')?;
+        let (wall, exact) = (Moment::parse(wall, now)?, Moment(exact.parse().ok()?));
+        (check == check_digits(wall, exact)).then_some(Self {
+            wall,
+            exact: Some(exact),
+        })
     }
 
     /// The point that is earlier by this span.
@@ -102,8 +103,17 @@ impl RecoveryPoint {
 impl fmt::Display for RecoveryPoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.wall)?;
-        self.exact.map_or(Ok(()), |it| write!(f, "@{}", it.0))
+        self.exact.map_or(Ok(()), |it| {
+            write!(f, "@{}-{}", it.0, check_digits(self.wall, it))
+        })
     }
+}
+
+/// Reveals an edit of the time, which would have no effect. The backup cannot reveal it, because
+/// any node's clock may have given that time.
+fn check_digits(wall: Moment, exact: Moment) -> String {
+    const PRIME: i64 = 9973;
+    format!("{:04}", exact.0.wrapping_sub(wall.0).rem_euclid(PRIME))
 }
 
 /// Parses a span such as `90s`, `1h30m` or `7d`. `M` means minutes, too.
@@ -122,6 +132,24 @@ pub fn rough_span(span: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_edited_point_is_refused() {
+        let text = "2026-12-26 09:14:03.417Z@1798280043417-9720";
+        assert!(RecoveryPoint::parse(text, Moment(0)).is_some());
+        for (old, new) in [
+            (":14", ":13"),
+            (".417", ""),
+            ("80043", "80042"),
+            ("-9720", ""),
+        ] {
+            assert_eq!(
+                RecoveryPoint::parse(&text.replace(old, new), Moment(0)),
+                None,
+                "{old}"
+            );
+        }
+    }
 
     #[test]
     fn a_moment_is_read_as_people_and_logs_write_it() {

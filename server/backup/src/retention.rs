@@ -58,7 +58,9 @@ pub fn prune(catalog: &Catalog, live: &[StreamId], limit: Moment) -> Result<(), 
         }
     }
     remove_node_heads(catalog, limit)?;
-    if catalog.forks.iter().any(|it| it.until < limit) {
+    // Between two forks, a stream may be that of a copy while the others are not.
+    let last_fork = catalog.forks.iter().map(|it| it.until).max();
+    if last_fork.is_some_and(|it| it < limit) {
         let first_kept = format!("{:020}", limit.0);
         for repository in &catalog.repositories {
             repository.delete_if(FORKS, |name| *name < *first_kept)?;

@@ -593,8 +593,16 @@ impl Current {
             return self.writer.put_head(head);
         };
         sharing.put(stream, &self.writer.folder, head)?;
+        // A directory is scanned more often than an idle node writes its head.
+        if !self.writer.repository.is_remote() {
+            self.writer.repository.note_found(&sharing.writer.name);
+        }
         // A reader that lacks the node head could not tell these from the names of objects.
-        let suffices = |it: &Head| it.skipped == head.skipped && it.groups == head.groups;
+        let suffices = |it: &Head| {
+            it.skipped == head.skipped
+                && it.groups == head.groups
+                && it.clocks.ends_like(&head.clocks)
+        };
         if !self.stub.as_ref().is_some_and(suffices) {
             self.writer.put_head(&head.to_stub())?;
             self.stub = Some(head.clone());

@@ -11,7 +11,7 @@ use bailiwick_replication::link::LinkState;
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_services::backup::BackupReport;
 use bailiwick_settings::config::EvictionPolicy;
-use bailiwick_settings::system;
+use bailiwick_settings::{clock, system};
 use bailiwick_state_machine::state::State;
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +38,9 @@ type ByPrefix<T> = BTreeMap<String, T>;
 pub(crate) struct NodeReport {
     pub(crate) version: String,
     uptime_ms: u64,
+    /// The Unix time of its system clock; `None` from earlier versions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) clock_ms: Option<i64>,
     resident_bytes: u64,
     clients: usize,
     commands: u64,
@@ -220,6 +223,7 @@ pub(super) fn of(node: &Node) -> NodeReport {
     NodeReport {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         uptime_ms: node.started.elapsed().as_millis() as u64,
+        clock_ms: Some(clock::now_ms()),
         resident_bytes: system::resident_bytes(),
         clients: node.clients.len(),
         tier: node.tier_report(),

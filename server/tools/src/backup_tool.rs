@@ -6,7 +6,7 @@ use std::io::{self, Write as _};
 use anyhow::{Result, anyhow, bail};
 use bailiwick_backup::catalog::{Catalog, Spans};
 use bailiwick_backup::layout::StreamId;
-use bailiwick_backup::moment::{Moment, rough_span};
+use bailiwick_backup::moment::Moment;
 use bailiwick_backup::retention::{RetentionHold, has_overtaken};
 use bailiwick_backup::target::{Target, choose, list_text};
 use bailiwick_backup::{Error as BackupError, Repository, verify};
@@ -17,7 +17,7 @@ use bailiwick_settings::config::{BackupArgs, BackupPlace, NodeLogin};
 use super::Completion;
 use super::capture::{capture, plan_of};
 use super::progress::size;
-use super::reading::{Reading, no_common_moment, open_targets};
+use super::reading::{Reading, age, no_common_moment, open_targets};
 
 pub(super) fn run(args: &BackupArgs) -> Result<Completion> {
     match args {
@@ -99,8 +99,8 @@ fn show(catalog: &Catalog, spans: &BTreeMap<StreamId, Spans>) -> Result<Moment> 
         .map(|it| (clocks.point(*it.start()), clocks.point(*it.end())))
     {
         text += &format!(
-            "Restorable from {from} to {to} ({} ago)\n",
-            rough_span(Moment(now_ms()).since(to.wall))
+            "Restorable from {from} to {to} ({})\n",
+            age(to.wall, Moment(now_ms()))
         );
     }
     print(&text);

@@ -82,7 +82,7 @@ pub(super) fn run(args: &ExportArgs, data: &Path) -> Result<Completion> {
 
 /// Converts a group's times as a start after a reboot would. A clock that is behind the data is
 /// ignored, because the file's reader may have a correct one.
-fn shift_of(state: &State, now_ms: i64) -> TimeShift {
+pub(super) fn shift_of(state: &State, now_ms: i64) -> TimeShift {
     let logged = state.keyspace.clock_offset;
     let estimate = logged.after_downtime(state.time_ms, now_ms);
     TimeShift(estimate.max(logged.min(ClockOffset::ZERO)).0)

@@ -6,11 +6,12 @@ use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::{Arc, Weak};
+use std::time::Instant;
 
 use anyhow::anyhow;
 use bailiwick_backup::catalog::{Catalog, Spans};
 use bailiwick_backup::layout::StreamId;
-use bailiwick_backup::moment::Moment;
+use bailiwick_backup::moment::{Moment, rough_span};
 use bailiwick_backup::restore::{History, Image, Selection, Watcher, restore};
 use bailiwick_backup::{Error as BackupError, Repository};
 use bailiwick_control::open::OpenSettings;
@@ -35,8 +36,8 @@ const SPILL_FOLDER: &str = "bailiwick-restore-";
 /// The progress and the warnings of a run.
 pub(super) struct Reading {
     pub(super) progress: Progress,
-    /// Its start, by the clock that restored keys will expire by.
-    pub(super) now: Moment,
+    /// A time by the clock that restored keys will expire by, and when it was read.
+    clock: (Moment, Instant),
     bytes: u64,
     warnings: BTreeSet<String>,
     /// The directories of the values that did not fit into memory.
@@ -58,6 +59,17 @@ pub(super) fn no_common_moment(
     )
 }
 
+/// Words the age of a wall time. One in the future points to a wrong clock or time zone.
+pub(super) fn age(wall: Moment, now: Moment) -> String {
+    match wall.since(now).as_secs() {
+        0 => format!("{} ago", rough_span(now.since(wall))),
+        _ => format!(
+            "{} ahead of this machine's clock",
+            rough_span(wall.since(now))
+        ),
+    }
+}
+
 pub(super) fn open_targets(place: &BackupPlace) -> Result<Vec<Repository>, BackupError> {
     let key = read_key(&place.key_file)?;
     place
@@ -71,7 +83,7 @@ impl Reading {
     pub(super) fn start() -> Self {
         Self {
             progress: Progress::start("read"),
-            now: Moment(now_ms()),
+            clock: (Moment(now_ms()), Instant::now()),
             bytes: 0,
             warnings: BTreeSet::new(),
             spilled: Vec::new(),
@@ -97,7 +109,7 @@ impl Reading {
             history,
             &Selection {
                 at,
-                now: self.now,
+                now: self.now(),
                 prefix,
                 accepts_gaps,
                 open_nodes,
@@ -132,6 +144,16 @@ impl Reading {
             }
         }
         "No consistent moment was found; --partial takes what is there".to_owned()
+    }
+
+    /// It advances, or a backup that was waited for would seem to end in the future.
+    pub(super) fn now(&self) -> Moment {
+        let (time, read_at) = self.clock;
+        Moment(time.0 + read_at.elapsed().as_millis() as i64)
+    }
+
+    pub(super) fn set_now(&mut self, now: Moment) {
+        self.clock = (now, Instant::now());
     }
 
     /// Names something that is damaged or left out.
@@ -212,5 +234,29 @@ fn remove_leftovers(parent: &Path) {
             // It may be another user's.
             let _ = fs::remove_dir_all(entry.path());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_time_in_the_future_is_not_called_recent() {
+        let ages = [0, 60_900, 120_000].map(|it| age(Moment(it), Moment(60_000)));
+        assert_eq!(
+            ages,
+            ["1m ago", "0s ago", "1m ahead of this machine's clock"]
+        );
+    }
+
+    #[test]
+    fn the_time_of_a_run_includes_its_waits() {
+        let mut reading = Reading::start();
+        reading.set_now(Moment(1000));
+        reading.clock.1 -= Duration::from_secs(30);
+        assert!(reading.now() >= Moment(31_000));
     }
 }

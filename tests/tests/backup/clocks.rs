@@ -70,6 +70,17 @@ fn times_and_lifetimes_are_restored_after_a_wrong_clock_is_corrected() {
         std::thread::sleep(Duration::from_millis(100));
         run_all(client, &["DEL k h"]);
         await_moment(&[&target], &moment(client));
+        let refuse = |at: &str, code: i32, text: &str| {
+            expect_tool(
+                &["restore", &target, "--at", at, "--to", &address],
+                code,
+                text,
+            );
+        };
+        refuse(&format!("{at}@{at}-0001"), 2, "-0001\": expected");
+        if error < 0 {
+            refuse("-12h", 1, "clocks skipped");
+        }
         let new = restored_node(&[&target, "--at", &at], 0);
         expect_tool(
             &["restore", &target, "--at", &at, "--to", &address],
@@ -110,4 +121,134 @@ fn an_open_prefix_that_is_ahead_of_all_groups_shares_their_moments() {
     .unwrap();
     let restored = restored_node(&[&target], 0);
     assert_eq!(restored.lines().call("GET open:k"), "$1|v");
+}
+
+#[test]
+fn a_group_whose_clock_stays_wrong_gets_its_keys_back_by_its_own_undo_moment() {
+    for error in [-DAY, DAY] {
+        let clock = WrongClock::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let directory = server::directory().unwrap();
+        let target = path_in(&directory, "backup");
+        let mut options = Options::direct(2);
+        options.group = vec![1];
+        options.through.extend([(2, clock.settable())]);
+        clock.set_ahead(error).unwrap();
+        let cluster = Cluster::start(&options).unwrap();
+        let client = &mut cluster.lines(2);
+        for line in [
+            "GROUP CREATE us NODES 2",
+            "PREFIX CREATE us: GROUP us",
+            &format!("CONFIG CLUSTER SET backup-to {target}"),
+            "SET us:k v EX 3600",
+        ] {
+            wait_until(line, || client.call(line) == "+OK").unwrap();
+        }
+        await_status(client, "ok");
+        await_status(&mut cluster.lines(1), "ok");
+        wait_until("the move", || {
+            !client.call("PREFIX OWNER us:k").contains("root")
+        })
+        .unwrap();
+        wait_until("an exact moment", || moment(client).contains("Z@")).unwrap();
+        let (at, file) = (moment(client), path_in(&directory, "keys.rdb"));
+        run_all(client, &["DEL us:k"]);
+        wait_until("the upload", || {
+            tool(&["restore", &target, "--at", &at, "--rdb", &file]).0 == 0
+        })
+        .unwrap();
+        let restored = restored_node(&[&target, "--at", &at], 0);
+        assert!(integer(&mut restored.lines(), "TTL us:k") > 3000, "{error}");
+    }
+}
+
+#[test]
+fn the_files_of_a_node_keep_the_lifetimes_of_a_moment_with_a_wrong_clock() {
+    for (first, second) in [(0, -DAY), (-DAY, 0), (0, DAY), (DAY, 0)] {
+        let clock = WrongClock::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        clock.set_ahead(first).unwrap();
+        let launch = Launch::unsynced().unwrap().through(clock.settable());
+        let mut node = launch.start().unwrap();
+        let client = &mut node.lines();
+        run_all(client, &["SET k v EX 3600"]);
+        let expiry = integer(client, "EXPIRETIME k");
+        let exact_ms = UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 + first * 1000;
+        let early = format!("{0}@{0}-0000", exact_ms + 20);
+        std::thread::sleep(Duration::from_millis(50));
+        clock.set_ahead(second).unwrap();
+        wait_until("the step", || integer(client, "EXPIRETIME k") != expiry).unwrap();
+        run_all(client, &["SET later v", "SAVE"]);
+        node.kill().unwrap();
+        let data = launch.data_path().to_str().unwrap();
+        for at in [early.as_str(), "latest"] {
+            let restored = restored_node(&["--from-data", data, "--at", at], 0);
+            let seconds = integer(&mut restored.lines(), "TTL k");
+            assert!((3000..=3601).contains(&seconds), "{first}, {at}: {seconds}");
+        }
+    }
+}
+
+#[test]
+fn a_group_that_was_always_behind_keeps_its_keys_even_without_node_heads() {
+    let clock = WrongClock::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let directory = server::directory().unwrap();
+    let target = path_in(&directory, "backup");
+    let mut options = Options::direct(2);
+    options.group = vec![1];
+    options.through.extend([(2, clock.settable())]);
+    clock.set_ahead(-DAY).unwrap();
+    let cluster = Cluster::start(&options).unwrap();
+    let client = &mut cluster.lines(1);
+    let setting = format!("CONFIG CLUSTER SET backup-to {target}");
+    for line in [
+        "GROUP CREATE late NODES 2",
+        "PREFIX CREATE late: GROUP late",
+        &setting,
+    ] {
+        wait_until(line, || client.call(line) == "+OK").unwrap();
+    }
+    await_moment(&[&target], &moment(client));
+    run_all(client, &["SET late:k v EX 3600"]);
+    await_moment(&[&target], &moment(client));
+    let assert_alive = |words: &[&str], code: i32, key: &str| {
+        let node = restored_node(words, code);
+        let seconds = integer(&mut node.lines(), &format!("TTL {key}"));
+        assert!((3000..3700).contains(&seconds), "{key}: {seconds}");
+    };
+    assert_alive(&[&target], 0, "late:k");
+    clock.set_ahead(0).unwrap();
+    wait_until("the offset", || {
+        client
+            .call("CLUSTER STATUS")
+            .contains("clocks were changed")
+    })
+    .unwrap();
+    // A stub is written after the node head of its round.
+    for _ in 0..2 {
+        run_all(client, &["SET late:last v EX 3600"]);
+        await_moment(&[&target], &moment(client));
+    }
+    drop(cluster);
+    std::fs::remove_dir_all(format!("{target}/heads")).unwrap();
+    assert_alive(&[&target, "--partial"], 3, "late:last");
+}
+
+#[test]
+fn a_restore_counts_the_keys_that_have_expired_since_its_moment() {
+    let clock = WrongClock::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let directory = server::directory().unwrap();
+    let [target, file] = ["backup", "keys.rdb"].map(|it| path_in(&directory, it));
+    clock.set_ahead(-DAY).unwrap();
+    let launch = Launch::unsynced().unwrap().through(clock.settable());
+    let node = launch.start().unwrap();
+    run_all(&mut node.lines(), &["SET a v EX 3600", "SET b v"]);
+    expect_tool(
+        &["backup", "now", &target, "--from", &node.port().to_string()],
+        0,
+        "written",
+    );
+    expect_tool(
+        &["restore", &target, "--rdb", &file],
+        0,
+        "expired since that moment: 1.",
+    );
 }

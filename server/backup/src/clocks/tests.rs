@@ -44,7 +44,7 @@ fn an_error_that_was_undone_changes_neither_times_nor_deadlines() {
                 let found = history.translate(at(wall), at(0), last);
                 assert_eq!((found.moment, found.others.len()), (at(wall + lead), 0));
                 assert_eq!(history.wall(found.moment), at(wall));
-                assert_eq!(history.offset_ms(found.moment, last, at(40_000)), 0);
+                assert_eq!(history.offset_ms(found.moment, last, at(40_000), None), 0);
             }
         }
     }
@@ -67,8 +67,8 @@ fn the_readers_clock_decides_about_a_step_at_the_end() {
                     at(ms)
                 );
             }
-            let offset = |ms| history.offset_ms(at(ms), last, at(40_000 + reader));
-            assert_eq!([offset(5000), offset(15_000)], [reader.max(0), reader]);
+            let offset = |ms| history.offset_ms(at(ms), last, at(40_000 + reader), None);
+            assert_eq!([offset(5000), offset(15_000)], [reader; 2]);
         }
     }
 }
@@ -87,4 +87,69 @@ fn no_single_clock_makes_a_moment_old() {
     let mut rebooted = ClockHistory::default();
     rebooted.add_sample(at(30_000), at(YEAR), ClockSample::default(), None);
     assert_eq!(rebooted.older_than(age, at(YEAR)), at(5000));
+}
+
+#[test]
+fn a_slow_reader_does_not_undo_a_large_correction() {
+    let (history, last) = (history(&[[0, YEAR, YEAR]]), at(30_000));
+    for lag in [20_000, HOUR] {
+        assert_eq!(
+            history.offset_ms(last, last, at(30_000 + YEAR - lag), None),
+            YEAR
+        );
+    }
+}
+
+#[test]
+fn a_backup_from_within_an_error_keeps_the_offset_that_its_group_had_before() {
+    for lag_ms in [0, 60_000] {
+        let sample = ClockSample {
+            lead_ms: -HOUR,
+            offset_ms: lag_ms + HOUR,
+        };
+        let clocks = ClockHistory::of(at(0), sample);
+        assert_eq!(clocks.offset_ms(at(0), at(0), at(5000), None), lag_ms);
+    }
+}
+
+#[test]
+fn a_time_far_inside_a_step_is_marked_as_skipped() {
+    let history = history(&[[0, YEAR, YEAR]]);
+    let skipped = |ms| history.translate(at(ms), at(0), at(30_000)).skipped;
+    assert_eq!(skipped(HOUR), Some([at(HOUR), at(HOUR - YEAR)]));
+    assert_eq!(
+        [-HOUR, 5000, 15_000, YEAR, 2 * YEAR].map(skipped),
+        [None; 5]
+    );
+}
+
+#[test]
+fn an_offset_into_the_future_is_ignored_even_if_it_is_refined_or_old() {
+    let history = history(&[[0, YEAR, 0], [0, YEAR, YEAR - 1], [0, YEAR, YEAR - 5]]);
+    for last in [at(40_000), at(2 * HOUR)] {
+        for moment in [at(5000), at(25_000), last] {
+            assert_eq!(history.offset_ms(moment, last, last, None), 0);
+        }
+    }
+}
+
+#[test]
+fn a_stream_that_began_during_an_error_gets_the_corrected_offset() {
+    let root = history(&[[0, HOUR, HOUR], [0, HOUR, HOUR], [0; 3]]);
+    let sample = ClockSample {
+        lead_ms: -HOUR,
+        offset_ms: HOUR,
+    };
+    let mut late = ClockHistory::of(at(20_000), sample);
+    late.add_sample(at(20_000), at(30_000), ClockSample::default(), Some(10_000));
+    for (now, witness) in [(50_000, None), (2 * HOUR, Some(&root))] {
+        assert_eq!(late.offset_ms(at(25_000), at(40_000), at(now), witness), 0);
+    }
+}
+
+#[test]
+fn a_stream_that_began_during_an_error_does_not_confirm_it() {
+    let (root, last) = (history(&[[0, -HOUR, -HOUR]]), at(30_000));
+    let late = ClockHistory::of(at(15_000), root.last_sample());
+    assert_eq!(root.offset_ms(last, last, last, Some(&late)), 0);
 }

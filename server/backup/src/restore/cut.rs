@@ -36,6 +36,8 @@ struct Cut<'a> {
     gaps: Vec<String>,
     absent: Absent,
     clocks: ClockHistory,
+    /// See [`Cut::latest_credible_clocks`].
+    witness: Option<ClockHistory>,
     trails: BTreeMap<GroupId, CommitTrail>,
 }
 
@@ -55,6 +57,7 @@ pub fn restore(
         gaps: Vec::new(),
         absent: Absent::default(),
         clocks: history.wall_clocks(),
+        witness: None,
         trails: BTreeMap::new(),
     };
     let orphans = history.orphaned_groups();
@@ -78,6 +81,7 @@ pub fn restore(
         let gap = format!("{NO_ROOT} at {}", cut.wall());
         return Err(Error::Uncovered(gap));
     }
+    cut.witness = cut.latest_credible_clocks(&states);
     align_databases(&mut states);
     settle_transactions(&mut states)?;
     let owners = owners(&states, selection.prefix);
@@ -99,8 +103,10 @@ pub fn restore(
             None => partitions.push((id, name)),
         }
     }
+
     let times = states.iter().map(|(id, state)| {
-        let mut time = cut.time_of(StreamId::Group(id.0), state.keyspace.clock_offset.0);
+        let logged_ms = state.keyspace.clock_offset.0;
+        let mut time = cut.time_of(StreamId::Group(id.0), logged_ms);
         time.steady_ms = time.steady_ms.max(state.time_ms);
         (*id, time)
     });
@@ -130,11 +136,28 @@ impl Cut<'_> {
         self.clocks.wall(self.selection.at)
     }
 
+    /// If groups disagree about the time, these clocks let keys live longest.
+    fn latest_credible_clocks(&self, states: &States) -> Option<ClockHistory> {
+        let Selection { at, now, .. } = *self.selection;
+        states
+            .keys()
+            .filter_map(|id| self.history.clocks_of(StreamId::Group(id.0)))
+            .filter(|(clocks, last)| at <= *last && clocks.is_credible(*last, now))
+            .map(|it| it.0)
+            .max_by_key(|it| it.wall(at))
+    }
+
     /// `logged_ms` is the offset in the stream's state, which may be that of a clock error.
     fn time_of(&self, id: StreamId, logged_ms: i64) -> StreamTime {
         let Selection { at, now, .. } = *self.selection;
         let (offset_ms, steady_ms) = match self.history.clocks_of(id) {
-            Some((clocks, last)) => (clocks.offset_ms(at, last, now), clocks.steady_ms(at)),
+            Some((clocks, last)) => {
+                let witness = self.witness.as_ref().filter(|_| at <= last);
+                (
+                    clocks.offset_ms(at, last, now, witness),
+                    clocks.steady_ms(at),
+                )
+            }
             None => (logged_ms, at.0),
         };
         StreamTime {
@@ -147,7 +170,8 @@ impl Cut<'_> {
     fn open_time(&self, record: &OpenRecord, archive: &Archive) -> StreamTime {
         let nodes = (self.selection.open_nodes)(record).0.into_iter();
         let ids = nodes.map(|it| StreamId::open(&record.prefix, record.instance, it));
-        let mut times = Vec::from_iter(ids.map(|id| self.time_of(id, archive.clock_offset_ms())));
+        let logged_ms = archive.clock_offset_ms();
+        let mut times = Vec::from_iter(ids.map(|id| self.time_of(id, logged_ms)));
         times.sort_by_key(|it| it.shift.0);
         times.get(times.len() / 2).copied().unwrap_or_default()
     }

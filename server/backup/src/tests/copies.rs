@@ -198,3 +198,12 @@ fn a_reference_is_not_combined_with_the_former_history_of_another_stream() {
     assert!(matches!(refused, Err(Error::Uncovered(_))), "{refused:?}");
     node.assert_restored(&world, Moment(16_001));
 }
+
+#[test]
+fn a_fork_is_kept_as_long_as_a_later_one() {
+    let world = World::new();
+    rebooted_three_times(&world, 2);
+    let all = forks(&world);
+    retention::prune(&world.catalog().unwrap(), &[StreamId::ROOT], all[1].until).unwrap();
+    assert_eq!(forks(&world), all);
+}

@@ -64,6 +64,39 @@ fn a_target_that_has_lost_its_owner_is_not_free_for_another_database() {
 }
 
 #[test]
+fn a_truncated_snapshot_is_not_excused_by_an_unread_one_of_another_uploader() {
+    let (mut world, mut upload) = started();
+    let folder = world.catalog().unwrap().generations(StreamId::ROOT)[0]
+        .folder
+        .clone();
+    let repository = world.repository.clone();
+    let mut content = ModelContent(world.log.state(), Moment(world.log.now_ms));
+    let other = crate::writer::GenerationWriter { repository, folder };
+    other.put_snapshot(&mut content, &|| Ok(())).unwrap();
+    for (name, content) in &mut *world.store.objects.0.lock() {
+        content.pop_if(|_| name.contains("parts/"));
+    }
+    crate::upload::scan_page(&world.repository, &[upload.inventory()], "").unwrap();
+    (0..2).for_each(|_| round(&mut world, &mut upload));
+    assert_eq!(upload.safe(), None);
+}
+
+#[test]
+fn scans_cover_the_users_of_another_uploader_once_a_check_relies_on_them() {
+    let (mut world, mut upload) = started();
+    lose(&world, |it| it.starts_with("users"));
+    let mut other = world.upload();
+    round(&mut world, &mut other);
+    for _ in 0..2 {
+        crate::upload::scan_page(&world.repository, &[upload.inventory()], "").unwrap();
+        (0..2).for_each(|_| round(&mut world, &mut upload));
+        let users = world.catalog().unwrap().users(upload.safe().unwrap());
+        assert_eq!(users, Ok(Users::new()));
+        lose(&world, |it| it.starts_with("users"));
+    }
+}
+
+#[test]
 fn repaired_users_serve_earlier_moments_too() {
     let (mut world, mut upload) = started();
     let at = upload.safe().unwrap();

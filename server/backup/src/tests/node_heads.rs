@@ -241,3 +241,26 @@ fn only_a_reader_that_ignores_stubs_misses_a_group() {
     assert!(head.to_stub().groups.contains_key(&STUB_GROUP.0));
     assert_eq!(node.catalog().live_groups().len(), 1);
 }
+
+#[test]
+fn a_scan_of_a_directory_notices_a_lost_node_head() {
+    let store = Arc::new(MemoryStore::default());
+    let mut node = SharingNode::new(Arc::default(), 1, vec![World::new().log]);
+    node.repository = Repository::on(store.clone(), "test", None);
+    node.sharing.writer = Arc::new(NodeHeadWriter::new(node.repository.clone(), 1, 0));
+    node.uploads[0] = Upload::new(
+        node.repository.clone(),
+        StreamId::ROOT,
+        Arc::new(|| Ok(())),
+        Arc::new(ModelDirectory(1)),
+    );
+    for _ in 0..2 {
+        (0..6).for_each(|_| node.round(1000));
+        node.scan();
+        assert!(node.uploads[0].is_settled());
+        node.assert_restored();
+        store.0.lock().retain(|it, _| !it.starts_with("heads/"));
+        node.scan();
+        assert!(!node.uploads[0].is_settled());
+    }
+}

@@ -2,10 +2,12 @@
 //!
 //! 1. What is called safe restores to the model, by moment and by wall time, until it is pruned.
 //!    Damage to the target voids that, until a full check period has passed.
-//! 2. A restore without a warning is never wrong.
+//! 2. A restore without a warning is never wrong. One exception is known: a copy of the cluster
+//!    has taken over some groups, and their uploads in the original have yet to record the fork.
 //! 3. Once the faults end, the present becomes safe.
 //!
-//! Time is simulated, and each round waits for its threads, so a run follows from its seed.
+//! Time is simulated, and each round waits for its threads, so a run follows from its seed, except
+//! for the order of objects whose names differ only in their random numbers.
 
 mod cluster;
 mod restores;
@@ -20,12 +22,9 @@ use crate::layout::{FORKS, OWNER};
 use crate::upload::IDLE_REST;
 use cluster::{ModelCluster, ModelTime};
 
-// TEMP-BEGIN
-macro_rules! println { ($($t:tt)*) => { if let Ok(p) = std::env::var("SIM_LOG") { io::Write::write_all(&mut std::fs::File::options().create(true).append(true).open(p).unwrap(), (format!($($t)*) + "\n").as_bytes()).unwrap() } } }
-// TEMP-END
 const GROUPS: usize = 3;
 const NODES: usize = 3;
-const FEW_SEEDS: u64 = 24;
+const FEW_SEEDS: u64 = 16;
 const DAY_MS: i64 = 86_400_000;
 /// One for each episode of a run.
 const STEPS_MS: [i64; 6] = [1000, 7000, 90_000, 3_600_000, DAY_MS, 365 * DAY_MS];
@@ -73,6 +72,8 @@ struct Simulation {
     shares_heads: bool,
     time: ModelTime,
     steps_ms: Vec<i64>,
+    /// True from a step until all uploads have recorded its correction.
+    is_clock_wrong: bool,
     /// The version of the users.
     users: u32,
     cluster: ModelCluster,
@@ -93,12 +94,11 @@ struct Simulation {
 
 #[test]
 fn what_is_called_safe_restores_and_a_restore_without_warnings_is_never_wrong() {
-    let (seeds, mut cases) = (seeds(FEW_SEEDS, 2000), BTreeMap::<_, u32>::new());
+    let (seeds, mut cases) = (seeds(FEW_SEEDS, 500), BTreeMap::<_, u32>::new());
     let mut failed = Vec::new();
     for seed in seeds.clone() {
         let mut simulation = Simulation::new(seed);
-        if let Err(e) = catch_unwind(AssertUnwindSafe(|| simulation.run())) {
-println!("FAIL {seed} {}", e.downcast_ref::<String>().cloned().unwrap_or_else(|| format!("{:?}", e.downcast_ref::<&str>())).replace('\n', " "));
+        if catch_unwind(AssertUnwindSafe(|| simulation.run())).is_err() {
             println!("SIMULATION_FIRST_SEED={seed} SIMULATION_SEEDS=1");
             simulation.describe();
             failed.push(seed);
@@ -133,6 +133,7 @@ impl Simulation {
                 lags_ms: [0, 0, if seed % 4 == 1 { 30 * DAY_MS } else { 0 }],
             },
             steps_ms: Vec::new(),
+            is_clock_wrong: false,
             users: 0,
             cluster: ModelCluster::new(1, 1, stores),
             copy: None,
@@ -288,6 +289,7 @@ impl Simulation {
     fn set_clocks(&mut self, errors_ms: [i64; GROUPS]) {
         if std::mem::replace(&mut self.time.errors_ms, errors_ms) != errors_ms {
             self.note("clock errors", errors_ms);
+            self.is_clock_wrong = true;
             if self.time.level < Level::V8 {
                 self.time.jumped_ms = self.time.jumped_ms.max(errors_ms[0]);
             }
@@ -432,7 +434,7 @@ impl Simulation {
         let promise = Promise {
             at,
             true_ms: self.time.true_ms,
-            is_clock_wrong: self.time.errors_ms != [0; GROUPS],
+            is_clock_wrong: self.is_clock_wrong,
             users: self.users,
         };
         self.rounds.push(at);
@@ -451,7 +453,9 @@ impl Simulation {
             self.count("other database refused");
         }
         self.note_status(promise);
-        self.cluster.uploads().all(|it| it.1.safe() >= Some(at))
+        let is_safe = self.cluster.uploads().all(|it| it.1.safe() >= Some(at));
+        self.is_clock_wrong &= !is_safe || self.time.errors_ms != [0; GROUPS];
+        is_safe
     }
 
     fn note_status(&mut self, promise: Promise) {

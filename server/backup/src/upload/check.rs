@@ -1,6 +1,6 @@
 //! [`BackupCheck`]: finds out whether the target still has what a restore of the latest moment needs.
 //!
-//! Parts and log are checked by their names, and read only if a scan has seen their size change.
+//! Parts and log are checked by their names, and read only if a scan has made them suspect.
 //! `verify` reads them all.
 //!
 //! *Invariant: once a generation is found damaged, only a check that passes makes it safe again.*
@@ -220,10 +220,11 @@ impl ObjectSearch<'_> {
         let names = self.repository.list_after(USERS, &after)?;
         let newest = names.iter().rev().find_map(|it| UsersName::parse(it));
         match newest.filter(|it| it.moment >= named) {
-            Some(name) => self
-                .repository
-                .get_json::<Users>(&name.to_string())
-                .map(drop),
+            Some(name) => {
+                let name = name.to_string();
+                self.repository.note_found(&name);
+                self.repository.get_json::<Users>(&name).map(drop)
+            }
             None => Err(self.missing(&format!("{USERS}/{:020}", named.0))),
         }
     }

@@ -359,9 +359,11 @@ impl RunningReplica {
         self.has_warned = (is_wrong, status.is_disk_stalled);
         match (had_warned.0, is_wrong) {
             (false, true) => {
-                tracing::warn!(%prefix, ahead_ms, "this node's clock is wrong; the open prefix goes by the time of the others")
+                tracing::warn!(%prefix, ahead_ms, "this node's clock differs from the majority, whose time the open prefix uses")
             }
-            (true, false) => tracing::info!(%prefix, "this node's clock is right again"),
+            (true, false) => {
+                tracing::info!(%prefix, "this node's clock agrees with the majority again")
+            }
             _ => {}
         }
         match (had_warned.1, status.is_disk_stalled) {

@@ -254,8 +254,8 @@ impl Shared {
             tracing::error!(
                 group,
                 ahead_ms,
-                "this node's clock is far from the time that the group keeps, by which keys expire; \
-                 check the machine's time service"
+                "this node's clock is far from the time that the group keeps; check the time \
+                 services of all members"
             );
         }
     }

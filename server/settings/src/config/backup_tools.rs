@@ -26,6 +26,10 @@ directory of a new node, into an RDB file, or into a running node or cluster.
 With --to, all keys, or those that begin with --prefix, are replaced atomically while clients are
 served. In a terminal, it asks for confirmation. After an interruption, retry with the same --at.";
 
+const AT_VALUES: &str = "\
+a time with its zone, as in \"2026-12-26 09:14:03Z\" or \"2026-12-26 10:14+01:00\", or -10m, or \
+latest, or TIME@SUFFIX exactly as it was printed (to change its time, remove @SUFFIX)";
+
 const EPILOGUE: &str = "\
 A TARGET is a directory or s3://bucket/path[?endpoint=URL], with AWS_ACCESS_KEY_ID and
 AWS_SECRET_ACCESS_KEY in the environment. The password for a node is taken from REDISCLI_AUTH.
@@ -120,7 +124,7 @@ pub(super) fn restore() -> Command {
             flag(
                 "at",
                 "TIME",
-                "\"2026-12-26 09:14:03Z\", -10m, or latest [default: latest, except with --to]",
+                "\"2026-12-26 09:14:03Z\", -10m, a printed TIME@SUFFIX, or latest [default: latest, except with --to]",
             )
             .allow_hyphen_values(true),
             flag("prefix", "PREFIX", "Only keys that begin with this")
@@ -202,9 +206,11 @@ pub(super) fn read_restore(given: &ArgMatches) -> Result<Startup, ConfigError> {
         Some(time) if !time.eq_ignore_ascii_case("latest") => {
             match RecoveryPoint::parse(&time, Moment(crate::clock::now_ms())) {
                 None => {
-                    return wrong(
-                        "after --at a time with its zone, as in \"2026-12-26 09:14:03Z\" or \"2026-12-26 10:14+01:00\", or -10m, or latest",
-                    );
+                    return Err(ConfigError::Flag {
+                        flag: "at",
+                        value: time,
+                        expected: AT_VALUES.to_owned(),
+                    });
                 }
                 moment => moment,
             }

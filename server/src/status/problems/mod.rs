@@ -117,9 +117,9 @@ pub(crate) fn judge(status: &mut ClusterStatus, gaps: Vec<Problem>) {
         Some(Severity::Notice) | None => Verdict::Healthy,
     };
     status.problems = found;
-    let clock_advice = clocks::advice(status);
+    let clock_advice = [clocks::disagreement(status), clocks::advice(status)];
     status.advice = Vec::from_iter(differing_views(status));
-    status.advice.extend(clock_advice);
+    status.advice.extend(clock_advice.into_iter().flatten());
 }
 
 fn differing_views(status: &ClusterStatus) -> Option<String> {

@@ -76,7 +76,9 @@ pub(super) fn run(args: &RestoreArgs) -> Result<Completion> {
         }
         RestoreInto::Node(login) => {
             consent::check_protection(args, login, reading)?;
-            reading.now = clocks::time_of(&mut NodeClient::log_in(login)?)?.unwrap_or(reading.now);
+            if let Some(now) = clocks::time_of(&mut NodeClient::log_in(login)?)? {
+                reading.set_now(now);
+            }
             let restored = source::read(args, None, reading)?;
             if args.is_dry_run {
                 consent::try_out(args, login, &restored, reading)?;

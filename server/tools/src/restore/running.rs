@@ -167,7 +167,7 @@ fn restore_keys(
     kind: DestinationKind,
     reading: &mut Reading,
 ) -> Result<()> {
-    let (mut plan, now) = (plan_of(client)?, image.now);
+    let mut plan = plan_of(client)?;
     let (nodes, checked) = (clocks::check(client, image, kind.is_other)?, Instant::now());
     // A new cluster has no keys to lose, and its nodes may share the restored ones.
     let may_evict = match nodes.check_room(image) {
@@ -245,15 +245,6 @@ fn restore_keys(
     if let count @ 1.. = conflicts.count() {
         reading.warn(format_args!("{count} keys were in conflict, and have got their newest value, as their prefix is not open here"));
     }
-    if let count @ 1.. = image
-        .stored_keys()
-        .filter(|it| it.1.is_expired(it.2.reversed().time(now.0)))
-        .count()
-    {
-        reading
-            .progress
-            .say(&format!("note: {count} of the keys have expired since"));
-    }
     reading.conclude(&format!(
         "{} keys of {} restored to {}",
         strong.len() + open.len(),
@@ -268,7 +259,7 @@ fn warn_of_evictions(client: &mut NodeClient, image: &Image, reading: &mut Readi
     // In this order, since a node that is no longer full has done its evicting.
     let full = DestinationStatus::ask(client)?.full_node(None);
     let present = count_keys(client)?.unwrap_or(0);
-    let now = image.now.0 + reading.progress.elapsed().as_millis() as i64;
+    let now = reading.now().0;
     let restored = image
         .stored_keys()
         .filter(|it| !it.1.is_expired(it.2.reversed().time(now)))

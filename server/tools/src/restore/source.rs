@@ -19,7 +19,7 @@ use bailiwick_settings::config::RestoreArgs;
 
 use super::Restored;
 use super::stopped::StoppedNodes;
-use crate::reading::{Reading, no_common_moment, open_targets};
+use crate::reading::{Reading, age, no_common_moment, open_targets};
 
 /// A moment that is this close to now may still be on its way to the target.
 const UPLOAD_DELAY: Duration = Duration::from_secs(8);
@@ -42,6 +42,7 @@ pub(super) fn read(
         announce(clocks.point(at), reading);
         let image = reading.restore(&nodes, at, &args.prefix, args.accepts_gaps);
         let image = image.map_err(|it| nodes.explain(it))?;
+        note_expired(&image, reading);
         let users = match nodes.orphaned_groups().is_empty() {
             true => Users::new(),
             false => copied_users(&args.from_data, reading),
@@ -59,7 +60,7 @@ pub(super) fn read(
     let at = match args.at {
         Some(point) => point
             .exact
-            .unwrap_or_else(|| translate(&catalog, point.wall, reading)),
+            .map_or_else(|| translate(&catalog, point.wall, reading), Ok)?,
         None => latest(&catalog, args.accepts_gaps, reading)?,
     };
     announce(catalog.clocks().point(at), reading);
@@ -74,6 +75,7 @@ pub(super) fn read(
     }
     let image = reading.restore(&catalog, at, &args.prefix, args.accepts_gaps);
     let image = image.map_err(|error| explain(error, &catalog, at, args, reading))?;
+    note_expired(&image, reading);
     let users = match recorded_users {
         Err(error) if error.is_damage() => {
             reading.warn(format_args!(
@@ -119,12 +121,30 @@ fn with_users(image: Image, mut users: Users, regions: BTreeMap<u64, String>) ->
 }
 
 /// Returns the moment of a wall time, and says what is uncertain about it.
-fn translate(catalog: &Catalog, wall: Moment, reading: &mut Reading) -> Moment {
+fn translate(catalog: &Catalog, wall: Moment, reading: &mut Reading) -> Result<Moment> {
     let (found, clocks) = (catalog.translate(wall), catalog.clocks());
+    if let Some([by_old, by_new]) = found.skipped {
+        let good = catalog.common(&catalog.spans());
+        let choices = [
+            (found.moment, "just before the step"),
+            (by_old, "if the clocks were right before it"),
+            (by_new, "if they were right after it"),
+        ];
+        let choices = choices
+            .into_iter()
+            .filter(|(at, _)| good.iter().any(|it| it.contains(at)))
+            .map(|(at, what)| format!("--at \"{}\" ({what})", clocks.point(at)))
+            .chain(["--at latest".to_owned()]);
+        return Err(anyhow!(
+            "a step of the nodes' clocks skipped {wall}. Nothing was restored. Use {}",
+            Vec::from_iter(choices).join(" or ")
+        ));
+    }
     let mut note = |text: String| reading.progress.say(&format!("note: {text}"));
     if found.is_inferred {
         note(format!(
-            "the nodes' clocks were set, and {wall} is read by their other setting"
+            "the nodes' clocks were changed; {wall} is the moment that the backup lists as {}",
+            clocks.wall(found.moment)
         ));
     }
     for other in found.others.iter().map(|it| clocks.point(*it)) {
@@ -138,14 +158,27 @@ fn translate(catalog: &Catalog, wall: Moment, reading: &mut Reading) -> Moment {
             catalog.title(id)
         ));
     }
-    found.moment
+    Ok(found.moment)
 }
 
 fn announce(at: RecoveryPoint, reading: &mut Reading) {
     reading.progress.say(&format!(
-        "restoring the moment \"{at}\" ({} ago)",
-        rough_span(Moment(now_ms()).since(at.wall))
+        "restoring the moment \"{at}\" ({})",
+        age(at.wall, Moment(now_ms()))
     ));
+}
+
+/// These count as restored, yet no client will see them.
+fn note_expired(image: &Image, reading: &mut Reading) {
+    let count = image
+        .stored_keys()
+        .filter(|(_, entry, shift)| entry.is_expired(image.now.0 - shift.0))
+        .count();
+    if count > 0 {
+        reading.progress.say(&format!(
+            "note: keys that have expired since that moment: {count}. They do not reappear"
+        ));
+    }
 }
 
 fn await_catalog(
@@ -191,15 +224,25 @@ fn latest(catalog: &Catalog, accepts_gaps: bool, reading: &mut Reading) -> Resul
     let newest = ends.iter().map(|it| it.0).max().unwrap_or_default();
     let lag = UPLOAD_DELAY + catalog.idle_lag();
     let is_current = |at: &Moment| newest.since(*at) < lag;
+    // An earlier cut would leave out a whole group, or the last writes of one that has lost its head.
+    let starts = ends
+        .iter()
+        .filter_map(|it| Some(*spans[&it.1].first()?.start()));
+    let floor = starts
+        .chain(catalog.damaged_end())
+        .max()
+        .filter(|_| accepts_gaps)
+        .unwrap_or_default();
     match catalog.common(&spans).last().map(|it| *it.end()) {
-        Some(at) if is_current(&at) => Ok(at),
+        Some(at) if is_current(&at) => Ok(at.max(floor)),
         // The groups that have gone on are still cut together.
         _ if accepts_gaps => Ok(ends
             .iter()
             .map(|it| it.0)
             .filter(is_current)
             .min()
-            .unwrap_or(newest)),
+            .unwrap_or(newest)
+            .max(floor)),
         Some(at) => {
             let behind = ends
                 .iter()

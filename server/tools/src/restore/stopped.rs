@@ -11,12 +11,14 @@ use bailiwick_backup::moment::Moment;
 use bailiwick_backup::restore::{Archive, CommitTrail, History, Watcher, lacks_root};
 use bailiwick_control::open::StoredCopies;
 use bailiwick_group::group::{ROOT_GROUP, StoppedNode};
+use bailiwick_keyspace::ClockOffset;
 use bailiwick_replication::GroupId;
 use bailiwick_replication::steady_clock::STEP_MS;
 use bailiwick_settings::config::RestoreArgs;
 use bailiwick_state_machine::state::State;
 use tempfile::TempDir;
 
+use crate::from_data::shift_of;
 use crate::reading::{Reading, scratch_directory};
 
 #[derive(Default)]
@@ -27,6 +29,9 @@ pub(super) struct StoppedNodes {
     /// The intact parts of damaged logs.
     scratch: Vec<TempDir>,
     clocks: ClockHistory,
+    now: Moment,
+    /// The group of the last entry with its final offset, which saves loading it once more.
+    last_offset: Option<(GroupId, ClockOffset)>,
 }
 
 impl StoppedNodes {
@@ -65,18 +70,20 @@ impl StoppedNodes {
             let text = "there is no checkpoint and no usable log. Nothing was restored";
             bail!(text);
         }
-        all.clocks = all.last_clocks().unwrap_or_default();
+        all.now = reading.now();
+        all.clocks = all.read_last_clocks().unwrap_or_default();
         Ok(all)
     }
 
     /// The files have no history of the clocks, so those of the last entry apply to all moments.
-    fn last_clocks(&self) -> Option<ClockHistory> {
+    fn read_last_clocks(&mut self) -> Option<ClockHistory> {
         let groups = self.nodes.iter().flat_map(|node| {
             node.groups()
                 .filter_map(move |id| Some((node.latest_ms(id)?, node, id)))
         });
         let (at_ms, node, id) = groups.max_by_key(|it| it.0)?;
         let state = node.state_at(id, at_ms).ok().filter(|it| it.time_ms > 0)?;
+        self.last_offset = Some((id, self.present_offset(&state)));
         let offset_ms = state.keyspace.clock_offset.0;
         let lead_ms = Some(at_ms - state.time_ms)
             .filter(|it| *it > STEP_MS)
@@ -86,6 +93,20 @@ impl StoppedNodes {
             Moment(at_ms),
             ClockSample { lead_ms, offset_ms },
         ))
+    }
+
+    fn present_offset(&self, state: &State) -> ClockOffset {
+        ClockOffset(shift_of(state, self.now.0).0)
+    }
+
+    /// The offset by the end of a group's log, if that is after the moment and can be read.
+    fn final_offset(&self, id: GroupId, at: Moment) -> Option<ClockOffset> {
+        if let Some((_, offset)) = self.last_offset.filter(|it| it.0 == id) {
+            return Some(offset);
+        }
+        let node = self.members(id).max_by_key(|it| it.latest_ms(id))?;
+        let end_ms = node.latest_ms(id).filter(|it| *it > at.0)?;
+        Some(self.present_offset(&node.state_at(id, end_ms).ok()?))
     }
 
     /// The moment of the last entry of any group.
@@ -189,9 +210,18 @@ impl History for StoppedNodes {
                 self.clocks.wall(at)
             ))
         })?;
-        node.state_at(id, at.0)
-            .map(|it| (it, None))
-            .map_err(|it| BackupError::Refused(it.to_string()))
+        // In this order, only one state is in memory.
+        let settled = self.final_offset(id, at);
+        let mut state = node
+            .state_at(id, at.0)
+            .map_err(|it| BackupError::Refused(it.to_string()))?;
+        let settled = settled.unwrap_or_else(|| self.present_offset(&state));
+        // The logged offset may be that of a clock error. It is, if it puts the moment into the future.
+        let logged = state.keyspace.clock_offset;
+        if settled > logged || logged.visible(state.time_ms) > self.now.0 {
+            state.keyspace.clock_offset = settled;
+        }
+        Ok((state, None))
     }
 
     fn copies(&self, id: StreamId, _: Moment, _: &mut dyn Watcher) -> Result<Archive, BackupError> {

@@ -35,10 +35,11 @@ impl Simulation {
                 let mut all = copies
                     .map(|it| &it.1)
                     .chain(&self.copy)
-                    .chain([&self.cluster]);
+                    .chain(Some(&self.cluster));
                 let found = keys_of(&image);
                 assert!(
-                    all.any(|it| self.is_image_of(it, &found, at, false)),
+                    all.any(|it| self.is_image_of(it, &found, at, false))
+                        || self.is_unrecorded_fork(&found, at),
                     "wrong at {at:?}: {found:?}"
                 );
                 self.count(if self.checked_since.is_some() {
@@ -132,8 +133,18 @@ impl Simulation {
         Ok((restore(catalog, &selection, &mut warned)?, warned))
     }
 
-    /// Deadlines are in true time. Unless `is_exact`, they may be by a clock that was ahead, or by
-    /// one that was behind if the record of its step may be lost.
+    /// Whether the only wrong groups are those that the running copy has taken from the original.
+    fn is_unrecorded_fork(&self, found: &ModelKeys, at: Moment) -> bool {
+        self.copy.as_ref().is_some_and(|copy| {
+            (0..GROUPS).all(|id| {
+                let mut own = self.cluster.uploads().filter(|it| *it.0 == id);
+                let is_unaware = own.all(|it| it.1.safe() < Some(at) && !it.1.has_rival());
+                self.has_group_of(&self.cluster, id, found, at, false)
+                    || is_unaware && self.has_group_of(copy, id, found, at, false)
+            })
+        })
+    }
+
     fn is_image_of(
         &self,
         cluster: &ModelCluster,
@@ -141,18 +152,30 @@ impl Simulation {
         at: Moment,
         is_exact: bool,
     ) -> bool {
-        let errors = self
-            .steps_ms
+        (0..GROUPS).all(|id| self.has_group_of(cluster, id, found, at, is_exact))
+    }
+
+    /// Deadlines are in true time. Unless `is_exact`, they may be by a clock that was ahead, or by
+    /// one that was behind if the record of its step may be lost.
+    fn has_group_of(
+        &self,
+        cluster: &ModelCluster,
+        id: usize,
+        found: &ModelKeys,
+        at: Moment,
+        is_exact: bool,
+    ) -> bool {
+        let is_possible = |it: &&i64| !is_exact && (**it > 0 || self.has_lost_heads);
+        self.steps_ms
             .iter()
-            .filter(|it| !is_exact && (**it > 0 || self.has_lost_heads));
-        cluster.groups.iter().enumerate().all(|(id, group)| {
-            errors.clone().chain(&[0]).any(|error_ms| {
+            .filter(is_possible)
+            .chain(&[0])
+            .any(|error_ms| {
                 let shift_ms = self.time.lags_ms[id] + error_ms;
-                group
+                cluster.groups[id]
                     .keys_at(at)
                     .any(|it| self.matches(id, it, found, at, shift_ms))
             })
-        })
     }
 
     /// Whether a group's keys are the expected ones, of which only expired ones may be missing.
@@ -178,7 +201,7 @@ impl Simulation {
     }
 }
 
-fn sample<T: Copy>(all: &BTreeSet<T>, random: &mut fastrand::Rng) -> Vec<T> {
+fn sample<T: Copy + Ord>(all: &BTreeSet<T>, random: &mut fastrand::Rng) -> Vec<T> {
     let chosen = [
         all.first(),
         random.choice(all),
