@@ -269,6 +269,26 @@ impl Catalog {
             .chain(node_heads.filter_map(|it| it.as_ref().err()))
     }
 
+    /// A warning if the streams of a moment are from both a cluster and its copy.
+    #[must_use]
+    pub fn mixture(&self, at: Moment) -> Option<String> {
+        let covers = |it: &&Generation| it.span().is_some_and(|it| it.contains(&at));
+        let all = Vec::from_iter(self.streams.iter().filter_map(|(id, generations)| {
+            let mark = generations.iter().rfind(covers)?.head.mark.as_ref()?;
+            Some((*id, mark.tenures.at(at)?))
+        }));
+        all.iter().find_map(|(id, tenure)| {
+            let other = all.iter().find(|it| it.1.contradicts(tenure))?.0;
+            Some(format!(
+                "at {}, {} and {} were uploaded by two copies of the cluster, so their data may not \
+                 fit together; use --at with a time before the copy started",
+                self.clocks().wall(at),
+                self.title(*id),
+                self.title(other)
+            ))
+        })
+    }
+
     /// The users that a node had at a moment, or else the first that were recorded.
     ///
     /// # Errors

@@ -273,7 +273,9 @@ impl ClockHistory {
         let mut others = if is_inferred { inferred } else { shown };
         others.sort_unstable();
         let moment = others.pop().or(fallback).unwrap_or(wall);
-        others.retain(|it| moment.0 - it.0 > STEP_MS);
+        // A downtime has only one moment, so the two sides of a step can be close together.
+        let lead_ms = |at| corrected.record_at(at).lead_ms;
+        others.retain(|it| (moment.0 - it.0).max(lead_ms(moment) - lead_ms(*it)) > STEP_MS);
         TranslatedTime {
             moment,
             others,
@@ -363,9 +365,13 @@ impl ClockHistory {
     /// Raises an offset if this stream's clocks have stayed far behind those of another.
     fn raised_offset_ms(&self, offset_ms: i64, at: Moment, witness: &Self) -> i64 {
         let (own, other) = (self.last_sample(), witness.last_sample());
+        // Below level 8, a step back changes neither the offset nor the time of deadlines.
+        let pairs = self.0.windows(2).take(self.index_at(at));
+        let ignored = pairs.map(|it| it[1].step_ms(&it[0]) - (it[1].offset_ms - it[0].offset_ms));
+        let steady_ms = self.steady_ms(at) - ignored.sum::<i64>().min(0);
         // Streams record a jump at different moments, so one comparison could mislead.
-        let raised_ms = (witness.wall(at).0 - self.steady_ms(at))
-            .min(own.offset_ms + own.lead_ms - other.lead_ms);
+        let raised_ms =
+            (witness.wall(at).0 - steady_ms).min(own.offset_ms + own.lead_ms - other.lead_ms);
         match raised_ms - offset_ms > READER_SKEW_MS {
             true => raised_ms,
             false => offset_ms,

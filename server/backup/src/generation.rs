@@ -180,39 +180,57 @@ impl Generation {
         take: &mut TakeEntry<'_>,
     ) -> Result<(), Error> {
         let (mut next, last) = indexes.into_inner();
-        let (mut chain, mut end) = (Vec::new(), next);
-        for segment in self.segments_after(next - 1)? {
-            if end <= last && (segment.first..=segment.last).contains(&end) {
-                chain.push(segment);
-                end = segment.last.saturating_add(1);
+        let (mut segments, mut damage) = (self.segments_after(next - 1)?, None);
+        loop {
+            let chain = chain_of(&segments, next, last);
+            let names = Vec::from_iter(chain.iter().map(|it| self.name(it)));
+            let (mut is_reached, mut unread) = (false, chain.first());
+            let outcome = self.repository.get_each(&names, &mut |at, content| {
+                // An entry that fails may have had an effect, so it gets no second try.
+                unread = None;
+                for (index, (moment, entry)) in (chain[at].first..).zip(entries_in(content)) {
+                    is_reached = index > last || index >= next && Moment(moment) > until;
+                    if is_reached {
+                        return Ok(false);
+                    }
+                    if index == next {
+                        let taken = take(index, Moment(moment), entry);
+                        taken.map_err(|what| self.repository.damage(&names[at], what))?;
+                        next += 1;
+                    }
+                }
+                unread = chain.get(at + 1);
+                Ok(next > chain[at].last)
+            });
+            match (outcome, unread) {
+                // A second uploader has the same entries in other segments, and checks only those.
+                (Err(error), Some(segment)) if error.is_damage() => {
+                    segments.retain(|it| it != segment);
+                    damage.get_or_insert(error);
+                }
+                (Err(error), _) => return Err(error),
+                _ if is_reached || next > last.min(self.head.index) => return Ok(()),
+                _ => return Err(damage.unwrap_or_else(|| self.missing_entry(next))),
             }
         }
-        let names = Vec::from_iter(chain.iter().map(|it| self.name(it)));
-        let mut is_reached = false;
-        self.repository.get_each(&names, &mut |at, content| {
-            for (index, (moment, entry)) in (chain[at].first..).zip(entries_in(content)) {
-                is_reached = index > last || index >= next && Moment(moment) > until;
-                if is_reached {
-                    return Ok(false);
-                }
-                if index == next {
-                    let taken = take(index, Moment(moment), entry);
-                    taken.map_err(|what| self.repository.damage(&names[at], what))?;
-                    next += 1;
-                }
-            }
-            Ok(next > chain[at].last)
-        })?;
-        if is_reached || next > last.min(self.head.index) {
-            return Ok(());
-        }
-        Err(self.missing_entry(next))
     }
 
     pub(crate) fn missing_entry(&self, index: u64) -> Error {
         let what = format!("is missing the object with entry {index}");
         self.repository.damage(&self.name("log"), what)
     }
+}
+
+/// The segments that lead from entry `next` towards `last` without a gap.
+fn chain_of(segments: &[SegmentName], mut next: u64, last: u64) -> Vec<SegmentName> {
+    let mut chain = Vec::new();
+    for segment in segments {
+        if next <= last && (segment.first..=segment.last).contains(&next) {
+            chain.push(*segment);
+            next = segment.last.saturating_add(1);
+        }
+    }
+    chain
 }
 
 /// Replaces the head from a generation's folder by the latest that any node has written.

@@ -27,6 +27,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::clocks::ClockHistory;
 use crate::moment::Moment;
+use crate::tenure::Tenures;
 
 pub(crate) const OWNER: &str = "OWNER";
 pub(crate) const FORKS: &str = "forks";
@@ -166,6 +167,8 @@ pub struct HeadClaim {
     /// True if the uploader was shutting down.
     pub(crate) is_final: bool,
     pub(crate) replaced: Option<Predecessor>,
+    #[serde(default)]
+    pub(crate) tenures: Tenures,
 }
 
 /// An uploader that was replaced because it was silent.
@@ -251,7 +254,7 @@ impl fmt::Display for SnapshotName {
 }
 
 /// The name of some entries of a log, with the latest of their moments. Segments may overlap.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentName {
     pub(crate) first: u64,
     pub(crate) last: u64,

@@ -9,7 +9,7 @@
 //! `layout` names them. `writer` and `upload` add to a backup, and `retention` removes from it.
 //! `generation` and `catalog` read it, for `restore` and `verify`. A `fork` records that a copy of a
 //! node has taken over the backup. `clocks` relates moments to wall time. An `inventory` has the objects
-//! that an upload relies on.
+//! that an upload relies on. A `tenure` shows which cluster has uploaded a moment.
 //!
 //! Not here: nodes. They provide a [`upload::StreamSource`], and decide who uploads.
 
@@ -30,6 +30,7 @@ pub mod restore;
 pub mod retention;
 mod store;
 pub mod target;
+mod tenure;
 #[cfg(test)]
 mod tests;
 pub mod upload;

@@ -12,6 +12,8 @@ mod check;
 mod node_head;
 mod ownership;
 mod scan;
+#[cfg(test)]
+pub(crate) mod seeded;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,7 +21,9 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bailiwick_replication::log_tap::{EntryRun, entries_in};
-use bailiwick_runtime::{rare, threads};
+use bailiwick_runtime::rare;
+#[cfg(not(test))]
+use bailiwick_runtime::threads;
 
 use crate::error::Error;
 use crate::fork::Fork;
@@ -28,6 +32,7 @@ pub use crate::inventory::Inventory;
 use crate::layout::{Head, Manifest, StreamId, UploaderId, Users};
 use crate::moment::Moment;
 use crate::repository::Repository;
+pub use crate::tenure::NodeDirectories;
 use crate::writer::{GenerationWriter, SnapshotSource, claim};
 use branch::{Branch, time_of_last};
 pub use check::WrittenHead;
@@ -35,6 +40,8 @@ use check::{BackupCheck, find_damage};
 pub use node_head::{HeadSharing, NodeHeadWriter};
 use ownership::Ownership;
 pub use scan::scan_page;
+#[cfg(test)]
+use seeded as threads;
 
 /// The pause between two heads of a node while the cluster is idle.
 pub const IDLE_REST: Duration = Duration::from_secs(30);
@@ -83,6 +90,11 @@ pub trait StreamSource: Send {
 pub trait Uploaders: Send + Sync {
     /// This process.
     fn own(&self) -> UploaderId;
+
+    /// The running members of the root group, of which all nodes of a cluster hear.
+    fn root_directories(&self) -> NodeDirectories {
+        NodeDirectories::new()
+    }
 
     /// Whether a process has used this data directory, or belongs to the running cluster rather
     /// than to a copy of it. `None` is a process of a version that writes no marks.
@@ -241,6 +253,7 @@ impl Upload {
 
     #[cfg(test)]
     pub(crate) fn await_snapshot(&self) {
+        seeded::run_held();
         while (self.current.iter().flat_map(|it| &it.running)).any(|it| !it.is_finished()) {
             std::thread::yield_now();
         }
@@ -269,7 +282,7 @@ impl Upload {
         }
         head = self.ownership.succeed(source, head)?;
         let rest = self.sharing.as_ref().map_or(Duration::ZERO, |it| it.rest);
-        head.mark = Some(self.ownership.mark(rest));
+        head.mark = Some(self.ownership.mark(head.sealed, rest));
         self.review(source, &head)?;
         self.lacks_log_since = None;
         while self

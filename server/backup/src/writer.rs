@@ -8,11 +8,18 @@ use crate::layout::{
     Head, Manifest, OWNER, Reference, SegmentName, SnapshotName, StreamId, Users, UsersName,
 };
 use crate::moment::Moment;
+#[cfg(not(test))]
 use crate::object::random;
 use crate::repository::{Repository, to_json};
 
 /// Size from which the blocks of a snapshot are written as a part.
 const PART_BYTES: usize = 4 << 20;
+
+/// Names decide the order of objects, which has to follow from a test's seed.
+#[cfg(test)]
+fn random<const N: usize>() -> [u8; N] {
+    std::array::from_fn(|_| fastrand::u8(..))
+}
 
 /// The state of a stream after one entry.
 pub trait SnapshotSource {

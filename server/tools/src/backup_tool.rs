@@ -31,7 +31,10 @@ fn list(place: &BackupPlace) -> Result<Completion> {
     let (catalog, mut reading) = (Catalog::read(&open_targets(place)?)?, Reading::start());
     catalog.damage().for_each(|it| reading.warn(it));
     catalog.forks.iter().for_each(|it| reading.warn(it));
-    show(&catalog, &catalog.spans())?;
+    let last = show(&catalog, &catalog.spans())?;
+    if let Some(mixture) = catalog.mixture(last) {
+        reading.warn(mixture);
+    }
     Ok(reading.completion())
 }
 
@@ -47,6 +50,9 @@ fn check(place: &BackupPlace) -> Result<Completion> {
     }
     catalog.forks.iter().for_each(|it| reading.warn(it));
     let last = show(&catalog, &found.spans)?;
+    if let Some(mixture) = catalog.mixture(last) {
+        reading.warn(mixture);
+    }
     let image = match reading.restore(&catalog, last, b"", false) {
         Err(error @ BackupError::Torn { since, .. }) => bail!(
             "{error}. {}",

@@ -153,3 +153,21 @@ fn a_stream_that_began_during_an_error_does_not_confirm_it() {
     let late = ClockHistory::of(at(15_000), root.last_sample());
     assert_eq!(root.offset_ms(last, last, last, Some(&late)), 0);
 }
+
+#[test]
+fn a_step_back_below_level_8_moves_no_deadline() {
+    let errors = [[0, -HOUR, 0], [0; 3], [0, -24 * HOUR, 0]];
+    let (witness, last) = (history(&errors[..2]), at(40_000));
+    for known in 1..=3 {
+        let own = history(&errors[..known]);
+        assert_eq!(own.offset_ms(at(15_000), last, last, Some(&witness)), 0);
+    }
+}
+
+#[test]
+fn a_time_that_occurs_again_in_a_downtime_has_both_moments() {
+    let mut history = history(&[[0, -7000, 0]]);
+    history.add_sample(at(10_000), at(14_000), ClockSample::default(), None);
+    let found = history.translate(at(9990), at(0), at(30_000));
+    assert_eq!((found.moment, found.others), (at(10_000), vec![at(9990)]));
+}

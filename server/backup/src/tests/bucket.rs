@@ -20,6 +20,8 @@ pub(super) struct StoreFaults {
     /// Each kind of fault hits one request in this many; none at 0. At 1, all are refused.
     pub(super) rate: u64,
     pub(super) injected: Vec<&'static str>,
+    /// For a reader, which fetches objects of one kind on several threads.
+    pub(super) counts_each_name: bool,
     /// Each kind of request is counted apart, so the order of threads does not choose the victims.
     requests: BTreeMap<String, u64>,
 }
@@ -35,7 +37,7 @@ impl FailingStore {
         // Names have random numbers.
         let folders = name
             .split('/')
-            .filter(|it| it.starts_with(char::is_alphabetic));
+            .filter(|it| faults.counts_each_name || it.starts_with(char::is_alphabetic));
         let kind = String::from_iter(folders.chain([verb]));
         let hash = xxh3_64_with_seed(kind.as_bytes(), faults.seed);
         let count = faults.requests.entry(kind).or_default();

@@ -153,3 +153,24 @@ fn a_head_is_read_back_neither_from_another_target_nor_from_an_old_copy() {
     let head = upload.written_head().unwrap();
     assert_eq!(head.is_in(&copy.repository), Ok(false));
 }
+
+#[test]
+fn a_truncated_segment_of_another_uploader_does_not_hide_intact_ones() {
+    let (mut world, mut upload) = started();
+    let mut other = world.upload();
+    round(&mut world, &mut other);
+    for _ in 0..2 {
+        world.log.write();
+        round(&mut world, &mut upload);
+    }
+    let own = world.store.objects.0.lock().clone();
+    round(&mut world, &mut other);
+    for (name, content) in &mut *world.store.objects.0.lock() {
+        content.pop_if(|_| name.contains("log/") && !own.contains_key(name));
+    }
+    let at = upload.safe().unwrap();
+    assert_eq!(
+        digest_at(&world.catalog().unwrap(), at),
+        Ok(world.log.digest_at(at))
+    );
+}

@@ -2,12 +2,10 @@
 //!
 //! 1. What is called safe restores to the model, by moment and by wall time, until it is pruned.
 //!    Damage to the target voids that, until a full check period has passed.
-//! 2. A restore without a warning is never wrong. One exception is known: a copy of the cluster
-//!    has taken over some groups, and their uploads in the original have yet to record the fork.
+//! 2. A restore without a warning is never wrong.
 //! 3. Once the faults end, the present becomes safe.
 //!
-//! Time is simulated, and each round waits for its threads, so a run follows from its seed, except
-//! for the order of objects whose names differ only in their random numbers.
+//! Time is simulated, and the seed decides the names of objects and the order of threads.
 
 mod cluster;
 mod restores;
@@ -20,6 +18,7 @@ use bailiwick_harness::seeds::seeds;
 use super::*;
 use crate::layout::{FORKS, OWNER};
 use crate::upload::IDLE_REST;
+use crate::upload::seeded::seed_uploads;
 use cluster::{ModelCluster, ModelTime};
 
 const GROUPS: usize = 3;
@@ -98,10 +97,10 @@ fn what_is_called_safe_restores_and_a_restore_without_warnings_is_never_wrong() 
     let mut failed = Vec::new();
     for seed in seeds.clone() {
         let mut simulation = Simulation::new(seed);
-        if catch_unwind(AssertUnwindSafe(|| simulation.run())).is_err() {
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| simulation.run())) {
             println!("SIMULATION_FIRST_SEED={seed} SIMULATION_SEEDS=1");
             simulation.describe();
-            failed.push(seed);
+            failed.push((seed, panic.downcast::<String>().unwrap_or_default()));
         }
         simulation
             .cases
@@ -115,8 +114,48 @@ fn what_is_called_safe_restores_and_a_restore_without_warnings_is_never_wrong() 
     }
 }
 
+#[test]
+fn the_same_seed_gives_the_same_run() {
+    let [first, second] = [153; 2].map(|seed| {
+        let mut simulation = Simulation::new(seed);
+        simulation.run();
+        let objects = simulation.objects.0.lock().clone();
+        (simulation.events, simulation.cases, objects)
+    });
+    assert_eq!(first, second);
+}
+
+#[test]
+fn a_copy_that_takes_some_groups_shows_without_a_fork() {
+    for loses_heads in [false, true] {
+        let mut it = Simulation::new(2);
+        it.write_all();
+        it.await_safety();
+        let mut copy = ModelCluster::new(1, 1000, [(); NODES].map(|()| it.store()));
+        copy.groups.clone_from(&it.cluster.groups);
+        // Node 1 uploads group 1.
+        it.cluster.nodes[1].store.faults.lock().rate = 1;
+        it.copy = Some(copy);
+        if loses_heads {
+            it.objects
+                .0
+                .lock()
+                .retain(|name, _| !name.starts_with("group-1"));
+        }
+        for _ in 0..12 {
+            it.busy_round();
+        }
+        let catalog = it.catalog();
+        assert_eq!(catalog.forks, []);
+        // Where the stream was lost, the copy has uploaded its past, too.
+        assert_eq!(catalog.mixture(it.rounds[0]).is_some(), loses_heads);
+        assert!(catalog.mixture(*it.rounds.last().unwrap()).is_some());
+    }
+}
+
 impl Simulation {
     fn new(seed: u64) -> Self {
+        seed_uploads(seed);
         let (mut random, objects) = (fastrand::Rng::with_seed(seed), Arc::default());
         let (is_remote, is_old) = (random.u8(..4) > 0, seed.is_multiple_of(4));
         let stores = [(); NODES].map(|()| store_of(&objects, is_remote, &mut random));
@@ -505,6 +544,9 @@ impl Simulation {
     }
 
     fn describe(&self) {
+        for (name, content) in self.objects.0.lock().iter() {
+            println!("object {name} {}", content.len());
+        }
         println!("{}\n{} failure", self.events.join("\n"), self.time.now().0);
         for (id, it) in self.cluster.uploads() {
             println!(
@@ -517,9 +559,6 @@ impl Simulation {
         let catalog = Catalog::read(&[Repository::on(self.objects.clone(), "test", None)]);
         for it in catalog.iter().flat_map(|it| it.streams.values().flatten()) {
             println!("generation {}: {:?} {:?}", it.folder, it.damage, it.head);
-        }
-        for (name, content) in self.objects.0.lock().iter() {
-            println!("object {name} {}", content.len());
         }
     }
 }

@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use bailiwick_runtime::{Task, threads};
+use bailiwick_runtime::Task;
 use serde::{Deserialize, Serialize};
 
-use super::Current;
+use super::{Current, threads};
 use crate::error::Error;
 use crate::generation::Generation;
 use crate::layout::{Head, Manifest, NodeHead, SnapshotName, USERS, Users, UsersName};

@@ -19,6 +19,7 @@ use crate::generation::{Generation, update_head};
 use crate::layout::{Head, HeadClaim, Predecessor, StreamId};
 use crate::moment::Moment;
 use crate::repository::Repository;
+use crate::tenure::Tenures;
 
 /// Time by which an owner may be late before it counts as gone.
 const SILENCE: Duration = Duration::from_secs(5);
@@ -57,6 +58,9 @@ pub(super) struct Ownership {
     checked: Moment,
     watched: Option<WatchedOwner>,
     replaced: Option<Predecessor>,
+    /// When this upload first looked for the owner.
+    started: Option<Moment>,
+    tenures: Tenures,
 }
 
 /// A foreign owner.
@@ -88,6 +92,8 @@ impl Ownership {
             checked: Moment(0),
             watched: None,
             replaced: None,
+            started: None,
+            tenures: Tenures::default(),
         }
     }
 
@@ -99,6 +105,7 @@ impl Ownership {
         source: &mut dyn StreamSource,
         own: &Head,
     ) -> Result<bool, Error> {
+        self.started.get_or_insert(own.sealed);
         self.fork = Fork::read_all(repository)?
             .into_iter()
             .rfind(|it| it.stream == stream);
@@ -119,6 +126,8 @@ impl Ownership {
             }
         };
         if may_write && self.written.is_none() {
+            let mark = latest.as_ref().and_then(|it| it.mark.as_ref());
+            self.tenures = mark.map(|it| it.tenures.clone()).unwrap_or_default();
             self.latest = latest;
         }
         match may_write {
@@ -193,13 +202,18 @@ impl Ownership {
     }
 
     /// The mark for the next head.
-    pub(super) fn mark(&self, rest: Duration) -> HeadClaim {
+    pub(super) fn mark(&mut self, sealed: Moment, rest: Duration) -> HeadClaim {
+        let (uploader, mut directories) = (self.uploaders.own(), self.uploaders.root_directories());
+        directories.insert((uploader.node, uploader.directory));
+        self.tenures
+            .add(self.started.unwrap_or(sealed), sealed, directories);
         HeadClaim {
-            uploader: self.uploaders.own(),
+            uploader,
             interval_ms: self.interval.as_millis() as u64,
             rest_ms: rest.as_millis() as u64,
             is_final: self.is_final,
             replaced: self.replaced.clone(),
+            tenures: self.tenures.clone(),
         }
     }
 

@@ -67,6 +67,9 @@ pub(super) fn read(
     let _hold = RetentionHold::take(&catalog, Some(at), Moment(now_ms()));
     // Without the right to write a hold, they may be pruned while the keys are read.
     let recorded_users = catalog.users(at);
+    if let Some(mixture) = catalog.mixture(at) {
+        reading.warn(mixture);
+    }
     for fork in &catalog.forks {
         match at > fork.until {
             true => reading.warn(fork),

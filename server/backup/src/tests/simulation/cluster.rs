@@ -4,7 +4,7 @@ use bailiwick_keyspace::ClockOffset;
 
 use super::*;
 use crate::clocks::{ClockHistory, ClockSample};
-use crate::upload::{HeadSharing, NodeHeadWriter, scan_page};
+use crate::upload::{HeadSharing, NodeDirectories, NodeHeadWriter, scan_page};
 
 /// Values with their stored deadlines.
 pub(super) type ModelKeys = BTreeMap<String, (String, Option<i64>)>;
@@ -110,6 +110,12 @@ impl Uploaders for MemberIdentity {
             incarnation: self.boot,
             name: format!("node {} of boot {}", self.node, self.boot),
         }
+    }
+
+    fn root_directories(&self) -> NodeDirectories {
+        (0..NODES as u64)
+            .map(|it| (it, 10 * self.boot + it))
+            .collect()
     }
 
     fn knows(&self, uploader: Option<&UploaderId>) -> bool {

@@ -23,6 +23,7 @@ impl Simulation {
         let round = self.rounds[self.rounds.len() - 1 - self.random.usize(..back)];
         let at = Moment(round.0 - self.pick([0, 400, 999]));
         let store = self.store();
+        store.faults.lock().counts_each_name = true;
         store.faults.lock().rate = self.pick([0, 0, 200]);
         let catalog = Catalog::read(&[Repository::on(store, "test", None)]);
         match catalog.and_then(|it| self.restore(&it, at)) {
@@ -38,8 +39,7 @@ impl Simulation {
                     .chain(Some(&self.cluster));
                 let found = keys_of(&image);
                 assert!(
-                    all.any(|it| self.is_image_of(it, &found, at, false))
-                        || self.is_unrecorded_fork(&found, at),
+                    all.any(|it| self.is_image_of(it, &found, at, false)),
                     "wrong at {at:?}: {found:?}"
                 );
                 self.count(if self.checked_since.is_some() {
@@ -116,7 +116,7 @@ impl Simulation {
         }
     }
 
-    fn catalog(&self) -> Catalog {
+    pub(super) fn catalog(&self) -> Catalog {
         Catalog::read(&[Repository::on(self.objects.clone(), "test", None)]).unwrap()
     }
 
@@ -129,20 +129,13 @@ impl Simulation {
             open_nodes: |_| (Vec::new(), 0),
         };
         let has_forked = catalog.forks.iter().any(|it| at > it.until);
-        let mut warned = Warned(has_forked || catalog.damage().next().is_some());
+        let is_mixed = catalog.mixture(at).is_some();
+        assert!(
+            !is_mixed || self.cases.contains("copy"),
+            "a reboot is taken for a copy at {at:?}"
+        );
+        let mut warned = Warned(has_forked || is_mixed || catalog.damage().next().is_some());
         Ok((restore(catalog, &selection, &mut warned)?, warned))
-    }
-
-    /// Whether the only wrong groups are those that the running copy has taken from the original.
-    fn is_unrecorded_fork(&self, found: &ModelKeys, at: Moment) -> bool {
-        self.copy.as_ref().is_some_and(|copy| {
-            (0..GROUPS).all(|id| {
-                let mut own = self.cluster.uploads().filter(|it| *it.0 == id);
-                let is_unaware = own.all(|it| it.1.safe() < Some(at) && !it.1.has_rival());
-                self.has_group_of(&self.cluster, id, found, at, false)
-                    || is_unaware && self.has_group_of(copy, id, found, at, false)
-            })
-        })
     }
 
     fn is_image_of(

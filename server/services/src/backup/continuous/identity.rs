@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
 use bailiwick_backup::layout::UploaderId;
-use bailiwick_backup::upload::Uploaders;
+use bailiwick_backup::upload::{NodeDirectories, Uploaders};
 use bailiwick_cluster::NodeCore;
 use bailiwick_replication::{Level, NodeId};
 use parking_lot::Mutex;
@@ -25,6 +25,8 @@ pub(super) struct UploaderIdentity {
     name: String,
     /// The directories that other members have reported.
     pub(super) members: Mutex<BTreeMap<NodeId, u64>>,
+    /// See [`Uploaders::root_directories`].
+    pub(super) root_directories: Mutex<NodeDirectories>,
 }
 
 impl UploaderIdentity {
@@ -45,6 +47,7 @@ impl UploaderIdentity {
             directory: directory_id(&path).unwrap_or(*PROCESS_ID),
             name: format!("{}:{}", machine.trim(), path.display()),
             members: Mutex::default(),
+            root_directories: Mutex::default(),
         }
     }
 }
@@ -57,6 +60,10 @@ impl Uploaders for UploaderIdentity {
             incarnation: self.core.host().map_or(0, |it| it.incarnation()),
             name: self.name.clone(),
         }
+    }
+
+    fn root_directories(&self) -> NodeDirectories {
+        self.root_directories.lock().clone()
     }
 
     fn knows(&self, uploader: Option<&UploaderId>) -> bool {

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bailiwick_backup::layout::StreamId;
+use bailiwick_backup::upload::NodeDirectories;
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::remote::RemoteRequest;
 use bailiwick_frame::{Protocol, ReplyRef};
@@ -99,6 +100,18 @@ impl PeerReports {
                 ROOT_HAS_LEAD.store(has_lead, Ordering::Relaxed);
             }
         }
+    }
+
+    /// The directories that the other members of the root group have recently reported.
+    pub(super) fn root_directories(&self, core: &Arc<NodeCore>) -> Option<NodeDirectories> {
+        let (own, view) = (
+            core.host()?.me().node,
+            core.cluster_node()?.directory.view(),
+        );
+        let root = view.group(ROOT_GROUP)?;
+        let others = root.members.iter().filter(|it| it.node != own);
+        let found = others.filter_map(|it| Some((it.node.0, self.of(core, it.node)?.1.directory?)));
+        Some(found.collect())
     }
 
     /// Returns a node's recent report with its age, and asks for the next without waiting.

@@ -144,6 +144,8 @@ impl BackupSupervisor {
             setup.settings.lock().clone_from(settings);
             report.written_bytes = setup.repositories().map(Repository::written_bytes).sum();
             report.directory = Some(setup.identity.directory);
+            let directories = self.peers.root_directories(&self.core);
+            *setup.identity.root_directories.lock() = directories.unwrap_or_default();
             let uploaders = self.streams.values().filter_map(|it| it.uploader.as_ref());
             let heads = BTreeMap::from_iter(uploaders.filter_map(|it| it.outcome().head));
             report.heads = Vec::from_iter(heads);
