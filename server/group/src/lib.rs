@@ -4,6 +4,7 @@
 //! with the replies, whose size [`client_memory`] bounds. [`group_replicas`] lists the groups of which
 //! this node is a member. Finding the group of a key is up to `bailiwick-cluster`.
 
+#![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod attention;

@@ -9,6 +9,7 @@
 pub struct ClockOffset(pub i64);
 
 impl ClockOffset {
+    /// Steady time is Unix time.
     pub const ZERO: Self = Self(0);
 
     /// Converts steady time to Unix time, in milliseconds.

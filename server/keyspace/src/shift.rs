@@ -20,6 +20,7 @@ const OFFSET_ERROR_MS: i64 = 100;
 pub struct TimeShift(pub i64);
 
 impl TimeShift {
+    /// The clocks agree.
     pub const ZERO: Self = Self(0);
 
     /// The shift to a receiver whose steady time was `their_ms` at some point within `own_ms`.

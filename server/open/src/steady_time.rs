@@ -181,7 +181,7 @@ impl SteadyTime {
     }
 
     /// Takes the visible time, and returns the steady time.
-    pub(crate) fn follow(&mut self, visible: Now) -> Now {
+    pub(crate) fn advance(&mut self, visible: Now) -> Now {
         let slew_ms = (visible.steady_ms / SLEW_EVERY_MS)
             .saturating_sub(self.visible.steady_ms / SLEW_EVERY_MS)
             .cast_signed();

@@ -18,11 +18,11 @@ const WRITTEN: [(&str, &str); 4] = [
     ("0.1.0", "5 5 5 1 1 2 1 1 1 1 1 1"),
     ("0.1.0", "6 6 6 1 2 2 1 1 1 1 1 1 1 1 1 1 1 1 1"),
     ("0.2.0", "7 7 7 1 3 2 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1"),
-    ("0.3.0", "8 8 8 1 4 2 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1"),
+    ("0.3.0", "8 8 8 1 4 2 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1"),
 ];
 
 /// The rows of the table behind the level, with the module and the name of their constants.
-const CONSTANTS: [(&str, &str); 22] = [
+const CONSTANTS: [(&str, &str); 23] = [
     ("log entries", "entry::ENTRY_VERSION"),
     ("checkpoint content", "checkpoint::CONTENT_VERSION"),
     ("checkpoint files", "checkpoint::FORMAT_VERSION"),
@@ -31,6 +31,7 @@ const CONSTANTS: [(&str, &str); 22] = [
     ("`INCARNATION`", "identity::INCARNATION_VERSION"),
     ("`LOGFILES`", "log_manifest::FORMAT"),
     ("`DIRECTORY`", "saved::HEAD"),
+    ("`clocks`", "file::VERSION"),
     ("`NODEKEY`", "node_key::FILE_HEAD"),
     (
         "`USERS`, and from level 7 `SETTINGS` and `POLICIES`",

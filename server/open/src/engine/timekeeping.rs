@@ -232,7 +232,7 @@ impl Engine {
         if self.timekeeping.follows_steps {
             self.steady = SteadyTime::without_offset(visible);
         }
-        self.now = self.steady.follow(visible);
+        self.now = self.steady.advance(visible);
     }
 
     fn nodes_with_clocks(&self) -> Vec<NodeId> {

@@ -149,7 +149,7 @@ impl Member {
             is_old: false,
         };
         self.reports.of.insert(from, heard);
-        self.follow_time(from, report, now);
+        self.adopt_time(from, report, now);
     }
 
     /// Whether a linked member has promised to follow a later leadership than this one.

@@ -105,7 +105,7 @@ impl Member {
     }
 
     /// Takes over the time in a report, if it comes from the latest leader.
-    pub(super) fn follow_time(&mut self, from: NodeId, report: Report, now: u64) {
+    pub(super) fn adopt_time(&mut self, from: NodeId, report: Report, now: u64) {
         let is_latest = report.leadership > 0 && report.leadership >= self.time.adopted;
         if is_latest && !self.replica.is_leader() {
             self.time.adopted = report.leadership;
