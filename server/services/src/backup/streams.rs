@@ -212,6 +212,11 @@ impl TappedStream {
         if group.last_applied() != self.sealed_index || !(self.is_up_to_date)(group) {
             catch_up(core, std::slice::from_ref(group)).map_err(refused)?;
         }
+        // A member that had not yet heard its leader's time would record the difference as a step.
+        let expected_ms = now_ms + (boot_ms() - sealed_at_ms);
+        if group.now_ms() - expected_ms > STEP_MS {
+            return self.seal_group(group, at_least);
+        }
         let (state, tuning) = (group.state(), group.tuning());
         let offset_ms = state.keyspace.clock_offset.0;
         // Below level 8, a group's time stays ahead of clocks that were set back.
