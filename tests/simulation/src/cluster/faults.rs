@@ -66,6 +66,9 @@ impl<C: Case> Simulation<C> {
         let mut offset_ms = self.rng.i64(-500..500);
         if self.plan.bad_clock == Some(id) {
             offset_ms *= BAD_CLOCK_FACTOR;
+        } else if self.plan.groups.len() > 1 {
+            // These clients use PEXPIRETIME as a register, and a jump of over 500 ms changes its reply.
+            offset_ms = offset_ms * 2 / 5;
         }
         if let Some(node) = self.nodes.get_mut(&id) {
             node.clocks.wall_offset_ms = offset_ms;
