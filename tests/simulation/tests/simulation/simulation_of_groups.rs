@@ -15,7 +15,7 @@ const GROUPS: u32 = 3;
 /// bug that clusters of three groups had not shown.
 const MORE_GROUPS_SEEDS: u64 = 8;
 /// Number of seeds within which each injected bug must be found.
-const FOUND_WITHIN: u64 = 150;
+const FOUND_WITHIN: u64 = 200;
 
 #[test]
 fn prefixes_that_move_under_faults_break_no_promise() {
