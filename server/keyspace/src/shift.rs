@@ -10,8 +10,12 @@ use std::ops::RangeInclusive;
 
 use crate::{ClockOffset, FIELD_EXPIRY_MAX_MS};
 
-/// Clocks that differ by up to this count as equal. An error of a whole second is beyond it.
+/// Clocks that were never stepped count as equal if they differ by up to this.
 const MAX_SKEW_MS: i64 = 900;
+/// The same for visible times after a step. A delay adds to it, and both must not hide a second.
+const MAX_STEPPED_SKEW_MS: i64 = 500;
+/// The same for a steady time, whose agreement keeps no timestamp exact.
+const MAX_STEADY_SKEW_MS: i64 = 250;
 /// Two groups may measure the same step of their clocks this differently.
 const OFFSET_ERROR_MS: i64 = 100;
 
@@ -25,8 +29,7 @@ impl TimeShift {
 
     /// The shift to a receiver whose steady time was `their_ms` at some point within `own_ms`.
     ///
-    /// If the visible times agree, timestamps stay exact. If the steady times agree better, the
-    /// shift is 0. Otherwise it is the largest possible one, so that no key expires early.
+    /// Without an [exact](Self::exact) one, it is the largest possible, so that no key expires early.
     #[must_use]
     pub fn measured(
         own_ms: RangeInclusive<i64>,
@@ -35,15 +38,37 @@ impl TimeShift {
         their_offset: ClockOffset,
     ) -> Self {
         let (least, most) = (their_ms - own_ms.end(), their_ms - own_ms.start());
-        let error = |shift: i64| (least - shift).max(shift - most).max(0);
-        let exact = own_offset.0 - their_offset.0;
-        if error(exact) <= MAX_SKEW_MS.min(error(0) + OFFSET_ERROR_MS) {
-            Self(exact)
-        } else if error(0) <= MAX_SKEW_MS {
-            Self::ZERO
-        } else {
-            Self(most)
+        Self::exact(least..=most, own_offset, their_offset).unwrap_or(Self(most))
+    }
+
+    /// A shift near the `possible` ones that follows from the offsets, and so includes no delay.
+    ///
+    /// A group's steady time is right during a clock error, and its visible time after a wrong start
+    /// was corrected. So either time of the sender may agree with either time of the receiver.
+    #[must_use]
+    pub fn exact(
+        possible: RangeInclusive<i64>,
+        own_offset: ClockOffset,
+        their_offset: ClockOffset,
+    ) -> Option<Self> {
+        let (least, most) = possible.into_inner();
+        let error = |it: i64| least.saturating_sub(it).max(it.saturating_sub(most)).max(0);
+        let visible = Self::keeping_timestamps(own_offset, their_offset);
+        let skew_ms = match (own_offset.0, their_offset.0) {
+            (0, 0) => MAX_SKEW_MS,
+            _ => MAX_STEPPED_SKEW_MS,
+        };
+        if error(visible.0) <= skew_ms.min(error(0).saturating_add(OFFSET_ERROR_MS)) {
+            return Some(visible);
         }
+        let mut others = [0, own_offset.0, their_offset.0.saturating_neg()].into_iter();
+        others.find(|it| error(*it) <= MAX_STEADY_SKEW_MS).map(Self)
+    }
+
+    /// The shift that is right if the visible times agree.
+    #[must_use]
+    pub const fn keeping_timestamps(own_offset: ClockOffset, their_offset: ClockOffset) -> Self {
+        Self(own_offset.0.saturating_sub(their_offset.0))
     }
 
     /// The shift in the other direction.
@@ -90,6 +115,19 @@ mod tests {
         ] {
             let [own, theirs] = offsets.map(ClockOffset);
             let shift = TimeShift::measured(0..=20, own, 10 + lead_ms, theirs);
+            assert_eq!(shift, TimeShift(expected), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_slow_measurement_does_not_hide_a_second() {
+        for (offsets, expected, case) in [
+            ([7000, -1000], 1000, "one was corrected, one is wrong"),
+            ([0, 6000], 1200, "a corrected clock is wrong again"),
+            ([HOUR, HOUR], 1200, "the visible times differ too"),
+        ] {
+            let [own, theirs] = offsets.map(ClockOffset);
+            let shift = TimeShift::measured(0..=400, own, 1200, theirs);
             assert_eq!(shift, TimeShift(expected), "{case}");
         }
     }
