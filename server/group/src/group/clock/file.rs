@@ -74,6 +74,7 @@ impl ClockFile {
             clock: clock.unwrap_or_default(),
             is_aligned: clock.is_some(),
             offset_before_boot: ClockOffset(earlier.map_or(0, |it| it.offset_ms)),
+            unconfirmed_since: None,
         }
     }
 

@@ -5,9 +5,13 @@ use bailiwick_replication::Level;
 use bailiwick_replication::steady_clock::{ClockReadings, STEP_MS, SteadyClock};
 use bailiwick_state_machine::state::State;
 
+use super::median::MemberClock;
+
 /// An estimate that is further ahead of the leader's time than this is given up at once. A smaller
 /// lead may be the delay of a report.
 const MAX_DELAY_MS: i64 = 5000;
+/// A report confirms an earlier one if it arrives this much later, since late ones come in a burst.
+const CONFIRMATION_NS: u64 = 2_000_000_000;
 
 /// A steady time that a group has certainly reached, and its offset.
 #[derive(Clone, Copy, Debug, Default)]
@@ -58,6 +62,8 @@ pub struct Guide {
     pub(super) is_aligned: bool,
     /// The offset before the last reboot.
     pub(super) offset_before_boot: ClockOffset,
+    /// When it was set by a report, which may have been late; `None` once another has confirmed it.
+    pub(super) unconfirmed_since: Option<u64>,
 }
 
 impl Guide {
@@ -70,6 +76,17 @@ impl Guide {
     /// The wall clock minus the guide.
     pub(crate) fn offset(&self) -> ClockOffset {
         ClockOffset(self.clock.offset_ms)
+    }
+
+    /// This node's clock as it counts while the node leads.
+    pub(crate) fn own_clock(&self, readings: ClockReadings) -> MemberClock {
+        MemberClock {
+            wall_us: readings.wall_ms * 1000,
+            offset: self.offset(),
+            is_aligned: self.is_aligned,
+            // An unconfirmed guide is no better than the last report of the former leader.
+            is_linked: !self.is_aligned || self.unconfirmed_since.is_none(),
+        }
     }
 
     /// Takes new readings. `of_node` returns the steady clock of the process.
@@ -102,6 +119,12 @@ impl Guide {
             self.clock = SteadyClock::new(readings, readings.wall_ms.saturating_sub(known.time_ms));
             self.clock.observe(readings, known.offset.0);
         }
+        let now = readings.boot_ns;
+        if is_wrong || !self.is_aligned {
+            self.unconfirmed_since = (self.offset() != known.offset).then_some(now);
+        } else {
+            (self.unconfirmed_since).take_if(|since| now >= *since + CONFIRMATION_NS);
+        }
         self.is_aligned |= is_wrong || lead_ms <= STEP_MS || check == GuideCheck::NotAhead;
     }
 }
@@ -110,6 +133,7 @@ impl Guide {
 mod tests {
     use super::GuideCheck::{Ahead, NotAhead, Pending};
     use super::*;
+    use crate::group::clock::median::median_guide_us;
 
     const NOW_MS: i64 = 1_700_000_000_000;
     const HOUR_MS: i64 = 3_600_000;
@@ -154,6 +178,33 @@ mod tests {
             let guide = &mut Guide::default();
             assert_eq!(hear(guide, error_ms, delay_ms, Pending), None);
             assert_eq!(hear(guide, error_ms, delay_ms, check), Some(0));
+        }
+    }
+
+    #[test]
+    fn a_leader_prefers_another_guide_to_its_own_that_rests_on_one_report() {
+        let after = |ms: i64, error_ms: i64| ClockReadings {
+            boot_ns: ms.unsigned_abs() * 1_000_000,
+            wall_ms: NOW_MS + ms + error_ms,
+        };
+        for error_ms in [0, HOUR_MS, -HOUR_MS] {
+            let (mut own, mut other) = (Guide::default(), Guide::default());
+            hear(&mut other, 0, 0, Pending);
+            for _ in 0..2 {
+                assert_eq!(hear(&mut own, error_ms, 9000, Pending), Some(-9000));
+            }
+            let clocks = [
+                own.own_clock(after(0, error_ms)),
+                other.own_clock(after(0, 0)),
+            ];
+            assert_eq!(median_guide_us(&clocks.map(Some)), Some(NOW_MS * 1000));
+
+            let known = KnownTime {
+                time_ms: NOW_MS - 6000,
+                ..KnownTime::default()
+            };
+            own.align(after(3000, error_ms), known, NotAhead);
+            assert_eq!(own.unconfirmed_since, None);
         }
     }
 

@@ -200,12 +200,7 @@ impl Member {
         own_guide: Guide,
     ) -> Option<MemberClock> {
         if node == self.replica.member().node {
-            return Some(MemberClock {
-                wall_us: readings.wall_ms * 1000,
-                offset: own_guide.offset(),
-                is_aligned: own_guide.is_aligned(),
-                is_linked: true,
-            });
+            return Some(own_guide.own_clock(readings));
         }
         let mut clock = self.reports.clock_of(node, readings.boot_ns)?;
         if !clock.is_aligned {
