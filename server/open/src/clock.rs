@@ -58,12 +58,14 @@ pub(crate) struct Memory {
 }
 
 /// The bounds of the offset of a peer's clock.
+#[derive(Clone)]
 struct Interval {
     earliest: i64,
     latest: i64,
     asked_at_ms: u64,
 }
 
+#[derive(Clone)]
 pub(crate) struct Clock {
     pub basis: Basis,
     pub memory: Memory,

@@ -53,6 +53,7 @@ enum Footing {
     RunningSince(i64),
 }
 
+#[derive(Clone)]
 pub(crate) struct SteadyTime {
     pub offset: ClockOffset,
     /// The offset before the last step, to which it returns exactly if that is undone.

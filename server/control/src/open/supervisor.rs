@@ -194,11 +194,12 @@ impl OpenSupervisor {
                 return Ok(());
             }
             self.service.remove(route);
-            self.running.remove(&route);
         }
+        let earlier = self.running.remove(&route).map(|it| it.replica.clone());
+        let earlier = earlier.filter(|it| it.state.lock().record.instance == record.instance);
         record_file::remove_copies(&directory, copies.as_deref())?;
         if let Some(settings) = settings {
-            let running = self.begin(record, &settings, copies.as_deref())?;
+            let running = self.begin(record, &settings, copies.as_deref(), earlier.as_deref())?;
             self.service
                 .add(route, &record.prefix, running.replica.clone());
             self.running.insert(route, running);
@@ -260,6 +261,7 @@ impl OpenSupervisor {
         record: &Arc<OpenRecord>,
         settings: &OpenSettings,
         copies: Option<&Path>,
+        earlier: Option<&OpenReplica>,
     ) -> io::Result<RunningReplica> {
         let host = self.cluster_node.host();
         let (me, cluster) = (host.me().node, host.cluster());
@@ -274,6 +276,9 @@ impl OpenSupervisor {
         let journal = (copies.zip(settings.node(me)))
             .map(|(copies, own)| self.load(&mut engine, record, own.since, copies))
             .transpose()?;
+        if let Some(earlier) = earlier {
+            engine.inherit_time(&earlier.state.lock().engine);
+        }
         if host.is_copied {
             engine.note_copied();
         }

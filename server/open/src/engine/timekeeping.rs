@@ -53,6 +53,17 @@ impl Engine {
         self.update_now();
     }
 
+    /// Continues the time of the engine that this one replaces when its node gains or loses its
+    /// copies. The node may be cut off before this engine has asked anybody.
+    pub fn inherit_time(&mut self, earlier: &Self) {
+        if earlier.steady.is_running() {
+            let own = self.clock.own;
+            self.clock.clone_from(&earlier.clock);
+            self.steady.clone_from(&earlier.steady);
+            self.set_time(own);
+        }
+    }
+
     /// The steady time of the prefix, which versions and expiries carry.
     pub fn unix_ms(&self) -> u64 {
         self.now.unix_ms

@@ -1,6 +1,6 @@
 //! Steps of any number of clocks, which only the offset follows.
 
-use bailiwick_open::Archive;
+use bailiwick_open::{Archive, Engine, Now, Options};
 use bailiwick_open_simulator::{Cluster, START_MS, config};
 
 use crate::{pass, run};
@@ -165,4 +165,21 @@ fn a_prefix_that_is_created_during_an_error_has_no_offset_afterwards() {
     set_clocks(cluster, ALL, 0);
     pass(cluster, 500);
     assert!(cluster.engines().all(|it| it.clock_offset_ms() == 0));
+}
+
+#[test]
+fn a_node_that_is_cut_off_as_it_becomes_a_member_keeps_the_time_of_the_prefix() {
+    for error_ms in STEPS_MS {
+        let cluster = &mut Cluster::new(1, 4, config(3, 3, 1, 1));
+        cluster.set_clock(3, error_ms);
+        cluster.restart(3);
+        pass(cluster, 1500);
+        let now = Now {
+            unix_ms: (true_ms(cluster) + error_ms).cast_unsigned(),
+            steady_ms: cluster.elapsed_ms(),
+        };
+        let mut member = Engine::new(config(4, 3, 1, 1), Options::new(3, "", 1), now);
+        member.inherit_time(cluster.engine(3));
+        assert_near(member.unix_ms().cast_signed(), true_ms(cluster));
+    }
 }
