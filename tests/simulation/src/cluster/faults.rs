@@ -48,7 +48,8 @@ impl<C: Case> Simulation<C> {
         let seconds = [0, 1, 3, 3600, 31_536_000][self.rng.usize(..5)];
         let step_ms = seconds * if self.rng.bool() { 1000 } else { -1000 };
         // A group that is founded or rebooted under wrong clocks has nothing to measure them by.
-        if self.digests.is_empty() || self.nodes.values().any(|it| it.clocks.has_rebooted) {
+        let is_founded = |group| self.digests.keys().any(|it| it.0 == group);
+        if !self.groups().all(is_founded) || self.nodes.values().any(|it| it.clocks.has_rebooted) {
             return;
         }
         for id in 1..=self.plan.nodes {
@@ -67,7 +68,7 @@ impl<C: Case> Simulation<C> {
         if self.plan.bad_clock == Some(id) {
             offset_ms *= BAD_CLOCK_FACTOR;
         } else if self.plan.groups.len() > 1 {
-            // These clients use PEXPIRETIME as a register, and a jump of over 500 ms changes its reply.
+            // Without `steps_all_clocks`, PEXPIRETIME is a register, which a jump of over 500 ms changes.
             offset_ms = offset_ms * 2 / 5;
         }
         if let Some(node) = self.nodes.get_mut(&id) {

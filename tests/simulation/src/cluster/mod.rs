@@ -132,7 +132,9 @@ pub fn run(seed: u64, scenario: Scenario, bug: Option<InjectedBug>) -> Result<Su
     let result = match scenario {
         Scenario::Alone => Simulation::<Alone>::run(seed, alone::draw),
         Scenario::Groups(1) => Simulation::<OneGroup>::run(seed, one_group),
-        Scenario::Groups(groups) => Simulation::<Several>::run(seed, |rng| draw(rng, groups)),
+        Scenario::Groups(groups) => {
+            Simulation::<Several>::run(seed, |rng| several::plan::draw_moves(rng, groups))
+        }
         Scenario::MixedLevels(1) => {
             Simulation::<OneGroup>::run(seed, |rng| levels::mix(one_group(rng), rng))
         }

@@ -18,6 +18,8 @@ use super::MS;
 
 /// Range of the time after which silence is noticed.
 const NOTICED_NS: std::ops::Range<u64> = 200 * MS..800 * MS;
+/// Time within which both sides notice that a session has broken.
+pub(super) const BREAK_NOTICED_MS: u64 = 50;
 /// Maximum number of messages that may arrive late.
 const MAX_LATE: usize = 64;
 
@@ -249,7 +251,7 @@ pub(super) trait Links: Site {
             }
         }
         for (node, peer) in [(a, b), (b, a)] {
-            let at = self.now() + self.rng().u64(..50) * MS;
+            let at = self.now() + self.rng().u64(..BREAK_NOTICED_MS) * MS;
             self.plan_link(
                 at,
                 LinkEvent::Down {

@@ -28,6 +28,8 @@ pub(super) struct Plan {
     pub(super) clients: u64,
     /// Number of additional clients that only push elements and wait for them.
     pub(super) waiting_clients: u64,
+    /// True if pushes and crashes are aimed at blocked clients.
+    pub(super) has_ambushes: bool,
     /// Number of clients that make transactions across groups.
     pub(super) transacting_clients: u64,
     /// One in about this many decisions of such transactions has a mishap; 0 for none.

@@ -6,9 +6,9 @@
 //! others share its key.
 //!
 //! Owns the words of an operation on a subject, and the meaning of the reply. The name determines
-//! the subject: `list:`, `hash:`, `set:`, `sorted:` or `lasting:` in it is the type (the last is a
-//! key whose value is its expiry time), the text after a `/` is the element, and any other name is
-//! a string.
+//! the subject: `list:`, `hash:`, `set:`, `sorted:`, `lasting:` or `ageing:` in it is the type (the
+//! last two are keys whose value is their expiry time, or their lifetime), the text after a `/` is
+//! the element, and any other name is a string.
 
 use bailiwick_workloads::history::{Operation, Reply};
 
@@ -19,6 +19,9 @@ use super::requests::{Answer, Words};
 pub(super) const PIECE_BYTES: usize = 9;
 /// The value that represents a member of a set.
 const PRESENT: &[u8] = b"1";
+/// Lifetimes are multiples of this. Half of it is longer than a run, and shorter than a step of an
+/// hour, so rounding hides a key's age but not a lifetime that has followed the clocks.
+const LIFETIME_UNIT_MS: i64 = 1_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shape {
@@ -28,6 +31,7 @@ enum Shape {
     Set,
     Sorted,
     Lasting,
+    Ageing,
 }
 
 /// A register within a key.
@@ -47,6 +51,7 @@ impl<'a> Subject<'a> {
             ("set:", Shape::Set),
             ("sorted:", Shape::Sorted),
             ("lasting:", Shape::Lasting),
+            ("ageing:", Shape::Ageing),
         ];
         let shape = shapes.into_iter().find(|(word, _)| name.contains(word));
         let (key, element) = name.split_once('/').unwrap_or((name, ""));
@@ -67,6 +72,7 @@ impl<'a> Subject<'a> {
             Shape::Set => vec![Get, Set(PRESENT.to_vec()), Delete],
             Shape::Sorted => vec![Get, Increment, Delete],
             Shape::Lasting => vec![Get, Set(expiry(&piece).into_bytes()), Delete],
+            Shape::Ageing => vec![Get, Set(lifetime(&piece).into_bytes()), Delete],
         }
     }
 
@@ -85,7 +91,11 @@ impl<'a> Subject<'a> {
             (Shape::String, Operation::Increment) => vec![b"INCR", key],
             (Shape::Lasting, Operation::Get) => vec![b"PEXPIRETIME", key],
             (Shape::Lasting, Operation::Set(moment)) => vec![b"SET", key, b"", b"PXAT", moment],
-            (Shape::String | Shape::List | Shape::Lasting, Operation::Delete) => vec![b"DEL", key],
+            (Shape::Ageing, Operation::Get) => vec![b"PTTL", key],
+            (Shape::Ageing, Operation::Set(lifetime)) => vec![b"SET", key, b"", b"PX", lifetime],
+            (Shape::String | Shape::List | Shape::Lasting | Shape::Ageing, Operation::Delete) => {
+                vec![b"DEL", key]
+            }
             (Shape::List, Operation::Get) => vec![b"LRANGE", key, b"0", b"-1"],
             (Shape::List, Operation::Append(value)) => {
                 assert_eq!(value.len(), PIECE_BYTES, "pieces are alike");
@@ -109,8 +119,16 @@ impl<'a> Subject<'a> {
     /// The register's answer that a successful reply shows; `None` if the reply is unexpected.
     pub(super) fn reply(self, operation: &Operation, answer: &Answer) -> Option<Reply> {
         let reply = match (self.shape, operation, answer) {
-            (Shape::String | Shape::Lasting, Operation::Set(_), Answer::Simple) => Reply::Done,
-            (Shape::Lasting, Operation::Get, Answer::Number(-2)) => Reply::Value(None),
+            (Shape::String | Shape::Lasting | Shape::Ageing, Operation::Set(_), Answer::Simple) => {
+                Reply::Done
+            }
+            (Shape::Lasting | Shape::Ageing, Operation::Get, Answer::Number(-2)) => {
+                Reply::Value(None)
+            }
+            (Shape::Ageing, Operation::Get, Answer::Number(left)) => {
+                let lifetime = (left + LIFETIME_UNIT_MS / 2) / LIFETIME_UNIT_MS * LIFETIME_UNIT_MS;
+                Reply::Value(Some(lifetime.to_string().into_bytes()))
+            }
             (Shape::Lasting, Operation::Get, Answer::Number(moment)) => {
                 Reply::Value(Some(moment.to_string().into_bytes()))
             }
@@ -145,6 +163,13 @@ fn expiry(piece: &[u8]) -> String {
     let digits = piece.iter().filter(|byte| byte.is_ascii_digit());
     let digits: String = digits.map(|byte| char::from(*byte)).collect();
     format!("9{digits:0>13}")
+}
+
+/// A lifetime of centuries, unique to a piece.
+fn lifetime(piece: &[u8]) -> String {
+    let digits = piece.iter().filter(|byte| byte.is_ascii_digit());
+    let units = digits.fold(1, |number, digit| number * 10 + i64::from(digit - b'0'));
+    (units * LIFETIME_UNIT_MS).to_string()
 }
 
 /// The appended elements, joined; an empty list means that the key does not exist.

@@ -15,7 +15,7 @@ const GROUPS: u32 = 3;
 /// bug that clusters of three groups had not shown.
 const MORE_GROUPS_SEEDS: u64 = 8;
 /// Number of seeds within which each injected bug must be found.
-const FOUND_WITHIN: u64 = 200;
+const FOUND_WITHIN: u64 = 150;
 
 #[test]
 fn prefixes_that_move_under_faults_break_no_promise() {
@@ -185,17 +185,13 @@ fn the_same_seed_of_several_groups_does_the_same_again() {
 
 #[test]
 fn the_checkers_find_bugs_of_handing_over() {
-    let mut bugs = InjectedBug::OF_SEVERAL_GROUPS.to_vec();
-    bugs.retain(|it| it.0 != "lost-nodes-served");
-    find(Scenario::Groups(GROUPS), &bugs, FOUND_WITHIN);
-}
-
-#[test]
-#[ignore = "no seed is known that shows this bug"]
-fn the_checkers_find_that_lost_nodes_are_served() {
-    let mut bugs = InjectedBug::OF_SEVERAL_GROUPS.to_vec();
-    bugs.retain(|it| it.0 == "lost-nodes-served");
-    find(Scenario::Groups(GROUPS), &bugs, 5000);
+    let bugs = InjectedBug::OF_SEVERAL_GROUPS;
+    let found = find(Scenario::Groups(GROUPS), &bugs, FOUND_WITHIN);
+    for ((name, _), text) in bugs.iter().zip(found) {
+        if ["served-at-time-out", "lost-nodes-served"].contains(name) {
+            assert!(text.contains("are lost"), "{name}: {text}");
+        }
+    }
 }
 
 #[test]

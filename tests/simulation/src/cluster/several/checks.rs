@@ -147,7 +147,7 @@ impl World {
             let home = HOMES[client % HOMES.len()];
             self.ask_at_last(client, &places::counter(home), &Operation::Increment);
         }
-        for name in places::all().chain(places::all_of_pairs()) {
+        for name in places::all(&self.plan).chain(places::all_of_pairs()) {
             let client = self.rng.usize(..self.clients.len());
             self.ask_at_last(client, &name, &Operation::Get);
         }

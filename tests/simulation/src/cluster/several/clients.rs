@@ -193,13 +193,13 @@ impl World {
     }
 
     fn ask_one(&mut self, client: usize) {
-        let name = places::draw(&mut self.rng);
+        let name = places::draw(&mut self.rng, &self.plan);
         self.ask_something(client, &name);
     }
 
     /// Asks for a key of a group during a rush, if the group serves one.
     fn ask_in_haste(&mut self, client: usize, group: GroupId) {
-        let name = places::draw(&mut self.rng);
+        let name = places::draw(&mut self.rng, &self.plan);
         let node = &self.nodes[&self.clients[client].node];
         let routes = node.running.as_ref().and_then(Process::routes);
         if group_of(routes.as_ref(), Subject::of(&name).key) == group {

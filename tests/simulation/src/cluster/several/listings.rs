@@ -121,7 +121,7 @@ impl World {
         listing.rounds += 1;
         if listing.question == Question::Flush {
             // The effect of an incomplete round is unknown.
-            let names = places::all().chain(places::all_of_pairs());
+            let names = places::all(&self.plan).chain(places::all_of_pairs());
             let (history, now) = (&mut self.history, self.now);
             let removals =
                 names.map(|name| history.begin(client as u32, &name, Operation::Delete, now));

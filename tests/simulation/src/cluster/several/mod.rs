@@ -24,6 +24,7 @@
 //! Out of scope: races between threads within a step, slots and redirects.
 
 mod abandoned_waiters;
+mod ambushes;
 mod answers;
 mod checks;
 mod children;
@@ -104,6 +105,8 @@ pub(super) enum ClusterEvent {
         client: usize,
         number: u64,
     },
+    /// A step of an ambush on this take.
+    Ambush(usize, ambushes::Ambush),
     /// Nodes ask to join, and call those to which they have no link.
     Call,
     /// The next order of an operator.
@@ -182,6 +185,7 @@ impl Case for Several {
             ClusterEvent::Relist { client, number } => world.resume_listing(client, number),
             ClusterEvent::Respread { client, ticket } => world.ask_part_again(client, ticket),
             ClusterEvent::Wait { client, number } => world.look_around(client, number),
+            ClusterEvent::Ambush(take, step) => world.ambush(take, step),
             ClusterEvent::Call => world.make_calls(),
             ClusterEvent::Operate => world.operate(),
             ClusterEvent::Forge => world.forge(),

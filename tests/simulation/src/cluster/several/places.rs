@@ -4,6 +4,7 @@
 //! and have the same hash tag, so they always belong to one group together, whatever operators do.
 
 use crate::cluster::mixed;
+use crate::cluster::plan::Plan;
 
 /// Prefixes that operators create, move and drop; some are nested.
 pub(super) const PREFIXES: [&str; 4] = ["a", "a:", "a:b:", "b:"];
@@ -26,11 +27,20 @@ const QUEUES: [&str; 4] = ["queue:0", "queue:1", "ranked:0", "feed:0"];
 /// Keys that are written together.
 const PAIR: [&str; 2] = ["pair:0", "pair:1"];
 
+/// The registers of a run. A step of the clocks changes expiry times, and keeps lifetimes.
+fn names(plan: &Plan) -> [&'static str; NAMES.len()] {
+    NAMES.map(|name| match name {
+        "lasting:0" if plan.steps_all_clocks => "ageing:0",
+        _ => name,
+    })
+}
+
 /// All registers of single requests.
-pub(super) fn all() -> impl Iterator<Item = String> {
+pub(super) fn all(plan: &Plan) -> impl Iterator<Item = String> + use<> {
+    let names = names(plan);
     HOMES
         .iter()
-        .flat_map(|home| NAMES.iter().map(move |name| format!("{home}{name}")))
+        .flat_map(move |home| names.map(|name| format!("{home}{name}")))
 }
 
 /// All registers of pairs.
@@ -39,9 +49,9 @@ pub(super) fn all_of_pairs() -> impl Iterator<Item = String> {
 }
 
 /// A random register.
-pub(super) fn draw(rng: &mut fastrand::Rng) -> String {
+pub(super) fn draw(rng: &mut fastrand::Rng, plan: &Plan) -> String {
     let home = HOMES[rng.usize(..HOMES.len())];
-    format!("{home}{}", NAMES[rng.usize(..NAMES.len())])
+    format!("{home}{}", names(plan)[rng.usize(..NAMES.len())])
 }
 
 /// The two keys of a home that are written together.

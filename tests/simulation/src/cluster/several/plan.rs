@@ -9,6 +9,17 @@ use crate::cluster::{MS, SECOND};
 /// Maximum number of nodes in a cluster.
 const MAX_NODES: u64 = 6;
 
+/// Draws a plan in which prefixes only move, with ambushes and steps of clocks as further faults.
+pub(in crate::cluster) fn draw_moves(rng: &mut Rng, groups: u32) -> Plan {
+    let mut plan = draw(rng, groups);
+    plan.has_ambushes = true;
+    if plan.weights.clock_jump > 0 && rng.bool() {
+        plan.steps_all_clocks = true;
+        plan.weights.clock_jump *= 5;
+    }
+    plan
+}
+
 /// Draws a plan in which nodes join.
 pub(in crate::cluster) fn draw_joined(rng: &mut Rng, groups: u32) -> Plan {
     let mut plan = draw(rng, groups);

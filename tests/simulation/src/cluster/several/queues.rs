@@ -149,6 +149,11 @@ impl ElementHistory {
         &self.takes[take].keys
     }
 
+    /// Whether the outcome of a take is known.
+    pub(super) fn has_ended(&self, take: usize) -> bool {
+        self.takes[take].ended.is_some()
+    }
+
     /// Notes that a group has reported the client as waiting.
     pub(super) fn note_waits(&mut self, take: usize, now: u64) {
         self.takes[take].waits_since.get_or_insert(now);

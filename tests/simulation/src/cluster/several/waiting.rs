@@ -320,11 +320,16 @@ impl World {
         if proposal.outcome.replies[..] == *b"+GONE\r\n" || wait.blocked_request.asks() > 1 {
             self.case.book.note_dismissed(wait.take);
         }
+        let had_arrived = wait.blocked_request.has_arrived();
         let step = wait.blocked_request.answered(
             proposal.request.group(),
             &proposal.outcome.replies,
             process,
         );
+        if !had_arrived && wait.blocked_request.has_arrived() && !wait.reads {
+            let (take, deadline) = (wait.take, wait.deadline);
+            self.lay_ambush(take, node, proposal.request.group(), deadline);
+        }
         self.go_on_waiting(client, step);
     }
 
