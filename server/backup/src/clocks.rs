@@ -338,7 +338,17 @@ impl ClockHistory {
                 true => settled_ms.max(then_ms),
                 false => settled_ms,
             };
-        witness.map_or(own_ms, |it| self.raised_offset_ms(own_ms, at, it))
+        witness
+            .map(|it| self.raised_offset_ms(own_ms, at, it))
+            .filter(|it| it - READER_SKEW_MS <= most_ms)
+            .unwrap_or(own_ms)
+    }
+
+    /// Whether moments have jumped far by `at`, unknown to a stream that ends at `last`.
+    pub(crate) fn has_jump_between(&self, last: Moment, at: Moment) -> bool {
+        self.0.iter().any(|it| {
+            it.jump_ms > READER_SKEW_MS && it.from - it.jump_ms > last.0 && it.from <= at.0
+        })
     }
 
     /// Whether another stream's clocks were also stepped at about `from`, and end with the same time.

@@ -82,6 +82,12 @@ impl Target {
         let text = self.text.to_lowercase();
         let begins = |starts: &[&str]| starts.iter().any(|it| text.starts_with(it));
         let options = ["?endpoint=", "?region=", "?credentials="];
+        if !begins(&["file://"]) && may_be_list(&text) {
+            return Some(format!(
+                "'{self}' is ambiguous, and reads as one target; separate targets by commas, or \
+                 write such a directory with file:// before it"
+            ));
+        }
         let advice = if begins(&["s3://", "file://"]) {
             return None;
         } else if begins(&["//"]) || options.iter().any(|it| self.to_string().contains(it)) {
@@ -140,6 +146,15 @@ impl S3Location {
         }
         Ok(location)
     }
+}
+
+/// Whether a second target seems to begin after something other than a comma.
+fn may_be_list(text: &str) -> bool {
+    text.match_indices([';', ':', '|', ' ', '='])
+        .any(|(at, _)| {
+            let begins = |start: &str| text[at + 1..].starts_with(start);
+            ["/", "./", "../", "s3://"].into_iter().any(begins) && !begins("//")
+        })
 }
 
 /// Whether this may be a bucket, a region or a host.

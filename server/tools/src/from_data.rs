@@ -39,6 +39,13 @@ pub(super) fn run(args: &ExportArgs, data: &Path) -> Result<Completion> {
             state.applied,
             (now_ms - shift_of(state, now_ms).time(state.time_ms)).max(0) / 1000
         ));
+        let steady_ms = now_ms - shift_of(state, now_ms).0;
+        let keys = (0..state.keyspace.databases()).flat_map(|it| state.keyspace.iter(it));
+        if let count @ 1.. = keys.filter(|it| it.is_expired(steady_ms)).count() {
+            progress.say(&format!(
+                "note: keys of group {group} that have expired, and are left out: {count}"
+            ));
+        }
     }
     let mut out = ExportFile::create(&args.file, args.rdb_version)?;
     if let Some((_, state)) = states.first() {

@@ -1,6 +1,6 @@
 //! Backups across clock errors.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::lines::Lines;
@@ -65,9 +65,13 @@ fn times_and_lifetimes_are_restored_after_a_wrong_clock_is_corrected() {
             tool(&["backup", "list", &target]).1.contains("Z@")
         })
         .unwrap();
-        std::thread::sleep(Duration::from_millis(100));
+        await_moment(&[&target], &moment(client));
         let at = UNIX_EPOCH.elapsed().unwrap().as_millis().to_string();
-        std::thread::sleep(Duration::from_millis(100));
+        let file = path_in(&directory, "keys.rdb");
+        wait_until("a seal after that time", || {
+            tool(&["restore", &target, "--at", &at, "--rdb", &file]).0 == 0
+        })
+        .unwrap();
         run_all(client, &["DEL k h"]);
         await_moment(&[&target], &moment(client));
         let refuse = |at: &str, code: i32, text: &str| {
@@ -78,6 +82,7 @@ fn times_and_lifetimes_are_restored_after_a_wrong_clock_is_corrected() {
             );
         };
         refuse(&format!("{at}@{at}-0001"), 2, "-0001\": expected");
+        refuse("-9999M", 1, "reads as minutes");
         if error < 0 {
             refuse("-12h", 1, "clocks skipped");
         }
@@ -171,9 +176,9 @@ fn the_files_of_a_node_keep_the_lifetimes_of_a_moment_with_a_wrong_clock() {
         let client = &mut node.lines();
         run_all(client, &["SET k v EX 3600"]);
         let expiry = integer(client, "EXPIRETIME k");
-        let exact_ms = UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 + first * 1000;
-        let early = format!("{0}@{0}-0000", exact_ms + 20);
-        std::thread::sleep(Duration::from_millis(50));
+        let written_ms = integer(client, "PEXPIRETIME k") - 3_600_000;
+        let early = format!("{0}@{0}-0000", written_ms + 20);
+        wait_until("a later moment", || integer(client, "PTTL k") < 3_599_950).unwrap();
         clock.set_ahead(second).unwrap();
         wait_until("the step", || integer(client, "EXPIRETIME k") != expiry).unwrap();
         run_all(client, &["SET later v", "SAVE"]);
@@ -230,6 +235,127 @@ fn a_group_that_was_always_behind_keeps_its_keys_even_without_node_heads() {
     drop(cluster);
     std::fs::remove_dir_all(format!("{target}/heads")).unwrap();
     assert_alive(&[&target, "--partial"], 3, "late:last");
+}
+
+/// Node 1 has the root group, and node 2, with this clock, the prefix `us:`.
+fn two_groups(clock: &WrongClock) -> Cluster {
+    let mut options = Options::direct(2);
+    options.group = vec![1];
+    options.through.extend([(2, clock.settable())]);
+    let cluster = Cluster::start(&options).unwrap();
+    let client = &mut cluster.lines(1);
+    for line in ["GROUP CREATE us NODES 2", "PREFIX CREATE us: GROUP us"] {
+        wait_until(line, || client.call(line) == "+OK").unwrap();
+    }
+    wait_until("the move", || {
+        client.call("PREFIX OWNER us:k").contains("|group|$2|us")
+    })
+    .unwrap();
+    cluster
+}
+
+/// Kills both nodes, and returns their data directories.
+fn kill_both(cluster: &mut Cluster) -> [String; 2] {
+    [1, 2].map(|node| {
+        cluster.kill(node).unwrap();
+        cluster.launch(node).data_path().display().to_string()
+    })
+}
+
+#[test]
+fn the_files_of_groups_whose_clocks_disagree_keep_times_and_lifetimes() {
+    for error in [-DAY, DAY] {
+        let clock = WrongClock::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        clock.set_ahead(error).unwrap();
+        let mut cluster = two_groups(&clock);
+        // The node that is ahead prints its times without a suffix.
+        let client = &mut cluster.lines(if error < 0 { 1 } else { 2 });
+        run_all(client, &["SET k v EX 3600", "SET us:k v EX 3600"]);
+        let at = moment(client);
+        run_all(client, &["DEL us:k", "DEL k"]);
+        let [root, us] = kill_both(&mut cluster);
+        let node = restored_node(&["--from-data", &root, "--from-data", &us, "--at", &at], 0);
+        for (line, extra) in [("TTL k", 0), ("TTL us:k", error.max(0))] {
+            let seconds = integer(&mut node.lines(), line);
+            assert!(
+                (3000..3700 + extra).contains(&seconds),
+                "{error}, {line}: {seconds}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_group_that_is_still_behind_keeps_its_keys_without_node_heads() {
+    let clock = WrongClock::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let directory = server::directory().unwrap();
+    let target = path_in(&directory, "backup");
+    clock.set_ahead(-DAY).unwrap();
+    let mut cluster = two_groups(&clock);
+    let client = &mut cluster.lines(1);
+    let (setting, write) = (
+        format!("CONFIG CLUSTER SET backup-to {target}"),
+        "SET us:k v EX 3600",
+    );
+    // A stub is written after the node head of its round.
+    for line in [setting.as_str(), write, write] {
+        wait_until(line, || client.call(line) == "+OK").unwrap();
+        await_moment(&[&target], &moment(client));
+    }
+    kill_both(&mut cluster);
+    std::fs::remove_dir_all(format!("{target}/heads")).unwrap();
+    let node = restored_node(&[&target, "--partial"], 3);
+    let seconds = integer(&mut node.lines(), "TTL us:k");
+    assert!((3000..3700).contains(&seconds), "{seconds}");
+}
+
+#[test]
+fn the_undo_time_of_a_cluster_without_a_backup_is_exact() {
+    let clock = WrongClock::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let directory = server::directory().unwrap();
+    let target = path_in(&directory, "backup");
+    let mut cluster = two_groups(&clock);
+    let (client, to) = (&mut cluster.lines(2), cluster.address(2).to_string());
+    run_all(client, &["SET us:k 1"]);
+    expect_tool(&["backup", "now", &target, "--from", &to], 0, "written");
+    run_all(client, &["SET us:k 2"]);
+    let restore = [
+        "restore", &target, "--at", "latest", "--prefix", "us:", "--to", &to,
+    ];
+    let at = quoted_after(&expect_tool(&restore, 0, "1 keys"), "to undo this");
+    assert!(at.contains("Z@"), "{at}");
+    let [root, us] = kill_both(&mut cluster);
+    let node = restored_node(&["--from-data", &root, "--from-data", &us, "--at", &at], 0);
+    assert_eq!(node.lines().call("GET us:k"), "$1|2");
+}
+
+#[test]
+fn directories_with_half_a_transaction_are_refused() {
+    let clock = WrongClock::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let directory = server::directory().unwrap();
+    let [copy, file] = ["copy", "keys.rdb"].map(|it| path_in(&directory, it));
+    let mut cluster = two_groups(&clock);
+    run_all(&mut cluster.lines(1), &["MSET k 1 us:k 1"]);
+    let [root, us] = kill_both(&mut cluster);
+    let copied = std::process::Command::new("cp")
+        .args(["-a", &us, &copy])
+        .status();
+    assert!(copied.unwrap().success());
+    for node in [1, 2] {
+        cluster.restart(node).unwrap();
+    }
+    let client = &mut cluster.lines(1);
+    wait_until("the write", || client.call("MSET k 2 us:k 2") == "+OK").unwrap();
+    run_all(client, &["GET k", "SAVE"]);
+    kill_both(&mut cluster);
+    let source = ["--from-data", &root, "--from-data", &copy];
+    let restore = [&["restore", "--rdb", &file], &source[..]].concat();
+    let said = expect_tool(&restore, 1, "is committed in group");
+    let at = quoted_after(&said, "consistent moment");
+    let node = restored_node(&[&source[..], &["--at", &at]].concat(), 0);
+    for line in ["GET k", "GET us:k"] {
+        assert_eq!(node.lines().call(line), "$1|1");
+    }
 }
 
 #[test]

@@ -155,6 +155,15 @@ fn a_stream_that_began_during_an_error_does_not_confirm_it() {
 }
 
 #[test]
+fn a_witness_that_has_missed_a_jump_moves_no_deadline() {
+    let (jumped, last) = (history(&[[YEAR, 0, 0]]), at(YEAR + 30_000));
+    assert!(jumped.has_jump_between(at(5000), last));
+    assert!(!jumped.has_jump_between(at(YEAR + 5000), last));
+    let (own, idle) = (ClockHistory::of(last, jumped.last_sample()), history(&[]));
+    assert_eq!(own.offset_ms(at(0), last, at(40_000), Some(&idle)), 0);
+}
+
+#[test]
 fn a_step_back_below_level_8_moves_no_deadline() {
     let errors = [[0, -HOUR, 0], [0; 3], [0, -24 * HOUR, 0]];
     let (witness, last) = (history(&errors[..2]), at(40_000));

@@ -139,25 +139,29 @@ impl Cut<'_> {
     /// If groups disagree about the time, these clocks let keys live longest.
     fn latest_credible_clocks(&self, states: &States) -> Option<ClockHistory> {
         let Selection { at, now, .. } = *self.selection;
-        states
-            .keys()
-            .filter_map(|id| self.history.clocks_of(StreamId::Group(id.0)))
-            .filter(|(clocks, last)| at <= *last && clocks.is_credible(*last, now))
-            .map(|it| it.0)
-            .max_by_key(|it| it.wall(at))
+        // Groups that are not restored count too, so that a prefix gets the lifetimes of the whole.
+        let listed = states[&ROOT].authority.groups_ever();
+        let live = listed.filter(|it| !it.1.is_dropped()).map(|it| it.0);
+        let ids = BTreeSet::from_iter(live.chain(states.keys().copied())).into_iter();
+        let all =
+            Vec::from_iter(ids.filter_map(|id| self.history.clocks_of(StreamId::Group(id.0))));
+        all.iter()
+            .filter(|(clocks, last)| clocks.is_credible(at.max(*last), now))
+            .filter(|(_, last)| !all.iter().any(|it| it.0.has_jump_between(*last, at)))
+            .max_by_key(|it| it.0.wall(at))
+            .map(|it| it.0.clone())
     }
 
     /// `logged_ms` is the offset in the stream's state, which may be that of a clock error.
     fn time_of(&self, id: StreamId, logged_ms: i64) -> StreamTime {
         let Selection { at, now, .. } = *self.selection;
         let (offset_ms, steady_ms) = match self.history.clocks_of(id) {
-            Some((clocks, last)) => {
-                let witness = self.witness.as_ref().filter(|_| at <= last);
-                (
-                    clocks.offset_ms(at, last, now, witness),
-                    clocks.steady_ms(at),
-                )
-            }
+            Some((clocks, last)) => (
+                clocks.offset_ms(at.min(last), last, now, self.witness.as_ref()),
+                clocks.steady_ms(at),
+            ),
+            // A group may be far behind its moments, so only its state can tell what had expired.
+            None if matches!(id, StreamId::Group(_)) => (logged_ms, 0),
             None => (logged_ms, at.0),
         };
         StreamTime {

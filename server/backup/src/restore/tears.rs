@@ -30,7 +30,9 @@ pub struct CommitTrail {
 }
 
 impl CommitTrail {
-    pub(super) fn begin(state: &State, base: Moment) -> Self {
+    /// Begins with the state of a snapshot.
+    #[must_use]
+    pub fn begin(state: &State, base: Moment) -> Self {
         let mut trail = Self {
             base,
             ..Self::default()
@@ -41,7 +43,7 @@ impl CommitTrail {
     }
 
     /// Takes the state after an entry.
-    pub(super) fn note(&mut self, state: &State, at: Moment, entry: &[u8]) {
+    pub fn note(&mut self, state: &State, at: Moment, entry: &[u8]) {
         let transactions = &state.authority.transactions;
         if self.locked.keys().any(|id| !transactions.is_prepared(*id)) {
             for id in commits_in(entry).unwrap_or_default() {

@@ -54,7 +54,7 @@ impl BackupSettings {
 }
 
 /// Whether a span has the unit `M`, other than after days or hours or before seconds.
-fn may_mean_months(span: &str) -> bool {
+pub(super) fn may_mean_months(span: &str) -> bool {
     let units = span.split(|it: char| !it.is_alphabetic());
     let units = Vec::from_iter(units.filter(|it| !it.is_empty()));
     units.iter().position(|it| *it == "M").is_some_and(|at| {

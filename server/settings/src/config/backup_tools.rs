@@ -7,6 +7,7 @@ use bailiwick_backup::target::Target;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use super::Startup;
+use super::backup::may_mean_months;
 use super::error::ConfigError;
 use super::import_export::{HERE, node, with_login};
 use super::import_export_tls::TlsArgs;
@@ -69,6 +70,8 @@ pub struct RestoreArgs {
     pub from_data: Vec<PathBuf>,
     /// `None` for the latest.
     pub at: Option<RecoveryPoint>,
+    /// `--at` as it was written, if it has an `M` that may mean months.
+    pub ambiguous_at: Option<String>,
     pub prefix: Vec<u8>,
     pub accepts_gaps: bool,
     pub is_dry_run: bool,
@@ -227,6 +230,7 @@ pub(super) fn read_restore(given: &ArgMatches) -> Result<Startup, ConfigError> {
             .cloned()
             .collect(),
         at,
+        ambiguous_at: text(given, "at").filter(|it| may_mean_months(it)),
         prefix: prefix.unwrap_or_default().into_encoded_bytes(),
         accepts_gaps: given.get_flag("partial"),
         is_dry_run: given.get_flag("dry-run"),

@@ -40,6 +40,12 @@ struct Restored {
 
 pub(super) fn run(args: &RestoreArgs) -> Result<Completion> {
     let reading = &mut Reading::start();
+    if let Some(at) = &args.ambiguous_at {
+        // Scripts that mean minutes keep their exit code.
+        reading.progress.say(&format!(
+            "warning: M in --at {at} is ambiguous, and reads as minutes; write min or months"
+        ));
+    }
     // Each destination is tried first, so that a mistake there does not cost the whole download.
     let restored = match &args.into {
         RestoreInto::Directory(path) => {

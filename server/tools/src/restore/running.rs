@@ -192,6 +192,8 @@ fn restore_keys(
             quoted(&image.prefix)
         ));
     }
+    // Only a backup tells a node that the clocks of other groups differ from its own.
+    let is_exact = plan.targets.is_empty() && nodes.is_cluster();
     let before = if kind.is_unfinished {
         // There may be no room for a second copy.
         reading.progress.say(
@@ -199,7 +201,7 @@ fn restore_keys(
         );
         None
     } else if is_open(&image.prefix) {
-        Some(undo_moment(client)?)
+        Some(undo_moment(client, is_exact)?)
     } else {
         let mut homes = ChildHomes::of(client, image, kind.is_new)?;
         let mut staging = Staging::begin(
@@ -220,7 +222,7 @@ fn restore_keys(
             staging.discard();
             return Err(error);
         }
-        Some(staging.commit(&mut reading.progress)?)
+        Some(staging.commit(is_exact, &mut reading.progress)?)
     };
     if let Some(before) = before {
         reading

@@ -23,6 +23,8 @@ use crate::reading::{Reading, age, no_common_moment, open_targets};
 
 /// A moment that is this close to now may still be on its way to the target.
 const UPLOAD_DELAY: Duration = Duration::from_secs(8);
+/// A stream that ends this long before the root group has missed a round.
+const STALL: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(250);
 const IDLE_POLL: Duration = Duration::from_secs(1);
 
@@ -34,14 +36,21 @@ pub(super) fn read(
 ) -> Result<Restored> {
     if !args.from_data.is_empty() {
         let nodes = StoppedNodes::open(args, reading)?;
-        let clocks = nodes.wall_clocks();
-        let at = args.at.map_or(nodes.latest(), |it| {
-            it.exact
-                .unwrap_or_else(|| clocks.translate(it.wall, Moment(0), Moment::END).moment)
-        });
-        announce(clocks.point(at), reading);
+        let at = match args.at {
+            Some(point) => point
+                .exact
+                .map_or_else(|| nodes.translate(point.wall, reading), Ok)?,
+            None => nodes.latest(),
+        };
+        announce(nodes.wall_clocks().point(at), reading);
         let image = reading.restore(&nodes, at, &args.prefix, args.accepts_gaps);
-        let image = image.map_err(|it| nodes.explain(it))?;
+        let image = image.map_err(|error| match error {
+            BackupError::Torn { since, .. } => {
+                let advice = reading.advise_on_tear(&nodes, at, since, &args.prefix);
+                anyhow!("{error}. Nothing was restored. {advice}")
+            }
+            _ => nodes.explain(error),
+        })?;
         note_expired(&image, reading);
         let users = match nodes.orphaned_groups().is_empty() {
             true => Users::new(),
@@ -55,7 +64,18 @@ pub(super) fn read(
             .iter_mut()
             .for_each(|it| it.cache_in(cache.clone()));
     }
-    let catalog = await_catalog(&repositories, args.at, reading)?;
+    read_backup(args, &repositories, !args.prefix.is_empty(), reading)
+}
+
+/// Only the states tell which streams a prefix needs. So with `skips_stalled`, this waits for
+/// stalled streams only after a try without them has failed.
+fn read_backup(
+    args: &RestoreArgs,
+    repositories: &[Repository],
+    skips_stalled: bool,
+    reading: &mut Reading,
+) -> Result<Restored> {
+    let (catalog, has_skipped) = await_catalog(repositories, args.at, skips_stalled, reading)?;
     catalog.damage().for_each(|it| reading.warn(it));
     let at = match args.at {
         Some(point) => point
@@ -76,7 +96,20 @@ pub(super) fn read(
             false => reading.progress.say(&format!("note: {fork}")),
         }
     }
-    let image = reading.restore(&catalog, at, &args.prefix, args.accepts_gaps);
+    let image = reading.restore(
+        &catalog,
+        at,
+        &args.prefix,
+        args.accepts_gaps && !has_skipped,
+    );
+    if has_skipped
+        && matches!(
+            image,
+            Err(BackupError::Uncovered(_) | BackupError::Torn { .. })
+        )
+    {
+        return read_backup(args, repositories, false, reading);
+    }
     let image = image.map_err(|error| explain(error, &catalog, at, args, reading))?;
     note_expired(&image, reading);
     let users = match recorded_users {
@@ -184,11 +217,23 @@ fn note_expired(image: &Image, reading: &mut Reading) {
     }
 }
 
+fn without_stalled(
+    mut spans: BTreeMap<StreamId, Spans>,
+    lag: Duration,
+) -> BTreeMap<StreamId, Spans> {
+    let end = |own: &Spans| own.last().map_or(Moment(0), |it| *it.end());
+    let root_end = spans.get(&StreamId::ROOT).map_or(Moment(0), end);
+    spans.retain(|_, own| root_end.since(end(own)) < lag);
+    spans
+}
+
+/// Also returns whether it would have waited longer without `skips_stalled`.
 fn await_catalog(
     repositories: &[Repository],
     point: Option<RecoveryPoint>,
+    skips_stalled: bool,
     reading: &mut Reading,
-) -> Result<Catalog, BackupError> {
+) -> Result<(Catalog, bool), BackupError> {
     let (mut wait, mut rest) = (Wait::at_most(UPLOAD_DELAY).every(POLL), Duration::ZERO);
     loop {
         let (catalog, now) = (Catalog::read(repositories)?, Moment(now_ms()));
@@ -196,7 +241,13 @@ fn await_catalog(
             it.exact
                 .unwrap_or_else(|| catalog.translate(it.wall).moment)
         });
-        let end = catalog.common(&catalog.spans()).last().map(|it| *it.end());
+        let end_of =
+            |spans: BTreeMap<StreamId, Spans>| catalog.common(&spans).last().map(|it| *it.end());
+        let whole_end = end_of(catalog.spans());
+        let end = match skips_stalled {
+            true => end_of(without_stalled(catalog.spans(), STALL + catalog.idle_lag())),
+            false => whole_end,
+        };
         let delay = UPLOAD_DELAY + rest.max(catalog.rest());
         let is_near = |earlier: Moment, later: Moment| {
             later.since(earlier) < delay && earlier.since(later) < UPLOAD_DELAY
@@ -205,7 +256,7 @@ fn await_catalog(
             is_near(it.wall, now) || it.exact.zip(end).is_some_and(|(at, end)| is_near(end, at))
         });
         if !is_recent || end >= at {
-            return Ok(catalog);
+            return Ok((catalog, is_recent && whole_end < at));
         }
         if catalog.rest() > rest {
             (wait, rest) = (Wait::at_most(delay).every(IDLE_POLL), catalog.rest());
@@ -215,7 +266,7 @@ fn await_catalog(
             ));
         }
         if !wait.again() {
-            return Ok(catalog);
+            return Ok((catalog, false));
         }
     }
 }
@@ -328,5 +379,18 @@ fn nearest(clocks: &ClockHistory, good: &Spans, at: Moment) -> String {
             "No moment is good in all groups; if regions have targets of their own, name them all"
                 .to_owned()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prefix_waits_only_for_streams_that_keep_up_with_the_root_group() {
+        let ends = [Some(9000), Some(8000), Some(1000), None];
+        let spans = ends.map(|end| Vec::from_iter(end.map(|it| Moment(0)..=Moment(it))));
+        let awaited = without_stalled((0..).map(StreamId::Group).zip(spans).collect(), STALL);
+        assert!(awaited.into_keys().eq([0, 1].map(StreamId::Group)));
     }
 }

@@ -8,7 +8,7 @@ use std::io::{self, Write as _};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
-use bailiwick_backup::moment::Moment;
+use bailiwick_backup::moment::{Moment, RecoveryPoint};
 use bailiwick_backup::restore::Image;
 use bailiwick_frame::reply::Resp2Frame;
 use bailiwick_frame::{ErrorCode, ErrorRetry};
@@ -151,8 +151,8 @@ impl<'a> Staging<'a> {
         self.client
     }
 
-    /// Replaces the keys, and returns the last moment before that.
-    pub(super) fn commit(mut self, progress: &mut Progress) -> Result<String> {
+    /// Replaces the keys, and returns the last moment before that, as [`undo_moment`] does.
+    pub(super) fn commit(mut self, is_exact: bool, progress: &mut Progress) -> Result<String> {
         let (prefix, id) = (&self.image.prefix, self.id.to_string());
         let staged = ask(self.client, "STAGECOUNT", prefix).map_err(|it| self.give_up(&it))?;
         if staged as usize != self.keys.len() {
@@ -167,7 +167,7 @@ impl<'a> Staging<'a> {
             if may_be_done && ask(self.client, "STAGEID", prefix)? == self.id + 1 {
                 return Ok(());
             }
-            before = undo_moment(self.client)?;
+            before = undo_moment(self.client, is_exact)?;
             // Said first, since this program may not live to see the reply.
             progress.say(&format!("replacing the keys as they are at \"{before}\""));
             may_be_done = true;
@@ -263,10 +263,15 @@ impl<'a> Staging<'a> {
     }
 }
 
-/// The moment that undoes what this connection does next.
-pub(super) fn undo_moment(client: &mut NodeClient) -> Result<String, NodeError> {
+/// The moment that undoes what this connection does next. With `is_exact` it always has a suffix.
+pub(super) fn undo_moment(client: &mut NodeClient, is_exact: bool) -> Result<String, NodeError> {
     let reply = client.expect_bulk("SNAPSHOT MOMENT", &[b"SNAPSHOT", b"MOMENT"])?;
-    Ok(String::from_utf8_lossy(&reply).into_owned())
+    let text = String::from_utf8_lossy(&reply).into_owned();
+    // A node leaves out the suffix only if its time is the moment.
+    let plain = Moment::parse(&text, Moment(0)).filter(|_| is_exact);
+    Ok(plain.map_or(text, |wall| {
+        RecoveryPoint { wall, exact: plain }.to_string()
+    }))
 }
 
 /// Begins a restore with a new id, and returns that.

@@ -1,5 +1,6 @@
 //! [`StoppedNodes`]: the past that data directories still have, without a backup.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
@@ -7,7 +8,7 @@ use anyhow::{Result, anyhow, bail};
 use bailiwick_backup::Error as BackupError;
 use bailiwick_backup::clocks::{ClockHistory, ClockSample};
 use bailiwick_backup::layout::StreamId;
-use bailiwick_backup::moment::Moment;
+use bailiwick_backup::moment::{Moment, RecoveryPoint};
 use bailiwick_backup::restore::{Archive, CommitTrail, History, Watcher, lacks_root};
 use bailiwick_control::open::StoredCopies;
 use bailiwick_group::group::{ROOT_GROUP, StoppedNode};
@@ -28,10 +29,22 @@ pub(super) struct StoppedNodes {
     copies: BTreeMap<StreamId, StoredCopies>,
     /// The intact parts of damaged logs.
     scratch: Vec<TempDir>,
-    clocks: ClockHistory,
     now: Moment,
-    /// The group of the last entry with its final offset, which saves loading it once more.
-    last_offset: Option<(GroupId, ClockOffset)>,
+    ends: BTreeMap<GroupId, LogEnd>,
+}
+
+/// The clocks of a group at its last entry. The files have no history of them, so these apply to
+/// all moments.
+struct LogEnd {
+    at: Moment,
+    /// Moments minus steady time.
+    lag_ms: i64,
+    /// Moments minus the wall time that the group showed.
+    lead_ms: i64,
+    /// Its offset by the reader's clock.
+    settled: ClockOffset,
+    /// The offset of the state that was restored last.
+    restored: Cell<ClockOffset>,
 }
 
 impl StoppedNodes {
@@ -71,42 +84,69 @@ impl StoppedNodes {
             bail!(text);
         }
         all.now = reading.now();
-        all.clocks = all.read_last_clocks().unwrap_or_default();
+        let groups = BTreeSet::from_iter(all.nodes.iter().flat_map(StoppedNode::groups));
+        all.ends = groups
+            .into_iter()
+            .filter_map(|id| Some((id, all.read_end(id)?)))
+            .collect();
         Ok(all)
     }
 
-    /// The files have no history of the clocks, so those of the last entry apply to all moments.
-    fn read_last_clocks(&mut self) -> Option<ClockHistory> {
-        let groups = self.nodes.iter().flat_map(|node| {
-            node.groups()
-                .filter_map(move |id| Some((node.latest_ms(id)?, node, id)))
-        });
-        let (at_ms, node, id) = groups.max_by_key(|it| it.0)?;
+    fn read_end(&self, id: GroupId) -> Option<LogEnd> {
+        let node = self.members(id).max_by_key(|it| it.latest_ms(id))?;
+        let at_ms = node.latest_ms(id)?;
         let state = node.state_at(id, at_ms).ok().filter(|it| it.time_ms > 0)?;
-        self.last_offset = Some((id, self.present_offset(&state)));
-        let offset_ms = state.keyspace.clock_offset.0;
-        let lead_ms = Some(at_ms - state.time_ms)
+        let lag_ms = Some(at_ms - state.time_ms)
             .filter(|it| *it > STEP_MS)
-            .unwrap_or(0)
-            - offset_ms;
-        Some(ClockHistory::of(
-            Moment(at_ms),
-            ClockSample { lead_ms, offset_ms },
-        ))
+            .unwrap_or(0);
+        let settled = self.present_offset(&state);
+        Some(LogEnd {
+            at: Moment(at_ms),
+            lag_ms,
+            lead_ms: lag_ms - state.keyspace.clock_offset.0,
+            settled,
+            restored: Cell::new(settled),
+        })
     }
 
     fn present_offset(&self, state: &State) -> ClockOffset {
         ClockOffset(shift_of(state, self.now.0).0)
     }
 
-    /// The offset by the end of a group's log, if that is after the moment and can be read.
-    fn final_offset(&self, id: GroupId, at: Moment) -> Option<ClockOffset> {
-        if let Some((_, offset)) = self.last_offset.filter(|it| it.0 == id) {
-            return Some(offset);
+    /// The lead of moments over the latest clock, if possible one that has not passed `limit`.
+    fn lead_ms(&self, limit: Moment) -> i64 {
+        let last_ms = self.ends.values().map(|it| it.at.0).max().unwrap_or(0);
+        let leads = self.ends.values().map(|it| it.lead_ms);
+        leads
+            .min_by_key(|it| (last_ms - it - STEP_MS > limit.0, *it))
+            .unwrap_or(0)
+    }
+
+    /// Returns the moment of a wall time, unless groups have shown that time at different ones.
+    pub(super) fn translate(&self, wall: Moment, reading: &mut Reading) -> Result<Moment> {
+        // A time in the reader's future is from a clock that is ahead.
+        let is_future = wall.0 - STEP_MS > self.now.0;
+        let lead_ms = self.lead_ms(if is_future { Moment::END } else { self.now });
+        let point = |lead_ms: i64| RecoveryPoint {
+            wall,
+            exact: Some(Moment(wall.0 + lead_ms)),
+        };
+        let ends = self.ends.iter();
+        for (id, end) in ends.filter(|it| (it.1.lead_ms - lead_ms).abs() > 2 * STEP_MS) {
+            let (own_ms, own) = (wall.0 + end.lead_ms, point(end.lead_ms));
+            let choice = format!("by the clocks of group {id}, that time is --at \"{own}\"");
+            let has_begun =
+                |node: &StoppedNode| node.state_at(*id, own_ms).is_ok_and(|it| it.time_ms > 0);
+            if own_ms < end.at.0 && self.members(*id).any(has_begun) {
+                bail!(
+                    "the groups disagree about the time: {choice}, and by others --at \"{}\". \
+                     Nothing was restored",
+                    point(lead_ms)
+                );
+            }
+            reading.progress.say(&format!("note: {choice}"));
         }
-        let node = self.members(id).max_by_key(|it| it.latest_ms(id))?;
-        let end_ms = node.latest_ms(id).filter(|it| *it > at.0)?;
-        Some(self.present_offset(&node.state_at(id, end_ms).ok()?))
+        Ok(Moment(wall.0 + lead_ms))
     }
 
     /// The moment of the last entry of any group.
@@ -123,7 +163,7 @@ impl StoppedNodes {
             true => "",
             false => "; --prefix or --partial do without",
         };
-        let (BackupError::Uncovered(gap) | BackupError::Torn { what: gap, .. }) = error else {
+        let BackupError::Uncovered(gap) = error else {
             return error.into();
         };
         let groups = self.nodes.iter().flat_map(StoppedNode::groups);
@@ -131,7 +171,7 @@ impl StoppedNodes {
             .filter_map(|it| self.earliest(it))
             .max()
             .unwrap_or_default();
-        let first = self.clocks.point(first);
+        let first = self.wall_clocks().point(first);
         anyhow!(
             "{}. Nothing was restored. The files reach back to \"{first}\". Each group needs the directory of \
              a member, and open prefixes a backup{way_out}",
@@ -167,7 +207,23 @@ impl History for StoppedNodes {
     }
 
     fn wall_clocks(&self) -> ClockHistory {
-        self.clocks.clone()
+        let sample = ClockSample {
+            lead_ms: self.lead_ms(self.now),
+            offset_ms: 0,
+        };
+        ClockHistory::of(Moment(0), sample)
+    }
+
+    fn clocks_of(&self, stream: StreamId) -> Option<(ClockHistory, Moment)> {
+        let StreamId::Group(id) = stream else {
+            return None;
+        };
+        let end = self.ends.get(&GroupId(id))?;
+        let sample = ClockSample {
+            lead_ms: end.lag_ms - end.settled.0,
+            offset_ms: end.restored.get().0,
+        };
+        Some((ClockHistory::of(end.at, sample), end.at))
     }
 
     fn orphaned_groups(&self) -> Vec<GroupId> {
@@ -207,21 +263,39 @@ impl History for StoppedNodes {
         let node = node.ok_or_else(|| {
             BackupError::Uncovered(format!(
                 "no directory has group {id} at {}",
-                self.clocks.wall(at)
+                self.wall_clocks().wall(at)
             ))
         })?;
-        // In this order, only one state is in memory.
-        let settled = self.final_offset(id, at);
-        let mut state = node
-            .state_at(id, at.0)
-            .map_err(|it| BackupError::Refused(it.to_string()))?;
-        let settled = settled.unwrap_or_else(|| self.present_offset(&state));
+        let replay = |from_oldest| {
+            let mut trail: Option<CommitTrail> = None;
+            let mut observe = |state: &State, at_ms: i64, entry: &[u8]| match &mut trail {
+                Some(trail) => trail.note(state, Moment(at_ms), entry),
+                None => trail = Some(CommitTrail::begin(state, Moment(at_ms))),
+            };
+            let state = node.replay(id, at.0, from_oldest, &mut observe);
+            let state = state.map_err(|it| BackupError::Refused(it.to_string()))?;
+            Ok::<_, BackupError>((state, trail))
+        };
+        // Directories may be of different times, and a later checkpoint hides what an earlier one lacks.
+        let long = match self.nodes.len() > 1 && self.ends.len() > 1 {
+            true => replay(true).ok().map(|it| (it.0.applied, it.1)),
+            false => None,
+        };
+        let (mut state, trail) = replay(false)?;
+        let trail = long
+            .filter(|it| it.0 == state.applied)
+            .map_or(trail, |it| it.1);
+        let end = self.ends.get(&id);
+        let settled = end.map_or_else(|| self.present_offset(&state), |it| it.settled);
         // The logged offset may be that of a clock error. It is, if it puts the moment into the future.
         let logged = state.keyspace.clock_offset;
         if settled > logged || logged.visible(state.time_ms) > self.now.0 {
             state.keyspace.clock_offset = settled;
         }
-        Ok((state, None))
+        if let Some(end) = end {
+            end.restored.set(state.keyspace.clock_offset);
+        }
+        Ok((state, trail))
     }
 
     fn copies(&self, id: StreamId, _: Moment, _: &mut dyn Watcher) -> Result<Archive, BackupError> {

@@ -154,13 +154,31 @@ impl StoppedNode {
     /// # Errors
     /// The files do not reach back so far, or cannot be used.
     pub fn state_at(&self, group: GroupId, moment_ms: i64) -> Result<State, RecoverError> {
+        self.replay(group, moment_ms, false, &mut |_, _, _| {})
+    }
+
+    /// The same, from the newest or the oldest checkpoint. `observe` gets the first state and each
+    /// later one, with its moment and the entry that has led to it.
+    ///
+    /// # Errors
+    /// The files do not reach back so far, or cannot be used.
+    pub fn replay(
+        &self,
+        group: GroupId,
+        moment_ms: i64,
+        from_oldest: bool,
+        observe: &mut impl FnMut(&State, i64, &[u8]),
+    ) -> Result<State, RecoverError> {
         let (mut refused, progress) = (String::new(), LoadProgress::default());
         let tier = Arc::<NodeTier>::default().open(
             group,
             self.data.group_checkpoint_path(group),
             false,
         )?;
-        let points = self.starting_points(group, &mut refused);
+        let mut points = self.starting_points(group, &mut refused);
+        if from_oldest {
+            points.reverse();
+        }
         for point in points.iter().filter(|it| it.moment_ms <= moment_ms) {
             let read = |path| {
                 read_checkpoint(path, Some(tier.clone()), &progress, &AtomicBool::new(false))
@@ -170,7 +188,10 @@ impl StoppedNode {
                 .as_deref()
                 .map_or(Ok(State::empty()), |it| read(it).map(|it| it.1))
             {
-                Ok(state) => return self.apply_rest(group, state, moment_ms),
+                Ok(state) => {
+                    observe(&state, point.moment_ms, &[]);
+                    return self.apply_rest(group, state, moment_ms, observe);
+                }
                 Err(error) => refused += &format!("; {error}"),
             }
         }
@@ -250,6 +271,7 @@ impl StoppedNode {
         group: GroupId,
         mut state: State,
         moment_ms: i64,
+        observe: &mut impl FnMut(&State, i64, &[u8]),
     ) -> Result<State, RecoverError> {
         let Some(wal) = &self.wal else {
             return Ok(state);
@@ -276,6 +298,7 @@ impl StoppedNode {
                         &counters,
                     )?;
                     drop((state.keyspace.take_garbage(), state.waiters.take_woken()));
+                    observe(&state, moment_of(entry), entry);
                     if let (Some(next), Some(meta)) = (&state.configuration, &self.groups[&group])
                         && next.id > meta.configuration().id
                         && index >= meta.decided()

@@ -22,6 +22,8 @@ fn an_ambiguous_value_is_refused_with_its_cause() {
         ("backup-to", "off|No| NONE |''|/a,eu=off", "an empty value"),
         ("backup-to", "b/p|s3:b|S3//b|s3;//b|//b", "s3://bucket"),
         ("backup-to", "b?region=x|/b?region=x", "s3://bucket"),
+        ("backup-to", "./a;./b|/a /b|./a:./b|/a;eu=./b", "commas"),
+        ("backup-to", "s3://a/p;s3://b|s3://a/p; /b", "commas"),
         ("backup-to", "~/b|$HOME/b", "literally"),
         ("backup-keep", "6M| 6 M |1Y6M|1M15d", "months"),
     ] {
@@ -39,6 +41,7 @@ fn a_clear_value_is_accepted_in_any_case() {
     let store = Store::new(Settings::default(), None);
     for (name, values) in [
         ("backup-to", "b|b/|/off|./off|../b|S3://b/p|file://b|eu=/b|"),
+        ("backup-to", "/a b|file:///a;/b|s3://b?endpoint=http://h:1/"),
         ("backup-keep", "6m|7D|6MIN|6Months|500MS|1H30M|5M30S"),
         ("backup-interval", "5M"),
     ] {
