@@ -9,12 +9,14 @@
 //! `layout` names them. `writer` and `upload` add to a backup, and `retention` removes from it.
 //! `generation` and `catalog` read it, for `restore` and `verify`. A `fork` records that a copy of a
 //! node has taken over the backup. `clocks` relates moments to wall time. An `inventory` has the objects
-//! that an upload relies on. A `tenure` shows which cluster has uploaded a moment.
+//! that an upload relies on, and an `audit` looks for those of earlier moments. A `tenure` shows which
+//! cluster has uploaded a moment.
 //!
 //! Not here: nodes. They provide a [`upload::StreamSource`], and decide who uploads.
 
 #![forbid(unsafe_code)]
 
+pub mod audit;
 pub mod catalog;
 pub mod clocks;
 mod error;

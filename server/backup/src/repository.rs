@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::inventory::Inventory;
 use crate::layout::{HEADS, NodeHead, numbers};
 use crate::object::{self, BackupKey, FORMAT_VERSION, Unreadable};
-use crate::store::{DirectoryStore, MemoryStore, ObjectSizes, S3Store, Store};
+use crate::store::{DirectoryStore, MemoryStore, ObjectSizes, PacedStore, S3Store, Store};
 use crate::target::{Location, Target};
 
 /// Number of objects that are fetched at once from a bucket, and from a disk.
@@ -84,6 +84,14 @@ impl Repository {
             last_read: Arc::default(),
             inventory: None,
         }
+    }
+
+    /// A reader that waits for a turn before each request, and fails once there can be no more.
+    #[must_use]
+    pub fn paced(&self, turns: mpsc::Receiver<()>) -> Self {
+        let (store, turns) = (self.store.clone(), Mutex::new(turns));
+        let paced = Arc::new(PacedStore { store, turns });
+        Self::on(paced, &self.place, self.key.clone())
     }
 
     /// Keeps what it fetches from a bucket in a directory, where another run finds it.

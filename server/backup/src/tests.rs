@@ -1,5 +1,6 @@
 //! Uploads of a model log. Each entry increments a counter, so a restore shows how many it has.
 
+mod audits;
 mod bucket;
 mod clock_errors;
 mod copies;

@@ -73,3 +73,18 @@ fn a_quiet_group_is_sealed_without_being_woken() {
     })
     .unwrap();
 }
+
+#[test]
+fn a_cluster_rests_while_a_minority_is_down() {
+    let directory = server::directory().unwrap();
+    let target = path_in(&directory, "backup");
+    let mut cluster = Cluster::start(&Options::direct(3)).unwrap();
+    let client = &mut cluster.lines(1);
+    let setting = format!("CONFIG CLUSTER SET backup-to {target}");
+    run_all(client, &["SET a 1", &setting]);
+    await_status(client, "ok");
+    cluster.kill(3).unwrap();
+    wait_until("an age of zero", || is_idle(client)).unwrap();
+    let restored = restored_node(&[&target], 0);
+    assert_eq!(restored.lines().call("GET a"), "$1|1");
+}

@@ -2,6 +2,7 @@
 
 mod directory;
 mod memory;
+mod paced;
 mod s3;
 
 use std::collections::BTreeMap;
@@ -12,6 +13,7 @@ use bailiwick_runtime::wait;
 
 pub(crate) use directory::DirectoryStore;
 pub(crate) use memory::MemoryStore;
+pub(crate) use paced::PacedStore;
 pub(crate) use s3::S3Store;
 
 /// Time in which another writer that has found a name free is expected to have written it.

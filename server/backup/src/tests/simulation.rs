@@ -1,7 +1,7 @@
 //! A cluster uploads to a target that misbehaves, beside a copy of itself and another database.
 //!
 //! 1. What is called safe restores to the model, by moment and by wall time, until it is pruned.
-//!    Damage to the target voids that, until a full check period has passed.
+//!    After damage, the status has a full check period to withdraw the moments that are lost.
 //! 2. A restore without a warning is never wrong.
 //! 3. Once the faults end, the present becomes safe.
 //!
@@ -16,6 +16,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use bailiwick_harness::seeds::seeds;
 
 use super::*;
+use crate::audit::StreamAudit;
 use crate::layout::{FORKS, OWNER};
 use crate::upload::IDLE_REST;
 use crate::upload::seeded::seed_uploads;
@@ -28,13 +29,15 @@ const DAY_MS: i64 = 86_400_000;
 /// One for each episode of a run.
 const STEPS_MS: [i64; 6] = [1000, 7000, 90_000, 3_600_000, DAY_MS, 365 * DAY_MS];
 /// What has to occur, or the runs prove little.
-const CASES: [&str; 24] = [
+const CASES: [&str; 26] = [
     "refused request",
     "throttled request",
     "lost answer",
     "lost object",
     "truncated object",
     "reported loss",
+    "loss found by an audit",
+    "promise that outlasts damage",
     "rival",
     "takeover by a copy",
     "fork",
@@ -84,7 +87,10 @@ struct Simulation {
     checked_since: Option<Moment>,
     pruned_until: Moment,
     has_damaged: bool,
+    damaged_at: Moment,
     has_lost_heads: bool,
+    /// Objects whose damage no listing shows without their former size.
+    shortened: BTreeSet<String>,
     promises: BTreeSet<Promise>,
     stream_promises: BTreeSet<(Moment, usize)>,
     cases: BTreeSet<&'static str>,
@@ -182,7 +188,9 @@ impl Simulation {
             checked_since: Some(Moment(0)),
             pruned_until: Moment(0),
             has_damaged: false,
+            damaged_at: Moment(0),
             has_lost_heads: false,
+            shortened: BTreeSet::new(),
             promises: BTreeSet::new(),
             stream_promises: BTreeSet::new(),
             cases: BTreeSet::new(),
@@ -369,8 +377,11 @@ impl Simulation {
         if !hit.is_empty() {
             self.has_lost_heads |= hit.iter().any(|it| it.contains("head"));
             (self.has_damaged, self.checked_since) = (true, None);
-            self.promises.clear();
-            self.stream_promises.clear();
+            self.damaged_at = self.time.now();
+            if cut_bytes == Some(1) {
+                let unread = hit.iter().filter(|it| !it.contains("head"));
+                self.shortened.extend(unread.cloned());
+            }
             self.note(
                 cut_bytes.map_or("lost object", |_| "truncated object"),
                 (cut_bytes, kind, rate, hit),
@@ -420,13 +431,67 @@ impl Simulation {
         self.note("recovery", ());
         self.cluster.set_fault_rate(0);
         self.await_safety();
-        if self.checked_since.is_none() {
+        let has_new_damage = self.checked_since.is_none();
+        if has_new_damage {
             self.scan();
             self.busy_round();
             self.checked_since = Some(self.time.now());
         }
         self.await_safety();
+        let intact_since = self.audit();
+        if has_new_damage {
+            self.withdraw_promises(intact_since);
+        }
         self.check_promises();
+    }
+
+    /// The first moment that the status claims for each group, on a node that remembers no audit.
+    fn audit(&mut self) -> [Moment; GROUPS] {
+        let store = store_of(
+            &self.objects,
+            self.is_remote,
+            &mut fastrand::Rng::with_seed(0),
+        );
+        let repository = Repository::on(store, "test", None);
+        std::array::from_fn(|id| {
+            let audit = StreamAudit::default().repeat(&repository, StreamId::Group(id as u32));
+            let audit = audit.unwrap();
+            self.note("audit", (id, &audit));
+            if let Some(loss) = audit.loss(self.pruned_until.max(self.time.now().before(KEEP))) {
+                assert!(self.has_damaged, "{loss}");
+                self.count("loss found by an audit");
+            }
+            audit.intact_since().unwrap_or(Moment::END)
+        })
+    }
+
+    /// Keeps what the status still claims after damage, and all that it has promised since its check.
+    fn withdraw_promises(&mut self, intact_since: [Moment; GROUPS]) {
+        let checked = self.checked_since.unwrap();
+        self.shortened
+            .retain(|it| self.objects.0.lock().contains_key(it));
+        let floor = match self.stopped_copies.last() {
+            _ if !self.shortened.is_empty() => checked,
+            // A copy may have filled the loss with its own past.
+            Some(copy) if self.cases.contains("takeover by a copy") => copy.0,
+            _ => Moment(0),
+        };
+        let first = intact_since.map(|it| it.max(floor).min(checked));
+        self.stream_promises.retain(|it| it.0 >= first[it.1]);
+        for mut promise in std::mem::take(&mut self.promises) {
+            // The record of its clocks was in the heads.
+            promise.is_clock_wrong |= self.has_lost_heads && promise.at < checked;
+            if first.iter().all(|it| promise.at >= *it) {
+                self.promises.insert(promise);
+            }
+        }
+        if self
+            .promises
+            .first()
+            .is_some_and(|it| it.at < self.damaged_at)
+        {
+            self.count("promise that outlasts damage");
+        }
     }
 
     fn await_safety(&mut self) {
@@ -500,7 +565,7 @@ impl Simulation {
     fn note_status(&mut self, promise: Promise) {
         let first = self
             .checked_since
-            .unwrap_or(Moment::END)
+            .unwrap_or(self.damaged_at)
             .max(self.pruned_until);
         let mut current = BTreeSet::new();
         for (&id, upload) in self.cluster.uploads() {

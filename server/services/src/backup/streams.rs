@@ -89,6 +89,21 @@ fn boot_ms() -> i64 {
     (boot_ns() / 1_000_000).cast_signed()
 }
 
+/// Repeats a seal during which the group's time has jumped ahead of boot time. A member that had not
+/// yet heard its leader's time would record the difference as a step.
+fn seal_without_jump(
+    ahead_of_boot_ms: impl Fn() -> i64,
+    seal: impl Fn() -> Result<Head, Error>,
+) -> Result<Head, Error> {
+    loop {
+        let before_ms = ahead_of_boot_ms();
+        let head = seal()?;
+        if ahead_of_boot_ms() - before_ms <= STEP_MS {
+            return Ok(head);
+        }
+    }
+}
+
 /// The numbers and names of all groups.
 pub(super) fn all_groups(core: &NodeCore) -> BTreeMap<u32, String> {
     let mut groups = BTreeMap::from([(ROOT_GROUP.0, core.root_name().to_owned())]);
@@ -146,6 +161,14 @@ impl LocalStream {
             Self::Group(group) => (group.last_applied(), 0),
             Self::Open(it) => (it.position().map_or(0, |it| it.0), it.clock_offset_ms()),
         }
+    }
+
+    /// The present moment.
+    pub(super) fn now(&self) -> Moment {
+        Moment(match self {
+            Self::Group(group) => CausalClock::of_process().moment_at(group.now_ms()),
+            Self::Open(copies) => copies.position().map_or(i64::MAX, |it| it.1),
+        })
     }
 
     pub(super) fn title(&self, core: &NodeCore) -> String {
@@ -212,11 +235,6 @@ impl TappedStream {
         if group.last_applied() != self.sealed_index || !(self.is_up_to_date)(group) {
             catch_up(core, std::slice::from_ref(group)).map_err(refused)?;
         }
-        // A member that had not yet heard its leader's time would record the difference as a step.
-        let expected_ms = now_ms + (boot_ms() - sealed_at_ms);
-        if group.now_ms() - expected_ms > STEP_MS {
-            return self.seal_group(group, at_least);
-        }
         let (state, tuning) = (group.state(), group.tuning());
         let offset_ms = state.keyspace.clock_offset.0;
         // Below level 8, a group's time stays ahead of clocks that were set back.
@@ -260,7 +278,10 @@ impl TappedStream {
 impl StreamSource for TappedStream {
     fn seal(&mut self, at_least: Moment) -> Result<Head, Error> {
         let head = match &self.stream {
-            LocalStream::Group(group) => self.seal_group(group, at_least)?,
+            LocalStream::Group(group) => seal_without_jump(
+                || group.now_ms() - boot_ms(),
+                || self.seal_group(group, at_least),
+            )?,
             LocalStream::Open(copies) => {
                 CausalClock::of_process().raise(at_least.0);
                 let before_ms = copies.steady_ms();
@@ -348,5 +369,27 @@ impl StreamSource for TappedStream {
             },
             LocalStream::Open(copies) => Ok(Box::new(OpenContent::begin(copies)?)),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[test]
+    fn a_seal_is_repeated_if_its_read_teaches_the_group_its_time() {
+        for (leader_ms, sealed_ms) in [(8000, 8000), (STEP_MS, 0), (-8000, 0)] {
+            let time_ms = Cell::new(0);
+            let seal = || {
+                Ok(Head {
+                    sealed: Moment(time_ms.replace(leader_ms)),
+                    ..Head::default()
+                })
+            };
+            let head = seal_without_jump(|| time_ms.get(), seal).unwrap();
+            assert_eq!(head.sealed, Moment(sealed_ms));
+        }
     }
 }

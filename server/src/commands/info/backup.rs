@@ -24,6 +24,9 @@ pub(super) fn section(node: &Node, lines: &mut Lines) {
     lines.field("backup_status", status);
     lines.field("backup_age_ms", age_ms);
     lines.field("backup_check_age_ms", report.check_age_ms);
+    let uploaded = streams.iter().filter(|it| it.is_uploader);
+    let intact_ms = uploaded.map(|it| it.intact_ms).min().flatten();
+    lines.field("backup_intact_ms", intact_ms.map_or(-1, u64::cast_signed));
     lines.counters(counters::backup::ALL, &report);
     lines.field(
         "backup_forks",

@@ -3,11 +3,13 @@
 //! One thread (`supervisor`) follows the settings, and decides by the reports of the other members
 //! (`peers`) which streams this node uploads. Each of these has a thread of its own (`uploader`).
 //! `read_back` makes sure that all nodes write to the same place, and `scans` that it loses nothing.
+//! `audits` does that for earlier moments.
 //! `activity` lets all of them rest while the cluster is idle, and `leaders` lets quiet groups rest.
 //!
 //! *Invariant: no thread that clients or groups need ever waits for a target.*
 
 mod activity;
+mod audits;
 mod identity;
 mod leaders;
 mod peers;
@@ -66,7 +68,7 @@ pub struct BackupReport {
     pub check_age_ms: u64,
     /// True if something has just changed on this node.
     pub(crate) is_active: bool,
-    /// True if a node that this one asks is active, or does not answer.
+    /// True if a node that this one asks is active, or if silent ones may be.
     pub(crate) sees_activity: bool,
     /// Whether moments differ from the root group's wall time; only from its uploader.
     pub(crate) root_has_lead: Option<bool>,
@@ -96,6 +98,8 @@ pub struct StreamReport {
     pub defect: Option<String>,
     /// The last object that the target has lost, which earlier moments may need.
     pub loss: Option<String>,
+    /// How far back the target has all of its objects, once this node has audited it.
+    pub intact_ms: Option<u64>,
 }
 
 impl StreamReport {

@@ -158,6 +158,7 @@ mod tests {
             fork: None,
             defect: None,
             loss: None,
+            intact_ms: None,
         };
         let (restarted, informed) = (row(false, false, 1), row(true, false, 9000));
         assert_eq!(backup_age(&[]), Duration::MAX);

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use bailiwick_backup::Error;
 use bailiwick_backup::upload::{Inventory, scan_page};
-use bailiwick_backup::{Error, Repository};
 use bailiwick_runtime::{Task, threads};
 
+use super::audits::TargetAudits;
 use super::uploader::UploadSetup;
 
 /// The pause before the first page of a target, and before each further one.
@@ -25,6 +26,8 @@ pub(super) struct TargetScans {
     cursor: String,
     running: Option<JoinHandle<Result<Option<String>, Error>>>,
     page_ended: Instant,
+    /// True if the last turn went to an audit, which adds no requests to those of an idle cluster.
+    has_yielded: bool,
     pass_began: Option<Instant>,
     /// The start of the last complete pass over all targets.
     pub(super) checked: Instant,
@@ -39,6 +42,7 @@ impl TargetScans {
             cursor: String::new(),
             running: None,
             page_ended: Instant::now(),
+            has_yielded: false,
             pass_began: None,
             checked: Instant::now(),
             failure: None,
@@ -47,7 +51,12 @@ impl TargetScans {
     }
 
     /// Notes the end of a page, and begins one that is due.
-    pub(super) fn tend(&mut self, setup: &UploadSetup, mut all: Inventories) {
+    pub(super) fn tend(
+        &mut self,
+        setup: &UploadSetup,
+        mut all: Inventories,
+        audits: &mut TargetAudits,
+    ) {
         if let Some(thread) = self.running.take_if(|it| it.is_finished()) {
             let outcome = thread.join().expect("a panic ends the process");
             self.note(outcome);
@@ -64,6 +73,11 @@ impl TargetScans {
         if self.page_ended.elapsed() >= self.pause(setup)
             && let Ok(repository) = setup.repositories[target].clone()
         {
+            self.has_yielded = !self.has_yielded && setup.saves_requests() && audits.give_turn();
+            if self.has_yielded {
+                self.page_ended = Instant::now();
+                return;
+            }
             let cursor = self.cursor.clone();
             let run = move || scan_page(&repository, &inventories, &cursor);
             self.pass_began.get_or_insert_with(Instant::now);
@@ -96,7 +110,7 @@ impl TargetScans {
             true => (TARGET_PAUSE, keep / 4),
             false => (PAGE_PAUSE, keep / 50),
         };
-        match setup.idle().is_some() && setup.repositories().any(Repository::is_remote) {
+        match setup.saves_requests() {
             true => IDLE_PAUSE.min(longest),
             false => usual.min(longest),
         }

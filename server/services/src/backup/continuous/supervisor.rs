@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use bailiwick_backup::audit::StreamAudit;
 use bailiwick_backup::layout::StreamId;
 use bailiwick_backup::target::list_text;
 use bailiwick_backup::upload::IDLE_REST;
@@ -19,6 +20,7 @@ use bailiwick_runtime::{Task, Wait, threads};
 use bailiwick_settings::config::BackupSettings;
 
 use super::activity::ClusterActivity;
+use super::audits::TargetAudits;
 use super::peers::PeerReports;
 use super::read_back::ReadBack;
 use super::scans::{Inventories, TargetScans};
@@ -61,6 +63,7 @@ pub(super) struct BackupSupervisor {
     prune_failure: Option<(u32, Error)>,
     read_back: ReadBack,
     scans: TargetScans,
+    audits: TargetAudits,
     activity: ClusterActivity,
     key_read_at: Instant,
 }
@@ -94,6 +97,7 @@ impl BackupSupervisor {
             prune_failure: None,
             read_back: ReadBack::new(),
             scans: TargetScans::new(),
+            audits: TargetAudits::default(),
             activity: ClusterActivity::default(),
             key_read_at: Instant::now(),
         }
@@ -111,6 +115,8 @@ impl BackupSupervisor {
             Task::shared("backup-key").withdraw();
         }
         if self.settings != *settings {
+            // What a shorter `backup-keep` has pruned is no loss.
+            self.audits = TargetAudits::default();
             self.settings.clone_from(settings);
             self.activity.note_change();
         }
@@ -127,7 +133,10 @@ impl BackupSupervisor {
         if !self.core.attention.has(Condition::Loading) {
             let streams = LocalStream::all(&self.core);
             self.activity.observe(&streams, &self.users);
-            let is_idle = self.activity.is_idle(&self.core, &self.peers, &mut report);
+            let longest_rest = self.rest(settings.targets.len());
+            let is_idle = self
+                .activity
+                .is_idle(&self.core, &self.peers, longest_rest, &mut report);
             if let Ok(setup) = &setup {
                 setup.set_rest(is_idle.then(|| self.rest(self.inventories().len())));
             }
@@ -155,7 +164,12 @@ impl BackupSupervisor {
                 self.activity.note_change();
             }
             let inventories = self.inventories();
-            self.scans.tend(setup, inventories);
+            self.scans.tend(setup, inventories, &mut self.audits);
+            let uploaded = self
+                .streams
+                .iter()
+                .filter_map(|(id, it)| Some((*id, it.uploader.as_ref()?.outcome().inventory?.0)));
+            self.audits.tend(setup, &uploaded.collect());
             report.check_age_ms = self.scans.checked.elapsed().as_millis() as u64;
             report.prune_error = self.note_pruning();
             self.prune_if_due(setup);
@@ -192,6 +206,7 @@ impl BackupSupervisor {
             is_settled: None,
             has_other_uploader: false,
         });
+        let (audit, keep) = (self.audits.of(id), self.settings.keep);
         let (mut is_due, mut defect) = (true, None);
         let idle = setup.as_ref().ok().and_then(|it| it.idle());
         let (mut is_current, mut is_settled) = (false, None);
@@ -261,7 +276,8 @@ impl BackupSupervisor {
                     "the backup has lost an object, and is repaired"
                 );
             }
-            (watched.loss, defect) = (outcome.loss, outcome.damage);
+            let earlier = || Some(audit?.loss(stream.now().before(keep))?.to_string());
+            (watched.loss, defect) = (outcome.loss.or_else(earlier), outcome.damage);
             is_settled = Some(outcome.is_settled && error.is_none());
             if let (Some(period), Some(safe), Some(true)) = (idle, outcome.safe, is_settled) {
                 is_current |= outcome.idle == idle && safe.elapsed() < period.rest + REST_OVERRUN;
@@ -311,6 +327,9 @@ impl BackupSupervisor {
             fork: watched.fork.clone().filter(|_| watched.uploader.is_some()),
             defect,
             loss: watched.loss.clone().filter(|_| watched.uploader.is_some()),
+            intact_ms: audit
+                .and_then(StreamAudit::intact_since)
+                .map(|it| stream.now().since(it).min(keep).as_millis() as u64),
         }
     }
 

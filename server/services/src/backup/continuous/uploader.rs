@@ -15,7 +15,7 @@ use bailiwick_backup::upload::{
 };
 use bailiwick_backup::{BackupKey, Error, Repository};
 use bailiwick_cluster::NodeCore;
-use bailiwick_replication::{CausalClock, Level};
+use bailiwick_replication::Level;
 use bailiwick_runtime::{threads, wait};
 use bailiwick_settings::config::BackupSettings;
 use parking_lot::Mutex;
@@ -144,6 +144,11 @@ impl UploadSetup {
 
     pub(super) fn idle(&self) -> Option<IdlePeriod> {
         *self.idle.lock()
+    }
+
+    /// Whether the cluster is idle, and requests are billed.
+    pub(super) fn saves_requests(&self) -> bool {
+        self.idle().is_some() && self.repositories().any(Repository::is_remote)
     }
 
     /// Lets the uploaders rest for this long between rounds, or wakes them.
@@ -385,10 +390,7 @@ impl UploadLoop {
         let succeeded = self.upload.as_ref().filter(|_| outcome.is_ok());
         let upload = self.upload.as_ref().map(|it| &it.1);
         let moment = upload.and_then(Upload::safe);
-        let now = Moment(match &self.stream {
-            LocalStream::Group(group) => CausalClock::of_process().moment_at(group.now_ms()),
-            LocalStream::Open(copies) => copies.position().map_or(i64::MAX, |it| it.1),
-        });
+        let now = self.stream.now();
         *self.flags.outcome.lock() = UploadOutcome {
             moment,
             safe: moment.and_then(|it| Instant::now().checked_sub(now.since(it))),
