@@ -23,6 +23,10 @@ pub(super) const LOOKS: [&[&str]; 9] = [
     &["XINFO", "STREAM", "*", "FULL", "COUNT", "0"],
 ];
 
+/// Redis's SORT tests `errno` without clearing it, so it refuses good numbers after any client's
+/// command has parsed one like 5e-324. This command clears it, and changes nothing.
+const CLEAR_ERRNO: [&str; 5] = ["ZADD", "referee:absent", "XX", "0", "member"];
+
 /// The two servers.
 pub struct Pair {
     pub(super) way: &'static Way,
@@ -182,6 +186,8 @@ pub(crate) struct Referee {
     theirs: Client,
     protocol: Protocol,
     queued: Vec<Vec<Vec<u8>>>,
+    /// For each command in Redis's queue, whether it is a step and not [`CLEAR_ERRNO`].
+    are_steps: Vec<bool>,
     /// The first command that Redis did not queue, and its error.
     cause: Option<(Vec<Vec<u8>>, Vec<u8>)>,
 }
@@ -193,6 +199,7 @@ impl Referee {
             theirs,
             protocol,
             queued: Vec::new(),
+            are_steps: Vec::new(),
             cause: None,
         }
     }
@@ -203,8 +210,8 @@ impl Referee {
         batch: &[Step],
         ours: Vec<Option<Vec<u8>>>,
     ) -> Result<Option<Difference>> {
-        let theirs = self.theirs.exchange(batch).context("Redis")?;
-        for ((step, ours), theirs) in batch.iter().zip(ours).zip(theirs.into_iter().flatten()) {
+        let theirs = self.ask(batch).context("Redis")?;
+        for ((step, ours), theirs) in batch.iter().zip(ours).zip(theirs) {
             self.note(step, &theirs);
             if let Some(ours) = ours.filter(|ours| !self.agree(step, ours, &theirs)) {
                 let step = step.clone();
@@ -212,6 +219,37 @@ impl Referee {
             }
         }
         Ok(None)
+    }
+
+    /// Returns Redis's replies to the steps, with `errno` cleared before each SORT.
+    fn ask(&mut self, batch: &[Step]) -> Result<Vec<Vec<u8>>> {
+        let sorts = |step: &Step| step.is("SORT") || step.is("SORT_RO");
+        let mut replies = Vec::new();
+        // Redis reads both at once if they begin a write, so no other client gets between them.
+        for part in batch.chunk_by(|_, next| !sorts(next)) {
+            let mut sent = Vec::from_iter(sorts(&part[0]).then(|| Step::new(0, &CLEAR_ERRNO)));
+            let added = sent.len();
+            sent.extend_from_slice(part);
+            let received = self.theirs.exchange(&sent)?;
+            for (at, mut reply) in received.into_iter().flatten().enumerate() {
+                if reply == b"+QUEUED\r\n" {
+                    self.are_steps.push(at >= added);
+                } else if sent[at].is("MULTI") && reply == b"+OK\r\n" {
+                    self.are_steps.clear();
+                } else if sent[at].is("EXEC") && self.are_steps.contains(&false) {
+                    reply = self.only_of_steps(&reply).unwrap_or(reply);
+                }
+                replies.extend((at >= added).then_some(reply));
+            }
+        }
+        Ok(replies)
+    }
+
+    /// The reply to EXEC without those to [`CLEAR_ERRNO`]; `None` if the transaction did not run.
+    fn only_of_steps(&self, reply: &[u8]) -> Option<Vec<u8>> {
+        let all = rules::elements(reply, self.protocol)?.into_iter();
+        let kept = Vec::from_iter(all.zip(&self.are_steps).filter(|it| *it.1).map(|it| it.0));
+        Some([format!("*{}\r\n", kept.len()).into_bytes(), kept.concat()].concat())
     }
 
     /// Follows the transaction by Redis's reply.
@@ -255,5 +293,34 @@ impl Referee {
             (Ok(ours), Ok(theirs)) => rules::equivalent(words, &ours, &theirs),
             _ => false,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sort_is_judged_without_the_errno_of_earlier_commands() {
+        let redis = Launch::redis().unwrap().start().unwrap();
+        let mut referee = Referee::new(redis.connect().unwrap(), Protocol::Resp2);
+        let mut agrees = |line: &str, reply: &str| {
+            let step = Step::new(0, &Vec::from_iter(line.split(' ')));
+            let ours = vec![Some(format!("{reply}\r\n").into_bytes())];
+            referee.compare(&[step], ours).unwrap().is_none()
+        };
+        for (line, reply) in [
+            ("RPUSH list 1 1 3 inf", ":4"),
+            ("ZADD tiny 5e-324 a", ":1"),
+            ("SORT list STORE sorted", ":4"),
+            ("MULTI", "+OK"),
+            ("ZADD tiny 5e-324 b", "+QUEUED"),
+            ("SORT list STORE sorted", "+QUEUED"),
+            ("EXEC", "*2\r\n:1\r\n:4"),
+            ("RPUSH list 1e999", ":5"),
+        ] {
+            assert!(agrees(line, reply), "{line}");
+        }
+        assert!(!agrees("SORT list STORE sorted", ":5"));
     }
 }
