@@ -224,6 +224,12 @@ impl GroupReplicas {
         self.all().values().any(|group| group.is_disk_stalled())
     }
 
+    /// Whether that is so for any watched write, including those in the background.
+    #[must_use]
+    pub fn has_stalled_write(&self) -> bool {
+        self.is_disk_stalled() || self.hooks.disk_space.background.is_stalled()
+    }
+
     /// How to record the commands that scripts call on behalf of clients.
     #[must_use]
     pub fn wants_calls(&self) -> CallRecording {

@@ -104,8 +104,11 @@ static GROUPS: &[Metric<GroupSample>] = &[
     ),
     (
         "bailiwick_log_stalled",
-        "1 while a write to the log does not end.",
-        |it| Some(it.group.is_disk_stalled().into()),
+        "1 while a write to the log or to the journal of an open prefix, or its sync, does not end.",
+        |it| {
+            let background = &it.group.disk_space().background;
+            Some((it.group.is_disk_stalled() || background.is_stalled()).into())
+        },
     ),
     (
         "bailiwick_checkpoints_total",

@@ -123,6 +123,9 @@ pub(crate) struct DiskReport {
     /// True while a log takes no writes.
     pub(crate) full: bool,
     pub(crate) checkpoint_failed: bool,
+    /// True while a write or a sync does not end.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) stalled: bool,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -315,6 +318,7 @@ fn of_disk(node: &Node) -> Option<DiskReport> {
         size_bytes,
         reserve_bytes: node.settings.load().disk_reserve_bytes,
         full: any(|it| it.totals().refused_commits.load(Ordering::Relaxed) > 0),
+        stalled: node.core.group_replicas.has_stalled_write(),
         // A node that has left a group writes no further checkpoint of it.
         checkpoint_failed: any(|it| {
             it.standing().takes_part() && it.checkpoints().status().last_failed

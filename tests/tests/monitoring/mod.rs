@@ -8,6 +8,7 @@ mod hotkeys;
 mod metrics;
 pub(crate) mod scrape;
 mod slowlog;
+mod stalls;
 mod status;
 mod traces;
 

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use bailiwick_authority::authority::OpenStage;
 use bailiwick_cluster::open_replicas::OpenReplica;
-use bailiwick_group::group::{Fsync, SYNC_INTERVAL, stop_process};
+use bailiwick_group::group::{BackgroundWrites, Fsync, SYNC_INTERVAL, stop_process};
 use bailiwick_replication::DataDir;
 use bailiwick_runtime::{Task, rare, wait};
 
@@ -48,7 +48,7 @@ pub(super) struct JournalWriter<'a> {
 
 impl<'a> JournalWriter<'a> {
     /// Runs until the replica is closed.
-    pub(super) fn run(replica: &'a OpenReplica, journal: Journal) {
+    pub(super) fn run(replica: &'a OpenReplica, journal: Journal, background: &BackgroundWrites) {
         let now = Instant::now();
         let mut writer = Self {
             replica,
@@ -64,6 +64,7 @@ impl<'a> JournalWriter<'a> {
         };
         let snapshots = Task::new("open-snapshot");
         while writer.wait() {
+            let _watched = background.watch();
             let was_writing = writer.cursor.is_some();
             if writer.commit(false).is_err() {
                 wait::throttle(IDLE);

@@ -297,11 +297,12 @@ impl OpenSupervisor {
             has_warned: (false, false),
         };
         if let Some(journal) = journal {
+            let disk = self.node.group_replicas.hooks().disk_space;
             let replica = replica.clone();
             running
                 .threads
                 .push(threads::spawn("open-journal", move || {
-                    JournalWriter::run(&replica, journal)
+                    JournalWriter::run(&replica, journal, &disk.background)
                 })?);
         }
         running

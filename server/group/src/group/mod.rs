@@ -67,6 +67,7 @@ use checkpoint::restart::restart_process;
 pub use checkpoint::rests::Rests;
 pub use checkpoint::store::{CheckpointPiece, CheckpointStore};
 pub use cluster_level::ClusterLevel;
+pub use disk::background::{BackgroundWrites, WatchedWrite};
 pub use disk::space::{DiskSpace, SpaceClaim};
 pub use hooks::{GroupHooks, GroupThreads, ScriptNotice};
 pub use host::{Continuity, DirectoryMode, Host, HostConfig, KEY_FILE, NodeServices, RingSettings};
@@ -472,6 +473,9 @@ impl Group {
             let group = self.clone();
             let run = move || group.disk_space().run(&group);
             threads.push(threads::spawn_early("disk-space", run));
+            let group = self.clone();
+            let run = move || group.disk_space().background.run(&group);
+            threads.push(threads::spawn_early("disk-watch", run));
         }
         threads
     }
@@ -555,6 +559,7 @@ impl Group {
         self.save_clocks();
         while is_open() && wait.again_within(SYNC_INTERVAL) && is_open() {
             self.keep_idle_time();
+            let _watched = self.disk_space().background.watch();
             self.save_clocks();
             self.shared.hooks.threads.checkpoints.retry();
             if self.tuning().fsync != Fsync::Interval {

@@ -403,7 +403,7 @@ fn log(node: &Node, group: &Group, lines: &mut Lines) {
         lines.field("disk_free_bytes", free);
         lines.field("disk_total_bytes", total);
     }
-    let is_stalled = node.core.group_replicas.is_disk_stalled();
+    let is_stalled = node.core.group_replicas.has_stalled_write();
     lines.field("disk_stalled", u8::from(is_stalled));
 }
 

@@ -389,7 +389,9 @@ fn of_disk(id: u64, report: &NodeReport) -> Option<Problem> {
     let disk = report.disk.as_ref().filter(|disk| !disk.full)?;
     let data_bytes = report.memory.as_ref().map_or(0, |it| it.used_bytes);
     let enough = (disk.size_bytes / 10).min(AMPLE_DISK_BYTES + 2 * data_bytes);
-    let text = if disk.checkpoint_failed {
+    let text = if disk.stalled {
+        format!("The disk of node {id} is stalled, so recent writes are not on it.")
+    } else if disk.checkpoint_failed {
         format!("The last checkpoint of node {id} failed, so its log grows; its own log says why.")
     } else if disk.free_bytes.saturating_sub(disk.reserve_bytes) < enough {
         let (free, all) = (size(disk.free_bytes), size(disk.size_bytes));

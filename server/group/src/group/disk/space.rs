@@ -30,6 +30,7 @@ use bailiwick_replication::Wal;
 use bailiwick_runtime::{ChangeSignal, ticks, wait};
 use parking_lot::{Condvar, Mutex};
 
+use super::background::BackgroundWrites;
 use super::presence::FileWatch;
 use crate::group::memory::NodeMemory;
 use crate::group::{Group, Host};
@@ -58,6 +59,8 @@ pub struct DiskSpace {
     pub(super) lacks_files: AtomicBool,
     /// Wakes the thread that syncs the log of these groups.
     pub(crate) sync_requests: ChangeSignal,
+    /// The writes to this disk that hold up no group.
+    pub background: BackgroundWrites,
 }
 
 #[derive(Default)]
