@@ -18,6 +18,7 @@ mod cluster;
 mod compatibility;
 mod differential;
 mod durability;
+mod examples;
 mod feeds;
 mod follow;
 mod frameworks;

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
 
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::regions::{Layout, World};
@@ -66,47 +65,6 @@ fn both_sides_of_a_cut_write_also_after_a_restart_and_nothing_is_lost() {
     );
     world.wait_until_gone("c:").unwrap();
     everywhere(&world, "MGET c:n c:s", "$1|7|$2|us|");
-}
-
-/// Runs the commands of the session in the manual with redis-cli, and compares what it prints,
-/// except for times and the context.
-#[test]
-fn the_session_in_the_manual_runs_as_written() {
-    let page = include_str!("../../../../docs/guides/open-prefixes.md");
-    let session = page
-        .split("```console\n")
-        .skip(1)
-        .map(|block| block.split("```").next().unwrap());
-    let world = World::start(&Layout::three(1).with("--request-timeout", "20000")).unwrap();
-    let mut context = String::new();
-    for step in session.flat_map(|block| block.split("$ redis-cli -p 700").skip(1)) {
-        let (line, printed) = step.split_once('\n').unwrap();
-        let (node, line) = line.split_once(' ').unwrap();
-        let port = world
-            .cluster
-            .address(node.parse().unwrap())
-            .port()
-            .to_string();
-        let line = line.replace("<context>", &context);
-        let is_same =
-            |(wanted, got): (&str, &str)| got.starts_with(wanted.split('<').next().unwrap());
-        let waited = world.wait_for(&line, || {
-            let output = Command::new("redis-cli")
-                .args(["--no-raw", "-p", &port])
-                .args(line.split(' '))
-                .output()?;
-            let output = String::from_utf8(output.stdout)?;
-            let fits = printed.lines().count() == output.lines().count()
-                && printed.lines().zip(output.lines()).all(is_same);
-            anyhow::ensure!(fits, "{output}");
-            if line.starts_with("VERSIONS") {
-                context = output.rsplit('"').nth(1).unwrap().to_owned();
-            }
-            Ok(())
-        });
-        waited.unwrap();
-    }
-    assert!(!context.is_empty());
 }
 
 /// Returns a snapshot of the only open prefix on a node.
