@@ -1,11 +1,14 @@
 //! Many clients that use the same keys of several groups.
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::World;
+use bailiwick_harness::server::wait_until;
+use bailiwick_harness::wrong_clock::WrongClock;
 
-use super::{exec, three_regions};
+use super::{exec, layout, three_regions};
 
 const CLIENTS: u32 = 50;
 const ROUNDS: u32 = 6;
@@ -58,6 +61,41 @@ fn contend(world: &World, meanwhile: impl FnOnce()) {
         numbers(&world.cluster.lines(3).call("MGET eu:hot us:hot")),
         [-total, total]
     );
+}
+
+#[test]
+fn a_node_whose_clock_is_ahead_does_not_starve() {
+    const RIVALS: u32 = 16;
+    let clock = WrongClock::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let mut layout = layout();
+    // It is wrong from the start, so the node's steady time is wrong, too.
+    layout.through.extend([(3, clock.through(3_600_000))]);
+    let world = World::start(&layout).unwrap();
+    let pair = |number: u32| format!(" eu:{number} 1 us:{number} 1");
+    let wide = format!("MSET{}", String::from_iter((0..RIVALS / 2).map(pair)));
+    let mut ahead = world.cluster.lines(3);
+    let rounds = AtomicU32::new(0);
+    thread::scope(|outer| {
+        let writer = outer.spawn(|| {
+            wait_until("contention", || rounds.load(Ordering::Relaxed) > 4 * RIVALS).unwrap();
+            for _ in 0..ROUNDS {
+                assert_eq!(ahead.call(&wide), "+OK");
+            }
+        });
+        thread::scope(|inner| {
+            for number in 0..RIVALS {
+                let mut rival = world.cluster.lines(1 + number % 2);
+                let line = format!("MSET{}", pair(number / 2));
+                let (writer, rounds) = (&writer, &rounds);
+                inner.spawn(move || {
+                    while !writer.is_finished() {
+                        assert_eq!(rival.call(&line), "+OK");
+                        rounds.fetch_add(1, Ordering::Relaxed);
+                    }
+                });
+            }
+        });
+    });
 }
 
 #[test]

@@ -15,7 +15,7 @@ pub struct TransactionId {
 /// Stays the same over all attempts of a transaction. The lower one goes first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Priority {
-    /// When the request arrived, by its node's clock. A wrong clock costs fairness only.
+    /// When the request arrived, by its node's causal clock; below level 8, by its wall clock.
     pub since_us: u64,
     /// Tells it from others of the same time.
     pub first: TransactionId,

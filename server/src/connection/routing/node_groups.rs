@@ -16,7 +16,7 @@ use bailiwick_cluster::transaction::{Distance, GroupAccess};
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_group::client_memory::{MemoryAccount, Reservation};
 use bailiwick_group::proposal::{ProposalOutcome, ProposalRequest, Recipient};
-use bailiwick_replication::GroupId;
+use bailiwick_replication::{CausalClock, GroupId, Level};
 use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{ANONYMOUS_READER, Handler, PartCommand, lookup_logged};
 
@@ -66,8 +66,14 @@ impl NodeGroups {
 
     /// The priority of a request that arrives now.
     pub(super) fn priority(&self) -> Priority {
+        // Wall clocks and steady times can differ by years, which would starve the nodes that are ahead.
+        let since_us = match self.worker.node.core.upgrade.level.get() >= Level::V8 {
+            true => CausalClock::of_process().latest_ms().saturating_mul(1000),
+            // Nodes of older releases use their wall clocks, and all must use the same scale.
+            false => clock::now_us(),
+        };
         Priority {
-            since_us: clock::now_us().unsigned_abs(),
+            since_us: since_us.unsigned_abs(),
             first: self.next_id(),
         }
     }
