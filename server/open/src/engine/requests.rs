@@ -14,7 +14,8 @@ use bailiwick_keyspace::{Layout, TimeShift, rdb};
 use bailiwick_state_machine::commands::{CommandError, CommandRef, restored_entry};
 
 use super::differences::Marks;
-use super::limits::TOO_MANY;
+use super::limits::{DISK_BEHIND, TOO_MANY};
+use super::writes::OTHERS_FULL;
 use super::{Engine, TOO_FEW, UNCERTAIN, take_where};
 use crate::codec::{Input, put_bytes, put_varint};
 use crate::commands::{self, Command, DELEX, EXPORT, IMPORT, Plan, RESTORE, Split};
@@ -69,8 +70,7 @@ struct Gathering {
 struct Forwarded {
     to: NodeId,
     request: Request,
-    /// `None` for a write that needs no quorum, and so is never sent again.
-    args: Option<RequestBuf>,
+    args: RequestBuf,
     refused_by: Vec<NodeId>,
 }
 
@@ -99,6 +99,13 @@ impl Requests {
     pub(super) fn len(&self) -> usize {
         self.parked.len() + self.forwarded.len()
     }
+}
+
+/// Whether a coordinator has not executed a request because of its own links or disk. The node
+/// that chose it knows nothing of the links, and learns of the disk only with the next report.
+fn is_local_refusal(error: &[u8]) -> bool {
+    let known = [TOO_FEW, OTHERS_FULL, DISK_BEHIND].map(str::as_bytes);
+    known.contains(&error) || error.starts_with(b"MISCONF ")
 }
 
 impl Engine {
@@ -370,18 +377,17 @@ impl Engine {
         let in_flight = self.end_forward(sent.to, &sent.request.key);
         // Only the last request for a key can change its coordinator and keep its place.
         if in_flight == Some((1, id))
-            && ReplyRef::error(reply) == Some(TOO_FEW.as_bytes())
+            && ReplyRef::error(reply).is_some_and(is_local_refusal)
             && let Some(to) = self.next_owner(&sent)
-            && let Some(args) = sent.args
         {
             sent.refused_by.push(sent.to);
-            self.forward(to, sent.request, args.get(0), sent.refused_by);
+            self.forward(to, sent.request, sent.args.get(0), sent.refused_by);
         } else {
             self.reply(sent.request.origin, reply);
         }
     }
 
-    /// An owner that may have the links that the coordinator of a request lacked.
+    /// An owner that may have the links or the disk that the coordinator of a request lacked.
     fn next_owner(&self, sent: &Forwarded) -> Option<NodeId> {
         let request = &sent.request;
         // Only the node of the client knows the order of its requests.
@@ -409,9 +415,9 @@ impl Engine {
     fn give_up_forwards(&mut self, test: &dyn Fn(NodeId, &Request) -> bool) {
         for sent in take_where(&mut self.requests.forwarded, |it| test(it.to, &it.request)) {
             self.end_forward(sent.to, &sent.request.key);
-            match sent.args.filter(|_| !sent.request.command.is_write) {
-                Some(args) => self.route(sent.request, args.get(0)),
-                None => self.refuse(sent.request.origin, UNCERTAIN),
+            match sent.request.command.is_write {
+                true => self.refuse(sent.request.origin, UNCERTAIN),
+                false => self.route(sent.request, sent.args.get(0)),
             }
         }
     }
@@ -517,11 +523,10 @@ impl Engine {
         let in_flight = self.requests.in_flight.entry((request.key.position, to));
         let (count, latest) = in_flight.or_default();
         (*count, *latest) = (*count + 1, id);
-        let may_repeat = !request.command.is_write || self.config.read > 1 || self.config.write > 1;
         let sent = Forwarded {
             to,
             request,
-            args: may_repeat.then(|| RequestBuf::of(args.iter())),
+            args: RequestBuf::of(args.iter()),
             refused_by,
         };
         self.requests.forwarded.insert(id, sent);

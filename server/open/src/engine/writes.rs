@@ -22,8 +22,8 @@ use crate::key::{Key, mix};
 use crate::trace::TracedStep;
 use crate::wire::Message;
 
-const OTHERS_FULL: &str = "CLUSTERDOWN too few nodes of the open prefix have room for the write: \
-                           others are at maxmemory, or their disks are full or stalled; see their INFO";
+pub(super) const OTHERS_FULL: &str = "CLUSTERDOWN too few nodes of the open prefix have room for \
+    the write: others are at maxmemory, or their disks are full or stalled; see their INFO";
 /// How much the journal may grow on a full disk, by writes that were already on their way.
 const LATE_WRITE_BYTES: u64 = 1 << 20;
 

@@ -99,6 +99,27 @@ fn the_backlog_of_a_stalled_disk_is_bounded_and_every_client_is_answered_in_time
 }
 
 #[test]
+fn a_write_that_is_forwarded_before_a_stall_is_reported_goes_to_another_owner() {
+    for quorum in 1..=2 {
+        let cluster = &mut started(4, config(4, 3, quorum, quorum));
+        pass(cluster, 500);
+        cluster.set_stalled(0, true);
+        for n in 0..32 {
+            cluster.submit(1, &format!("SET other{n} 1"), Protocol::Resp2);
+        }
+        assert!(cluster.run_until(|it| it.engines().any(|it| it.status().is_disk_stalled)));
+        // Node 3 prefers node 0, which is in its region, and has yet to get its report.
+        let mut tickets = Vec::new();
+        for n in 0..32 {
+            tickets.push(cluster.submit(3, &format!("INCR k{n}"), Protocol::Resp2));
+        }
+        for ticket in tickets {
+            assert_eq!(cluster.reply(ticket), b":1\r\n");
+        }
+    }
+}
+
+#[test]
 fn the_only_node_refuses_writes_while_its_disk_stalls_and_then_goes_on() {
     let cluster = &mut with_stalled_disk(1);
     assert!(run(cluster, 0, "SET k 1").starts_with("-UNCERTAIN"));
