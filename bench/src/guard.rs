@@ -1,4 +1,4 @@
-//! `guard`: whether GET and SET take more processor time in one build than in another.
+//! `guard`: whether GET and SET, or collections, cost more in one build than in another.
 //!
 //! A shared machine hides a difference of a few per cent in three ways:
 //!
@@ -10,6 +10,7 @@
 //!
 //! How it fails: like the load, and with an error if a row is above the limit.
 
+mod collections;
 mod rows;
 
 use std::path::PathBuf;
@@ -18,7 +19,9 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use serde::Serialize;
 
-use self::rows::{GuardRow, Slice, Turn};
+use self::collections::{GuardTest, TESTS};
+use self::rows::{CollectionSize, GuardRow, Slice, Turn};
+use crate::admin::Admin;
 use crate::affinity;
 use crate::load::LoadSpec;
 use crate::meter::Meter;
@@ -43,7 +46,13 @@ pub(crate) struct GuardArgs {
     /// One more argument for it; may be repeated
     #[arg(long, value_name = "ARG", allow_hyphen_values = true)]
     after_arg: Vec<String>,
-    /// Additional processor time above which the exit code is 1
+    /// Measure time and memory of values with --keys elements, in place of GET and SET
+    #[arg(long)]
+    collections: bool,
+    /// Measure only these tests
+    #[arg(long, value_name = "TESTS", value_delimiter = ',')]
+    only: Vec<String>,
+    /// Additional processor time or memory above which the exit code is 1
     #[arg(
         long,
         value_name = "PERCENT",
@@ -95,6 +104,7 @@ struct GuardReport {
     limit_percent: f64,
     within_limit: bool,
     rows: Vec<rows::Change>,
+    memory: Vec<CollectionSize>,
 }
 
 /// Measures both programs, and prints and writes the result.
@@ -104,9 +114,12 @@ struct GuardReport {
 pub(crate) fn run(args: &GuardArgs) -> Result<()> {
     // Once this thread is pinned, the machine seems to have one processor.
     let machine = Machine::this();
-    let rows: Vec<_> = measure(args)?.iter().map(GuardRow::summary).collect();
+    let (rows, memory) = measure(args)?;
+    let rows: Vec<_> = rows.iter().map(GuardRow::summary).collect();
     let above = rows.iter().filter(|row| !row.is_within(args.limit));
-    let above: Vec<_> = above.map(rows::Change::name).collect();
+    let mut above: Vec<_> = above.map(rows::Change::name).collect();
+    let larger = memory.iter().filter(|row| !row.is_within(args.limit));
+    above.extend(larger.map(|row| format!("memory of {}", row.key)));
     let [before, after] = args.programs().map(|it| format!("{:?}", it.command()));
     let report = GuardReport {
         machine,
@@ -115,7 +128,11 @@ pub(crate) fn run(args: &GuardArgs) -> Result<()> {
         limit_percent: args.limit,
         within_limit: above.is_empty(),
         rows,
+        memory,
     };
+    if args.collections {
+        println!("{}", rows::memory_table(&report.memory).render());
+    }
     let table = rows::table(&report.rows);
     report::publish(&table, &report, args.json.as_deref())?;
     ensure!(
@@ -128,24 +145,30 @@ pub(crate) fn run(args: &GuardArgs) -> Result<()> {
     Ok(())
 }
 
-fn measure(args: &GuardArgs) -> Result<Vec<GuardRow>> {
+fn measure(args: &GuardArgs) -> Result<(Vec<GuardRow>, Vec<CollectionSize>)> {
     let cores = affinity::allowed()?;
     if cores.len() < 2 {
         eprintln!("only one processor: servers and generator share it, which adds noise");
     }
     let mut rows = Vec::new();
-    for (test, mix) in [("get", Mix::Get), ("set", Mix::Set)] {
+    let mut memory = Vec::new();
+    for (test, key, commands) in args.tests()? {
+        memory.extend(key.map(|key| CollectionSize {
+            key,
+            bytes: [0.0; 2],
+        }));
         rows.extend(
             args.pipelines
                 .iter()
-                .map(|pipeline| GuardRow::new(test, mix, *pipeline)),
+                .map(|pipeline| GuardRow::new(test, commands, *pipeline)),
         );
     }
+    memory.dedup_by_key(|row| row.key);
     for pair in 1..=args.pairs {
         let mut turns = vec![Vec::new(); rows.len()];
         for start in 0..args.starts {
             let is_swapped = (pair + start) % 2 == 0;
-            let servers = start_servers(args, &cores, is_swapped)?;
+            let servers = start_servers(args, &cores, is_swapped, &mut memory)?;
             for (row, turns) in rows.iter().zip(&mut turns) {
                 turns.extend(take_turns(args, &servers, row, is_swapped)?);
             }
@@ -160,22 +183,29 @@ fn measure(args: &GuardArgs) -> Result<Vec<GuardRow>> {
             added.collect::<Vec<_>>().join(", ")
         );
     }
-    Ok(rows)
+    Ok((rows, memory))
 }
 
 /// Starts and fills both servers. If they are swapped, the one to be judged comes first.
-fn start_servers(args: &GuardArgs, cores: &[usize], is_swapped: bool) -> Result<[Server; 2]> {
-    let start = |program: &NodeProgram| -> Result<Server> {
+fn start_servers(
+    args: &GuardArgs,
+    cores: &[usize],
+    is_swapped: bool,
+    memory: &mut [CollectionSize],
+) -> Result<[Server; 2]> {
+    let programs = args.programs();
+    let mut start = |side: usize| -> Result<Server> {
+        let program = &programs[side];
         // The first processor tends to get the interrupts, so the servers have the last.
         affinity::pin(cores[cores.len() - 1])?;
         let server = Server::start(&Binaries::of_node(program), Kind::Bailiwick, args.class)?;
         affinity::pin(cores[0])?;
-        let filled = args.spec(&server, Mix::Set, 1).fill();
+        let filled = args.fill(&server, side, memory);
         filled.map_err(|error| server.explain(error))?;
         Ok(server)
     };
-    let [first, second] = swap_if(is_swapped, args.programs());
-    Ok([start(&first)?, start(&second)?])
+    let [first, second] = swap_if(is_swapped, [0, 1]);
+    Ok([start(first)?, start(second)?])
 }
 
 /// Gives the servers their slices in strict alternation, so that each finds the caches as the other
@@ -189,7 +219,8 @@ fn take_turns(
     let length = Duration::from_millis(args.slice_ms);
     let connect = |side: usize| {
         let server = &servers[side];
-        let generator = server.connect(args.spec(server, row.mix, row.pipeline))?;
+        let generator = server.connect(args.spec(server, row.pipeline))?;
+        let generator = generator.sending(row.commands, &collections::names(args.keys))?;
         Meter::warm_up(server, generator, length)
     };
     let (mut first, mut second) = (connect(0)?, connect(1)?);
@@ -216,6 +247,34 @@ fn swap_if<T>(is_swapped: bool, [first, second]: [T; 2]) -> [T; 2] {
 }
 
 impl GuardArgs {
+    fn tests(&self) -> Result<Vec<GuardTest>> {
+        let mut tests = TESTS.to_vec();
+        tests.retain(|(_, key, _)| key.is_some() == self.collections);
+        let known: Vec<_> = tests.iter().map(|(name, ..)| *name).collect();
+        for name in &self.only {
+            ensure!(
+                known.contains(&name.as_str()),
+                "no test is named {name}; choose from {}",
+                known.join(", ")
+            );
+        }
+        tests.retain(|(name, ..)| self.only.is_empty() || self.only.iter().any(|it| it == name));
+        Ok(tests)
+    }
+
+    /// Loads the keys, or else the collections, whose sizes it notes for this side.
+    fn fill(&self, server: &Server, side: usize, memory: &mut [CollectionSize]) -> Result<()> {
+        if !self.collections {
+            return self.spec(server, 1).fill();
+        }
+        let mut admin = Admin::connect(server.address())?;
+        let value = "v".repeat(self.value_bytes);
+        for row in memory {
+            row.bytes[side] = collections::fill(&mut admin, row.key, self.keys, &value)?;
+        }
+        Ok(())
+    }
+
     fn programs(&self) -> [NodeProgram; 2] {
         [
             (&self.before, &self.before_arg),
@@ -224,9 +283,9 @@ impl GuardArgs {
         .map(|(path, arguments)| NodeProgram::new(path, arguments, self.dir.clone()))
     }
 
-    fn spec(&self, server: &Server, mix: Mix, pipeline: u64) -> LoadSpec {
+    fn spec(&self, server: &Server, pipeline: u64) -> LoadSpec {
         let size = (self.keys, self.value_bytes);
-        let spec = LoadSpec::at_random(server.address(), self.clients, mix, size);
+        let spec = LoadSpec::at_random(server.address(), self.clients, Mix::Set, size);
         LoadSpec { pipeline, ..spec }
     }
 }

@@ -105,7 +105,7 @@ enum Command {
     Memory(Memory),
     /// The comparisons with other systems, as Markdown
     Figures(figures::FiguresArgs),
-    /// Whether GET and SET take more processor time in one build than in another
+    /// Whether GET and SET, or collections, cost more in one build than in another
     Guard(guard::GuardArgs),
     /// SET on three nodes with and without encryption between them
     LinkEncryption(sampling::Sampling),

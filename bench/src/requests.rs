@@ -223,7 +223,8 @@ impl Content {
     /// # Errors
     /// As [`Template::parse`].
     pub(crate) fn template(&self, text: &str, names: &Names) -> Result<Template> {
-        Template::parse(text, names, (self.key_bytes(), self.value_bytes()))
+        let lengths = (self.key_bytes(), self.value_bytes(), self.bit_digits());
+        Template::parse(text, names, lengths)
     }
 
     /// Appends the commands of the next operation of a client.
@@ -247,10 +248,20 @@ impl Content {
                     let number = least + self.random.below(9 * least);
                     write_padded(number, NUMBER_DIGITS, &mut out.bytes);
                 }
+                Placeholder::Bit => {
+                    let digits = self.bit_digits();
+                    let least = 10u64.pow(digits as u32 - 1);
+                    let bit = least + self.random.below(self.shape.keys * 8 - least);
+                    write_padded(bit, digits, &mut out.bytes);
+                }
                 Placeholder::Client => write_padded(client, NUMBER_DIGITS, &mut out.bytes),
             }
         }
         out.bytes.extend_from_slice(&template.end);
+    }
+
+    fn bit_digits(&self) -> usize {
+        (self.shape.keys.saturating_mul(8) - 1).ilog10() as usize + 1
     }
 
     fn pick_value(&mut self) -> Range<usize> {
@@ -320,6 +331,10 @@ mod tests {
             .unwrap();
         assert_eq!(value.len(), 8);
         assert!(value.bytes().all(|byte| byte.is_ascii_lowercase()));
+
+        let text = written("{bit}");
+        let bit = text.strip_prefix("*1\r\n$3\r\n").unwrap().trim_end();
+        assert!((100..800).contains(&bit.parse::<u32>().unwrap()));
 
         let text = written("EVAL @script 1 c:{client} {number}");
         let head = "*5\r\n$4\r\nEVAL\r\n$8\r\nreturn 1\r\n$1\r\n1\r\n$8\r\nc:000042\r\n$6\r\n";

@@ -9,6 +9,7 @@
 //! | `{same}` | the last key again |
 //! | `{value}` | a value |
 //! | `{number}` | six random digits |
+//! | `{bit}` | a random bit of a string with a byte for each key, with as many digits as its last |
 //! | `{client}` | the number of the connection |
 //!
 //! A word that begins with `@` is replaced as a whole, by a text that may have spaces.
@@ -28,6 +29,7 @@ pub(crate) enum Placeholder {
     SameKey,
     Value,
     Number,
+    Bit,
     Client,
 }
 
@@ -48,7 +50,7 @@ impl Template {
     pub(crate) fn parse(
         text: &str,
         names: &Names,
-        (key_bytes, value_bytes): (usize, usize),
+        (key_bytes, value_bytes, bit_digits): (usize, usize, usize),
     ) -> Result<Self> {
         let mut template = Self {
             parts: Vec::new(),
@@ -58,6 +60,7 @@ impl Template {
         let length_of = |placeholder| match placeholder {
             Placeholder::Key | Placeholder::SameKey => key_bytes,
             Placeholder::Value => value_bytes,
+            Placeholder::Bit => bit_digits,
             Placeholder::Number | Placeholder::Client => NUMBER_DIGITS,
         };
         for command in text.split(';') {
@@ -97,6 +100,7 @@ fn split<'a>(word: &'a str, names: &'a Names) -> Result<(&'a str, Option<Placeho
         "same}" => Placeholder::SameKey,
         "value}" => Placeholder::Value,
         "number}" => Placeholder::Number,
+        "bit}" => Placeholder::Bit,
         "client}" => Placeholder::Client,
         _ => bail!("{word} ends with no known placeholder"),
     };
@@ -110,7 +114,7 @@ mod tests {
     #[test]
     fn what_is_unknown_is_named() {
         for word in ["@script", "{keys}", "{key}:x"] {
-            let error = Template::parse(&format!("GET {word}"), &Names::new(), (16, 8));
+            let error = Template::parse(&format!("GET {word}"), &Names::new(), (16, 8, 3));
             assert!(error.unwrap_err().to_string().contains(word));
         }
     }

@@ -3,7 +3,6 @@
 use serde::Serialize;
 
 use crate::report::{Table, figure};
-use crate::requests::Mix;
 use crate::stats::{median, quantile, ratio};
 
 /// What a server did in a short time.
@@ -23,7 +22,7 @@ pub(super) struct Turn {
 /// One test at one pipeline, with the pairs measured so far.
 pub(super) struct GuardRow {
     test: &'static str,
-    pub(super) mix: Mix,
+    pub(super) commands: &'static str,
     pub(super) pipeline: u64,
     pairs: Vec<PairCost>,
 }
@@ -49,11 +48,29 @@ pub(super) struct Change {
     pairs: Vec<PairCost>,
 }
 
+/// What a collection added to `used_memory`, at the last start.
+#[derive(Debug, Serialize)]
+pub(super) struct CollectionSize {
+    pub(super) key: &'static str,
+    /// Before and after.
+    pub(super) bytes: [f64; 2],
+}
+
+impl CollectionSize {
+    fn ratio(&self) -> f64 {
+        ratio(self.bytes[1], self.bytes[0])
+    }
+
+    pub(super) fn is_within(&self, limit_percent: f64) -> bool {
+        self.ratio() <= 1.0 + limit_percent / 100.0
+    }
+}
+
 impl GuardRow {
-    pub(super) fn new(test: &'static str, mix: Mix, pipeline: u64) -> Self {
+    pub(super) fn new(test: &'static str, commands: &'static str, pipeline: u64) -> Self {
         Self {
             test,
-            mix,
+            commands,
             pipeline,
             pairs: Vec::new(),
         }
@@ -124,6 +141,20 @@ pub(super) fn table(rows: &[Change]) -> Table {
     table
 }
 
+pub(super) fn memory_table(memory: &[CollectionSize]) -> Table {
+    let mut table = Table::new(1, &["value", "before B", "after B", "change"]);
+    for row in memory {
+        let [before, after] = row.bytes.map(|bytes| figure(bytes, 0));
+        table.row(vec![
+            row.key.to_owned(),
+            before,
+            after,
+            percent(row.ratio()),
+        ]);
+    }
+    table
+}
+
 fn cost_ns(slices: impl IntoIterator<Item = Slice>) -> f64 {
     let (mut cpu_ns, mut operations) = (0.0, 0.0);
     for slice in slices {
@@ -150,7 +181,7 @@ mod tests {
             before: slice(before, 10.0),
             after: slice(after, 8.0),
         };
-        let mut row = GuardRow::new("get", Mix::Get, 1);
+        let mut row = GuardRow::new("get", "GET {key}", 1);
         for pair in pairs {
             row.add_pair(&pair.iter().map(turn).collect::<Vec<_>>());
         }
