@@ -1,0 +1,118 @@
+//! The tree as a whole: two ends, and the nodes between them.
+
+mod change;
+mod find;
+mod items;
+
+use std::fmt;
+
+pub use self::items::Items;
+use crate::item::{Item, Shared, Sums};
+use crate::node::{Node, Subtree};
+
+/// A sequence of items. A clone allocates nothing, and a change copies only the shared nodes above
+/// its item. Reading or editing the first or the last item touches no node.
+///
+/// Invariants: `front` is set from one item on, `back` from two and `middle` from three; all bottom
+/// nodes have the same depth; in an array, only the last node of each level is not full.
+#[derive(Clone)]
+pub struct CountedTree<T: Item> {
+    front: Option<T>,
+    back: Option<T>,
+    middle: Option<Shared<Subtree<T>>>,
+    totals: Sums,
+}
+
+impl<T: Item> CountedTree<T> {
+    /// Returns the number of items.
+    #[inline]
+    pub fn len(&self) -> usize {
+        self.totals.items
+    }
+
+    /// Whether there are no items.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Returns the number of elements in all items.
+    #[inline]
+    pub fn count(&self) -> usize {
+        self.totals.count
+    }
+
+    /// Returns the sum of [`Item::content_bytes`].
+    #[inline]
+    pub fn content_bytes(&self) -> usize {
+        self.totals.content_bytes
+    }
+
+    /// Returns the sum of [`Item::heap_bytes`], plus an estimate for the nodes that depends only on
+    /// the length.
+    #[inline]
+    pub fn heap_bytes(&self) -> usize {
+        const ITEMS_PER_NODE: usize = 16;
+        let each = size_of::<Option<T>>() + size_of::<Subtree<T>>().div_ceil(ITEMS_PER_NODE);
+        self.totals.heap_bytes + self.len().saturating_sub(2) * each
+    }
+
+    /// Returns the first item.
+    #[inline]
+    pub fn first(&self) -> Option<&T> {
+        self.front.as_ref()
+    }
+
+    /// Returns the last item.
+    #[inline]
+    pub fn last(&self) -> Option<&T> {
+        self.back.as_ref().or(self.front.as_ref())
+    }
+
+    pub(crate) fn middle(&self) -> Option<&Subtree<T>> {
+        self.middle.as_deref()
+    }
+
+    /// Panics if the shape or a sum is wrong. For tests.
+    pub fn check_invariants(&self) {
+        assert_eq!(self.front.is_some(), !self.is_empty());
+        assert_eq!(self.back.is_some(), self.len() > 1);
+        let mut sums = Sums::default();
+        if let Some(root) = self.middle() {
+            assert!(!matches!(&root.node, Node::Inner(_, children) if children.len() < 2));
+            sums = root.check(0);
+        }
+        for end in self.front.iter().chain(&self.back) {
+            sums.add(Sums::of(end));
+        }
+        assert_eq!(self.totals, sums);
+    }
+}
+
+impl<T: Item> Default for CountedTree<T> {
+    #[inline]
+    fn default() -> Self {
+        Self {
+            front: None,
+            back: None,
+            middle: None,
+            totals: Sums::default(),
+        }
+    }
+}
+
+impl<T: Item> fmt::Debug for CountedTree<T> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} elements in {} items", self.count(), self.len())
+    }
+}
+
+impl<T: Item> FromIterator<T> for CountedTree<T> {
+    fn from_iter<I: IntoIterator<Item = T>>(items: I) -> Self {
+        let mut tree = Self::default();
+        for item in items {
+            tree.push(item);
+        }
+        tree
+    }
+}
