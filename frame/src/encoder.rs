@@ -198,6 +198,18 @@ impl<'a> Encoder<'a> {
         result
     }
 
+    /// A bulk string of slices that have `len` bytes in all. Room is made for all of them at once.
+    pub fn bulk_of_slices<'s>(&mut self, len: usize, slices: impl Iterator<Item = &'s [u8]>) {
+        self.has_room(len + MAX_HEADER + 2);
+        self.header(b'$', len as u64);
+        if self.has_room(len) {
+            slices.for_each(|slice| self.out.extend_from_slice(slice));
+        } else {
+            self.dropped += len;
+        }
+        self.raw(b"\r\n");
+    }
+
     /// A bulk string that need not be copied. Not for a [deferred](Encoder::deferred_array) array.
     pub fn bulk_shared(&mut self, bytes: &Bytes) {
         let len = self.out.len();

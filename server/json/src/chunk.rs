@@ -4,8 +4,8 @@
 //! end in the chunk. All others are small enough to be scanned.
 
 use std::ops::Range;
-use std::sync::Arc;
 
+use bailiwick_tree::{Item, Shared};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::token;
@@ -24,10 +24,19 @@ const NAME_BYTES_PER_WORD: usize = 80;
 /// The least that a member takes beside its name.
 const MEMBER_MIN_BYTES: usize = r#""":0,"#.len();
 
+/// The memory that is counted for a chunk, an opening and a word of names. Logged commands see the
+/// sum, so it must not follow the layout of the types.
+const LINK_BYTES: usize = 84;
+const OPENING_BYTES: usize = 4;
+const WORD_BYTES: usize = 8;
+
 /// A chunk, and what is needed to pass it without following the pointer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Link {
-    pub(crate) chunk: Arc<Chunk>,
+    pub(crate) chunk: Shared<Chunk>,
+    text_bytes: u32,
+    /// The memory that is counted apart from the text.
+    summary_bytes: u16,
     /// Number of crossing containers that end here.
     pub(crate) closes: u16,
     /// Number of crossing containers that begin here.
@@ -103,21 +112,56 @@ impl Link {
             filter[hash.word(words)] |= hash.bits;
         }
         Self {
-            chunk: Arc::new(Chunk {
+            chunk: Shared::new(Chunk {
                 text: text.into(),
                 openings: open.iter().map(|it| it.0).collect(),
                 names: filter.into(),
             }),
+            text_bytes: text.len() as u32,
+            summary_bytes: (LINK_BYTES + OPENING_BYTES * open.len() + WORD_BYTES * words) as u16,
             closes,
             opens: open.len() as u16,
             commas,
         }
     }
 
-    /// Its memory apart from the text.
-    pub(crate) fn summary_bytes(&self) -> usize {
-        let fixed = size_of::<Self>() + 2 * size_of::<usize>() + size_of::<Chunk>();
-        fixed + size_of_val(&*self.chunk.openings) + size_of_val(&*self.chunk.names)
+    /// See [`Chunk::splice`].
+    pub(crate) fn splice(&mut self, range: Range<usize>, text: &[u8]) {
+        Shared::make_mut(&mut self.chunk).splice(range, text);
+        self.text_bytes = self.chunk.text.len() as u32;
+    }
+}
+
+/// Its elements are the bytes of the text.
+impl Item for Link {
+    type Key = ();
+
+    #[inline]
+    fn key(&self) -> &() {
+        &()
+    }
+
+    #[inline]
+    fn count(&self) -> usize {
+        self.text_bytes as usize
+    }
+
+    #[inline]
+    fn content_bytes(&self) -> usize {
+        self.text_bytes as usize + usize::from(self.summary_bytes)
+    }
+
+    #[inline]
+    fn heap_bytes(&self) -> usize {
+        self.content_bytes()
+    }
+
+    fn identity(&self) -> usize {
+        Shared::as_ptr(&self.chunk).addr()
+    }
+
+    fn prefetch(&self) {
+        std::hint::black_box(Shared::count(&self.chunk));
     }
 }
 
@@ -129,7 +173,7 @@ impl Chunk {
     }
 
     /// Changes a value that lies in this chunk, which changes no count and no name of the summary.
-    pub(crate) fn splice(&mut self, range: Range<usize>, text: &[u8]) {
+    fn splice(&mut self, range: Range<usize>, text: &[u8]) {
         if range.len() == text.len() {
             return self.text[range].copy_from_slice(text);
         }

@@ -12,7 +12,8 @@ use crate::work::Work;
 const SMALL_MAX_BYTES: usize = 6 * 1024;
 const _: () = assert!(CHUNK_MAX_BYTES <= SMALL_MAX_BYTES);
 
-/// Sharing this many bytes with a clone takes as long as scanning one.
+/// A clone of this many bytes counts like a scan of one, though it takes no time: the counted work
+/// decides what a logged command does.
 const CLONED_PER_WORK: usize = 128;
 
 /// A JSON value. The default has no text, and is no value yet.
@@ -126,6 +127,9 @@ impl<'a> DocumentRef<'a> {
 
     pub(crate) fn slices(self, mut range: Range<usize>) -> impl Iterator<Item = &'a [u8]> {
         std::iter::from_fn(move || {
+            if range.is_empty() {
+                return None;
+            }
             let rest = self.rest(range.start);
             let slice = &rest[..rest.len().min(range.len())];
             range.start += slice.len();
@@ -144,11 +148,9 @@ impl<'a> DocumentRef<'a> {
     pub(crate) fn rest(self, at: usize) -> &'a [u8] {
         let rest = match self {
             Self::Small(text) => text.get(at..),
-            Self::Large(rope) => {
-                let number = rope.number_at(at);
-                rope.chunk(number)
-                    .map(|it| &it[at - rope.start_of(number)..])
-            }
+            Self::Large(rope) => rope
+                .seek(at)
+                .map(|(link, within)| &link.lend().chunk.text[within..]),
         };
         rest.unwrap_or_default()
     }

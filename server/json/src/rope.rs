@@ -1,27 +1,27 @@
 //! [`Rope`]: a long text as a row of chunks, which its clones share.
 
 use std::ops::Range;
-use std::sync::Arc;
+
+use bailiwick_tree::{CountedTree, Gap, Item, ItemRef, Items, Shared};
 
 use crate::chunk::{self, CHUNK_MAX_BYTES, CHUNK_MIN_BYTES, Link};
 use crate::work::Work;
 
+/// The memory that is counted for a rope itself. Logged commands see it, so it is no `size_of`.
+const ROPE_BYTES: usize = 56;
+
 /// The text of a large document. Where it is cut depends on its history, and is part of the
 /// replicated state.
-///
-/// Invariant: `ends[n]` is the length of the chunks up to and including number `n`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct Rope {
-    links: Vec<Link>,
-    ends: Vec<u32>,
-    summary_bytes: usize,
+    links: CountedTree<Link>,
 }
 
 impl Rope {
     pub(crate) fn new(text: &[u8]) -> Self {
-        let mut rope = Self::default();
-        rope.replace_links(0..0, chunk::cut(text));
-        rope
+        Self {
+            links: chunk::cut(text).into_iter().collect(),
+        }
     }
 
     /// Number of chunks.
@@ -33,46 +33,61 @@ impl Rope {
     /// The text of a chunk. Clones have it at the same address until one of them changes it.
     #[must_use]
     pub fn chunk(&self, number: usize) -> Option<&[u8]> {
-        self.links.get(number).map(|link| &*link.chunk.text)
+        self.links.get(number).map(|link| &*link.lend().chunk.text)
+    }
+
+    /// The numbers of the chunks that it does not share with another version.
+    #[must_use]
+    pub fn gaps(&self, old: &Self) -> Vec<Gap> {
+        self.links.gaps(&old.links)
     }
 
     /// The allocation of a chunk's text, to be moved; `None` if it is shared.
     pub fn chunk_block(&mut self, number: usize) -> Option<&mut Box<[u8]>> {
-        Arc::get_mut(&mut self.links.get_mut(number)?.chunk).map(|chunk| &mut chunk.text)
+        if number >= self.links.len() {
+            return None;
+        }
+        Shared::get_mut(&mut self.links.unshared_mut(number)?.chunk).map(|chunk| &mut chunk.text)
     }
 
     /// Replaces chunks by at most one of another rope; false if that does not fit. The rope is a
     /// document again when it has the same chunks as the other.
     pub fn replace_chunks(&mut self, numbers: Range<usize>, text: Option<&[u8]>) -> bool {
         let fits = |it: &[u8]| chunk::is_valid(it) && u32::try_from(self.len() + it.len()).is_ok();
-        let is_possible = self.links.get(numbers.clone()).is_some() && text.is_none_or(fits);
+        let exists = numbers.start <= numbers.end && numbers.end <= self.links.len();
+        let is_possible = exists && text.is_none_or(fits);
         if is_possible {
             self.replace_links(numbers, Vec::from_iter(text.map(Link::new)));
         }
         is_possible
     }
 
+    #[inline]
     pub(crate) fn len(&self) -> usize {
-        self.start_of(self.links.len())
+        self.links.count()
     }
 
     pub(crate) fn heap_bytes(&self) -> usize {
-        size_of::<Self>() + self.len() + self.summary_bytes + size_of_val(&*self.ends)
-    }
-
-    pub(crate) fn links(&self) -> &[Link] {
-        &self.links
-    }
-
-    /// The number of the chunk that has this offset.
-    #[inline]
-    pub(crate) fn number_at(&self, offset: usize) -> usize {
-        self.ends.partition_point(|end| *end as usize <= offset)
+        ROPE_BYTES + self.links.content_bytes()
     }
 
     #[inline]
-    pub(crate) fn start_of(&self, number: usize) -> usize {
-        number.checked_sub(1).map_or(0, |it| self.ends[it] as usize)
+    pub(crate) fn links_from(&self, number: usize) -> Items<'_, Link> {
+        self.links.range(number..self.links.len())
+    }
+
+    /// The chunk that has this offset, and the offset in it.
+    #[inline]
+    pub(crate) fn seek(&self, offset: usize) -> Option<(ItemRef<'_, Link>, usize)> {
+        self.links.seek(offset)
+    }
+
+    /// The chunk that has an offset within the text, and where the chunk is.
+    #[inline]
+    pub(crate) fn link_at(&self, offset: usize) -> (ItemRef<'_, Link>, Range<usize>) {
+        let (link, within) = self.seek(offset).expect("the offset is within the text");
+        let (start, len) = (offset - within, link.count());
+        (link, start..start + len)
     }
 
     /// Replaces whole tokens within the value that is at `scope`.
@@ -83,30 +98,33 @@ impl Rope {
         text: &[u8],
         work: &Work,
     ) {
-        let number = self.number_at(range.start);
-        let chunk = self.start_of(number)..self.start_of(number + 1);
+        let (link, chunk) = self.link_at(range.start);
+        let spot = link.spot();
         let is_local = chunk.start <= scope.start && scope.end <= chunk.end;
         let sizes = CHUNK_MIN_BYTES.min(chunk.len())..=CHUNK_MAX_BYTES;
         if range.len() != text.len() {
-            work.count((self.links.len() - number) / 8);
+            // Nothing is shifted, but the counted work decides what a logged command does.
+            work.count((self.links.len() - spot.index) / 8);
         }
         if is_local && sizes.contains(&(chunk.len() - range.len() + text.len())) {
             let local = range.start - chunk.start..range.end - chunk.start;
-            Arc::make_mut(&mut self.links[number].chunk).splice(local, text);
-            self.shift_ends(number, range.len(), text.len());
+            self.links.edit_at(spot, |link| link.splice(local, text));
         } else {
-            self.cut_anew(number, range, text, work);
+            self.cut_anew(range, text, work);
         }
     }
 
-    fn cut_anew(&mut self, first: usize, range: Range<usize>, text: &[u8], work: &Work) {
-        let last = self.number_at(range.end.saturating_sub(1)).max(first);
-        let head = &self.links[first].chunk.text[..range.start - self.start_of(first)];
-        let tail = &self.links[last].chunk.text[range.end - self.start_of(last)..];
+    fn cut_anew(&mut self, range: Range<usize>, text: &[u8], work: &Work) {
+        let (front, front_span) = self.link_at(range.start);
+        let (back, back_span) = self.link_at(range.end.saturating_sub(1).max(range.start));
+        let (first, last) = (front.spot().index, back.spot().index);
+        let head = &front.lend().chunk.text[..range.start - front_span.start];
+        let tail = &back.lend().chunk.text[range.end - back_span.start..];
         let is_short = head.len() + text.len() + tail.len() < CHUNK_MIN_BYTES;
         let joined = |it| {
-            self.chunk(it)
-                .filter(|it| is_short && it.len() <= CHUNK_MAX_BYTES)
+            is_short
+                .then(|| self.chunk(it))?
+                .filter(|it| it.len() <= CHUNK_MAX_BYTES)
         };
         let before = first.checked_sub(1).and_then(joined);
         let after = joined(last + 1).filter(|_| before.is_none());
@@ -125,29 +143,24 @@ impl Rope {
     }
 
     fn replace_links(&mut self, numbers: Range<usize>, links: Vec<Link>) {
-        let (mut end, old_end) = (self.start_of(numbers.start), self.start_of(numbers.end));
-        let ends = links.iter().map(|link| {
-            end += link.chunk.text.len();
-            end as u32
-        });
-        self.ends.splice(numbers.clone(), ends);
-        self.shift_ends(numbers.start + links.len(), old_end, end);
-        self.summary_bytes += links.iter().map(Link::summary_bytes).sum::<usize>();
-        for removed in self.links.splice(numbers, links) {
-            self.summary_bytes -= removed.summary_bytes();
+        let end = numbers.start + links.len();
+        for (number, link) in (numbers.start..).zip(links) {
+            match number < numbers.end {
+                true => self.links.edit(number, |it| *it = link),
+                false => self.links.insert(number, link),
+            }
         }
-        if self.links.capacity() > 4 * self.links.len() {
-            self.links.shrink_to_fit();
-            self.ends.shrink_to_fit();
-        }
-    }
-
-    fn shift_ends(&mut self, first: usize, from: usize, to: usize) {
-        let by = (to as u32).wrapping_sub(from as u32);
-        if by != 0 {
-            self.ends[first..]
-                .iter_mut()
-                .for_each(|end| *end = end.wrapping_add(by));
+        if end < numbers.end {
+            self.links.remove_range(end..numbers.end);
         }
     }
 }
+
+impl PartialEq for Rope {
+    fn eq(&self, other: &Self) -> bool {
+        let others = other.links_from(0).map(ItemRef::lend);
+        self.links_from(0).map(ItemRef::lend).eq(others)
+    }
+}
+
+impl Eq for Rope {}

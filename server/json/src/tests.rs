@@ -145,6 +145,52 @@ fn a_document_takes_little_more_memory_than_its_text() {
 }
 
 #[test]
+fn the_counted_memory_is_that_of_released_builds() {
+    let string = Document::from(text(&format!("\"{}\"", "x".repeat(9998))));
+    assert_eq!(string.view().memory_bytes(), 10_140);
+    let counted = shapes(50_000).map(|it| it.0.view().memory_bytes());
+    assert_eq!(counted, [57_161, 52_161, 55_363, 50_348]);
+}
+
+#[test]
+fn edits_of_a_deep_rope_leave_its_clones_alone_and_share_the_rest() {
+    let string = |n: usize| format!("\"{n:01500}\"");
+    let joined = |all: &[String]| format!("[{}]", all.join(","));
+    let mut model = Vec::from_iter((0..1500).map(string));
+    let (mut document, mut rng) = (
+        Document::from(text(&joined(&model))),
+        fastrand::Rng::with_seed(1),
+    );
+    for step in 0..30 {
+        let (clone, before, index) = (
+            document.clone(),
+            joined(&model),
+            rng.usize(..model.len() - 50),
+        );
+        if step % 2 == 0 {
+            let end = index + rng.usize(1..50);
+            model.drain(index..end);
+            edit(&mut document, |it| {
+                it.delete(&path(&format!("$[{index}:{end}]")))
+            })
+            .unwrap();
+        } else {
+            model.insert(index, string(step));
+            let values = [text(&model[index])];
+            edit(&mut document, |it| {
+                it.insert(Place::default(), Some(index as i64), &values)
+            })
+            .unwrap();
+        }
+        assert!(shown(&document) == joined(&model) && shown(&clone) == before);
+        let (Document::Large(old), Document::Large(new)) = (&clone, &document) else {
+            panic!("both are large");
+        };
+        assert!(new.gaps(old).into_iter().flat_map(|it| it.new).count() <= 4);
+    }
+}
+
+#[test]
 fn setting_a_field_reads_little_and_copies_one_chunk() {
     for (mut document, field) in shapes(1 << 20) {
         let (before, work) = (document.clone(), Work::for_bytes(0));

@@ -15,3 +15,6 @@ pub(crate) fn prefetch_line<T>(address: *const T) {
     #[cfg(not(target_arch = "x86_64"))]
     let _ = address;
 }
+
+/// Number of requests whose entries are prefetched at once.
+pub const LOOK_AHEAD: usize = 16;

@@ -9,11 +9,11 @@
 //! replica walks by itself. Blocks that are shared, with a checkpoint or a copy of the key, stay
 //! where they are. Keys may change between two steps; a walk may then miss a block or show it twice.
 //!
-//! Not moved: the indexes of expiries, and the consumer groups of streams.
-
-use std::sync::Arc;
+//! Not moved: the indexes of expiries, the nodes of counted trees, and the consumer groups of
+//! streams.
 
 use bailiwick_frame::{LARGE_PADDING_BYTES, copy_large};
+use bailiwick_tree::Shared;
 use bytes::Bytes;
 
 /// Work of one step, in blocks that are looked at: a few tenths of a millisecond.
@@ -67,6 +67,11 @@ impl<'a> Mover<'a> {
         self.work >= STEP_WORK
     }
 
+    /// Counts the look-up of a value's piece, which shows no block if the path to it is shared.
+    pub(crate) fn count_piece(&mut self) {
+        self.work += 1;
+    }
+
     pub(crate) fn is_misplaced(&mut self, address: usize, bytes: usize) -> bool {
         self.work += 1;
         bytes > 0 && self.placement.is_misplaced(address, bytes)
@@ -103,15 +108,20 @@ impl<'a> Mover<'a> {
         *items = vector.into_boxed_slice();
     }
 
-    /// Moves the block of an `Arc` and returns its content, unless it is shared.
-    pub(crate) fn arc<'t, T: Default>(&mut self, shared: &'t mut Arc<T>) -> Option<&'t mut T> {
-        let (from, bytes) = (Arc::as_ptr(shared).addr(), arc_bytes::<T>());
+    /// Moves the block of a piece and returns its content, unless it has other owners.
+    pub(crate) fn shared<'t, T: Default>(&mut self, it: &'t mut Shared<T>) -> Option<&'t mut T> {
+        let (from, bytes) = (Shared::as_ptr(it).addr(), shared_bytes::<T>());
         if self.is_misplaced(from, bytes) {
-            *shared = Arc::new(std::mem::take(Arc::get_mut(shared)?));
-            self.moved(from, Arc::as_ptr(shared).addr(), bytes);
+            *it = Shared::new(std::mem::take(Shared::get_mut(it)?));
+            self.moved(from, Shared::as_ptr(it).addr(), bytes);
         }
-        Arc::get_mut(shared)
+        Shared::get_mut(it)
     }
+}
+
+/// Returns the size of the block of a `Shared<T>`, whose counter precedes the value.
+pub(crate) const fn shared_bytes<T>() -> usize {
+    size_of::<usize>() + size_of::<T>()
 }
 
 /// Returns the size of the block of an `Arc<T>`, whose two counters precede the value.

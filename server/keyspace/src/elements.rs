@@ -9,9 +9,9 @@
 //! elements. A value restored from a checkpoint has the same order and representation as the one
 //! that was written, and later changes have the same effect on both.
 //!
-//! **Large values** consist of pieces behind `Arc`, so that `Clone` is cheap: a value shared with a
-//! checkpoint is cloned when a command first changes it, and only the pieces that change are
-//! copied.
+//! **Large values** are trees of shared pieces, so that `Clone` takes constant time: a value shared
+//! with a checkpoint or an undo is cloned when a command first changes it, and only the pieces that
+//! change are copied, with the paths to them.
 
 use super::layout::Layout;
 use super::packed::Parts;
@@ -35,6 +35,12 @@ pub trait Elements {
 
     /// Bytes of memory behind pointers of this value. Constant time.
     fn heap_bytes(&self) -> usize;
+
+    /// A lower bound of the bytes that [`Elements::visit_pieces`] passes for the whole value, if
+    /// each part follows its length. Constant time. Replies depend on it never being too high.
+    fn least_bytes(&self) -> usize {
+        0
+    }
 
     /// Number that identifies the representation in a checkpoint.
     fn representation(&self) -> u8;

@@ -56,6 +56,23 @@ mod tests {
     }
 
     #[test]
+    fn what_an_undo_has_held_is_garbage_only_if_much_of_it_is_gone() {
+        for (removed, garbage) in [(1, 0), (29_000u32, 1)] {
+            let mut keyspace = keyspace_with(30_000, Expiry::None);
+            keyspace.begin_undo();
+            let remove = |object: &mut Object| {
+                let set = Set::of_mut(object).expect("a set");
+                let all = (0..removed).all(|it| set.remove(Member::Bytes(&it.to_le_bytes())));
+                (all, true)
+            };
+            let edit = keyspace.edit(0, b"key", &AccessClock::default(), |_| true, remove);
+            assert_eq!(edit, Edit::Done(true));
+            keyspace.keep_changes();
+            assert_eq!(keyspace.take_garbage().len(), garbage);
+        }
+    }
+
+    #[test]
     fn what_moves_or_is_edited_is_no_garbage() {
         let mut keyspace = keyspace_with(5000, Expiry::None);
         let entry = keyspace.take(0, b"key").expect("it is there");

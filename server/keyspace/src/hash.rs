@@ -79,9 +79,18 @@ impl Hash {
         is_new
     }
 
+    /// Prefetches some fields of a large hash.
+    pub(crate) fn prefetch<'n>(&self, names: impl Iterator<Item = &'n [u8]>) {
+        if let Fields::Large(large) = &self.0 {
+            large.tree.prefetch(names);
+        }
+    }
+
     /// Sets or removes the expiry of a field, if the field exists.
     pub fn set_expiry(&mut self, name: &[u8], at_ms: Option<i64>, layout: &Layout) {
-        if let Some(value) = self.view().get(name).map(<[u8]>::to_vec) {
+        if let Fields::Large(large) = &mut self.0 {
+            large.set_expiry(name, at_ms);
+        } else if let Some(value) = self.view().get(name).map(<[u8]>::to_vec) {
             self.put(HashField::new(name, &value, at_ms), layout);
         }
     }

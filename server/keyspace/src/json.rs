@@ -1,6 +1,7 @@
 //! A JSON document as a value. Its elements are the chunks of its text.
 
 use bailiwick_json::{Document, DocumentRef, Rope};
+use bailiwick_tree::Gap;
 
 use crate::defrag::Mover;
 use crate::patch::{
@@ -38,6 +39,10 @@ impl Elements for DocumentRef<'_> {
         self.memory_bytes()
     }
 
+    fn least_bytes(&self) -> usize {
+        self.text_len()
+    }
+
     fn representation(&self) -> u8 {
         match self {
             Self::Small(_) => SMALL,
@@ -68,6 +73,10 @@ impl Elements for Document {
 
     fn heap_bytes(&self) -> usize {
         self.view().heap_bytes()
+    }
+
+    fn least_bytes(&self) -> usize {
+        self.view().least_bytes()
     }
 
     fn representation(&self) -> u8 {
@@ -107,7 +116,20 @@ impl Patchable for Document {
     }
 
     fn diff(&self, old: &Self, progress: &mut DiffProgress, out: &mut PatchWriter) -> bool {
-        diff_pieces([old, self], |it, at| chunk(it.view(), at), progress, out)
+        let find = || match (old, self) {
+            (Self::Large(old), Self::Large(new)) => new.gaps(old),
+            _ => vec![Gap {
+                old: 0..old.len(),
+                new: 0..self.len(),
+            }],
+        };
+        diff_pieces(
+            [old, self],
+            |it, at| chunk(it.view(), at),
+            find,
+            progress,
+            out,
+        )
     }
 
     fn is_valid(step: PatchStep<'_>) -> bool {

@@ -4,7 +4,7 @@
 //! passed as arguments, so that every replica that applies the same log holds the same keyspace.
 //!
 //! Modules use each other without circles, with one exception: the data is recursive. An
-//! [`Object`] may be a [`SortedSet`], which holds a [`Table`] of [`Entry`], and an entry may hold
+//! [`Object`] may be a [`SortedSet`], which has segments like a [`Table`], and an entry may hold
 //! an object. So `access`, `cold`, `entry`, `segment`, `sorted_set`, `table` and `value` need each other.
 //!
 //! [`rdb`] implements Redis's serialization format, [`codec`] the encoding of numbers and strings
@@ -24,6 +24,7 @@ mod awaited;
 mod cache;
 mod canonical_int;
 mod change_log;
+mod chunked_string;
 mod clock_offset;
 pub mod codec;
 mod cold;
@@ -64,6 +65,7 @@ mod sketch;
 pub mod slot_range;
 mod sorted_set;
 pub mod stream;
+mod string_mut;
 mod table;
 pub mod transfer;
 mod value;
@@ -72,8 +74,10 @@ pub use access::{AccessClock, AccessPolicy};
 pub use account_sampler::AccountSampler;
 pub use awaited::Awaited;
 pub use bailiwick_sketch::Sketch;
+pub use cache::LOOK_AHEAD;
 pub use canonical_int::parse_canonical_int;
 pub use change_log::ChangeLog;
+pub use chunked_string::{ChunkedString, RawString};
 pub use clock_offset::ClockOffset;
 pub use cold::{ColdStore, ColdValue, Locator, Unreadable};
 pub use databases::{
@@ -94,7 +98,6 @@ pub use packed::Parts;
 pub use partition::{Changes, Visibility};
 pub use patch::PatchWriter;
 pub use patching::{Patch, PatchSender};
-pub use prefetch::LOOK_AHEAD;
 pub use prefix_map::PrefixMap;
 pub use same_bytes::same_bytes;
 pub use sampler::Sampler;
@@ -105,5 +108,6 @@ pub use shift::TimeShift;
 pub use slot_range::{RangeMap, SlotRange};
 pub use sorted_set::{Scored, SortedSet, SortedSetRef, Walk};
 pub use stream::{Stream, StreamId};
+pub use string_mut::StringMut;
 pub use table::{Edit, Expiry, Frozen, Table};
 pub use value::{Aggregate, Fenced, INLINE_MAX_BYTES, NewValue, Object, ObjectRef, ValueRef};

@@ -5,10 +5,12 @@
 //! ```
 //!
 //! Each type of value gives the fields its own meaning. Two versions of a value share the pieces
-//! that have not changed, so these are passed by comparing pointers.
+//! that have not changed, so only the *gaps* between those are compared.
 
 use std::cmp::Ordering;
-use std::collections::HashSet;
+use std::sync::Arc;
+
+use bailiwick_tree::Gap;
 
 use crate::TimeShift;
 use crate::codec::{Reader, put_bytes, put_varint};
@@ -127,7 +129,6 @@ pub(crate) trait Patchable: Sized {
 /// A position in a value that does not change; each type uses the levels that it has.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DiffPlace {
-    pub(crate) page: usize,
     pub(crate) leaf: usize,
     pub(crate) element: usize,
 }
@@ -139,18 +140,43 @@ pub(crate) struct DiffProgress {
     pub(crate) new: DiffPlace,
     /// For values that are walked several times: the number of the walk.
     pub(crate) walk: u8,
-    /// For [`diff_pieces`]: the addresses of the old and the new pieces.
-    pieces: [HashSet<usize>; 2],
-    /// For streams: the group that is being compared, and the last consumer that was.
-    pub(crate) group: Option<Box<[u8]>>,
-    pub(crate) consumer: Option<Box<[u8]>>,
+    /// For [`each_gap`]: the gaps of this walk, and the number of the present one.
+    gaps: Option<Vec<Gap>>,
+    gap: usize,
+    /// For streams: the changed groups that are left. The last one is being compared.
+    pub(crate) groups: Vec<Arc<[u8]>>,
 }
 
 impl DiffProgress {
     pub(crate) fn begin_walk(&mut self, walk: u8) {
         (self.old, self.new) = Default::default();
-        (self.walk, self.consumer) = (walk, None);
+        self.walk = walk;
+        (self.gaps, self.gap) = (None, 0);
     }
+}
+
+/// Calls `walk` for each gap, with the old and the new place at its start: `leaf` is the index of
+/// an item. If `walk` returns false, the next call resumes it at the places that it has left.
+/// Returns true after the last gap.
+pub(crate) fn each_gap(
+    at: &mut DiffProgress,
+    find: impl FnOnce() -> Vec<Gap>,
+    mut walk: impl FnMut(&Gap, &mut DiffPlace, &mut DiffPlace) -> bool,
+) -> bool {
+    let mut is_resumed = at.gaps.is_some();
+    let gaps = at.gaps.get_or_insert_with(find);
+    while let Some(gap) = gaps.get(at.gap) {
+        if !is_resumed {
+            (at.old, at.new) = Default::default();
+            (at.old.leaf, at.new.leaf) = (gap.old.start, gap.new.start);
+        }
+        if !walk(gap, &mut at.old, &mut at.new) {
+            return false;
+        }
+        at.gap += 1;
+        is_resumed = false;
+    }
+    true
 }
 
 /// A position in sorted elements.
@@ -167,7 +193,9 @@ pub(crate) trait DiffCursor {
     fn advance(&mut self);
 
     /// Moves both cursors behind a piece that they share, if they are at one.
-    fn pass_shared(&mut self, other: &mut Self) -> bool;
+    fn pass_shared(&mut self, _other: &mut Self) -> bool {
+        false
+    }
 
     fn order(one: Self::Item, other: Self::Item) -> Ordering;
 }
@@ -207,53 +235,30 @@ pub(crate) fn merge<C: DiffCursor>(
 
 /// Writes further steps between two rows of shared pieces, none of which is empty. Returns true at
 /// the end. A step's number is a position, and its value the piece.
-///
-/// Pieces have no names, and their positions shift. So the addresses of both versions' pieces are
-/// collected first; those that both have are in the same order, and stay.
 pub(crate) fn diff_pieces<T>(
     [old, new]: [&T; 2],
     piece_of: fn(&T, usize) -> Option<&[u8]>,
+    find: impl FnOnce() -> Vec<Gap>,
     progress: &mut DiffProgress,
     out: &mut PatchWriter,
 ) -> bool {
-    let address = |piece: &[u8]| piece.as_ptr().addr();
-    for (version, addresses) in [old, new].into_iter().zip(&mut progress.pieces) {
-        while let Some(piece) = piece_of(version, addresses.len()) {
-            if out.is_full() {
-                return false;
-            }
-            out.charge(COMPARISON_BYTES);
-            let is_new = addresses.insert(address(piece));
-            assert!(is_new, "a value holds a piece only once");
-        }
-    }
-    let [olds, news] = &progress.pieces;
     // The receiver has the new pieces before `at`, and then the old ones from `from` on.
-    let (from, at) = (&mut progress.old.leaf, &mut progress.new.leaf);
-    while !out.is_full() {
-        out.charge(COMPARISON_BYTES);
-        let (before, after) = (piece_of(old, *from), piece_of(new, *at));
-        let stays = |piece: &[u8]| news.contains(&address(piece));
-        let is_old = |piece: &[u8]| olds.contains(&address(piece));
-        let position = *at as u64;
-        match (before, after) {
-            (None, None) => return true,
-            (Some(before), Some(after)) if std::ptr::eq(before, after) => {}
-            (Some(before), Some(after)) if stays(before) == is_old(after) => {
-                out.step(PUT, position, b"", after);
+    each_gap(progress, find, |gap, from, at| {
+        while !out.is_full() {
+            out.charge(COMPARISON_BYTES);
+            let before = piece_of(old, from.leaf).filter(|_| from.leaf < gap.old.end);
+            let after = piece_of(new, at.leaf).filter(|_| at.leaf < gap.new.end);
+            let position = at.leaf as u64;
+            match (before, after) {
+                (None, None) => return true,
+                (Some(before), Some(after)) if out.is_same(before, after) => {}
+                (Some(_), Some(after)) => out.step(PUT, position, b"", after),
+                (None, Some(after)) => out.step(INSERT_PIECE, position, b"", after),
+                (Some(_), None) => out.step(REMOVE, position, b"", b""),
             }
-            (_, Some(after)) if before.is_none_or(stays) => {
-                out.step(INSERT_PIECE, position, b"", after);
-                *at += 1;
-                continue;
-            }
-            _ => {
-                out.step(REMOVE, position, b"", b"");
-                *from += 1;
-                continue;
-            }
+            from.leaf += usize::from(before.is_some());
+            at.leaf += usize::from(after.is_some());
         }
-        (*from, *at) = (*from + 1, *at + 1);
-    }
-    false
+        false
+    })
 }

@@ -4,16 +4,17 @@
 //! the entries of the next [`LOOK_AHEAD`] ones, so that their memory accesses overlap. This only
 //! affects the speed of lookups.
 
+use super::cache::LOOK_AHEAD;
 use super::key_hash::KeyHash;
-use super::{Entry, Keyspace, Segment, Table};
+use super::{Entry, Keyspace, Object, Segment, Table};
 
-/// Number of requests whose entries are prefetched at once.
-pub const LOOK_AHEAD: usize = 16;
 /// Maximum length of a key to prefetch. Longer arguments are hardly ever keys, and hashing them
 /// twice costs more than it saves.
 const KEY_MAX_BYTES: usize = 256;
 /// A keyspace of this size stays in the cache anyway.
 const CACHED_BYTES: usize = 256 << 10;
+/// In a smaller value, searching for an element twice costs more than waiting for it.
+const CACHED_VALUE_BYTES: usize = 4 << 20;
 
 impl Keyspace {
     /// Prefetches the entries of up to [`LOOK_AHEAD`] keys, each given with its database.
@@ -36,6 +37,29 @@ impl Keyspace {
             }
         }
         prefetch_located(&located);
+    }
+
+    /// Prefetches up to [`LOOK_AHEAD`] fields or members of one value, if that is large and hot.
+    pub fn prefetch_elements(
+        &self,
+        database: usize,
+        key: &[u8],
+        names: &mut dyn Iterator<Item = &[u8]>,
+    ) {
+        let Some(table) = self.table_of(database, key) else {
+            return;
+        };
+        let (segment, hash) = table.locate(key);
+        // Another key's value would do no harm, so the name is not compared.
+        let entry = segment.find(hash, |it| it.memory_bytes() > CACHED_VALUE_BYTES);
+        let entry = entry.filter(|it| it.cold_value().is_none());
+        let names = names.filter(|it| it.len() <= KEY_MAX_BYTES);
+        match entry.and_then(Entry::separate_object) {
+            Some(Object::Hash(hash)) => hash.prefetch(names),
+            Some(Object::Set(set)) => set.prefetch(names),
+            Some(Object::SortedSet(set)) => prefetch(names.filter_map(|it| set.locate(it))),
+            _ => {}
+        }
     }
 }
 

@@ -67,6 +67,13 @@ impl Default for Set {
 }
 
 impl Set {
+    /// Prefetches some members of a large set.
+    pub(crate) fn prefetch<'n>(&self, members: impl Iterator<Item = &'n [u8]>) {
+        if let Members::Large(tree) = &self.0 {
+            tree.prefetch(members);
+        }
+    }
+
     /// Creates an empty set that stores integers as strings, like a set that once had another
     /// string.
     #[must_use]
@@ -292,6 +299,13 @@ impl Elements for Set {
             Members::Ints(_) => INTS,
             Members::Packed(_) => PACKED,
             Members::Large(_) => LARGE,
+        }
+    }
+
+    fn least_bytes(&self) -> usize {
+        match &self.0 {
+            Members::Ints(_) | Members::Packed(_) => 0,
+            Members::Large(tree) => tree.content_bytes(),
         }
     }
 

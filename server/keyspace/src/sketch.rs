@@ -1,18 +1,17 @@
 //! A [`Sketch`] as the value of a key: in checkpoints, in patches and under defragmentation.
 //!
 //! Its elements are its header, and then the pages of all its arrays; a page of zeros is empty. A
-//! pass of patches sends the header, and then the pages that differ.
-
-use std::sync::Arc;
+//! pass of patches sends the header and the pages, as far as they differ.
 
 use bailiwick_sketch::{Pages, Sketch};
+use bailiwick_tree::{Gap, Shared};
 
 use crate::defrag::Mover;
 use crate::elements::{Elements, Restore};
 use crate::layout::Layout;
 use crate::packed::Parts;
 use crate::patch::{
-    COMPARISON_BYTES, DiffProgress, OWN_ACTIONS, PUT, PatchStep, PatchWriter, Patchable,
+    COMPARISON_BYTES, DiffProgress, OWN_ACTIONS, PUT, PatchStep, PatchWriter, Patchable, each_gap,
 };
 
 /// Replaces kind and header. Arrays keep their content if they keep their length; others are zero.
@@ -24,7 +23,7 @@ impl Elements for Sketch {
     fn len(&self) -> usize {
         match self {
             Self::Empty => 0,
-            _ => 1 + self.arrays().iter().map(Pages::page_count).sum::<usize>(),
+            _ => 1 + self.page_count(),
         }
     }
 
@@ -41,14 +40,19 @@ impl Elements for Sketch {
     }
 
     fn visit(&self, from: usize, count: usize, visit: &mut dyn FnMut(&[u8])) {
-        for element in (from..self.len()).take(count) {
-            match element
-                .checked_sub(1)
-                .and_then(|number| locate(self, number))
-            {
-                Some((array, page)) => visit(self.arrays()[array].sparse_page(page)),
-                None => visit(&self.header()),
+        let end = from.saturating_add(count);
+        if from == 0 && count > 0 && !matches!(self, Self::Empty) {
+            visit(&self.header());
+        }
+        let mut first = 1;
+        for array in self.arrays() {
+            if first >= end {
+                break;
             }
+            for page in from.saturating_sub(first)..array.page_count().min(end - first) {
+                visit(array.sparse_page(page));
+            }
+            first += array.page_count();
         }
     }
 
@@ -60,10 +64,12 @@ impl Elements for Sketch {
 impl Restore for Sketch {
     fn restore(representation: u8, parts: &mut Parts<'_>, _: &Layout) -> Option<Self> {
         let mut sketch = Self::from_header(representation, parts.next()?).ok()?;
-        for array in sketch.arrays_mut() {
-            for page in 0..array.page_count() {
-                array.set_sparse_page(page, parts.next()?).then_some(())?;
-            }
+        let count = sketch.arrays().len();
+        for number in 0..count {
+            sketch.edit_array(number, |array| {
+                (0..array.page_count())
+                    .try_for_each(|page| array.set_sparse_page(page, parts.next()?).then_some(()))
+            })?;
         }
         Some(sketch)
     }
@@ -76,32 +82,38 @@ impl Patchable for Sketch {
 
     fn diff(&self, old: &Self, progress: &mut DiffProgress, out: &mut PatchWriter) -> bool {
         if progress.walk == 0 {
-            out.step(HEADER, self.number().into(), b"", &self.header());
+            let header = self.header();
+            if self.number() != old.number() || header != old.header() {
+                out.step(HEADER, self.number().into(), b"", &header);
+            }
             progress.begin_walk(1);
         }
-        while let Some((array, page)) = locate(self, progress.new.page) {
-            if out.is_full() {
-                return false;
-            }
-            out.charge(COMPARISON_BYTES);
-            let new = &self.arrays()[array];
-            let is_same = match old
-                .arrays()
-                .get(array)
-                .filter(|old| old.bytes() == new.bytes())
-            {
-                Some(old) => {
-                    let (old, new) = (old.page(page), new.page(page));
-                    std::ptr::eq(old, new) || out.is_same(old, new)
-                }
-                None => new.sparse_page(page).is_empty(),
+        let find = || gaps(old, self);
+        each_gap(progress, find, |gap, _, at| {
+            let Some((array, first)) = locate(self, at.leaf) else {
+                return true;
             };
-            if !is_same {
-                out.step(PUT, progress.new.page as u64, b"", new.sparse_page(page));
+            let new = self.array(array);
+            let kept = kept_array(old, array, new);
+            for page in first..first + gap.new.end - at.leaf {
+                if out.is_full() {
+                    return false;
+                }
+                out.charge(COMPARISON_BYTES);
+                let is_same = match kept {
+                    Some(old) => {
+                        let (old, new) = (old.page(page), new.page(page));
+                        std::ptr::eq(old, new) || out.is_same(old, new)
+                    }
+                    None => new.sparse_page(page).is_empty(),
+                };
+                if !is_same {
+                    out.step(PUT, at.leaf as u64, b"", new.sparse_page(page));
+                }
+                at.leaf += 1;
             }
-            progress.new.page += 1;
-        }
-        true
+            true
+        })
     }
 
     fn is_valid(step: PatchStep<'_>) -> bool {
@@ -111,15 +123,16 @@ impl Patchable for Sketch {
     fn apply(&mut self, step: PatchStep<'_>) -> bool {
         if step.action == PUT {
             return locate(self, step.position()).is_some_and(|(array, page)| {
-                self.arrays_mut()[array].set_sparse_page(page, step.value)
+                self.edit_array(array, |it| it.set_sparse_page(page, step.value))
             });
         }
         let Some(mut sketch) = of_header(step) else {
             return false;
         };
-        for (new, old) in sketch.arrays_mut().iter_mut().zip(self.arrays_mut()) {
-            if new.bytes() == old.bytes() {
-                std::mem::swap(new, old);
+        let count = sketch.arrays().len();
+        for number in 0..count {
+            if let Some(old) = kept_array(self, number, sketch.array(number)) {
+                sketch.edit_array(number, |new| new.clone_from(old));
             }
         }
         *self = sketch;
@@ -132,7 +145,11 @@ pub(crate) fn defragment(sketch: &mut Sketch, number: usize, mover: &mut Mover<'
     let Some((array, page)) = locate(sketch, number) else {
         return false;
     };
-    let page = sketch.arrays_mut()[array].own_page(page);
+    sketch.edit_array(array, |it| move_page(it.own_page(page), mover));
+    true
+}
+
+fn move_page(page: Option<&mut Shared<[u8]>>, mover: &mut Mover<'_>) {
     // Passing a page that cannot move counts as work, too.
     let (from, bytes) = page
         .as_ref()
@@ -140,10 +157,38 @@ pub(crate) fn defragment(sketch: &mut Sketch, number: usize, mover: &mut Mover<'
     if mover.is_misplaced(from, bytes)
         && let Some(page) = page
     {
-        *page = Arc::from(&**page);
+        *page = Shared::from(&**page);
         mover.moved(from, page.as_ptr().addr(), bytes);
     }
-    true
+}
+
+/// The array of `old` whose content [`HEADER`] leaves in the place of `new`.
+fn kept_array<'a>(old: &'a Sketch, number: usize, new: &Pages) -> Option<&'a Pages> {
+    (number < old.arrays().len())
+        .then(|| old.array(number))
+        .filter(|it| it.bytes() == new.bytes())
+}
+
+/// The pages that may differ after [`HEADER`], by their numbers among all. Each gap is in one array.
+fn gaps(old: &Sketch, new: &Sketch) -> Vec<Gap> {
+    let (mut gaps, mut first) = (Vec::new(), 0);
+    for (number, array) in new.arrays().enumerate() {
+        let gap = |start: usize, end: usize| Gap {
+            old: first + start..first + end,
+            new: first + start..first + end,
+        };
+        match kept_array(old, number, array) {
+            Some(old) => gaps.extend(
+                array
+                    .gaps(old)
+                    .iter()
+                    .map(|it| gap(it.new.start, it.new.end)),
+            ),
+            None => gaps.push(gap(0, array.page_count())),
+        }
+        first += array.page_count();
+    }
+    gaps
 }
 
 fn of_header(step: PatchStep<'_>) -> Option<Sketch> {
@@ -152,7 +197,7 @@ fn of_header(step: PatchStep<'_>) -> Option<Sketch> {
 
 /// Turns a number among all pages into that of an array and of a page in it.
 fn locate(sketch: &Sketch, mut page: usize) -> Option<(usize, usize)> {
-    for (number, array) in sketch.arrays().iter().enumerate() {
+    for (number, array) in sketch.arrays().enumerate() {
         if page < array.page_count() {
             return Some((number, page));
         }

@@ -13,6 +13,7 @@ use bailiwick_json::{Document, DocumentRef};
 use bailiwick_sketch::Sketch;
 use bytes::Bytes;
 
+use super::chunked_string::{ChunkedString, FLAT_MAX_BYTES, RawString};
 use super::defrag::Mover;
 use super::{
     ColdValue, Elements, Hash, HashRef, List, Restore, Set, SortedSet, SortedSetRef, Stream,
@@ -39,6 +40,8 @@ pub enum Object {
     /// A string that was edited in place (APPEND, SETRANGE, SETBIT) and keeps spare capacity for
     /// the next edit.
     String(Vec<u8>),
+    /// The same for a long one.
+    ChunkedString(Box<ChunkedString>),
     /// A large string, whose buffer requests and replies may share. It is all of that buffer but
     /// the padding. The box keeps other objects small.
     SharedString(Box<Bytes>),
@@ -72,13 +75,23 @@ pub struct Fenced {
 }
 
 impl Object {
+    /// Creates an edited string in the representation for its length.
+    #[inline]
+    pub(crate) fn raw_string(bytes: Vec<u8>) -> Self {
+        match bytes.len() {
+            ..=FLAT_MAX_BYTES => Self::String(bytes),
+            _ => Self::ChunkedString(Box::new(ChunkedString::from_vec(bytes))),
+        }
+    }
+
     /// Returns the object for reading.
     #[must_use]
     #[inline]
     pub fn view(&self) -> ObjectRef<'_> {
         match self {
-            Self::String(bytes) => ObjectRef::String(bytes),
-            Self::SharedString(bytes) => ObjectRef::String(bytes),
+            Self::String(bytes) => ObjectRef::String(RawString::Flat(bytes)),
+            Self::ChunkedString(string) => ObjectRef::String(RawString::Chunked(string)),
+            Self::SharedString(bytes) => ObjectRef::String(RawString::Flat(bytes)),
             Self::Fenced(fenced) => ObjectRef::Fenced(fenced),
             Self::List(list) => ObjectRef::List(list),
             Self::Set(set) => ObjectRef::Set(set),
@@ -96,6 +109,7 @@ impl Object {
     pub fn is_heavy(&self) -> bool {
         let most = match self {
             Self::Stream(_) => HEAVY_PIECES,
+            Self::ChunkedString(string) => return string.chunk_count() > HEAVY_ELEMENTS,
             Self::Cold(cold) => return matches!(cold.outcome(), Some(Ok(it)) if it.is_heavy()),
             _ => HEAVY_ELEMENTS,
         };
@@ -113,6 +127,7 @@ impl Object {
             + size_of::<Self>()
             + match self {
                 Self::String(bytes) => bytes.capacity(),
+                Self::ChunkedString(string) => string.heap_bytes(),
                 Self::SharedString(bytes) => size_of::<Bytes>() + bytes.len(),
                 Self::Fenced(fenced) => size_of::<Fenced>() + fenced.value.len(),
                 Self::List(list) => list.heap_bytes(),
@@ -130,6 +145,7 @@ impl Object {
     pub(crate) fn defragment(&mut self, piece: usize, mover: &mut Mover<'_>) -> bool {
         match self {
             Self::String(bytes) => mover.vec(bytes),
+            Self::ChunkedString(string) => return string.defragment(piece, mover),
             Self::SharedString(bytes) if bytes.is_unique() => mover.large(bytes),
             Self::SharedString(_) | Self::Cold(_) => {}
             Self::Fenced(fenced) => mover.slice(&mut fenced.value),
@@ -148,7 +164,7 @@ impl Object {
 /// An [`Object`] for reading, whether it has an allocation of its own or is embedded in an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ObjectRef<'a> {
-    String(&'a [u8]),
+    String(RawString<'a>),
     Fenced(&'a Fenced),
     List(&'a List),
     Set(&'a Set),
@@ -162,10 +178,10 @@ pub enum ObjectRef<'a> {
 impl<'a> ObjectRef<'a> {
     /// Returns the bytes, if the object is a string.
     #[must_use]
-    pub fn as_string(self) -> Option<&'a [u8]> {
+    pub fn as_string(self) -> Option<RawString<'a>> {
         match self {
             Self::String(bytes) => Some(bytes),
-            Self::Fenced(fenced) => Some(&fenced.value),
+            Self::Fenced(fenced) => Some(RawString::Flat(&fenced.value)),
             _ => None,
         }
     }

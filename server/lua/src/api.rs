@@ -17,6 +17,7 @@ use sha1::{Digest as _, Sha1};
 
 use super::current::{self, Halt};
 use super::host::LogPermission;
+use super::portable::{INVALID, settled};
 use super::random::{LRAND_END, Lrand};
 use super::value::{Arguments, Fail, Returns, bad_argument, function, one};
 use super::{bits, bounds, call, engine, json, library, pack, structs};
@@ -311,14 +312,15 @@ fn random(lua: &Lua, arguments: &Arguments) -> Returns {
             if end < 1.0 {
                 return Err(bad_argument(0, "random", "interval is empty"));
             }
-            one(lua, (drawn * end).floor() + 1.0)
+            one(lua, settled((drawn * end).floor() + 1.0, &[end], INVALID))
         }
         2 => {
             let (start, end) = (integer(0)?, integer(1)?);
             if start > end {
                 return Err(bad_argument(1, "random", "interval is empty"));
             }
-            one(lua, (drawn * (end - start + 1.0)).floor() + start)
+            let number = (drawn * (end - start + 1.0)).floor() + start;
+            one(lua, settled(number, &[start, end], INVALID))
         }
         _ => Err(Fail::from("wrong number of arguments")),
     }

@@ -21,7 +21,7 @@ use super::bounds::MAX_BYTES;
 use super::raw::text_at;
 use super::snapshot;
 use super::stock::pass_on;
-use super::{current, hook};
+use super::{current, hook, portable};
 
 /// Number of bytes or values that a call processes without charge.
 const FREE: usize = 64;
@@ -221,7 +221,7 @@ pub(super) unsafe extern "C-unwind" fn maxn(state: *mut lua_State) -> c_int {
             return pass_on(state, 1);
         }
         ffi::luaL_checktype(state, 1, ffi::LUA_TTABLE);
-        let (mut most, mut steps) = (0.0, 0);
+        let (mut most, mut steps) = (0.0_f64, 0);
         ffi::lua_pushnil(state);
         while ffi::lua_next(state, 1) != 0 {
             ffi::lua_pop(state, 1);
@@ -231,6 +231,10 @@ pub(super) unsafe extern "C-unwind" fn maxn(state: *mut lua_State) -> c_int {
             count_portion(state, &mut steps, VALUE_STEPS);
         }
         count_many(state, steps, 1);
+        // The processor decides which zero is the greater.
+        if portable::is_portable() {
+            most = most.abs();
+        }
         ffi::lua_pushnumber(state, most);
         1
     }

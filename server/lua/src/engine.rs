@@ -36,11 +36,11 @@ use mlua::{Function, Lua, LuaOptions, MultiValue, RegistryKey, StdLib, Table};
 use super::compiled::{CodeCache, LIBRARY_NAME, Loading, SCRIPT_NAME, ScriptSource, SourceKind};
 use super::convert::{SPARE_LISTS, push_list, write_reply};
 use super::current::{self, LOOK_STEPS, Running};
-use super::finish::{Finish, finish_of, raised};
+use super::finish::{Finish, RaisedError, finish_of, raised};
 use super::hook::{self, PORTION_STEPS};
 use super::pool::BlockPool;
 use super::snapshot::Snapshot;
-use super::{api, bounds, hidden, json, memory, raw, stock};
+use super::{api, bounds, hidden, json, memory, portable, raw, stock};
 
 /// Memory limit of an attempt in the thread's state.
 const QUICK_BYTES: usize = 32 << 20;
@@ -84,7 +84,7 @@ pub(super) struct Engine {
     is_own: bool,
     /// Its memory was exhausted, so it must not run anything else.
     is_spent: bool,
-    /// The level that determines the globals.
+    /// The level that determines the globals, and whether the state is portable.
     pub(super) level: Level,
     /// The closure of [`enter`].
     enter: RegistryKey,
@@ -140,7 +140,9 @@ impl Engine {
         // A panic aborts the process, so it need not be kept from being caught.
         let options = LuaOptions::new().catch_rust_panics(false);
         // SAFETY: the debug library is used by the prelude alone, which scripts cannot reach.
-        let lua = unsafe { Lua::unsafe_new_with(libraries, options) };
+        let lua = portable::state_for(level, || unsafe {
+            Lua::unsafe_new_with(libraries, options)
+        });
         lua.gc_stop();
         bounds::reserve(&lua)?;
         for text in UNPROTECTED_ERRORS {
@@ -321,11 +323,11 @@ impl Engine {
         let Loading::Kept(snapshot) = self.code.loading(source) else {
             return match current::with(|running| running.take_callback(name)) {
                 Some(callback) => self.call(job, callback.id(), out),
-                None => Ok(Finish::Returned),
+                None => Ok(self.unregistered()),
             };
         };
         let Some(callback) = snapshot.prepare(name) else {
-            return Ok(Finish::Returned);
+            return Ok(self.unregistered());
         };
         current::with(|running| running.is_unforeseen = false);
         let finish = self.call(job, callback, out);
@@ -336,6 +338,16 @@ impl Engine {
             self.is_spent = snapshot.restore(&self.lua, name, is_unforeseen).is_err();
         }
         finish
+    }
+
+    /// The end of a call whose library has not registered the function. It may have computed another
+    /// name at the level at which it was stored.
+    fn unregistered(&self) -> Finish {
+        if self.level < Level::V8 {
+            return Finish::Returned;
+        }
+        let text = "ERR Function not found".to_owned();
+        Finish::Raised(RaisedError { text, place: None })
     }
 
     /// Loads a compiled library for a call, and keeps it if that can replace the next load.

@@ -12,6 +12,7 @@
 //!   `bounds`: limits on other memory.
 //! * `compiled`: what a thread keeps of scripts. `snapshot`, `assignments`: loaded libraries. `pool`:
 //!   free blocks. `layout`: Lua's structures.
+//! * `portable`, `power`: the hash and the arithmetic that `build.rs` puts into Lua's source.
 //! * `api`, `call`, `convert`, `library`: the table `redis`.
 //! * `json`, `pack`, `bits`, `structs`: the libraries `cjson`, `cmsgpack`, `bit` and `struct`. `stack`:
 //!   how they read and build tables.
@@ -44,6 +45,8 @@ mod operators;
 mod pack;
 mod patterns;
 mod pool;
+mod portable;
+mod power;
 mod random;
 mod raw;
 mod repeats;

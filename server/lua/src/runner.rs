@@ -16,16 +16,18 @@ use super::library::{self, FunctionInfo};
 use super::operators::Sampler;
 use super::random::Lrand;
 
-/// An idle Lua state for each level, since the globals differ.
-type Engines = [Option<Box<Engine>>; 3];
+/// An idle Lua state for each level, since the globals, hashes and arithmetic differ.
+type Engines = [Option<Box<Engine>>; 4];
 
 thread_local! {
-    static ENGINES: RefCell<Engines> = const { RefCell::new([None, None, None]) };
+    static ENGINES: RefCell<Engines> = const { RefCell::new([None, None, None, None]) };
 }
 
 /// Index of the state for a level.
 fn place_of(level: Level) -> usize {
-    usize::from(level >= Level::V6) + usize::from(level >= Level::V7)
+    usize::from(level >= Level::V6)
+        + usize::from(level >= Level::V7)
+        + usize::from(level >= Level::V8)
 }
 
 /// The conditions of one attempt to run a script.

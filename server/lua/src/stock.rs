@@ -28,6 +28,8 @@ use mlua::ffi::{self, lua_State};
 use mlua::{Function, Lua, Result, Table};
 
 use super::hook::leave_if_over;
+use super::portable::{INVALID, settled};
+
 use super::raw::{check_order, is_ours, look_through, raise, refuse_stand_in, text_at};
 use super::{counted, current, matching, memory, snapshot, sorting};
 
@@ -383,13 +385,14 @@ unsafe fn count_coroutine(state: *mut lua_State) {
     unsafe { leave_if_over(state) };
 }
 
-/// A function of `math` of one argument, or two.
+/// A function of `math` of one argument, or two, and the NaN that Redis has for invalid ones.
 macro_rules! math_functions {
-    ($($name:ident($($at:literal),+);)+) => {
+    ($($name:ident = $function:path[$($at:literal),+], $invalid:expr;)+) => {
         $(unsafe extern "C-unwind" fn $name(state: *mut lua_State) -> c_int {
             // SAFETY: as Lua's own.
             unsafe {
-                let result = libm::$name($(ffi::luaL_checknumber(state, $at)),+);
+                let given = [$(ffi::luaL_checknumber(state, $at)),+];
+                let result = settled($function($(given[$at - 1]),+), &given, $invalid);
                 ffi::lua_pushnumber(state, result);
             }
             1
@@ -400,8 +403,20 @@ macro_rules! math_functions {
 }
 
 math_functions! {
-    sin(1); cos(1); tan(1); asin(1); acos(1); atan(1); sinh(1); cosh(1); tanh(1);
-    exp(1); log(1); log10(1); atan2(1, 2); pow(1, 2);
+    sin = libm::sin[1], INVALID;
+    cos = libm::cos[1], INVALID;
+    tan = libm::tan[1], INVALID;
+    asin = libm::asin[1], -INVALID;
+    acos = libm::acos[1], -INVALID;
+    atan = libm::atan[1], INVALID;
+    sinh = libm::sinh[1], INVALID;
+    cosh = libm::cosh[1], INVALID;
+    tanh = libm::tanh[1], INVALID;
+    exp = libm::exp[1], INVALID;
+    log = libm::log[1], INVALID;
+    log10 = libm::log10[1], -INVALID;
+    atan2 = libm::atan2[1, 2], INVALID;
+    pow = libm::pow[1, 2], INVALID;
 }
 
 fn math(lua: &Lua) -> Result<Table> {

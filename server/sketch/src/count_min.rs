@@ -95,12 +95,18 @@ impl Stored for CountMin {
         Ok(sketch)
     }
 
-    fn arrays(&self) -> &[Pages] {
-        std::slice::from_ref(&self.counters)
+    #[inline]
+    fn array_count(&self) -> usize {
+        1
     }
 
-    fn arrays_mut(&mut self) -> &mut [Pages] {
-        std::slice::from_mut(&mut self.counters)
+    #[inline]
+    fn array(&self, _: usize) -> &Pages {
+        &self.counters
+    }
+
+    fn edit_array<R>(&mut self, _: usize, change: impl FnOnce(&mut Pages) -> R) -> R {
+        change(&mut self.counters)
     }
 
     fn save(&self, out: &mut dyn PartSink) {

@@ -16,11 +16,16 @@ pub trait Stored {
     where
         Self: Sized;
 
-    /// Returns the arrays.
-    fn arrays(&self) -> &[Pages];
+    /// Returns the number of arrays.
+    fn array_count(&self) -> usize;
 
-    /// Returns the arrays for filling them. They must keep their lengths.
-    fn arrays_mut(&mut self) -> &mut [Pages];
+    /// Returns an array, which must exist.
+    fn array(&self, number: usize) -> &Pages;
+
+    /// Fills an array, which must exist and keep its length.
+    fn edit_array<R>(&mut self, number: usize, change: impl FnOnce(&mut Pages) -> R) -> R
+    where
+        Self: Sized;
 
     /// Writes the parts of the newest encoding.
     fn save(&self, out: &mut dyn PartSink);
@@ -32,7 +37,23 @@ pub trait Stored {
 
     /// Returns the length of all arrays.
     fn array_bytes(&self) -> usize {
-        self.arrays().iter().map(Pages::bytes).sum()
+        (0..self.array_count())
+            .map(|it| self.array(it).bytes())
+            .sum()
+    }
+
+    /// Returns the number of pages in all arrays.
+    fn page_count(&self) -> usize {
+        (0..self.array_count())
+            .map(|it| self.array(it).page_count())
+            .sum()
+    }
+
+    /// Returns the sum of [`Pages::heap_bytes`].
+    fn array_heap_bytes(&self) -> usize {
+        (0..self.array_count())
+            .map(|it| self.array(it).heap_bytes())
+            .sum()
     }
 }
 

@@ -23,6 +23,7 @@ mod grid;
 mod murmur;
 mod pages;
 mod room;
+mod row;
 mod sketch;
 mod t_digest;
 #[cfg(test)]

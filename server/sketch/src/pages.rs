@@ -1,34 +1,65 @@
 //! An array of bytes whose clones share the pages that neither has written to.
 
 use std::ops::Range;
-use std::sync::Arc;
 
-/// Size of every page of an array but the last. With its two counters it fills a block of the
+use bailiwick_tree::{Gap, Item, Shared};
+
+use crate::row::{Row, unshared};
+
+/// Size of every page of an array but the last. With its counter it nearly fills a block of the
 /// allocator; the next size of blocks is a quarter larger.
 pub const PAGE_BYTES: usize = 4080;
-/// Pointers to pages are shared too, so that a clone copies only one for each megabyte.
+/// The memory that is counted for a pointer and the overhead of its allocation.
+const POINTER_BYTES: usize = 32;
+/// With blocks of this size, a page of an array of up to 255 MB is found in two steps.
 const BLOCK_PAGES: usize = 255;
-/// A pointer to a page or block, and the two counters in front of that.
-const POINTER_BYTES: usize = size_of::<Page>() + 2 * size_of::<usize>();
 
 static ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
 
 /// A page is allocated by its first write, so that a large array is created at once.
-type Page = Option<Arc<[u8]>>;
+type Page = Option<Shared<[u8]>>;
+
+/// Pointers to neighbouring pages.
+#[derive(Clone, Debug)]
+struct PageBlock(Shared<[Page]>);
+
+impl Item for PageBlock {
+    type Key = ();
+    const IS_ARRAY: bool = true;
+
+    #[inline]
+    fn key(&self) -> &() {
+        &()
+    }
+
+    /// Memory is counted by the lengths of arrays.
+    #[inline]
+    fn heap_bytes(&self) -> usize {
+        0
+    }
+
+    fn identity(&self) -> usize {
+        self.0.heap_ptr().addr()
+    }
+
+    fn prefetch(&self) {
+        std::hint::black_box(Shared::count(&self.0));
+    }
+}
 
 /// An array of fixed length. Like a slice, it panics at positions beyond its end.
 #[derive(Clone, Debug, Default)]
 pub struct Pages {
     bytes: usize,
-    blocks: Box<[Arc<[Page]>]>,
+    row: Row<PageBlock>,
 }
 
 impl Pages {
     pub(crate) fn zeroed(bytes: usize) -> Self {
         let pages = bytes.div_ceil(PAGE_BYTES);
-        let block = |first| vec![None; BLOCK_PAGES.min(pages - first)].into();
-        let blocks = (0..pages).step_by(BLOCK_PAGES).map(block).collect();
-        Self { bytes, blocks }
+        let empty = PageBlock(std::iter::repeat_n(None, pages.min(BLOCK_PAGES)).collect());
+        let row = Row::filled(pages.div_ceil(BLOCK_PAGES), empty);
+        Self { bytes, row }
     }
 
     /// Returns the length.
@@ -40,7 +71,7 @@ impl Pages {
     /// Returns the memory that the array has once all its pages are written.
     #[must_use]
     pub fn heap_bytes(&self) -> usize {
-        self.bytes + (self.page_count() + self.blocks.len()) * POINTER_BYTES
+        self.bytes + (self.page_count() + self.page_count().div_ceil(BLOCK_PAGES)) * POINTER_BYTES
     }
 
     /// Returns the number of pages.
@@ -53,7 +84,7 @@ impl Pages {
     #[must_use]
     #[inline]
     pub fn page(&self, number: usize) -> &[u8] {
-        match &self.blocks[number / BLOCK_PAGES][number % BLOCK_PAGES] {
+        match &self.row.at(number / BLOCK_PAGES).0[number % BLOCK_PAGES] {
             Some(page) => page,
             None => &ZEROS[..self.page_bytes(number)],
         }
@@ -80,16 +111,31 @@ impl Pages {
     pub fn set_sparse_page(&mut self, number: usize, page: &[u8]) -> bool {
         let fits = number < self.page_count() && [0, self.page_bytes(number)].contains(&page.len());
         if fits {
-            *self.slot(number) = (!page.is_empty()).then(|| page.into());
+            self.edit_slot(number, |it| *it = (!page.is_empty()).then(|| page.into()));
         }
         fits
     }
 
     /// Returns the allocation of a page, for replacing it by a copy; `None` if it is shared.
-    pub fn own_page(&mut self, number: usize) -> Option<&mut Arc<[u8]>> {
-        let block = Arc::get_mut(&mut self.blocks[number / BLOCK_PAGES])?;
-        let page = block[number % BLOCK_PAGES].as_mut();
-        page.filter(|page| Arc::strong_count(page) == 1)
+    pub fn own_page(&mut self, number: usize) -> Option<&mut Shared<[u8]>> {
+        let block = self.row.unshared_mut(number / BLOCK_PAGES)?;
+        let page = Shared::get_mut(&mut block.0)?[number % BLOCK_PAGES].as_mut();
+        page.filter(|page| page.is_unique())
+    }
+
+    /// Returns the numbers of the pages that may differ from those of an array of the same length.
+    #[must_use]
+    pub fn gaps(&self, old: &Self) -> Vec<Gap> {
+        let blocks = self.row.gaps(&old.row).into_iter().flat_map(|it| it.new);
+        blocks
+            .filter(|it| self.row.at(*it).identity() != old.row.at(*it).identity())
+            .flat_map(|it| it * BLOCK_PAGES..self.page_count().min((it + 1) * BLOCK_PAGES))
+            .filter(|it| !std::ptr::eq(self.page(*it), old.page(*it)))
+            .map(|it| Gap {
+                old: it..it + 1,
+                new: it..it + 1,
+            })
+            .collect()
     }
 
     /// Returns a copy of some bytes.
@@ -106,7 +152,7 @@ impl Pages {
         for (number, within) in spans(at..at + bytes.len()) {
             let (part, rest) = bytes.split_at(within.len());
             if self.page(number)[within.clone()] != *part {
-                self.page_mut(number)[within].copy_from_slice(part);
+                self.edit_page(number, |page| page[within].copy_from_slice(part));
             }
             bytes = rest;
         }
@@ -126,20 +172,48 @@ impl Pages {
 
     #[inline]
     pub(crate) fn set_cell<const N: usize>(&mut self, index: usize, cell: [u8; N]) {
-        self.page_mut(index / (PAGE_BYTES / N)).as_chunks_mut().0[index % (PAGE_BYTES / N)] = cell;
+        self.edit_page(index / (PAGE_BYTES / N), |page| {
+            page.as_chunks_mut().0[index % (PAGE_BYTES / N)] = cell;
+        });
     }
 
     fn page_bytes(&self, number: usize) -> usize {
         PAGE_BYTES.min(self.bytes - number * PAGE_BYTES)
     }
 
-    fn page_mut(&mut self, number: usize) -> &mut [u8] {
+    #[inline]
+    fn edit_page(&mut self, number: usize, change: impl FnOnce(&mut [u8])) {
         let zeros = &ZEROS[..self.page_bytes(number)];
-        Arc::make_mut(self.slot(number).get_or_insert_with(|| zeros.into()))
+        self.edit_slot(number, |slot| {
+            change(unshared(slot.get_or_insert_with(|| zeros.into())))
+        });
     }
 
-    fn slot(&mut self, number: usize) -> &mut Page {
-        &mut Arc::make_mut(&mut self.blocks[number / BLOCK_PAGES])[number % BLOCK_PAGES]
+    #[inline]
+    fn edit_slot(&mut self, number: usize, change: impl FnOnce(&mut Page)) {
+        self.row.edit(number / BLOCK_PAGES, |block| {
+            change(&mut unshared(&mut block.0)[number % BLOCK_PAGES])
+        });
+    }
+}
+
+impl Item for Pages {
+    type Key = ();
+    const IS_ARRAY: bool = true;
+
+    #[inline]
+    fn key(&self) -> &() {
+        &()
+    }
+
+    /// Memory is counted by the lengths of arrays.
+    #[inline]
+    fn heap_bytes(&self) -> usize {
+        0
+    }
+
+    fn identity(&self) -> usize {
+        std::ptr::from_ref(self).addr()
     }
 }
 
@@ -177,5 +251,24 @@ mod tests {
         );
         assert_eq!(array.read(PAGE_BYTES - 2..PAGE_BYTES + 2), [1, 2, 3, 1]);
         assert_eq!(clone.read(PAGE_BYTES - 2..PAGE_BYTES + 2), [1; 4]);
+    }
+
+    #[test]
+    fn versions_of_a_huge_array_differ_only_where_it_was_written() {
+        let mut array = Pages::zeroed(100_000 * PAGE_BYTES);
+        for page in [0, 1, 33, 50_000, 99_998, 99_999] {
+            let (old, at) = (array.clone(), page * PAGE_BYTES);
+            array.set_cell(at, [7]);
+            assert_eq!((old.cell(at), array.cell(at)), ([0], [7]));
+            assert!(
+                array
+                    .gaps(&old)
+                    .into_iter()
+                    .flat_map(|it| it.new)
+                    .eq([page])
+            );
+            assert!(array.clone().own_page(page).is_none());
+            assert!(array.own_page(page).is_some());
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! [`Sketch`]: a value of any of the five kinds.
 
-use crate::bloom::Bloom;
+use crate::bloom::{Bloom, FilledLayer};
 use crate::count_min::CountMin;
 use crate::cuckoo::Cuckoo;
 use crate::format::{PartSink, PartSource, Stored};
@@ -83,11 +83,11 @@ macro_rules! kinds {
                 }
             }
 
-            /// See [`Stored::arrays_mut`].
-            pub fn arrays_mut(&mut self) -> &mut [Pages] {
+            /// See [`Stored::edit_array`].
+            pub fn edit_array<R>(&mut self, number: usize, change: impl FnOnce(&mut Pages) -> R) -> R {
                 match self {
-                    Self::Empty => &mut [],
-                    $(Self::$kind(held) => held.arrays_mut(),)*
+                    Self::Empty => panic!("an empty sketch has no arrays"),
+                    $(Self::$kind(held) => held.edit_array(number, change),)*
                 }
             }
 
@@ -140,10 +140,21 @@ impl Sketch {
         self.stored().map_or_else(Vec::new, Stored::header)
     }
 
-    /// See [`Stored::arrays`].
+    /// See [`Stored::array`].
     #[must_use]
-    pub fn arrays(&self) -> &[Pages] {
-        self.stored().map_or(&[], Stored::arrays)
+    pub fn array(&self, number: usize) -> &Pages {
+        self.stored().expect("the array exists").array(number)
+    }
+
+    /// Returns all arrays in order.
+    pub fn arrays(&self) -> impl ExactSizeIterator<Item = &Pages> {
+        (0..self.stored().map_or(0, Stored::array_count)).map(|number| self.array(number))
+    }
+
+    /// See [`Stored::page_count`].
+    #[must_use]
+    pub fn page_count(&self) -> usize {
+        self.stored().map_or(0, Stored::page_count)
     }
 
     /// See [`Stored::array_bytes`].
@@ -163,11 +174,11 @@ impl Sketch {
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         let lists = match self {
-            Self::Bloom(bloom) => size_of_val(bloom.layers()) + size_of_val(bloom.arrays()),
-            Self::Cuckoo(cuckoo) => size_of_val(cuckoo.arrays()),
+            Self::Bloom(bloom) => bloom.array_count() * size_of::<FilledLayer>(),
+            Self::Cuckoo(cuckoo) => cuckoo.array_count() * size_of::<Pages>(),
             _ => 0,
         };
-        let arrays: usize = self.arrays().iter().map(Pages::heap_bytes).sum();
+        let arrays = self.stored().map_or(0, Stored::array_heap_bytes);
         self.stored().map_or(0, size_of_val) + lists + arrays
     }
 }
@@ -176,7 +187,7 @@ impl PartialEq for Sketch {
     fn eq(&self, other: &Self) -> bool {
         self.number() == other.number()
             && self.header() == other.header()
-            && self.arrays() == other.arrays()
+            && self.arrays().eq(other.arrays())
     }
 }
 

@@ -45,9 +45,43 @@ fn a_cuckoo_filter_keeps_its_items_while_it_grows_and_shrinks() -> Tested {
     let mut filter = Cuckoo::new(256, CuckooOptions::default(), room)?;
     let items = (0..2000u32).map(u32::to_le_bytes);
     items.clone().try_for_each(|item| filter.add(&item, room))?;
-    assert!(filter.arrays().len() > 7);
+    assert!(filter.array_count() > 7);
     items.for_each(|item| assert!(filter.remove(&item)));
-    assert_eq!((filter.items(), filter.arrays().len()), (0, 1));
+    assert_eq!((filter.items(), filter.array_count()), (0, 1));
+    Ok(())
+}
+
+/// Returns the number of arrays that the two versions hold in different places.
+fn copied_arrays<T: Stored>(old: &T, new: &T) -> usize {
+    (0..old.array_count())
+        .filter(|&it| !std::ptr::eq(old.array(it), new.array(it)))
+        .count()
+}
+
+#[test]
+fn a_change_of_a_filter_with_many_layers_copies_few_of_them() -> Tested {
+    let room = &mut Room::unlimited();
+    let options = BloomOptions {
+        capacity: 2,
+        expansion: 1,
+        ..BloomOptions::default()
+    };
+    let mut bloom = Bloom::new(options, room)?;
+    let mut cuckoo = Cuckoo::new(2, CuckooOptions::default(), room)?;
+    let items = (0..500u32).map(u32::to_le_bytes);
+    for item in items.clone() {
+        bloom.add(&item, room)?;
+        cuckoo.add(&item, room)?;
+    }
+    let (old_bloom, old_cuckoo) = (bloom.clone(), cuckoo.clone());
+    assert!(bloom.array_count() > 100 && cuckoo.array_count() == 250);
+    bloom.add(b"new", room)?;
+    assert!(copied_arrays(&old_bloom, &bloom) < 40);
+    for (nth, item) in items.enumerate() {
+        assert!(bloom.contains(&item) && cuckoo.remove(&item) && old_cuckoo.contains(&item));
+        assert!(nth > 0 || copied_arrays(&old_cuckoo, &cuckoo) < 40);
+    }
+    assert_eq!(cuckoo.array_count(), 1);
     Ok(())
 }
 
@@ -131,7 +165,8 @@ fn filters_in_old_encodings_grow_by_their_old_rules() -> Tested {
     for item in 0..20 {
         filter.add(&[item], &mut Room::unlimited())?;
     }
-    assert_eq!((filter.hash_bits(), filter.layers()[1].bits), (32, 512));
+    let bits = filter.layers().nth(1).map(|it| it.bits);
+    assert_eq!((filter.hash_bits(), bits), (32, Some(512)));
     let filter = Cuckoo::load(3, &mut [2.0, 4.0, 0.0, 8.0, 8.0].iter())?;
     assert_eq!(filter.options().expansion, 1);
     Ok(())

@@ -13,7 +13,7 @@ fn every_file_of_tests_is_part_of_a_program() {
     for entry in fs::read_dir(&folder).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_stem().unwrap().to_string_lossy();
-        let is_program = ["main", "structure"].contains(&&*name);
+        let is_program = ["costs", "main", "structure"].contains(&&*name);
         assert!(
             is_program || declared.contains(&format!("mod {name};")),
             "declare {} in main.rs",

@@ -21,11 +21,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The crates of the product.
-const CRATES: [&str; 21] = [
+const CRATES: [&str; 22] = [
     "frame",
     "replication/ids",
     "replication/runtime",
     "replication",
+    "server/tree",
     "server/json",
     "server/sketch",
     "server/keyspace",

@@ -104,7 +104,7 @@ pub fn put_record(entry: &Entry, database: usize, stamp: Stamp, out: &mut Vec<u8
     }
 }
 
-/// Like [`put_record`], but gives up soon after `out` has grown beyond `max_bytes`.
+/// Like [`put_record`], but gives up as soon as it is clear that `out` would exceed `max_bytes`.
 pub fn put_record_within(
     entry: &Entry,
     (database, stamp): (usize, Stamp),
@@ -119,12 +119,23 @@ pub fn put_record_within(
     }
     put_head(entry, database, stamp, out);
     if let Some(elements) = value.elements() {
-        let mut scratch = Vec::new();
+        if elements.least_bytes() > max_bytes {
+            return None;
+        }
+        let mut chunk = Vec::new();
         for from in (0..elements.pieces()).step_by(elements.pieces_at_once()) {
-            if out.len() > max_bytes {
+            let (room, mut fits) = (max_bytes.checked_sub(out.len())?, true);
+            chunk.clear();
+            elements.visit_pieces(from, elements.pieces_at_once(), &mut |part| {
+                fits &= chunk.len() + part.len() <= room;
+                if fits {
+                    put_bytes(&mut chunk, part);
+                }
+            });
+            if !fits {
                 return None;
             }
-            put_chunk(elements, from, &mut scratch, out);
+            put_bytes(out, &chunk);
         }
         put_end(out);
     }
@@ -179,7 +190,10 @@ pub fn put_head(entry: &Entry, database: usize, stamp: Stamp, out: &mut Vec<u8>)
     match value {
         ValueRef::Int(number) => out.extend_from_slice(&number.to_le_bytes()),
         ValueRef::String(bytes) => put_bytes(out, bytes),
-        ValueRef::Object(ObjectRef::String(bytes)) => put_bytes(out, bytes),
+        ValueRef::Object(ObjectRef::String(string)) => {
+            put_varint(out, string.len() as u64);
+            string.append_to(out);
+        }
         ValueRef::Object(ObjectRef::Fenced(fenced)) => {
             out.extend_from_slice(&fenced.token.to_le_bytes());
             put_bytes(out, &fenced.value);
@@ -360,6 +374,22 @@ mod tests {
                 );
                 assert_ne!(record(&entry(value(1, count, b"y"))).1, ours.1);
                 assert_ne!(record(&entry(value(1, count + 1, b"x"))).1, ours.1);
+            }
+        }
+    }
+
+    #[test]
+    fn a_limit_is_exact_and_nothing_far_beyond_it_is_copied() {
+        let huge = vec![b'x'; 100_000];
+        for value in [hash(7, 100, b""), hash(7, 3, &huge), set(7, 900, &huge)] {
+            let entry = entry(value);
+            let (whole, _) = record(&entry);
+            for max_bytes in [100, whole.len() - 1, whole.len()] {
+                let mut out = Vec::new();
+                let done = put_record_within(&entry, (1, Stamp::default()), max_bytes, &mut out);
+                assert_eq!(done.is_some(), max_bytes == whole.len());
+                assert!(done.is_none() || out == whole);
+                assert!(out.len() < max_bytes + 16);
             }
         }
     }

@@ -168,11 +168,20 @@ impl<'a> Node<'a> {
         self.place.value as usize
     }
 
+    /// [`DocumentRef::rest`] behind the value's start, which needs no search within its chunk.
+    #[inline]
+    fn rest_at(self, at: usize) -> &'a [u8] {
+        match self.rest.get(at - self.offset()..) {
+            Some(rest @ [_, ..]) => rest,
+            _ => self.document.rest(at),
+        }
+    }
+
     /// Where its text is in the document's.
     pub(crate) fn span(self) -> Range<usize> {
         let end = match self.offset() {
             0 => None,
-            _ if self.is_container() => self.stretches().last().map(|it| it.end()),
+            _ if self.is_container() => self.stretches().after(|_, _| true).map(|it| it.end()),
             start => Some(start + self.token().len()),
         };
         self.offset()..end.unwrap_or(self.document.text_len())
@@ -192,16 +201,21 @@ impl<'a> Node<'a> {
     /// Whether it is an array or an object with nothing in it.
     #[must_use]
     pub fn is_empty(self) -> bool {
-        self.is_container() && matches!(self.document.byte(self.offset() + 1), b']' | b'}')
+        self.is_container() && matches!(self.rest_at(self.offset() + 1), [b']' | b'}', ..])
     }
 
     /// Number of elements of an array, or members of an object.
     #[must_use]
     pub fn len(self) -> usize {
-        match self.first_child() {
-            Some(_) => 1 + self.stretches().map(|it| it.count_commas()).sum::<usize>(),
-            None => 0,
+        if self.first_child().is_none() {
+            return 0;
         }
+        let mut len = 1;
+        let last = self.stretches().after(|commas, _| {
+            len += commas;
+            true
+        });
+        len + last.map_or(0, |it| it.count_commas())
     }
 
     /// The values in an array or an object.
@@ -213,7 +227,7 @@ impl<'a> Node<'a> {
     pub fn children_from(self, index: usize) -> impl Iterator<Item = Self> {
         std::iter::successors(self.child(index), move |child| {
             let end = child.span().end;
-            (self.document.byte(end) == b',').then(|| self.child_at(end + 1))
+            (child.rest_at(end).first() == Some(&b',')).then(|| self.child_at(end + 1))
         })
     }
 
@@ -222,13 +236,12 @@ impl<'a> Node<'a> {
         let Some(mut to_pass) = index.checked_sub(1) else {
             return Some(first);
         };
-        for stretch in self.stretches() {
-            match stretch.commas {
-                Some(commas) if commas <= to_pass => to_pass -= commas,
-                _ => return stretch.nth_comma(to_pass).map(|at| self.child_at(at + 1)),
-            }
-        }
-        None
+        let stretch = self.stretches().after(|commas, _| {
+            let rest = to_pass.checked_sub(commas);
+            to_pass = rest.unwrap_or(to_pass);
+            rest.is_some()
+        })?;
+        stretch.nth_comma(to_pass).map(|at| self.child_at(at + 1))
     }
 
     /// The member whose name is spelled like this.
@@ -238,8 +251,9 @@ impl<'a> Node<'a> {
         }
         self.work.count(name.len());
         let hash = NameHash::of(name);
-        let mut likely = self.stretches().filter(|it| it.may_have(hash));
-        likely
+        let mut stretches = self.stretches();
+        std::iter::from_fn(|| stretches.after(|_, chunk| !chunk.may_have(hash)))
+            .filter(|it| it.may_have(hash))
             .find_map(|it| it.find_name(name))
             .map(|at| self.child_at(at))
     }
@@ -250,14 +264,22 @@ impl<'a> Node<'a> {
 
     fn child_at(self, start: usize) -> Self {
         self.work.count(STEP);
-        let name_len = match self.kind() {
-            Kind::Object => first_token(self.document.rest(start), self.work).len(),
-            _ => 0,
-        };
-        self.at(Place {
-            value: (start + name_len) as u32,
+        let rest = self.rest_at(start);
+        let place = Place {
+            value: start as u32,
             start: start as u32,
             depth: self.place.depth + 1,
-        })
+        };
+        let mut child = Self {
+            place,
+            rest,
+            ..self
+        };
+        if self.kind() == Kind::Object {
+            let value = start + first_token(rest, self.work).len();
+            child.rest = child.rest_at(value);
+            child.place.value = value as u32;
+        }
+        child
     }
 }

@@ -1,11 +1,11 @@
 //! [`Stretch`]: the part of an array or an object that is in one chunk.
 
+use bailiwick_tree::{Item, Items};
 use memchr::memmem;
 
 use super::Node;
-use crate::chunk::{Chunk, NameHash};
+use crate::chunk::{Chunk, Link, NameHash};
 use crate::document::{DocumentRef, is_one_token};
-use crate::rope::Rope;
 use crate::token;
 use crate::work::Work;
 
@@ -17,6 +17,8 @@ pub(super) struct Stretch<'a> {
     document: DocumentRef<'a>,
     work: &'a Work,
     start: usize,
+    /// The text of a first stretch, to the end of its chunk. Later ones begin with their chunk.
+    rest: Option<&'a [u8]>,
     /// Number of containers within the container that are open at the start.
     depth: usize,
     /// The container's own commas; `None` in its last stretch.
@@ -27,72 +29,110 @@ pub(super) struct Stretch<'a> {
 
 /// The chunks behind the one in which a container begins.
 struct LaterChunks<'a> {
-    rope: &'a Rope,
-    number: usize,
+    links: Items<'a, Link>,
+    /// The offset of the next one.
+    start: usize,
     depth: usize,
 }
 
 impl<'a> Node<'a> {
     /// The stretches of a container, without the chunks that lie wholly in one of its children.
     #[inline]
-    pub(super) fn stretches(self) -> impl Iterator<Item = Stretch<'a>> {
+    pub(super) fn stretches(self) -> Stretches<'a> {
         let mut first = Stretch {
             document: self.document,
             work: self.work,
             start: self.offset() + 1,
+            rest: self.rest.get(1..),
             depth: 0,
             commas: None,
             chunk: None,
         };
         let mut later = None;
         if let DocumentRef::Large(rope) = self.document {
-            let number = rope.number_at(self.offset());
-            let (chunk, offset) = (
-                &*rope.links()[number].chunk,
-                self.offset() - rope.start_of(number),
-            );
+            let (link, span) = rope.link_at(self.offset());
+            let number = link.spot().index;
+            let (chunk, offset) = (&*link.lend().chunk, self.offset() - span.start);
             let mut openings = chunk.openings.iter();
             if let Some(own) = openings.find(|it| usize::from(it.offset) == offset) {
                 (first.commas, first.chunk) = (Some(own.commas.into()), Some(chunk));
                 later = Some(LaterChunks {
-                    rope,
-                    number,
+                    links: rope.links_from(number + 1),
+                    start: span.end,
                     depth: openings.len(),
                 });
             }
         }
-        let others = std::iter::from_fn(move || {
-            let stretch = later.as_mut()?.next(first)?;
-            later.take_if(|_| stretch.commas.is_none());
-            Some(stretch)
-        });
         // The bracket may be the last byte of its chunk.
-        (self.rest.len() > 1)
-            .then_some(first)
-            .into_iter()
-            .chain(others)
+        let is_first_due = self.rest.len() > 1;
+        Stretches {
+            first,
+            is_first_due,
+            later,
+        }
+    }
+}
+
+/// See [`Node::stretches`].
+pub(super) struct Stretches<'a> {
+    first: Stretch<'a>,
+    is_first_due: bool,
+    later: Option<LaterChunks<'a>>,
+}
+
+impl<'a> Stretches<'a> {
+    /// Returns the next stretch that is not passed. `passes` is asked about all but the last one,
+    /// and gets the number of their commas and their chunks.
+    #[inline]
+    pub(super) fn after(
+        &mut self,
+        mut passes: impl FnMut(usize, &Chunk) -> bool,
+    ) -> Option<Stretch<'a>> {
+        let first = self.first;
+        if std::mem::take(&mut self.is_first_due)
+            && !first
+                .commas
+                .zip(first.chunk)
+                .is_some_and(|(commas, chunk)| passes(commas, chunk))
+        {
+            return Some(first);
+        }
+        let stretch = self.later.as_mut()?.after(first, passes)?;
+        self.later.take_if(|_| stretch.commas.is_none());
+        Some(stretch)
     }
 }
 
 impl<'a> LaterChunks<'a> {
     #[inline]
-    fn next(&mut self, first: Stretch<'a>) -> Option<Stretch<'a>> {
-        loop {
-            self.number += 1;
-            first.work.count(2);
-            let link = self.rope.links().get(self.number)?;
-            let (depth, closes) = (self.depth, usize::from(link.closes));
-            self.depth = depth.saturating_sub(closes) + usize::from(link.opens);
-            if closes >= depth {
-                return Some(Stretch {
-                    start: self.rope.start_of(self.number),
-                    depth,
-                    commas: (closes == depth).then_some(link.commas.into()),
-                    chunk: Some(&link.chunk),
-                    ..first
-                });
+    fn after(
+        &mut self,
+        first: Stretch<'a>,
+        mut passes: impl FnMut(usize, &Chunk) -> bool,
+    ) -> Option<Stretch<'a>> {
+        let (mut start, mut depth) = (self.start, self.depth);
+        let passed = self.links.pass_while(|link| {
+            let closes = usize::from(link.closes);
+            let is_passed =
+                closes < depth || closes == depth && passes(link.commas.into(), &link.chunk);
+            if is_passed {
+                start += link.count();
+                depth = depth - closes + usize::from(link.opens);
             }
-        }
+            is_passed
+        });
+        first.work.count(2 * (passed + 1));
+        let link = self.links.next()?.lend();
+        let closes = usize::from(link.closes);
+        (self.start, self.depth) = (start + link.count(), link.opens.into());
+        Some(Stretch {
+            start,
+            rest: None,
+            depth,
+            commas: (closes == depth).then_some(link.commas.into()),
+            chunk: Some(&link.chunk),
+            ..first
+        })
     }
 }
 
@@ -143,7 +183,7 @@ impl Stretch<'_> {
     /// Looks at the container's own tokens, up to its closing bracket.
     #[inline]
     fn find(self, mut is_wanted: impl FnMut(&[u8]) -> bool) -> Option<usize> {
-        let text = self.document.rest(self.start);
+        let text = self.rest.or_else(|| self.chunk.map(|it| &*it.text))?;
         if is_one_token(text) {
             return is_wanted(text).then_some(self.start);
         }

@@ -83,7 +83,8 @@ impl Path<'_> {
     }
 
     /// Whether it has only single names and indexes.
-    pub(crate) fn is_singular(&self) -> bool {
+    #[must_use]
+    pub fn is_singular(&self) -> bool {
         let is_single = |it: &Selector<'_>| matches!(it, Selector::Name(_) | Selector::Index(_));
         self.segments
             .iter()

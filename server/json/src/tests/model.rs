@@ -123,7 +123,9 @@ fn a_document_follows_a_tree_and_its_summaries_follow_from_its_chunks() {
         for step in 0..60 {
             let mut at = "$".to_owned();
             let picked = pick(&mut rng, &mut tree, &mut at);
+            let kept = (step % 2 == 0).then(|| (document.clone(), shown(&document)));
             edit(&mut document, |it| change(&mut rng, &at, picked, it)).unwrap();
+            assert!(kept.is_none_or(|(clone, before)| shown(&clone) == before));
             let parsed = |json: String| serde_json::from_str::<Value>(&json).unwrap();
             assert!(
                 parsed(get(&document, &at).unwrap())[0] == *picked,
@@ -136,6 +138,7 @@ fn a_document_follows_a_tree_and_its_summaries_follow_from_its_chunks() {
                     assert!(copy.replace_chunks(number..number, Some(chunk)));
                 }
                 assert!(copy == **rope, "seed {seed}, step {step}");
+                assert_eq!(copy.heap_bytes(), rope.heap_bytes());
                 large += 1;
             }
         }

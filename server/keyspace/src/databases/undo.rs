@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::Keyspace;
-use crate::{Entry, Expiry, Garbage, NewValue, Table};
+use crate::{Entry, Expiry, Garbage, NewValue, RawString, Stamp, StringMut, Table};
 
 /// Up to this many steps are searched for a key one by one, and their memory is used again.
 const FEW_STEPS: usize = 16;
@@ -23,10 +23,12 @@ const FEW_STEPS: usize = 16;
 const SPARE_KEY_BYTES: usize = 4096;
 /// Maximum size of an entry that is copied instead of shared.
 const COPIED_BYTES: usize = 512;
+/// If a value has shrunk by more, its old version is garbage.
+const DROPPED_MAX_BYTES: usize = 64 << 10;
 
 /// Changes since the undo was opened, in order.
 ///
-/// Invariant: since the last step for a whole database, `steps` contains each key at most once.
+/// Invariant: since the last step for a whole database, `steps` has at most one entry of each key.
 /// Those behind the first [`FEW_STEPS`] of them are in `touched`, by database.
 #[derive(Default)]
 pub(super) struct Undo {
@@ -61,6 +63,14 @@ struct Counters {
 enum Step {
     /// A key and its original entry.
     Key(usize, Range<usize>, Option<Entry>),
+    /// Some bytes of a long string whose entry was not recorded.
+    Overwritten {
+        database: usize,
+        key: Range<usize>,
+        stamp: Stamp,
+        at: usize,
+        bytes: Box<[u8]>,
+    },
     /// A cleared table: the slot of its partition, its database, its content.
     Cleared(usize, usize, Table),
     /// Two databases that were swapped.
@@ -68,16 +78,23 @@ enum Step {
 }
 
 impl Undo {
-    fn touch(&mut self, database: usize, key: &[u8]) -> bool {
-        let recent = &self.steps[self.settled..];
+    /// Whether one of the first few steps has the entry of a key.
+    fn has_early_entry(&self, database: usize, key: &[u8]) -> bool {
         let is_same = |step: &Step| match step {
             Step::Key(other, range, _) => *other == database && self.keys[range.clone()] == *key,
-            Step::Cleared(..) | Step::Swapped(..) => false,
+            Step::Overwritten { .. } | Step::Cleared(..) | Step::Swapped(..) => false,
         };
-        if recent.iter().take(FEW_STEPS).any(is_same) {
+        self.steps[self.settled..]
+            .iter()
+            .take(FEW_STEPS)
+            .any(is_same)
+    }
+
+    fn touch(&mut self, database: usize, key: &[u8]) -> bool {
+        if self.has_early_entry(database, key) {
             return false;
         }
-        if recent.len() < FEW_STEPS {
+        if self.steps.len() - self.settled < FEW_STEPS {
             return true;
         }
         if self.touched.len() <= database {
@@ -87,9 +104,13 @@ impl Undo {
         !touched.contains(key) && touched.insert(key.into())
     }
 
-    fn note_key(&mut self, database: usize, key: &[u8], entry: Option<Entry>) {
-        let range = self.keys.len()..self.keys.len() + key.len();
+    fn store_key(&mut self, key: &[u8]) -> Range<usize> {
         self.keys.extend_from_slice(key);
+        self.keys.len() - key.len()..self.keys.len()
+    }
+
+    fn note_key(&mut self, database: usize, key: &[u8], entry: Option<Entry>) {
+        let range = self.store_key(key);
         self.steps.push(Step::Key(database, range, entry));
     }
 
@@ -104,6 +125,7 @@ impl Undo {
                     self.note_key(database, &inner.keys[key], entry);
                 }
                 known @ Step::Key(..) => inner.steps.push(known),
+                Step::Overwritten { .. } => unreachable!("only the outermost undo records bytes"),
                 Step::Cleared(slot, database, table) => self.note_cleared(slot, database, table),
                 Step::Swapped(first, second) => self.note_swapped(first, second),
             }
@@ -194,11 +216,13 @@ impl Keyspace {
         }
         for step in undo.steps.drain(..) {
             match step {
-                Step::Key(_, _, Some(entry)) if entry.is_heavy() => {
+                Step::Key(database, _, Some(entry))
+                    if entry.is_heavy() && self.has_shrunk(database, &entry) =>
+                {
                     self.garbage.push(Garbage::Entry(entry));
                 }
                 Step::Cleared(_, _, table) => self.garbage.push(Garbage::Table(table)),
-                Step::Key(..) | Step::Swapped(..) => {}
+                Step::Key(..) | Step::Overwritten { .. } | Step::Swapped(..) => {}
             }
         }
         if is_small {
@@ -210,6 +234,13 @@ impl Keyspace {
         }
     }
 
+    /// Whether the key has lost much of its old value. Otherwise that is cheap to drop: an edit has
+    /// left it only the pieces that were copied, and a replacement has made it garbage already.
+    fn has_shrunk(&self, database: usize, old: &Entry) -> bool {
+        self.entry(database, old.key())
+            .is_none_or(|new| new.memory_bytes() + DROPPED_MAX_BYTES < old.memory_bytes())
+    }
+
     /// Restores the state at [`Keyspace::begin_undo`].
     pub fn roll_back(&mut self) {
         let Some(mut undo) = self.undo.take() else {
@@ -219,6 +250,21 @@ impl Keyspace {
             match step {
                 Step::Key(database, key, entry) => {
                     self.put_back(database, &undo.keys[key], entry.as_ref())
+                }
+                Step::Overwritten {
+                    database,
+                    key,
+                    stamp,
+                    at,
+                    bytes,
+                } => {
+                    let key = &undo.keys[key];
+                    let entry = self.with_bytes(database, key, stamp, at, &bytes);
+                    self.put_back(
+                        database,
+                        key,
+                        Some(&entry.expect("later steps were undone")),
+                    );
                 }
                 Step::Cleared(slot, database, table) => {
                     self.partitions[slot].note_all();
@@ -264,6 +310,73 @@ impl Keyspace {
             let entry = table.and_then(|table| table.get(key)).map(set_aside);
             undo.note_key(database, key, entry);
         }
+    }
+
+    /// Runs an edit of a string that writes only within `range`. An open undo then records just
+    /// these bytes if it can, because sharing the string would make the edit copy a chunk.
+    #[inline]
+    pub fn overwriting<R>(
+        &mut self,
+        database: usize,
+        key: &[u8],
+        range: Range<usize>,
+        edit: impl FnOnce(&mut Self) -> R,
+    ) -> R {
+        let is_noted = self.undo.is_some() && self.note_bytes(database, key, range).is_some();
+        let paused = self.undo.take_if(|_| is_noted);
+        let result = edit(self);
+        if is_noted {
+            self.undo = paused;
+        }
+        result
+    }
+
+    fn note_bytes(&mut self, database: usize, key: &[u8], range: Range<usize>) -> Option<()> {
+        let undo = self.undo.as_ref()?;
+        // After a recorded entry, later changes of the key would not be undone before this step.
+        if range.len() > COPIED_BYTES
+            || undo.outer.is_some()
+            || undo.steps.len() >= FEW_STEPS
+            || undo.has_early_entry(database, key)
+        {
+            return None;
+        }
+        let entry = self.table_of(database, key)?.get(key)?;
+        let string = entry.separate_object()?.view().as_string()?;
+        if !matches!(string, RawString::Chunked(_)) || range.end > string.len() {
+            return None;
+        }
+        let (stamp, at, bytes) = (entry.stamp(), range.start, string.window(range).into());
+        let undo = self.undo.as_mut()?;
+        let key = undo.store_key(key);
+        undo.steps.push(Step::Overwritten {
+            database,
+            key,
+            stamp,
+            at,
+            bytes,
+        });
+        Some(())
+    }
+
+    /// A copy of the entry of a string, with other bytes at one position.
+    fn with_bytes(
+        &self,
+        database: usize,
+        key: &[u8],
+        stamp: Stamp,
+        at: usize,
+        bytes: &[u8],
+    ) -> Option<Entry> {
+        let entry = self.table_of(database, key)?.get(key)?;
+        let mut object = entry.to_edited_string()?;
+        StringMut::of(&mut object)?.write(at, bytes);
+        Some(Entry::new(
+            key,
+            NewValue::Object(object),
+            entry.expires_at_ms(),
+            stamp,
+        ))
     }
 
     fn put_back(&mut self, database: usize, key: &[u8], entry: Option<&Entry>) {
@@ -314,6 +427,57 @@ mod tests {
         let value = NewValue::Object(hash.into_object());
         keyspace.set(0, b"h", value, Expiry::None, 0);
         keyspace
+    }
+
+    #[test]
+    fn overwritten_bytes_are_put_back_among_any_other_changes() {
+        const LEN: usize = 20_000;
+        let content = |keyspace: &Keyspace| {
+            let object = keyspace.entry(0, b"a").unwrap().separate_object().unwrap();
+            (
+                object.view().as_string().unwrap().to_vec(),
+                watched(keyspace),
+            )
+        };
+        let write = |keyspace: &mut Keyspace, at: usize, byte: u8| {
+            let change = |object: &mut Object| {
+                (
+                    crate::StringMut::of(object).unwrap().write(at, &[byte]),
+                    true,
+                )
+            };
+            keyspace.overwriting(0, b"a", at..at + 1, |it| {
+                it.edit(0, b"a", &AccessClock::default(), |_| true, change)
+            });
+        };
+        for sequence in 0..6usize.pow(4) {
+            let mut keyspace = filled();
+            let value = NewValue::Object(Object::String(vec![255; LEN]));
+            keyspace.set(0, b"a", value, Expiry::At(99), 0);
+            let before = content(&keyspace);
+            keyspace.begin_undo();
+            for turn in 0..4u8 {
+                match sequence / 6usize.pow(turn.into()) % 6 {
+                    0 => write(&mut keyspace, 5, turn),
+                    1 => (0..20).for_each(|at| write(&mut keyspace, at, turn)),
+                    2 => write(&mut keyspace, LEN, turn),
+                    3 => drop(keyspace.take(0, b"a")),
+                    4 => keyspace.swap(0, 1),
+                    _ => {
+                        keyspace.begin_undo();
+                        write(&mut keyspace, 5, turn);
+                        keyspace.keep_changes();
+                    }
+                }
+            }
+            let steps = &keyspace.undo.as_ref().unwrap().steps;
+            assert!(
+                sequence > 0 || steps.len() == 4,
+                "bytes are recorded, not the entry"
+            );
+            keyspace.roll_back();
+            assert!(content(&keyspace) == before, "{sequence}");
+        }
     }
 
     fn set_field(keyspace: &mut Keyspace, value: &[u8]) {

@@ -1,6 +1,7 @@
 use super::*;
+use crate::list::{List, PackLimit};
 use crate::samples::objects;
-use crate::{Expiry, Keyspace, NewValue, Object, rdb};
+use crate::{Expiry, Keyspace, NewValue, Object, Thresholds, rdb};
 
 /// Wants every block moved, and adds up their sizes.
 #[derive(Default)]
@@ -69,6 +70,15 @@ fn a_large_value_moves_in_short_steps_and_stays_the_same() {
         assert!(content(&keyspace) == before);
         keyspace.check_invariants();
     }
+}
+
+#[test]
+fn pieces_that_are_shared_count_as_work() {
+    let packs = std::iter::repeat_n(&b"\x00\x01"[..], 2 * STEP_WORK);
+    let list = List::from_packs(true, packs, PackLimit::of(&Thresholds::DEFAULT)).unwrap();
+    let mut keyspace = keyspace_of([Object::List(list.clone()), Object::List(list)]);
+    let step = keyspace.defragment(&mut DefragCursor::default(), &mut Everything::default());
+    assert_eq!(step, DefragStep::More);
 }
 
 #[test]

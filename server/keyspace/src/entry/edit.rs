@@ -119,7 +119,7 @@ fn store<R>(value: NewValue<'_>, write: impl FnOnce(Stored<'_>) -> R) -> R {
         }
         NewValue::Object(mut object) => match as_embedded(&mut object) {
             Some((kind, bytes)) => Stored::Inline(kind, buffer.insert(std::mem::take(bytes))),
-            None => Stored::Object(Arc::new(object)),
+            None => Stored::Object(separate(object)),
         },
         NewValue::Same(entry) => entry.holder().0.stored(),
     });
@@ -127,6 +127,14 @@ fn store<R>(value: NewValue<'_>, write: impl FnOnce(Stored<'_>) -> R) -> R {
         embedded::recycle(buffer);
     }
     result
+}
+
+/// Gives an object its own allocation, in a form that is cheap to clone.
+fn separate(object: Object) -> Arc<Object> {
+    Arc::new(match object {
+        Object::String(bytes) => Object::raw_string(bytes),
+        other => other,
+    })
 }
 
 /// Returns the kind and the bytes of an object that is to be embedded.

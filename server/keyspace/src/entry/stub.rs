@@ -78,7 +78,7 @@ impl Entry {
 
     /// The entry that has the value: this one, unless it is a stub.
     #[inline]
-    pub(super) fn holder(&self) -> &Self {
+    pub(crate) fn holder(&self) -> &Self {
         self.cold_value().map_or(self, |cold| self.loaded(cold))
     }
 

@@ -28,7 +28,7 @@ fn an_entry_gives_back_what_it_was_made_of() {
                 assert_eq!(entry.expires_at_ms(), expires);
                 assert_eq!((entry.version(), entry.access()), (7, 9));
                 match entry.value() {
-                    ValueRef::Object(ObjectRef::String(held)) => assert_eq!(*held, bytes),
+                    ValueRef::Object(ObjectRef::String(held)) => assert_eq!(held.to_vec(), bytes),
                     inline => assert_eq!(inline, ValueRef::String(&bytes)),
                 }
             }

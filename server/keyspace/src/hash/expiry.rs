@@ -83,9 +83,8 @@ impl Hash {
             }
             Fields::Large(large) if large.expiries.len() > 0 => {
                 let before = large.tree.clone();
-                for mut record in before.iter_from(0).filter(|it| it.expires_at_ms.is_some()) {
-                    record.expires_at_ms = shifted(record.expires_at_ms);
-                    large.put(record);
+                for record in before.iter_from(0).filter(|it| it.expires_at_ms.is_some()) {
+                    large.set_expiry(record.key, shifted(record.expires_at_ms));
                 }
             }
             Fields::Packed(_) | Fields::Large(_) => {}

@@ -4,7 +4,7 @@
 //! upper half of its hash, which is enough to find it in the tree. Two fields may have equal
 //! deadlines. Like the tree, the index is copied on write in pieces.
 
-use std::sync::Arc;
+use bailiwick_tree::{CountedTree, Item, Shared, Spot};
 
 const DEADLINE_BYTES: usize = 10;
 /// Number of deadlines at which a chunk is split.
@@ -15,91 +15,137 @@ const GROWTH: usize = 16;
 /// Big-endian, so that the order of the bytes is that of (time, hash).
 type Deadline = [u8; DEADLINE_BYTES];
 
+/// Neighbouring deadlines, at least one.
+#[derive(Clone)]
+struct DeadlineChunk {
+    first: Deadline,
+    len: u16,
+    deadlines: Shared<Vec<Deadline>>,
+}
+
+impl DeadlineChunk {
+    fn of(deadlines: &[Deadline]) -> Self {
+        Self {
+            first: deadlines[0],
+            len: deadlines.len() as u16,
+            deadlines: Shared::new(deadlines.to_vec()),
+        }
+    }
+}
+
+impl Item for DeadlineChunk {
+    type Key = Deadline;
+
+    fn key(&self) -> &Deadline {
+        &self.first
+    }
+
+    fn count(&self) -> usize {
+        self.len.into()
+    }
+
+    fn heap_bytes(&self) -> usize {
+        4 * size_of::<usize>() + (self.count() + GROWTH / 2) * DEADLINE_BYTES
+    }
+
+    fn identity(&self) -> usize {
+        Shared::as_ptr(&self.deadlines).addr()
+    }
+
+    fn prefetch(&self) {
+        std::hint::black_box(Shared::count(&self.deadlines));
+    }
+}
+
 /// A sorted sequence of deadlines.
-///
-/// Invariants: no chunk is empty; `len` is the sum of their lengths.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ExpiryIndex {
-    chunks: Vec<Arc<Vec<Deadline>>>,
-    len: usize,
+    chunks: CountedTree<DeadlineChunk>,
 }
 
 impl ExpiryIndex {
+    #[inline]
     pub(super) fn len(&self) -> usize {
-        self.len
+        self.chunks.count()
     }
 
     /// Estimates the memory in constant time.
+    #[inline]
     pub(super) fn heap_bytes(&self) -> usize {
-        let chunk_bytes = 6 * size_of::<usize>() + GROWTH / 2 * DEADLINE_BYTES;
-        self.len * DEADLINE_BYTES + self.chunks.len() * chunk_bytes
+        self.chunks.heap_bytes()
     }
 
     /// Returns the earliest time, and a lower bound of its field's hash.
     pub(super) fn first(&self) -> Option<(i64, u64)> {
-        self.chunks.first().map(|chunk| parts(&chunk[0]))
+        self.chunks.first().map(|chunk| parts(&chunk.first))
     }
 
     /// Returns the latest time.
     pub(super) fn last_ms(&self) -> Option<i64> {
-        Some(parts(self.chunks.last()?.last()?).0)
+        Some(parts(self.chunks.last()?.deadlines.last()?).0)
     }
 
     /// Counts the times before `now_ms`.
     pub(super) fn count_before(&self, now_ms: i64) -> usize {
         let is_due = |deadline: &Deadline| parts(deadline).0 < now_ms;
-        let begun = self.chunks.partition_point(|chunk| is_due(&chunk[0]));
-        self.chunks[..begun]
-            .split_last()
-            .map_or(0, |(last, whole)| {
-                whole.iter().map(|chunk| chunk.len()).sum::<usize>() + last.partition_point(is_due)
-            })
+        let begun = self.chunks.search(is_due).filter(|it| is_due(&it.first));
+        begun.map_or(0, |chunk| {
+            self.chunks.count_before(chunk.spot().index) + chunk.deadlines.partition_point(is_due)
+        })
     }
 
     pub(super) fn insert(&mut self, at_ms: i64, hash: u64) {
         let new = deadline(at_ms, hash);
-        self.len += 1;
-        if self.chunks.is_empty() {
-            return self.chunks.push(Arc::new(vec![new]));
-        }
-        let at = self.chunk_of(&new);
-        let chunk = Arc::make_mut(&mut self.chunks[at]);
-        if chunk.len() == chunk.capacity() {
-            chunk.reserve_exact(GROWTH);
-        }
-        chunk.insert(
-            chunk.partition_point(|held| parts(held) <= parts(&new)),
-            new,
-        );
-        if chunk.len() >= CHUNK_MAX {
-            // Both halves are copied, because an allocator may not shrink a block in place.
-            let upper = chunk[CHUNK_MAX / 2..].to_vec();
-            *chunk = chunk[..CHUNK_MAX / 2].to_vec();
-            self.chunks.insert(at + 1, Arc::new(upper));
+        let is_before = |held: &Deadline| parts(held) <= parts(&new);
+        let Some(spot) = self.chunks.search(is_before).map(|chunk| chunk.spot()) else {
+            return self.chunks.push(DeadlineChunk::of(&[new]));
+        };
+        let upper = self.change(spot, |chunk| {
+            if chunk.len() == chunk.capacity() {
+                chunk.reserve_exact(GROWTH);
+            }
+            chunk.insert(chunk.partition_point(is_before), new);
+            (chunk.len() >= CHUNK_MAX).then(|| {
+                // Both halves are copied, because an allocator may not shrink a block in place.
+                let upper = DeadlineChunk::of(&chunk[CHUNK_MAX / 2..]);
+                *chunk = chunk[..CHUNK_MAX / 2].to_vec();
+                upper
+            })
+        });
+        if let Some(upper) = upper {
+            self.chunks.insert(spot.index + 1, upper);
         }
     }
 
     /// Removes a deadline that was inserted.
     pub(super) fn remove(&mut self, at_ms: i64, hash: u64) {
-        let old = deadline(at_ms, hash);
-        let at = self.chunk_of(&old);
-        let chunk = Arc::make_mut(&mut self.chunks[at]);
-        let place = chunk.binary_search_by_key(&parts(&old), parts);
-        chunk.remove(place.expect("every expiring field has a deadline"));
-        self.len -= 1;
-        if chunk.is_empty() {
-            self.chunks.remove(at);
-        } else if chunk.capacity() > 2 * chunk.len() + GROWTH {
-            chunk.shrink_to_fit();
+        let old = parts(&deadline(at_ms, hash));
+        let chunk = self.chunks.search(|first| parts(first) <= old);
+        let chunk = chunk.expect("a field expires");
+        let (spot, place) = (
+            chunk.spot(),
+            chunk.deadlines.binary_search_by_key(&old, parts),
+        );
+        let place = place.expect("every expiring field has a deadline");
+        if chunk.len == 1 {
+            self.chunks.remove(spot.index);
+            return;
         }
+        self.change(spot, |chunk| {
+            chunk.remove(place);
+            if chunk.capacity() > 2 * chunk.len() + GROWTH {
+                chunk.shrink_to_fit();
+            }
+        });
     }
 
-    /// Returns the last chunk that does not begin after `wanted`, or else the first.
-    fn chunk_of(&self, wanted: &Deadline) -> usize {
-        let behind = self
-            .chunks
-            .partition_point(|chunk| parts(&chunk[0]) <= parts(wanted));
-        behind.saturating_sub(1)
+    fn change<R>(&mut self, spot: Spot, change: impl FnOnce(&mut Vec<Deadline>) -> R) -> R {
+        self.chunks.edit_at(spot, |chunk| {
+            let deadlines = Shared::make_mut(&mut chunk.deadlines);
+            let result = change(deadlines);
+            (chunk.first, chunk.len) = (deadlines[0], deadlines.len() as u16);
+            result
+        })
     }
 }
 
@@ -121,15 +167,18 @@ mod tests {
     #[test]
     fn equal_deadlines_may_fill_several_chunks() {
         let mut index = ExpiryIndex::default();
-        (0..3000).for_each(|number| index.insert(1 + number % 3, 7));
+        (0..30_000).for_each(|number| index.insert(1 + number % 3, 7));
         assert_eq!(
             [1, 2, 3, 4].map(|now_ms| index.count_before(now_ms)),
-            [0, 1000, 2000, 3000]
+            [0, 10_000, 20_000, 30_000]
         );
-        (0..2000).for_each(|number| index.remove(1 + number % 2, 7));
+        let frozen = index.clone();
+        (0..20_000).for_each(|number| index.remove(1 + number % 2, 7));
+        index.chunks.check_invariants();
+        assert_eq!(frozen.count_before(3), 20_000);
         assert_eq!(
             (index.len(), index.first(), index.last_ms()),
-            (1000, Some((3, 0)), Some(3))
+            (10_000, Some((3, 0)), Some(3))
         );
     }
 }

@@ -24,6 +24,13 @@ impl LargeHash {
         self.tree.put(record)
     }
 
+    /// Sets or removes the expiry of a field, if the field exists.
+    pub(super) fn set_expiry(&mut self, field: &[u8], to_ms: Option<i64>) {
+        if let Some(from_ms) = self.tree.set_expiry(field, to_ms) {
+            self.move_deadline(field, from_ms, to_ms);
+        }
+    }
+
     /// Removes a field; false if it does not exist.
     pub(super) fn remove(&mut self, field: &[u8]) -> bool {
         self.reindex(field, None);
@@ -66,6 +73,11 @@ impl LargeHash {
                 .record(field)
                 .and_then(|record| record.expires_at_ms),
         };
+        self.move_deadline(field, from_ms, to_ms);
+    }
+
+    #[inline]
+    fn move_deadline(&mut self, field: &[u8], from_ms: Option<i64>, to_ms: Option<i64>) {
         if from_ms == to_ms {
             return;
         }

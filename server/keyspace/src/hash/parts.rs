@@ -51,6 +51,13 @@ impl Elements for HashRef<'_> {
         }
     }
 
+    fn least_bytes(&self) -> usize {
+        match &self.0 {
+            FieldsRef::Packed(_) | FieldsRef::Expiring(_) => 0,
+            FieldsRef::Large(large) => large.tree.content_bytes(),
+        }
+    }
+
     fn hash_ordered(&self) -> Option<usize> {
         matches!(self.0, FieldsRef::Large(_)).then_some(2)
     }
@@ -86,6 +93,10 @@ impl Elements for Hash {
 
     fn representation(&self) -> u8 {
         self.view().representation()
+    }
+
+    fn least_bytes(&self) -> usize {
+        self.view().least_bytes()
     }
 
     fn hash_ordered(&self) -> Option<usize> {

@@ -1,8 +1,8 @@
 //! The difference between two versions of a tree.
 
 use std::cmp::Ordering;
-use std::sync::Arc;
 
+use super::leaf::Leaf;
 use super::{HashTree, Record};
 use crate::patch::{self, DiffCursor, DiffPlace, DiffProgress, PUT, PatchWriter, REMOVE};
 
@@ -10,67 +10,67 @@ impl HashTree {
     /// Writes further steps from `old`, which has the same seed. Their number is the record's
     /// expiry, or 0. Returns true after the last one.
     pub(crate) fn diff(&self, old: &Self, at: &mut DiffProgress, out: &mut PatchWriter) -> bool {
-        let cursors = (
-            RecordCursor(old, &mut at.old),
-            RecordCursor(self, &mut at.new),
-        );
-        patch::merge(cursors, out, |old, new, out| match (old, new) {
-            (Some((_, old)), Some((_, new)))
-                if old.expires_at_ms == new.expires_at_ms && out.is_same(old.value, new.value) => {}
-            (_, Some((_, new))) => {
-                let at_ms = new.expires_at_ms.map_or(0, |it| out.shift.field_expiry(it));
-                out.step(PUT, at_ms as u64, new.key, new.value);
-            }
-            (Some((_, old)), None) => out.step(REMOVE, 0, old.key, b""),
-            (None, None) => {}
+        let find = || self.leaves.gaps(&old.leaves);
+        patch::each_gap(at, find, |gap, old_at, new_at| {
+            let cursors = (
+                RecordCursor::new(old, old_at, gap.old.end),
+                RecordCursor::new(self, new_at, gap.new.end),
+            );
+            patch::merge(cursors, out, |old, new, out| match (old, new) {
+                (Some((_, old)), Some((_, new)))
+                    if old.expires_at_ms == new.expires_at_ms
+                        && out.is_same(old.value, new.value) => {}
+                (_, Some((_, new))) => {
+                    let at_ms = new.expires_at_ms.map_or(0, |it| out.shift.field_expiry(it));
+                    out.step(PUT, at_ms as u64, new.key, new.value);
+                }
+                (Some((_, old)), None) => out.step(REMOVE, 0, old.key, b""),
+                (None, None) => {}
+            })
         })
     }
 }
 
-struct RecordCursor<'a>(&'a HashTree, &'a mut DiffPlace);
+struct RecordCursor<'a> {
+    tree: &'a HashTree,
+    at: &'a mut DiffPlace,
+    /// Index of the first leaf behind the gap.
+    end: usize,
+    /// The leaf of `at`, once it has been looked up.
+    leaf: Option<&'a Leaf>,
+}
+
+impl<'a> RecordCursor<'a> {
+    fn new(tree: &'a HashTree, at: &'a mut DiffPlace, end: usize) -> Self {
+        Self {
+            tree,
+            at,
+            end,
+            leaf: None,
+        }
+    }
+}
 
 impl<'a> DiffCursor for RecordCursor<'a> {
     type Item = (u64, Record<'a>);
 
     fn item(&mut self) -> Option<Self::Item> {
-        let (tree, at) = (self.0, &mut *self.1);
-        loop {
-            match tree.pages.get(at.page)?.page.leaves.get(at.leaf) {
-                None => (at.page, at.leaf) = (at.page + 1, 0),
-                Some(held) if at.element == held.len as usize => {
-                    (at.leaf, at.element) = (at.leaf + 1, 0);
-                }
-                Some(held) => {
-                    let record = held.leaf.record(at.element, tree.with_values);
-                    return Some((held.leaf.hash(at.element), record));
-                }
+        let (tree, at) = (self.tree, &mut *self.at);
+        while at.leaf < self.end {
+            let leaf = *self
+                .leaf
+                .get_or_insert_with(|| &tree.link(at.leaf).lend().leaf);
+            if at.element < leaf.len() {
+                let record = leaf.record(at.element, tree.with_values);
+                return Some((leaf.hash(at.element), record));
             }
+            (at.leaf, at.element, self.leaf) = (at.leaf + 1, 0, None);
         }
+        None
     }
 
     fn advance(&mut self) {
-        self.1.element += 1;
-    }
-
-    fn pass_shared(&mut self, other: &mut Self) -> bool {
-        let (ours, theirs) = (&mut *self.1, &mut *other.1);
-        if ours.element != 0 || theirs.element != 0 {
-            return false;
-        }
-        let pages = (
-            &self.0.pages[ours.page].page,
-            &other.0.pages[theirs.page].page,
-        );
-        let shared = if Arc::ptr_eq(pages.0, pages.1) && ours.leaf == theirs.leaf {
-            pages.0.leaves.len() - ours.leaf
-        } else {
-            let pairs = (pages.0.leaves[ours.leaf..].iter()).zip(&pages.1.leaves[theirs.leaf..]);
-            let same = pairs.take_while(|(one, other)| Arc::ptr_eq(&one.leaf, &other.leaf));
-            same.count()
-        };
-        ours.leaf += shared;
-        theirs.leaf += shared;
-        shared > 0
+        self.at.element += 1;
     }
 
     fn order(one: Self::Item, other: Self::Item) -> Ordering {

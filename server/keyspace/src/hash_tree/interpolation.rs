@@ -1,5 +1,5 @@
-//! Interpolation search. Hashes are spread evenly, so a hash tells roughly where it is in a page or
-//! a leaf. A search from there reads one or two cache lines, where a binary search waits for four.
+//! Interpolation search. Hashes are spread evenly, so a hash tells roughly where it is in a leaf.
+//! A search from there reads one or two cache lines, where a binary search waits for four.
 
 /// How far a hash is between two bounds, from 0 to 1. It affects only the speed of a search.
 #[derive(Clone, Copy)]

@@ -1,104 +1,82 @@
-//! A leaf of a hash tree: a few dozen records in one block of memory.
+//! A leaf of a hash tree: a few dozen short records, or a long one.
+
+use bailiwick_tree::{Item, Shared};
 
 use super::interpolation::Fraction;
-use crate::cache::{LINE_BYTES, prefetch_line};
+use super::packed_leaf::{PackedLeaf, Record};
 use crate::defrag::Mover;
-use crate::field_expiry::{self, EXPIRY_BYTES};
-use crate::packed;
-use crate::same_bytes::same_bytes;
-
-/// Maximum number of records; a leaf with more is split.
-const MAX_RECORDS: usize = 64;
-
-/// Maximum size of a leaf's records in bytes; a leaf with more is split, unless it has a single
-/// record.
-const MAX_BYTES: usize = 4096;
-
-/// A key with its value, as they were inserted. If all values of a tree are empty, they take no
-/// space.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Record<'a> {
-    pub(crate) key: &'a [u8],
-    pub(crate) value: &'a [u8],
-    /// Only in trees with values.
-    pub(crate) expires_at_ms: Option<i64>,
-}
-
-/// The hash and position of a record. The hash is stored in two halves, so that a head takes twelve
-/// bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Head {
-    high: u32,
-    low: u32,
-    start: u32,
-}
-
-impl Head {
-    fn new(hash: u64, start: usize) -> Self {
-        Self {
-            high: (hash >> 32) as u32,
-            low: hash as u32,
-            start: u32::try_from(start).expect("a leaf holds less than two of the longest strings"),
-        }
-    }
-
-    fn hash(self) -> u64 {
-        u64::from(self.high) << 32 | u64::from(self.low)
-    }
-}
 
 /// Records ordered by (hash, key).
-///
-/// Invariants: `heads` are ordered by (hash, key of the record); the record of `heads[i]` is
-/// `bytes[heads[i].start..heads[i + 1].start]`, the last one's ends with `bytes`; a record is its
-/// key. If the tree has values, the key is preceded by its [`tagged_len`], and followed by the value
-/// and the expiry, if there is one.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Leaf {
-    heads: Vec<Head>,
-    bytes: Vec<u8>,
+#[derive(Clone)]
+pub(super) enum Leaf {
+    Packed(PackedLeaf),
+    Long(LongRecord),
+}
+
+/// A record that neither a neighbour nor a new expiry causes to be copied.
+#[derive(Clone)]
+pub(super) struct LongRecord {
+    hash: u64,
+    key_len: usize,
+    /// The key, then the value.
+    bytes: Shared<Vec<u8>>,
+    pub(super) expires_at_ms: Option<i64>,
+}
+
+impl LongRecord {
+    fn record(&self) -> Record<'_> {
+        let (key, value) = self.bytes.split_at(self.key_len);
+        Record {
+            key,
+            value,
+            expires_at_ms: self.expires_at_ms,
+        }
+    }
+}
+
+impl Default for Leaf {
+    fn default() -> Self {
+        Self::Packed(PackedLeaf::default())
+    }
 }
 
 impl Leaf {
+    /// Creates a leaf with one record.
+    pub(super) fn of(hash: u64, record: Record<'_>, with_values: bool) -> Self {
+        if !record.is_long() {
+            return Self::Packed(PackedLeaf::of(hash, record, with_values));
+        }
+        Self::Long(LongRecord {
+            hash,
+            key_len: record.key.len(),
+            bytes: Shared::new([record.key, record.value].concat()),
+            expires_at_ms: record.expires_at_ms,
+        })
+    }
+
+    #[inline]
     pub(super) fn len(&self) -> usize {
-        self.heads.len()
+        self.packed().map_or(1, PackedLeaf::len)
     }
 
-    pub(super) fn heap_bytes(&self) -> usize {
-        2 * size_of::<usize>()
-            + size_of::<Self>()
-            + self.heads.capacity() * size_of::<Head>()
-            + self.bytes.capacity()
-    }
-
+    #[inline]
     pub(super) fn hash(&self, at: usize) -> u64 {
-        self.heads[at].hash()
+        match self {
+            Self::Packed(packed) => packed.hash(at),
+            Self::Long(long) => long.hash,
+        }
     }
 
     #[inline]
     pub(super) fn record(&self, at: usize, with_values: bool) -> Record<'_> {
-        let mut record = self.slice(at);
-        if !with_values {
-            return Record {
-                key: record,
-                value: &[],
-                expires_at_ms: None,
-            };
-        }
-        let tagged = packed::take_len(&mut record).expect("a record begins with a length");
-        let (key, rest) = record.split_at(tagged >> 1);
-        let (value, expires_at_ms) = match tagged & 1 {
-            0 => (rest, None),
-            _ => field_expiry::split(rest),
-        };
-        Record {
-            key,
-            value,
-            expires_at_ms,
+        match self {
+            Self::Packed(packed) => packed.record(at, with_values),
+            Self::Long(long) => long.record(),
         }
     }
 
     /// Returns the position of `key`, or the one where it would be inserted.
+    #[inline]
     pub(super) fn find(
         &self,
         hash: u64,
@@ -106,178 +84,126 @@ impl Leaf {
         key: &[u8],
         with_values: bool,
     ) -> Result<usize, usize> {
-        prefetch_around(&self.heads, guess);
-        prefetch_around(&self.bytes, guess);
-        let mut at = guess.partition_point(&self.heads, |head| head.hash() < hash);
-        while at < self.heads.len() && self.heads[at].hash() == hash {
-            let present = self.record(at, with_values).key;
-            if same_bytes(present, key) {
-                return Ok(at);
-            }
-            // Two keys with the same hash are rare.
-            if present > key {
-                break;
-            }
-            at += 1;
+        match self {
+            Self::Packed(packed) => packed.find(hash, guess, key, with_values),
+            Self::Long(long) => [(long.hash, long.record().key)].binary_search(&(hash, key)),
         }
-        Err(at)
     }
 
     /// Returns the first record whose hash is not below `hash`.
     pub(super) fn first_from(&self, hash: u64) -> usize {
-        self.heads.partition_point(|head| head.hash() < hash)
-    }
-
-    pub(super) fn insert(&mut self, at: usize, hash: u64, record: Record<'_>, with_values: bool) {
-        let start = self.start(at);
-        if self.heads.len() == self.heads.capacity() {
-            let more = (self.heads.len() / 8).max(2);
-            self.heads.reserve_exact(more);
+        match self {
+            Self::Packed(packed) => packed.first_from(hash),
+            Self::Long(long) => usize::from(long.hash < hash),
         }
-        self.heads.insert(at, Head::new(hash, start));
-        let size = record_bytes(record, with_values);
-        self.resize_record(at, 0, size);
-        self.write(start, record, with_values);
     }
 
-    /// Replaces a record with one that has the same key.
-    pub(super) fn replace(&mut self, at: usize, record: Record<'_>, with_values: bool) {
-        let old = self.slice(at).len();
-        self.resize_record(at, old, record_bytes(record, with_values));
-        self.write(self.start(at), record, with_values);
-    }
-
-    pub(super) fn remove(&mut self, at: usize) {
-        let old = self.slice(at).len();
-        self.resize_record(at, old, 0);
-        self.heads.remove(at);
-        if self.heads.capacity() > self.heads.len() * 2 {
-            self.heads.shrink_to(self.heads.len() * 5 / 4);
+    #[inline]
+    pub(super) fn packed(&self) -> Option<&PackedLeaf> {
+        match self {
+            Self::Packed(packed) => Some(packed),
+            Self::Long(_) => None,
         }
-        packed::shrink(&mut self.bytes);
     }
 
-    /// Whether the leaf should be split.
-    pub(super) fn is_full(&self) -> bool {
-        self.len() > MAX_RECORDS || self.bytes.len() > MAX_BYTES && self.len() > 1
-    }
-
-    /// Whether the leaf is so small that it should be merged with a neighbour.
-    pub(super) fn is_sparse(&self) -> bool {
-        self.len() < MAX_RECORDS / 4 && self.bytes.len() < MAX_BYTES / 4
-    }
-
-    /// Whether both leaves together would leave enough room to grow.
-    pub(super) fn can_join(&self, other: &Self) -> bool {
-        if self.len() == 0 || other.len() == 0 {
-            return true;
-        }
-        self.len() + other.len() <= MAX_RECORDS * 3 / 4
-            && self.bytes.len() + other.bytes.len() <= MAX_BYTES * 3 / 4
-    }
-
-    /// Removes and returns the upper half; `None` if all records have the same hash, as these must
-    /// stay together.
-    pub(super) fn split(&mut self) -> Option<Self> {
-        let parts = |at: &usize| self.hash(*at) != self.hash(*at - 1);
-        let middle = self.len() / 2;
-        let at = (middle.max(1)..self.len())
-            .find(parts)
-            .or_else(|| (1..middle).rev().find(parts))?;
-        let start = self.start(at);
-        let upper = Self {
-            heads: self.heads[at..]
-                .iter()
-                .map(|head| Head::new(head.hash(), head.start as usize - start))
-                .collect(),
-            bytes: self.bytes[start..].to_vec(),
-        };
-        // Copied, because the allocator does not shrink a block that stays half full.
-        self.heads = self.heads[..at].to_vec();
-        self.bytes = self.bytes[..start].to_vec();
-        Some(upper)
-    }
-
-    /// Appends the records of the next leaf.
-    pub(super) fn join(&mut self, next: &Self) {
-        let start = self.bytes.len();
-        self.heads.reserve_exact(next.heads.len());
-        let moved = next.heads.iter();
-        self.heads
-            .extend(moved.map(|head| Head::new(head.hash(), head.start as usize + start)));
-        packed::reserve(&mut self.bytes, next.bytes.len());
-        self.bytes.extend_from_slice(&next.bytes);
-    }
-
-    fn start(&self, at: usize) -> usize {
-        let head = self.heads.get(at);
-        head.map_or(self.bytes.len(), |head| head.start as usize)
-    }
-
-    fn slice(&self, at: usize) -> &[u8] {
-        &self.bytes[self.start(at)..self.start(at + 1)]
-    }
-
-    /// Moves the bytes after a record, so that it has `new` bytes instead of `old`.
-    fn resize_record(&mut self, at: usize, old: usize, new: usize) {
-        if new == old {
+    /// Replaces the only record with one that has the same key.
+    pub(super) fn replace_only(&mut self, record: Record<'_>, with_values: bool) {
+        if let Self::Long(long) = self
+            && let Some(bytes) = Shared::get_mut(&mut long.bytes)
+            && bytes.len() == long.key_len + record.value.len()
+        {
+            bytes[long.key_len..].copy_from_slice(record.value);
+            long.expires_at_ms = record.expires_at_ms;
             return;
         }
-        let end = self.start(at) + old;
-        let len = self.bytes.len();
-        if new > old {
-            packed::reserve(&mut self.bytes, new - old);
-            self.bytes.resize(len + new - old, 0);
-        }
-        self.bytes.copy_within(end..len, end - old + new);
-        self.bytes.truncate(len - old + new);
-        let (old, new) = (old as u32, new as u32);
-        for head in &mut self.heads[at + 1..] {
-            head.start = head.start - old + new;
-        }
-    }
-
-    fn write(&mut self, start: usize, record: Record<'_>, with_values: bool) {
-        if with_values {
-            let at = packed::write_len(&mut self.bytes[start..], tagged_len(record)) + start;
-            let value_at = at + record.key.len();
-            self.bytes[at..value_at].copy_from_slice(record.key);
-            let end = value_at + record.value.len();
-            self.bytes[value_at..end].copy_from_slice(record.value);
-            if record.expires_at_ms.is_some() {
-                self.bytes[end..end + EXPIRY_BYTES]
-                    .copy_from_slice(&field_expiry::encode(record.expires_at_ms));
-            }
-        } else {
-            self.bytes[start..start + record.key.len()].copy_from_slice(record.key);
-        }
+        *self = Self::of(self.hash(0), record, with_values);
     }
 
     pub(super) fn defragment(&mut self, mover: &mut Mover<'_>) {
-        mover.vec(&mut self.heads);
-        mover.vec(&mut self.bytes);
+        match self {
+            Self::Packed(packed) => packed.defragment(mover),
+            Self::Long(long) => {
+                if let Some(bytes) = mover.shared(&mut long.bytes) {
+                    mover.vec(bytes);
+                }
+            }
+        }
     }
 }
 
-#[inline]
-fn prefetch_around<T>(items: &[T], guess: Fraction) {
-    let middle = items.as_ptr().wrapping_add(guess.of(items.len()));
-    prefetch_line(middle);
-    prefetch_line(middle.wrapping_byte_sub(LINE_BYTES));
-    prefetch_line(middle.wrapping_byte_add(LINE_BYTES));
+/// A leaf that is not empty, with the data needed to search for it.
+#[derive(Clone)]
+pub(super) struct LeafRef {
+    /// Hash of the first record.
+    pub(super) low: u64,
+    pub(super) len: usize,
+    pub(super) leaf: Shared<Leaf>,
 }
 
-/// Returns the length of the key with one more bit, which tells whether the record has an expiry.
-/// So the first expiry in a large hash leaves all other records as they are.
-fn tagged_len(record: Record<'_>) -> usize {
-    record.key.len() << 1 | usize::from(record.expires_at_ms.is_some())
+impl LeafRef {
+    pub(super) fn of(leaf: Leaf) -> Self {
+        Self {
+            low: leaf.hash(0),
+            len: leaf.len(),
+            leaf: Shared::new(leaf),
+        }
+    }
+
+    /// Changes a packed leaf from the record at `from` on, after copying it if it is shared.
+    #[inline]
+    pub(super) fn change<R>(
+        &mut self,
+        from: usize,
+        change: impl FnOnce(&mut PackedLeaf) -> R,
+    ) -> R {
+        let Leaf::Packed(packed) = Shared::make_mut(&mut self.leaf) else {
+            unreachable!("a long record is replaced as a whole");
+        };
+        let result = change(packed);
+        self.len = packed.len();
+        // Reading the first hash after every change would miss the cache.
+        if from == 0 {
+            self.low = packed.hash(0);
+        }
+        result
+    }
 }
 
-fn record_bytes(record: Record<'_>, with_values: bool) -> usize {
-    if with_values {
-        let expiry_bytes = record.expires_at_ms.map_or(0, |_| EXPIRY_BYTES);
-        packed::len_bytes(tagged_len(record)) + record.key.len() + record.value.len() + expiry_bytes
-    } else {
-        record.key.len()
+impl Item for LeafRef {
+    type Key = u64;
+
+    #[inline]
+    fn key(&self) -> &u64 {
+        &self.low
+    }
+
+    #[inline]
+    fn count(&self) -> usize {
+        self.len
+    }
+
+    #[inline]
+    fn content_bytes(&self) -> usize {
+        match &*self.leaf {
+            Leaf::Packed(packed) => packed.content_bytes(),
+            Leaf::Long(long) => long.bytes.len(),
+        }
+    }
+
+    #[inline]
+    fn heap_bytes(&self) -> usize {
+        let behind = match &*self.leaf {
+            Leaf::Packed(packed) => packed.heap_bytes(),
+            Leaf::Long(long) => size_of::<usize>() + size_of::<Vec<u8>>() + long.bytes.capacity(),
+        };
+        size_of::<usize>() + size_of::<Leaf>() + behind
+    }
+
+    fn identity(&self) -> usize {
+        Shared::as_ptr(&self.leaf).addr()
+    }
+
+    fn prefetch(&self) {
+        std::hint::black_box(Shared::count(&self.leaf));
     }
 }

@@ -1,6 +1,6 @@
 //! An ordered map by key hash, with or without values: the representation of large sets and hashes.
 //!
-//! It is a tree of three levels: pages of leaves of records. A record is a few bytes in its leaf,
+//! It is a [`CountedTree`] of leaves of records. A record is a few bytes in its leaf,
 //! so an element of a large value needs no allocation and no pointer of its own.
 //!
 //! **Order.** Records are ordered by (hash under the tree's seed, key), which does not depend on
@@ -8,27 +8,27 @@
 //! uniform. The cursor of [`HashTree::scan`] is a position in that order: insertions and removals
 //! do not move other records, so an element that exists throughout a scan is returned exactly once.
 //!
-//! **Sharing.** Pages and leaves are behind `Arc`. Cloning a tree of a million records copies a few
-//! hundred pointers; the first change of a clone copies a page of pointers and a leaf.
+//! **Sharing.** A clone shares all leaves. A change copies one leaf and the path to it.
 //!
-//! **Bounds.** A change moves at most the bytes of one leaf (a few kilobytes, or one long record),
-//! sometimes the pointers of a page, and once in some thousand changes the pointers to all pages.
+//! **Bounds.** A change moves the bytes of its record, and a few kilobytes of others. A long record
+//! has a leaf of its own, unless another key has the same hash.
 
 mod diff;
 mod interpolation;
 mod leaf;
-mod page;
+mod packed_leaf;
 #[cfg(test)]
 mod tests;
+mod write;
 
-use std::sync::Arc;
+use bailiwick_tree::{CountedTree, ItemRef};
 
 use interpolation::Fraction;
-use leaf::Leaf;
-pub(super) use leaf::Record;
-use page::{LeafRef, Page};
+use leaf::{Leaf, LeafRef};
+pub(super) use packed_leaf::Record;
 
 use super::KeyHash;
+use super::cache::{LOOK_AHEAD, prefetch_line};
 use super::defrag::Mover;
 
 /// Number of low hash bits dropped from scan cursors. With units of 2^18 hashes, a cursor is below
@@ -36,73 +36,44 @@ use super::defrag::Mover;
 /// which prints no more digits.
 const POSITION_SHIFT: u32 = 18;
 
-/// A page, with the data needed to search for it.
-#[derive(Clone, Debug)]
-struct PageRef {
-    low: u64,
-    /// Number of records in all leaves.
-    len: usize,
-    page: Arc<Page>,
-}
+/// Number of leaves that are defragmented together.
+const DEFRAG_LEAVES: usize = 48;
 
 /// Records in hash order.
 ///
-/// Invariants: there is at least one page, and each has at least one leaf, which may be empty;
-/// `low` of the first page and its first leaf is 0, and that of every page equals that of its first
-/// leaf; records of equal hash are in one leaf; `len` and `heap_bytes` are the sums over all pages.
+/// Invariants: no leaf is empty; records of equal hash are in one leaf.
 #[derive(Clone, Debug)]
 pub(super) struct HashTree {
     seed: u64,
     with_values: bool,
-    len: usize,
-    heap_bytes: usize,
-    pages: Vec<PageRef>,
-}
-
-/// Position of a record, existing or not.
-struct RecordPosition {
-    page: usize,
-    leaf: usize,
-    /// Position in the leaf: that of the record, or where it would be inserted.
-    at: Result<usize, usize>,
-    hash: u64,
+    leaves: CountedTree<LeafRef>,
 }
 
 impl HashTree {
     /// Creates an empty tree, ordered by hashes under `seed`.
     pub(super) fn new(seed: u64, with_values: bool) -> Self {
-        let leaf = Leaf::default();
-        let mut tree = Self {
+        Self {
             seed,
             with_values,
-            len: 0,
-            heap_bytes: leaf.heap_bytes(),
-            pages: Vec::new(),
-        };
-        let page = Page {
-            leaves: vec![LeafRef {
-                low: 0,
-                len: 0,
-                leaf: Arc::new(leaf),
-            }],
-        };
-        tree.heap_bytes += page.own_bytes();
-        tree.pages.push(PageRef {
-            low: 0,
-            len: 0,
-            page: Arc::new(page),
-        });
-        tree
+            leaves: CountedTree::default(),
+        }
     }
 
     /// Number of records.
+    #[inline]
     pub(super) fn len(&self) -> usize {
-        self.len
+        self.leaves.count()
     }
 
     /// Bytes of memory behind this value's pointers.
+    #[inline]
     pub(super) fn heap_bytes(&self) -> usize {
-        self.heap_bytes + self.pages.capacity() * size_of::<PageRef>()
+        self.leaves.heap_bytes()
+    }
+
+    /// Size of the records, which take at least as much in a checkpoint.
+    pub(super) fn content_bytes(&self) -> usize {
+        self.leaves.content_bytes()
     }
 
     /// Returns the hash by which `key` is ordered.
@@ -112,87 +83,54 @@ impl HashTree {
 
     /// Returns the record of `key`.
     pub(super) fn record(&self, key: &[u8]) -> Option<Record<'_>> {
-        let place = self.find(key);
-        let at = place.at.ok()?;
-        let leaf = &self.pages[place.page].page.leaves[place.leaf].leaf;
-        Some(leaf.record(at, self.with_values))
+        let (link, at) = self.find(self.hash(key), key)?;
+        Some(link.lend().leaf.record(at.ok()?, self.with_values))
+    }
+
+    /// Prefetches the leaves of up to [`LOOK_AHEAD`] keys, and then their records.
+    pub(super) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        let mut places = [None; LOOK_AHEAD];
+        for (place, key) in places.iter_mut().zip(keys) {
+            let hash = self.hash(key);
+            *place = self.leaves.search_hash(hash).map(|(link, high)| {
+                let LeafRef { low, leaf, .. } = link.lend();
+                prefetch_line(leaf.as_ptr());
+                (leaf, Fraction::new(hash.max(*low), *low, high))
+            });
+        }
+        for (leaf, guess) in places.into_iter().flatten() {
+            if let Some(leaf) = leaf.packed() {
+                leaf.prefetch(guess);
+            }
+        }
     }
 
     /// Whether `key` exists.
     pub(super) fn contains(&self, key: &[u8]) -> bool {
-        self.find(key).at.is_ok()
-    }
-
-    /// Adds `key` or replaces its value; true if the key is new. The value must be empty in a tree
-    /// without values.
-    pub(super) fn insert(&mut self, key: &[u8], value: &[u8]) -> bool {
-        self.put(Record {
-            key,
-            value,
-            expires_at_ms: None,
-        })
-    }
-
-    /// Like [`HashTree::insert`], for a record that may have an expiry.
-    pub(super) fn put(&mut self, record: Record<'_>) -> bool {
-        debug_assert!(self.with_values || record.value.is_empty());
-        let (place, with_values) = (self.find(record.key), self.with_values);
-        if place.at.is_ok() && !with_values {
-            return false;
-        }
-        let is_new = self.change(&place, |leaf| match place.at {
-            Ok(at) => {
-                leaf.replace(at, record, with_values);
-                false
-            }
-            Err(at) => {
-                leaf.insert(at, place.hash, record, with_values);
-                true
-            }
-        });
-        self.split_if_full(place.page, place.leaf);
-        is_new
-    }
-
-    /// Removes `key`; false if it does not exist.
-    pub(super) fn remove(&mut self, key: &[u8]) -> bool {
-        let place = self.find(key);
-        let Ok(at) = place.at else {
-            return false;
-        };
-        self.change(&place, |leaf| leaf.remove(at));
-        self.join_if_sparse(place.page, place.leaf);
-        true
+        matches!(self.find(self.hash(key), key), Some((_, Ok(_))))
     }
 
     /// Returns the record with this rank in hash order.
     pub(super) fn nth(&self, rank: usize) -> Option<Record<'_>> {
-        self.iter_from(rank).next()
+        let (link, at) = self.leaves.seek(rank)?;
+        Some(link.lend().leaf.record(at, self.with_values))
     }
 
     /// Returns all records from `rank` on, in hash order.
     pub(super) fn iter_from(&self, rank: usize) -> impl Iterator<Item = Record<'_>> {
-        let mut before = rank;
-        let mut page = 0;
-        while page < self.pages.len() && self.pages[page].len <= before {
-            before -= self.pages[page].len;
-            page += 1;
-        }
-        let pages = self.pages[page..].iter();
-        pages
-            .flat_map(|page| &page.page.leaves)
-            .flat_map(move |leaf| {
-                let skipped = before.min(leaf.len as usize);
-                before -= skipped;
-                (skipped..leaf.len as usize).map(move |at| leaf.leaf.record(at, self.with_values))
-            })
+        let (index, mut skipped) = match self.leaves.seek(rank) {
+            Some((link, at)) => (link.spot().index, at),
+            None => (self.leaves.len(), 0),
+        };
+        self.leaves_from(index).flat_map(move |leaf| {
+            let first = std::mem::take(&mut skipped);
+            (first..leaf.len()).map(move |at| leaf.record(at, self.with_values))
+        })
     }
 
     /// Returns the records whose hashes are not below `hash`, in hash order.
     pub(super) fn iter_from_hash(&self, hash: u64) -> impl Iterator<Item = Record<'_>> {
-        let pages = self.pages[self.page_of(hash)..].iter();
-        let leaves = pages.flat_map(move |page| &page.page.leaves[page.page.index_of(hash)..]);
-        leaves.flat_map(move |LeafRef { leaf, .. }| {
+        self.leaves_from(self.index_of(hash)).flat_map(move |leaf| {
             (leaf.first_from(hash)..leaf.len()).map(move |at| leaf.record(at, self.with_values))
         })
     }
@@ -209,13 +147,9 @@ impl HashTree {
             return 0;
         }
         let first = cursor << POSITION_SHIFT;
-        let page = self.page_of(first);
-        let leaves = self.pages[page..].iter().flat_map(|page| &page.page.leaves);
         let mut visited = 0;
         let mut last = None;
-        // The leaves before this one have only lower hashes.
-        for leaf in leaves {
-            let leaf = &leaf.leaf;
+        for leaf in self.leaves_from(self.index_of(first)) {
             for at in leaf.first_from(first)..leaf.len() {
                 let position = leaf.hash(at) >> POSITION_SHIFT;
                 if visited >= count && last != Some(position) {
@@ -229,175 +163,61 @@ impl HashTree {
         0
     }
 
-    fn find(&self, key: &[u8]) -> RecordPosition {
-        let hash = self.hash(key);
-        let page = self.page_of(hash);
-        let leaves = &self.pages[page].page.leaves;
-        let high = self.pages.get(page + 1).map_or(u64::MAX, |next| next.low);
-        let guess = Fraction::new(hash, self.pages[page].low, high);
-        let leaf = guess.partition_point(leaves, |leaf| leaf.low <= hash) - 1;
-        let high = leaves.get(leaf + 1).map_or(high, |next| next.low);
-        let guess = Fraction::new(hash, leaves[leaf].low, high);
-        RecordPosition {
-            page,
-            leaf,
-            at: leaves[leaf].leaf.find(hash, guess, key, self.with_values),
-            hash,
-        }
+    /// Returns the leaf for a key, and the position of its record or where that would be inserted;
+    /// `None` if the tree is empty.
+    #[inline]
+    fn find(&self, hash: u64, key: &[u8]) -> Option<(ItemRef<'_, LeafRef>, Result<usize, usize>)> {
+        let (link, high) = self.leaves.search_hash(hash)?;
+        // The first leaf also stands for the hashes below its own.
+        let guess = Fraction::new(hash.max(link.low), link.low, high);
+        let at = link.leaf.find(hash, guess, key, self.with_values);
+        Some((link, at))
     }
 
-    fn page_of(&self, hash: u64) -> usize {
-        let behind = self.pages.partition_point(|page| page.low <= hash);
-        behind.saturating_sub(1)
+    /// Returns the index of a leaf before which all hashes are lower.
+    fn index_of(&self, hash: u64) -> usize {
+        let found = self.leaves.search_hash(hash);
+        found.map_or(0, |(link, _)| link.spot().index)
     }
 
-    /// Changes a leaf, copying everything that is shared, and updates the sums.
-    fn change<R>(&mut self, place: &RecordPosition, change: impl FnOnce(&mut Leaf) -> R) -> R {
-        let page_ref = &mut self.pages[place.page];
-        let bytes_of = |page: &Page| page.own_bytes() + page.leaves[place.leaf].leaf.heap_bytes();
-        let before_bytes = bytes_of(&page_ref.page);
-        let page = Arc::make_mut(&mut page_ref.page);
-        let leaf_ref = &mut page.leaves[place.leaf];
-        let before_len = leaf_ref.len as usize;
-        let leaf = Arc::make_mut(&mut leaf_ref.leaf);
-        let result = change(leaf);
-        let len = leaf.len();
-        leaf_ref.len = len as u32;
-        page_ref.len = page_ref.len - before_len + len;
-        self.len = self.len - before_len + len;
-        self.heap_bytes = self.heap_bytes - before_bytes + bytes_of(page);
-        result
+    fn link(&self, index: usize) -> ItemRef<'_, LeafRef> {
+        self.leaves.get(index).expect("the leaf exists")
     }
 
-    /// Splits a leaf that has just been changed until no part is too full, then its page if that
-    /// has too many leaves.
-    fn split_if_full(&mut self, at: usize, leaf: usize) {
-        let page_ref = &mut self.pages[at];
-        if !page_ref.page.leaves[leaf].leaf.is_full() {
-            return;
-        }
-        let page = Arc::make_mut(&mut page_ref.page);
-        self.heap_bytes -= page.own_bytes();
-        // The upper half is processed first, so that the lower one keeps its position.
-        let mut pending = vec![leaf];
-        while let Some(at) = pending.pop() {
-            let lower = Arc::make_mut(&mut page.leaves[at].leaf);
-            let before_bytes = lower.heap_bytes();
-            let upper = if lower.is_full() { lower.split() } else { None };
-            let Some(upper) = upper else { continue };
-            self.heap_bytes += lower.heap_bytes() + upper.heap_bytes();
-            self.heap_bytes -= before_bytes;
-            page.leaves[at].len = lower.len() as u32;
-            page.insert_behind(at, LeafRef::of(upper));
-            pending.extend([at, at + 1]);
-        }
-        if page.is_full() {
-            let upper = page.split();
-            let upper = PageRef {
-                low: upper.leaves[0].low,
-                len: upper.len(),
-                page: Arc::new(upper),
-            };
-            page_ref.len -= upper.len;
-            self.heap_bytes += page_ref.page.own_bytes() + upper.page.own_bytes();
-            self.pages.insert(at + 1, upper);
-        } else {
-            self.heap_bytes += page.own_bytes();
-        }
-    }
-
-    /// Merges a leaf from which a record was just removed with a neighbour in its page if it is
-    /// sparse, and then the page with a neighbour.
-    fn join_if_sparse(&mut self, at: usize, leaf: usize) {
-        let page_ref = &mut self.pages[at];
-        let leaves = &page_ref.page.leaves;
-        if !leaves[leaf].leaf.is_sparse() {
-            return;
-        }
-        let fits = |low: usize| leaves[low].leaf.can_join(&leaves[low + 1].leaf);
-        let low = [Some(leaf), leaf.checked_sub(1)].into_iter().flatten();
-        let low = low
-            .filter(|low| low + 1 < leaves.len())
-            .find(|&low| fits(low));
-        if let Some(low) = low {
-            let page = Arc::make_mut(&mut page_ref.page);
-            let upper = page.remove(low + 1, &mut self.heap_bytes);
-            let lower = &mut page.leaves[low];
-            self.heap_bytes -= lower.leaf.heap_bytes() + upper.leaf.heap_bytes();
-            let joined = Arc::make_mut(&mut lower.leaf);
-            joined.join(&upper.leaf);
-            lower.len = joined.len() as u32;
-            self.heap_bytes += joined.heap_bytes();
-        }
-        if self.pages[at].page.is_sparse() {
-            self.join_pages(at);
-        }
-    }
-
-    fn join_pages(&mut self, at: usize) {
-        let pages = &self.pages;
-        let fits = |low: usize| pages[low].page.can_join(&pages[low + 1].page);
-        let low = [Some(at), at.checked_sub(1)].into_iter().flatten();
-        let Some(low) = low
-            .filter(|low| low + 1 < pages.len())
-            .find(|&low| fits(low))
-        else {
-            return;
-        };
-        let upper = self.pages.remove(low + 1);
-        if self.pages.capacity() > 2 * self.pages.len() {
-            self.pages.shrink_to_fit();
-        }
-        let lower = &mut self.pages[low];
-        self.heap_bytes -= lower.page.own_bytes() + upper.page.own_bytes();
-        let joined = Arc::make_mut(&mut lower.page);
-        joined.join(&upper.page);
-        lower.len += upper.len;
-        self.heap_bytes += joined.own_bytes();
+    fn leaves_from(&self, index: usize) -> impl Iterator<Item = &Leaf> {
+        let links = self.leaves.range(index..self.leaves.len());
+        links.map(|link| &*link.lend().leaf)
     }
 
     /// Panics if an invariant of the type does not hold. Slow; for tests.
     #[cfg(test)]
     pub(super) fn check_invariants(&self) {
-        let (mut len, mut heap_bytes, mut last) = (0, 0, None::<(u64, Vec<u8>)>);
-        let mut low = None;
-        for page_ref in &self.pages {
-            let page = &page_ref.page;
-            assert_eq!(page_ref.low, page.leaves[0].low);
-            assert_eq!(page_ref.len, page.len());
-            heap_bytes += page.own_bytes();
-            for leaf_ref in &page.leaves {
-                let leaf = &leaf_ref.leaf;
-                assert!(low.map_or(leaf_ref.low == 0, |low| low < leaf_ref.low));
-                low = Some(leaf_ref.low);
-                assert_eq!(leaf_ref.len as usize, leaf.len());
-                heap_bytes += leaf.heap_bytes();
-                len += leaf.len();
-                for at in 0..leaf.len() {
-                    let record = leaf.record(at, self.with_values);
-                    let hash = KeyHash::of(record.key, self.seed).0;
-                    assert_eq!(hash, leaf.hash(at));
-                    assert!(hash >= leaf_ref.low);
-                    let this = Some((hash, record.key.to_vec()));
-                    assert!(last < this, "records rise");
-                    last = this;
-                }
+        self.leaves.check_invariants();
+        let mut last = None::<(u64, &[u8])>;
+        for link in self.leaves.range(0..self.leaves.len()) {
+            let LeafRef { low, len, leaf } = link.lend();
+            assert_eq!((*low, *len), (leaf.hash(0), leaf.len()));
+            assert!(last.is_none_or(|(hash, _)| hash < *low));
+            for at in 0..*len {
+                let key = leaf.record(at, self.with_values).key;
+                assert_eq!(self.hash(key), leaf.hash(at));
+                let this = Some((leaf.hash(at), key));
+                assert!(last < this, "records rise");
+                last = this;
             }
         }
-        assert_eq!((self.len, self.heap_bytes), (len, heap_bytes));
     }
 
-    /// Moves the leaves of the page with this number; returns whether there are more pages.
+    /// Moves the leaves of the piece with this number; returns whether there are more pieces.
     pub(super) fn defragment(&mut self, piece: usize, mover: &mut Mover<'_>) -> bool {
-        let page = self.pages.get_mut(piece);
-        if let Some(page) = page.and_then(|it| Arc::get_mut(&mut it.page)) {
-            mover.vec(&mut page.leaves);
-            for LeafRef { leaf, .. } in &mut page.leaves {
-                if let Some(leaf) = mover.arc(leaf) {
-                    leaf.defragment(mover);
-                }
+        let end = self.leaves.len().min((piece + 1) * DEFRAG_LEAVES);
+        for index in piece * DEFRAG_LEAVES..end {
+            if let Some(link) = self.leaves.unshared_mut(index)
+                && let Some(leaf) = mover.shared(&mut link.leaf)
+            {
+                leaf.defragment(mover);
             }
         }
-        piece + 1 < self.pages.len()
+        end < self.leaves.len()
     }
 }

@@ -69,16 +69,17 @@ proptest! {
             model.insert(model_key(&key), value);
         }
         check(&tree, &model);
-        for page in &tree.pages {
-            for leaf in &page.page.leaves {
-                prop_assert!(!leaf.leaf.is_full());
-            }
+        for leaf in tree.leaves_from(0) {
+            prop_assert!(leaf.packed().is_none_or(|packed| !packed.is_full()));
+            prop_assert_eq!(leaf.packed().is_none(), leaf.record(0, true).is_long());
         }
+        let frozen = tree.clone();
         for (_, key) in model.keys() {
             prop_assert!(tree.remove(key));
             tree.check_invariants();
         }
-        prop_assert!(tree.pages.len() == 1 && tree.heap_bytes() < 1000);
+        prop_assert!(tree.leaves.is_empty() && tree.heap_bytes() < 1000);
+        check(&frozen, &model);
     }
 }
 
@@ -90,9 +91,8 @@ fn a_clone_shares_all_but_what_is_changed() {
     }
     let mut clone = tree.clone();
     clone.insert(b"one more", b"");
-    let shared = |one: &PageRef, other: &PageRef| Arc::ptr_eq(&one.page, &other.page);
-    let pages = tree.pages.iter().zip(&clone.pages);
-    let copied = pages.filter(|(one, other)| !shared(one, other)).count();
+    let gaps = clone.leaves.gaps(&tree.leaves);
+    let copied: usize = gaps.iter().map(|gap| gap.old.len()).sum();
     assert_eq!(copied, 1);
     assert_eq!((tree.len(), clone.len()), (100_000, 100_001));
     tree.check_invariants();
@@ -106,4 +106,69 @@ fn a_cursor_that_nobody_gave_out_is_the_end_or_a_place() {
     for cursor in [1, 1 << 45, 1 << 46, u64::MAX] {
         assert_eq!(tree.scan(cursor, 10, |_| {}), 0);
     }
+}
+
+#[test]
+fn clones_of_a_deep_tree_keep_their_records() {
+    let (mut tree, mut model) = (HashTree::new(SEED, true), Model::new());
+    let mut earlier = Vec::new();
+    for round in 0..5 {
+        for number in 0..2000usize {
+            let key = number.to_be_bytes();
+            let len = [5000, 5000, 10, 2000, 0][(number + round) % 5];
+            if len == 0 {
+                assert_eq!(tree.remove(&key), model.remove(&model_key(&key)).is_some());
+            } else {
+                let value = vec![round as u8; len];
+                tree.insert(&key, &value);
+                model.insert(model_key(&key), value);
+            }
+        }
+        assert!(tree.leaves.len() > 800);
+        earlier.push((tree.clone(), model.clone()));
+    }
+    for (tree, model) in &earlier {
+        check(tree, model);
+    }
+}
+
+#[test]
+fn neither_neighbours_nor_expiries_copy_a_long_record() {
+    let mut tree = HashTree::new(SEED, true);
+    tree.insert(b"long", &[1; 5000]);
+    let frozen = tree.clone();
+    for number in 0..200 {
+        tree.insert(&[number], b"short");
+    }
+    assert_eq!(tree.set_expiry(b"long", Some(7)), Some(None));
+    for number in 0..200 {
+        assert!(tree.remove(&[number]));
+    }
+    let [old, new] = [&frozen, &tree].map(|tree| tree.record(b"long").expect("it stays"));
+    assert!(std::ptr::eq(old.value, new.value));
+    assert_eq!((old.expires_at_ms, new.expires_at_ms), (None, Some(7)));
+}
+
+#[test]
+fn long_records_of_equal_hash_share_a_leaf() {
+    let mut tree = HashTree::new(SEED, true);
+    for (hash, key) in [
+        (5, b"c"),
+        (5, b"b"),
+        (5, b"d"),
+        (4, b"a"),
+        (6, b"e"),
+        (5, b"c"),
+    ] {
+        tree.put_hashed(
+            hash,
+            Record {
+                key,
+                value: &[1; 5000],
+                expires_at_ms: None,
+            },
+        );
+    }
+    assert!(tree.leaves_from(0).map(Leaf::len).eq([1, 3, 1]));
+    assert!(tree.iter_from(0).map(|record| record.key[0]).eq(*b"abcde"));
 }

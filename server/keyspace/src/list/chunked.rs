@@ -1,4 +1,4 @@
-//! A long list: a deque of packs.
+//! A long list: a tree of packs.
 //!
 //! Packs are divided as in Redis's quicklist, because clients can see it: a list that has shrunk to
 //! a single small pack is reported, and stored, as one pack again. There is one difference. Where
@@ -10,18 +10,18 @@
 //! as they are until they are changed.
 //!
 //! Packs are shared between clones of a list, and copied when one of the owners changes them. So
-//! writing to a list that a checkpoint holds costs one copy of the deque, with sixteen bytes per
-//! pack, and one of the pack that changes.
+//! writing to a list that a checkpoint holds costs one copy of the pack that changes, and of the
+//! path to it.
 
-use std::collections::VecDeque;
 use std::mem::size_of;
 use std::ops::Range;
-use std::sync::Arc;
+
+use bailiwick_tree::{CountedTree, Gap, Item, Shared};
 
 use super::element::{self, Element};
 use super::pack::Pack;
 use super::{End, PackLimit, Side};
-use crate::defrag::Mover;
+use crate::defrag::{Mover, shared_bytes};
 
 /// Number of bytes that Redis adds to the length of a string to be sure that the entry fits.
 const ENTRY_OVERHEAD_BYTES: usize = 8;
@@ -29,18 +29,20 @@ const ENTRY_OVERHEAD_BYTES: usize = 8;
 /// Number of bytes saved by merging two packs.
 const MERGED_OVERHEAD_BYTES: usize = 7;
 
-/// A pack with its length, so that skipping it does not access its memory.
+/// A pack with its lengths, so that skipping it does not access its memory.
 #[derive(Clone)]
 struct PackLink {
-    pack: Arc<Pack>,
+    pack: Shared<Pack>,
     len: u32,
+    entry_bytes: u32,
 }
 
 impl PackLink {
     fn new(pack: Pack) -> Self {
         Self {
             len: pack.len() as u32,
-            pack: Arc::new(pack),
+            entry_bytes: pack.entries().len() as u32,
+            pack: Shared::new(pack),
         }
     }
 
@@ -48,10 +50,47 @@ impl PackLink {
         self.len as usize
     }
 
+    /// Changes the pack, copying it first if it is shared.
+    #[inline]
+    fn edit<R>(&mut self, change: impl FnOnce(&mut Pack) -> R) -> R {
+        let pack = Shared::make_mut(&mut self.pack);
+        let result = change(pack);
+        (self.len, self.entry_bytes) = (pack.len() as u32, pack.entries().len() as u32);
+        result
+    }
+
     /// Whether Redis would add a string with this number of bytes to this pack.
     fn has_room(&self, bytes: usize, limit: PackLimit) -> bool {
         let bytes = self.pack.listpack_bytes() + bytes + ENTRY_OVERHEAD_BYTES;
         limit.allows(bytes, self.len() + 1)
+    }
+}
+
+impl Item for PackLink {
+    type Key = ();
+
+    fn key(&self) -> &() {
+        &()
+    }
+
+    fn count(&self) -> usize {
+        self.len()
+    }
+
+    fn content_bytes(&self) -> usize {
+        self.entry_bytes as usize
+    }
+
+    fn heap_bytes(&self) -> usize {
+        shared_bytes::<Pack>() + self.pack.heap_bytes()
+    }
+
+    fn identity(&self) -> usize {
+        Shared::as_ptr(&self.pack).addr()
+    }
+
+    fn prefetch(&self) {
+        std::hint::black_box(Shared::count(&self.pack));
     }
 }
 
@@ -64,15 +103,13 @@ pub(super) struct ElementPosition {
     pub(super) offset: usize,
 }
 
-/// A deque of packs.
+/// A sequence of packs.
 ///
 /// Invariants: no pack is empty; each pack has a single element, or at most as many bytes, in
-/// Redis's format, as any limit allows; `len` and `pack_bytes` are the sums over all packs.
+/// Redis's format, as any limit allows.
 #[derive(Clone, Default)]
 pub(super) struct Chunked {
-    links: VecDeque<PackLink>,
-    len: usize,
-    pack_bytes: usize,
+    links: CountedTree<PackLink>,
 }
 
 impl Chunked {
@@ -90,27 +127,31 @@ impl Chunked {
 
     /// Removes and returns the only pack, if there is exactly one and it has shrunk enough.
     pub(super) fn take_only_pack(&mut self, limit: PackLimit) -> Option<Pack> {
-        let link = self.links.front()?;
+        let link = self.links.first()?;
         if self.links.len() > 1 || !limit.allows_shrunk(link.pack.listpack_bytes(), link.len()) {
             return None;
         }
-        let link = self.links.pop_front()?;
-        Some(Arc::unwrap_or_clone(link.pack))
+        Some(Shared::unwrap_or_clone(self.links.remove(0).pack))
     }
 
     /// Number of elements.
     pub(super) fn len(&self) -> usize {
-        self.len
+        self.links.count()
     }
 
-    /// Returns the size in heap memory in bytes, including the deque itself. Constant time.
+    /// Returns the size in heap memory in bytes, including the tree itself. Constant time.
     pub(super) fn heap_bytes(&self) -> usize {
-        // The two counters of an Arc precede the pack.
-        let pack_bytes = 2 * size_of::<usize>() + size_of::<Pack>();
-        size_of::<Self>()
-            + self.links.capacity() * size_of::<PackLink>()
-            + self.links.len() * pack_bytes
-            + self.pack_bytes
+        size_of::<Self>() + self.links.heap_bytes()
+    }
+
+    /// Length of all entries.
+    pub(super) fn entry_bytes(&self) -> usize {
+        self.links.content_bytes()
+    }
+
+    /// The ranges of packs that two versions do not share.
+    pub(super) fn gaps(&self, old: &Self) -> Vec<Gap> {
+        self.links.gaps(&old.links)
     }
 
     /// Number of packs.
@@ -120,41 +161,26 @@ impl Chunked {
 
     /// A pack by its number.
     pub(super) fn pack(&self, link: usize) -> Option<&Pack> {
-        self.links.get(link).map(|link| &*link.pack)
+        self.links.get(link).map(|link| &*link.lend().pack)
     }
 
-    /// Returns the position of the element at `index`, which must exist.
-    pub(super) fn locate(&self, index: usize) -> ElementPosition {
-        assert!(index < self.len, "element {index} of {}", self.len);
-        if index <= self.len / 2 {
-            let mut offset = index;
-            for (link, held) in self.links.iter().enumerate() {
-                if offset < held.len() {
-                    return ElementPosition { link, offset };
-                }
-                offset -= held.len();
-            }
-        } else {
-            let mut behind = self.len - index;
-            for (link, held) in self.links.iter().enumerate().rev() {
-                if behind <= held.len() {
-                    let offset = held.len() - behind;
-                    return ElementPosition { link, offset };
-                }
-                behind -= held.len();
-            }
-        }
-        unreachable!("the lengths of the packs add up to that of the list")
+    /// Returns the pack and the position of the element at `index`, which must exist.
+    #[inline]
+    pub(super) fn locate(&self, index: usize) -> (&Pack, ElementPosition) {
+        let (held, offset) = self.links.seek(index).expect("callers count the elements");
+        let link = held.spot().index;
+        (&*held.lend().pack, ElementPosition { link, offset })
     }
 
     /// Adds an element at one end.
     pub(super) fn push(&mut self, end: End, bytes: &[u8], limit: PackLimit) {
         let element = Element::of(bytes);
-        let (outer, behind) = match end {
-            End::Front => (0, 0),
-            End::Back => (self.links.len().wrapping_sub(1), self.links.len()),
+        let packs = self.links.len();
+        let (held, outer, behind) = match end {
+            End::Front => (self.links.first(), 0, 0),
+            End::Back => (self.links.last(), packs.wrapping_sub(1), packs),
         };
-        match self.links.get(outer) {
+        match held {
             Some(link) if link.has_room(bytes.len(), limit) => {
                 self.edit(outer, |pack| pack.push(end, element));
             }
@@ -173,7 +199,7 @@ impl Chunked {
     ) {
         let element = Element::of(bytes);
         let ElementPosition { link, offset } = place;
-        let held = &self.links[link];
+        let held = self.link(link);
         let (split, is_outer) = match side {
             Side::Before => (offset, offset == 0),
             Side::After => (offset + 1, offset + 1 == held.len()),
@@ -191,7 +217,7 @@ impl Chunked {
             Side::Before => (link + 1, link, End::Back),
             Side::After => (link, link + 1, End::Front),
         };
-        if !self.links[part].has_room(bytes.len(), limit) {
+        if !self.link(part).has_room(bytes.len(), limit) {
             return self.insert_link(link + 1, single(element));
         }
         self.edit(part, |pack| pack.push(end, element));
@@ -202,10 +228,20 @@ impl Chunked {
     pub(super) fn set(&mut self, place: ElementPosition, bytes: &[u8], limit: PackLimit) {
         let element = Element::of(bytes);
         let ElementPosition { link, offset } = place;
-        let held = &self.links[link];
+        let held = self.link(link);
+        // An edit would first copy the old element, which may be huge.
+        if held.len() == 1 {
+            return self.links.edit(link, |held| {
+                if held.pack.is_unique() {
+                    held.edit(|pack| pack.replace(0, element));
+                } else {
+                    *held = PackLink::new(single(element));
+                }
+            });
+        }
         let before = held.pack.listpack_bytes();
         let size = before - held.pack.get(offset).entry_bytes() + element.entry_bytes();
-        if size <= limit.bytes.max(before) || held.len() == 1 {
+        if size <= limit.bytes.max(before) {
             self.edit(link, |pack| pack.replace(offset, element));
             return;
         }
@@ -219,7 +255,7 @@ impl Chunked {
             self.insert_link(link + 1, right);
         }
         self.insert_link(link + 1, single(element));
-        if self.links[link].len == 0 {
+        if self.link(link).len == 0 {
             self.remove_link(link);
         }
     }
@@ -229,20 +265,26 @@ impl Chunked {
         if count == 0 {
             return;
         }
-        let ElementPosition { mut link, offset } = self.locate(start);
+        let (pack, ElementPosition { mut link, offset }) = self.locate(start);
+        let first = (pack.len() - offset).min(count);
         let mut left = count;
-        let first = (self.links[link].len() - offset).min(left);
-        if first < self.links[link].len() {
+        if first < pack.len() {
             self.edit(link, |pack| pack.remove(offset, first));
             left -= first;
             link += 1;
         }
-        let mut whole = link;
-        while left > 0 && left >= self.links[whole].len() {
-            left -= self.links[whole].len();
-            whole += 1;
+        if left == 0 {
+            return;
         }
-        self.remove_links(link..whole);
+        let (kept, left) = match self.links.seek(start + left) {
+            Some((held, offset)) => (held.spot().index, offset),
+            None => (self.links.len(), 0),
+        };
+        match kept - link {
+            0 => {}
+            1 => self.remove_link(link),
+            _ => self.links.remove_range(link..kept),
+        }
         if left > 0 {
             self.edit(link, |pack| pack.remove(0, left));
         }
@@ -251,22 +293,23 @@ impl Chunked {
     /// Removes up to `limit` elements equal to `element`, starting at one end. Returns their
     /// number.
     pub(super) fn remove_equal(&mut self, element: Element<'_>, from: End, limit: usize) -> usize {
-        let before = self.len;
+        let before = self.len();
         let mut at = match from {
             End::Front => 0,
             End::Back => self.links.len(),
         };
         loop {
-            let left = limit - (before - self.len);
+            let left = limit - (before - self.len());
             let link = match from {
                 End::Front => at,
                 End::Back => at.wrapping_sub(1),
             };
             if left == 0 || link >= self.links.len() {
-                return before - self.len;
+                return before - self.len();
             }
-            let found = equal_entries(&self.links[link].pack, element, from, left);
-            let is_gone = found.len() == self.links[link].len();
+            let held = self.link(link);
+            let found = equal_entries(&held.pack, element, from, left);
+            let is_gone = found.len() == held.len();
             match (is_gone, found.is_empty()) {
                 (true, _) => self.remove_link(link),
                 (false, true) => {}
@@ -281,18 +324,20 @@ impl Chunked {
 
     #[cfg(test)]
     pub(super) fn check_invariants(&self) {
-        let (mut len, mut bytes) = (0, 0);
-        for link in &self.links {
+        self.links.check_invariants();
+        for link in self.links.range(0..self.links.len()) {
             link.pack.check_invariants();
             assert_eq!(link.len(), link.pack.len());
             assert!(link.len > 0, "an empty pack");
             let size = link.pack.listpack_bytes();
             let most = super::PACK_SIZES[super::PACK_SIZES.len() - 1];
             assert!(size <= most || link.len == 1, "{size} bytes");
-            len += link.len();
-            bytes += link.pack.heap_bytes();
+            assert_eq!(link.content_bytes(), link.pack.entries().len());
         }
-        assert_eq!((len, bytes), (self.len, self.pack_bytes));
+    }
+
+    fn link(&self, at: usize) -> &PackLink {
+        self.links.get(at).expect("callers count the packs").lend()
     }
 
     /// Inserts at the outer edge of a full pack: into the next pack beyond, or into a new one.
@@ -346,48 +391,27 @@ impl Chunked {
         true
     }
 
-    /// Changes a pack, copying it first if it is shared.
     #[inline]
     fn edit<R>(&mut self, link: usize, change: impl FnOnce(&mut Pack) -> R) -> R {
-        let held = &mut self.links[link];
-        self.pack_bytes -= held.pack.heap_bytes();
-        self.len -= held.len();
-        let pack = Arc::make_mut(&mut held.pack);
-        let result = change(pack);
-        held.len = pack.len() as u32;
-        self.pack_bytes += pack.heap_bytes();
-        self.len += held.len();
-        result
+        self.links.edit(link, |held| held.edit(change))
     }
 
     pub(super) fn insert_link(&mut self, at: usize, pack: Pack) {
-        self.len += pack.len();
-        self.pack_bytes += pack.heap_bytes();
         self.links.insert(at, PackLink::new(pack));
     }
 
     pub(super) fn replace_link(&mut self, at: usize, pack: Pack) {
-        self.edit(at, |held| *held = pack);
+        self.links.edit(at, |held| *held = PackLink::new(pack));
     }
 
     pub(super) fn remove_link(&mut self, at: usize) {
-        self.remove_links(at..at + 1);
-    }
-
-    fn remove_links(&mut self, range: Range<usize>) {
-        for link in self.links.drain(range) {
-            self.len -= link.len();
-            self.pack_bytes -= link.pack.heap_bytes();
-        }
-        if self.links.capacity() > 4 * (self.links.len() + 4) {
-            self.links.shrink_to(2 * self.links.len());
-        }
+        self.links.remove(at);
     }
 
     /// Moves the pack with this number; returns whether there are more.
     pub(super) fn defragment(&mut self, piece: usize, mover: &mut Mover<'_>) -> bool {
-        let link = self.links.get_mut(piece);
-        if let Some(pack) = link.and_then(|link| mover.arc(&mut link.pack)) {
+        let link = self.links.unshared_mut(piece);
+        if let Some(pack) = link.and_then(|link| mover.shared(&mut link.pack)) {
             pack.defragment(mover);
         }
         piece + 1 < self.links.len()

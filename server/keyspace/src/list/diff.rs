@@ -14,9 +14,14 @@ impl Patchable for List {
     }
 
     fn diff(&self, old: &Self, progress: &mut DiffProgress, out: &mut PatchWriter) -> bool {
+        let (ListEncoding::Chunked(old), ListEncoding::Chunked(new)) = (&old.form, &self.form)
+        else {
+            unreachable!("only long lists are patched")
+        };
         diff_pieces(
-            [old, self],
+            [&**old, &**new],
             |list, at| list.pack(at).map(Pack::entries),
+            || new.gaps(old),
             progress,
             out,
         )

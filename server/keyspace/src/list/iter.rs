@@ -22,12 +22,11 @@ impl<'a> Iter<'a> {
                 entries: &[],
             };
         }
-        let place = list.place(start);
-        let (pack, offset) = list.locate(start);
+        let (pack, place) = list.locate(start);
         Self {
             list,
             next_pack: place.link + 1,
-            entries: &pack.entries()[pack.seek(offset)..],
+            entries: &pack.entries()[pack.seek(place.offset)..],
         }
     }
 }
@@ -69,12 +68,11 @@ impl<'a> IterBack<'a> {
                 entries: &[],
             };
         };
-        let place = list.place(last);
-        let (pack, offset) = list.locate(last);
+        let (pack, place) = list.locate(last);
         Self {
             list,
             pack: place.link,
-            entries: &pack.entries()[..pack.seek(offset + 1)],
+            entries: &pack.entries()[..pack.seek(place.offset + 1)],
         }
     }
 }

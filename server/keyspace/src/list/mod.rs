@@ -1,12 +1,12 @@
 //! Lists: sequences of byte strings that are cheap to change at both ends.
 //!
 //! A small list is one `pack::Pack`, a single block of memory, which Redis calls `listpack`; a long
-//! one is a deque of packs, which Redis calls `quicklist`. The conversion between them follows
+//! one is a tree of packs, which Redis calls `quicklist`. The conversion between them follows
 //! Redis 7.2, and is part of the interface: callers must call [`List::expect`] with the length of
 //! new elements before adding them, and [`List::settle`] after every removal.
 //!
-//! Operations at both ends take constant time. A position in the middle is found by skipping whole
-//! packs, starting from the nearer end. The module knows no commands and does not check indexes:
+//! Operations at both ends take constant time. The pack of a position in the middle is found in
+//! logarithmic time, by the counts. The module knows no commands and does not check indexes:
 //! using one that does not exist is a bug in the caller and panics.
 
 mod chunked;
@@ -146,7 +146,7 @@ impl List {
         Some(Self { form })
     }
 
-    /// Whether the list is a deque of packs rather than a single one.
+    /// Whether the list is a tree of packs rather than a single one.
     #[must_use]
     pub fn is_chunked(&self) -> bool {
         matches!(self.form, ListEncoding::Chunked(_))
@@ -209,8 +209,8 @@ impl List {
     #[must_use]
     pub fn get(&self, index: usize) -> Option<Element<'_>> {
         (index < self.len()).then(|| {
-            let (pack, offset) = self.locate(index);
-            pack.get(offset)
+            let (pack, place) = self.locate(index);
+            pack.get(place.offset)
         })
     }
 
@@ -275,7 +275,7 @@ impl List {
                 pack.insert(at, Element::of(bytes));
             }
             ListEncoding::Chunked(chunked) => {
-                let place = chunked.locate(index);
+                let (_, place) = chunked.locate(index);
                 chunked.insert(place, side, bytes, limit);
             }
         }
@@ -286,7 +286,7 @@ impl List {
         match &mut self.form {
             ListEncoding::Packed(pack) => pack.replace(index, Element::of(bytes)),
             ListEncoding::Chunked(chunked) => {
-                let place = chunked.locate(index);
+                let (_, place) = chunked.locate(index);
                 chunked.set(place, bytes, limit);
             }
         }
@@ -329,18 +329,14 @@ impl List {
         }
     }
 
-    /// Returns the pack with the element at `index`, and the element's position in it.
-    fn locate(&self, index: usize) -> (&Pack, usize) {
-        let ElementPosition { link, offset } = self.place(index);
-        (self.pack(link).expect("the place is in a pack"), offset)
-    }
-
-    fn place(&self, index: usize) -> ElementPosition {
+    /// Returns the pack with the element at `index`, and the element's position.
+    #[inline]
+    fn locate(&self, index: usize) -> (&Pack, ElementPosition) {
         match &self.form {
-            ListEncoding::Packed(_) => ElementPosition {
-                link: 0,
-                offset: index,
-            },
+            ListEncoding::Packed(pack) => {
+                let (link, offset) = (0, index);
+                (pack, ElementPosition { link, offset })
+            }
             ListEncoding::Chunked(chunked) => chunked.locate(index),
         }
     }
@@ -368,6 +364,13 @@ impl Elements for List {
 
     fn heap_bytes(&self) -> usize {
         self.heap_bytes()
+    }
+
+    fn least_bytes(&self) -> usize {
+        match &self.form {
+            ListEncoding::Packed(pack) => pack.entries().len(),
+            ListEncoding::Chunked(chunked) => chunked.entry_bytes(),
+        }
     }
 
     fn representation(&self) -> u8 {

@@ -5,6 +5,8 @@ use std::collections::VecDeque;
 use proptest::prelude::*;
 
 use super::*;
+use crate::codec::Reader;
+use crate::patch::{DiffProgress, PatchStep, PatchWriter, Patchable};
 
 const LIMIT: PackLimit = PackLimit {
     bytes: 8192,
@@ -274,6 +276,73 @@ fn remove_equal(model: &mut VecDeque<Vec<u8>>, element: &[u8], from: End, limit:
     indexes.len()
 }
 
+/// Returns a list of so many packs with three elements each.
+fn deep(packs: usize) -> List {
+    let (mut list, len) = (List::empty_large(0), Some(3));
+    for word in words(8, 3 * packs) {
+        list.push(End::Back, &word, PackLimit { len, ..LIMIT });
+    }
+    list
+}
+
+/// Checks that the steps from `old` lead to `new`; returns the number of patches.
+fn patches_between(old: &List, new: &List) -> usize {
+    let (mut copy, mut progress) = (old.clone(), DiffProgress::default());
+    let (mut patches, mut is_last) = (0, false);
+    while !is_last {
+        let mut out = PatchWriter::new(200);
+        is_last = new.diff(old, &mut progress, &mut out);
+        let steps = out.take_steps();
+        let mut reader = Reader::new(&steps);
+        while let Some(step) = PatchStep::take(&mut reader) {
+            assert!(List::is_valid(step) && copy.apply(step));
+        }
+        patches += 1;
+    }
+    copy.check_invariants();
+    assert_eq!(&copy, new);
+    patches
+}
+
+#[test]
+fn a_difference_costs_what_has_changed() {
+    let old = deep(5000);
+    let mut new = old.clone();
+    new.remove(0, 3);
+    new.set(7000, b"new", LIMIT);
+    push(&mut new, End::Back, b"last");
+    assert_eq!(patches_between(&old, &new), 1);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(12))]
+    #[test]
+    fn a_deep_list_leaves_its_clones_alone(
+        changes in prop::collection::vec((change(), 1..25usize), 1..25),
+    ) {
+        let mut list = deep(2500);
+        let mut model = VecDeque::from(contents(&list));
+        let mut versions = vec![(list.clone(), model.clone())];
+        for (mut change, factor) in changes {
+            match &mut change {
+                Change::Remove(_, count) => *count *= factor,
+                Change::Share => versions.push((list.clone(), model.clone())),
+                _ => {}
+            }
+            apply(change, &mut list, &mut model);
+        }
+        versions.push((list.clone(), model));
+        for (version, expected) in versions {
+            version.check_invariants();
+            prop_assert_eq!(contents(&version), Vec::from(expected));
+            let bytes: usize = version.packs().map(<[u8]>::len).sum();
+            prop_assert_eq!(version.least_bytes(), bytes);
+            patches_between(&version, &list);
+            patches_between(&list, &version);
+        }
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(120))]
     #[test]
@@ -282,7 +351,7 @@ proptest! {
         let mut shared = Vec::new();
         for change in changes {
             if let Change::Share = change {
-                shared = vec![(list.clone(), contents(&list))];
+                shared.push((list.clone(), contents(&list)));
             }
             apply(change, &mut list, &mut model);
             list.check_invariants();

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! The sender keeps a [`PatchSender`], which knows what the receiver has. A *pass* sends the
-//! difference to the present value; the first one starts from nothing. Collections are compared
+//! difference to the present value; the first one starts from nothing. Values are compared
 //! with a clone, which shares all pieces that have not been written to since. Strings are in
 //! `string`, the receiver's side is in `receive`.
 
@@ -22,7 +22,6 @@ use bailiwick_sketch::Sketch;
 use crate::patch::{DiffProgress, END, PatchWriter, Patchable};
 use crate::{Elements, ValueRef};
 use crate::{Entry, Hash, List, NewValue, Object, ObjectRef, Set, SortedSet, Stamp, Stream};
-use string::SentString;
 
 /// The types of values that can be patched, with their numbers in a patch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +54,10 @@ impl PatchType {
             return None;
         };
         match entry.separate_object()? {
-            Object::String(_) | Object::SharedString(_) | Object::Fenced(_) => Some(Self::String),
+            Object::String(_)
+            | Object::ChunkedString(_)
+            | Object::SharedString(_)
+            | Object::Fenced(_) => Some(Self::String),
             Object::List(list) => list.is_chunked().then_some(Self::List),
             Object::Set(set) => set.is_large().then_some(Self::Set),
             Object::Hash(hash) => hash.is_large().then_some(Self::Hash),
@@ -85,17 +87,11 @@ impl PatchType {
 /// What the receiver has of one key.
 pub struct PatchSender {
     patch_type: PatchType,
-    sent: SentValue,
-}
-
-enum SentValue {
-    String(SentString),
-    Elements {
-        /// The version at the end of the last pass.
-        old: Entry,
-        /// The version that the present pass leads to.
-        pass: Option<(Entry, Box<DiffProgress>)>,
-    },
+    patch_bytes: usize,
+    /// The version at the end of the last pass.
+    old: Entry,
+    /// The version that the present pass leads to.
+    pass: Option<(Entry, Box<DiffProgress>)>,
 }
 
 impl PatchSender {
@@ -110,24 +106,19 @@ impl PatchSender {
     #[must_use]
     pub fn new(entry: &Entry, seed: u64, patch_bytes: usize) -> Option<Self> {
         let patch_type = PatchType::of(entry)?;
-        let sent = match patch_type {
-            PatchType::String => SentValue::String(SentString::new(seed, patch_bytes)),
-            _ => SentValue::Elements {
-                old: patch_type.empty(b"", seed),
-                pass: None,
-            },
-        };
-        Some(Self { patch_type, sent })
+        Some(Self {
+            patch_type,
+            patch_bytes,
+            old: patch_type.empty(b"", seed),
+            pass: None,
+        })
     }
 
-    /// Like [`PatchSender::new`], for a receiver that already has this entry's value. The first
-    /// pass over a string still sends all of it.
+    /// Like [`PatchSender::new`], for a receiver that already has this entry's value.
     #[must_use]
     pub fn with_base(entry: &Entry, seed: u64, patch_bytes: usize) -> Option<Self> {
         let mut sender = Self::new(entry, seed, patch_bytes)?;
-        if let SentValue::Elements { old, .. } = &mut sender.sent {
-            *old = entry.clone();
-        }
+        sender.old = entry.clone();
         Some(sender)
     }
 
@@ -138,7 +129,7 @@ impl PatchSender {
     }
 
     /// Returns the next patch, and whether it ends a pass. After a pass the receiver has the key as
-    /// it was when the pass began, unless it is a string that has been written to since.
+    /// it was when the pass began.
     ///
     /// `entry` is the present one. Versions that are no longer needed are added to `garbage`.
     ///
@@ -151,19 +142,18 @@ impl PatchSender {
         garbage: &mut Vec<Entry>,
     ) -> (Vec<u8>, bool) {
         assert!(self.can_reach(entry), "a patch to another type");
-        let (expires_at_ms, is_last) = match &mut self.sent {
-            SentValue::String(sent) => (entry.expires_at_ms(), sent.diff(object_of(entry), out)),
-            SentValue::Elements { old, pass } => {
-                let (new, progress) = pass.get_or_insert_with(|| (entry.clone(), Box::default()));
-                let expires_at_ms = new.expires_at_ms();
-                let is_last = diff(object_of(old), object_of(new), progress, out);
-                if let Some((new, _)) = pass.take_if(|_| is_last) {
-                    out.step(END, size_of_value(object_of(&new)), b"", b"");
-                    garbage.push(std::mem::replace(old, new));
-                }
-                (expires_at_ms, is_last)
-            }
+        let (new, progress) = self
+            .pass
+            .get_or_insert_with(|| (entry.clone(), Box::default()));
+        let expires_at_ms = new.expires_at_ms();
+        let (old, new) = (object_of(&self.old), object_of(new));
+        let is_last = match self.patch_type {
+            PatchType::String => string::diff([old, new], self.patch_bytes, progress, out),
+            _ => diff(old, new, progress, out),
         };
+        if let Some((new, _)) = self.pass.take_if(|_| is_last) {
+            garbage.push(std::mem::replace(&mut self.old, new));
+        }
         let expires_at_ms = expires_at_ms.map(|at_ms| out.shift.expiry(at_ms));
         let mut patch = vec![self.patch_type as u8, u8::from(expires_at_ms.is_some())];
         patch.extend(expires_at_ms.into_iter().flat_map(i64::to_le_bytes));
@@ -173,10 +163,8 @@ impl PatchSender {
 
     /// Gives the key up, and adds the versions that it holds to `garbage`.
     pub fn end(self, garbage: &mut Vec<Entry>) {
-        if let SentValue::Elements { old, pass } = self.sent {
-            garbage.push(old);
-            garbage.extend(pass.map(|(new, _)| new));
-        }
+        garbage.push(self.old);
+        garbage.extend(self.pass.map(|(new, _)| new));
     }
 }
 
@@ -186,7 +174,7 @@ fn object_of(entry: &Entry) -> &Object {
 }
 
 fn diff(old: &Object, new: &Object, progress: &mut DiffProgress, out: &mut PatchWriter) -> bool {
-    match (old, new) {
+    let is_done = match (old, new) {
         (Object::List(old), Object::List(new)) => new.diff(old, progress, out),
         (Object::Set(old), Object::Set(new)) => new.diff(old, progress, out),
         (Object::Hash(old), Object::Hash(new)) => new.diff(old, progress, out),
@@ -195,17 +183,17 @@ fn diff(old: &Object, new: &Object, progress: &mut DiffProgress, out: &mut Patch
         (Object::Sketch(old), Object::Sketch(new)) => new.diff(old, progress, out),
         (Object::Json(old), Object::Json(new)) => new.diff(old, progress, out),
         _ => unreachable!("a sender keeps its type"),
+    };
+    if is_done {
+        out.step(END, size_of_value(new), b"", b"");
     }
+    is_done
 }
 
 /// A number that both sides compare after a pass, to notice steps that are missing.
 fn size_of_value(object: &Object) -> u64 {
     let size = match object.view() {
-        ObjectRef::Stream(stream) => {
-            let groups = stream.groups().map(|(_, group)| group);
-            let held = groups.map(|group| 1 + group.consumer_count() + group.pending_len());
-            stream.len() + held.sum::<usize>()
-        }
+        ObjectRef::Stream(stream) => stream.patch_size(),
         other => other.elements().map_or(0, Elements::len),
     };
     size as u64

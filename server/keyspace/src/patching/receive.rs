@@ -80,9 +80,10 @@ fn is_valid(patch_type: PatchType, step: PatchStep<'_>) -> bool {
 fn apply(object: &mut Object, step: PatchStep<'_>) -> bool {
     match object {
         Object::Cold(_) => unreachable!("a value is read before it is edited"),
-        Object::String(_) | Object::SharedString(_) | Object::Fenced(_) => {
-            string::apply(object, step)
-        }
+        Object::String(_)
+        | Object::ChunkedString(_)
+        | Object::SharedString(_)
+        | Object::Fenced(_) => string::apply(object, step),
         _ if step.action == END => size_of_value(object) == step.number,
         Object::List(list) => list.apply(step),
         Object::Set(set) => set.apply(step),

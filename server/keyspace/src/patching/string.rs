@@ -1,15 +1,13 @@
 //! Steps between versions of a long string: ranges of bytes.
-//!
-//! A string is one block of memory, so a clone would make the next write copy all of it. The sender
-//! keeps a hash of each range instead, and reads the present string.
 
+use bailiwick_tree::Gap;
 use bytes::Bytes;
-use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use crate::patch::{COMPARED_PER_BYTE, END, OWN_ACTIONS, PUT, PatchStep, PatchWriter};
-use crate::{Fenced, INLINE_MAX_BYTES, Object};
+use crate::patch::{COMPARED_PER_BYTE, COMPARISON_BYTES, END, OWN_ACTIONS, PUT};
+use crate::patch::{DiffProgress, PatchStep, PatchWriter, each_gap};
+use crate::{Fenced, INLINE_MAX_BYTES, Object, StringMut};
 
-/// Announces the size of the sender's buffer, so that the receiver's is not copied as it grows.
+/// Announces the size of the string, so that the receiver's buffer is not copied as it grows.
 const RESERVE: u8 = OWN_ACTIONS;
 /// No more than this is reserved in advance.
 const RESERVED_MAX_BYTES: usize = 1 << 30;
@@ -22,64 +20,62 @@ const RANGE_MIN_BYTES: usize = COMPARED_PER_BYTE;
 const SHARED: &[u8] = b"s";
 const FENCED: &[u8] = b"f";
 
-/// What the receiver has of a string.
-///
-/// Invariant: the receiver's range with each number in `hashes` has that hash, and the ranges
-/// before `next` are whole.
-pub(super) struct SentString {
-    seed: u64,
-    range_bytes: usize,
-    hashes: Vec<u128>,
-    next: usize,
-}
-
-impl SentString {
-    pub(super) fn new(seed: u64, patch_bytes: usize) -> Self {
-        Self {
-            seed,
-            range_bytes: (patch_bytes / RANGES_PER_PATCH).max(RANGE_MIN_BYTES),
-            hashes: Vec::new(),
-            next: 0,
-        }
+/// Writes further steps between two strings; true after the last one, which is [`END`].
+pub(super) fn diff(
+    versions: [&Object; 2],
+    patch_bytes: usize,
+    progress: &mut DiffProgress,
+    out: &mut PatchWriter,
+) -> bool {
+    let [old, new] = versions.map(|it| it.view().as_string().expect("the caller has checked"));
+    let len = new.len() as u64;
+    if progress.walk == 0 {
+        progress.begin_walk(1);
+        let capacity = match versions[1] {
+            Object::SharedString(_) | Object::Fenced(_) => len,
+            // A receiver that keeps it in one buffer would copy that after each APPEND.
+            _ => len.next_multiple_of(len.next_power_of_two().div_ceil(16)),
+        };
+        out.step(RESERVE, capacity, b"", b"");
     }
-
-    /// Writes further steps towards a string; true after the last one.
-    pub(super) fn diff(&mut self, object: &Object, out: &mut PatchWriter) -> bool {
-        let bytes = object.view().as_string().expect("the caller has checked");
-        if self.next == 0 {
-            let capacity = match object {
-                Object::String(bytes) => bytes.capacity(),
-                _ => bytes.len(),
-            };
-            out.step(RESERVE, capacity as u64, b"", b"");
-        }
-        if self.next * self.range_bytes > bytes.len() {
-            // It has shrunk during the pass, and the last step cuts a range.
-            self.next = bytes.len() / self.range_bytes;
-        }
-        let mut ranges = bytes[self.next * self.range_bytes..].chunks(self.range_bytes);
-        while let Some(range) = ranges.next() {
-            out.charge(range.len() / COMPARED_PER_BYTE);
-            let hash = xxh3_128_with_seed(range, self.seed);
-            if self.hashes.get(self.next) != Some(&hash) {
-                out.step(PUT, (self.next * self.range_bytes) as u64, b"", range);
-                self.hashes.resize(self.hashes.len().max(self.next + 1), 0);
-                self.hashes[self.next] = hash;
-            }
-            self.next += 1;
-            if out.is_full() && ranges.len() > 0 {
+    let range_bytes = (patch_bytes / RANGES_PER_PATCH).max(RANGE_MIN_BYTES);
+    // These gaps, and the places in them, count bytes.
+    let find = || {
+        let ranges = new.changed_ranges(old).into_iter();
+        ranges
+            .map(|new| Gap {
+                old: new.clone(),
+                new,
+            })
+            .collect()
+    };
+    let is_done = each_gap(progress, find, |gap, _, place| {
+        while place.leaf < gap.new.end {
+            if out.is_full() {
                 return false;
             }
+            out.charge(COMPARISON_BYTES);
+            let at = place.leaf;
+            let mut after = new.first_slice(at..gap.new.end.min(at + range_bytes));
+            let before = old.first_slice(at..at + after.len());
+            if !before.is_empty() {
+                after = &after[..before.len()];
+            }
+            if !std::ptr::eq(before, after) && !out.is_same(before, after) {
+                out.step(PUT, at as u64, b"", after);
+            }
+            place.leaf += after.len();
         }
-        self.hashes.truncate(std::mem::take(&mut self.next));
-        let len = bytes.len() as u64;
-        match object {
+        true
+    });
+    if is_done {
+        match versions[1] {
             Object::Fenced(fenced) => out.step(END, len, FENCED, &fenced.token.to_le_bytes()),
             Object::SharedString(_) => out.step(END, len, SHARED, b""),
             _ => out.step(END, len, b"", b""),
         }
-        true
     }
+    is_done
 }
 
 pub(super) fn is_valid(step: PatchStep<'_>) -> bool {
@@ -92,25 +88,23 @@ pub(super) fn is_valid(step: PatchStep<'_>) -> bool {
 
 /// Applies a valid step to a string; false if it does not fit.
 pub(super) fn apply(object: &mut Object, step: PatchStep<'_>) -> bool {
-    let mut bytes = match std::mem::replace(object, Object::String(Vec::new())) {
-        Object::String(bytes) => bytes,
-        Object::SharedString(bytes) => Vec::from(*bytes),
-        Object::Fenced(fenced) => fenced.value.into_vec(),
-        _ => unreachable!("the caller has checked"),
-    };
-    let at = step.position();
-    let fits = step.action == RESERVE || at <= bytes.len();
+    let mut string = StringMut::of(object).expect("the caller has checked");
+    let (at, len) = (step.position(), string.view().len());
+    let fits = step.action == RESERVE || at <= len;
     match step.action {
-        RESERVE => bytes.reserve_exact(at.min(RESERVED_MAX_BYTES).saturating_sub(bytes.len())),
-        PUT if fits => {
-            let (over, behind) = step.value.split_at(step.value.len().min(bytes.len() - at));
-            bytes[at..at + over.len()].copy_from_slice(over);
-            bytes.extend_from_slice(behind);
-        }
-        END => bytes.truncate(at),
+        RESERVE => string.reserve(at.min(RESERVED_MAX_BYTES)),
+        PUT if fits => string.write(at, step.value),
+        // Editing gives neither a shorter string nor one of these kinds.
+        END if at < len || !step.name.is_empty() => *object = finished(string.take(), step),
         _ => {}
     }
-    *object = match (step.name, step.value.try_into()) {
+    fits
+}
+
+/// Creates the string that a last step describes.
+fn finished(mut bytes: Vec<u8>, step: PatchStep<'_>) -> Object {
+    bytes.truncate(step.position());
+    match (step.name, step.value.try_into()) {
         (FENCED, Ok(token)) => Object::Fenced(Box::new(Fenced {
             value: bytes.into(),
             token: u64::from_le_bytes(token),
@@ -119,7 +113,6 @@ pub(super) fn apply(object: &mut Object, step: PatchStep<'_>) -> bool {
         (SHARED, _) if bytes.len() > INLINE_MAX_BYTES => {
             Object::SharedString(Box::new(Bytes::from(bytes.into_boxed_slice())))
         }
-        _ => Object::String(bytes),
-    };
-    fits
+        _ => Object::raw_string(bytes),
+    }
 }

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::list::{End, PackLimit, Side};
 use crate::stream::{Group, Kept, Pending, ProducerRecord, Trim};
-use crate::{Aggregate, Fenced, HashField, Layout, Member, Parts, StreamId, Table};
+use crate::{Aggregate, Fenced, HashField, Layout, Member, Parts, StreamId, StringMut, Table};
 
 const PATCH_BYTES: usize = 600;
 /// The largest step of these values, and the head of a patch.
@@ -64,9 +64,10 @@ fn edit(object: &mut Object, dice: &mut Dice, names: usize) {
         }
         Object::List(list) => edit_list(list, dice, &name),
         Object::Stream(stream) => edit_stream(stream, dice, &name),
-        Object::String(bytes) if dice.below(200) > 0 => {
-            let at = dice.below(2 * bytes.len() + 1).min(bytes.len());
-            bytes.splice(at..bytes.len().min(at + name.len()), name);
+        Object::String(_) | Object::ChunkedString(_) if dice.below(200) > 0 => {
+            let mut string = StringMut::of(object).unwrap();
+            let len = string.view().len();
+            string.write(dice.below(2 * len + 1).min(len), &name);
         }
         _ => {
             let mut bytes = object.view().as_string().unwrap().to_vec();
@@ -74,7 +75,7 @@ fn edit(object: &mut Object, dice: &mut Dice, names: usize) {
             let (value, token) = (bytes.clone().into(), dice.0);
             *object = match dice.below(2) {
                 0 => Object::Fenced(Box::new(Fenced { value, token })),
-                _ => Object::String(bytes),
+                _ => Object::raw_string(bytes),
             };
         }
     }
@@ -333,6 +334,31 @@ fn a_shared_string_arrives_as_one_and_can_be_patched_again() {
         sides.pass();
         let held = sides.table.get(b"k").unwrap().shared_string();
         assert!(held.is_some_and(|held| *held == bytes));
+    }
+}
+
+#[test]
+fn a_pass_over_a_long_string_reads_only_the_chunks_that_have_changed() {
+    let mut sides = Sides::new(PatchType::String, 1, 1);
+    // Each string lacks chunks that the one before it has.
+    for (stored, len) in [(300_000, 400_000), (0, 500_000), (0, 200_000), (0, 300_000)] {
+        let mut object = Object::raw_string(vec![7; stored]);
+        StringMut::of(&mut object).unwrap().write(len - 1, &[0]);
+        sides
+            .entry
+            .replace(NewValue::Object(object), None, Stamp::default());
+        sides.pass();
+        sides.assert_arrived();
+        for at in [len - 1, 5, len / 2, len + 9] {
+            let _checkpoint = sides.table.get(b"k").cloned();
+            sides.entry.edit(0, &mut |object| {
+                StringMut::of(object).unwrap().write(at, b"ab");
+                true
+            });
+            let (patches, bytes) = sides.pass();
+            assert!(patches == 1 && bytes < 300, "{at}: {patches}, {bytes}");
+            sides.assert_arrived();
+        }
     }
 }
 

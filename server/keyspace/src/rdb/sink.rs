@@ -1,6 +1,7 @@
 //! Where a serialized value goes: into one buffer, or piece by piece into a file.
 
 use super::output::{put_bytes, put_length, put_string};
+use crate::RawString;
 
 /// A file's buffer is handed over whenever it has about this size.
 const PIECE_BYTES: usize = 256 << 10;
@@ -20,8 +21,17 @@ pub(super) trait Sink {
         if bytes.len() <= PIECE_BYTES {
             return put_string(bytes, self.buffer());
         }
-        put_length(bytes.len() as u64, self.buffer());
-        for piece in bytes.chunks(PIECE_BYTES) {
+        self.raw_string(RawString::Flat(bytes));
+    }
+
+    /// The same for a string in any representation.
+    fn raw_string(&mut self, string: RawString<'_>) {
+        let len = string.len();
+        if len <= PIECE_BYTES {
+            return put_string(&string.window(0..len), self.buffer());
+        }
+        put_length(len as u64, self.buffer());
+        for piece in string.slices(0..len).flat_map(|it| it.chunks(PIECE_BYTES)) {
             self.buffer().extend_from_slice(piece);
         }
     }

@@ -23,9 +23,9 @@ pub(super) fn put_value(value: ValueRef<'_>, out: &mut impl Sink) {
             out.kind(kind::STRING);
             out.string(bytes);
         }
-        ValueRef::Object(ObjectRef::String(bytes)) => {
+        ValueRef::Object(ObjectRef::String(string)) => {
             out.kind(kind::STRING);
-            out.string(bytes);
+            out.raw_string(string);
         }
         // The token is only valid in this cluster.
         ValueRef::Object(ObjectRef::Fenced(fenced)) => {

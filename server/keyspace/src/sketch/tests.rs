@@ -76,3 +76,17 @@ fn patches_follow_growth_and_changes_of_kind() {
         assert!(pass(&old, &sketch) <= 5, "{}", sketch.type_name());
     }
 }
+
+#[test]
+fn a_pass_does_not_look_at_shared_pages() {
+    let grid = Grid {
+        width: 20_000_000,
+        depth: 2,
+    };
+    let old = Sketch::from(CountMin::new(grid, &mut Room::unlimited()).unwrap());
+    let mut new = old.clone();
+    add(&mut new, 1);
+    let mut out = PatchWriter::new(3 * PAGE_BYTES);
+    assert!(new.diff(&old, &mut DiffProgress::default(), &mut out));
+    assert_eq!(out.take_steps().len() / PAGE_BYTES, 2);
+}

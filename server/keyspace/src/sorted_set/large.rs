@@ -1,24 +1,18 @@
 //! A large sorted set: a hash table to find members by name, and a tree to find them by score and
 //! rank.
 //!
-//! Table and tree share one block of memory for each member. Both consist of pieces behind `Arc`,
-//! so a clone costs one pointer per segment of the table, and later changes copy single pieces.
-//!
-//! The table has the same type as those for the keyspace's keys. This provides growth without
-//! pauses, scans in hash order with Redis's guarantee, and memory accounting.
+//! Table and tree share one block of memory for each member. A clone shares both, and later
+//! changes copy only the paths to what they change.
 
-use std::borrow::Cow;
-
-use super::Scored;
-use super::element::{ScoredMember, score_bits, score_of};
+use super::element::{ScoredMember, score_of};
+use super::member_index::MemberIndex;
 use super::tree::{Tree, TreeWalk};
 use crate::defrag::Mover;
-use crate::{Stamp, Table};
 
 /// A large sorted set. Invariant: the table and the tree hold the same blocks.
 #[derive(Clone)]
 pub(super) struct Large {
-    index: Table,
+    index: MemberIndex,
     tree: Tree,
 }
 
@@ -26,7 +20,7 @@ impl Large {
     /// Creates an empty set; `seed` determines the order of scans.
     pub(super) fn new(seed: u64) -> Self {
         Self {
-            index: Table::new(seed),
+            index: MemberIndex::new(seed),
             tree: Tree::default(),
         }
     }
@@ -36,7 +30,7 @@ impl Large {
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        size_of::<Self>() + self.index.memory_bytes() + self.tree.heap_bytes()
+        size_of::<Self>() + self.index.heap_bytes() + self.tree.heap_bytes()
     }
 
     pub(super) fn score(&self, member: &[u8]) -> Option<f64> {
@@ -55,18 +49,13 @@ impl Large {
         // The element is removed from the tree first: a block that only the index holds is written
         // in place.
         drop(self.tree.remove(self.tree.rank((member, old))));
-        let block = self
-            .index
-            .change_number(member, Stamp::default(), |_| Some(score_bits(new)));
-        let block = block.expect("a member of the tree is in the index");
-        self.tree.insert(ScoredMember::of(block));
+        self.tree.insert(self.index.rescore(member, new));
     }
 
     /// Removes the element with this rank.
     pub(super) fn remove(&mut self, rank: usize) {
         let element = self.tree.remove(rank);
-        let removed = self.index.remove(element.block().key());
-        assert!(removed.is_some(), "a member of the tree is in the index");
+        self.index.remove(element.block());
     }
 
     pub(super) fn tree(&self) -> &Tree {
@@ -77,17 +66,8 @@ impl Large {
         self.tree.walk(start, end, reverse)
     }
 
-    /// Visits about `count` members in hash order from a cursor on, see [`Table::scan`].
-    pub(super) fn scan<'a>(
-        &'a self,
-        cursor: u64,
-        count: usize,
-        mut visit: impl FnMut(Scored<'a>),
-    ) -> u64 {
-        self.index.scan(cursor, count, |block| match block {
-            Cow::Borrowed(block) => visit((block.key(), score_of(block))),
-            Cow::Owned(_) => unreachable!("only the keys of a database go to disk"),
-        })
+    pub(super) fn index(&self) -> &MemberIndex {
+        &self.index
     }
 
     /// Moves one piece: first the index's segments with their members, then the tree's leaves.
@@ -122,9 +102,8 @@ impl Large {
     /// Panics if an invariant of the type does not hold. Slow; for tests.
     #[cfg(test)]
     pub(super) fn check_invariants(&self) {
-        self.index.check_invariants();
+        self.index.check_invariants(self.tree.len());
         self.tree.check_invariants();
-        assert_eq!(self.index.len(), self.tree.len());
         for (member, score) in self.walk(0, self.len(), false) {
             let block = self.index.get(member).expect("in the index");
             assert!(std::ptr::eq(block.key(), member), "one block for both");

@@ -11,6 +11,7 @@
 mod diff;
 mod element;
 mod large;
+mod member_index;
 mod small;
 #[cfg(test)]
 mod tests;
@@ -53,6 +54,14 @@ impl Default for SortedSet {
 }
 
 impl SortedSet {
+    /// Where a large set would look for a member.
+    pub(crate) fn locate(&self, member: &[u8]) -> Option<(&crate::Segment, crate::KeyHash)> {
+        match &self.0 {
+            SortedSetEncoding::Small(_) => None,
+            SortedSetEncoding::Large(large) => Some(large.index().locate(member)),
+        }
+    }
+
     /// Creates an empty set for `members` expected members, the longest of which has `longest`
     /// bytes.
     #[must_use]

@@ -307,3 +307,32 @@ fn a_restored_set_equals_the_one_that_was_written() {
     crate::packed::put(&mut nan, &f64::NAN.to_le_bytes());
     assert_eq!(SortedSet::restore(0, &mut Parts::new(&nan), &LAYOUT), None);
 }
+
+#[test]
+fn a_scan_stops_where_that_of_a_table_with_the_same_history_does() {
+    let full = numbered(10_000, |number| mixed(number) as f64);
+    let (mut set, mut table) = (full.clone(), crate::Table::new(LAYOUT.seed));
+    for (member, score) in full.view().iter() {
+        table.insert(element::ScoredMember::new(member, score).block().clone());
+    }
+    for (len, count) in [(10_000, 150), (300, 3), (2, 1)] {
+        for (member, _) in full.view().walk(len..set.len(), false) {
+            set.remove(member);
+            table.remove(member);
+        }
+        check(&set);
+        let mut cursor = 0;
+        loop {
+            let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+            let next = table.scan(cursor, count, |block| theirs.push(block.key().to_vec()));
+            cursor = set
+                .view()
+                .scan(cursor, count, |(member, _)| ours.push(member.to_vec()));
+            assert_eq!((cursor, ours), (next, theirs));
+            if cursor == 0 {
+                break;
+            }
+        }
+    }
+    check(&full);
+}

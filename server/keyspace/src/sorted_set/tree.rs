@@ -4,7 +4,7 @@
 //! elements below it. So finding a place, given by score and member or by rank, takes O(log n)
 //! steps, and iteration advances one leaf at a time.
 //!
-//! **Sharing.** Nodes are behind `Arc`. Cloning a tree clones one pointer; a later change copies
+//! **Sharing.** Nodes are behind `Shared`. Cloning a tree clones one pointer; a later change copies
 //! the nodes on the path to it, and only those.
 //!
 //! **Balance.** A full node is split in half, except where it is extended at the end of the tree,
@@ -13,11 +13,14 @@
 //! have the same depth.
 //!
 //! How elements are divided among nodes depends on the tree's history, and is visible only in
-//! [`Tree::heap_bytes`]. A rank that does not exist causes a panic; no other operation fails.
+//! [`Tree::heap_bytes`], and in [`Tree::partition_point`] with a test that does not fit the order.
+//! Replies below level 8 depend on the latter, so the rules of balance must stay.
+//!
+//! A rank that does not exist causes a panic; no other operation fails.
 
 use std::ops::Range;
-use std::sync::Arc;
 
+use bailiwick_tree::Shared;
 use smallvec::SmallVec;
 
 use super::Scored;
@@ -46,7 +49,7 @@ const PREFETCH_DISTANCE: usize = 8;
 /// children; `first` and `len` of each child are correct.
 #[derive(Clone)]
 pub(super) struct Tree {
-    root: Arc<Node>,
+    root: Shared<Node>,
     len: usize,
     nodes: Nodes,
 }
@@ -66,13 +69,13 @@ enum Node {
 struct Child {
     first: ScoredMember,
     len: usize,
-    node: Arc<Node>,
+    node: Shared<Node>,
 }
 
 impl Default for Tree {
     fn default() -> Self {
         Self {
-            root: Arc::new(Node::Leaf(with_room(LEAF_MAX, []))),
+            root: Shared::new(Node::Leaf(with_room(LEAF_MAX, []))),
             len: 0,
             nodes: Nodes {
                 leaves: 1,
@@ -89,7 +92,7 @@ impl Tree {
 
     /// Returns the memory used by nodes in bytes, without the blocks. Shared nodes count in full.
     pub(super) fn heap_bytes(&self) -> usize {
-        let node = 2 * size_of::<usize>() + size_of::<Node>();
+        let node = size_of::<usize>() + size_of::<Node>();
         self.nodes.leaves * (node + LEAF_MAX * size_of::<ScoredMember>())
             + self.nodes.inners * (node + INNER_MAX * size_of::<Child>())
     }
@@ -97,26 +100,26 @@ impl Tree {
     /// Adds an element whose member does not exist yet.
     pub(super) fn insert(&mut self, element: ScoredMember) {
         if let Some(split) = self.root_insert(element) {
-            let children = [Arc::clone(&self.root), Arc::new(split)].map(Child::of);
-            self.root = Arc::new(Node::Inner(with_room(INNER_MAX, children)));
+            let children = [Shared::clone(&self.root), Shared::new(split)].map(Child::of);
+            self.root = Shared::new(Node::Inner(children.into()));
             self.nodes.inners += 1;
         }
         self.len += 1;
     }
 
     fn root_insert(&mut self, element: ScoredMember) -> Option<Node> {
-        Arc::make_mut(&mut self.root).insert(element, true, &mut self.nodes)
+        Shared::make_mut(&mut self.root).insert(element, true, &mut self.nodes)
     }
 
     /// Removes and returns the element with this rank, counted from 0.
     pub(super) fn remove(&mut self, rank: usize) -> ScoredMember {
         assert!(rank < self.len, "rank {rank} of {}", self.len);
-        let removed = Arc::make_mut(&mut self.root).remove(rank, &mut self.nodes);
+        let removed = Shared::make_mut(&mut self.root).remove(rank, &mut self.nodes);
         self.len -= 1;
         while let Node::Inner(children) = &*self.root
             && let [only] = &children[..]
         {
-            self.root = Arc::clone(&only.node);
+            self.root = Shared::clone(&only.node);
             self.nodes.inners -= 1;
         }
         removed
@@ -128,6 +131,18 @@ impl Tree {
             |children| children.partition_point(|child| before(child.first.scored())),
             |elements| elements.partition_point(|element| before(element.scored())),
         )
+    }
+
+    /// Whether all scores are equal.
+    pub(super) fn has_one_score(&self) -> bool {
+        let is_lowest = |last: &ScoredMember| last.score() == self.root.first().score();
+        let mut node = &*self.root;
+        loop {
+            match node {
+                Node::Leaf(elements) => return elements.last().is_none_or(is_lowest),
+                Node::Inner(children) => node = &children[children.len() - 1].node,
+            }
+        }
     }
 
     /// Returns the number of elements before a place.
@@ -201,12 +216,12 @@ impl Tree {
     pub(super) fn shared_len(&self, rank: usize, other: &Self, other_rank: usize) -> usize {
         let theirs: SmallVec<[_; 8]> = other.path(other_rank).map(|it| it.0).collect();
         let mut ours = self.path(rank);
-        let shared = ours.find(|(node, _)| theirs.iter().any(|it| Arc::ptr_eq(it, node)));
+        let shared = ours.find(|(node, _)| theirs.iter().any(|it| Shared::ptr_eq(it, node)));
         shared.map_or(0, |(node, before)| node.len() - before)
     }
 
     /// Returns the nodes from the root down to a rank, each with its elements before that rank.
-    fn path(&self, rank: usize) -> impl Iterator<Item = (&Arc<Node>, usize)> {
+    fn path(&self, rank: usize) -> impl Iterator<Item = (&Shared<Node>, usize)> {
         std::iter::successors(Some((&self.root, rank)), |&(node, rank)| {
             let Node::Inner(children) = &**node else {
                 return None;
@@ -284,8 +299,9 @@ impl Node {
                 if behind == 0 {
                     child.first = element.clone();
                 }
-                let split = Arc::make_mut(&mut child.node).insert(element, is_last_child, nodes)?;
-                let split = Child::of(Arc::new(split));
+                let split =
+                    Shared::make_mut(&mut child.node).insert(element, is_last_child, nodes)?;
+                let split = Child::of(Shared::new(split));
                 child.len -= split.len;
                 let right = insert_at(children, at + 1, split, INNER_MAX, is_last)?;
                 nodes.inners += 1;
@@ -302,7 +318,7 @@ impl Node {
         };
         let (at, before) = child_with(children, rank);
         let child = &mut children[at];
-        let removed = Arc::make_mut(&mut child.node).remove(rank - before, nodes);
+        let removed = Shared::make_mut(&mut child.node).remove(rank - before, nodes);
         child.len -= 1;
         if child.len == 0 {
             nodes.forget(&child.node);
@@ -328,13 +344,13 @@ impl Node {
         match self {
             Self::Leaf(elements) => {
                 assert!(depth == 0 || !elements.is_empty());
-                assert!(elements.len() <= LEAF_MAX && elements.capacity() == LEAF_MAX);
+                assert!(elements.capacity() <= LEAF_MAX);
                 nodes.leaves += 1;
                 depths.insert(depth);
             }
             Self::Inner(children) => {
                 assert!(!children.is_empty());
-                assert!(children.len() <= INNER_MAX && children.capacity() == INNER_MAX);
+                assert!(children.capacity() <= INNER_MAX);
                 nodes.inners += 1;
                 for child in children {
                     assert_eq!(child.len, child.node.check(depth + 1, depths, nodes));
@@ -353,7 +369,8 @@ impl Clone for Node {
     fn clone(&self) -> Self {
         match self {
             Self::Leaf(elements) => Self::Leaf(with_room(LEAF_MAX, elements.iter().cloned())),
-            Self::Inner(children) => Self::Inner(with_room(INNER_MAX, children.iter().cloned())),
+            // Few changes add a child, so room for more is made only then.
+            Self::Inner(children) => Self::Inner(children.clone()),
         }
     }
 }
@@ -368,7 +385,7 @@ impl Nodes {
 }
 
 impl Child {
-    fn of(node: Arc<Node>) -> Self {
+    fn of(node: Shared<Node>) -> Self {
         Self {
             first: node.first().clone(),
             len: node.len(),
@@ -379,12 +396,12 @@ impl Child {
 
 /// Moves the leaves that begin within `ranks`, below a node that begins at rank `first`.
 fn defragment_below(
-    node: &mut Arc<Node>,
+    node: &mut Shared<Node>,
     mut first: usize,
     ranks: &Range<usize>,
     mover: &mut Mover<'_>,
 ) {
-    match Arc::get_mut(node) {
+    match Shared::get_mut(node) {
         Some(Node::Leaf(elements)) if ranks.contains(&first) => mover.vec(elements),
         Some(Node::Inner(children)) => {
             for child in children {
@@ -398,7 +415,7 @@ fn defragment_below(
     }
 }
 
-/// Creates a vector that never grows beyond `max`; every node has one.
+/// Creates a vector that never grows beyond `max`.
 fn with_room<T>(max: usize, items: impl IntoIterator<Item = T>) -> Vec<T> {
     let mut room = Vec::with_capacity(max);
     room.extend(items);
@@ -414,11 +431,13 @@ fn insert_at<T>(
     is_last: bool,
 ) -> Option<Vec<T>> {
     if items.len() < max {
+        items.reserve_exact(max - items.len());
         items.insert(at, item);
         return None;
     }
     if is_last && at == max {
-        return Some(with_room(max, [item]));
+        // It may be removed again at once, so room is made only for a second item.
+        return Some(vec![item]);
     }
     let half = max / 2;
     let mut right = with_room(max, items.drain(half..));
@@ -458,11 +477,17 @@ fn merge(children: &mut Vec<Child>, left: usize, nodes: &mut Nodes) {
     left.len += right.len;
     nodes.forget(&right.node);
     match (
-        Arc::make_mut(&mut left.node),
-        Arc::unwrap_or_clone(right.node),
+        Shared::make_mut(&mut left.node),
+        Shared::unwrap_or_clone(right.node),
     ) {
-        (Node::Leaf(left), Node::Leaf(right)) => left.extend(right),
-        (Node::Inner(left), Node::Inner(right)) => left.extend(right),
+        (Node::Leaf(left), Node::Leaf(right)) => {
+            left.reserve_exact(LEAF_MAX - left.len());
+            left.extend(right);
+        }
+        (Node::Inner(left), Node::Inner(right)) => {
+            left.reserve_exact(INNER_MAX - left.len());
+            left.extend(right);
+        }
         _ => unreachable!("neighbours are at the same depth"),
     }
 }

@@ -74,6 +74,30 @@ impl<'a> SortedSetRef<'a> {
         }
     }
 
+    /// Like [`SortedSetRef::partition_point`] for a test that fits the order of members' bytes. If
+    /// scores differ, the boundary that it finds still depends only on content and representation.
+    #[must_use]
+    pub fn lex_point(self, before: impl Fn(Scored<'_>) -> bool) -> usize {
+        let EncodingRef::Large(large) = self.0 else {
+            return self.partition_point(before);
+        };
+        let tree = large.tree();
+        if tree.has_one_score() {
+            return tree.partition_point(before);
+        }
+        let (mut low, mut high) = (0, tree.len());
+        while low < high {
+            let middle = low.midpoint(high);
+            let (leaf, first) = tree.leaf(middle);
+            if before(leaf[middle - first].scored()) {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        low
+    }
+
     /// Returns all members in order.
     pub fn iter(self) -> Walk<'a> {
         self.walk(0..self.len(), false)
@@ -102,13 +126,23 @@ impl<'a> SortedSetRef<'a> {
 
     /// Visits about `count` members from a cursor on, and returns the next cursor, or 0 at the end.
     /// Every member that exists throughout a scan is visited; a small set is visited all at once.
+    /// Where a call stops depends on the history of the set.
     pub fn scan(self, cursor: u64, count: usize, visit: impl FnMut(Scored<'a>)) -> u64 {
         match self.0 {
             EncodingRef::Small(small) => {
                 small.iter().for_each(visit);
                 0
             }
-            EncodingRef::Large(large) => large.scan(cursor, count, visit),
+            EncodingRef::Large(large) => large.index().scan(cursor, count, visit),
+        }
+    }
+
+    /// Like [`SortedSetRef::scan`], but independent of the set's history: the cursor is the position
+    /// of the first member that was not visited.
+    pub fn scan_exact(self, cursor: u64, count: usize, visit: impl FnMut(Scored<'a>)) -> u64 {
+        match self.0 {
+            EncodingRef::Small(_) => self.scan(cursor, count, visit),
+            EncodingRef::Large(large) => large.index().scan_exact(cursor, count, visit),
         }
     }
 }

@@ -3,18 +3,18 @@
 //! Their order keeps the stream valid: nodes go before others come that might overlap them, and a
 //! consumer exists as long as it has pending entries. The name of a step is that of its group.
 
-use std::ops::Bound;
 use std::sync::Arc;
+
+use bailiwick_tree::Shared;
 
 use super::bytes::{SliceReader, put_id, put_signed, put_string};
 use super::group::{Consumer, Group, NOBODY, Pending};
-use super::id_map::IdCursor;
 use super::node::StreamNode;
 use super::{ProducerRecord, Producers, ProducersHead, Stream, StreamId};
 use crate::layout::Layout;
 use crate::patch::{
-    self, COMPARISON_BYTES, DiffProgress, OWN_ACTIONS, PUT, PatchStep, PatchWriter, Patchable,
-    REMOVE,
+    self, COMPARED_PER_BYTE, COMPARISON_BYTES, DiffProgress, OWN_ACTIONS, PUT, PatchStep,
+    PatchWriter, Patchable, REMOVE,
 };
 
 const HEAD: u8 = OWN_ACTIONS;
@@ -37,13 +37,13 @@ const NEW_NODES: u8 = 1;
 const PRODUCERS: u8 = 2;
 const OLD_RECORDS: u8 = 3;
 const NEW_RECORDS: u8 = 4;
-const OLD_GROUPS: u8 = 5;
+const GROUPS: u8 = 5;
 const NEXT_GROUP: u8 = 6;
 const NEW_CONSUMERS: u8 = 7;
 const PENDING: u8 = 8;
 const OLD_CONSUMERS: u8 = 9;
 
-/// Cost of finding a group or consumer by its name.
+/// Cost of finding a consumer by its name.
 const LOOKUP_BYTES: usize = 8 * COMPARISON_BYTES;
 
 /// A decoded step.
@@ -107,25 +107,11 @@ impl Patchable for Stream {
             match at.walk {
                 OLD_NODES | NEW_NODES => self.diff_nodes(old, at, out),
                 PRODUCERS..=NEW_RECORDS => self.diff_producers(old, at, out),
-                OLD_GROUPS => match old.next_group(at, out) {
-                    Some((name, _)) if self.group(name).is_none() => {
-                        out.step(REMOVE_GROUP, 0, name, b"");
-                    }
-                    Some(_) => {}
-                    None => at.begin_walk(NEXT_GROUP),
-                },
-                NEXT_GROUP => {
-                    let Some((name, group)) = self.next_group(at, out) else {
+                GROUPS => self.diff_groups(old, at, out),
+                _ => {
+                    let Some(name) = at.groups.last().cloned() else {
                         return true;
                     };
-                    if !old.group(name).is_some_and(|old| std::ptr::eq(old, group)) {
-                        let read = group.entries_read.map_or(0, |read| read.wrapping_add(1));
-                        out.step(PUT_GROUP, read, name, &group.last_id.to_bytes());
-                        at.begin_walk(NEW_CONSUMERS);
-                    }
-                }
-                _ => {
-                    let name = at.group.clone().expect("set before its walks");
                     let none = Group::new(StreamId::MIN, None);
                     let old = old.group(&name).unwrap_or(&none);
                     let new = self.group(&name).expect("it was found here");
@@ -183,19 +169,20 @@ impl Patchable for Stream {
 
 impl Stream {
     fn diff_nodes(&self, old: &Self, at: &mut DiffProgress, out: &mut PatchWriter) {
-        let cursors = (
-            old.body.log.cursor(&mut at.old.leaf),
-            self.body.log.cursor(&mut at.new.leaf),
-        );
-        let (walk, mut value) = (at.walk, Vec::new());
-        let is_done = patch::merge(cursors, out, |old, new, out| match (walk, old, new) {
-            (OLD_NODES, Some((first, _)), None) => out.step(REMOVE, 0, b"", &first.to_bytes()),
-            (NEW_NODES, _, Some((_, node))) => {
-                value.clear();
-                node.put(&mut value);
-                out.step(PUT, 0, b"", &value);
+        let (walk, log, mut value) = (at.walk, &self.body.log, Vec::new());
+        let is_done = log.compare(&old.body.log, at, out, |old, new, out| {
+            match (walk, old, new) {
+                (OLD_NODES, Some(node), None) => out.step(REMOVE, 0, b"", &node.first.to_bytes()),
+                (NEW_NODES, _, Some(node)) if old == new => {
+                    out.charge(node.heap_bytes() / COMPARED_PER_BYTE)
+                }
+                (NEW_NODES, _, Some(node)) => {
+                    value.clear();
+                    node.put(&mut value);
+                    out.step(PUT, 0, b"", &value);
+                }
+                _ => {}
             }
-            _ => {}
         });
         if is_done && walk == NEW_NODES {
             let ids = [self.last_id(), self.max_deleted_id()].map(StreamId::to_bytes);
@@ -212,7 +199,7 @@ impl Stream {
             if old.producers().is_some() {
                 out.step(REMOVE_PRODUCERS, 0, b"", b"");
             }
-            return at.begin_walk(OLD_GROUPS);
+            return at.begin_walk(GROUPS);
         };
         let (walk, none, mut value) = (at.walk, Producers::default(), Vec::new());
         if walk == PRODUCERS {
@@ -220,11 +207,8 @@ impl Stream {
             out.step(PUT_PRODUCERS, 0, b"", &value);
             return at.begin_walk(OLD_RECORDS);
         }
-        let cursors = (
-            IdCursor(&old.producers().unwrap_or(&none).records, &mut at.old),
-            IdCursor(&new.records, &mut at.new),
-        );
-        let is_done = patch::merge(cursors, out, |old, new, out| {
+        let old = &old.producers().unwrap_or(&none).records;
+        let is_done = new.records.compare(old, at, out, |old, new, out| {
             let (action, record) = match (walk, old, new) {
                 (OLD_RECORDS, Some((_, record)), None) => (REMOVE_RECORD, record),
                 (NEW_RECORDS, _, Some((_, record))) if old != new => (PUT_RECORD, record),
@@ -239,14 +223,19 @@ impl Stream {
         }
     }
 
-    /// Moves on to the next group by name; after the last one, to the start.
-    fn next_group(&self, at: &mut DiffProgress, out: &mut PatchWriter) -> Option<(&[u8], &Group)> {
-        out.charge(LOOKUP_BYTES);
-        let after = (at.group.as_deref()).map_or(Bound::Unbounded, Bound::Excluded);
-        let mut groups = self.body.groups.range::<[u8], _>((after, Bound::Unbounded));
-        let next = groups.next();
-        at.group = next.map(|(name, _)| name.clone());
-        next.map(|(name, group)| (&**name, Arc::as_ref(group)))
+    /// Removes the groups that are gone, and collects the names of new and changed ones.
+    fn diff_groups(&self, old: &Self, at: &mut DiffProgress, out: &mut PatchWriter) {
+        let (old, new, mut changed) = (&old.body.groups, &self.body.groups, Vec::new());
+        let is_done = new.compare(old, at, out, |old, new, out| match (old, new) {
+            (Some(old), Some(new)) if Shared::ptr_eq(&old.1, &new.1) => {}
+            (_, Some((name, _))) => changed.push(Arc::clone(name)),
+            (Some((name, _)), None) => out.step(REMOVE_GROUP, 0, name, b""),
+            (None, None) => {}
+        });
+        at.groups.append(&mut changed);
+        if is_done {
+            at.begin_walk(NEXT_GROUP);
+        }
     }
 }
 
@@ -257,19 +246,56 @@ fn diff_group(
     at: &mut DiffProgress,
     out: &mut PatchWriter,
 ) {
-    if at.walk == PENDING {
-        if diff_pending(name, (old, new), at, out) {
-            at.begin_walk(OLD_CONSUMERS);
+    let is_done = match at.walk {
+        NEXT_GROUP => {
+            let read = new.entries_read.map_or(0, |read| read.wrapping_add(1));
+            out.step(PUT_GROUP, read, name, &new.last_id.to_bytes());
+            true
         }
-        return;
-    }
-    out.charge(LOOKUP_BYTES);
-    let is_new = at.walk == NEW_CONSUMERS;
-    let (walked, other) = if is_new { (new, old) } else { (old, new) };
-    let Some(consumer) = walked.consumer_after(at.consumer.as_deref()) else {
-        return at.begin_walk(if is_new { PENDING } else { NEXT_GROUP });
+        PENDING => diff_pending(name, (old, new), at, out),
+        _ => diff_consumers(name, (old, new), at, out),
     };
-    at.consumer = Some(consumer.name().into());
+    if is_done && at.walk == OLD_CONSUMERS {
+        at.groups.pop();
+        at.begin_walk(NEXT_GROUP);
+    } else if is_done {
+        at.begin_walk(at.walk + 1);
+    }
+}
+
+fn diff_consumers(
+    name: &[u8],
+    (old, new): (&Group, &Group),
+    at: &mut DiffProgress,
+    out: &mut PatchWriter,
+) -> bool {
+    let is_new = at.walk == NEW_CONSUMERS;
+    let gaps = || new.changed_slots(old);
+    patch::each_gap(at, gaps, |gap, old_at, new_at| {
+        let (walked, other, slot, end) = if is_new {
+            (new, old, &mut new_at.leaf, gap.new.end)
+        } else {
+            (old, new, &mut old_at.leaf, gap.old.end)
+        };
+        while *slot < end && !out.is_full() {
+            out.charge(LOOKUP_BYTES);
+            if let Some(consumer) = walked.consumer_in(*slot) {
+                diff_consumer(name, consumer, other, is_new, out);
+            }
+            *slot += 1;
+        }
+        *slot >= end
+    })
+}
+
+/// Compares a consumer of the new or the old version with its namesake in the other one.
+fn diff_consumer(
+    name: &[u8],
+    consumer: &Consumer,
+    other: &Group,
+    is_new: bool,
+    out: &mut PatchWriter,
+) {
     let times = |consumer: &Consumer| (consumer.seen_ms, consumer.active_ms);
     let slot = other.slot(consumer.name());
     if is_new && slot.map(|slot| times(other.consumer(slot))) != Some(times(consumer)) {
@@ -296,12 +322,8 @@ fn diff_pending(
         let consumer = group.owner(pending);
         (consumer, pending.delivered_ms, pending.deliveries)
     }
-    let cursors = (
-        old.pending_cursor(&mut at.old),
-        new.pending_cursor(&mut at.new),
-    );
-    let mut value = Vec::new();
-    patch::merge(cursors, out, |before, after, out| match (before, after) {
+    let (olds, news, mut value) = (old.pending_map(), new.pending_map(), Vec::new());
+    news.compare(olds, at, out, |before, after, out| match (before, after) {
         (Some(before), Some(after)) if content(old, before.1) == content(new, after.1) => {}
         (_, Some(&(id, pending))) => {
             let (consumer, mut delivered_ms, deliveries) = content(new, pending);

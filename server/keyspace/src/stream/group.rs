@@ -10,19 +10,18 @@
 //! An index by the time of delivery finds idle entries without a walk over the others. It is not
 //! part of the content: replicas may differ in which deleted entries it still has.
 
-use std::collections::BTreeMap;
 use std::mem::size_of;
-use std::ops::Bound;
 use std::sync::Arc;
+
+use bailiwick_tree::{CountedTree, Gap, Item, Shared};
 
 use super::Entries;
 use super::id::StreamId;
-use super::id_map::{IdCursor, IdMap};
+use super::id_map::IdMap;
 use crate::TimeShift;
-use crate::patch::DiffPlace;
 
-/// Estimated memory for a name in a map of groups or consumers, without its bytes.
-const NAME_BYTES: usize = 32;
+/// Memory for the counters of a group or consumer and of its name.
+const COUNTER_BYTES: usize = 3 * size_of::<usize>();
 
 /// Number of a consumer within its group.
 pub type Slot = u32;
@@ -62,7 +61,7 @@ impl Pending {
 /// One consumer.
 #[derive(Clone, Debug)]
 pub struct Consumer {
-    name: Box<[u8]>,
+    name: Arc<[u8]>,
     /// Time of its last command, in milliseconds of log time.
     pub seen_ms: i64,
     /// Time when it last received an entry; `None` if never.
@@ -98,18 +97,44 @@ impl Consumer {
     }
 
     fn heap_bytes(&self) -> usize {
-        2 * size_of::<usize>()
-            + size_of::<Self>()
-            + 2 * (self.name.len() + NAME_BYTES)
-            + self.pending.heap_bytes()
+        COUNTER_BYTES + size_of::<Self>() + self.name.len() + self.pending.heap_bytes()
+    }
+}
+
+/// The content of a slot.
+#[derive(Clone)]
+struct ConsumerLink(Option<Shared<Consumer>>);
+
+impl Item for ConsumerLink {
+    type Key = ();
+
+    const IS_ARRAY: bool = true;
+
+    fn key(&self) -> &() {
+        &()
+    }
+
+    fn content_bytes(&self) -> usize {
+        self.0.as_deref().map_or(0, |it| it.name.len())
+    }
+
+    fn heap_bytes(&self) -> usize {
+        self.0.as_deref().map_or(0, Consumer::heap_bytes)
+    }
+
+    fn identity(&self) -> usize {
+        self.0.as_ref().map_or(0, |it| Shared::as_ptr(it).addr())
+    }
+
+    fn prefetch(&self) {
+        std::hint::black_box(self.0.as_ref().map(Shared::count));
     }
 }
 
 /// A consumer group.
 ///
 /// Invariants: the ID of every pending entry is in the map of its consumer or in `unowned`, once;
-/// `by_time` has only pending entries, and all of them that the stream has or may get;
-/// `consumer_bytes` is the sum over all consumers.
+/// `by_time` has only pending entries, and all of them that the stream has or may get.
 #[derive(Clone, Debug)]
 pub struct Group {
     /// ID of the last delivered entry.
@@ -121,11 +146,10 @@ pub struct Group {
     unowned: IdMap<(), (i64, StreamId)>,
     /// Collects the entries that stop being pending, while the stream asks for them.
     pub(super) released: Option<Vec<StreamId>>,
-    slots: Vec<Option<Arc<Consumer>>>,
+    slots: CountedTree<ConsumerLink>,
     /// Empty slots.
-    free: Vec<Slot>,
-    names: BTreeMap<Box<[u8]>, Slot>,
-    consumer_bytes: usize,
+    free: IdMap<(), Slot>,
+    names: IdMap<Slot, Arc<[u8]>>,
 }
 
 impl Group {
@@ -139,10 +163,9 @@ impl Group {
             by_time: IdMap::default(),
             unowned: IdMap::default(),
             released: None,
-            slots: Vec::new(),
-            free: Vec::new(),
-            names: BTreeMap::new(),
-            consumer_bytes: 0,
+            slots: CountedTree::default(),
+            free: IdMap::default(),
+            names: IdMap::default(),
         }
     }
 
@@ -154,19 +177,19 @@ impl Group {
 
     /// All consumers by name.
     pub fn consumers(&self) -> impl Iterator<Item = &Consumer> {
-        self.names.values().map(|&slot| self.consumer(slot))
+        self.names.iter().map(|&(_, slot)| self.consumer(slot))
     }
 
     /// Returns the slot of a consumer.
     #[must_use]
     pub fn slot(&self, name: &[u8]) -> Option<Slot> {
-        self.names.get(name).copied()
+        self.names.find(name).copied()
     }
 
     /// Returns the consumer in a slot.
     #[must_use]
     pub fn consumer(&self, slot: Slot) -> &Consumer {
-        let consumer = self.slots[slot as usize].as_deref();
+        let consumer = self.consumer_in(slot as usize);
         consumer.expect("slots are given out for consumers")
     }
 
@@ -197,26 +220,33 @@ impl Group {
         self.edit(slot, |consumer| consumer.active_ms = active_ms);
     }
 
-    /// Returns the consumer that follows a name, or the first one.
-    pub(super) fn consumer_after(&self, name: Option<&[u8]>) -> Option<&Consumer> {
-        let after = name.map_or(Bound::Unbounded, Bound::Excluded);
-        let mut names = self.names.range::<[u8], _>((after, Bound::Unbounded));
-        names.next().map(|(_, &slot)| self.consumer(slot))
+    /// Returns the consumer in a slot that may be empty.
+    pub(super) fn consumer_in(&self, slot: usize) -> Option<&Consumer> {
+        self.slots.get(slot)?.lend().0.as_deref()
     }
 
-    /// Returns a cursor among the pending entries.
-    pub(super) fn pending_cursor<'a>(&'a self, at: &'a mut DiffPlace) -> IdCursor<'a, Pending> {
-        IdCursor(&self.pending, at)
+    /// Returns the slots that may differ from those of another version.
+    pub(super) fn changed_slots(&self, old: &Self) -> Vec<Gap> {
+        self.slots.gaps(&old.slots)
+    }
+
+    /// Total length of the names of its consumers.
+    pub(super) fn name_bytes(&self) -> usize {
+        self.slots.content_bytes()
+    }
+
+    /// All pending entries.
+    pub(super) fn pending_map(&self) -> &IdMap<Pending> {
+        &self.pending
     }
 
     /// Removes a consumer with all its pending entries. Returns their number, or `None` if there is
     /// no such consumer.
     pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
-        let slot = self.names.remove(name)?;
-        let consumer = self.slots[slot as usize].take();
+        let slot = self.names.take(name)?;
+        let consumer = self.slots.edit(slot as usize, |link| link.0.take());
         let consumer = consumer.expect("slots are given out for consumers");
-        self.consumer_bytes -= consumer.heap_bytes();
-        self.free.push(slot);
+        self.free.insert(slot, ());
         for (id, ()) in consumer.pending.range(StreamId::MIN) {
             self.take_pending(id);
         }
@@ -246,11 +276,6 @@ impl Group {
         self.pending.range(start)
     }
 
-    /// Returns the pending entries, starting at number `from`.
-    pub(super) fn pending_skip(&self, from: usize) -> impl Iterator<Item = (StreamId, Pending)> {
-        self.pending.skip(from)
-    }
-
     /// Makes an entry pending, or updates a pending one.
     pub fn set_pending(&mut self, id: StreamId, pending: Pending) {
         let before = self.pending.get(id);
@@ -272,7 +297,7 @@ impl Group {
 
     /// Shifts the times of consumers and deliveries. Unowned entries have a position instead.
     pub(super) fn shift_times(&mut self, shift: TimeShift) {
-        let slots: Vec<_> = self.names.values().copied().collect();
+        let slots: Vec<_> = self.names.iter().map(|&(_, slot)| slot).collect();
         for slot in slots {
             self.edit(slot, |consumer| {
                 consumer.seen_ms = shift.time(consumer.seen_ms);
@@ -366,14 +391,14 @@ impl Group {
 
     /// Returns the heap memory used in bytes, including the group itself. Constant time.
     pub(super) fn heap_bytes(&self) -> usize {
-        2 * size_of::<usize>()
+        COUNTER_BYTES
             + size_of::<Self>()
             + self.pending.heap_bytes()
             + self.by_time.heap_bytes()
             + self.unowned.heap_bytes()
-            + self.slots.capacity() * size_of::<Option<Arc<Consumer>>>()
-            + self.free.capacity() * size_of::<Slot>()
-            + self.consumer_bytes
+            + self.slots.heap_bytes()
+            + self.free.heap_bytes()
+            + self.names.heap_bytes()
     }
 
     /// Panics if an invariant of the type does not hold.
@@ -388,9 +413,9 @@ impl Group {
             );
         }
         let mut count = self.unowned_len();
-        for (name, &slot) in &self.names {
+        for (name, slot) in self.names.skip(0) {
             let consumer = self.consumer(slot);
-            assert_eq!(consumer.name, *name);
+            assert_eq!(consumer.name, name);
             consumer.pending.check_invariants();
             for id in consumer.pending_ids(StreamId::MIN) {
                 assert_eq!(self.pending(id).map(|held| held.consumer), Some(slot));
@@ -398,9 +423,11 @@ impl Group {
             }
         }
         assert_eq!(count, self.pending_len());
-        let bytes = self.consumers().map(Consumer::heap_bytes);
-        assert_eq!(self.consumer_bytes, bytes.sum::<usize>());
-        let held = self.slots.iter().flatten().count();
+        self.slots.check_invariants();
+        self.names.check_invariants();
+        let held = (0..self.slots.len())
+            .filter_map(|slot| self.consumer_in(slot))
+            .count();
         assert_eq!(held, self.names.len());
         assert_eq!(self.slots.len() - held, self.free.len());
     }
@@ -424,26 +451,27 @@ impl Group {
 
     /// Assigns a slot to a consumer with a new name.
     fn put_consumer(&mut self, consumer: Consumer) -> Slot {
-        let slot = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(None);
+        let name = Arc::clone(&consumer.name);
+        let link = ConsumerLink(Some(Shared::new(consumer)));
+        let slot = if let Some((_, slot)) = self.free.ends() {
+            self.free.remove(slot);
+            self.slots.edit(slot as usize, |empty| *empty = link);
+            slot
+        } else {
+            self.slots.push(link);
             let last = Slot::try_from(self.slots.len() - 1);
             last.expect("so many consumers fit into no memory")
-        });
-        self.names.insert(consumer.name.clone(), slot);
-        self.consumer_bytes += consumer.heap_bytes();
-        self.slots[slot as usize] = Some(Arc::new(consumer));
+        };
+        self.names.insert(name, slot);
         slot
     }
 
     /// Changes a consumer, copying it if it is shared.
     fn edit<R>(&mut self, slot: Slot, change: impl FnOnce(&mut Consumer) -> R) -> R {
-        let consumer = self.slots[slot as usize].as_mut();
-        let consumer = consumer.expect("slots are given out for consumers");
-        let before = consumer.heap_bytes();
-        let consumer = Arc::make_mut(consumer);
-        let result = change(consumer);
-        self.consumer_bytes = self.consumer_bytes - before + consumer.heap_bytes();
-        result
+        self.slots.edit(slot as usize, |link| {
+            let consumer = link.0.as_mut().expect("slots are given out for consumers");
+            change(Shared::make_mut(consumer))
+        })
     }
 
     /// Adds a consumer from a checkpoint; `None` if the name exists already.

@@ -1,27 +1,69 @@
-//! The entries of a stream: a deque of nodes.
+//! The entries of a stream: a tree of nodes.
 //!
 //! Nodes are shared between clones of a stream and copied when one of the owners changes them. So
-//! writing to a stream that a checkpoint holds costs one copy of the deque, with a few bytes for
-//! each hundred entries, and one of the node that changes.
+//! writing to a stream that a checkpoint holds copies only that node and the path to it.
 
 use std::cmp::Ordering;
-use std::collections::VecDeque;
 use std::mem::size_of;
-use std::sync::Arc;
+
+use bailiwick_tree::{CountedTree, Item, ItemRef, Shared};
 
 use super::id::StreamId;
 use super::node::{Pairs, StreamEntry, StreamNode};
 use crate::defrag::Mover;
 use crate::layout::Thresholds;
-use crate::patch::DiffCursor;
+use crate::patch::{self, DiffCursor, DiffProgress, PatchWriter};
 
-/// A node with its first ID, so that a search does not access the node's memory.
+/// The mark of a node that is not held.
+const UNMARKED: u32 = u32::MAX;
+
+/// A node with its first ID and its length, so that a search does not access the node's memory.
 #[derive(Clone)]
 struct NodeLink {
     first: StreamId,
-    /// Number of the node's entries if each is known to be pending in a group, otherwise 0.
-    held: u32,
-    node: Arc<StreamNode>,
+    live: u32,
+    /// The mark of the log if each of the node's entries is known to be pending in a group.
+    mark: u32,
+    node: Shared<StreamNode>,
+}
+
+impl NodeLink {
+    fn new(node: StreamNode) -> Self {
+        Self {
+            first: node.first,
+            live: node.live,
+            mark: UNMARKED,
+            node: Shared::new(node),
+        }
+    }
+}
+
+impl Item for NodeLink {
+    type Key = StreamId;
+
+    fn key(&self) -> &StreamId {
+        &self.first
+    }
+
+    fn count(&self) -> usize {
+        self.live as usize
+    }
+
+    fn content_bytes(&self) -> usize {
+        self.node.entry_bytes()
+    }
+
+    fn heap_bytes(&self) -> usize {
+        size_of::<usize>() + size_of::<StreamNode>() + self.node.heap_bytes()
+    }
+
+    fn identity(&self) -> usize {
+        Shared::as_ptr(&self.node).addr()
+    }
+
+    fn prefetch(&self) {
+        std::hint::black_box(Shared::count(&self.node));
+    }
 }
 
 /// Selects the entries removed by XADD and XTRIM.
@@ -45,17 +87,16 @@ pub enum Kept {
     From(StreamId),
 }
 
-/// A deque of nodes.
+/// A tree of nodes.
 ///
-/// Invariants: IDs are ascending from node to node; `len` and the sizes are sums over all nodes.
+/// Invariant: IDs are ascending from node to node.
 /// A node may have no remaining entries: like Redis, we keep it until the next trim or deletion
 /// reaches it.
 #[derive(Clone, Default)]
 pub(super) struct Log {
-    links: VecDeque<NodeLink>,
-    len: usize,
-    node_bytes: usize,
-    entry_bytes: usize,
+    links: CountedTree<NodeLink>,
+    /// Raising it voids all marks. No node is held once it has reached [`UNMARKED`].
+    mark: u32,
     /// False if no node is marked as held.
     has_held: bool,
 }
@@ -63,7 +104,7 @@ pub(super) struct Log {
 impl Log {
     /// Number of entries.
     pub(super) fn len(&self) -> usize {
-        self.len
+        self.links.count()
     }
 
     /// Number of nodes.
@@ -73,12 +114,12 @@ impl Log {
 
     /// Returns a node, which must exist.
     pub(super) fn node(&self, at: usize) -> &StreamNode {
-        &self.links[at].node
+        &self.links.get(at).expect("callers name a node").lend().node
     }
 
     /// Returns the heap memory used in bytes. Constant time.
     pub(super) fn heap_bytes(&self) -> usize {
-        self.links.capacity() * size_of::<NodeLink>() + self.node_bytes
+        self.links.heap_bytes()
     }
 
     /// Adds an entry, whose ID must be higher than all others.
@@ -86,35 +127,29 @@ impl Log {
         let bytes = pairs.iter().map(|(name, value)| name.len() + value.len());
         let bytes: usize = bytes.sum();
         self.forget_deleted(id);
-        match self
-            .links
-            .back()
-            .map(|link| link.node.has_room(bytes, thresholds))
-        {
-            Some(true) => {
-                let last = self.links.len() - 1;
-                self.edit(last, |node| node.append(id, pairs));
+        if let Some(link) = self.links.last() {
+            let last = self.links.len() - 1;
+            if link.node.has_room(bytes, thresholds) {
+                return self.edit(last, |node| node.append(id, pairs));
             }
-            full => {
-                if full.is_some() {
-                    let last = self.links.len() - 1;
-                    self.edit(last, StreamNode::close);
-                }
-                self.push(StreamNode::new(id, pairs));
-                return;
-            }
+            self.close(last);
         }
-        self.len += 1;
+        let mut node = StreamNode::new(id, pairs);
+        // It may be huge, and closing it later would copy it if it is shared by then.
+        if !node.has_room(0, thresholds) {
+            node.close();
+        }
+        self.push(node);
     }
 
     /// Keeps IDs ascending from node to node if entries with `id` or higher ones were deleted and
     /// XSETID then set the last ID back before them.
     fn forget_deleted(&mut self, id: StreamId) {
-        while let Some(link) = self.links.back()
+        while let Some(link) = self.links.last()
             && link.node.last >= id
         {
             let last = self.links.len() - 1;
-            match self.links[last].node.entries().last() {
+            match link.node.entries().last() {
                 None => self.drop_node(last),
                 Some(entry) => {
                     let top = entry.id;
@@ -126,65 +161,64 @@ impl Log {
 
     /// Appends a node.
     pub(super) fn push(&mut self, node: StreamNode) {
-        self.insert(self.links.len(), node);
-    }
-
-    fn insert(&mut self, at: usize, node: StreamNode) {
-        self.len += node.live as usize;
-        self.node_bytes += bytes_of(&node);
-        self.entry_bytes += node.entry_bytes();
-        let link = NodeLink {
-            first: node.first,
-            held: 0,
-            node: Arc::new(node),
-        };
-        self.links.insert(at, link);
+        self.links.push(NodeLink::new(node));
     }
 
     /// Adds a node, or replaces the one with the same first ID, and returns it. Does nothing if it
     /// would overlap another one.
     pub(super) fn put_node(&mut self, node: StreamNode) -> Option<&StreamNode> {
-        let at = self.links.partition_point(|link| link.first < node.first);
-        let replaces = self.links.get(at).is_some_and(|it| it.first == node.first);
-        let next = self.links.get(at + usize::from(replaces));
+        let found = self.find(node.first);
+        let replaces = found.is_some_and(|(_, link)| link.first == node.first);
+        let behind = found.map_or(0, |(at, _)| at + 1);
+        let (at, next) = (behind - usize::from(replaces), self.links.get(behind));
         if at > 0 && self.node(at - 1).last >= node.first
             || next.is_some_and(|next| next.first <= node.last)
         {
             return None;
         }
         if replaces {
-            self.len = self.len - self.node(at).live as usize + node.live as usize;
-            self.edit(at, |held| *held = node);
+            self.links.edit(at, |link| *link = NodeLink::new(node));
         } else {
-            self.insert(at, node);
+            self.links.insert(at, NodeLink::new(node));
         }
         Some(self.node(at))
     }
 
     /// Removes the node with this first ID; false if there is none.
     pub(super) fn remove_node(&mut self, first: StreamId) -> bool {
-        let at = self.find(first).filter(|&at| self.links[at].first == first);
-        at.map(|at| self.drop_node(at)).is_some()
+        let found = self.find(first).filter(|(_, link)| link.first == first);
+        let Some((at, _)) = found else { return false };
+        self.drop_node(at);
+        true
     }
 
-    /// Returns a cursor at the node with this number.
-    pub(super) fn cursor<'a>(&'a self, at: &'a mut usize) -> NodeCursor<'a> {
-        NodeCursor(self, at)
+    /// Continues a [`patch::merge`] of the nodes that two versions do not share.
+    pub(super) fn compare(
+        &self,
+        old: &Self,
+        at: &mut DiffProgress,
+        out: &mut PatchWriter,
+        mut compare: impl FnMut(Option<&StreamNode>, Option<&StreamNode>, &mut PatchWriter),
+    ) -> bool {
+        let gaps = || self.links.gaps(&old.links);
+        patch::each_gap(at, gaps, |gap, old_at, new_at| {
+            let cursors = (
+                NodeCursor(old, &mut old_at.leaf, gap.old.end),
+                NodeCursor(self, &mut new_at.leaf, gap.new.end),
+            );
+            patch::merge(cursors, out, &mut compare)
+        })
     }
 
     /// Removes an entry; false if it does not exist.
     pub(super) fn remove(&mut self, id: StreamId) -> bool {
-        let Some(at) = self.find(id) else {
+        let Some((at, link)) = self.find(id).filter(|(_, link)| link.node.has(id)) else {
             return false;
         };
-        if !self.links[at].node.has(id) {
-            return false;
-        }
-        if self.links[at].node.live == 1 {
+        if link.live == 1 {
             self.drop_node(at);
         } else {
             self.edit(at, |node| node.remove(id));
-            self.len -= 1;
         }
         true
     }
@@ -192,8 +226,8 @@ impl Log {
     /// Removes entries from the front. Returns their number.
     pub(super) fn trim(&mut self, trim: Trim) -> u64 {
         let mut removed = 0;
-        while let Some(link) = self.links.front() {
-            let (len, live) = (self.len as u64, u64::from(link.node.live));
+        while let Some(link) = self.links.first() {
+            let (len, live) = (self.len() as u64, u64::from(link.live));
             if matches!(trim.kept, Kept::Latest(kept) if len <= kept)
                 || (trim.limit > 0 && removed + live > trim.limit)
             {
@@ -204,8 +238,16 @@ impl Log {
                 Kept::From(id) => link.node.last < id,
             };
             if all {
-                self.drop_node(0);
-                removed += live;
+                let allowed = if trim.limit > 0 {
+                    trim.limit - removed
+                } else {
+                    len
+                };
+                match self.surplus_nodes(trim.kept, allowed) {
+                    0 | 1 => self.drop_node(0),
+                    nodes => self.links.remove_range(0..nodes),
+                }
+                removed += len - self.len() as u64;
                 continue;
             }
             if !trim.whole_nodes {
@@ -216,34 +258,47 @@ impl Log {
         removed
     }
 
+    /// Returns the number of nodes before the one in which a trim of at most `allowed` entries ends.
+    fn surplus_nodes(&self, kept: Kept, allowed: u64) -> usize {
+        let node_of = |rank: u64| {
+            let found = self.links.seek(usize::try_from(rank).unwrap_or(usize::MAX));
+            found.map_or(self.links.len(), |(link, _)| link.spot().index)
+        };
+        match kept {
+            Kept::Latest(kept) => node_of(allowed.min(self.len() as u64 - kept - 1)),
+            Kept::From(id) => self.find(id).map_or(0, |(at, _)| at.min(node_of(allowed))),
+        }
+    }
+
     /// Returns the encoded size of all entries.
     pub(super) fn entry_bytes(&self) -> usize {
-        self.entry_bytes
+        self.links.content_bytes()
     }
 
     /// Returns the number of the latest entries that fit into this encoded size.
     pub(super) fn latest_within(&self, bytes: usize) -> usize {
-        let (mut excess, mut kept) = (self.entry_bytes.saturating_sub(bytes), self.len);
-        for NodeLink { node, .. } in &self.links {
-            if excess < node.entry_bytes() {
-                return kept - node.entries_covering(excess);
-            }
-            excess -= node.entry_bytes();
-            kept -= node.live as usize;
-        }
-        kept
+        let excess = self.entry_bytes().saturating_sub(bytes);
+        self.links.seek_content(excess).map_or(0, |(link, rest)| {
+            let before = self.links.count_before(link.spot().index);
+            self.len() - before - link.node.entries_covering(rest)
+        })
     }
 
     /// Releases the memory of entries that were trimmed from the first node.
     pub(super) fn shrink_front(&mut self) {
         if !self.links.is_empty() {
-            self.edit(0, StreamNode::close);
+            self.close(0);
         }
     }
 
     /// Removes entries from the first node, which is not removed as a whole.
     fn trim_front(&mut self, kept: Kept) -> u64 {
-        let mut left = self.len as u64;
+        if let Kept::From(id) = kept
+            && self.node(0).entries().next().is_none_or(|it| it.id >= id)
+        {
+            return 0;
+        }
+        let mut left = self.len() as u64;
         let gone = |id: StreamId| match kept {
             Kept::Latest(kept) => {
                 let is_gone = left > kept;
@@ -252,15 +307,13 @@ impl Log {
             }
             Kept::From(first) => id < first,
         };
-        let removed = self.edit(0, |node| node.remove_front(gone));
-        self.len -= removed;
-        removed as u64
+        self.edit(0, |node| node.remove_front(gone)) as u64
     }
 
     /// Marks a node as held: each of its entries is pending in a group. The mark only saves work.
     pub(super) fn hold(&mut self, at: usize) {
-        let link = &mut self.links[at];
-        link.held = link.node.live;
+        let mark = self.mark;
+        self.links.edit(at, |link| link.mark = mark);
         self.has_held = true;
     }
 
@@ -271,44 +324,52 @@ impl Log {
 
     /// Removes the mark of the node that an ID belongs to.
     pub(super) fn unhold(&mut self, id: StreamId) {
-        if let Some(at) = self.find(id) {
-            self.links[at].held = 0;
+        if let Some((at, link)) = self.find(id)
+            && self.is_held(link)
+        {
+            self.links.edit(at, |link| link.mark = UNMARKED);
         }
     }
 
     /// Removes all marks.
     pub(super) fn unhold_all(&mut self) {
         if std::mem::take(&mut self.has_held) {
-            self.links.iter_mut().for_each(|link| link.held = 0);
+            self.mark = self.mark.saturating_add(1);
         }
     }
 
     /// Returns the number of held nodes from `at` on that `may_pass` accepts, without reading
     /// them. It gets the number of a node's entries, and an ID that is higher than theirs.
     pub(super) fn held_from(&self, at: usize, may_pass: impl Fn(usize, StreamId) -> bool) -> usize {
-        let links = self.links.range(at..);
-        let pairs = links.clone().zip(links.skip(1));
-        pairs
-            .take_while(|(link, next)| link.held > 0 && may_pass(link.held as usize, next.first))
-            .count()
+        let mut links = self.links_from(at);
+        let Some(mut link) = links.next() else {
+            return 0;
+        };
+        let passed = links.take_while(|&next| {
+            let before = std::mem::replace(&mut link, next);
+            self.is_held(before) && may_pass(before.live as usize, next.first)
+        });
+        passed.count()
+    }
+
+    fn is_held(&self, link: &NodeLink) -> bool {
+        link.mark == self.mark && link.mark != UNMARKED && link.live > 0
     }
 
     /// Whether the entry exists.
     pub(super) fn has(&self, id: StreamId) -> bool {
-        self.find(id).is_some_and(|at| self.node(at).has(id))
+        self.find(id).is_some_and(|(_, link)| link.node.has(id))
     }
 
     /// Returns the ID of the first entry.
     pub(super) fn first_id(&self) -> Option<StreamId> {
-        let mut nodes = self.links.iter().map(|link| &link.node);
-        let node = nodes.find(|node| node.live > 0)?;
+        let node = &self.links.seek(0)?.0.lend().node;
         node.entries().next().map(|entry| entry.id)
     }
 
     /// Returns the ID of the last entry.
     pub(super) fn last_id(&self) -> Option<StreamId> {
-        let mut nodes = self.links.iter().rev().map(|link| &link.node);
-        let node = nodes.find(|node| node.live > 0)?;
+        let node = &self.links.seek(self.len().checked_sub(1)?)?.0.lend().node;
         if node.deleted == 0 || node.has(node.last) {
             return Some(node.last);
         }
@@ -321,9 +382,7 @@ impl Log {
         start: StreamId,
         end: StreamId,
     ) -> impl Iterator<Item = StreamEntry<'_>> {
-        let from = self.find(start).unwrap_or(0);
-        let nodes = self.links.range(from.min(self.links.len())..);
-        nodes
+        self.links_from(self.find(start).map_or(0, |(at, _)| at))
             .flat_map(|link| link.node.entries())
             .skip_while(move |entry| entry.id < start)
             .take_while(move |entry| entry.id <= end)
@@ -335,8 +394,8 @@ impl Log {
         start: StreamId,
         end: StreamId,
     ) -> impl Iterator<Item = StreamEntry<'_>> {
-        let to = self.find(end).map_or(0, |at| at + 1);
-        let nodes = self.links.range(..to).rev();
+        let to = self.find(end).map_or(0, |(at, _)| at + 1);
+        let nodes = self.links.range(0..to).rev().map(ItemRef::lend);
         nodes
             .flat_map(|link| {
                 // Entries can only be read forwards, but a node has few.
@@ -349,24 +408,16 @@ impl Log {
 
     /// Returns the first IDs of all nodes.
     pub(super) fn node_ids(&self) -> impl Iterator<Item = StreamId> {
-        self.links.iter().map(|link| link.first)
+        self.links_from(0).map(|link| link.first)
     }
 
     /// Panics if an invariant of the type does not hold.
     #[cfg(test)]
     pub(super) fn check_invariants(&self) {
-        let nodes = || self.links.iter().map(|link| &*link.node);
-        assert_eq!(
-            self.len,
-            nodes().map(|node| node.live as usize).sum::<usize>()
-        );
-        assert_eq!(self.node_bytes, nodes().map(bytes_of).sum::<usize>());
-        assert_eq!(
-            self.entry_bytes,
-            nodes().map(StreamNode::entry_bytes).sum::<usize>()
-        );
+        self.links.check_invariants();
         let mut before = StreamId::MIN;
-        for link in &self.links {
+        for link in self.links_from(0) {
+            assert_eq!(link.live, link.node.live);
             assert!(before < link.first && link.first == link.node.first);
             before = link.node.last;
             let count = link.node.entries().count();
@@ -375,74 +426,63 @@ impl Log {
     }
 
     /// Returns the node that an ID belongs to: the last one whose first ID is not higher.
-    fn find(&self, id: StreamId) -> Option<usize> {
-        let behind = self.links.partition_point(|link| link.first <= id);
-        behind.checked_sub(1)
+    fn find(&self, id: StreamId) -> Option<(usize, &NodeLink)> {
+        let link = self.links.search(|first| *first <= id)?;
+        (link.first <= id).then(|| (link.spot().index, link.lend()))
+    }
+
+    fn links_from(&self, at: usize) -> impl Iterator<Item = &NodeLink> {
+        self.links.range(at..self.links.len()).map(ItemRef::lend)
     }
 
     fn drop_node(&mut self, at: usize) {
-        let link = self.links.remove(at).expect("callers name a node");
-        self.len -= link.node.live as usize;
-        self.node_bytes -= bytes_of(&link.node);
-        self.entry_bytes -= link.node.entry_bytes();
-        if self.links.len() * 4 < self.links.capacity() {
-            self.links.shrink_to(self.links.len() * 2);
+        self.links.remove(at);
+    }
+
+    fn close(&mut self, at: usize) {
+        if !self.node(at).is_closed() {
+            self.edit(at, StreamNode::close);
         }
     }
 
     /// Changes a node, copying it if it is shared.
     fn edit<R>(&mut self, at: usize, change: impl FnOnce(&mut StreamNode) -> R) -> R {
-        let NodeLink { node, held, .. } = &mut self.links[at];
-        *held = 0;
-        let before = bytes_of(node);
-        let node = Arc::make_mut(node);
-        self.entry_bytes -= node.entry_bytes();
-        let result = change(node);
-        self.entry_bytes += node.entry_bytes();
-        self.node_bytes = self.node_bytes - before + bytes_of(node);
-        result
+        self.links.edit(at, |link| {
+            let node = Shared::make_mut(&mut link.node);
+            let result = change(node);
+            (link.live, link.mark) = (node.live, UNMARKED);
+            result
+        })
     }
 
     /// Moves the node with this number; returns whether there are more.
     pub(super) fn defragment(&mut self, piece: usize, mover: &mut Mover<'_>) -> bool {
-        let link = self.links.get_mut(piece);
-        if let Some(node) = link.and_then(|link| Arc::get_mut(&mut link.node)) {
+        if piece < self.links.len()
+            && let Some(link) = self.links.unshared_mut(piece)
+            && let Some(node) = Shared::get_mut(&mut link.node)
+        {
             node.defragment(mover);
         }
         piece + 1 < self.links.len()
     }
 }
 
-/// A position among the nodes, for comparing two versions of a log.
-pub(super) struct NodeCursor<'a>(&'a Log, &'a mut usize);
+/// A position among the nodes and its end, for comparing two versions of a log.
+struct NodeCursor<'a>(&'a Log, &'a mut usize, usize);
 
 impl<'a> DiffCursor for NodeCursor<'a> {
-    type Item = (StreamId, &'a StreamNode);
+    type Item = &'a StreamNode;
 
     fn item(&mut self) -> Option<Self::Item> {
-        let link = self.0.links.get(*self.1)?;
-        Some((link.first, &link.node))
+        let (log, at) = (self.0, *self.1);
+        (at < self.2).then(|| log.node(at))
     }
 
     fn advance(&mut self) {
         *self.1 += 1;
     }
 
-    fn pass_shared(&mut self, other: &mut Self) -> bool {
-        let is_shared = std::ptr::eq(self.0.node(*self.1), other.0.node(*other.1));
-        if is_shared {
-            self.advance();
-            other.advance();
-        }
-        is_shared
-    }
-
     fn order(one: Self::Item, other: Self::Item) -> Ordering {
-        one.0.cmp(&other.0)
+        one.first.cmp(&other.first)
     }
-}
-
-/// Returns the memory used by a node in bytes, including the two counters that precede it.
-fn bytes_of(node: &StreamNode) -> usize {
-    2 * size_of::<usize>() + size_of::<StreamNode>() + node.heap_bytes()
 }

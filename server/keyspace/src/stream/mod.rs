@@ -1,7 +1,7 @@
 //! Streams: logs of entries, each with an ID and name-value pairs, and the consumer groups that
 //! read them.
 //!
-//! Entries are stored in nodes of about a hundred (`node`), which form a deque (`log`); the
+//! Entries are stored in nodes of about a hundred (`node`), which form a tree (`log`); the
 //! deliveries of a group are stored in maps by ID (`group`, `id_map`). Clones share the pieces of
 //! all of these. A stream still exists after its last entry was removed, as it keeps its last ID
 //! and its groups.
@@ -12,6 +12,7 @@
 mod bytes;
 mod diff;
 mod group;
+mod groups;
 mod id;
 mod id_map;
 mod log;
@@ -23,15 +24,18 @@ mod references;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::mem::size_of;
 use std::sync::Arc;
+
+use bailiwick_tree::Shared;
 
 use super::defrag::Mover;
 use super::elements::{Elements, Restore};
 use super::layout::{Layout, Thresholds};
 use super::packed::Parts;
 use super::shift::TimeShift;
+use groups::GroupTotals;
+use id_map::IdMap;
 use log::Log;
 
 pub use group::{Consumer, Group, Pending, Slot};
@@ -41,15 +45,12 @@ pub use node::{Pairs, StreamEntry};
 pub use producers::{ProducerLimits, ProducerRecord, Producers, ProducersHead};
 pub use references::{References, Trimmed};
 
-/// Estimated memory for a group's name, without its bytes.
-const NAME_BYTES: usize = 32;
-
 /// Number that identifies the only representation in a checkpoint.
 const REPRESENTATION: u8 = 0;
 
 /// A log of entries with consumer groups.
 ///
-/// Invariants: every entry's ID is at most `last_id`; `group_bytes` is the sum over all groups.
+/// Invariants: every entry's ID is at most `last_id`; `totals` has the sums over all groups.
 #[derive(Clone, Default)]
 pub struct Stream {
     body: Box<Body>,
@@ -61,8 +62,8 @@ struct Body {
     last_id: StreamId,
     max_deleted_id: StreamId,
     entries_added: u64,
-    groups: BTreeMap<Box<[u8]>, Arc<Group>>,
-    group_bytes: usize,
+    groups: IdMap<Shared<Group>, Arc<[u8]>>,
+    totals: GroupTotals,
     producers: Option<Box<Producers>>,
 }
 
@@ -166,10 +167,10 @@ impl Stream {
     ) {
         assert!(id >= self.top_id(), "{id} before {}", self.top_id());
         if id < self.body.last_id {
-            let names: Vec<_> = self.body.groups.keys().cloned().collect();
-            for name in names {
-                self.edit_group(&name, |group, _| group.reindex_from(id));
-            }
+            self.edit_groups(
+                |group| group.pending_ends().is_some_and(|(_, last)| last >= id),
+                |group| group.reindex_from(id),
+            );
         }
         self.body.last_id = id;
         self.body.entries_added = entries_added.unwrap_or(self.body.entries_added);
@@ -204,73 +205,12 @@ impl Stream {
         (self.body.log.node_count(), radix::node_count(ids))
     }
 
-    /// Returns all groups by name.
-    pub fn groups(&self) -> impl ExactSizeIterator<Item = (&[u8], &Group)> {
-        let groups = self.body.groups.iter();
-        groups.map(|(name, group)| (&**name, &**group))
-    }
-
-    /// Returns the group with this name.
-    #[must_use]
-    pub fn group(&self, name: &[u8]) -> Option<&Group> {
-        self.body.groups.get(name).map(|group| &**group)
-    }
-
-    /// Adds a group; false if the name exists already.
-    pub fn add_group(&mut self, name: &[u8], group: Group) -> bool {
-        if self.body.groups.contains_key(name) {
-            return false;
-        }
-        self.body.group_bytes += group_bytes(name, &group);
-        self.body.groups.insert(name.into(), Arc::new(group));
-        true
-    }
-
-    /// Removes a group; false if the name does not exist.
-    pub fn remove_group(&mut self, name: &[u8]) -> bool {
-        let Some(group) = self.body.groups.remove(name) else {
-            return false;
-        };
-        self.body.group_bytes -= group_bytes(name, &group);
-        self.body.log.unhold_all();
-        true
-    }
-
     /// Shifts the times of all groups and producers.
     pub(crate) fn shift_times(&mut self, shift: TimeShift) {
         if let Some(producers) = &mut self.body.producers {
             producers.shift_times(shift);
         }
-        let names: Vec<_> = self.body.groups.keys().cloned().collect();
-        for name in names {
-            self.edit_group(&name, |group, _| group.shift_times(shift));
-        }
-    }
-
-    /// Changes a group; `None` if the name does not exist. The entries can be read at the same
-    /// time.
-    pub fn edit_group<R>(
-        &mut self,
-        name: &[u8],
-        change: impl FnOnce(&mut Group, &Entries<'_>) -> R,
-    ) -> Option<R> {
-        let body = &mut *self.body;
-        let group = body.groups.get_mut(name)?;
-        let before = group_bytes(name, group);
-        let group = Arc::make_mut(group);
-        let entries = Entries {
-            log: &body.log,
-            max_deleted_id: body.max_deleted_id,
-            last_id: body.last_id,
-            entries_added: body.entries_added,
-        };
-        group.released = body.log.has_held().then(Vec::new);
-        let result = change(group, &entries);
-        for id in group.released.take().unwrap_or_default() {
-            body.log.unhold(id);
-        }
-        body.group_bytes = body.group_bytes - before + group_bytes(name, group);
-        Some(result)
+        self.edit_groups(|_| true, |group| group.shift_times(shift));
     }
 
     /// Returns the idempotent producers; `None` if the stream never had any, nor limits for them.
@@ -323,11 +263,13 @@ impl Stream {
     pub(crate) fn check_invariants(&self) {
         self.body.log.check_invariants();
         assert!(self.top_id() <= self.last_id());
-        let bytes = self.groups().map(|(name, group)| {
+        self.body.groups.check_invariants();
+        let mut totals = GroupTotals::default();
+        for (name, group) in self.groups() {
             group.check_invariants();
-            group_bytes(name, group)
-        });
-        assert_eq!(self.body.group_bytes, bytes.sum::<usize>());
+            totals.include(name, group);
+        }
+        assert_eq!(self.body.totals, totals);
     }
 
     /// Moves the piece with this number; returns whether there are more.
@@ -428,11 +370,6 @@ impl<'a> Entries<'a> {
     }
 }
 
-/// Returns the memory used by a group and its name in bytes.
-fn group_bytes(name: &[u8], group: &Group) -> usize {
-    name.len() + NAME_BYTES + group.heap_bytes()
-}
-
 impl Elements for Stream {
     /// Returns the number of pieces, as for a checkpoint, because these also contain everything
     /// besides entries.
@@ -450,7 +387,16 @@ impl Elements for Stream {
 
     fn heap_bytes(&self) -> usize {
         let producers = self.producers().map_or(0, Producers::heap_bytes);
-        size_of::<Body>() + self.body.log.heap_bytes() + self.body.group_bytes + producers
+        let groups = self.body.groups.heap_bytes() + self.body.totals.heap_bytes;
+        size_of::<Body>() + self.body.log.heap_bytes() + groups + producers
+    }
+
+    fn least_bytes(&self) -> usize {
+        let producers = self.producers().map_or(0, |it| it.name_bytes);
+        self.body.log.entry_bytes()
+            + self.body.totals.name_bytes
+            + self.body.totals.parts
+            + producers
     }
 
     fn representation(&self) -> u8 {

@@ -126,6 +126,11 @@ impl StreamNode {
         self.bytes.shrink_to_fit();
     }
 
+    /// Whether [`StreamNode::close`] would release nothing.
+    pub(super) fn is_closed(&self) -> bool {
+        self.bytes.len() == self.bytes.capacity()
+    }
+
     /// The entries in order.
     pub(super) fn entries(&self) -> NodeEntries<'_> {
         NodeEntries {

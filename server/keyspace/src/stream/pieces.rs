@@ -36,9 +36,8 @@ const RECORDS: usize = 256;
 impl Stream {
     /// Number of pieces.
     pub(super) fn piece_count(&self) -> usize {
-        let groups = self.groups().map(|(_, group)| group_pieces(group));
         let records = self.producers().map_or(0, |it| it.records.len());
-        1 + self.body.log.node_count() + groups.sum::<usize>() + records.div_ceil(RECORDS)
+        1 + self.body.log.node_count() + self.body.totals.pieces + records.div_ceil(RECORDS)
     }
 
     /// Calls `visit` with up to `count` pieces, starting at number `from`.
@@ -61,6 +60,9 @@ impl Stream {
         }
         let mut first = 1 + nodes;
         for (name, group) in self.groups() {
+            if numbers.is_empty() {
+                return;
+            }
             let end = first + group_pieces(group);
             let mut places = None;
             while (first..end).contains(&numbers.start)
@@ -134,7 +136,7 @@ impl Stream {
     }
 }
 
-fn group_pieces(group: &Group) -> usize {
+pub(super) fn group_pieces(group: &Group) -> usize {
     1 + group.pending_len().div_ceil(DELIVERIES)
 }
 
@@ -166,7 +168,7 @@ fn consumer_places(group: &Group) -> HashMap<Slot, u64> {
 }
 
 fn put_deliveries(out: &mut Vec<u8>, group: &Group, from: usize, places: &HashMap<Slot, u64>) {
-    for (id, pending) in group.pending_skip(from).take(DELIVERIES) {
+    for (id, pending) in group.pending_map().skip(from).take(DELIVERIES) {
         put_id(out, id);
         put_number(out, places[&pending.consumer]);
         put_signed(out, pending.delivered_ms);

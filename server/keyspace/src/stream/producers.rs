@@ -131,8 +131,8 @@ impl ProducerRecord {
         }
     }
 
-    fn heap_bytes(&self) -> usize {
-        4 * size_of::<usize>() + size_of::<Self>() + self.producer.len() + self.message.len()
+    fn name_bytes(&self) -> usize {
+        self.producer.len() + self.message.len()
     }
 }
 
@@ -145,7 +145,7 @@ pub(super) struct ProducerKey {
 
 /// The idempotent producers of a stream. The indexes have digests in place of names.
 ///
-/// Invariant: the indexes and `record_bytes` follow from `records`.
+/// Invariant: the indexes and `name_bytes` follow from `records`.
 #[derive(Clone, Debug, Default)]
 pub struct Producers {
     pub head: ProducersHead,
@@ -156,7 +156,8 @@ pub struct Producers {
     by_age: IdMap<(), (i64, ProducerKey)>,
     /// Number of records of each producer that has any.
     counts: IdMap<u64, u128>,
-    record_bytes: usize,
+    /// The length of the producers and messages of all records.
+    pub(super) name_bytes: usize,
 }
 
 impl Producers {
@@ -262,7 +263,7 @@ impl Producers {
         self.by_age.insert((record.since_ms, key), ());
         self.counts
             .insert(producer, self.counts.get(producer).unwrap_or(0) + 1);
-        self.record_bytes += record.heap_bytes();
+        self.name_bytes += record.name_bytes();
         self.records.insert(key, Arc::new(record));
     }
 
@@ -276,7 +277,7 @@ impl Producers {
         self.by_producer.remove((producer, key));
         self.by_age.remove((record.since_ms, key));
         count_down(&mut self.counts, producer);
-        self.record_bytes -= record.heap_bytes();
+        self.name_bytes -= record.name_bytes();
         true
     }
 
@@ -287,7 +288,8 @@ impl Producers {
             + self.by_producer.heap_bytes()
             + self.by_age.heap_bytes()
             + self.counts.heap_bytes()
-            + self.record_bytes
+            + self.records.len() * (4 * size_of::<usize>() + size_of::<ProducerRecord>())
+            + self.name_bytes
     }
 }
 

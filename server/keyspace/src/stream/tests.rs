@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
+use super::node::StreamNode;
 use super::*;
+use crate::codec::Reader;
+use crate::patch::{DiffProgress, PatchStep, PatchWriter, Patchable};
 
 type Fields = Vec<(Vec<u8>, Vec<u8>)>;
 type Model = BTreeMap<StreamId, Fields>;
@@ -192,6 +195,127 @@ fn whole_nodes_are_removed_where_redis_would() {
     assert_eq!(stream.trim(trim(Kept::From(id(450, 0)), 0)), 100);
     assert_eq!((stream.len(), stream.first_id()), (600, id(401, 0)));
     stream.check_invariants();
+}
+
+/// Returns a stream of 700 nodes with two, one or no entries.
+fn deep() -> Stream {
+    let mut stream = Stream::default();
+    for ms in 1..=700 {
+        let mut node = StreamNode::new(id(ms, 0), &[(b"a", b"1")]);
+        node.append(id(ms, 1), &[(b"a", b"1")]);
+        node.remove_front(|at| at.seq < ms % 4);
+        stream.body.log.push(node);
+    }
+    stream.set_last_id(id(700, 1), None, None);
+    stream
+}
+
+#[test]
+fn a_long_trim_ends_where_one_node_after_another_would() {
+    let whole = deep();
+    let numbers = (0..6).chain(300..306).chain(522..527).chain(698..702);
+    for kept in numbers.flat_map(|at| [Kept::Latest(at), Kept::From(id(at, at % 3))]) {
+        for limit in [0, 1, 99, 100, 101, 525, u64::MAX] {
+            let (mut nodes, mut removed) = (700, 0);
+            for node in (0..700).map(|at| whole.body.log.node(at)) {
+                let (len, live) = (whole.len() as u64 - removed, u64::from(node.live));
+                let stays = match kept {
+                    Kept::Latest(kept) => len <= kept || len - live < kept,
+                    Kept::From(first) => node.last >= first,
+                };
+                if stays || limit > 0 && removed + live > limit {
+                    break;
+                }
+                (nodes, removed) = (nodes - 1, removed + live);
+            }
+            let mut stream = whole.clone();
+            let trim = Trim {
+                kept,
+                whole_nodes: true,
+                limit,
+            };
+            assert_eq!(stream.trim(trim), removed, "{trim:?}");
+            assert_eq!(stream.body.log.node_count(), nodes, "{trim:?}");
+            stream.check_invariants();
+        }
+    }
+    assert_eq!(whole, deep());
+}
+
+#[test]
+fn entries_within_a_size_are_counted_across_empty_nodes() {
+    let log = deep().body.log;
+    let each = log.entry_bytes() / log.len();
+    for bytes in 0..log.entry_bytes() + 20 {
+        assert_eq!(log.latest_within(bytes), log.len().min(bytes / each));
+    }
+}
+
+#[test]
+fn a_huge_node_and_a_group_stay_shared_while_they_do_not_change() {
+    let mut old = Stream::default();
+    append(&mut old, id(1, 0), &[(&[b'n'; 9000], b"v")]);
+    old.add_group(b"g", Group::new(id(0, 0), None));
+    let mut new = old.clone();
+    append(&mut new, id(2, 0), &[(b"a", b"1")]);
+    new.trim(Trim {
+        kept: Kept::From(id(1, 0)),
+        whole_nodes: false,
+        limit: 0,
+    });
+    new.set_last_id(id(9, 0), None, None);
+    new.set_last_id(id(2, 0), None, None);
+    assert!(std::ptr::eq(old.body.log.node(0), new.body.log.node(0)));
+    assert!(std::ptr::eq(
+        old.group(b"g").unwrap(),
+        new.group(b"g").unwrap()
+    ));
+}
+
+/// Applies the steps from `old` to `new` to a clone, and returns the number of small patches.
+fn patches_between(old: &Stream, new: &Stream) -> usize {
+    let (mut copy, mut progress) = (old.clone(), DiffProgress::default());
+    let (mut patches, mut is_done) = (0, false);
+    while !is_done {
+        let mut out = PatchWriter::new(100);
+        is_done = new.diff(old, &mut progress, &mut out);
+        let steps = out.take_steps();
+        let mut reader = Reader::new(&steps);
+        while let Some(step) = PatchStep::take(&mut reader) {
+            assert!(copy.apply(step), "{step:?}");
+        }
+        patches += 1;
+    }
+    copy.check_invariants();
+    assert_eq!(&copy, new);
+    patches
+}
+
+#[test]
+fn a_difference_passes_shared_nodes_groups_and_consumers() {
+    let (mut old, mut group) = (deep(), Group::new(id(0, 0), None));
+    for number in 0..1500u64 {
+        let name = number.to_string().into_bytes();
+        old.add_group(&name, Group::new(id(0, 0), None));
+        let pending = Pending {
+            consumer: group.see_consumer(&name, 0),
+            delivered_ms: 0,
+            deliveries: 1,
+        };
+        group.set_pending(id(number, 0), pending);
+    }
+    old.add_group(b"5g", group);
+    let mut new = old.clone();
+    assert!(new.delete(id(400, 0)) && new.remove_group(b"700"));
+    new.edit_group(b"5g", |group, _| {
+        group.remove_consumer(b"800");
+        group.see_consumer(b"in its slot", 1);
+        group.see_consumer(b"800", 2);
+        group.remove_consumer(b"90");
+    });
+    assert!(patches_between(&Stream::default(), &old) > 1000);
+    assert!(patches_between(&old, &new) < 25);
+    assert!(patches_between(&new, &old) < 25);
 }
 
 #[derive(Clone, Debug)]

@@ -2,7 +2,7 @@
 
 use super::Table;
 use crate::defrag::{DefragCursor, DefragStep, Mover};
-use crate::{Entry, Segment, SharedSegment};
+use crate::{Entry, SharedSegment};
 
 impl Table {
     /// Walks on from the cursor's segment; `Done` at the end of this table. `resized` gets the
@@ -30,6 +30,9 @@ impl Table {
                     if entry.memory_bytes() != before {
                         resized(entry, booked);
                     }
+                    if has_more {
+                        mover.count_piece();
+                    }
                     cursor.piece += 1;
                 }
                 (cursor.entry, cursor.piece) = (cursor.entry + 1, 0);
@@ -38,10 +41,5 @@ impl Table {
             (cursor.segment, cursor.entry, cursor.piece) = (cursor.segment + 1, 0, 0);
         }
         DefragStep::Done
-    }
-
-    /// Returns the segment with this number, unless it is shared. Its keys must stay the same.
-    pub(crate) fn unshared_segment(&mut self, number: usize) -> Option<&mut Segment> {
-        SharedSegment::get_mut(self.segments.get_mut(number)?)
     }
 }

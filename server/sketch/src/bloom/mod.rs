@@ -7,6 +7,8 @@ mod layer;
 mod stored;
 mod valkey;
 
+use bailiwick_tree::Item;
+
 pub use layer::Layer;
 pub use valkey::ValkeyOptions;
 
@@ -14,6 +16,7 @@ use crate::format::Stored;
 use crate::murmur::{FACTOR_64, hash32, hash64};
 use crate::pages::Pages;
 use crate::room::{Refusal, Room, require};
+use crate::row::Row;
 
 /// Sizes are not rounded up to powers of two. Only old dumps lack this flag and the next.
 const EXACT_SIZES: u32 = 1;
@@ -52,16 +55,42 @@ impl Default for BloomOptions {
     }
 }
 
+/// A layer and its bits.
+#[derive(Clone, Debug)]
+pub(crate) struct FilledLayer {
+    layer: Layer,
+    array: Pages,
+}
+
+impl Item for FilledLayer {
+    type Key = ();
+    const IS_ARRAY: bool = true;
+
+    #[inline]
+    fn key(&self) -> &() {
+        &()
+    }
+
+    /// Memory is counted by the lengths of arrays.
+    #[inline]
+    fn heap_bytes(&self) -> usize {
+        0
+    }
+
+    fn identity(&self) -> usize {
+        std::ptr::from_ref(self).addr()
+    }
+}
+
 /// A set that may hold items which were never added.
 ///
-/// Invariant: `1 <= layers.len() == arrays.len() <= MAX_LAYERS`.
+/// Invariant: `1 <= layers.len() <= MAX_LAYERS`.
 #[derive(Clone, Debug)]
 pub struct Bloom {
     flags: u32,
     expansion: u32,
     valkey: Option<Box<ValkeyOptions>>,
-    layers: Box<[Layer]>,
-    arrays: Vec<Pages>,
+    layers: Row<FilledLayer>,
 }
 
 impl Bloom {
@@ -91,40 +120,42 @@ impl Bloom {
         if self.has_bits(hashes) {
             return Ok(false);
         }
-        let newest = self.layers[self.layers.len() - 1];
+        let newest = self.layers.at(self.layers.len() - 1).layer;
         if newest.items >= newest.capacity {
             let expansion = self.expansion().ok_or(Refusal::Full)?;
             let capacity = newest.capacity.saturating_mul(expansion.into());
             let tightening = self.valkey.as_ref().map_or(0.5, |it| it.tightening);
             self.grow(capacity, newest.error_rate * tightening, room)?;
         }
-        let last = self.layers.len() - 1;
-        for (at, mask) in self.layers[last].positions(hashes, self.is_valkey()) {
-            let [byte] = self.arrays[last].cell(at);
-            if byte & mask == 0 {
-                self.arrays[last].set_cell(at, [byte | mask]);
+        let (last, is_valkey) = (self.layers.len() - 1, self.is_valkey());
+        self.layers.edit(last, |FilledLayer { layer, array }| {
+            for (at, mask) in layer.positions(hashes, is_valkey) {
+                let [byte] = array.cell(at);
+                if byte & mask == 0 {
+                    array.set_cell(at, [byte | mask]);
+                }
             }
-        }
-        self.layers[last].items += 1;
+            layer.items += 1;
+        });
         Ok(true)
     }
 
     /// Returns the layers, the oldest first.
-    #[must_use]
-    pub fn layers(&self) -> &[Layer] {
-        &self.layers
+    #[inline]
+    pub fn layers(&self) -> impl ExactSizeIterator<Item = &Layer> {
+        self.layers.iter().map(|it| &it.layer)
     }
 
     /// Returns the number of additions that have set a bit.
     #[must_use]
     pub fn items(&self) -> u64 {
-        self.layers.iter().map(|layer| layer.items).sum()
+        self.layers().map(|layer| layer.items).sum()
     }
 
     /// Returns the number of items that fit without a further layer.
     #[must_use]
     pub fn capacity(&self) -> u64 {
-        self.layers.iter().map(|layer| layer.capacity).sum()
+        self.layers().map(|layer| layer.capacity).sum()
     }
 
     /// Returns [`BloomOptions::expansion`] if the filter scales.
@@ -149,8 +180,7 @@ impl Bloom {
             flags,
             expansion,
             valkey: None,
-            layers: Box::default(),
-            arrays: Vec::with_capacity(1),
+            layers: Row::default(),
         })
     }
 
@@ -165,8 +195,8 @@ impl Bloom {
     fn push(&mut self, layer: Layer, room: &mut Room) -> Result<(), Refusal> {
         require(layer.is_valid(self.is_valkey()) && self.layers.len() < MAX_LAYERS)?;
         let bytes = room.take(self.array_bytes(), layer.bits / 8)?;
-        self.layers = [&self.layers[..], &[layer]].concat().into();
-        self.arrays.push(Pages::zeroed(bytes));
+        let array = Pages::zeroed(bytes);
+        self.layers.push(FilledLayer { layer, array });
         Ok(())
     }
 
@@ -184,8 +214,8 @@ impl Bloom {
 
     fn has_bits(&self, hashes: [u64; 2]) -> bool {
         // The newest layer is the largest.
-        let mut layers = self.layers.iter().zip(&self.arrays).rev();
-        layers.any(|(layer, array)| {
+        let mut layers = self.layers.iter().rev();
+        layers.any(|FilledLayer { layer, array }| {
             let mut positions = layer.positions(hashes, self.is_valkey());
             positions.all(|(at, mask)| array.cell::<1>(at)[0] & mask != 0)
         })

@@ -1,6 +1,6 @@
 //! The formats of a Bloom filter. Its header is the first chunk of `BF.SCANDUMP`.
 
-use super::{Bloom, BloomOptions, Layer, VALKEY, ValkeyOptions};
+use super::{Bloom, BloomOptions, FilledLayer, Layer, VALKEY, ValkeyOptions};
 use crate::format::{Fields, PartSink, PartSource, Stored, load_array, narrow, words};
 use crate::pages::Pages;
 use crate::room::{Refusal, Room, require};
@@ -31,7 +31,7 @@ impl Stored for Bloom {
         if let Some(valkey) = &self.valkey {
             valkey.put(&mut out);
         }
-        for layer in &self.layers {
+        for layer in self.layers() {
             out.extend(words(&[layer.bits / 8, layer.bits, layer.items]));
             out.extend(layer.error_rate.to_le_bytes());
             out.extend(layer.bits_per_item.to_le_bytes());
@@ -69,12 +69,18 @@ impl Stored for Bloom {
         Ok(bloom)
     }
 
-    fn arrays(&self) -> &[Pages] {
-        &self.arrays
+    #[inline]
+    fn array_count(&self) -> usize {
+        self.layers.len()
     }
 
-    fn arrays_mut(&mut self) -> &mut [Pages] {
-        &mut self.arrays
+    #[inline]
+    fn array(&self, number: usize) -> &Pages {
+        &self.layers.at(number).array
+    }
+
+    fn edit_array<R>(&mut self, number: usize, change: impl FnOnce(&mut Pages) -> R) -> R {
+        self.layers.edit(number, |it| change(&mut it.array))
     }
 
     fn save(&self, out: &mut dyn PartSink) {
@@ -85,7 +91,7 @@ impl Stored for Bloom {
         out.unsigned(self.layers.len() as u64);
         out.unsigned(self.flags.into());
         out.unsigned(self.expansion.into());
-        for (layer, array) in self.layers.iter().zip(&self.arrays) {
+        for FilledLayer { layer, array } in self.layers.iter() {
             out.unsigned(layer.capacity);
             out.double(layer.error_rate);
             out.unsigned(layer.hashes.into());
@@ -110,9 +116,11 @@ impl Stored for Bloom {
         let mut bloom = Self::without_layers(flags, expansion)?;
         for number in 0..layers {
             bloom.push(load_layer(version, parts)?, &mut Room::unlimited())?;
-            load_array(&mut bloom.arrays[number], parts)?;
-            bloom.layers[number].items = parts.unsigned()?;
-            require(bloom.layers[number].is_valid(false))?;
+            bloom.layers.edit(number, |FilledLayer { layer, array }| {
+                load_array(array, parts)?;
+                layer.items = parts.unsigned()?;
+                require(layer.is_valid(false))
+            })?;
         }
         require(layers > 0 && items == bloom.items())?;
         Ok(bloom)

@@ -12,8 +12,8 @@ use std::hash::Hasher;
 
 use siphasher::sip::SipHasher13;
 
-use super::{Bloom, BloomOptions, FIXED, Layer, VALKEY, WIDE_HASHES};
-use crate::format::{Fields, PartSink, PartSource, narrow};
+use super::{Bloom, BloomOptions, FIXED, FilledLayer, Layer, VALKEY, WIDE_HASHES};
+use crate::format::{Fields, PartSink, PartSource, Stored, narrow};
 use crate::room::{MAX_BYTES, Refusal, Room, require};
 
 const BITMAP_VERSION: u8 = 1;
@@ -134,10 +134,10 @@ impl Bloom {
     pub(super) fn save_valkey(&self, valkey: &ValkeyOptions, out: &mut dyn PartSink) {
         out.unsigned(self.layers.len() as u64);
         out.unsigned(self.expansion.into());
-        out.double(self.layers[0].error_rate);
+        out.double(self.layers.at(0).layer.error_rate);
         out.double(valkey.tightening);
         out.unsigned((valkey.seed != BUILT_IN_SEED).into());
-        for (number, (layer, array)) in self.layers.iter().zip(&self.arrays).enumerate() {
+        for (number, FilledLayer { layer, array }) in self.layers.iter().enumerate() {
             out.unsigned(layer.capacity);
             if number + 1 == self.layers.len() {
                 out.unsigned(layer.items);
@@ -188,7 +188,7 @@ impl Bloom {
                 exponent: 0,
             };
             bloom.push(layer, &mut Room::unlimited())?;
-            bloom.arrays[number].write(0, fields.0);
+            bloom.edit_array(number, |array| array.write(0, fields.0));
             error_rate *= tightening;
         }
         bloom.valkey = Some(Box::new(valkey));

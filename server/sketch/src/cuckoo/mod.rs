@@ -10,6 +10,7 @@ mod stored;
 use crate::format::Stored;
 use crate::pages::{PAGE_BYTES, Pages};
 use crate::room::{Refusal, Room, require};
+use crate::row::Row;
 use probe::{FREE, Probe};
 
 /// Every look-up visits every table.
@@ -47,7 +48,7 @@ pub struct Cuckoo {
     buckets: u64,
     items: u64,
     removals: u64,
-    tables: Vec<Pages>,
+    tables: Row<Pages>,
 }
 
 impl Cuckoo {
@@ -85,12 +86,13 @@ impl Cuckoo {
     /// Adds an item once more. A refusal changes nothing.
     pub fn add(&mut self, item: &[u8], room: &mut Room) -> Result<(), Refusal> {
         let probe = Probe::of(item, self.options.bucket_slots);
-        let last = self.tables.len() - 1;
-        let is_placed = self.tables.iter_mut().rev().any(|table| probe.place(table))
-            || probe.displace(&mut self.tables[last], self.options.max_iterations);
+        let (count, rounds) = (self.tables.len(), self.options.max_iterations);
+        let tables = &mut self.tables;
+        let is_placed = (0..count).rev().any(|it| probe.place(tables, it))
+            || tables.edit(count - 1, |table| probe.displace(table, rounds));
         if !is_placed {
             self.grow(room)?;
-            probe.place(&mut self.tables[last + 1]);
+            probe.place(&mut self.tables, count);
         }
         self.items = self.items.wrapping_add(1);
         Ok(())
@@ -99,12 +101,8 @@ impl Cuckoo {
     /// Removes an item once; false if it is not there.
     pub fn remove(&mut self, item: &[u8]) -> bool {
         let probe = Probe::of(item, self.options.bucket_slots);
-        if !self
-            .tables
-            .iter_mut()
-            .rev()
-            .any(|table| probe.remove(table))
-        {
+        let mut numbers = (0..self.tables.len()).rev();
+        if !numbers.any(|it| probe.remove(&mut self.tables, it)) {
             return false;
         }
         // Loaded chunks can disagree with their header.
@@ -122,7 +120,7 @@ impl Cuckoo {
         let mut slots_left = COMPACTION_SLOTS;
         for number in (1..self.tables.len()).rev() {
             match self.drain(number, &mut slots_left) {
-                Some(true) if number + 1 == self.tables.len() => self.tables.truncate(number),
+                Some(true) if number + 1 == self.tables.len() => self.tables.remove_last(),
                 Some(_) if is_thorough => {}
                 _ => break,
             }
@@ -167,14 +165,14 @@ impl Cuckoo {
             buckets,
             items: 0,
             removals: 0,
-            tables: Vec::with_capacity(1),
+            tables: Row::default(),
         };
         (0..count).try_for_each(|_| filter.grow(room))?;
         Ok(filter)
     }
 
     fn grow(&mut self, room: &mut Room) -> Result<(), Refusal> {
-        let slots = match self.tables.last() {
+        let slots = match self.tables.iter().next_back() {
             None => self
                 .buckets
                 .saturating_mul(self.options.bucket_slots.into()),
@@ -189,17 +187,17 @@ impl Cuckoo {
 
     /// Moves what it can out of a table. Returns whether that was all; `None` if it gave up.
     fn drain(&mut self, number: usize, slots_left: &mut usize) -> Option<bool> {
-        let (table, older) = self.tables[..=number].split_last_mut()?;
+        let tables = &mut self.tables;
         let bucket_slots = self.options.bucket_slots;
         let mut is_empty = true;
-        for page in 0..table.page_count() {
-            let held = table.sparse_page(page).to_vec();
+        for page in 0..tables.at(number).page_count() {
+            let held = tables.at(number).sparse_page(page).to_vec();
             *slots_left = slots_left.checked_sub(held.len())?;
             for (slot, fingerprint) in (page * PAGE_BYTES..).zip(held).filter(|it| it.1 != FREE) {
                 *slots_left = slots_left.checked_sub(2 * usize::from(bucket_slots) * number)?;
                 let probe = Probe::at(slot, fingerprint, bucket_slots);
-                match older.iter_mut().any(|table| probe.place(table)) {
-                    true => table.set_cell(slot, [FREE]),
+                match (0..number).any(|older| probe.place(tables, older)) {
+                    true => tables.edit(number, |table| table.set_cell(slot, [FREE])),
                     false => is_empty = false,
                 }
             }

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use crate::murmur::{FACTOR_32, hash64};
 use crate::pages::Pages;
+use crate::row::Row;
 
 /// The content of a slot without a fingerprint.
 pub(super) const FREE: u8 = 0;
@@ -51,12 +52,12 @@ impl Probe {
     }
 
     /// Takes a free slot, if there is one.
-    pub(super) fn place(self, table: &mut Pages) -> bool {
-        self.replace(table, FREE, self.fingerprint)
+    pub(super) fn place(self, tables: &mut Row<Pages>, number: usize) -> bool {
+        self.replace(tables, number, FREE, self.fingerprint)
     }
 
-    pub(super) fn remove(self, table: &mut Pages) -> bool {
-        self.replace(table, self.fingerprint, FREE)
+    pub(super) fn remove(self, tables: &mut Row<Pages>, number: usize) -> bool {
+        self.replace(tables, number, self.fingerprint, FREE)
     }
 
     /// Takes the slot of a fingerprint, which does the same in its other bucket, until one finds a
@@ -85,9 +86,13 @@ impl Probe {
         }
     }
 
-    fn replace(self, table: &mut Pages, old: u8, new: u8) -> bool {
-        let slot = self.find(table, old);
-        slot.inspect(|&slot| table.set_cell(slot, [new])).is_some()
+    /// Looks first, so that a table which does not change stays shared.
+    fn replace(self, tables: &mut Row<Pages>, number: usize, old: u8, new: u8) -> bool {
+        let Some(slot) = self.find(tables.at(number), old) else {
+            return false;
+        };
+        tables.edit(number, |table| table.set_cell(slot, [new]));
+        true
     }
 
     fn other(self) -> Self {

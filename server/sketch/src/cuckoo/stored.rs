@@ -40,12 +40,18 @@ impl Stored for Cuckoo {
         })
     }
 
-    fn arrays(&self) -> &[Pages] {
-        &self.tables
+    #[inline]
+    fn array_count(&self) -> usize {
+        self.tables.len()
     }
 
-    fn arrays_mut(&mut self) -> &mut [Pages] {
-        &mut self.tables
+    #[inline]
+    fn array(&self, number: usize) -> &Pages {
+        self.tables.at(number)
+    }
+
+    fn edit_array<R>(&mut self, number: usize, change: impl FnOnce(&mut Pages) -> R) -> R {
+        self.tables.edit(number, change)
     }
 
     fn save(&self, out: &mut dyn PartSink) {
@@ -56,7 +62,7 @@ impl Stored for Cuckoo {
         out.unsigned(self.options.bucket_slots.into());
         out.unsigned(self.options.max_iterations.into());
         out.unsigned(self.options.expansion.into());
-        for table in &self.tables {
+        for table in self.tables.iter() {
             out.unsigned(buckets_of(table, self.options));
             out.array(table);
         }
@@ -72,9 +78,10 @@ impl Stored for Cuckoo {
             options.expansion = narrow(parts.unsigned()?)?;
         }
         let mut filter = Self::with_tables(tables, buckets, options, &mut Room::unlimited())?;
-        for table in &mut filter.tables {
+        for number in 0..filter.array_count() {
+            let table = filter.array(number);
             require(version < OPTIONS_SINCE || parts.unsigned()? == buckets_of(table, options))?;
-            load_array(table, parts)?;
+            filter.edit_array(number, |table| load_array(table, parts))?;
         }
         Ok(Self {
             items,

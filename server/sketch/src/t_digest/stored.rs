@@ -31,12 +31,18 @@ impl Stored for TDigest {
         digest.checked()
     }
 
-    fn arrays(&self) -> &[Pages] {
-        std::slice::from_ref(&self.nodes)
+    #[inline]
+    fn array_count(&self) -> usize {
+        1
     }
 
-    fn arrays_mut(&mut self) -> &mut [Pages] {
-        std::slice::from_mut(&mut self.nodes)
+    #[inline]
+    fn array(&self, _: usize) -> &Pages {
+        &self.nodes
+    }
+
+    fn edit_array<R>(&mut self, _: usize, change: impl FnOnce(&mut Pages) -> R) -> R {
+        change(&mut self.nodes)
     }
 
     fn save(&self, out: &mut dyn PartSink) {

@@ -32,12 +32,18 @@ impl Stored for TopK {
         Ok(top)
     }
 
-    fn arrays(&self) -> &[Pages] {
-        &self.arrays
+    #[inline]
+    fn array_count(&self) -> usize {
+        self.arrays.len()
     }
 
-    fn arrays_mut(&mut self) -> &mut [Pages] {
-        &mut self.arrays
+    #[inline]
+    fn array(&self, number: usize) -> &Pages {
+        &self.arrays[number]
+    }
+
+    fn edit_array<R>(&mut self, number: usize, change: impl FnOnce(&mut Pages) -> R) -> R {
+        change(&mut self.arrays[number])
     }
 
     fn save(&self, out: &mut dyn PartSink) {

@@ -101,7 +101,7 @@ impl Digest {
         match value {
             ValueRef::Int(number) => self.mix(itoa::Buffer::new().format(number).as_bytes()),
             ValueRef::String(bytes) => self.mix(bytes),
-            ValueRef::Object(ObjectRef::String(bytes)) => self.mix(bytes),
+            ValueRef::Object(ObjectRef::String(it)) => self.mix(&it.window(0..it.len())),
             ValueRef::Object(ObjectRef::Fenced(fenced)) => self.mix(&fenced.value),
             ValueRef::Object(ObjectRef::List(list)) => {
                 list.visit(0, list.len(), &mut |element| self.mix(element));

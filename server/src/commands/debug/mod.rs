@@ -256,7 +256,7 @@ fn serialized_len(value: ValueRef<'_>) -> usize {
     match value {
         ValueRef::Int(number) => of_number(number),
         ValueRef::String(bytes) => of_text(bytes),
-        ValueRef::Object(ObjectRef::String(bytes)) => of_text(bytes),
+        ValueRef::Object(ObjectRef::String(it)) => of_text(&it.window(0..it.len())),
         ValueRef::Object(ObjectRef::Fenced(fenced)) => of_text(&fenced.value),
         ValueRef::Object(object) => object.elements().map_or(0, |elements| {
             let mut len = 1;

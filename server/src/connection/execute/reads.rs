@@ -200,8 +200,7 @@ impl<'a> Reads<'a> {
             && at + 1 < requests.len()
             && let Some(view) = &self.view
         {
-            let first = command.likely_key_index();
-            self.prefetched = prefetch(&view.state, (database, first), (requests, buffer), at);
+            self.prefetched = prefetch(&view.state, (database, command), (requests, buffer), at);
         }
     }
 
@@ -286,7 +285,7 @@ impl<'a> Reads<'a> {
                 break;
             }
             if next >= self.prefetched {
-                self.prefetched = prefetch(state, (database, 1), (requests, buffer), next);
+                self.prefetched = prefetch(state, (database, command), (requests, buffer), next);
             }
             let handler = match command.handler {
                 Handler::Read(handler) => handler,
@@ -358,18 +357,24 @@ impl<'a> Reads<'a> {
     }
 }
 
-/// Prefetches the argument at `position` of the next requests from `at` on. Returns where they end.
+/// Prefetches what the next requests need, if they are like the one at `at`. Returns where they end.
 #[inline(never)]
 fn prefetch(
     state: &State,
-    (database, position): (usize, usize),
+    (database, command): (usize, CommandRef),
     (requests, buffer): (&Requests, &[u8]),
     at: usize,
 ) -> usize {
     let end = (at + LOOK_AHEAD).min(requests.len());
     let args = (at..end).map(|ahead| requests.args(ahead, buffer));
-    let keys = args.filter_map(|args| Some((database, args.get(position)?)));
+    let position = command.likely_key_index();
+    let keys = args
+        .clone()
+        .filter_map(|args| Some((database, args.get(position)?)));
     state.keyspace.prefetch(keys);
+    if end > at + 1 {
+        command.prefetch_elements(&state.keyspace, database, args);
+    }
     end
 }
 

@@ -101,13 +101,13 @@ fn setbit(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     };
     let (index, shift) = (offset / 8, 7 - offset % 8);
     ctx.claim_string(args.arg(1), index + 1)?;
-    let before = ctx.edit_string(args.arg(1), |bytes| {
-        let grows = bytes.len() <= index;
-        if grows {
-            bytes.resize(index + 1, 0);
+    let before = ctx.edit_bytes(args.arg(1), index..index + 1, |string| {
+        let grows = string.grow(index + 1);
+        let byte = string.view().byte(index);
+        let before = byte >> shift & 1;
+        if before != bit {
+            string.write(index, &[byte ^ (1 << shift)]);
         }
-        let before = bytes[index] >> shift & 1;
-        bytes[index] = bytes[index] & !(1 << shift) | bit << shift;
         (before, grows || before != bit)
     })?;
     out.integer(before.into());
@@ -116,9 +116,9 @@ fn setbit(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
 
 fn getbit(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let offset = offset(args.arg(2), None)?;
-    let byte = ctx.string(args.arg(1))?.map_or(0, |found| {
-        found.with_bytes(|bytes| bytes.get(offset / 8).copied().unwrap_or(0))
-    });
+    let byte = ctx
+        .string(args.arg(1))?
+        .map_or(0, |found| found.with_raw(|bytes| bytes.byte(offset / 8)));
     out.integer((byte >> (7 - offset % 8) & 1).into());
     Ok(())
 }
@@ -139,7 +139,7 @@ fn bitcount(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
         .filter(|(_, range)| !range.is_reversed())
         .and_then(|(found, range)| {
             let bits = range.bits(found.len())?;
-            Some(found.with_bytes(|bytes| count_ones(bytes, bits)))
+            Some(found.with_raw(|bytes| count_ones(bytes, bits)))
         });
     out.integer(count.unwrap_or(0) as i64);
     Ok(())
@@ -163,7 +163,7 @@ fn bitpos(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outco
         return Ok(());
     };
     let position = range.bits(found.len()).and_then(|bits| {
-        let position = found.with_bytes(|bytes| first_bit(bytes, bits, wanted));
+        let position = found.with_raw(|bytes| first_bit(bytes, bits, wanted));
         // If the range has no end, the zeros after the string count as well.
         let behind = (!wanted && args.len() <= 4).then_some(8 * found.len() as i64);
         position.map(|position| position as i64).or(behind)

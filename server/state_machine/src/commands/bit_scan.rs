@@ -2,8 +2,40 @@
 //!
 //! A part is given by its first and its last bit, both included, and is never empty.
 
-/// Returns the number of set bits from the first to the last of `bits` in `bytes`.
-pub(super) fn count_ones(bytes: &[u8], bits: (usize, usize)) -> u64 {
+use bailiwick_keyspace::RawString;
+
+/// Returns the number of set bits from the first to the last of `bits`.
+pub(super) fn count_ones(string: RawString<'_>, bits: (usize, usize)) -> u64 {
+    slices(string, bits)
+        .map(|(_, bytes, bits)| ones_in_slice(bytes, bits))
+        .sum()
+}
+
+/// Returns the first `wanted` bit from the first to the last of `bits`.
+pub(super) fn first_bit(
+    string: RawString<'_>,
+    bits: (usize, usize),
+    wanted: bool,
+) -> Option<usize> {
+    slices(string, bits)
+        .find_map(|(start, bytes, bits)| Some(start + first_in_slice(bytes, bits, wanted)?))
+}
+
+/// Returns the slices of a part: the bit at which each starts, its bytes, and the part within it.
+fn slices(
+    string: RawString<'_>,
+    (first, last): (usize, usize),
+) -> impl Iterator<Item = (usize, &[u8], (usize, usize))> {
+    let mut end = first / 8 * 8;
+    string.slices(first / 8..last / 8 + 1).map(move |bytes| {
+        let start = end;
+        end += 8 * bytes.len();
+        let bits = (first.saturating_sub(start), last.min(end - 1) - start);
+        (start, bytes, bits)
+    })
+}
+
+fn ones_in_slice(bytes: &[u8], bits: (usize, usize)) -> u64 {
     let (first, last) = (bits.0 / 8, bits.1 / 8);
     let ends: u32 = if first == last {
         (bytes[first] & mask(first, bits)).count_ones()
@@ -21,8 +53,7 @@ pub(super) fn count_ones(bytes: &[u8], bits: (usize, usize)) -> u64 {
     u64::from(ends) + words + rest
 }
 
-/// Returns the first `wanted` bit from the first to the last of `bits` in `bytes`.
-pub(super) fn first_bit(bytes: &[u8], bits: (usize, usize), wanted: bool) -> Option<usize> {
+fn first_in_slice(bytes: &[u8], bits: (usize, usize), wanted: bool) -> Option<usize> {
     // A byte without a wanted bit.
     let barren = if wanted { 0x00 } else { 0xff };
     let (first, last) = (bits.0 / 8, bits.1 / 8);
@@ -78,10 +109,10 @@ mod tests {
             let bit = |at: usize| bytes[at / 8] >> (7 - at % 8) & 1 == 1;
             let all = bits.0..=bits.1;
             let ones = all.clone().filter(|&at| bit(at)).count() as u64;
-            prop_assert_eq!(count_ones(&bytes, bits), ones);
+            prop_assert_eq!(count_ones(RawString::Flat(&bytes), bits), ones);
             for wanted in [false, true] {
                 let first = all.clone().find(|&at| bit(at) == wanted);
-                prop_assert_eq!(first_bit(&bytes, bits, wanted), first);
+                prop_assert_eq!(first_bit(RawString::Flat(&bytes), bits, wanted), first);
             }
         }
     }

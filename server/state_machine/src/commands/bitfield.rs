@@ -60,20 +60,25 @@ fn bitfield(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -
     ctx.peek_string(args.arg(1))?;
     check_string_len(end)?;
     ctx.claim_string(args.arg(1), end)?;
-    ctx.edit_string(args.arg(1), |bytes| {
-        let grows = bytes.len() < end;
-        if grows {
-            bytes.resize(end, 0);
-        }
+    ctx.edit_string(args.arg(1), |string| {
+        let grows = string.grow(end);
         let mut has_changed = false;
         out.array(steps.len());
         for step in &steps {
-            let before = step.field.read(bytes);
-            match step.run(bytes) {
+            let (range, field) = step.field.isolated();
+            let mut before = [0; size_of::<u128>()];
+            for (to, from) in before.iter_mut().zip(&*string.view().window(range.clone())) {
+                *to = *from;
+            }
+            let (step, mut after) = (Step { field, ..*step }, before);
+            match step.run(&mut after) {
                 Some(number) => {
                     out.integer(number);
-                    let is_write = step.action != Action::Get;
-                    has_changed |= is_write && (grows || step.field.read(bytes) != before);
+                    has_changed |= grows && step.action != Action::Get;
+                    if after != before {
+                        string.write(range.start, &after[..range.len()]);
+                        has_changed = true;
+                    }
                 }
                 None => out.null(),
             }
@@ -94,10 +99,11 @@ fn bitfield_ro(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
 
 fn read_all(steps: &[Step], found: Option<StringRef<'_>>, out: &mut Encoder<'_>) -> Outcome {
     out.array(steps.len());
-    found.unwrap_or(StringRef::Bytes(&[])).with_bytes(|bytes| {
-        steps
-            .iter()
-            .for_each(|step| out.integer(step.field.read(bytes)));
+    found.unwrap_or(StringRef::Bytes(&[])).with_raw(|string| {
+        for step in steps {
+            let (range, field) = step.field.isolated();
+            out.integer(field.read(&string.window(range)));
+        }
     });
     Ok(())
 }

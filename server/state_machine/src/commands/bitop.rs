@@ -124,12 +124,20 @@ fn combine(
     let mut others = vec![0; if needs_others { longest } else { 0 }];
     for (index, key) in keys.iter().enumerate() {
         let found = ctx.peek_string(key)?.unwrap_or(StringRef::Bytes(&[]));
-        found.with_bytes(|bytes| {
+        found.with_raw(|string| {
             if index == 0 {
-                result.extend_from_slice(bytes);
+                string.append_to(&mut result);
                 result.resize(longest, 0);
-            } else {
-                merge(&mut result, &mut others, bytes, operation);
+                return;
+            }
+            let mut at = 0;
+            for bytes in string.slices(0..string.len()) {
+                let others = others.get_mut(at..).unwrap_or_default();
+                merge(&mut result[at..], others, bytes, operation);
+                at += bytes.len();
+            }
+            if operation == BitOperation::And {
+                result[at..].fill(0);
             }
         });
     }
@@ -147,10 +155,7 @@ fn combine(
 fn merge(result: &mut [u8], others: &mut [u8], bytes: &[u8], operation: BitOperation) {
     let pairs = result.iter_mut().zip(bytes);
     match operation {
-        BitOperation::And => {
-            pairs.for_each(|(to, from)| *to &= from);
-            result[bytes.len()..].fill(0);
-        }
+        BitOperation::And => pairs.for_each(|(to, from)| *to &= from),
         BitOperation::Or => pairs.for_each(|(to, from)| *to |= from),
         BitOperation::Xor => pairs.for_each(|(to, from)| *to ^= from),
         BitOperation::Diff | BitOperation::Diff1 | BitOperation::AndOr => others

@@ -345,6 +345,26 @@ impl Command {
         }
     }
 
+    /// Prefetches the likely fields or members of some requests. The first is of this command, and
+    /// only those with its key count.
+    #[inline]
+    pub fn prefetch_elements<'a>(
+        &self,
+        keyspace: &bailiwick_keyspace::Keyspace,
+        database: usize,
+        mut requests: impl Iterator<Item = Args<'a>>,
+    ) {
+        if matches!(self.group, Group::Hash | Group::Set | Group::SortedSet)
+            && let Some(key) = requests.next().and_then(|args| args.get(1))
+        {
+            // Members follow their scores.
+            let is_last = self.group == Group::SortedSet;
+            let same = requests.filter(|args| args.len() > 2 && args.arg(1) == key);
+            let mut names = same.map(|args| args.arg(if is_last { args.len() - 1 } else { 2 }));
+            keyspace.prefetch_elements(database, key, &mut names);
+        }
+    }
+
     /// Whether the command goes through the log.
     #[must_use]
     pub fn is_write(&self) -> bool {

@@ -2,7 +2,8 @@
 //! DELEX, and DIGEST, whose reply the last two compare with.
 
 use bailiwick_frame::{Args, Encoder};
-use xxhash_rust::xxh3::xxh3_64;
+use bailiwick_keyspace::RawString;
+use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::flags::{FAST, LEVEL_6, READONLY, WRITE};
 use super::{
@@ -75,7 +76,7 @@ impl Comparison {
     ) -> Result<bool, CommandError> {
         let is_equal = match (held, self) {
             (None, _) => false,
-            (Some(held), Self::Equal | Self::Different) => held.with_bytes(|held| held == given),
+            (Some(held), Self::Equal | Self::Different) => held.equals(given),
             (Some(_), _) if given.len() != DIGEST_DIGITS => {
                 return Err(CommandError::text(
                     "ERR must be exactly 16 hexadecimal characters",
@@ -116,5 +117,15 @@ fn digest(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outco
 }
 
 fn digest_of(string: StringRef<'_>) -> String {
-    format!("{:0DIGEST_DIGITS$x}", string.with_bytes(xxh3_64))
+    let digest = string.with_raw(|string| match string {
+        RawString::Flat(bytes) => xxh3_64(bytes),
+        RawString::Chunked(_) => {
+            let mut hasher = Xxh3::new();
+            string
+                .slices(0..string.len())
+                .for_each(|it| hasher.update(it));
+            hasher.digest()
+        }
+    });
+    format!("{digest:0DIGEST_DIGITS$x}")
 }

@@ -75,7 +75,7 @@ pub(super) fn holds(
     wanted: &[u8],
 ) -> Result<bool, CommandError> {
     let held = ctx.peek_string(key)?;
-    Ok(held.is_some_and(|held| held.with_bytes(|held| held == wanted)))
+    Ok(held.is_some_and(|held| held.equals(wanted)))
 }
 
 /// Returns the token stored with an entry.

@@ -3,6 +3,8 @@
 //! This module parses encodings and offsets, and defines the range and position of a field. The
 //! operations on it, and their treatment of overflow, are in `bitfield`.
 
+use std::ops::Range;
+
 use bailiwick_keyspace::parse_canonical_int;
 
 use super::CommandError;
@@ -43,6 +45,12 @@ impl Field {
     /// Returns the minimum length of a string that contains the field.
     pub(super) fn end_bytes(self) -> usize {
         (self.offset + self.bits as usize).div_ceil(8)
+    }
+
+    /// Returns the range of the bytes that contain the field, and the field within these.
+    pub(super) fn isolated(self) -> (Range<usize>, Self) {
+        let offset = self.offset % 8;
+        (self.offset / 8..self.end_bytes(), Self { offset, ..self })
     }
 
     pub(super) fn min(self) -> i128 {

@@ -131,7 +131,8 @@ fn add_integer(
     }
     let old = ctx
         .peek_string(key)?
-        .map_or(Ok(0), |held| held.with_bytes(parse::integer))?;
+        .map_or(Some(0), |held| held.number(|it| parse::integer(it).ok()))
+        .ok_or(CommandError::NotInteger)?;
     let bounded = old.saturating_add(increment).clamp(lower, upper);
     let mut reply = [old, 0];
     if options.saturates || old.checked_add(increment) == Some(bounded) {
@@ -161,7 +162,7 @@ fn add_float(
     }
     let old = ctx
         .peek_string(key)?
-        .map_or(Some(Decimal::ZERO), |held| held.with_bytes(Decimal::parse));
+        .map_or(Some(Decimal::ZERO), |held| held.number(Decimal::parse));
     let old = old.ok_or(CommandError::NotFloat)?;
     if old.is_infinite() {
         return Err(CommandError::text("ERR value cannot be Infinity"));

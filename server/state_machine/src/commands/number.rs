@@ -99,6 +99,7 @@ fn add(ctx: &mut WriteContext<'_>, key: &[u8], increment: i64, out: &mut Encoder
         Some(StringRef::Int(number)) => number,
         // A string that was edited in place is stored as bytes, even if these are a number.
         Some(StringRef::Bytes(bytes)) => integer(bytes)?,
+        Some(StringRef::Chunked(_)) => return Err(CommandError::NotInteger),
     };
     let sum = number
         .checked_add(increment)
@@ -112,9 +113,7 @@ fn incrbyfloat(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>
     let key = args.arg(1);
     let number = match ctx.peek_string(key)? {
         None => Decimal::ZERO,
-        Some(found) => found
-            .with_bytes(Decimal::parse)
-            .ok_or(CommandError::NotFloat)?,
+        Some(found) => found.number(Decimal::parse).ok_or(CommandError::NotFloat)?,
     };
     let increment = Decimal::parse(args.arg(2)).ok_or(CommandError::NotFloat)?;
     let sum = number

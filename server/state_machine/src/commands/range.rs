@@ -1,8 +1,10 @@
 //! Commands on parts of strings: APPEND, STRLEN, SETRANGE, GETRANGE, SUBSTR, and the index
 //! arithmetic that they share with the bit commands.
 
+use std::ops::Range;
+
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::{Expiry, NewValue};
+use bailiwick_keyspace::{Expiry, NewValue, RawString};
 
 use super::flags::{DENYOOM, FAST, READONLY, WRITE};
 use super::parse::integer;
@@ -87,7 +89,7 @@ fn append(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
         Some(found) => {
             let len = found.len() + tail.len();
             check_string_len(len)?;
-            ctx.edit_string(key, |bytes| (bytes.extend_from_slice(tail), true))?;
+            ctx.edit_string(key, |string| (string.write(len - tail.len(), tail), true))?;
             len
         }
         None => {
@@ -116,12 +118,8 @@ fn setrange(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -
     let end = offset.saturating_add(patch.len());
     check_string_len(end)?;
     ctx.claim(end.saturating_sub(present))?;
-    ctx.edit_string(key, |bytes| {
-        if bytes.len() < end {
-            bytes.resize(end, 0);
-        }
-        bytes[offset..end].copy_from_slice(patch);
-        ((), true)
+    ctx.edit_bytes(key, offset..end, |string| {
+        (string.write(offset, patch), true)
     })?;
     out.integer(present.max(end) as i64);
     Ok(())
@@ -133,11 +131,19 @@ fn getrange(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
         out.bulk(b"");
         return Ok(());
     };
-    found.with_bytes(|bytes| match clip_ordered(start, end, bytes.len()) {
-        Some((first, last)) => out.bulk(&bytes[first..=last]),
+    found.with_raw(|bytes| match clip_ordered(start, end, bytes.len()) {
+        Some((first, last)) => write_range(bytes, first..last + 1, out),
         None => out.bulk(b""),
     });
     Ok(())
+}
+
+/// Writes a range that is within the string.
+pub(super) fn write_range(string: RawString<'_>, range: Range<usize>, out: &mut Encoder<'_>) {
+    match string {
+        RawString::Flat(bytes) => out.bulk(&bytes[range]),
+        RawString::Chunked(_) => out.bulk_of_slices(range.len(), string.slices(range)),
+    }
 }
 
 /// Like [`clip`], except that two ends counted from the end in the wrong order always give an empty
@@ -201,6 +207,49 @@ mod tests {
                 ("GET k", r#""\x00xab""#),
             ],
         );
+    }
+
+    #[test]
+    fn a_string_in_chunks_answers_like_one_in_a_single_buffer() {
+        let (mut flat, mut chunked) = (Fixture::default(), Fixture::default());
+        let text = "abcdefg".repeat(3000);
+        run(&mut flat, &format!("SET k {text}"));
+        run(&mut chunked, &format!("SETRANGE k 0 {text}"));
+        let mut compare = |line: &str| {
+            assert!(
+                run(&mut flat, line) == run(&mut chunked, line),
+                "{line:.50}"
+            );
+        };
+        compare(&format!("SET other {}", "xyz".repeat(9000)));
+        for operation in ["AND", "OR", "XOR", "DIFF", "DIFF1", "ANDOR", "ONE"] {
+            for keys in ["k other", "other k"] {
+                compare(&format!("BITOP {operation} result {keys}"));
+                compare("DIGEST result");
+            }
+        }
+        // The second chunk begins at bit 32704.
+        for bit in 32_695..32_710 {
+            compare(&format!("GETBIT k {bit}"));
+            compare(&format!("BITCOUNT k 3 {bit} BIT"));
+            compare(&format!("BITCOUNT k {bit} -3 BIT"));
+            compare(&format!("BITPOS k 0 {bit} -1 BIT"));
+            compare(&format!("BITPOS k 1 {bit} -1 BIT"));
+            compare(&format!("BITFIELD_RO k GET i64 {bit} GET u9 167999"));
+        }
+        compare(&format!("DELEX k IFNE {text}"));
+        for line in [
+            "GETRANGE k 4000 9000",
+            "DIGEST k",
+            "INCR k",
+            "INCRBYFLOAT k 1",
+            "PFCOUNT k",
+            "GET k",
+            "BITFIELD k INCRBY i64 32699 -77 SET u9 32700 5",
+            "GET k",
+        ] {
+            compare(line);
+        }
     }
 
     #[test]

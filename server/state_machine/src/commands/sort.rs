@@ -339,7 +339,7 @@ fn look_up<'a>(
         }
         None => StringRef::of(entry).ok().map(|string| match string {
             StringRef::Bytes(bytes) => Cow::Borrowed(bytes),
-            StringRef::Int(number) => Cow::Owned(number.to_string().into_bytes()),
+            StringRef::Int(_) | StringRef::Chunked(_) => Cow::Owned(string.to_vec()),
         }),
     })
 }

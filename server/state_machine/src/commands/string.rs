@@ -11,6 +11,7 @@ use super::comparison::Comparison;
 use super::fence::token_of;
 use super::flags::{DENYOOM, FAST, READONLY, WRITE};
 use super::parse::{Base, TimeUnit, positive_expiry_ms};
+use super::range::write_range;
 use super::set_options::{Condition, SetOptions, Setter, Ttl};
 use super::{
     Category, Command, CommandError, DEFAULT, Group, Handler, Keys, Noop, NoopReply, Outcome,
@@ -290,7 +291,7 @@ fn getex(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
 pub(super) fn write_string(found: Option<StringRef<'_>>, out: &mut Encoder<'_>) {
     match found {
         Some(StringRef::Bytes(bytes)) => out.bulk(bytes),
-        Some(number) => number.with_bytes(|bytes| out.bulk(bytes)),
+        Some(other) => other.with_raw(|it| write_range(it, 0..it.len(), out)),
         None => out.null(),
     }
 }

@@ -1,6 +1,6 @@
 //! [`StringRef`]: a string value as seen by commands, and the maximum length of strings.
 
-use bailiwick_keyspace::{Entry, ValueRef};
+use bailiwick_keyspace::{ChunkedString, Entry, RawString, ValueRef};
 
 use super::{CommandError, Outcome};
 
@@ -12,6 +12,8 @@ const STRING_MAX_BYTES: usize = 512 * 1024 * 1024;
 pub enum StringRef<'a> {
     /// A string that is the decimal form of this number.
     Int(i64),
+    /// A long string that has been edited. It is too long for a number.
+    Chunked(&'a ChunkedString),
     /// Any other string.
     Bytes(&'a [u8]),
 }
@@ -31,17 +33,18 @@ impl<'a> StringRef<'a> {
         match entry.value() {
             ValueRef::Int(number) => Ok(Self::Int(number)),
             ValueRef::String(bytes) => Ok(Self::Bytes(bytes)),
-            ValueRef::Object(object) => object
-                .as_string()
-                .map(Self::Bytes)
-                .ok_or(CommandError::WrongType),
+            ValueRef::Object(object) => match object.as_string() {
+                Some(RawString::Flat(bytes)) => Ok(Self::Bytes(bytes)),
+                Some(RawString::Chunked(string)) => Ok(Self::Chunked(string)),
+                None => Err(CommandError::WrongType),
+            },
         }
     }
 
     /// Returns the length in bytes.
     #[must_use]
     pub fn len(self) -> usize {
-        self.with_bytes(<[u8]>::len)
+        self.with_raw(|it| it.len())
     }
 
     /// Whether the string is empty.
@@ -51,17 +54,41 @@ impl<'a> StringRef<'a> {
     }
 
     /// Calls `f` with the bytes; a number is formatted on the stack.
+    #[inline]
+    pub fn with_raw<R>(self, f: impl FnOnce(RawString<'_>) -> R) -> R {
+        let mut digits = itoa::Buffer::new();
+        f(match self {
+            Self::Int(number) => RawString::Flat(digits.format(number).as_bytes()),
+            Self::Chunked(string) => RawString::Chunked(string),
+            Self::Bytes(bytes) => RawString::Flat(bytes),
+        })
+    }
+
+    /// Calls `f` with the bytes in one slice, which may take a copy of a long string.
     pub fn with_bytes<R>(self, f: impl FnOnce(&[u8]) -> R) -> R {
-        match self {
-            Self::Int(number) => f(itoa::Buffer::new().format(number).as_bytes()),
-            Self::Bytes(bytes) => f(bytes),
-        }
+        self.with_raw(|it| f(&it.window(0..it.len())))
+    }
+
+    /// Parses the string as a number, without a copy of one that is too long for that.
+    pub(super) fn number<N>(self, parse: impl FnOnce(&[u8]) -> Option<N>) -> Option<N> {
+        self.with_raw(|it| match it {
+            RawString::Flat(bytes) => parse(bytes),
+            RawString::Chunked(_) => None,
+        })
+    }
+
+    /// Whether the string consists of these bytes.
+    pub(super) fn equals(self, bytes: &[u8]) -> bool {
+        self.with_raw(|it| match it {
+            RawString::Flat(held) => held == bytes,
+            RawString::Chunked(_) => it == RawString::Flat(bytes),
+        })
     }
 
     /// Returns a copy of the bytes.
     #[must_use]
     pub fn to_vec(self) -> Vec<u8> {
-        self.with_bytes(<[u8]>::to_vec)
+        self.with_raw(|it| it.to_vec())
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bailiwick_authority::authority::Authority;
 use bailiwick_authority::cluster_table::ClusterTable;
-use bailiwick_authority::record::put_record_within;
+use bailiwick_authority::record::{put_chunk, put_head, put_record_within};
 use bailiwick_frame::{Args, Encoder, Limits, Parser, Protocol, Requests};
 use bailiwick_ids::{GroupId, Level};
 use bailiwick_keyspace::{AccessClock, Keyspace, Stamp};
@@ -150,6 +150,23 @@ struct KeySnapshot {
     record: Vec<u8>,
 }
 
+fn put_beginning(entry: &bailiwick_keyspace::Entry, database: usize, record: &mut Vec<u8>) {
+    const BYTES: usize = 1024;
+    let value = entry.value();
+    let Some(elements) = value.elements() else {
+        put_record_within(entry, (database, Stamp::default()), BYTES, record);
+        return;
+    };
+    put_head(entry, database, Stamp::default(), record);
+    for from in (0..elements.pieces()).step_by(elements.pieces_at_once()) {
+        if record.len() > BYTES {
+            return;
+        }
+        put_chunk(elements, from, &mut Vec::new(), record);
+    }
+    assert!(elements.least_bytes() <= record.len());
+}
+
 fn snapshots(fixture: &Fixture, command: &Command, args: Args<'_>) -> Vec<KeySnapshot> {
     let (keyspace, database, now_ms) = (&fixture.keyspace, fixture.database, fixture.now_ms);
     if fixture.level < Level::V8 || !command.is_write() {
@@ -158,7 +175,7 @@ fn snapshots(fixture: &Fixture, command: &Command, args: Args<'_>) -> Vec<KeySna
     let snapshot = |key| {
         let mut record = Vec::new();
         if let Some(entry) = keyspace.get(database, key, now_ms) {
-            put_record_within(entry, (database, Stamp::default()), 1024, &mut record);
+            put_beginning(entry, database, &mut record);
         }
         KeySnapshot {
             revision: keyspace.revision(database, key, now_ms),

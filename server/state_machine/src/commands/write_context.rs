@@ -8,7 +8,7 @@ use bailiwick_ids::Level;
 use bailiwick_keyspace::list::PackLimit;
 use bailiwick_keyspace::{
     AccessClock, Aggregate, Edit, Entry, Expiry, Keyspace, Layout, NewValue, Object, ObjectRef,
-    ValueRef,
+    StringMut, ValueRef,
 };
 use bailiwick_lua::next_random;
 
@@ -252,21 +252,30 @@ impl WriteContext<'_> {
     pub fn edit_string<R>(
         &mut self,
         key: &[u8],
-        change: impl FnOnce(&mut Vec<u8>) -> (R, bool),
+        change: impl FnOnce(&mut StringMut<'_>) -> (R, bool),
+    ) -> Result<R, CommandError> {
+        self.edit_bytes(key, 0..usize::MAX, change)
+    }
+
+    /// Like [`WriteContext::edit_string`], for a change that writes only within `range`.
+    pub(super) fn edit_bytes<R>(
+        &mut self,
+        key: &[u8],
+        range: std::ops::Range<usize>,
+        change: impl FnOnce(&mut StringMut<'_>) -> (R, bool),
     ) -> Result<R, CommandError> {
         self.drop_if_expired(self.database, key);
-        let is_new = self.peek(key).is_none();
-        let raw = |bytes| NewValue::Object(Object::String(bytes));
-        let other_form = match self.peek(key).map(Entry::value) {
-            Some(ValueRef::Object(ObjectRef::String(_))) => None,
-            Some(ValueRef::Object(object)) => {
-                let bytes = object.as_string().ok_or(CommandError::WrongType)?;
-                Some(raw(bytes.to_vec()))
+        let entry = self.peek(key);
+        let is_new = entry.is_none();
+        let other_form = match entry {
+            Some(entry) if matches!(entry.value(), ValueRef::Object(ObjectRef::String(_))) => None,
+            Some(entry) => {
+                let object = entry.to_edited_string().ok_or(CommandError::WrongType)?;
+                Some(NewValue::Object(object))
             }
-            Some(ValueRef::String(bytes)) => Some(raw(bytes.to_vec())),
-            Some(ValueRef::Int(number)) => Some(raw(number.to_string().into_bytes())),
             None => {
-                let (value, access) = (raw(Vec::new()), self.fresh_access(key));
+                let value = NewValue::Object(Object::String(Vec::new()));
+                let access = self.fresh_access(key);
                 self.keyspace
                     .set(self.database, key, value, Expiry::Keep, access);
                 None
@@ -277,26 +286,18 @@ impl WriteContext<'_> {
             self.keyspace.reencode(self.database, key, value);
         }
         let mut has_changed = false;
-        let edit = self.keyspace.edit(
-            self.database,
-            key,
-            self.clock,
-            |object| matches!(object, ObjectRef::String(_)),
-            |object| {
-                if let Object::SharedString(bytes) = object {
-                    let mut owned = Vec::from(std::mem::take(&mut **bytes));
-                    // The capacity is counted, so it must not depend on whether it was shared.
-                    owned.shrink_to_fit();
-                    *object = Object::String(owned);
-                }
-                let Object::String(bytes) = object else {
-                    return (None, false);
-                };
-                let (result, changed) = change(bytes);
-                has_changed = changed;
-                (Some(result), changed)
-            },
-        );
+        let change = |object: &mut Object| {
+            let Some(mut string) = StringMut::of(object) else {
+                return (None, false);
+            };
+            let (result, changed) = change(&mut string);
+            has_changed = changed;
+            (Some(result), changed)
+        };
+        let is_string = |object: ObjectRef<'_>| matches!(object, ObjectRef::String(_));
+        let edit = self.keyspace.overwriting(self.database, key, range, |it| {
+            it.edit(self.database, key, self.clock, is_string, change)
+        });
         Counters::add(&self.counters.changes, u64::from(has_changed));
         if has_changed {
             let expires = false;

@@ -30,7 +30,9 @@ use bailiwick_authority::configuration::put_members;
 use bailiwick_authority::policy::Policies;
 use bailiwick_ids::LogIndex;
 use bailiwick_keyspace::codec::put_varint;
-use bailiwick_keyspace::{Elements, Entry, ObjectRef, Sketch, Table, Thresholds, ValueRef};
+use bailiwick_keyspace::{
+    Elements, Entry, ObjectRef, RawString, Sketch, Table, Thresholds, ValueRef,
+};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::State;
@@ -235,7 +237,7 @@ fn value_digest(entry: &Entry, round: u64) -> (u8, u64) {
     match entry.value() {
         ValueRef::Int(number) => (0, number as u64),
         ValueRef::String(bytes) => (1, string(bytes, round)),
-        ValueRef::Object(ObjectRef::String(bytes)) => (2, string(bytes, round)),
+        ValueRef::Object(ObjectRef::String(bytes)) => (2, raw_string(bytes, round)),
         ValueRef::Object(ObjectRef::Fenced(fenced)) => (16, string(&fenced.value, fenced.token)),
         ValueRef::Object(ObjectRef::List(list)) => (3, elements(list, round)),
         ValueRef::Object(ObjectRef::Set(set)) => (4, elements(set, round)),
@@ -248,9 +250,14 @@ fn value_digest(entry: &Entry, round: u64) -> (u8, u64) {
 }
 
 fn string(bytes: &[u8], round: u64) -> u64 {
+    raw_string(RawString::Flat(bytes), round)
+}
+
+#[inline]
+fn raw_string(bytes: RawString<'_>, round: u64) -> u64 {
     let start = stretch_of(bytes.len(), STRETCH_BYTES, round);
-    let end = bytes.len().min(start + STRETCH_BYTES);
-    xxh3_64_with_seed(&bytes[start..end], bytes.len() as u64)
+    let stretch = bytes.window(start..start + STRETCH_BYTES);
+    xxh3_64_with_seed(&stretch, bytes.len() as u64)
 }
 
 fn elements(value: &dyn Elements, round: u64) -> u64 {

@@ -124,7 +124,7 @@ pub(super) fn digest(state: &State) -> u64 {
             match entry.value() {
                 ValueRef::Int(number) => number.hash(&mut hasher),
                 ValueRef::String(bytes) => hash_value(bytes, &mut hasher),
-                ValueRef::Object(ObjectRef::String(bytes)) => hash_value(bytes, &mut hasher),
+                ValueRef::Object(ObjectRef::String(it)) => hash_value(&it.to_vec(), &mut hasher),
                 ValueRef::Object(object) => {
                     let elements = object.elements().expect("all but strings have elements");
                     elements.encoding().hash(&mut hasher);

@@ -27,6 +27,10 @@ proptest! {
             let name = (number % fields).to_string().into_bytes();
             if step == 0 {
                 prop_assert_eq!(hash.remove(&name), model.remove(&name).is_some());
+            } else if step == 7 {
+                let at_ms = (at_ms > 5).then_some(at_ms);
+                hash.set_expiry(&name, at_ms, &LAYOUT);
+                model.entry(name).and_modify(|held| *held = at_ms);
             } else {
                 let at_ms = (step > 1).then_some(at_ms);
                 hash.put(HashField::new(&name, &name, at_ms), &LAYOUT);

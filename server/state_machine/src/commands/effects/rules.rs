@@ -8,7 +8,7 @@ use bailiwick_keyspace::rdb::StreamTail;
 use bailiwick_keyspace::rdb::portable::Recipient;
 use bailiwick_keyspace::{Sketch, TimeShift, rdb};
 
-use crate::commands::json::has_same_effect_in_redis;
+use crate::commands::json::{has_same_effect_in_redis, written_value};
 use crate::commands::sketch::is_sketch_command;
 use crate::commands::{Command, Flag, Group, StringRef, WriteContext, dump_libraries, parse};
 
@@ -53,6 +53,7 @@ impl<'a> Executed<'a> {
             {
                 self.unchanged()
             }
+            _ if is_ok && command.group == Group::Json => self.document(),
             ("", name) if is_ok => self.by_name(name),
             _ => self.all_values(),
         }
@@ -164,6 +165,13 @@ impl<'a> Executed<'a> {
             b"ABSTTL",
         ];
         self.ctx.counters.effects.push(database, &words);
+    }
+
+    fn document(&self) {
+        match written_value(self.ctx, self.command, self.args) {
+            Some(text) => self.send(&[b"JSON.SET", self.args.arg(1), self.args.arg(2), &text]),
+            None => self.all_values(),
+        }
     }
 
     fn expiry(&self) {

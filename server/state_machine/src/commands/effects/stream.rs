@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use bailiwick_frame::Args;
 use bailiwick_keyspace::rdb::stream_scripts;
+use bailiwick_keyspace::stream::Group;
 use bailiwick_keyspace::{Stream, StreamId};
 
 use super::rules::Executed;
@@ -92,10 +93,19 @@ impl Executed<'_> {
         let Some(stream) = stream_at(self.ctx, key) else {
             return self.all_values();
         };
-        for (name, group) in stream.groups() {
+        let acknowledge = |(name, group): (&[u8], &Group)| {
             self.send_ids(&[b"XACK", key, name], &ids, &|id| {
                 group.pending(id).is_none()
             });
+        };
+        let named = is_option(self.args, 0, "xackdel").then(|| self.args.arg(2));
+        let mut options = 2 + usize::from(named.is_some())..self.args.len();
+        if options.any(|at| is_option(self.args, at, "delref")) {
+            stream.groups().for_each(acknowledge);
+        } else if let Some(name) = named
+            && let Some(group) = stream.group(name)
+        {
+            acknowledge((name, group));
         }
         self.send_ids(&[b"XDEL", key], &ids, &|id| !stream.has(id));
     }

@@ -48,6 +48,27 @@ fn effects_leave_nothing_to_the_replica() {
 }
 
 #[test]
+fn a_deletion_is_acknowledged_only_in_groups_that_it_can_change() {
+    const LINES: &str = "XADD x 1-0 f v; XADD x 1-1 f v; XADD x 2-0 f v; XADD x 3-0 f v; \
+        XGROUP CREATE x g 0; XGROUP CREATE x h 0; XREADGROUP GROUP g c STREAMS x >";
+    let mut fixture = Fixture::default();
+    for line in LINES.split("; ") {
+        run(&mut fixture, line);
+    }
+    // The count after IDS is also taken for an ID, whose state is then sent as it is.
+    for (line, expected) in [
+        ("XDELEX x IDS 1 1-1", "XDEL x 1-1"),
+        ("XACKDEL x g IDS 1 2", "MULTI XACK x g 2-0 XDEL x 2-0 EXEC"),
+        (
+            "XDELEX x IDS 1 3-0 DELREF",
+            "MULTI XACK x g 3-0 XACK x h 1-0 3-0 XDEL x 3-0 EXEC",
+        ),
+    ] {
+        assert_eq!(effects_of(&mut fixture, line), expected, "{line}");
+    }
+}
+
+#[test]
 fn effects_depend_only_on_the_visible_time() {
     const LINES: &str = "SET k 1 PX 5; PEXPIRE k 6; HSETEX h PX 5 FIELDS 1 f v; BF.ADD b x; \
         PEXPIRE b 5; COPY b c; XADD x 1-1 f v; XGROUP CREATE x g 0; \

@@ -9,9 +9,11 @@ mod hash;
 mod registers;
 mod sketch;
 
+use std::borrow::Cow;
+
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Level;
-use bailiwick_keyspace::Threshold;
+use bailiwick_keyspace::{RawString, Threshold};
 use registers::Corrupted;
 use sketch::Values;
 
@@ -118,21 +120,38 @@ impl From<Corrupted> for CommandError {
 }
 
 /// Returns the sketch at a key.
-fn find<'c>(ctx: &'c WriteContext<'_>, key: &[u8]) -> Result<Option<&'c [u8]>, CommandError> {
+fn find<'c>(ctx: &'c WriteContext<'_>, key: &[u8]) -> Result<Option<Cow<'c, [u8]>>, CommandError> {
     match ctx.string(key)? {
         None => Ok(None),
-        Some(StringRef::Bytes(bytes)) if sketch::is_sketch(bytes) => Ok(Some(bytes)),
+        Some(StringRef::Bytes(bytes)) if sketch::is_sketch(bytes) => Ok(Some(bytes.into())),
+        // Only a sparse sketch can be this long, and its header is enough to tell.
+        Some(StringRef::Chunked(string)) => {
+            let string = RawString::Chunked(string);
+            if !sketch::is_sketch(&string.window(0..sketch::HEADER_BYTES)) {
+                return Err(NOT_A_SKETCH);
+            }
+            Ok(Some(string.window(0..string.len())))
+        }
         Some(_) => Err(NOT_A_SKETCH),
     }
 }
 
 /// Like [`find`], but publishes an event if the key is absent.
-fn read<'c>(ctx: &'c WriteContext<'_>, key: &[u8]) -> Result<Option<&'c [u8]>, CommandError> {
+fn read<'c>(ctx: &'c WriteContext<'_>, key: &[u8]) -> Result<Option<Cow<'c, [u8]>>, CommandError> {
     let found = find(ctx, key)?;
     if found.is_none() && ctx.level >= Level::V8 {
         ctx.note(ctx.database, key, ChangeKind::Missed);
     }
     Ok(found)
+}
+
+/// Changes the sketch at a key.
+fn edit<R>(
+    ctx: &mut WriteContext<'_>,
+    key: &[u8],
+    change: impl FnOnce(&mut Vec<u8>) -> R,
+) -> Result<R, CommandError> {
+    ctx.edit_string(key, |string| (string.edit_flat(change), true))
 }
 
 /// Publishes no event for the change just made, which has left the registers as they were. As in
@@ -151,7 +170,7 @@ fn pfadd(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
         Some(bytes) => {
             let mut changes = false;
             for element in elements.iter() {
-                changes = changes || sketch::is_news(bytes, element)?;
+                changes = changes || sketch::is_news(&bytes, element)?;
             }
             if !changes {
                 out.integer(0);
@@ -161,17 +180,15 @@ fn pfadd(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
         }
     };
     let sparse_max = ctx.layout().most(Threshold::SketchBytes);
-    ctx.edit_string(key, |bytes| {
+    edit(ctx, key, |bytes| {
         if is_new {
             *bytes = sketch::empty();
             sketch::invalidate(bytes);
         }
         for element in elements.iter() {
-            if let Err(corrupted) = sketch::add(bytes, element, sparse_max) {
-                return (Err(corrupted), true);
-            }
+            sketch::add(bytes, element, sparse_max)?;
         }
-        (Ok(()), true)
+        Ok::<_, Corrupted>(())
     })??;
     out.integer(1);
     Ok(())
@@ -186,13 +203,13 @@ fn pfcount(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     let key = args.arg(1);
     let (cached, count) = match read(ctx, key)? {
         None => (true, 0),
-        Some(bytes) => match sketch::cached(bytes) {
+        Some(bytes) => match sketch::cached(&bytes) {
             Some(count) => (true, count),
-            None => (false, sketch::count(bytes)?),
+            None => (false, sketch::count(&bytes)?),
         },
     };
     if !cached {
-        ctx.edit_string(key, |bytes| (sketch::set_cached(bytes, count), true))?;
+        edit(ctx, key, |bytes| sketch::set_cached(bytes, count))?;
         suppress_event(ctx, key);
     }
     out.integer(count as i64);
@@ -204,8 +221,8 @@ fn merge(ctx: &WriteContext<'_>, keys: Args<'_>) -> Result<(Box<Values>, bool), 
     let (mut values, mut is_dense) = (Box::new([0; REGISTERS]), false);
     for key in keys.iter() {
         if let Some(bytes) = read(ctx, key)? {
-            is_dense |= sketch::is_dense(bytes);
-            sketch::merge_into(&mut values, bytes)?;
+            is_dense |= sketch::is_dense(&bytes);
+            sketch::merge_into(&mut values, &bytes)?;
         }
     }
     Ok((values, is_dense))
@@ -237,7 +254,7 @@ fn pfmerge(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         sketch::invalidate(bytes);
         Ok::<_, Corrupted>(())
     };
-    ctx.edit_string(key, |bytes| (merged(bytes), true))??;
+    edit(ctx, key, merged)??;
     out.ok();
     Ok(())
 }
@@ -246,11 +263,11 @@ fn pfdebug(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     const ABSENT: CommandError = CommandError::text("ERR The specified key does not exist");
     let (name, key) = (args.arg(1), args.arg(2));
     let bytes = find(ctx, key)?.ok_or(ABSENT)?;
-    let is_dense = sketch::is_dense(bytes);
+    let is_dense = sketch::is_dense(&bytes);
     match &name.to_ascii_lowercase()[..] {
         b"getreg" => {
             let mut values = Box::new([0; REGISTERS]);
-            sketch::merge_into(&mut values, bytes)?;
+            sketch::merge_into(&mut values, &bytes)?;
             if !is_dense {
                 make_dense(ctx, key)?;
             }
@@ -260,7 +277,7 @@ fn pfdebug(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         b"decode" if is_dense => {
             return Err(CommandError::text("ERR HLL encoding is not sparse"));
         }
-        b"decode" => out.bulk(sketch::describe(bytes).as_bytes()),
+        b"decode" => out.bulk(sketch::describe(&bytes).as_bytes()),
         b"encoding" => out.simple(if is_dense { "dense" } else { "sparse" }),
         b"todense" => {
             if !is_dense {
@@ -279,7 +296,7 @@ fn pfdebug(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
 }
 
 fn make_dense(ctx: &mut WriteContext<'_>, key: &[u8]) -> Outcome {
-    ctx.edit_string(key, |bytes| (sketch::make_dense(bytes), true))??;
+    edit(ctx, key, sketch::make_dense)??;
     suppress_event(ctx, key);
     Ok(())
 }

@@ -15,7 +15,7 @@ use super::registers::{
 use super::{REGISTERS, hash};
 
 const MAGIC: &[u8; 4] = b"HYLL";
-const HEADER_BYTES: usize = 16;
+pub(super) const HEADER_BYTES: usize = 16;
 const FORM_AT: usize = 4;
 const CARDINALITY_AT: usize = 8;
 const DENSE: u8 = 0;

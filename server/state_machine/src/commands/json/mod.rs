@@ -14,7 +14,10 @@ pub(super) mod set;
 mod tests;
 
 use bailiwick_frame::Args;
-use bailiwick_json::{Document, DocumentRef, Editor, JsonError, Kind, Path, Place, Results, Work};
+use bailiwick_json::{
+    Document, DocumentRef, Editor, JsonError, Kind, Node, Path, Place, Printer, Results, Style,
+    Work,
+};
 use bailiwick_keyspace::Entry;
 
 use super::context::held;
@@ -77,6 +80,32 @@ pub(super) fn has_same_effect_in_redis(command: &Command, args: Args<'_>) -> boo
         "json.arrpop" if parse::is_option(args, 2, "format") => false,
         _ => is_portable(path_at(args, 2)),
     }
+}
+
+/// The text that a successful write has left at its path, if that is short, and `JSON.SET` with the
+/// same path has the same effect in Redis.
+pub(super) fn written_value(
+    ctx: &WriteContext<'_>,
+    command: &Command,
+    args: Args<'_>,
+) -> Option<Vec<u8>> {
+    if !matches!(command.name, "json.numpowby" | "json.clear") || Path::is_root(path_at(args, 2)) {
+        return None;
+    }
+    let path = Path::parse(args.arg(2))
+        .ok()
+        .filter(|it| it.is_singular() && it.is_portable())?;
+    let document = document_of(ctx.peek(args.arg(1))).ok()??;
+    // Not metered, since only the nodes that have a replica do this.
+    let (work, mut text) = (Work::for_bytes(document.text_len()), Vec::new());
+    let root = Node::root(document, &work);
+    let node = root.at(*path.select(root).ok()?.first()?);
+    Printer::new(Style::default(), &work, &mut |it| {
+        text.extend_from_slice(it)
+    })
+    .value(node)
+    .ok()?;
+    Some(text)
 }
 
 /// Whether a command can add more to a document than its request carries.

@@ -154,3 +154,22 @@ fn a_followed_master_makes_no_key_that_members_may_not_know() {
         check(&mut fixture, &[("EXISTS document filter", keys)]);
     }
 }
+
+#[test]
+fn a_replica_gets_only_the_value_at_a_path_of_names_and_indexes() {
+    let mut fixture = Fixture::default();
+    run(&mut fixture, r#"JSON.SET k $ '{"a":[3,4,[5]]}'"#);
+    for (line, expected) in [
+        ("JSON.NUMPOWBY k .a[0] 2", "JSON.SET k .a[0] 9"),
+        ("JSON.CLEAR k .a[1]", "JSON.SET k .a[1] 0"),
+        ("JSON.CLEAR k .a[-1]", "JSON.SET k .a[-1] []"),
+        ("JSON.NUMPOWBY k .a[*] 2", "RESTORE k"),
+    ] {
+        fixture.counters.effects.switch_on(true);
+        run(&mut fixture, line);
+        let effects = fixture.counters.effects.take();
+        let text = String::from_utf8_lossy(&effects.bytes);
+        let words = Vec::from_iter(text.lines().skip(2).step_by(2));
+        assert!(words.join(" ").starts_with(expected), "{line}: {words:?}");
+    }
+}

@@ -115,7 +115,7 @@ fn next_chunk(filter: &impl Stored, iterator: i64) -> Option<(i64, Vec<u8>)> {
     }
     let place = locate(filter, iterator)?;
     let len = place.rest_bytes.min(CHUNK_MAX_BYTES);
-    let chunk = filter.arrays()[place.array].read(place.at..place.at + len);
+    let chunk = filter.array(place.array).read(place.at..place.at + len);
     Some((iterator + len as i64, chunk))
 }
 
@@ -126,14 +126,15 @@ fn store_chunk<T: Kind>(
     chunk: &[u8],
 ) -> Outcome {
     edit(ctx, key, |filter: &mut T, _| {
-        filter.arrays_mut()[place.array].write(place.at, chunk);
+        filter.edit_array(place.array, |array| array.write(place.at, chunk));
         ((), true)
     })
 }
 
 fn locate(filter: &impl Stored, number: i64) -> Option<ChunkPlace> {
     let mut at = usize::try_from(number).ok()?.checked_sub(1)?;
-    for (array, pages) in filter.arrays().iter().enumerate() {
+    for array in 0..filter.array_count() {
+        let pages = filter.array(array);
         if at < pages.bytes() {
             return Some(ChunkPlace {
                 array,

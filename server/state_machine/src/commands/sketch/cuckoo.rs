@@ -215,7 +215,7 @@ fn add_all<const ONLY_NEW: bool>(
 ) -> Result<Vec<CuckooAddition>, CommandError> {
     let defaults = defaults::cuckoo(&ctx.keyspace.thresholds);
     let new = match (found::<Cuckoo>(ctx.peek(key))?, capacity) {
-        (Some(filter), _) if filter.arrays().len() < defaults.max_tables => None,
+        (Some(filter), _) if filter.array_count() < defaults.max_tables => None,
         (Some(_), _) => return Err(CommandError::text("Maximum expansions reached")),
         (None, Some(capacity)) => Some(build(ctx, NOT_CREATED, |room| {
             Cuckoo::new(capacity, defaults.options, room)
@@ -266,7 +266,7 @@ fn compact(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     edit(ctx, key, |filter: &mut Cuckoo, _| {
         counters
             .work
-            .set(filter.array_bytes() as u64 * filter.arrays().len() as u64);
+            .set(filter.array_bytes() as u64 * filter.array_count() as u64);
         (filter.compact(true), true)
     })?;
     out.ok();

@@ -80,7 +80,7 @@ pub(super) fn cuckoo(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_
     let fields = [
         ("Size", size(filter, CUCKOO_OVERHEAD)),
         ("Number of buckets", filter.buckets()),
-        ("Number of filters", filter.arrays().len() as u64),
+        ("Number of filters", filter.array_count() as u64),
         ("Number of items inserted", filter.items()),
         ("Number of items deleted", filter.removals()),
         ("Bucket size", filter.options().bucket_slots.into()),
@@ -105,7 +105,7 @@ pub(super) fn cuckoo_debug(
         filter.buckets(),
         filter.items(),
         filter.removals(),
-        filter.arrays().len(),
+        filter.array_count(),
         options.max_iterations,
         options.expansion
     ));
@@ -164,7 +164,7 @@ fn write_fields(fields: &[(&str, u64)], out: &mut Encoder<'_>) {
 }
 
 fn size(value: &impl Stored, (once, each): (usize, usize)) -> u64 {
-    (once + each * value.arrays().len() + value.array_bytes()) as u64
+    (once + each * value.array_count() + value.array_bytes()) as u64
 }
 
 /// Formats a number between 0 and 1 like C's `%g`.

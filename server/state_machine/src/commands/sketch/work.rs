@@ -33,13 +33,12 @@ pub(super) fn afford(counters: &Counters, items: Args<'_>, each: u64) -> Outcome
 pub(super) fn of_bloom(filter: &Bloom) -> u64 {
     filter
         .layers()
-        .iter()
         .map(|it| u64::from(it.hashes) * CELL / 4)
         .sum()
 }
 
 pub(super) fn of_cuckoo(filter: &Cuckoo) -> u64 {
-    2 * filter.arrays().len() as u64 * (CELL + u64::from(filter.options().bucket_slots))
+    2 * filter.array_count() as u64 * (CELL + u64::from(filter.options().bucket_slots))
 }
 
 /// With the tables that so many items may add.

@@ -3,7 +3,8 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use bailiwick_keyspace::SortedSetRef;
+use bailiwick_ids::Level;
+use bailiwick_keyspace::{Scored, SortedSetRef};
 
 use crate::commands::CommandError;
 use crate::commands::double::loose_double;
@@ -122,17 +123,24 @@ impl<'a> LexRange<'a> {
     }
 
     /// Returns the ranks of these members.
-    pub(super) fn ranks(&self, set: SortedSetRef<'_>) -> Range<usize> {
-        let start = set.partition_point(|(member, _)| match self.min.cmp(member) {
+    pub(super) fn ranks(&self, set: SortedSetRef<'_>, level: Level) -> Range<usize> {
+        let start = lex_point(set, level, |(member, _)| match self.min.cmp(member) {
             Ordering::Equal => matches!(self.min, LexEnd::Excluding(_)),
             order => order.is_lt(),
         });
-        let end = set.partition_point(|(member, _)| match self.max.cmp(member) {
+        let end = lex_point(set, level, |(member, _)| match self.max.cmp(member) {
             Ordering::Equal => matches!(self.max, LexEnd::Including(_)),
             order => order.is_lt(),
         });
         // The ends may be in the wrong order.
         start..end.max(start)
+    }
+}
+
+fn lex_point(set: SortedSetRef<'_>, level: Level, before: impl Fn(Scored<'_>) -> bool) -> usize {
+    match level >= Level::V8 {
+        true => set.lex_point(before),
+        false => set.partition_point(before),
     }
 }
 
@@ -189,7 +197,11 @@ mod tests {
             ("[", "(", 0..0),
         ] {
             let range = LexRange::parse(min.as_bytes(), max.as_bytes()).expect("well formed");
-            assert_eq!(range.ranks(set.view()), expected, "{min} {max}");
+            assert_eq!(
+                range.ranks(set.view(), Level::CURRENT),
+                expected,
+                "{min} {max}"
+            );
         }
         for bad in ["", "a", "+x", "--", "]a"] {
             assert_eq!(LexRange::parse(bad.as_bytes(), b"+"), Err(NO_MEMBER));

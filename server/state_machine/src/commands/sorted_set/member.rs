@@ -157,11 +157,15 @@ fn zscan(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcom
     };
     let options = ScanOptions::parse(args, 3, walk)?;
     let mut found: Vec<Scored<'_>> = Vec::new();
-    let next = set.scan(cursor, options.count, |(member, score)| {
+    let visit = |(member, score)| {
         if options.matches(member) {
             found.push((member, score));
         }
-    });
+    };
+    let next = match ctx.level >= Level::V8 {
+        true => set.scan_exact(cursor, options.count, visit),
+        false => set.scan(cursor, options.count, visit),
+    };
     let width = 1 + usize::from(options.with_values);
     scan::write_head(next, width * found.len(), out);
     let mut text = Vec::new();

@@ -159,7 +159,7 @@ fn list(
     let query = RangeQuery::parse(args, form)?;
     match ctx.object::<SortedSet>(args.arg(1))? {
         Some(set) => {
-            let (members, len) = query.members(set);
+            let (members, len) = query.members(set, ctx.level);
             write_members(members, len, query.options.with_scores, out);
         }
         None => out.array(0),
@@ -178,7 +178,7 @@ fn zrangestore(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>
     let (layout, mut stored, mut len) = (ctx.layout(), SortedSet::default(), 0);
     let mut tally = ctx.tally();
     if let Some(set) = ctx.object::<SortedSet>(args.arg(2))? {
-        let (members, count) = query.members(set);
+        let (members, count) = query.members(set, ctx.level);
         len = count;
         stored.expect(len, &layout);
         for (member, score) in members.take_while(|it| tally.add(it.0.len() + SCORED_BYTES)) {
@@ -198,7 +198,7 @@ fn zcount(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outco
 
 fn zlexcount(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let range = LexRange::parse(args.arg(2), args.arg(3))?;
-    write_count(ctx, args, |set| range.ranks(set).len(), out)
+    write_count(ctx, args, |set| range.ranks(set, ctx.level).len(), out)
 }
 
 fn write_count(

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use bailiwick_frame::Args;
+use bailiwick_ids::Level;
 use bailiwick_keyspace::{Elements, SortedSetRef, Walk};
 
 use super::bounds::{LexRange, ScoreRange};
@@ -112,19 +113,19 @@ impl<'a> RangeQuery<'a> {
     }
 
     /// Returns the requested members of a set, and their number.
-    pub(super) fn members<'s>(&self, set: SortedSetRef<'s>) -> (Walk<'s>, usize) {
-        let ranks = self.ranks(set);
+    pub(super) fn members<'s>(&self, set: SortedSetRef<'s>, level: Level) -> (Walk<'s>, usize) {
+        let ranks = self.ranks(set, level);
         let len = ranks.len();
         (set.walk(ranks, self.options.reverse), len)
     }
 
-    fn ranks(&self, set: SortedSetRef<'_>) -> Range<usize> {
+    fn ranks(&self, set: SortedSetRef<'_>, level: Level) -> Range<usize> {
         let window = match self.window {
             RangeBounds::Ranks(start, end) if self.options.reverse => {
                 let ranks = absolute(start, end, set.len());
                 set.len() - ranks.end..set.len() - ranks.start
             }
-            window => window.ranks(set),
+            window => window.ranks(set, level),
         };
         let skipped = match usize::try_from(self.options.offset) {
             Ok(offset) => offset.min(window.len()),
@@ -156,11 +157,11 @@ impl<'a> RangeBounds<'a> {
     }
 
     /// Returns the ranks of the members in this range.
-    pub(super) fn ranks(&self, set: SortedSetRef<'_>) -> Range<usize> {
+    pub(super) fn ranks(&self, set: SortedSetRef<'_>, level: Level) -> Range<usize> {
         match self {
             Self::Ranks(start, end) => absolute(*start, *end, set.len()),
             Self::Scores(range) => range.ranks(set),
-            Self::Members(range) => range.ranks(set),
+            Self::Members(range) => range.ranks(set, level),
         }
     }
 }

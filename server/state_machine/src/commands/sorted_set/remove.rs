@@ -149,7 +149,7 @@ fn remove_range(
         out.integer(0);
         return Ok(());
     };
-    let (ranks, len) = (window.ranks(set), set.len());
+    let (ranks, len) = (window.ranks(set, ctx.level), set.len());
     let removed = ranks.len();
     if removed == len {
         // Removes the key with the whole set: the members of a large one are not freed here.

@@ -1,6 +1,7 @@
 //! Tests of the sorted set commands.
 
 use bailiwick_frame::Protocol;
+use bailiwick_ids::Level;
 use bailiwick_keyspace::Entry;
 
 use crate::commands::testing::{Fixture, START_MS, check, run};
@@ -409,4 +410,38 @@ fn other_types_are_refused() {
             ("SET z v", "+OK"),
         ],
     );
+}
+
+#[test]
+fn from_level_8_replies_do_not_depend_on_the_history_of_a_set() {
+    let replies = |level, added: usize| {
+        let fixture = &mut Fixture {
+            level,
+            ..Fixture::default()
+        };
+        for number in 0..added {
+            let score = number * 7919 % added;
+            run(
+                fixture,
+                &format!("ZADD z {score} {:03}:{score}", score * 617 % 1000),
+            );
+        }
+        run(fixture, "ZREMRANGEBYRANK z 500 -1");
+        let ask = |line: &str| -> Vec<String> {
+            let lines = (1..100).map(|number| line.replace('#', &number.to_string()));
+            lines.map(|line| run(fixture, &line)).collect()
+        };
+        [
+            "ZSCAN z 0 COUNT #",
+            "ZLEXCOUNT z - [#",
+            "ZRANGE z [# + BYLEX LIMIT 0 1",
+            "ZRANGESTORE y z [# + BYLEX LIMIT 0 1",
+            "ZREMRANGEBYLEX z - [#",
+        ]
+        .map(ask)
+    };
+    assert_eq!(replies(Level::V8, 500), replies(Level::V8, 3000));
+    let (one, other) = (replies(Level::V7, 500), replies(Level::V7, 3000));
+    assert_ne!(one[0], other[0]);
+    assert_ne!(one[1], other[1]);
 }

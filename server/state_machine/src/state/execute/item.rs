@@ -165,6 +165,11 @@ impl<'a> Execution<'a> {
             if has_scripts {
                 self.prefetch_second_keys(batch);
             }
+            let requests = batch
+                .iter()
+                .flat_map(|it| self.reader.repeated_args(it.first, 0..it.count));
+            let RepeatedCalls { command, first, .. } = &batch[0];
+            command.prefetch_elements(&self.applier.state.keyspace, first.database, requests);
         }
         Ok(other)
     }

@@ -140,12 +140,12 @@ impl SliceHasher {
                 ValueRef::Object(object) => object.as_string(),
                 _ => None,
             };
-            let rest = &string.expect("other large values have elements")[self.position..];
-            let slice = &rest[..rest.len().min(SLICE_BYTES)];
-            self.checksum = chain(self.checksum, slice);
+            let string = string.expect("other large values have elements");
+            let slice = string.window(self.position..self.position + SLICE_BYTES);
+            self.checksum = chain(self.checksum, &slice);
             self.position += slice.len();
             *hashed_bytes += slice.len();
-            slice.len() == rest.len()
+            self.position == string.len()
         };
         KeyChecksum {
             scope: match is_last {

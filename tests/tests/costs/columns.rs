@@ -1,0 +1,138 @@
+//! The circumstances in which a command is measured.
+
+use std::sync::Arc;
+
+use bailiwick_frame::RequestBuf;
+use bailiwick_state_machine::state::{FrozenState, Outlet};
+
+use crate::allocator::allocated_by;
+use crate::machine::Machine;
+use crate::receivers::{Destination, Reader, RedisReplica, policies};
+use crate::shapes::{Request, Step};
+
+const SCRIPT: &str = "EVAL return(redis.call(unpack(ARGV))) 3 k k2 k3";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Column {
+    Plain,
+    Multi,
+    Script,
+    Snapshot,
+    Move,
+    Reader,
+    RedisReplica,
+    Feed,
+}
+
+impl Column {
+    /// The feed is last, because its rule and its stream stay.
+    pub const ALL: [Self; 8] = [
+        Self::Plain,
+        Self::Multi,
+        Self::Script,
+        Self::Snapshot,
+        Self::Move,
+        Self::Reader,
+        Self::RedisReplica,
+        Self::Feed,
+    ];
+}
+
+#[derive(Clone, Copy, Default)]
+pub struct Cost {
+    /// By the group and its receiver together.
+    pub allocated: usize,
+    /// To the receiver, beyond the length of the request.
+    pub sent: usize,
+}
+
+/// A machine while a column is in effect.
+pub struct Trial<'a> {
+    machine: &'a mut Machine,
+    column: Column,
+    destination: Option<Destination>,
+    reader: Option<Reader>,
+    replica: Option<Arc<RedisReplica>>,
+    has_sent: bool,
+}
+
+impl<'a> Trial<'a> {
+    pub fn begin(machine: &'a mut Machine, column: Column) -> Self {
+        if column == Column::Feed {
+            let policies = policies("FEED log MAXLEN 1000000 VALUES");
+            let table = policies.table();
+            let version = (policies.version() + 1).to_string();
+            let words: [&[u8]; 3] = [b"_COPYPOLICIES", version.as_bytes(), &table.content];
+            machine.execute(|out| out.command(0, RequestBuf::of(words).get(0)));
+            assert_eq!(machine.client.reply, b"+OK\r\n");
+        }
+        let state = &machine.state;
+        let mut trial = Self {
+            destination: (column == Column::Move).then(|| Destination::new(state)),
+            reader: (column == Column::Reader).then(|| Reader::new(state)),
+            replica: (column == Column::RedisReplica).then(|| RedisReplica::attached_to(state)),
+            machine,
+            column,
+            has_sent: false,
+        };
+        // The first run of a script compiles it.
+        trial.run(&Step::parse("EXISTS k"), 0);
+        trial.has_sent = false;
+        trial
+    }
+
+    pub fn run(&mut self, step: &Step, turn: usize) -> Cost {
+        let (machine, column, line) = (&mut *self.machine, self.column, step.line);
+        let mut request = match column == Column::Script && step.is_measured {
+            true => Request::new(&format!("{SCRIPT} {line}"), machine.size),
+            false => Request::new(line, machine.size),
+        };
+        let args = request.args(turn);
+        // A new one each time, since only the first change of a part copies it.
+        let snapshot = (column == Column::Snapshot).then(|| FrozenState::of(&machine.state));
+        let keys = machine.state.keyspace.len();
+        let mut allocated = machine.execute(|out| {
+            if column == Column::Multi {
+                out.transaction(&[], 1);
+                out.transaction_command(step.database, args);
+            } else {
+                out.command(step.database, args);
+            }
+        });
+        let (state, client) = (&machine.state, &machine.client);
+        assert!(
+            client.has_succeeded(step.may_be_zero),
+            "{column:?}, {} bytes, turn {turn}: {line} answers {}",
+            machine.size.bytes,
+            client.reply.escape_ascii()
+        );
+        assert_eq!(client.is_transaction, column == Column::Multi);
+        assert!(snapshot.is_none_or(|it| it.len() == keys));
+        let mut sent = 0_usize;
+        allocated += allocated_by(|| {
+            sent += self.destination.as_mut().map_or(0, |it| it.catch_up(state));
+            sent += self.reader.as_mut().map_or(0, |it| it.catch_up(state));
+            sent += self.replica.as_ref().map_or(0, |it| it.catch_up());
+        });
+        self.has_sent |= sent > 0;
+        let sent = sent.saturating_sub(args.iter().map(<[u8]>::len).sum());
+        Cost { allocated, sent }
+    }
+
+    /// Checks that the column was in effect, and that the value has its size.
+    pub fn end(self) {
+        let (machine, column) = (self.machine, self.column);
+        let sends = matches!(column, Column::Move | Column::Reader | Column::RedisReplica);
+        assert_eq!(self.has_sent, sends, "{column:?}");
+        // The first entry of a feed only marks its start.
+        assert_eq!(machine.integer("XLEN log") > 1, column == Column::Feed);
+        let (keyspace, wanted) = (&machine.state.keyspace, machine.size.bytes);
+        let bytes = keyspace.entry(0, b"k").unwrap().memory_bytes();
+        assert!(
+            (wanted * 3 / 4..wanted * 4).contains(&bytes),
+            "{column:?}: {bytes} bytes in place of {wanted}"
+        );
+        keyspace.untrack_changes(b"");
+        machine.state.outlet = Outlet::default();
+    }
+}

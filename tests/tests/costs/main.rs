@@ -1,0 +1,158 @@
+//! Cost follows the request: a command on a value of 64 MiB allocates and sends at most three times
+//! as many bytes as on one of 64 KiB.
+//!
+//! A *cell* is one command on one shape of value in one column. `COSTS_SHAPE=name` runs one shape.
+
+#![allow(
+    clippy::unwrap_used,
+    reason = "a test that fails by panicking fails as it should"
+)]
+
+mod allocator;
+mod columns;
+mod exceptions;
+mod machine;
+mod receivers;
+mod shapes;
+
+use std::collections::BTreeSet;
+use std::{env, iter, panic};
+
+use bailiwick_state_machine::commands::{self, Command, Keys};
+
+use columns::{Column, Cost, Trial};
+use exceptions::{KNOWN_FAILURES, UNMEASURED};
+use machine::Machine;
+use shapes::{ROUNDS, Request, Section, Shape, Size};
+
+const SMALL_BYTES: usize = 64 << 10;
+const LARGE_BYTES: usize = 64 << 20;
+const MAX_RATIO: usize = 3;
+/// The least that a command on the small value is taken to cost. Many cost nothing there, while a
+/// node of the large value may happen to split.
+const FLOOR_BYTES: usize = 512;
+
+#[test]
+fn a_large_value_costs_at_most_three_times_as_much_as_a_small_one() {
+    let mut shapes = shapes::all();
+    if let Ok(name) = env::var("COSTS_SHAPE") {
+        shapes.retain(|shape| shape.name == name);
+    }
+    assert!(!shapes.is_empty(), "there is no such shape");
+    let mut report = Vec::new();
+    for shape in &shapes {
+        match panic::catch_unwind(|| unexpected_cells(shape)) {
+            Ok(lines) => report.extend(lines),
+            Err(_) => report.push(format!("{}: panicked, see above", shape.name)),
+        }
+    }
+    assert!(
+        report.is_empty(),
+        "bytes for each call, as small/large:\n{}",
+        report.join("\n")
+    );
+}
+
+#[test]
+fn every_command_with_keys_is_measured_or_has_a_reason() {
+    let mut named = BTreeSet::new();
+    for line in shapes::all().iter().flat_map(measured_lines) {
+        let mut request = Request::new(line, Size::default());
+        named.insert(commands::lookup(request.args(0)).expect(line).full_name());
+    }
+    let table = commands::all().flat_map(|it| iter::once(it).chain(it.subcommands));
+    let names = BTreeSet::from_iter(table.clone().map(Command::full_name));
+    for name in UNMEASURED.iter().flat_map(|it| it.1.split(' ')) {
+        assert!(names.contains(name), "{name} is no command");
+        assert!(named.insert(name.to_owned()), "{name} needs no reason");
+    }
+    let keyed = table.filter(|it| it.keys != Keys::None && it.subcommands.is_empty());
+    let missing = Vec::from_iter(
+        keyed
+            .map(Command::full_name)
+            .filter(|it| !named.contains(it)),
+    );
+    assert!(
+        missing.is_empty(),
+        "add to shapes.txt or to UNMEASURED: {missing:?}"
+    );
+}
+
+#[test]
+fn each_known_failure_names_one_command() {
+    let shapes = shapes::all();
+    for &(name, start, _) in KNOWN_FAILURES {
+        let shape = shapes.iter().find(|it| it.name == name).expect(name);
+        let lines = measured_lines(shape).filter(|line| line.starts_with(start));
+        assert_eq!(lines.count(), 1, "{name}: {start}");
+    }
+}
+
+fn measured_lines(shape: &Shape) -> impl Iterator<Item = &'static str> {
+    let steps = shape.sections.iter().flat_map(|it| &it.steps);
+    steps.filter(|it| it.is_measured).map(|it| it.line)
+}
+
+/// Returns a line for each command that has such cells.
+fn unexpected_cells(shape: &Shape) -> Vec<String> {
+    let name = shape.name;
+    let mut machines = [SMALL_BYTES, LARGE_BYTES].map(|bytes| Machine::with_value(shape, bytes));
+    let mut rows = Vec::from_iter(measured_lines(shape).map(|line| (line, Vec::<String>::new())));
+    for (number, column) in Column::ALL.into_iter().enumerate() {
+        let mut trials = machines.each_mut().map(|it| Trial::begin(it, column));
+        let mut costs = Vec::new();
+        for section in &shape.sections {
+            costs.extend(mean_costs(section, &mut trials, number * ROUNDS));
+        }
+        trials.into_iter().for_each(Trial::end);
+        for ((line, cells), costs) in rows.iter_mut().zip(costs) {
+            let is_known = KNOWN_FAILURES
+                .iter()
+                .any(|it| it.0 == name && line.starts_with(it.1) && it.2.contains(&column));
+            cells.extend(complaint(costs, is_known).map(|it| format!("{column:?} {it}")));
+        }
+    }
+    let rows = rows.iter().filter(|(_, cells)| !cells.is_empty());
+    rows.map(|(line, cells)| format!("{name}: {line}: {}", cells.join("; ")))
+        .collect()
+}
+
+/// The costs of each measured step, for the small and the large value.
+fn mean_costs(section: &Section, trials: &mut [Trial<'_>; 2], first_turn: usize) -> Vec<[Cost; 2]> {
+    let mut sums = vec![[Cost::default(); 2]; section.steps.len()];
+    let mut rounds = 0;
+    // Further rounds would take long, and could not save such a cell.
+    while rounds < section.rounds && sums.iter().all(|it| it[1].allocated < LARGE_BYTES) {
+        for (step, sums) in section.steps.iter().zip(&mut sums) {
+            for (trial, sum) in trials.iter_mut().zip(sums) {
+                let cost = trial.run(step, first_turn + rounds);
+                if step.is_measured {
+                    sum.allocated += cost.allocated;
+                    sum.sent += cost.sent;
+                }
+            }
+        }
+        rounds += 1;
+    }
+    let mean = |sum: Cost| Cost {
+        allocated: sum.allocated / rounds,
+        sent: sum.sent / rounds,
+    };
+    let measured = section.steps.iter().zip(sums).filter(|it| it.0.is_measured);
+    measured.map(|(_, sums)| sums.map(mean)).collect()
+}
+
+fn complaint([small, large]: [Cost; 2], is_known: bool) -> Option<String> {
+    let fails = |small: usize, large: usize| large > MAX_RATIO * small.max(FLOOR_BYTES);
+    let allocated = format!("allocates {}/{}", small.allocated, large.allocated);
+    match (
+        is_known,
+        fails(small.allocated, large.allocated),
+        fails(small.sent, large.sent),
+    ) {
+        (true, false, false) => Some(format!("is in KNOWN_FAILURES, but {allocated}")),
+        (false, _, true) => Some(format!("{allocated}, sends {}/{}", small.sent, large.sent)),
+        (false, true, false) => Some(allocated),
+        _ => None,
+    }
+}
