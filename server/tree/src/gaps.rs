@@ -72,6 +72,13 @@ impl<'a> Part<'a> {
             identity: match node {
                 Node::Bottom(items) => items.heap_ptr().addr(),
                 Node::Inner(_, children) => children.heap_ptr().addr(),
+                // A page is not entered, so it is matched like an item.
+                Node::Cold(page) => {
+                    return Self {
+                        indexes,
+                        ..Self::item(page.identity(), 0)
+                    };
+                }
             },
             height: node.shift() + 1,
             indexes,
@@ -95,6 +102,7 @@ impl<T: Item> Parent for Node<T> {
     fn part(&self, start: usize, slot: usize) -> Part<'_> {
         match self {
             Self::Bottom(items) => Part::item(filled(&items[slot]).identity(), start + slot),
+            Self::Cold(_) => unreachable!("a page has no parts"),
             Self::Inner(_, children) => {
                 let child = &children[slot];
                 let indexes = start + items_before(children, slot)..start + child.sums.items;

@@ -41,7 +41,7 @@ pub trait Item: Clone + Send + Sync + 'static {
     fn prefetch(&self) {}
 }
 
-/// Where an item is. Valid until its tree gains or loses items.
+/// Where an item is. Valid until its tree gains or loses items, or another item is edited.
 #[derive(Clone, Copy, Debug)]
 pub struct Spot {
     /// The number of items before it.

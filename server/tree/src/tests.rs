@@ -1,5 +1,7 @@
 //! Trees against vectors.
 
+mod pages;
+
 use std::cell::Cell;
 
 use fastrand::Rng;
@@ -163,8 +165,8 @@ fn position(random: &mut Rng, len: usize) -> usize {
     }
 }
 
-fn run_model<const A: bool>() {
-    for seed in 0..60 {
+fn run_model<const A: bool>(seeds: u64, change: &mut dyn FnMut(&mut Pair<A>, &mut Rng, usize)) {
+    for seed in 0..seeds {
         let random = &mut Rng::with_seed(seed);
         let size = [0, 3, 34, 514, 2000, 8194][seed as usize % 6];
         let mut pair = Pair::<A>::default();
@@ -174,7 +176,7 @@ fn run_model<const A: bool>() {
         let mut clones = [pair.clone(), Pair::default()];
         for _ in 0..60 {
             for _ in 0..random.u32(1..30) {
-                pair.change(random, size);
+                change(&mut pair, random, size);
             }
             pair.check(random);
             let old = &mut clones[random.usize(0..2)];
@@ -190,12 +192,12 @@ fn run_model<const A: bool>() {
 
 #[test]
 fn a_tree_and_its_clones_behave_like_vectors() {
-    run_model::<false>();
+    run_model::<false>(60, &mut Pair::change);
 }
 
 #[test]
 fn an_array_and_its_clones_behave_like_vectors() {
-    run_model::<true>();
+    run_model::<true>(60, &mut Pair::change);
 }
 
 #[test]

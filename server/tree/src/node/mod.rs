@@ -4,12 +4,14 @@ mod reshape;
 
 use std::hint::black_box;
 
+pub(crate) use self::reshape::{BottomChange, Cut};
 use crate::item::{Item, Shared, Sums};
+use crate::page::Page;
 
 pub(crate) const BOTTOM_BITS: u32 = 5;
 /// Wider nodes would save lookups a level, but a change to a shared tree would copy more.
 pub(crate) const INNER_BITS: u32 = 4;
-const BOTTOM_MAX: usize = 1 << BOTTOM_BITS;
+pub(crate) const BOTTOM_MAX: usize = 1 << BOTTOM_BITS;
 const INNER_MAX: usize = 1 << INNER_BITS;
 
 /// A slice without spare room, so that each level costs a lookup one pointer. It is never empty.
@@ -19,7 +21,14 @@ pub(crate) enum Node<T: Item> {
     Bottom(Shared<[Option<T>]>),
     /// The *shift*, which is the number of bits of a path below this node, and the children.
     Inner(u32, Shared<[Subtree<T>]>),
+    /// A bottom node on disk. Its sums have no heap bytes.
+    Cold(Page),
 }
+
+/// The slots of a bottom node, or the page that has them.
+pub(crate) type Slots<'a, T> = Result<&'a [Option<T>], &'a Page>;
+
+const THAWED: &str = "a page is thawed before it changes";
 
 /// A node, with what a search must know before it enters.
 #[derive(Clone)]
@@ -34,7 +43,7 @@ pub(crate) struct Subtree<T: Item> {
 impl<T: Item> Node<T> {
     pub(crate) fn shift(&self) -> u32 {
         match self {
-            Self::Bottom(_) => 0,
+            Self::Bottom(_) | Self::Cold(_) => 0,
             Self::Inner(shift, _) => *shift,
         }
     }
@@ -42,7 +51,7 @@ impl<T: Item> Node<T> {
     /// Returns the number of bits of a path from this node down, which is its parent's shift.
     fn bits(&self) -> u32 {
         match self {
-            Self::Bottom(_) => BOTTOM_BITS,
+            Self::Bottom(_) | Self::Cold(_) => BOTTOM_BITS,
             Self::Inner(shift, _) => shift + INNER_BITS,
         }
     }
@@ -51,6 +60,7 @@ impl<T: Item> Node<T> {
     pub(crate) fn width(&self) -> (usize, usize) {
         match self {
             Self::Bottom(items) => (items.len(), BOTTOM_MAX),
+            Self::Cold(page) => (page.items(), BOTTOM_MAX),
             Self::Inner(_, children) => (children.len(), INNER_MAX),
         }
     }
@@ -59,17 +69,19 @@ impl<T: Item> Node<T> {
         match self {
             Self::Bottom(items) => filled(&items[0]).key().clone(),
             Self::Inner(_, children) => children[0].key.clone(),
+            Self::Cold(_) => unreachable!("{THAWED}"),
         }
     }
 
     /// Returns the bottom node that has the item at `index`, and the item's path.
     #[inline]
-    pub(crate) fn locate(&self, mut index: usize) -> (&[Option<T>], u64) {
+    pub(crate) fn locate(&self, mut index: usize, has_full_nodes: bool) -> (Slots<'_, T>, u64) {
         let (mut node, mut path) = (self, 0);
         loop {
             match node {
-                Self::Bottom(items) => return (items, path | index as u64),
-                Self::Inner(shift, children) if T::IS_ARRAY => {
+                Self::Bottom(items) => return (Ok(items), path | index as u64),
+                Self::Cold(page) => return (Err(page), path | index as u64),
+                Self::Inner(shift, children) if has_full_nodes => {
                     node = &children[inner_slot(index as u64, *shift)].node;
                 }
                 Self::Inner(shift, children) => {
@@ -86,6 +98,7 @@ impl<T: Item> Node<T> {
     pub(crate) fn unshared_mut(&mut self, path: u64) -> Option<&mut T> {
         match self {
             Self::Bottom(items) => Shared::get_mut(items)?[bottom_slot(path)].as_mut(),
+            Self::Cold(_) => None,
             Self::Inner(shift, children) => {
                 let child = &mut Shared::get_mut(children)?[inner_slot(path, *shift)];
                 child.node.unshared_mut(path)
@@ -99,6 +112,7 @@ impl<T: Item> Node<T> {
         loop {
             match node {
                 Self::Bottom(items) => return &mut unshare(items)[bottom_slot(path)],
+                Self::Cold(_) => unreachable!("{THAWED}"),
                 Self::Inner(shift, children) => {
                     node = &mut unshare(children)[inner_slot(path, *shift)].node;
                 }
@@ -130,17 +144,24 @@ impl<T: Item> Subtree<T> {
     }
 
     /// Panics if the shape or a sum is wrong. `before` counts the items of earlier siblings.
-    pub(crate) fn check(&self, before: usize) -> Sums {
+    pub(crate) fn check(&self, before: usize, has_full_nodes: bool) -> Sums {
         let (width, max) = self.node.width();
         assert!((1..=max).contains(&width));
         let mut sums = Sums::default();
         match &self.node {
             Node::Bottom(items) => sums = sums_of(items),
+            Node::Cold(_) => {
+                sums = Sums {
+                    items: width,
+                    heap_bytes: 0,
+                    ..self.sums
+                }
+            }
             Node::Inner(shift, children) => {
                 for (slot, child) in children.iter().enumerate() {
                     assert_eq!(child.node.bits(), *shift);
-                    assert!(!T::IS_ARRAY || sums.items == slot << shift);
-                    sums.add(child.check(sums.items));
+                    assert!(!has_full_nodes || sums.items == slot << shift);
+                    sums.add(child.check(sums.items, has_full_nodes));
                 }
             }
         }
@@ -207,6 +228,7 @@ impl<T: Item> Slot for Subtree<T> {
         black_box(match &self.node {
             Node::Bottom(items) => Shared::count(items),
             Node::Inner(_, children) => Shared::count(children),
+            Node::Cold(page) => page.items(),
         });
     }
 }

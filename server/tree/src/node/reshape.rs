@@ -6,17 +6,20 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use super::{
-    BOTTOM_BITS, BOTTOM_MAX, INNER_BITS, INNER_MAX, Node, Subtree, build, items_before, slot_of,
-    sums_of, unshare,
+    BOTTOM_BITS, BOTTOM_MAX, INNER_BITS, INNER_MAX, Node, Subtree, THAWED, build, items_before,
+    slot_of, sums_of, unshare,
 };
 use crate::item::{Item, Shared, Sums};
 
 /// No path has bits for more levels.
 const MAX_LEVELS: usize = (u64::BITS / INNER_BITS) as usize;
 
+/// Changes a bottom node, given the slot of an item in it. May return a node to put behind it.
+pub(crate) type BottomChange<'a, T> = dyn FnMut(&mut Subtree<T>, usize) -> Option<Subtree<T>> + 'a;
+
 /// Where an overfull node is cut. A tree that grows at an end leaves full nodes behind.
 #[derive(Clone, Copy)]
-enum Cut {
+pub(crate) enum Cut {
     Front,
     Half,
     Back,
@@ -52,64 +55,108 @@ impl<T: Item> Subtree<T> {
         Self { key, sums, node }
     }
 
-    /// Inserts an item below this root.
-    pub(crate) fn insert(&mut self, index: usize, item: T) {
+    /// Inserts an item below this root, but not within a page. Between two nodes, it joins the upper
+    /// one, unless `prefers_lower` is set.
+    pub(crate) fn insert(&mut self, index: usize, item: T, prefers_lower: bool) {
         let cut = match index {
             0 => Cut::Front,
             _ if index == self.sums.items => Cut::Back,
             _ => Cut::Half,
         };
-        if let Some(upper) = self.insert_or_split(index, item, cut) {
+        let (back, mut item) = (usize::from(prefers_lower && index > 0), Some(item));
+        self.change_bottom(index - back, cut, &mut |bottom, slot| {
+            bottom.insert_or_split(slot + back, item.take()?, cut)
+        });
+    }
+
+    /// Inserts an item into this bottom node. Returns the upper part if that had to be split.
+    fn insert_or_split(&mut self, index: usize, item: T, cut: Cut) -> Option<Self> {
+        let (growth, mut item) = (Sums::of(&item), Some(item));
+        let Node::Bottom(items) = &mut self.node else {
+            assert!(index == 0 || index == self.sums.items, "{THAWED}");
+            let new = Self::bottom(1, &mut |_| item.take());
+            return Some(if index == 0 {
+                std::mem::replace(self, new)
+            } else {
+                new
+            });
+        };
+        // Summing all items anew would read their contents.
+        self.sums.add(growth);
+        let (width, mut upper) = (items.len() + 1, None);
+        let mut next = |at: usize| match at.cmp(&index) {
+            Ordering::Less => take(items, at),
+            Ordering::Equal => item.take(),
+            Ordering::Greater => take(items, at - 1),
+        };
+        let lower = cut.lower(width, BOTTOM_MAX);
+        if lower < width {
+            let rest = Self::bottom(width - lower, &mut |at| next(lower + at));
+            self.sums.subtract(rest.sums);
+            upper = Some(rest);
+        }
+        *items = build(lower, &mut next);
+        if index == 0 {
+            self.key = self.node.first_key();
+        }
+        upper
+    }
+
+    /// Moves the items of this bottom node from `slot` on into a new one, unless either would be empty.
+    pub(crate) fn split_off(&mut self, slot: usize) -> Option<Self> {
+        let Node::Bottom(items) = &mut self.node else {
+            unreachable!("{THAWED}")
+        };
+        (1..items.len()).contains(&slot).then(|| {
+            let upper = Self::bottom(items.len() - slot, &mut |at| take(items, slot + at));
+            *items = build(slot, &mut |at| take(items, at));
+            self.sums.subtract(upper.sums);
+            upper
+        })
+    }
+
+    /// Changes the bottom node of this root that has the item at `index`, or else the last one.
+    pub(crate) fn change_bottom(
+        &mut self,
+        index: usize,
+        cut: Cut,
+        change: &mut BottomChange<'_, T>,
+    ) {
+        if let Some(upper) = self.change_or_split(index, cut, change) {
             *self = Self::inner(2, &mut |at| [&*self, &upper][at].clone());
         }
     }
 
     /// Returns the upper part if the node had to be split.
-    fn insert_or_split(&mut self, index: usize, item: T, cut: Cut) -> Option<Self> {
-        let mut upper = None;
-        match &mut self.node {
-            Node::Bottom(items) => {
-                // Summing all items anew would read their contents.
-                self.sums.add(Sums::of(&item));
-                let (width, mut item) = (items.len() + 1, Some(item));
-                let mut next = |at: usize| match at.cmp(&index) {
-                    Ordering::Less => take(items, at),
-                    Ordering::Equal => item.take(),
-                    Ordering::Greater => take(items, at - 1),
-                };
-                let lower = cut.lower(width, BOTTOM_MAX);
-                if lower < width {
-                    let rest = Self::bottom(width - lower, &mut |at| next(lower + at));
-                    self.sums.subtract(rest.sums);
-                    upper = Some(rest);
-                }
-                *items = build(lower, &mut next);
+    fn change_or_split(
+        &mut self,
+        index: usize,
+        cut: Cut,
+        change: &mut BottomChange<'_, T>,
+    ) -> Option<Self> {
+        let Node::Inner(_, children) = &mut self.node else {
+            return change(self, index);
+        };
+        let slot = slot_of(children, index);
+        let within = index - items_before(children, slot);
+        let children = separate(children);
+        let Some(new) = children[slot].change_or_split(within, cut, change) else {
+            self.sums = accumulate(children);
+            if index == 0 {
+                self.key = self.node.first_key();
             }
-            Node::Inner(_, children) => {
-                let slot = slot_of(children, index);
-                let index = index - items_before(children, slot);
-                let children = separate(children);
-                if let Some(new) = children[slot].insert_or_split(index, item, cut) {
-                    let next = |at: usize| match at.cmp(&(slot + 1)) {
-                        Ordering::Less => &children[at],
-                        Ordering::Equal => &new,
-                        Ordering::Greater => &children[at - 1],
-                    };
-                    let width = children.len() + 1;
-                    let lower = cut.lower(width, INNER_MAX);
-                    if lower < width {
-                        let mut rest = |at| next(lower + at).clone();
-                        upper = Some(Self::inner(width - lower, &mut rest));
-                    }
-                    *self = Self::inner(lower, &mut |at| next(at).clone());
-                } else {
-                    self.sums = accumulate(children);
-                }
-            }
-        }
-        if index == 0 {
-            self.key = self.node.first_key();
-        }
+            return None;
+        };
+        let next = |at: usize| match at.cmp(&(slot + 1)) {
+            Ordering::Less => &children[at],
+            Ordering::Equal => &new,
+            Ordering::Greater => &children[at - 1],
+        };
+        let width = children.len() + 1;
+        let lower = cut.lower(width, INNER_MAX);
+        let upper =
+            (lower < width).then(|| Self::inner(width - lower, &mut |at| next(lower + at).clone()));
+        *self = Self::inner(lower, &mut |at| next(at).clone());
         upper
     }
 
@@ -125,6 +172,7 @@ impl<T: Item> Subtree<T> {
 
     fn cut_out(&mut self, Range { start, end }: Range<usize>) {
         match &mut self.node {
+            Node::Cold(_) => unreachable!("{THAWED}"),
             Node::Bottom(items) => {
                 self.sums.subtract(sums_of(&items[start..end]));
                 *items = build(items.len() - (end - start), &mut |at| {
@@ -170,7 +218,8 @@ impl<T: Item> Subtree<T> {
     /// A joined node has room left, so that the next insertion does not split it again.
     fn should_join(&self, next: &Self) -> bool {
         let ((lower, max), (upper, _)) = (self.node.width(), next.node.width());
-        lower.min(upper) < max / 4 && lower + upper <= max * 3 / 4
+        let has_page = matches!(self.node, Node::Cold(_)) || matches!(next.node, Node::Cold(_));
+        !has_page && lower.min(upper) < max / 4 && lower + upper <= max * 3 / 4
     }
 
     /// Appends the slots of `next`, which must then be dropped.

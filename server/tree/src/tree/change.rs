@@ -21,12 +21,12 @@ impl<T: Item> CountedTree<T> {
 
     /// Like [`Self::edit`], for an item that was just found.
     #[inline]
-    pub fn edit_at<R>(&mut self, spot: Spot, change: impl FnOnce(&mut T) -> R) -> R {
+    pub fn edit_at<R>(&mut self, mut spot: Spot, change: impl FnOnce(&mut T) -> R) -> R {
         let is_end = self.is_end(spot.index);
         let slot = match spot.index {
             0 => &mut self.front,
             _ if is_end => &mut self.back,
-            _ => self.middle_slot(spot),
+            _ => self.middle_slot(&mut spot),
         };
         let item = slot.as_mut().expect("the item exists");
         let before = Sums::of(item);
@@ -41,7 +41,7 @@ impl<T: Item> CountedTree<T> {
     }
 
     #[inline]
-    fn is_end(&self, index: usize) -> bool {
+    pub(super) fn is_end(&self, index: usize) -> bool {
         index == 0 || index == self.len().wrapping_sub(1)
     }
 
@@ -53,16 +53,20 @@ impl<T: Item> CountedTree<T> {
 
     #[inline(never)]
     fn path_of(&self, index: usize) -> u64 {
-        self.locate(index).1
+        self.locate_unread(index).1
     }
 
-    fn root_mut(&mut self) -> &mut Subtree<T> {
+    pub(super) fn root_mut(&mut self) -> &mut Subtree<T> {
         Shared::make_mut(self.middle.as_mut().expect("the tree has a middle"))
     }
 
     #[inline(never)]
-    fn middle_slot(&mut self, spot: Spot) -> &mut Option<T> {
+    fn middle_slot(&mut self, spot: &mut Spot) -> &mut Option<T> {
         assert!(spot.index < self.len());
+        if self.paging.is_some() {
+            self.prepare_edit(spot.index);
+            spot.path = self.path_of(spot.index);
+        }
         debug_assert_eq!(spot.path, self.path_of(spot.index), "the spot is stale");
         self.root_mut().node.slot_mut(spot.path)
     }
@@ -76,8 +80,8 @@ impl<T: Item> CountedTree<T> {
         }
     }
 
-    /// Returns the item at `index`, if it exists and no node above it is shared. Its key and sizes
-    /// must stay as they are.
+    /// Returns the item at `index`, if it is in memory and no node above it is shared. Its key and
+    /// sizes must stay as they are.
     pub fn unshared_mut(&mut self, index: usize) -> Option<&mut T> {
         match index {
             0 => self.front.as_mut(),
@@ -102,6 +106,7 @@ impl<T: Item> CountedTree<T> {
     pub fn insert(&mut self, index: usize, item: T) {
         let len = self.len();
         assert!(index == len || (index < len && !T::IS_ARRAY));
+        let is_before_page = self.paging.is_some() && self.prepare_insertion(index);
         self.totals.add(Sums::of(&item));
         // A new end displaces the old one.
         let (at, mut inner) = match index {
@@ -114,7 +119,7 @@ impl<T: Item> CountedTree<T> {
         } else if len == 2 {
             self.middle = Some(Shared::new(Subtree::bottom(1, &mut |_| inner.take())));
         } else if let Some(item) = inner {
-            self.root_mut().insert(at, item);
+            self.root_mut().insert(at, item, is_before_page);
         }
     }
 
@@ -148,6 +153,9 @@ impl<T: Item> CountedTree<T> {
         assert!(end == len || !T::IS_ARRAY);
         let inner = start.saturating_sub(1)..end.min(len - 1).saturating_sub(1);
         if !inner.is_empty() {
+            if self.paging.is_some() {
+                self.prepare_removal(inner.start + 1..inner.end + 1);
+            }
             self.totals.subtract(self.middle_sums());
             self.remove_from_middle(inner);
             self.totals.add(self.middle_sums());
@@ -160,7 +168,7 @@ impl<T: Item> CountedTree<T> {
         }
     }
 
-    fn middle_sums(&self) -> Sums {
+    pub(super) fn middle_sums(&self) -> Sums {
         self.middle().map_or_else(Sums::default, |root| root.sums)
     }
 
@@ -177,6 +185,9 @@ impl<T: Item> CountedTree<T> {
     /// Like [`Self::remove_from_middle`], for one item.
     #[inline(never)]
     fn take_from_middle(&mut self, index: usize) -> T {
+        if self.paging.is_some() {
+            self.prepare_edit(index + 1);
+        }
         let (slots, path) = self.locate(index + 1);
         let item = filled(&slots[bottom_slot(path)]).clone();
         self.remove_from_middle(index..index + 1);
@@ -184,12 +195,15 @@ impl<T: Item> CountedTree<T> {
     }
 
     /// Shortens an array, or extends it with clones of `filler`. Extending takes logarithmic time
-    /// and memory, because all full subtrees of fillers share their nodes.
+    /// and memory, because all full subtrees of fillers share their nodes, unless it has had pages.
     #[inline(never)]
     pub fn resize(&mut self, len: usize, filler: T) {
         assert!(T::IS_ARRAY);
         if len <= self.len() {
             return self.remove_range(len..self.len());
+        }
+        if !self.has_full_nodes() {
+            return (self.len()..len).for_each(|_| self.push(filler.clone()));
         }
         if self.is_empty() && len > 1 {
             self.push(filler.clone());

@@ -4,7 +4,7 @@ use std::slice;
 
 use super::CountedTree;
 use crate::item::{Item, ItemRef, Sums};
-use crate::node::{BOTTOM_BITS, Node, bottom_slot, filled, items_before, slot_of};
+use crate::node::{BOTTOM_BITS, Node, Slots, bottom_slot, filled, items_before, slot_of};
 
 impl<T: Item> CountedTree<T> {
     /// Returns the item at `index`.
@@ -21,10 +21,28 @@ impl<T: Item> CountedTree<T> {
     /// Returns the bottom node and the path of an existing item. An end is like a node of its own.
     #[inline]
     pub(super) fn locate(&self, index: usize) -> (&[Option<T>], u64) {
+        let (slots, path) = self.locate_unread(index);
+        (slots.unwrap_or_else(|page| self.lend(page)), path)
+    }
+
+    /// Like [`Self::locate`], but reads no page.
+    #[inline]
+    pub(super) fn locate_unread(&self, index: usize) -> (Slots<'_, T>, u64) {
         match &self.middle {
-            _ if index == 0 => (slice::from_ref(&self.front), 0),
-            Some(root) if index < self.len() - 1 => root.node.locate(index - 1),
-            _ => (slice::from_ref(&self.back), 0),
+            _ if index == 0 => (Ok(slice::from_ref(&self.front)), 0),
+            Some(root) if index < self.len() - 1 => {
+                root.node.locate(index - 1, self.has_full_nodes())
+            }
+            _ => (Ok(slice::from_ref(&self.back)), 0),
+        }
+    }
+
+    #[inline]
+    fn slots_of<'a>(&'a self, bottom: &'a Node<T>) -> &'a [Option<T>] {
+        match bottom {
+            Node::Bottom(items) => items,
+            Node::Cold(page) => self.lend(page),
+            Node::Inner(..) => unreachable!("the search has reached the bottom"),
         }
     }
 
@@ -77,7 +95,8 @@ impl<T: Item> CountedTree<T> {
                     path |= (slot as u64) << shift;
                     subtree = &children[slot];
                 }
-                Node::Bottom(items) => {
+                bottom => {
+                    let items = self.slots_of(bottom);
                     let slot = scan(items, total, &mut offset, |item| size(filled(item)));
                     return Some((found(items, slot, index, path), offset));
                 }
@@ -105,7 +124,9 @@ impl<T: Item> CountedTree<T> {
                     index -= items_before(children, slot);
                     node = &children[slot].node;
                 }
-                Node::Bottom(items) => {
+                Node::Cold(_) if index == 0 => return count,
+                bottom => {
+                    let items = self.slots_of(bottom);
                     for item in &items[..index] {
                         count += filled(item).count();
                     }
@@ -137,7 +158,8 @@ impl<T: Item> CountedTree<T> {
                     path |= (slot as u64) << shift;
                     node = &children[slot].node;
                 }
-                Node::Bottom(items) => {
+                bottom => {
+                    let items = self.slots_of(bottom);
                     let slot = items[1..].partition_point(|item| passes(filled(item).key()));
                     return Some(found(items, slot, index, path));
                 }
@@ -175,7 +197,8 @@ impl<T: Item<Key = u64>> CountedTree<T> {
                     path |= (slot as u64) << shift;
                     subtree = &children[slot];
                 }
-                Node::Bottom(items) => {
+                bottom => {
+                    let items = self.slots_of(bottom);
                     let slot = interpolate(items, hash, low, &mut high, |it| *filled(it).key());
                     return Some((found(items, slot, index, path), high));
                 }

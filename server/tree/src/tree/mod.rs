@@ -3,24 +3,37 @@
 mod change;
 mod find;
 mod items;
+mod paged_tree;
+mod paging;
+mod repair;
+mod spans;
+mod spill;
 
 use std::fmt;
 
 pub use self::items::Items;
+pub use self::paged_tree::{PageRecord, PagedTree, Run};
+pub use self::paging::PageUsage;
+use self::paging::{PageTotals, Paging};
+pub use self::repair::{DamagedPage, PageName};
+pub use self::spans::Span;
+pub use self::spill::TreeSpill;
 use crate::item::{Item, Shared, Sums};
 use crate::node::{Node, Subtree};
 
-/// A sequence of items. A clone allocates nothing, and a change copies only the shared nodes above
+/// A sequence of items. A clone copies no node, and a change copies only the shared nodes above
 /// its item. Reading or editing the first or the last item touches no node.
 ///
 /// Invariants: `front` is set from one item on, `back` from two and `middle` from three; all bottom
-/// nodes have the same depth; in an array, only the last node of each level is not full.
+/// nodes have the same depth; in an array that never had pages, only the last node of each level is
+/// not full.
 #[derive(Clone)]
 pub struct CountedTree<T: Item> {
     front: Option<T>,
     back: Option<T>,
     middle: Option<Shared<Subtree<T>>>,
     totals: Sums,
+    paging: Option<Box<Paging<T>>>,
 }
 
 impl<T: Item> CountedTree<T> {
@@ -48,13 +61,19 @@ impl<T: Item> CountedTree<T> {
         self.totals.content_bytes
     }
 
-    /// Returns the sum of [`Item::heap_bytes`], plus an estimate for the nodes that depends only on
-    /// the length.
+    /// Returns the sum of [`Item::heap_bytes`] over the items in memory, plus an estimate for the nodes
+    /// and pages.
     #[inline]
     pub fn heap_bytes(&self) -> usize {
         const ITEMS_PER_NODE: usize = 16;
         let each = size_of::<Option<T>>() + size_of::<Subtree<T>>().div_ceil(ITEMS_PER_NODE);
-        self.totals.heap_bytes + self.len().saturating_sub(2) * each
+        let bytes = self.totals.heap_bytes + self.len().saturating_sub(2) * each;
+        let Some(Paging { totals, .. }) = self.paging.as_deref() else {
+            return bytes;
+        };
+        // Pages leave the inner nodes half full.
+        let each_page = size_of::<Subtree<T>>() * 8 / 7;
+        bytes - totals.items * each + totals.pages * each_page + totals.heap_bytes
     }
 
     /// Returns the first item.
@@ -80,12 +99,17 @@ impl<T: Item> CountedTree<T> {
         let mut sums = Sums::default();
         if let Some(root) = self.middle() {
             assert!(!matches!(&root.node, Node::Inner(_, children) if children.len() < 2));
-            sums = root.check(0);
+            sums = root.check(0, self.has_full_nodes());
         }
         for end in self.front.iter().chain(&self.back) {
             sums.add(Sums::of(end));
         }
         assert_eq!(self.totals, sums);
+        let mut pages = PageTotals::default();
+        for page in self.spans(0..self.len()).filter_map(|span| span.page) {
+            pages.add(page);
+        }
+        assert_eq!(self.page_totals(), pages);
     }
 }
 
@@ -97,6 +121,7 @@ impl<T: Item> Default for CountedTree<T> {
             back: None,
             middle: None,
             totals: Sums::default(),
+            paging: None,
         }
     }
 }
