@@ -339,6 +339,14 @@ impl<'a> Encoder<'a> {
         }
     }
 
+    /// Like [`Encoder::finish_array`], for a set.
+    pub fn finish_set(&mut self, started: Deferred, len: usize) {
+        match self.protocol {
+            Protocol::Resp2 => self.finish_array(started, len),
+            Protocol::Resp3 => self.insert_header(started.at, b'~', len as u64),
+        }
+    }
+
     /// Whether this many bytes fit into the buffer, which grows if it has to and may.
     #[inline]
     fn has_room(&mut self, bytes: usize) -> bool {

@@ -44,7 +44,7 @@ fn features_compose_on_cold_values_and_children_with_delayed_steps() {
     run_only(
         2,
         "three-nodes,cold,children,rare-windows,feeds,json,functions,caching,queues,end-leader,\
-         isolate-follower,damaged-file,move",
+         isolate-follower,damaged-file,move,pages",
     );
 }
 

@@ -17,7 +17,9 @@ use crate::error::Error;
 use crate::inventory::Inventory;
 use crate::layout::{HEADS, NodeHead, numbers};
 use crate::object::{self, BackupKey, FORMAT_VERSION, Unreadable};
-use crate::store::{DirectoryStore, MemoryStore, ObjectSizes, PacedStore, S3Store, Store};
+use crate::store::{
+    DirectoryStore, MemoryStore, ObjectSizes, OverflowStore, PacedStore, S3Store, Store,
+};
 use crate::target::{Location, Target};
 
 /// Number of objects that are fetched at once from a bucket, and from a disk.
@@ -68,10 +70,15 @@ impl Repository {
         }
     }
 
-    /// Creates an empty one that ends with the process.
+    /// Creates an empty one that ends with the process. What exceeds `memory_bytes` goes to the
+    /// file, if there is one.
     #[must_use]
-    pub fn in_memory() -> Self {
-        Self::on(Arc::new(MemoryStore::default()), "memory", None)
+    pub fn temporary(memory_bytes: u64, file: Option<std::fs::File>) -> Self {
+        let store: Arc<dyn Store> = match file {
+            Some(file) => Arc::new(OverflowStore::new(memory_bytes, file)),
+            None => Arc::new(MemoryStore::default()),
+        };
+        Self::on(store, "the temporary snapshot (see TMPDIR)", None)
     }
 
     pub(crate) fn on(store: Arc<dyn Store>, place: &str, key: Option<BackupKey>) -> Self {

@@ -1,7 +1,7 @@
-//! Carries copies of damaged values between the members of a group.
+//! Carries copies of damaged values and pages between the members of a group.
 //!
 //! ```text
-//! answer = the last applied entry u64, or 0 while it heals | the value, if the member has it
+//! answer = the last applied entry u64, or 0 while it heals | the copy, if the member has it
 //! ```
 
 use std::sync::{Arc, Weak};
@@ -13,9 +13,10 @@ use bailiwick_cluster::routing::internal_request::{Reply, parse};
 use bailiwick_frame::Protocol;
 use bailiwick_group::group::{Group, OtherMembers};
 use bailiwick_group::group_replicas::GroupReplicas;
-use bailiwick_keyspace::Entry;
+use bailiwick_keyspace::{Entry, PageName};
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_runtime::Wait;
+use bailiwick_state_machine::state::State;
 use bailiwick_state_machine::state::tier::ValueName;
 
 /// Time that a member gets to apply an entry which another one has applied, and the interval for looking.
@@ -35,12 +36,15 @@ pub fn attach(node: &NodeCore) {
         .repair_from(Box::new(RemoteMembers { replicas, remote }));
 }
 
-/// Answers another member. Blocks.
+/// Answers another member. `find` runs under the lock of the state, and its result afterwards. Blocks.
 #[must_use]
-pub fn answer(group: &Group, name: &ValueName) -> Option<Vec<u8>> {
+pub fn answer<Encode: FnOnce() -> Option<Vec<u8>>>(
+    group: &Group,
+    find: impl FnOnce(&State) -> Option<Encode>,
+) -> Option<Vec<u8>> {
     let (applied, encode) = group
         .state_unless_held()
-        .map(|it| (it.applied.0, it.copy_of(name)))?;
+        .map(|it| (it.applied.0, find(&it)))?;
     // It has no vote yet, so no other member may count on it.
     let applied = if group.standing().is_healing() {
         0
@@ -54,13 +58,12 @@ pub fn answer(group: &Group, name: &ValueName) -> Option<Vec<u8>> {
 impl OtherMembers for RemoteMembers {
     fn copy(&self, id: GroupId, stub: &Entry) -> Option<Vec<u8>> {
         let (group, name) = (self.replicas.upgrade()?.get(id)?, ValueName::of(stub));
-        let mut linked = group
-            .other_members()
-            .into_iter()
-            .filter(|it| it.1)
-            .map(|it| it.0);
+        let (mut linked, request) = (
+            linked_members(&group),
+            RemoteRequest::Value(id, name.clone()),
+        );
         if stub.type_name() != "stream" {
-            return linked.find_map(|it| self.ask(it, id, &name, 0)?.1);
+            return linked.find_map(|it| self.ask(it, &request, 0)?.1);
         }
         // A value that has changed gets another id. So it was the same in between.
         let has_it_from = |least: u64| {
@@ -74,9 +77,15 @@ impl OtherMembers for RemoteMembers {
         };
         let since = has_it_from(0)?;
         linked.find_map(|member| {
-            let (applied, copy) = self.ask(member, id, &name, since)?;
+            let (applied, copy) = self.ask(member, &request, since)?;
             copy.filter(|_| has_it_from(applied).is_some())
         })
+    }
+
+    fn copy_page(&self, id: GroupId, name: &PageName) -> Option<Vec<u8>> {
+        let group = self.replicas.upgrade()?.get(id)?;
+        let request = RemoteRequest::Page(id, Box::new(name.clone()));
+        linked_members(&group).find_map(|it| self.ask(it, &request, 0)?.1)
     }
 
     fn are_ahead(&self, id: GroupId) -> bool {
@@ -84,12 +93,15 @@ impl OtherMembers for RemoteMembers {
             return false;
         };
         let (others, own) = (group.other_members(), group.last_applied());
-        let nothing = ValueName {
-            key: Vec::new(),
-            version: 0,
-        };
+        let nothing = RemoteRequest::Value(
+            id,
+            ValueName {
+                key: Vec::new(),
+                version: 0,
+            },
+        );
         let position = |(member, is_linked): (NodeId, bool)| {
-            let ask = |least| is_linked.then(|| self.ask(member, id, &nothing, least))?;
+            let ask = |least| is_linked.then(|| self.ask(member, &nothing, least))?;
             Some((ask(own + 1).or_else(|| ask(own))?.0, member))
         };
         let others: Option<Vec<_>> = others.into_iter().map(position).collect();
@@ -103,16 +115,11 @@ impl RemoteMembers {
     fn ask(
         &self,
         member: NodeId,
-        id: GroupId,
-        name: &ValueName,
+        request: &RemoteRequest,
         least: u64,
     ) -> Option<(u64, Option<Vec<u8>>)> {
         patiently(|| {
-            let reply = self.remote.ask(
-                member,
-                RemoteRequest::Value(id, name.clone()),
-                Protocol::Resp2,
-            );
+            let reply = self.remote.ask(member, request.clone(), Protocol::Resp2);
             let Ok(Reply::Bulk(Some(mut answer))) = parse(&reply.ok()?) else {
                 return None;
             };
@@ -122,6 +129,11 @@ impl RemoteMembers {
             Some((applied, Some(answer).filter(|it| !it.is_empty())))
         })
     }
+}
+
+fn linked_members(group: &Group) -> impl Iterator<Item = NodeId> + use<> {
+    let members = group.other_members().into_iter();
+    members.filter(|it| it.1).map(|it| it.0)
 }
 
 /// Whether a member may give up its data, by the last applied entry of each. One must have got past the

@@ -30,6 +30,9 @@ const LINK_BYTES: usize = 84;
 const OPENING_BYTES: usize = 4;
 const WORD_BYTES: usize = 8;
 
+/// A part of a Bloom filter of names. As bytes, it is also read in place in the summary of a page.
+pub(crate) type Word = [u8; WORD_BYTES];
+
 /// A chunk, and what is needed to pass it without following the pointer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Link {
@@ -38,11 +41,11 @@ pub(crate) struct Link {
     /// The memory that is counted apart from the text.
     summary_bytes: u16,
     /// Number of crossing containers that end here.
-    pub(crate) closes: u16,
+    closes: u16,
     /// Number of crossing containers that begin here.
-    pub(crate) opens: u16,
+    opens: u16,
     /// The commas of the innermost container that surrounds the whole chunk.
-    pub(crate) commas: u16,
+    commas: u16,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +54,19 @@ pub(crate) struct Chunk {
     /// The outermost comes first.
     pub(crate) openings: Box<[Opening]>,
     /// A Bloom filter of the names in crossing objects; all bits of a name are in one word.
-    names: Box<[u64]>,
+    names: Box<[Word]>,
+}
+
+/// What is known of a chunk without its text, also on disk. The fields are those of a [`Link`].
+#[derive(Clone, Copy)]
+pub(crate) struct Outline<'a> {
+    pub(crate) text_bytes: usize,
+    pub(crate) closes: usize,
+    pub(crate) opens: usize,
+    pub(crate) commas: usize,
+    pub(crate) names: &'a [Word],
+    /// On disk: a filter of all names in its page.
+    pub(crate) page_names: Option<&'a [Word]>,
 }
 
 /// A crossing container that begins in a chunk, and its commas there.
@@ -70,11 +85,25 @@ pub(crate) struct NameHash {
 
 impl NameHash {
     pub(crate) fn of(name: &[u8]) -> Self {
-        let hash = xxh3_64(name);
+        Self::from_hash(xxh3_64(name))
+    }
+
+    pub(crate) fn from_hash(hash: u64) -> Self {
         Self {
             fraction: hash >> 32,
             bits: (0..5).fold(0, |bits, nth| bits | 1 << (hash >> (6 * nth) & 63)),
         }
+    }
+
+    pub(crate) fn add_to(self, filter: &mut [Word]) {
+        let word = &mut filter[self.word(filter.len())];
+        *word = (u64::from_le_bytes(*word) | self.bits).to_le_bytes();
+    }
+
+    #[inline]
+    pub(crate) fn may_be_in(self, filter: &[Word]) -> bool {
+        let word = filter.get(self.word(filter.len()));
+        word.is_some_and(|word| u64::from_le_bytes(*word) & self.bits == self.bits)
     }
 
     #[inline]
@@ -107,9 +136,9 @@ impl Link {
         let name_bytes: usize = names.iter().map(|it| it.len() + MEMBER_MIN_BYTES).sum();
         let most_words = name_bytes.div_ceil(NAME_BYTES_PER_WORD);
         let words = names.len().div_ceil(NAMES_PER_WORD).min(most_words);
-        let mut filter = vec![0; words];
+        let mut filter = vec![Word::default(); words];
         for hash in names.into_iter().map(NameHash::of) {
-            filter[hash.word(words)] |= hash.bits;
+            hash.add_to(&mut filter);
         }
         Self {
             chunk: Shared::new(Chunk {
@@ -122,6 +151,18 @@ impl Link {
             closes,
             opens: open.len() as u16,
             commas,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn outline(&self) -> Outline<'_> {
+        Outline {
+            text_bytes: self.text_bytes as usize,
+            closes: self.closes.into(),
+            opens: self.opens.into(),
+            commas: self.commas.into(),
+            names: &self.chunk.names,
+            page_names: None,
         }
     }
 
@@ -166,12 +207,6 @@ impl Item for Link {
 }
 
 impl Chunk {
-    #[inline]
-    pub(crate) fn may_have(&self, name: NameHash) -> bool {
-        let word = self.names.get(name.word(self.names.len()));
-        word.is_some_and(|word| word & name.bits == name.bits)
-    }
-
     /// Changes a value that lies in this chunk, which changes no count and no name of the summary.
     fn splice(&mut self, range: Range<usize>, text: &[u8]) {
         if range.len() == text.len() {

@@ -36,11 +36,14 @@ impl Node<'_> {
             self.work().count(one.len().min(other.len()) / 8);
             return Ok(one == other);
         }
-        for (child, beside) in self.children().zip(other.children()) {
+        let (mut children, mut others) = (self.children(), other.children());
+        while let Some(child) = children.advance()
+            && let Some(beside) = others.advance()
+        {
             let name = child.escaped_name();
             self.work().count(name.len() / 8);
             let twin = (name == beside.escaped_name()).then_some(beside);
-            match twin.or_else(|| other.member(name)) {
+            match twin.or_else(|| other.member(name).map(|it| beside.at(it))) {
                 Some(twin) if child.equals_by(twin, same)? => {}
                 _ => return Ok(false),
             }

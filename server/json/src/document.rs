@@ -52,6 +52,16 @@ impl Document {
         }
     }
 
+    /// Releases the pages that have been read, if they are many.
+    #[inline]
+    pub(crate) fn limit_loans(&mut self) {
+        if let Self::Large(rope) = self
+            && rope.has_lent_much()
+        {
+            rope.tree_mut().end_loans();
+        }
+    }
+
     /// Replaces whole tokens within the value that is at `scope`.
     pub(crate) fn splice(
         &mut self,
@@ -95,12 +105,12 @@ impl<'a> DocumentRef<'a> {
         }
     }
 
-    /// The memory of text and summaries. It is the same on all replicas.
+    /// The memory of text and summaries. It is the same on all replicas, whatever is on disk.
     #[must_use]
     pub fn memory_bytes(self) -> usize {
         match self {
             Self::Small(text) => text.len(),
-            Self::Large(rope) => rope.heap_bytes(),
+            Self::Large(rope) => rope.counted_bytes(),
         }
     }
 
@@ -155,6 +165,15 @@ impl<'a> DocumentRef<'a> {
         rest.unwrap_or_default()
     }
 
+    /// Like [`DocumentRef::rest`], but empty if `work` is that of a probe which may not read it.
+    #[inline]
+    pub(crate) fn rest_for(self, at: usize, work: &Work) -> &'a [u8] {
+        match self {
+            Self::Large(rope) if !work.may_read(rope.tree(), at..at + 1) => &[],
+            _ => self.rest(at),
+        }
+    }
+
     /// The byte at an offset; 0 behind the end.
     #[inline]
     pub(crate) fn byte(self, at: usize) -> u8 {
@@ -165,7 +184,7 @@ impl<'a> DocumentRef<'a> {
 /// The first token of a chunk's rest. A very long one is not read, since it has a chunk to itself.
 #[inline]
 pub(crate) fn first_token<'a>(rest: &'a [u8], work: &Work) -> &'a [u8] {
-    if is_one_token(rest) {
+    if is_one_token(rest.len()) {
         return rest;
     }
     let len = token::first_len(rest);
@@ -174,6 +193,6 @@ pub(crate) fn first_token<'a>(rest: &'a [u8], work: &Work) -> &'a [u8] {
 }
 
 #[inline]
-pub(crate) fn is_one_token(rest: &[u8]) -> bool {
-    rest.len() > SMALL_MAX_BYTES
+pub(crate) fn is_one_token(rest_bytes: usize) -> bool {
+    rest_bytes > SMALL_MAX_BYTES
 }

@@ -1,7 +1,7 @@
 //! [`Printer`]: writes values as text, with or without white space.
 
 use crate::error::Result;
-use crate::node::Node;
+use crate::node::{Node, Place};
 use crate::token;
 use crate::work::Work;
 
@@ -48,20 +48,20 @@ impl<'a> Printer<'a> {
             space,
         } = self.style;
         if indent.is_empty() && newline.is_empty() && space.is_empty() {
-            return node.text().try_for_each(|piece| self.put(piece));
+            return node.each_piece(|piece| self.put(piece));
         }
-        let mut tokens = node.text().flat_map(token::all);
-        tokens.try_for_each(|(_, token)| self.token(token))
+        node.each_piece(|piece| token::all(piece).try_for_each(|(_, token)| self.token(token)))
     }
 
-    /// Writes an array of values.
-    pub fn array<'n>(&mut self, nodes: impl Iterator<Item = Node<'n>>) -> Result<()> {
+    /// Writes an array of the values at these places.
+    pub fn array(&mut self, root: Node<'_>, places: &[Place]) -> Result<()> {
+        let mut cursor = root.cursor();
         self.token(b"[")?;
-        for (index, node) in nodes.enumerate() {
+        for (index, place) in places.iter().enumerate() {
             if index > 0 {
                 self.token(b",")?;
             }
-            self.value(node)?;
+            self.value(cursor.at(*place))?;
         }
         self.token(b"]")
     }

@@ -2,13 +2,16 @@
 
 use std::ops::Range;
 
-use bailiwick_tree::{CountedTree, Gap, Item, ItemRef, Items, Shared};
+use bailiwick_tree::{CountedTree, Gap, Item, ItemRef, Items, Pageable, PagedTree, Shared};
 
-use crate::chunk::{self, CHUNK_MAX_BYTES, CHUNK_MIN_BYTES, Link};
+use crate::chunk::{self, CHUNK_MAX_BYTES, CHUNK_MIN_BYTES, Link, Outline};
+use crate::page;
 use crate::work::Work;
 
 /// The memory that is counted for a rope itself. Logged commands see it, so it is no `size_of`.
 const ROPE_BYTES: usize = 56;
+/// A loop releases the pages that it has read once they have this size.
+const LENT_MAX_BYTES: usize = 256 << 10;
 
 /// The text of a large document. Where it is cut depends on its history, and is part of the
 /// replicated state.
@@ -34,6 +37,26 @@ impl Rope {
     #[must_use]
     pub fn chunk(&self, number: usize) -> Option<&[u8]> {
         self.links.get(number).map(|link| &*link.lend().chunk.text)
+    }
+
+    /// Calls `visit` with the texts of those chunks that exist. Holds one page at a time.
+    pub fn visit_chunks(&self, numbers: Range<usize>, visit: &mut dyn FnMut(&[u8])) {
+        self.links.visit(numbers, false, &mut |_, link| {
+            visit(&link.chunk.text);
+            true
+        });
+    }
+
+    /// The tree, whose items are the chunks and whose elements are their bytes.
+    #[must_use]
+    #[inline]
+    pub fn tree(&self) -> &CountedTree<impl Pageable + use<>> {
+        &self.links
+    }
+
+    /// The same, for moving chunks to disk and back.
+    pub fn tree_mut(&mut self) -> &mut dyn PagedTree {
+        &mut self.links
     }
 
     /// The numbers of the chunks that it does not share with another version.
@@ -67,8 +90,47 @@ impl Rope {
         self.links.count()
     }
 
-    pub(crate) fn heap_bytes(&self) -> usize {
+    /// The memory without what is on disk.
+    #[must_use]
+    pub fn heap_bytes(&self) -> usize {
+        match self.links.is_paged() {
+            true => ROPE_BYTES + self.links.heap_bytes(),
+            false => self.counted_bytes(),
+        }
+    }
+
+    pub(crate) fn counted_bytes(&self) -> usize {
         ROPE_BYTES + self.links.content_bytes()
+    }
+
+    #[inline]
+    pub(crate) fn has_lent_much(&self) -> bool {
+        self.links.lent_bytes() > LENT_MAX_BYTES
+    }
+
+    /// Returns the number of the first chunk from `number` on that does not pass. Reads no page.
+    pub(crate) fn pass_outlines(
+        &self,
+        mut number: usize,
+        mut passes: impl FnMut(Outline<'_>) -> bool,
+    ) -> usize {
+        for span in self.links.spans(number..self.links.len()) {
+            let Range { start, end } = span.indexes();
+            number += match span.page {
+                Some(page) => {
+                    let outlines = page::outlines(page.summary()).skip(number - start);
+                    outlines.take_while(|it| passes(*it)).count()
+                }
+                None => self
+                    .links
+                    .range(number..end)
+                    .pass_while(|it| passes(it.outline())),
+            };
+            if number < end {
+                break;
+            }
+        }
+        number
     }
 
     #[inline]
@@ -121,13 +183,18 @@ impl Rope {
         let head = &front.lend().chunk.text[..range.start - front_span.start];
         let tail = &back.lend().chunk.text[range.end - back_span.start..];
         let is_short = head.len() + text.len() + tail.len() < CHUNK_MIN_BYTES;
-        let joined = |it| {
-            is_short
-                .then(|| self.chunk(it))?
-                .filter(|it| it.len() <= CHUNK_MAX_BYTES)
+        // A long string is not read from disk for its length.
+        let fits = |number: usize| {
+            let mut bytes = 0;
+            self.pass_outlines(number, |chunk| {
+                bytes = chunk.text_bytes;
+                false
+            });
+            bytes <= CHUNK_MAX_BYTES
         };
+        let joined = |it: usize| (is_short && fits(it)).then(|| self.chunk(it))?;
         let before = first.checked_sub(1).and_then(joined);
-        let after = joined(last + 1).filter(|_| before.is_none());
+        let after = before.is_none().then_some(last + 1).and_then(joined);
         let numbers =
             first - usize::from(before.is_some())..last + 1 + usize::from(after.is_some());
         let text = [

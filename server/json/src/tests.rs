@@ -2,7 +2,19 @@
 
 mod model;
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bailiwick_tree::{MemoryStore, PageNeeds};
+
 use crate::*;
+
+fn spill(document: &mut Document, store: &Arc<MemoryStore>) {
+    if let Document::Large(rope) = document {
+        rope.tree_mut().spill(usize::MAX, &store.handle()).unwrap();
+        rope.tree_mut().end_loans();
+    }
+}
 
 fn text(json: &str) -> Text {
     Text::parse(json.as_bytes()).unwrap()
@@ -21,7 +33,7 @@ fn get(document: &Document, path: &str) -> Result<String> {
     let root = Node::root(document.view(), &work);
     let matches = Path::parse(path.as_bytes())?.select(root)?;
     Printer::new(Style::default(), &work, &mut |it| out.extend_from_slice(it))
-        .array(matches.iter().map(|it| root.at(*it)))?;
+        .array(root, &matches)?;
     Ok(String::from_utf8(out).unwrap())
 }
 
@@ -280,4 +292,42 @@ fn ordinary_filters_fit_the_budget() {
     ] {
         assert_eq!(get(&document, path).as_deref(), Ok("[]"), "{path}");
     }
+}
+
+#[test]
+fn a_path_reads_few_pages_and_its_probe_finds_them() {
+    for (mut document, field) in shapes(1 << 20) {
+        let (store, expected) = (MemoryStore::new(usize::MAX), get(&document, &field));
+        let middle = ["$.0f000", "$[200000]", "$.items[9000].id"];
+        spill(&mut document, &store);
+        for at in middle.into_iter().chain([&*field, "$.absent"]) {
+            let document = document.clone();
+            path(at).need(
+                document.view(),
+                Reach::Text,
+                &mut PageNeeds::looking(usize::MAX),
+            );
+            assert_eq!(store.reads.load(Relaxed), 0, "{at}");
+            let mut needs = PageNeeds::reading(usize::MAX);
+            path(at).need(document.view(), Reach::Text, &mut needs);
+            assert!(store.reads.swap(0, Relaxed) <= 6, "{at}");
+            get(&document, at).unwrap();
+            assert_eq!(store.reads.load(Relaxed), 0, "{at}");
+        }
+        assert_eq!(get(&document, &field), expected);
+    }
+}
+
+#[test]
+fn walks_hold_a_small_part_of_a_document_on_disk() {
+    let record = |n| format!(r#""{n}":{{"id":{n},"body":"{n:0900}"}}"#);
+    let records = Vec::from_iter((0..5000).map(record)).join(",");
+    let hot = Document::from(text(&format!("{{{records}}}")));
+    let (mut cold, store) = (hot.clone(), MemoryStore::new(usize::MAX));
+    spill(&mut cold, &store);
+    for at in ["$", "$..id", "$.id", "$[?@.id>4990].id"] {
+        assert!(get(&cold, at) == get(&hot, at), "{at}");
+    }
+    assert_eq!(edit(&mut cold, |it| it.delete(&path("$.*.id"))), Ok(5000));
+    assert!(store.peak_loaded_bytes.load(Relaxed) < 1 << 20);
 }

@@ -1,6 +1,9 @@
 //! [`Work`]: what a command may still spend on a document.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::ops::Range;
+
+use bailiwick_tree::{CountedTree, Item, PageNeeds};
 
 use crate::error::{JsonError, Result};
 
@@ -8,16 +11,22 @@ const BASE: u64 = 32_000_000;
 /// Enough to visit every value of an ordinary document several times.
 const PER_BYTE: u64 = 128;
 const MOST: u64 = 2_000_000_000;
+/// Enough for a path of a few names and indexes in the largest document.
+const PROBE_BUDGET: u64 = 4_000_000;
 
 /// The cost of handling one value, apart from its bytes.
 pub(crate) const STEP: usize = 24;
 
 /// A budget whose unit is the time to scan one byte. It is counted and not measured, so that all
 /// replicas refuse the same commands.
-#[derive(Debug)]
 pub struct Work {
     spent: Cell<u64>,
     budget: Cell<u64>,
+    /// Whether a search for a member scans each chunk that has the bytes of its name, also without
+    /// quotes and colon. That is the rule of level 7; the summary of a page cannot tell its cost.
+    pub matches_bare_names: bool,
+    /// Those of a probe, which reads only the pages that they hold.
+    needs: Option<Box<RefCell<PageNeeds>>>,
 }
 
 impl Work {
@@ -28,9 +37,46 @@ impl Work {
         let work = Self {
             spent: Cell::new(0),
             budget: Cell::new(BASE),
+            matches_bare_names: false,
+            needs: None,
         };
         work.grant(bytes);
         work
+    }
+
+    /// Runs a probe. At the first page that `needs` cannot hold, its budget ends, and all further
+    /// chunks look empty. Returns false if it has used up its budget or `needs` instead.
+    pub(crate) fn probe(needs: &mut PageNeeds, run: &dyn Fn(&Self) -> Result<()>) -> bool {
+        let taken = std::mem::replace(needs, PageNeeds::looking(0));
+        let work = Self {
+            budget: Cell::new(PROBE_BUDGET),
+            needs: Some(Box::new(RefCell::new(taken))),
+            ..Self::for_bytes(0)
+        };
+        let has_finished = run(&work).and_then(|()| work.spend(1)).is_ok();
+        *needs = work.needs.expect("a probe has needs").into_inner();
+        has_finished || (work.budget.get() == 0 && !needs.is_full())
+    }
+
+    /// True, unless this is a probe that cannot have the pages of these bytes.
+    #[inline]
+    pub(crate) fn may_read(&self, tree: &CountedTree<impl Item>, bytes: Range<usize>) -> bool {
+        self.needs
+            .as_ref()
+            .is_none_or(|needs| self.need(tree, bytes, needs))
+    }
+
+    #[cold]
+    fn need(
+        &self,
+        tree: &CountedTree<impl Item>,
+        bytes: Range<usize>,
+        needs: &RefCell<PageNeeds>,
+    ) -> bool {
+        if self.spend(1).is_ok() && !tree.need_ranks(bytes, &mut needs.borrow_mut()) {
+            self.budget.set(0);
+        }
+        self.spend(0).is_ok()
     }
 
     /// Raises the budget for a further document.

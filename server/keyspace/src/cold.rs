@@ -10,8 +10,8 @@ use std::sync::{Arc, OnceLock};
 
 use bailiwick_sketch::{Bloom, CountMin, Cuckoo, Kind, TDigest, TopK};
 
-use crate::Entry;
 use crate::json::JSON_TYPE;
+use crate::{Entry, Unreadable};
 
 /// The names of the types, by their numbers in a [`Locator`].
 pub(crate) const TYPE_NAMES: [&str; 13] = [
@@ -58,11 +58,6 @@ impl Locator {
         }
     }
 }
-
-/// A value cannot be read.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct Unreadable(pub Arc<str>);
 
 /// The place of a group's cold values.
 ///

@@ -15,6 +15,7 @@ mod block;
 mod defrag;
 mod edit;
 mod expiry;
+mod pages;
 mod shape;
 mod shift;
 mod stub;
@@ -121,6 +122,13 @@ impl Entry {
             Object::Cold(_) => self.holder().0.object(),
             object => Some(object),
         }
+    }
+
+    /// The value, if it has an allocation of its own and this is no stub.
+    #[must_use]
+    #[inline]
+    pub fn resident_object(&self) -> Option<&Object> {
+        self.0.object().filter(|it| !matches!(it, Object::Cold(_)))
     }
 
     /// Whether it has clones.

@@ -12,12 +12,14 @@ mod expiry;
 mod expiry_index;
 mod field;
 mod large;
+mod pages;
 mod parts;
 mod small;
 mod view;
 
 pub use field::HashField;
 use large::LargeHash;
+pub use parts::HashLoader;
 pub use view::HashRef;
 
 use super::defrag::Mover;

@@ -1,13 +1,18 @@
 //! A JSON document as a value. Its elements are the chunks of its text.
 
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
 use bailiwick_json::{Document, DocumentRef, Rope};
-use bailiwick_tree::Gap;
+use bailiwick_tree::{Gap, PageNeeds, PageStore, PagedTree};
 
 use crate::defrag::Mover;
 use crate::patch::{
     DiffProgress, INSERT_PIECE, PUT, PatchStep, PatchWriter, Patchable, REMOVE, diff_pieces,
+    need_piece_gaps,
 };
-use crate::{Elements, Layout, Parts, Restore};
+use crate::{Elements, Layout, Loader, Paged, Parts, Restore};
 
 /// The name of the type, which is that of Redis's module.
 pub(crate) const JSON_TYPE: &str = "ReJSON-RL";
@@ -36,7 +41,10 @@ impl Elements for DocumentRef<'_> {
     }
 
     fn heap_bytes(&self) -> usize {
-        self.memory_bytes()
+        match self {
+            Self::Small(text) => text.len(),
+            Self::Large(rope) => rope.heap_bytes(),
+        }
     }
 
     fn least_bytes(&self) -> usize {
@@ -51,10 +59,10 @@ impl Elements for DocumentRef<'_> {
     }
 
     fn visit(&self, from: usize, count: usize, visit: &mut dyn FnMut(&[u8])) {
-        (from..)
-            .take(count)
-            .map_while(|it| chunk(*self, it))
-            .for_each(visit);
+        match self {
+            Self::Small(_) => chunk(*self, from).into_iter().take(count).for_each(visit),
+            Self::Large(rope) => rope.visit_chunks(from..from.saturating_add(count), visit),
+        }
     }
 
     fn pieces_at_once(&self) -> usize {
@@ -90,7 +98,7 @@ impl Elements for Document {
 
 /// The text is not parsed again: it has a checksum, and that of a key on its way is not whole yet.
 impl Restore for Document {
-    fn restore(representation: u8, parts: &mut Parts<'_>, _: &Layout) -> Option<Self> {
+    fn restore(representation: u8, parts: &mut Parts<'_>, layout: &Layout) -> Option<Self> {
         match representation {
             SMALL => {
                 let text = parts
@@ -98,14 +106,68 @@ impl Restore for Document {
                     .filter(|it| it.len() <= Self::SMALL_MAX_BYTES)?;
                 Some(Self::Small(text.to_vec()))
             }
-            LARGE => {
-                let mut rope = Box::<Rope>::default();
-                let is_valid = parts
-                    .enumerate()
-                    .all(|(at, it)| rope.replace_chunks(at..at, Some(it)));
-                is_valid.then_some(Self::Large(rope))
+            _ => {
+                let mut loader = JsonLoader::new(representation, layout)?;
+                loader.add(parts)?;
+                loader.finish()
             }
-            _ => None,
+        }
+    }
+}
+
+/// Restores a large [`Document`].
+pub struct JsonLoader(Box<Rope>);
+
+impl Loader for JsonLoader {
+    type Value = Document;
+
+    fn new(representation: u8, _: &Layout) -> Option<Self> {
+        (representation == LARGE).then(|| Self(Box::default()))
+    }
+
+    fn add(&mut self, parts: &mut Parts<'_>) -> Option<()> {
+        let mut numbered = (self.0.chunk_count()..).zip(parts);
+        numbered
+            .all(|(at, text)| self.0.replace_chunks(at..at, Some(text)))
+            .then_some(())
+    }
+
+    fn heap_bytes(&self) -> usize {
+        self.0.heap_bytes()
+    }
+
+    fn spill(&mut self, store: &Arc<dyn PageStore>) -> io::Result<()> {
+        self.0.tree_mut().spill(usize::MAX, store).map(drop)
+    }
+
+    fn finish(self) -> Option<Document> {
+        Some(Document::Large(self.0))
+    }
+}
+
+/// A large document is one tree, and has no frame.
+impl Paged for Document {
+    fn trees(&self, visit: &mut dyn FnMut(&dyn PagedTree)) {
+        if let Self::Large(rope) = self {
+            visit(rope.tree());
+        }
+    }
+
+    fn trees_mut(&mut self, visit: &mut dyn FnMut(&mut dyn PagedTree)) {
+        if let Self::Large(rope) = self {
+            visit(rope.tree_mut());
+        }
+    }
+
+    fn visit_frame(&self, _: &mut dyn FnMut(&[u8])) {}
+
+    fn from_frame(_: &mut Parts<'_>, _: &Layout) -> Option<Self> {
+        Some(Self::Large(Box::default()))
+    }
+
+    fn need_pieces(&self, pieces: Range<usize>, needs: &mut PageNeeds) {
+        if let Self::Large(rope) = self {
+            rope.tree().need_items(pieces, needs);
         }
     }
 }
@@ -130,6 +192,12 @@ impl Patchable for Document {
             progress,
             out,
         )
+    }
+
+    fn need_diff(&self, old: &Self, progress: &DiffProgress, bytes: usize, needs: &mut PageNeeds) {
+        if let (Self::Large(old), Self::Large(new)) = (old, self) {
+            need_piece_gaps([old.tree(), new.tree()], progress, bytes, needs);
+        }
     }
 
     fn is_valid(step: PatchStep<'_>) -> bool {

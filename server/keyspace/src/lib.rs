@@ -47,6 +47,7 @@ mod ledger;
 pub mod list;
 mod listing;
 mod packed;
+mod paging;
 mod partition;
 mod patch;
 mod patching;
@@ -74,12 +75,16 @@ pub use access::{AccessClock, AccessPolicy};
 pub use account_sampler::AccountSampler;
 pub use awaited::Awaited;
 pub use bailiwick_sketch::Sketch;
+pub use bailiwick_tree::{
+    DamagedPage, LoadedPage, MemoryStore, Page, PageBytes, PageLocator, PageName, PageNeeds,
+    PageRecord, PageStore, PageUsage, PagedTree, Run, TreeSpill, Unreadable,
+};
 pub use cache::LOOK_AHEAD;
 pub use canonical_int::parse_canonical_int;
 pub use change_log::ChangeLog;
 pub use chunked_string::{ChunkedString, RawString};
 pub use clock_offset::ClockOffset;
-pub use cold::{ColdStore, ColdValue, Locator, Unreadable};
+pub use cold::{ColdStore, ColdValue, Locator};
 pub use databases::{
     CREATION_SLOTS, KeyTap, Keyspace, ReadLog, SORT_STEP_KEYS, SegmentCursor, TierMove, WatchState,
 };
@@ -88,13 +93,16 @@ pub use elements::{Elements, Restore};
 pub use entry::{Entry, Stamp};
 pub use field_expiry::FIELD_EXPIRY_MAX_MS;
 pub use garbage::Garbage;
-pub use hash::{Hash, HashField, HashRef};
+pub use hash::{Hash, HashField, HashLoader, HashRef};
+pub use hash_tree::HashTree;
+pub use json::JsonLoader;
 pub use key_hash::KeyHash;
 pub use layout::{Layout, Threshold, Thresholds};
 pub use ledger::{Account, AccountRule, AccountShare, AccountUsage, Fullness, Ledger};
-pub use list::List;
+pub use list::{List, ListLoader};
 pub use listing::{FrozenKeyspace, FrozenPartition};
 pub use packed::Parts;
+pub use paging::{Loader, Paged};
 pub use partition::{Changes, Visibility};
 pub use patch::PatchWriter;
 pub use patching::{Patch, PatchSender};
@@ -103,11 +111,14 @@ pub use same_bytes::same_bytes;
 pub use sampler::Sampler;
 pub use scopes::{Scope, Scopes, child_at};
 pub use segment::{ColdKeys, SEGMENT_MAX_ENTRIES, Segment, SharedSegment};
-pub use set::{Member, Set};
+pub use set::{Member, Set, SetLoader};
 pub use shift::TimeShift;
+pub use sketch::SketchLoader;
 pub use slot_range::{RangeMap, SlotRange};
-pub use sorted_set::{Scored, SortedSet, SortedSetRef, Walk};
-pub use stream::{Stream, StreamId};
+pub use sorted_set::{
+    Scored, SortedSet, SortedSetConversion, SortedSetLoader, SortedSetPages, SortedSetRef, Walk,
+};
+pub use stream::{Stream, StreamId, StreamLoader};
 pub use string_mut::StringMut;
 pub use table::{Edit, Expiry, Frozen, Table};
 pub use value::{Aggregate, Fenced, INLINE_MAX_BYTES, NewValue, Object, ObjectRef, ValueRef};

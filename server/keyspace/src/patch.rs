@@ -8,9 +8,10 @@
 //! that have not changed, so only the *gaps* between those are compared.
 
 use std::cmp::Ordering;
+use std::ops::Range;
 use std::sync::Arc;
 
-use bailiwick_tree::Gap;
+use bailiwick_tree::{CountedTree, Gap, Item, PageNeeds};
 
 use crate::TimeShift;
 use crate::codec::{Reader, put_bytes, put_varint};
@@ -65,6 +66,8 @@ pub struct PatchWriter {
     budget: usize,
     /// Applies to all times that are written.
     pub shift: TimeShift,
+    /// What a type that takes no loans has read of the pages of one version.
+    pub(crate) unlent_bytes: usize,
 }
 
 impl PatchWriter {
@@ -75,6 +78,7 @@ impl PatchWriter {
             steps: Vec::new(),
             budget: bytes,
             shift: TimeShift::ZERO,
+            unlent_bytes: 0,
         }
     }
 
@@ -87,6 +91,18 @@ impl PatchWriter {
     /// Uses up a part of the budget.
     pub fn charge(&mut self, bytes: usize) {
         self.budget = self.budget.saturating_sub(bytes);
+    }
+
+    /// Calls `write` with a budget for about one step, and charges what it has used.
+    pub(crate) fn briefly(&mut self, write: impl FnOnce(&mut Self) -> bool) -> bool {
+        let (budget, start) = (
+            std::mem::replace(&mut self.budget, STEP_MIN_BYTES),
+            self.steps.len(),
+        );
+        let is_done = write(self);
+        let used = (STEP_MIN_BYTES - self.budget).max(self.steps.len() - start);
+        self.budget = budget.saturating_sub(used);
+        is_done
     }
 
     pub(crate) fn take_steps(&mut self) -> Vec<u8> {
@@ -117,6 +133,10 @@ pub(crate) trait Patchable: Sized {
     /// Writes further steps from `old` to `self`, both in the large representation. Returns true
     /// after the last one. The value is fit for a checkpoint after each step, or empty.
     fn diff(&self, old: &Self, progress: &mut DiffProgress, out: &mut PatchWriter) -> bool;
+
+    /// Adds the next pages that [`Patchable::diff`] will read, about `bytes` of each version. The
+    /// sender ends a patch before they run out, and then ends the loans.
+    fn need_diff(&self, old: &Self, progress: &DiffProgress, bytes: usize, needs: &mut PageNeeds);
 
     /// Whether [`Patchable::diff`] could have written the step.
     fn is_valid(step: PatchStep<'_>) -> bool;
@@ -153,6 +173,18 @@ impl DiffProgress {
         self.walk = walk;
         (self.gaps, self.gap) = (None, 0);
     }
+
+    /// Returns what [`each_gap`] has not passed.
+    pub(crate) fn gaps_left(&self, find: impl FnOnce() -> Vec<Gap>) -> Vec<Gap> {
+        let Some(gaps) = &self.gaps else {
+            return find();
+        };
+        let mut left = gaps[self.gap..].to_vec();
+        if let Some(gap) = left.first_mut() {
+            (gap.old.start, gap.new.start) = (self.old.leaf, self.new.leaf);
+        }
+        left
+    }
 }
 
 /// Calls `walk` for each gap, with the old and the new place at its start: `leaf` is the index of
@@ -177,6 +209,70 @@ pub(crate) fn each_gap(
         is_resumed = false;
     }
     true
+}
+
+/// Adds about `bytes` of each tree's pages, from where [`each_gap`] goes on in `new.gaps(old)`.
+/// A walk that has not begun has the default progress.
+pub(crate) fn need_gaps<T: Item>(
+    [old, new]: [&CountedTree<T>; 2],
+    progress: &DiffProgress,
+    bytes: usize,
+    needs: &mut PageNeeds,
+) {
+    let gaps = progress.gaps_left(|| new.gaps(old));
+    need_ranges(
+        old,
+        &mut gaps.iter().map(|gap| gap.old.clone()),
+        bytes,
+        needs,
+    );
+    need_ranges(
+        new,
+        &mut gaps.iter().map(|gap| gap.new.clone()),
+        bytes,
+        needs,
+    );
+}
+
+/// Like [`need_gaps`], for [`diff_pieces`], which does not read the pieces that it removes.
+pub(crate) fn need_piece_gaps<T: Item>(
+    [old, new]: [&CountedTree<T>; 2],
+    progress: &DiffProgress,
+    bytes: usize,
+    needs: &mut PageNeeds,
+) {
+    let gaps = progress.gaps_left(|| new.gaps(old));
+    let compared = |gap: &Gap| gap.old.start..gap.old.end.min(gap.old.start + gap.new.len());
+    need_ranges(old, &mut gaps.iter().map(compared), bytes, needs);
+    need_ranges(
+        new,
+        &mut gaps.iter().map(|gap| gap.new.clone()),
+        bytes,
+        needs,
+    );
+}
+
+/// Adds the pages of these items in order: the first, which may be used up, and about `bytes` more.
+pub(crate) fn need_ranges<T: Item>(
+    tree: &CountedTree<T>,
+    indexes: &mut dyn Iterator<Item = Range<usize>>,
+    bytes: usize,
+    needs: &mut PageNeeds,
+) {
+    if !tree.is_paged() {
+        return;
+    }
+    let mut end = None;
+    for page in indexes
+        .flat_map(|it| tree.spans(it))
+        .filter_map(|span| span.page)
+    {
+        if !needs.add(page)
+            || needs.bytes() > *end.get_or_insert(needs.bytes().saturating_add(bytes))
+        {
+            break;
+        }
+    }
 }
 
 /// A position in sorted elements.
@@ -246,17 +342,23 @@ pub(crate) fn diff_pieces<T>(
     each_gap(progress, find, |gap, from, at| {
         while !out.is_full() {
             out.charge(COMPARISON_BYTES);
-            let before = piece_of(old, from.leaf).filter(|_| from.leaf < gap.old.end);
-            let after = piece_of(new, at.leaf).filter(|_| at.leaf < gap.new.end);
+            // A piece is read only if it is needed, since it may be on disk.
+            let has_old = from.leaf < gap.old.end;
+            let after = (at.leaf < gap.new.end)
+                .then(|| piece_of(new, at.leaf))
+                .flatten();
             let position = at.leaf as u64;
-            match (before, after) {
-                (None, None) => return true,
-                (Some(before), Some(after)) if out.is_same(before, after) => {}
-                (Some(_), Some(after)) => out.step(PUT, position, b"", after),
-                (None, Some(after)) => out.step(INSERT_PIECE, position, b"", after),
-                (Some(_), None) => out.step(REMOVE, position, b"", b""),
+            match after {
+                Some(after) if has_old => {
+                    if !piece_of(old, from.leaf).is_some_and(|it| out.is_same(it, after)) {
+                        out.step(PUT, position, b"", after);
+                    }
+                }
+                Some(after) => out.step(INSERT_PIECE, position, b"", after),
+                None if has_old => out.step(REMOVE, position, b"", b""),
+                None => return true,
             }
-            from.leaf += usize::from(before.is_some());
+            from.leaf += usize::from(has_old);
             at.leaf += usize::from(after.is_some());
         }
         false

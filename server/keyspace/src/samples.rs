@@ -1,10 +1,13 @@
 //! Values for tests.
 
+use std::sync::Arc;
+
 use bailiwick_json::{Document, Text};
 
 use crate::list::{End, PackLimit};
 use crate::{
-    Aggregate, Hash, Layout, List, Member, Object, Set, SortedSet, Stream, StreamId, Thresholds,
+    Aggregate, Entry, Hash, Layout, List, Member, Object, PageStore, Set, SortedSet,
+    SortedSetConversion, Stream, StreamId, Thresholds,
 };
 
 /// Returns a value of each type with this number of elements.
@@ -34,4 +37,19 @@ pub(crate) fn objects(elements: u64) -> [Object; 6] {
         stream.into_object(),
         Document::from(Text::parse(json.as_bytes()).unwrap()).into_object(),
     ]
+}
+
+/// Moves as much of such a value to disk as can go there.
+pub(crate) fn spill(entry: &mut Entry, store: &Arc<dyn PageStore>) {
+    entry.edit(entry.version(), &mut |object| {
+        if let Object::SortedSet(set) = object
+            && set.needs_conversion()
+        {
+            *set = SortedSetConversion::start(set, store).unwrap().converted();
+        }
+        if let Some(value) = object.paged_mut() {
+            value.spill_all(store).unwrap();
+        }
+        false
+    });
 }

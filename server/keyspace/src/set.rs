@@ -6,6 +6,9 @@
 //! beyond the keyspace's thresholds ([`Layout`]).
 
 mod diff;
+mod pages;
+
+pub use pages::SetLoader;
 
 use super::defrag::Mover;
 use super::elements::{Elements, Restore};
@@ -13,6 +16,7 @@ use super::hash_tree::HashTree;
 use super::int_set::IntSet;
 use super::layout::{Layout, Threshold};
 use super::packed::{self, Packed, Parts};
+use super::paging::Loader;
 use super::parse_canonical_int;
 
 /// Maximum number of members in a set of integers, whatever the threshold is.
@@ -154,7 +158,23 @@ impl Set {
         }
     }
 
-    /// Returns the members, starting at number `from`.
+    /// Visits up to `count` members from number `from` on, until `visit` returns false; returns whether
+    /// it never has. Holds one page at a time.
+    pub fn visit_while(
+        &self,
+        from: usize,
+        count: usize,
+        mut visit: impl FnMut(Member<'_>) -> bool,
+    ) -> bool {
+        match self.paged_tree() {
+            Some(tree) => {
+                tree.visit_while(from, count, &mut |record| visit(Member::Bytes(record.key)))
+            }
+            None => self.iter_from(from).take(count).all(visit),
+        }
+    }
+
+    /// Returns the members, starting at number `from`. Their pages stay held.
     #[must_use]
     pub fn iter_from(&self, from: usize) -> Box<dyn Iterator<Item = Member<'_>> + '_> {
         match &self.0 {
@@ -193,7 +213,13 @@ impl Set {
     /// Rebuilds a large set from its members, packed if they are few and short. A small set does
     /// not change.
     pub fn rebuild(&mut self, layout: &Layout) {
-        if matches!(self.0, Members::Large(_)) {
+        // A paged set that cannot be packed would come out equal, but all in memory.
+        let packed_bytes = max_packed(layout).saturating_mul(layout.most(Threshold::SetValue));
+        if self.is_large()
+            && self
+                .paged_tree()
+                .is_none_or(|tree| tree.content_bytes() <= packed_bytes)
+        {
             let mut anew = Self::packed();
             for member in self.iter_from(0) {
                 anew.add(member, layout);
@@ -239,13 +265,20 @@ impl Set {
     }
 
     fn enlarge(&mut self, seed: u64) {
-        if !matches!(self.0, Members::Large(_)) {
-            let mut tree = HashTree::new(seed, false);
-            for member in self.iter_from(0) {
-                member.with_bytes(|bytes| tree.insert(bytes, b""));
-            }
-            self.0 = Members::Large(Box::new(tree));
+        if !self.is_large() {
+            self.0 = Members::Large(Box::new(self.to_tree(seed)));
         }
+    }
+
+    fn to_tree(&self, seed: u64) -> HashTree {
+        if let Members::Large(tree) = &self.0 {
+            return HashTree::clone(tree);
+        }
+        let mut tree = HashTree::new(seed, false);
+        for member in self.iter_from(0) {
+            member.with_bytes(|bytes| tree.insert(bytes, b""));
+        }
+        tree
     }
 
     /// Moves the piece with this number; returns whether there are more.
@@ -261,6 +294,9 @@ impl Set {
 
 impl PartialEq for Set {
     fn eq(&self, other: &Self) -> bool {
+        if let (Members::Large(one), Members::Large(other)) = (&self.0, &other.0) {
+            return one == other;
+        }
         self.representation() == other.representation()
             && self.len() == other.len()
             && self.iter_from(0).eq(other.iter_from(0))
@@ -314,9 +350,10 @@ impl Elements for Set {
     }
 
     fn visit(&self, from: usize, count: usize, visit: &mut dyn FnMut(&[u8])) {
-        for member in self.iter_from(from).take(count) {
+        self.visit_while(from, count, |member| {
             member.with_bytes(&mut *visit);
-        }
+            true
+        });
     }
 }
 
@@ -336,16 +373,11 @@ impl Restore for Set {
                 let longest = layout.most(Threshold::SetValue);
                 Members::Packed(Packed::restore(parts, 1, max_packed(layout), longest)?)
             }
-            LARGE => {
-                let mut tree = HashTree::new(layout.seed, false);
-                for part in parts {
-                    if !tree.insert(part, b"") {
-                        return None;
-                    }
-                }
-                Members::Large(Box::new(tree))
+            _ => {
+                let mut loader = SetLoader::new(representation, layout)?;
+                loader.add(parts)?;
+                return loader.finish();
             }
-            _ => return None,
         };
         Some(Self(members))
     }

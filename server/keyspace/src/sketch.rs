@@ -3,21 +3,30 @@
 //! Its elements are its header, and then the pages of all its arrays; a page of zeros is empty. A
 //! pass of patches sends the header and the pages, as far as they differ.
 
-use bailiwick_sketch::{Pages, Sketch};
-use bailiwick_tree::{Gap, Shared};
+mod paged;
 
+use std::ops::Range;
+
+use bailiwick_sketch::{Pages, Sketch};
+use bailiwick_tree::{Gap, PageNeeds, Shared};
+
+pub use self::paged::SketchLoader;
 use crate::defrag::Mover;
 use crate::elements::{Elements, Restore};
 use crate::layout::Layout;
 use crate::packed::Parts;
+use crate::paging::Loader;
 use crate::patch::{
     COMPARISON_BYTES, DiffProgress, OWN_ACTIONS, PUT, PatchStep, PatchWriter, Patchable, each_gap,
+    need_ranges,
 };
 
 /// Replaces kind and header. Arrays keep their content if they keep their length; others are zero.
 const HEADER: u8 = OWN_ACTIONS;
 
 const PAGES_AT_ONCE: usize = 16;
+/// About what a page of zeros takes on disk.
+const ZEROS_ON_DISK_BYTES: usize = 8;
 
 impl Elements for Sketch {
     fn len(&self) -> usize {
@@ -40,19 +49,11 @@ impl Elements for Sketch {
     }
 
     fn visit(&self, from: usize, count: usize, visit: &mut dyn FnMut(&[u8])) {
-        let end = from.saturating_add(count);
         if from == 0 && count > 0 && !matches!(self, Self::Empty) {
             visit(&self.header());
         }
-        let mut first = 1;
-        for array in self.arrays() {
-            if first >= end {
-                break;
-            }
-            for page in from.saturating_sub(first)..array.page_count().min(end - first) {
-                visit(array.sparse_page(page));
-            }
-            first += array.page_count();
+        for (array, pages) in pages_of(self, from..from.saturating_add(count)) {
+            array.visit_sparse(pages, visit);
         }
     }
 
@@ -62,16 +63,10 @@ impl Elements for Sketch {
 }
 
 impl Restore for Sketch {
-    fn restore(representation: u8, parts: &mut Parts<'_>, _: &Layout) -> Option<Self> {
-        let mut sketch = Self::from_header(representation, parts.next()?).ok()?;
-        let count = sketch.arrays().len();
-        for number in 0..count {
-            sketch.edit_array(number, |array| {
-                (0..array.page_count())
-                    .try_for_each(|page| array.set_sparse_page(page, parts.next()?).then_some(()))
-            })?;
-        }
-        Some(sketch)
+    fn restore(representation: u8, parts: &mut Parts<'_>, layout: &Layout) -> Option<Self> {
+        let mut loader = SketchLoader::new(representation, layout)?;
+        loader.add(parts)?;
+        loader.finish()
     }
 }
 
@@ -100,20 +95,34 @@ impl Patchable for Sketch {
                     return false;
                 }
                 out.charge(COMPARISON_BYTES);
-                let is_same = match kept {
-                    Some(old) => {
-                        let (old, new) = (old.page(page), new.page(page));
-                        std::ptr::eq(old, new) || out.is_same(old, new)
-                    }
-                    None => new.sparse_page(page).is_empty(),
-                };
-                if !is_same {
-                    out.step(PUT, at.leaf as u64, b"", new.sparse_page(page));
+                let bytes = new.sparse_page(page);
+                let before = kept.map(|it| it.sparse_page(page)).unwrap_or_default();
+                let mut trees = kept.into_iter().chain([new]).filter_map(Pages::tree);
+                if trees.any(|it| it.is_cold(page)) {
+                    out.unlent_bytes += bytes.len().max(before.len()).max(ZEROS_ON_DISK_BYTES);
+                }
+                if !out.is_same(&before, &bytes) {
+                    out.step(PUT, at.leaf as u64, b"", &bytes);
                 }
                 at.leaf += 1;
             }
             true
         })
+    }
+
+    fn need_diff(&self, old: &Self, progress: &DiffProgress, bytes: usize, needs: &mut PageNeeds) {
+        let end = needs.bytes().saturating_add(bytes.saturating_mul(2));
+        for gap in progress.gaps_left(|| gaps(old, self)) {
+            let Some((array, first)) = locate(self, gap.new.start).filter(|_| needs.bytes() <= end)
+            else {
+                break;
+            };
+            let (new, pages) = (self.array(array), first..first + gap.new.len());
+            let versions = kept_array(old, array, new).into_iter().chain([new]);
+            for tree in versions.filter_map(Pages::tree) {
+                need_ranges(tree, &mut std::iter::once(pages.clone()), bytes, needs);
+            }
+        }
     }
 
     fn is_valid(step: PatchStep<'_>) -> bool {
@@ -134,6 +143,9 @@ impl Patchable for Sketch {
             if let Some(old) = kept_array(self, number, sketch.array(number)) {
                 sketch.edit_array(number, |new| new.clone_from(old));
             }
+        }
+        if sketch.arrays().any(|it| it.tree().is_some()) {
+            sketch.convert();
         }
         *self = sketch;
         true
@@ -193,6 +205,21 @@ fn gaps(old: &Sketch, new: &Sketch) -> Vec<Gap> {
 
 fn of_header(step: PatchStep<'_>) -> Option<Sketch> {
     Sketch::from_header(step.number.try_into().ok()?, step.value).ok()
+}
+
+/// Returns the arrays that have any of these elements, with the numbers of their pages.
+fn pages_of(
+    sketch: &Sketch,
+    elements: Range<usize>,
+) -> impl Iterator<Item = (&Pages, Range<usize>)> {
+    let mut first = 1;
+    let all = sketch.arrays().map_while(move |array| {
+        let end = array.page_count().min(elements.end.checked_sub(first)?);
+        let pages = elements.start.saturating_sub(first)..end;
+        first += array.page_count();
+        Some((array, pages))
+    });
+    all.filter(|(_, pages)| !pages.is_empty())
 }
 
 /// Turns a number among all pages into that of an array and of a page in it.

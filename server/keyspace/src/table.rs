@@ -90,6 +90,8 @@ pub struct Table {
     /// The number of cold keys, and the size of their values.
     cold_len: usize,
     cold_bytes: u64,
+    /// The size of its values' pages when the tier last passed them, so that writes need not count it.
+    pub(crate) page_bytes: u64,
     /// Memory used by entries and segments, without directory and index.
     heap_bytes: usize,
     expiries: BTreeSet<(i64, KeyHash)>,
@@ -124,6 +126,7 @@ impl Table {
             len: 0,
             cold_len: 0,
             cold_bytes: 0,
+            page_bytes: 0,
             expiries: BTreeSet::new(),
             expiry_sum_ms: 0,
             field_expiries: BTreeSet::new(),
@@ -313,7 +316,7 @@ impl Table {
             expiries.extend(entry.expires_at_ms().map(|at_ms| (at_ms, hash)));
         }
         assert_eq!(self.len, self.iter().count());
-        assert_eq!(self.cold_totals(), cold);
+        assert_eq!((self.cold_len, self.cold_bytes), cold);
         assert_eq!(self.heap_bytes, heap_bytes);
         assert_eq!(self.expiries, expiries);
         let indexed = |entry: &Entry| Some((entry.next_field_expiry_ms()?, self.hash(entry.key())));

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use super::chunked_string::{ChunkedString, FLAT_MAX_BYTES, RawString};
 use super::defrag::Mover;
 use super::{
-    ColdValue, Elements, Hash, HashRef, List, Restore, Set, SortedSet, SortedSetRef, Stream,
+    ColdValue, Elements, Hash, HashRef, List, Paged, Restore, Set, SortedSet, SortedSetRef, Stream,
     parse_canonical_int,
 };
 
@@ -104,7 +104,8 @@ impl Object {
         }
     }
 
-    /// Whether releasing the object takes so long that it should not delay a command.
+    /// Whether releasing the object takes so long that it should not delay a command. The removal of
+    /// expired fields needs the same answer on every replica, so pages do not count.
     #[must_use]
     pub fn is_heavy(&self) -> bool {
         let most = match self {
@@ -158,6 +159,39 @@ impl Object {
             Self::Json(document) => return super::json::defragment(document, piece, mover),
         }
         false
+    }
+}
+
+macro_rules! as_paged {
+    ($object:expr) => {
+        match $object {
+            Object::List(list) => Some(list),
+            Object::Set(set) => Some(set),
+            Object::Hash(hash) => Some(hash),
+            Object::SortedSet(set) => Some(set),
+            Object::Stream(stream) => Some(stream),
+            Object::Sketch(sketch) => Some(sketch),
+            Object::Json(document) => Some(document),
+            Object::String(_)
+            | Object::ChunkedString(_)
+            | Object::SharedString(_)
+            | Object::Fenced(_)
+            | Object::Cold(_) => None,
+        }
+    };
+}
+
+impl Object {
+    /// Returns the value, if its type can have pages.
+    #[must_use]
+    #[inline]
+    pub fn paged(&self) -> Option<&dyn Paged> {
+        as_paged!(self)
+    }
+
+    /// Like [`Object::paged`], for changing it.
+    pub fn paged_mut(&mut self) -> Option<&mut dyn Paged> {
+        as_paged!(self)
     }
 }
 

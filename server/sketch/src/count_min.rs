@@ -1,9 +1,12 @@
 //! A count-min sketch: an item adds to one counter in each row, and the lowest is its estimate.
 
+use bailiwick_tree::PageNeeds;
+
 use crate::format::{Fields, PartSink, PartSource, Stored, load_array, words};
 use crate::grid::Grid;
-use crate::pages::{PAGE_BYTES, Pages};
+use crate::pages::Pages;
 use crate::room::{MAX_BYTES, Refusal, Room, require};
+use crate::slot::PAGE_BYTES;
 
 const COUNTER_BYTES: usize = size_of::<u32>();
 /// A short request can name a large source many times.
@@ -62,6 +65,13 @@ impl CountMin {
     pub fn count(&self, item: &[u8]) -> u32 {
         let counts = self.grid.cells(item).map(|cell| self.counter(cell));
         counts.fold(u32::MAX, u32::min)
+    }
+
+    /// Adds the pages with the counters of an item.
+    pub fn need_item(&self, item: &[u8], needs: &mut PageNeeds) {
+        for cell in self.grid.cells(item) {
+            self.counters.need_cell::<COUNTER_BYTES>(cell, needs);
+        }
     }
 
     /// Returns the dimensions.
@@ -129,7 +139,8 @@ impl Stored for CountMin {
 fn sum_of_page(sources: &[(&CountMin, i64)], page: usize) -> Result<Vec<u8>, Refusal> {
     let mut sums = Vec::new();
     for (source, weight) in sources {
-        let (counters, _) = source.counters.sparse_page(page).as_chunks();
+        let bytes = source.counters.sparse_page(page);
+        let (counters, _) = bytes.as_chunks();
         sums.resize(sums.len().max(counters.len()), 0);
         for (sum, counter) in sums.iter_mut().zip(counters) {
             *sum = add_weighted(*sum, u32::from_le_bytes(*counter).into(), *weight)?;

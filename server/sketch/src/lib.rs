@@ -10,6 +10,7 @@
 //! * Results are the same on all machines. Logarithms and powers come from `libm`, and randomness
 //!   is an argument.
 //! * Arrays are taken from a [`Room`] before they are made.
+//! * All arrays of a sketch are [converted](Sketch::convert), or none.
 //!
 //! This crate knows no keys, commands or replies.
 
@@ -25,6 +26,7 @@ mod pages;
 mod room;
 mod row;
 mod sketch;
+mod slot;
 mod t_digest;
 #[cfg(test)]
 mod tests;
@@ -35,8 +37,9 @@ pub use count_min::CountMin;
 pub use cuckoo::{Cuckoo, CuckooOptions};
 pub use format::{PartSink, PartSource, Stored};
 pub use grid::Grid;
-pub use pages::{PAGE_BYTES, Pages};
+pub use pages::Pages;
 pub use room::{MAX_BYTES, Refusal, Room};
 pub use sketch::{Kind, Sketch};
+pub use slot::PAGE_BYTES;
 pub use t_digest::{Distribution, Nodes, TDigest};
 pub use top_k::TopK;

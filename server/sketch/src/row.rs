@@ -1,6 +1,6 @@
-//! [`Row`]: the blocks of pages of an array, or the layers of a filter.
+//! [`Row`]: the layers of a filter.
 
-use bailiwick_tree::{CountedTree, Gap, Item, ItemRef, Shared};
+use bailiwick_tree::{CountedTree, Item, ItemRef, Shared};
 
 /// A change beside a clone copies a page anyway, so a slice of that size at most doubles its cost.
 const FLAT_MAX_BYTES: usize = 4080;
@@ -16,15 +16,6 @@ pub(crate) enum Row<T: Item> {
 impl<T: Item> Row<T> {
     const FLAT_MAX: usize = FLAT_MAX_BYTES / size_of::<T>();
 
-    pub(crate) fn filled(len: usize, filler: T) -> Self {
-        if len <= Self::FLAT_MAX {
-            return Self::Flat(std::iter::repeat_n(filler, len).collect());
-        }
-        let mut tree = CountedTree::default();
-        tree.resize(len, filler);
-        Self::Tree(Shared::new(tree))
-    }
-
     #[inline]
     pub(crate) fn len(&self) -> usize {
         match self {
@@ -37,7 +28,7 @@ impl<T: Item> Row<T> {
     pub(crate) fn at(&self, index: usize) -> &T {
         let item = match self {
             Self::Flat(items) => items.get(index),
-            Self::Tree(tree) => in_tree(tree, index),
+            Self::Tree(tree) => out_of_line(move || tree.get(index).map(ItemRef::lend)),
         };
         item.expect("the index is within the row")
     }
@@ -52,14 +43,6 @@ impl<T: Item> Row<T> {
         match self {
             Self::Flat(items) => change(&mut unshared(items)[index]),
             Self::Tree(tree) => Shared::make_mut(tree).edit(index, change),
-        }
-    }
-
-    /// Returns an item unless a clone shares its place.
-    pub(crate) fn unshared_mut(&mut self, index: usize) -> Option<&mut T> {
-        match self {
-            Self::Flat(items) => Shared::get_mut(items)?.get_mut(index),
-            Self::Tree(tree) => Shared::get_mut(tree)?.unshared_mut(index),
         }
     }
 
@@ -83,18 +66,6 @@ impl<T: Item> Row<T> {
             Self::Tree(tree) => drop(Shared::make_mut(tree).remove(last)),
         }
     }
-
-    /// Returns where the rows may differ.
-    pub(crate) fn gaps(&self, old: &Self) -> Vec<Gap> {
-        match (self, old) {
-            (Self::Tree(new), Self::Tree(old)) => new.gaps(old),
-            (Self::Flat(new), Self::Flat(old)) if Shared::ptr_eq(new, old) => Vec::new(),
-            _ => vec![Gap {
-                old: 0..old.len(),
-                new: 0..self.len(),
-            }],
-        }
-    }
 }
 
 impl<T: Item> Default for Row<T> {
@@ -103,10 +74,11 @@ impl<T: Item> Default for Row<T> {
     }
 }
 
-/// Out of line, so that the look-up in a flat row is inlined.
+/// Runs code for a tree, so that the code for a slice beside it is small enough to be inlined.
+#[cold]
 #[inline(never)]
-fn in_tree<T: Item>(tree: &CountedTree<T>, index: usize) -> Option<&T> {
-    tree.get(index).map(ItemRef::lend)
+pub(crate) fn out_of_line<R>(run: impl FnOnce() -> R) -> R {
+    run()
 }
 
 /// Returns a slice for writing, after copying it if it is shared.

@@ -170,7 +170,27 @@ impl Sketch {
         }
     }
 
-    /// Returns the memory that the sketch has once all its pages are written.
+    /// Whether it has arrays that cannot go to disk as they are. Constant time.
+    #[must_use]
+    pub fn needs_conversion(&self) -> bool {
+        self.stored().is_some_and(|it| it.array(0).tree().is_none())
+    }
+
+    /// Gives its arrays the slower form that can go to disk. Copies only pointers.
+    pub fn convert(&mut self) {
+        self.edit_arrays(&mut |array| {
+            array.convert();
+        });
+    }
+
+    /// Calls [`Sketch::edit_array`] for each array.
+    pub fn edit_arrays(&mut self, change: &mut dyn FnMut(&mut Pages)) {
+        for number in 0..self.stored().map_or(0, Stored::array_count) {
+            self.edit_array(number, &mut *change);
+        }
+    }
+
+    /// Returns the memory that the sketch has once all pages that are not on disk are written.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         let lists = match self {

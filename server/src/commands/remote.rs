@@ -102,7 +102,16 @@ fn answer(node: &Node, request: RemoteRequest, out: &mut Encoder<'_>) -> Outcome
         }
         RemoteRequest::Capture(step) => super::snapshot::answer(node, &step, out)?,
         RemoteRequest::Value(id, name) => {
-            if let Some(answer) = member_of(id).and_then(|it| value_repair::answer(&it, &name)) {
+            if let Some(answer) =
+                member_of(id).and_then(|it| value_repair::answer(&it, |state| state.copy_of(&name)))
+            {
+                out.bulk(&answer);
+            }
+        }
+        RemoteRequest::Page(id, name) => {
+            if let Some(answer) = member_of(id)
+                .and_then(|it| value_repair::answer(&it, |state| state.copy_of_page(*name)))
+            {
                 out.bulk(&answer);
             }
         }

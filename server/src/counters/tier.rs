@@ -4,11 +4,17 @@ use super::Counter;
 use crate::node::tier_report::TierReport;
 
 pub(crate) static ALL: &[Counter<TierReport>] = &[
-    Counter::new("tier_values", |it: &TierReport| it.values)
-        .metric("bailiwick_tier_values", "Values that are on disk."),
+    Counter::new("tier_values", |it: &TierReport| it.values).metric(
+        "bailiwick_tier_values",
+        "Values and pages that are on disk.",
+    ),
+    Counter::new("tier_pages", |it: &TierReport| it.pages).metric(
+        "bailiwick_tier_pages",
+        "Pages of large values that are on disk.",
+    ),
     Counter::new("tier_value_bytes", |it: &TierReport| it.value_bytes).metric(
         "bailiwick_tier_value_bytes",
-        "Size of the values that are on disk.",
+        "Size of the values and pages that are on disk.",
     ),
     Counter::new("tier_file_bytes", |it: &TierReport| it.file_bytes).metric(
         "bailiwick_tier_file_bytes",
@@ -16,7 +22,7 @@ pub(crate) static ALL: &[Counter<TierReport>] = &[
     ),
     Counter::new("tier_cached_bytes", |it: &TierReport| it.cached_bytes).metric(
         "bailiwick_tier_cached_bytes",
-        "Memory of values that were read from disk for a single request.",
+        "Memory of values that were read from disk for a single request, and of cached pages.",
     ),
     Counter::new("tier_hits", |it: &TierReport| it.hits).metric(
         "bailiwick_tier_hits_total",

@@ -11,7 +11,9 @@ use super::Node;
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct TierReport {
+    /// With the pages.
     pub(crate) values: u64,
+    pub(crate) pages: u64,
     pub(crate) value_bytes: u64,
     pub(crate) file_bytes: u64,
     pub(crate) cached_bytes: u64,
@@ -47,6 +49,7 @@ impl Node {
             .take_while(|at| times[*at..].iter().sum::<u64>() > reads / 100);
         (!groups.is_empty()).then(|| TierReport {
             values: groups.iter().map(|it| it.values).sum(),
+            pages: groups.iter().map(|it| it.pages).sum(),
             value_bytes: groups.iter().map(|it| it.bytes).sum(),
             file_bytes: groups.iter().map(|it| it.file_bytes).sum(),
             cached_bytes: tier.cached_bytes(),

@@ -63,6 +63,7 @@ fn write_tails(database: usize, segment: &SharedSegment, sink: PieceSink<'_>) ->
     segment.prefetch_all();
     for entry in segment.iter().filter(|it| it.type_name() == "stream") {
         let entry = entry.read_once().map_err(io::Error::other)?;
+        entry.verify().map_err(io::Error::other)?;
         let Some(tail) = StreamTail::of(&entry) else {
             continue;
         };

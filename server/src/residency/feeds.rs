@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use bailiwick_authority::policy::{FEED_DATABASE, Feed};
 use bailiwick_group::group::Group;
-use bailiwick_keyspace::stream::{Stream, StreamEntry};
+use bailiwick_keyspace::stream::{EntryRange, Stream, StreamEntry};
 use bailiwick_keyspace::{Aggregate, Entry, SegmentCursor, StreamId, ValueRef};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -45,6 +45,7 @@ pub(super) fn leftovers(group: &Group, head: &[u8]) -> Result<Vec<FeedLeftover>,
         }
         let entry = entry
             .read_once()
+            .and_then(|it| it.verify().map(|()| it))
             .map_err(|_| format!("stream '{name}' cannot be read"))?;
         if let ValueRef::Object(object) = entry.value()
             && let Some(stream) = Stream::of(object)
@@ -93,30 +94,34 @@ fn next_streams(group: &Group, cursor: &mut SegmentCursor) -> Option<Vec<Entry>>
 fn last_leftover(group: &Group, name: &[u8], stream: &Stream, head: &[u8]) -> Option<StreamId> {
     let policies = group.state().authority.policies().clone();
     let (mut changed_later, mut has_later_mark) = (HashSet::new(), false);
-    stream
-        .range_back(StreamId::MIN, StreamId::MAX)
-        .find_map(|entry| {
-            let change = FedChange::of(entry)?;
-            has_later_mark |= change.key.is_none();
-            let key = change.key.filter(|it| it.starts_with(head))?;
-            let exists = || {
-                let state = group.state();
-                change.database < state.keyspace.databases()
-                    && state
-                        .keyspace
-                        .get(change.database, &key, group.time_ms(&state))
-                        .is_some()
-            };
-            let is_latest = changed_later.insert(xxh3_64_with_seed(&key, change.database as u64))
-                && !has_later_mark
-                && Feed::of(&policies, &key).is_some_and(|it| *it.rule.stream_of(&key) == *name);
-            let is_leftover = match change.has_value {
-                true => !is_latest || !exists(),
-                // A prefix that is purged after a move keeps its own feed, with the names in it.
-                false => !name.starts_with(head) && !exists(),
-            };
-            is_leftover.then_some(entry.id)
-        })
+    let mut leftover = |entry: StreamEntry<'_>| {
+        let change = FedChange::of(entry)?;
+        has_later_mark |= change.key.is_none();
+        let key = change.key.filter(|it| it.starts_with(head))?;
+        let exists = || {
+            let state = group.state();
+            change.database < state.keyspace.databases()
+                && state
+                    .keyspace
+                    .get(change.database, &key, group.time_ms(&state))
+                    .is_some()
+        };
+        let is_latest = changed_later.insert(xxh3_64_with_seed(&key, change.database as u64))
+            && !has_later_mark
+            && Feed::of(&policies, &key).is_some_and(|it| *it.rule.stream_of(&key) == *name);
+        let is_leftover = match change.has_value {
+            true => !is_latest || !exists(),
+            // A prefix that is purged after a move keeps its own feed, with the names in it.
+            false => !name.starts_with(head) && !exists(),
+        };
+        is_leftover.then_some(entry.id)
+    };
+    let mut found = None;
+    stream.entries().visit(EntryRange::ALL_REVERSED, |entry| {
+        found = leftover(entry);
+        found.is_none()
+    });
+    found
 }
 
 impl FedChange {

@@ -181,7 +181,8 @@ impl Export<'_> {
         if value.is_empty() {
             return Ok(());
         }
-        self.out.check_form(key, &value, &mut self.progress);
+        self.out
+            .check_form(key, portable::form_in(&value), &mut self.progress);
         let mut entry = Vec::with_capacity(key.len() + value.len() + 32);
         put::entry(key, &value, expires_at_ms, &mut entry);
         self.keys += 1;

@@ -13,7 +13,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result};
 use bailiwick_keyspace::Entry;
 use bailiwick_keyspace::rdb::file::put;
-use bailiwick_keyspace::rdb::portable::{self, Recipient, STREAM_LOSS};
+use bailiwick_keyspace::rdb::portable::{Recipient, STREAM_LOSS};
 use bailiwick_keyspace::rdb::{self, Crc, ListpackForm};
 use bailiwick_replication::durable;
 use bailiwick_services::rdb_input::shown_key;
@@ -98,9 +98,14 @@ impl ExportFile {
         }
     }
 
-    /// Warns if not every server can read this serialized value.
-    pub(super) fn check_form(&mut self, key: &[u8], value: &[u8], progress: &mut Progress) {
-        let (servers, other) = match portable::form_in(value) {
+    /// Warns if a value depends on a form, so that not every server can read it.
+    pub(super) fn check_form(
+        &mut self,
+        key: &[u8],
+        form: Option<ListpackForm>,
+        progress: &mut Progress,
+    ) {
+        let (servers, other) = match form {
             None => return,
             Some(ListpackForm::Old) => ("Redis 8.8, Valkey 9.1 and later", "new"),
             Some(ListpackForm::New) => ("Redis 7.2 and other releases before May 2026", "old"),
@@ -129,12 +134,12 @@ impl ExportFile {
         progress.begin("written");
         let (mut selected, mut count, mut bytes) = (None, 0, Vec::new());
         for (database, entry) in keys {
-            entry.load()?;
-            let value = self.value_of(&entry, now_ms);
-            if value.is_empty() {
+            entry.verify()?;
+            if entry.is_expired(now_ms) {
                 continue;
             }
-            self.check_form(entry.key(), &value, progress);
+            self.has_expiring_fields |= entry.next_field_expiry_ms().is_some();
+            self.check_form(entry.key(), self.recipient().form_in(&entry), progress);
             if self.recipient().has_stream_loss(&entry) {
                 self.warn_of_stream_loss(entry.key(), progress);
             }
@@ -142,7 +147,15 @@ impl ExportFile {
             if selected.replace(database) != Some(database) {
                 put::select(database as u64, &mut bytes);
             }
-            put::entry(entry.key(), &value, entry.expires_at_ms(), &mut bytes);
+            let mut written = Ok(());
+            put::live_entry_in_pieces(self.recipient(), &entry, now_ms, &mut bytes, &mut |piece| {
+                if written.is_ok() {
+                    written = self.write(piece);
+                    progress.show(count, self.len, None);
+                }
+                piece.clear();
+            });
+            written?;
             self.write(&bytes)?;
             count += 1;
             progress.show(count, self.len, None);

@@ -9,8 +9,9 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use bailiwick_authority::authority::Authority;
+use bailiwick_backup::restore::Watcher as _;
 use bailiwick_control::open;
-use bailiwick_group::group::read_states;
+use bailiwick_group::group::StoppedNode;
 use bailiwick_keyspace::rdb::ListpackForm;
 use bailiwick_keyspace::slot_range::{RANGE_SLOTS, SlotRange};
 use bailiwick_keyspace::{ClockOffset, Entry, TimeShift};
@@ -19,6 +20,7 @@ use bailiwick_state_machine::state::State;
 
 use super::export_file::ExportFile;
 use super::progress::{Progress, size};
+use super::reading::Reading;
 use super::{Completion, ExportArgs};
 
 /// Exports the node's data.
@@ -29,7 +31,12 @@ pub(super) fn run(args: &ExportArgs, data: &Path) -> Result<Completion> {
         data.display(),
         args.file.display()
     ));
-    let states = read_states(data)?;
+    let (node, mut reading) = (StoppedNode::open(data, None)?, Reading::start());
+    let mut states = Vec::new();
+    for id in node.groups() {
+        states.push((id, node.state_at(id, i64::MAX, reading.tier())?));
+    }
+    drop(node);
     let now_ms = now_ms();
     for (group, state) in &states {
         progress.say(&format!(

@@ -1,8 +1,9 @@
-//! Export of one instant: a snapshot of the running node or cluster is restored in memory.
+//! Export of one instant: a snapshot of the running node or cluster is restored by the tool.
 
 use anyhow::Result;
 use bailiwick_backup::Repository;
 use bailiwick_backup::catalog::Catalog;
+use bailiwick_backup::restore::Watcher as _;
 use bailiwick_frame::{ErrorCode, KnownError};
 use bailiwick_keyspace::rdb::ListpackForm;
 use bailiwick_services::node_client::{NodeClient, NodeError};
@@ -11,7 +12,7 @@ use super::ExportArgs;
 use super::capture::{capture, plan_of};
 use super::export_file::ExportFile;
 use super::progress::size;
-use super::reading::Reading;
+use super::reading::{Reading, scratch_parent};
 
 /// Writes the file, or returns the reason why the server gives no snapshot.
 pub(super) fn export(
@@ -31,7 +32,9 @@ pub(super) fn export(
     if let Some(obstacle) = &plan.obstacle {
         return Ok(Err(obstacle.clone()));
     }
-    let (repository, mut reading) = (Repository::in_memory(), Reading::start());
+    let mut reading = Reading::start();
+    let overflow = tempfile::tempfile_in(scratch_parent()).ok();
+    let repository = Repository::temporary(reading.spare_bytes() / 2, overflow);
     let captured = capture(
         client,
         &plan,

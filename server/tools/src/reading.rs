@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
@@ -180,12 +180,16 @@ impl Reading {
     }
 }
 
+/// Returns the place for temporary files. `/tmp` is often in memory.
+pub(super) fn scratch_parent() -> PathBuf {
+    std::env::var_os("TMPDIR").map_or_else(|| "/var/tmp".into(), PathBuf::from)
+}
+
 /// Creates a private directory for data that may not fit into memory.
 pub(super) fn scratch_directory() -> std::io::Result<tempfile::TempDir> {
     static CLEANED: std::sync::Once = std::sync::Once::new();
-    // `/tmp` is often in memory.
-    let parent = std::env::var_os("TMPDIR").unwrap_or_else(|| "/var/tmp".into());
-    CLEANED.call_once(|| remove_leftovers(parent.as_ref()));
+    let parent = scratch_parent();
+    CLEANED.call_once(|| remove_leftovers(&parent));
     tempfile::Builder::new()
         .prefix(SPILL_FOLDER)
         .permissions(Permissions::from_mode(0o700))

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bailiwick_frame::RequestBuf;
 use bailiwick_state_machine::state::{FrozenState, Outlet};
 
+use crate::SMALL_BYTES;
 use crate::allocator::allocated_by;
 use crate::machine::Machine;
 use crate::receivers::{Destination, Reader, RedisReplica, policies};
@@ -22,11 +23,12 @@ pub enum Column {
     Reader,
     RedisReplica,
     Feed,
+    Cold,
 }
 
 impl Column {
-    /// The feed is last, because its rule and its stream stay.
-    pub const ALL: [Self; 8] = [
+    /// A feed and a tier stay, so each is the last column of its machine.
+    pub const ALL: [Self; 9] = [
         Self::Plain,
         Self::Multi,
         Self::Script,
@@ -35,14 +37,25 @@ impl Column {
         Self::Reader,
         Self::RedisReplica,
         Self::Feed,
+        Self::Cold,
     ];
+
+    /// The least that a command on the small value is taken to cost.
+    pub fn floor_bytes(self) -> usize {
+        match self {
+            // One read of it. A small hash with expiring fields stays in memory, and costs less.
+            Self::Cold => SMALL_BYTES,
+            // Many cost nothing there, while a node of the large value may happen to split.
+            _ => 512,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Default)]
 pub struct Cost {
     /// By the group and its receiver together.
     pub allocated: usize,
-    /// To the receiver, beyond the length of the request.
+    /// To the receiver, beyond the length of the request, or to the disk tier.
     pub sent: usize,
 }
 
@@ -65,6 +78,9 @@ impl<'a> Trial<'a> {
             let words: [&[u8]; 3] = [b"_COPYPOLICIES", version.as_bytes(), &table.content];
             machine.execute(|out| out.command(0, RequestBuf::of(words).get(0)));
             assert_eq!(machine.client.reply, b"+OK\r\n");
+        }
+        if column == Column::Cold {
+            machine.make_cold();
         }
         let state = &machine.state;
         let mut trial = Self {
@@ -90,7 +106,7 @@ impl<'a> Trial<'a> {
         let args = request.args(turn);
         // A new one each time, since only the first change of a part copies it.
         let snapshot = (column == Column::Snapshot).then(|| FrozenState::of(&machine.state));
-        let keys = machine.state.keyspace.len();
+        let (keys, written) = (machine.state.keyspace.len(), machine.written_bytes());
         let mut allocated = machine.execute(|out| {
             if column == Column::Multi {
                 out.transaction(&[], 1);
@@ -116,10 +132,13 @@ impl<'a> Trial<'a> {
         });
         self.has_sent |= sent > 0;
         let sent = sent.saturating_sub(args.iter().map(<[u8]>::len).sum());
-        Cost { allocated, sent }
+        Cost {
+            allocated,
+            sent: sent + machine.written_bytes() - written,
+        }
     }
 
-    /// Checks that the column was in effect, and that the value has its size.
+    /// Checks that the column was in effect, and that the value has its size in memory.
     pub fn end(self) {
         let (machine, column) = (self.machine, self.column);
         let sends = matches!(column, Column::Move | Column::Reader | Column::RedisReplica);
@@ -127,10 +146,14 @@ impl<'a> Trial<'a> {
         // The first entry of a feed only marks its start.
         assert_eq!(machine.integer("XLEN log") > 1, column == Column::Feed);
         let (keyspace, wanted) = (&machine.state.keyspace, machine.size.bytes);
-        let bytes = keyspace.entry(0, b"k").unwrap().memory_bytes();
+        let entry = keyspace.entry(0, b"k").unwrap();
+        let (bytes, expected) = match column {
+            Column::Cold => (entry.page_usage().hot_bytes, 0..2 * SMALL_BYTES),
+            _ => (entry.memory_bytes(), wanted * 3 / 4..wanted * 4),
+        };
         assert!(
-            (wanted * 3 / 4..wanted * 4).contains(&bytes),
-            "{column:?}: {bytes} bytes in place of {wanted}"
+            expected.contains(&bytes),
+            "{column:?}: {bytes} bytes in place of {expected:?}"
         );
         keyspace.untrack_changes(b"");
         machine.state.outlet = Outlet::default();

@@ -1,6 +1,6 @@
 //! The cells that break the rule, and the commands to which it does not apply.
 
-use crate::columns::Column::{self, Move, Reader, RedisReplica};
+use crate::columns::Column::{self, Cold, Move, Reader};
 
 /// Shape, beginning of the command, and columns. Each of these cells must fail.
 pub const KNOWN_FAILURES: &[(&str, &str, &[Column])] = &[
@@ -8,20 +8,33 @@ pub const KNOWN_FAILURES: &[(&str, &str, &[Column])] = &[
     ("unedited string", "RENAME ", &[Move, Reader]),
     ("unedited string", "RENAMENX ", &[Move, Reader]),
     ("unedited string", "MOVE ", &[Move, Reader]),
-    // The expiry of a field is sent only together with its value.
-    (
-        "hash field",
-        "HEXPIRE k 100 FIELDS 1 huge",
-        &[Move, Reader, RedisReplica],
-    ),
-    ("hash field", "HPERSIST ", &[Move, Reader, RedisReplica]),
-    // All records of the entry are sent again.
-    ("producers", "XIDMPRECORD ", &[RedisReplica]),
-    // Redis would execute these differently, so it gets the document.
-    ("document", "JSON.MERGE k $.a", &[RedisReplica]),
-    ("document", "JSON.SET k $.o.floats", &[RedisReplica]),
+    // A patch has the expiry of a field only together with its value.
+    ("hash field", "HEXPIRE k 100 FIELDS 1 huge", &[Move, Reader]),
+    ("hash field", "HPERSIST ", &[Move, Reader]),
+    // The huge element is written when it leaves an end of its tree, and read when it returns there.
+    ("list element", "LPUSH ", &[Cold]),
+    ("list element", "RPOP ", &[Cold]),
+    ("hash field", "HSET ", &[Cold]),
+    ("hash field", "HDEL k {n}", &[Cold]),
     // A chunk cannot end within a token.
     ("string in a document", "JSON.STRAPPEND ", &Column::ALL),
+];
+
+/// The shapes that break the rule when they are cold, and are not run so. What grows in them gets no
+/// pages: up to 64 MiB they are read and written whole, and beyond that they stay in memory.
+pub const UNPAGED_SHAPES: &[&str] = &[
+    // The rule exempts cold strings.
+    "string",
+    "unedited string",
+    // The huge element is an end of its tree.
+    "set member",
+    "scored member",
+    "stream entry",
+    // Of a stream, only the entries have pages.
+    "groups",
+    "consumers",
+    "name of a consumer",
+    "producers",
 ];
 
 /// Reasons, each with the commands that have keys and are in no shape.

@@ -1,9 +1,12 @@
 //! A state machine with one value and one client.
 
+use std::sync::Arc;
+
 use bailiwick_frame::{Encoder, Protocol, ReplyRef};
 use bailiwick_ids::{GroupId, Level};
 use bailiwick_keyspace::AccessPolicy;
 use bailiwick_state_machine::commands::Counters;
+use bailiwick_state_machine::state::tier::{MemoryFiles, NeededValues, Tier};
 use bailiwick_state_machine::state::{
     EntryHead, EntryWriter, Environment, Executor, LocalClients, Origin, ProposalWriter, Ran,
     ReplySink, State,
@@ -63,6 +66,21 @@ impl Machine {
         machine
     }
 
+    /// From now on, everything that can go to disk is there between two entries.
+    pub fn make_cold(&mut self) {
+        let tier = Tier::open(Arc::new(MemoryFiles::default()), true, Arc::default()).unwrap();
+        tier.limit_loading(0);
+        self.state.tier = Some(tier);
+        self.state.spill_while_loading(AccessPolicy::default());
+    }
+
+    pub fn written_bytes(&self) -> usize {
+        self.state
+            .tier
+            .as_ref()
+            .map_or(0, |it| it.usage().written_bytes as usize)
+    }
+
     fn entry(&self, fill: impl FnOnce(&mut ProposalWriter<'_>)) -> Vec<u8> {
         let (index, mut entry) = (self.state.applied.next().0, Vec::new());
         let head = EntryHead {
@@ -77,7 +95,8 @@ impl Machine {
         entry
     }
 
-    /// Returns the bytes that the execution of an entry allocates.
+    /// Returns the bytes that the execution of an entry allocates. Since the files are in memory,
+    /// that includes all that it reads and writes.
     pub fn execute(&mut self, fill: impl FnOnce(&mut ProposalWriter<'_>)) -> usize {
         let (entry, counters) = (self.entry(fill), Counters::default());
         let environment = Environment {
@@ -95,10 +114,18 @@ impl Machine {
         client.reply.clear();
         client.is_transaction = false;
         allocated_by(|| {
+            let mut needed = NeededValues::default();
+            if let Some(tier) = &state.tier {
+                assert_eq!(tier.page_cache_bytes(), 0);
+                needed.add_entry(&state.keyspace, &entry);
+                // The pages in `needed.ahead()` count for the later commands that use them.
+                needed.unread().for_each(|it| it.run());
+            }
             executor
                 .execute(state, index, &entry, environment, client)
                 .unwrap();
-            drop(state.keyspace.take_garbage());
+            drop((needed, state.keyspace.take_garbage()));
+            state.spill_while_loading(AccessPolicy::default());
         })
     }
 

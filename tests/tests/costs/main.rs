@@ -1,5 +1,5 @@
-//! Cost follows the request: a command on a value of 64 MiB allocates and sends at most three times
-//! as many bytes as on one of 64 KiB.
+//! Cost follows the request: a command on a value of 64 MiB allocates, sends and writes at most three
+//! times as many bytes as on one of 64 KiB.
 //!
 //! A *cell* is one command on one shape of value in one column. `COSTS_SHAPE=name` runs one shape.
 
@@ -21,16 +21,13 @@ use std::{env, iter, panic};
 use bailiwick_state_machine::commands::{self, Command, Keys};
 
 use columns::{Column, Cost, Trial};
-use exceptions::{KNOWN_FAILURES, UNMEASURED};
+use exceptions::{KNOWN_FAILURES, UNMEASURED, UNPAGED_SHAPES};
 use machine::Machine;
 use shapes::{ROUNDS, Request, Section, Shape, Size};
 
 const SMALL_BYTES: usize = 64 << 10;
 const LARGE_BYTES: usize = 64 << 20;
 const MAX_RATIO: usize = 3;
-/// The least that a command on the small value is taken to cost. Many cost nothing there, while a
-/// node of the large value may happen to split.
-const FLOOR_BYTES: usize = 512;
 
 #[test]
 fn a_large_value_costs_at_most_three_times_as_much_as_a_small_one() {
@@ -96,20 +93,28 @@ fn measured_lines(shape: &Shape) -> impl Iterator<Item = &'static str> {
 /// Returns a line for each command that has such cells.
 fn unexpected_cells(shape: &Shape) -> Vec<String> {
     let name = shape.name;
-    let mut machines = [SMALL_BYTES, LARGE_BYTES].map(|bytes| Machine::with_value(shape, bytes));
+    let build = || [SMALL_BYTES, LARGE_BYTES].map(|bytes| Machine::with_value(shape, bytes));
+    let (mut machines, mut turn) = (build(), 0);
     let mut rows = Vec::from_iter(measured_lines(shape).map(|line| (line, Vec::<String>::new())));
-    for (number, column) in Column::ALL.into_iter().enumerate() {
+    for column in Column::ALL {
+        if column == Column::Cold {
+            if UNPAGED_SHAPES.contains(&name) {
+                continue;
+            }
+            (machines, turn) = (build(), 0);
+        }
         let mut trials = machines.each_mut().map(|it| Trial::begin(it, column));
         let mut costs = Vec::new();
         for section in &shape.sections {
-            costs.extend(mean_costs(section, &mut trials, number * ROUNDS));
+            costs.extend(mean_costs(section, &mut trials, turn));
         }
+        turn += ROUNDS;
         trials.into_iter().for_each(Trial::end);
         for ((line, cells), costs) in rows.iter_mut().zip(costs) {
             let is_known = KNOWN_FAILURES
                 .iter()
                 .any(|it| it.0 == name && line.starts_with(it.1) && it.2.contains(&column));
-            cells.extend(complaint(costs, is_known).map(|it| format!("{column:?} {it}")));
+            cells.extend(complaint(costs, column, is_known).map(|it| format!("{column:?} {it}")));
         }
     }
     let rows = rows.iter().filter(|(_, cells)| !cells.is_empty());
@@ -142,8 +147,8 @@ fn mean_costs(section: &Section, trials: &mut [Trial<'_>; 2], first_turn: usize)
     measured.map(|(_, sums)| sums.map(mean)).collect()
 }
 
-fn complaint([small, large]: [Cost; 2], is_known: bool) -> Option<String> {
-    let fails = |small: usize, large: usize| large > MAX_RATIO * small.max(FLOOR_BYTES);
+fn complaint([small, large]: [Cost; 2], column: Column, is_known: bool) -> Option<String> {
+    let fails = |small: usize, large: usize| large > MAX_RATIO * small.max(column.floor_bytes());
     let allocated = format!("allocates {}/{}", small.allocated, large.allocated);
     match (
         is_known,

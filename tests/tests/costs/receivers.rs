@@ -57,7 +57,7 @@ impl Destination {
         let sent = self.import_with_patches(state, chunk);
         assert_eq!(self.digest, self.exported.digest());
         assert_eq!(self.keyspace.len(), state.keyspace.len());
-        self.exported.release_garbage();
+        self.exported.work_unlocked();
         drop(self.keyspace.take_garbage());
         sent
     }
@@ -103,7 +103,7 @@ impl Reader {
             let changes = self.export.next(state, TIME_MS, CHUNK_BYTES).unwrap();
             sent += changes.bytes();
             self.copy.apply(changes).unwrap();
-            self.export.release_garbage();
+            self.export.work_unlocked();
             drop(self.copy.take_garbage());
             if self.copy.point().is_some() {
                 assert_eq!(self.copy.keyspace().len(), state.keyspace.len());

@@ -10,7 +10,9 @@ use std::path::{Path, PathBuf};
 use crate::{CRATES, code, source_folder, sources};
 
 /// Modules that need each other, which count as one here. The crate's `lib.rs` has the reasons.
-const EXCEPTIONS: [(&str, &[&str]); 2] = [
+const EXCEPTIONS: [(&str, &[&str]); 3] = [
+    // A node may be a page, which is read into the slots of a node, and repaired from a tree.
+    ("server/tree", &["node", "page", "tree"]),
     // An object may hold a table of entries, and an entry may hold an object.
     (
         "server/keyspace",

@@ -10,7 +10,7 @@ use bailiwick_workloads::kill::{Ending, KillPlan, run};
 use super::{KEYS, MAXMEMORY, accepts, check, damage, each, figure, files_under, fill, value};
 use crate::backup::{await_moment, moment, restored_node};
 
-fn small() -> Launch {
+pub(super) fn small() -> Launch {
     Launch::unsynced().unwrap().args(["--maxmemory", MAXMEMORY])
 }
 

@@ -7,7 +7,7 @@ use super::{
     KEYS, MAXMEMORY, accepts, await_files, await_move, check, each, figure, fill, order_move, value,
 };
 
-fn start(flag: &str, size: &str) -> Cluster {
+pub(super) fn start(flag: &str, size: &str) -> Cluster {
     let options = Options::direct(3).steady().with(flag, size);
     let cluster = Cluster::start(&options.with("--request-timeout", "30000")).unwrap();
     accepts(&mut cluster.lines(1), &["PREFIX SET a: STORE disk"]);

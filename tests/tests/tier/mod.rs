@@ -1,8 +1,9 @@
-//! More data than memory: `alone` has a single node, `cluster` members and moves, and `repair` and
-//! `stalled` their failing disks.
+//! More data than memory: `alone` has a single node, `cluster` members and moves, `pages` large
+//! collections, and `repair` and `stalled` their failing disks.
 
 mod alone;
 mod cluster;
+mod pages;
 mod repair;
 mod stalled;
 
@@ -69,6 +70,11 @@ fn all_cold(options: Options) -> Cluster {
 /// Waits until a node has so many values only in its files.
 fn await_files(client: &mut Lines, values: u64) {
     wait_until("the values", || figure(client, "tier_values") == values).unwrap();
+    await_flush(client);
+}
+
+/// Waits until the cold values of a node are in no cache or buffer.
+fn await_flush(client: &mut Lines) {
     wait_until("their memory", || figure(client, "tier_cached_bytes") == 0).unwrap();
     wait_until("their files", || {
         figure(client, "tier_file_bytes") > figure(client, "tier_value_bytes")
@@ -115,21 +121,27 @@ fn files_under(path: &Path) -> Vec<PathBuf> {
     }
 }
 
+/// Finds the value of a key in the files of a data directory.
+fn places_of(data: &Path, key: u32) -> Vec<(PathBuf, usize)> {
+    let wanted = format!("<{key:06}>");
+    let mut files = files_under(&data.join("checkpoint"));
+    files.retain(|it| it.iter().any(|it| it == "blobs"));
+    let places = files.into_iter().filter_map(|path| {
+        let bytes = fs::read(&path).ok()?;
+        let at = bytes
+            .windows(wanted.len())
+            .position(|it| it == wanted.as_bytes())?;
+        Some((path, at))
+    });
+    places.collect()
+}
+
 /// Changes a byte in the value of a key, in a data directory.
 fn damage(data: &Path, key: u32) {
-    let (wanted, mut found) = (format!("<{key:06}>"), 0);
-    for path in files_under(&data.join("checkpoint"))
-        .into_iter()
-        .filter(|it| it.iter().any(|it| it == "blobs"))
-    {
-        let bytes = fs::read(&path).unwrap_or_default();
-        if let Some(at) = bytes
-            .windows(wanted.len())
-            .position(|it| it == wanted.as_bytes())
-        {
-            let file = fs::File::options().write(true).open(path).unwrap();
-            found += file.write_at(&[0], at as u64).unwrap();
-        }
+    let places = places_of(data, key);
+    assert!(!places.is_empty(), "key {key} is not on disk");
+    for (path, at) in places {
+        let file = fs::File::options().write(true).open(path).unwrap();
+        file.write_all_at(&[0], at as u64).unwrap();
     }
-    assert!(found > 0, "key {key} is not on disk");
 }

@@ -4,8 +4,8 @@ use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::wait_until;
 
 use super::{
-    accepts, all_cold, await_files, await_move, check, damage, figure, fill, fill_root, order_move,
-    value,
+    accepts, all_cold, await_files, await_move, check, damage, each, figure, fill, fill_root,
+    order_move, value,
 };
 use crate::cluster::reach::cut_a_follower_off;
 use crate::http::client::Http;
@@ -110,6 +110,53 @@ fn each_member_gets_its_damaged_stream_from_the_others() {
                 .ends_with(&value(node))
         );
         assert_eq!(figure(client, "tier_repairs"), 1);
+    }
+}
+
+#[test]
+fn a_damaged_page_comes_from_another_member_or_fails_only_its_readers() {
+    let cluster = start();
+    let client = &mut cluster.lines(1);
+    // `V` stands for an element, and `N` for its number. Each read finds the middle one.
+    let cases = [
+        ("RPUSH a:list V", "LINDEX a:list 100"),
+        ("XADD a:stream N-1 field V", "XRANGE a:stream 300 300"),
+        (
+            "RPUSH a:other V",
+            "EVAL 'return redis.call(ARGV[1], KEYS[1], 100)' 1 a:other LINDEX",
+        ),
+    ];
+    accepts(client, &["MULTI"]);
+    each(client, 0..600, |at| {
+        let write = cases[at as usize / 200].0.replace('N', &at.to_string());
+        (write.replace('V', &value(at)), "+QUEUED".to_owned())
+    });
+    client.call("EXEC");
+    for node in cluster.nodes() {
+        let client = &mut cluster.lines(node);
+        wait_until("the pages", || {
+            figure(client, "tier_value_bytes") > 560 * 2048
+        })
+        .unwrap();
+        accepts(client, &["SAVE"]);
+        assert!(figure(client, "tier_pages") > 0);
+        damage(cluster.launch(node).data_path(), 20);
+    }
+    let client = &mut cluster.lines(3);
+    for (at, (_, read)) in [100, 300, 500].into_iter().zip(cases) {
+        damage(cluster.launch(3).data_path(), at);
+        assert!(client.call(read).ends_with(&value(at)), "{read}");
+    }
+    assert_eq!(figure(client, "tier_repairs"), 3);
+    for line in [
+        "LSET a:list 20 x",
+        "EVAL_RO 'return redis.call(ARGV[1], KEYS[1], 20)' 1 a:list LINDEX",
+    ] {
+        let reply = client.call(line);
+        assert!(
+            reply.starts_with("-IOERR") && reply.contains("a:list"),
+            "{reply}"
+        );
     }
 }
 

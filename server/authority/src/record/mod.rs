@@ -15,8 +15,11 @@
 //! Records can be compared by their hashes ([`record_hash`]), even between two keyspaces whose
 //! elements are in different orders.
 
+mod chunks;
 pub mod full_mark;
 mod import;
+mod loader;
+mod skeleton;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -27,8 +30,11 @@ use bailiwick_keyspace::{
     Parts, Set, Sketch, SortedSet, Stamp, Stream, ValueRef,
 };
 
+pub use chunks::ChunkCursor;
 pub use import::MovedKey;
 pub use import::{ImportRules, import_chunk};
+pub use loader::{RecordLoader, SpillLimit};
+pub use skeleton::{RunCursor, put_frame_part};
 
 const KIND_INT: u8 = 0;
 const KIND_STRING: u8 = 1;
@@ -82,6 +88,14 @@ pub struct Record<'a> {
     pub expiry: Expiry,
     pub key: &'a [u8],
     pub value: NewValue<'a>,
+}
+
+/// What precedes the key of a record.
+struct RecordHead {
+    kind: u8,
+    database: usize,
+    stamp: Stamp,
+    expires_at_ms: Option<i64>,
 }
 
 /// Reason why a record cannot be decoded.
@@ -242,20 +256,43 @@ pub fn record_hash(entry: &Entry, database: usize, record: &[u8]) -> u64 {
     xxh3_64_with_seed(&head, sum)
 }
 
+/// Like [`record_hash`], without holding the record, and only for keyspaces with the same seed.
+#[must_use]
+pub fn streamed_hash(entry: &Entry, database: usize) -> u64 {
+    let mut head = Vec::new();
+    put_head(entry, database, Stamp::default(), &mut head);
+    let mut hash = xxh3_64(&head);
+    if let Some(elements) = entry.value().elements() {
+        elements.visit_pieces(0, elements.pieces(), &mut |part| {
+            hash = xxh3_64_with_seed(part, hash);
+        });
+    }
+    hash
+}
+
+impl RecordHead {
+    #[inline]
+    fn take(rest: &mut &[u8]) -> Result<Self, Stop> {
+        let [tag] = take(rest)?;
+        Ok(Self {
+            kind: tag & KIND_MASK,
+            database: usize::try_from(take_varint(rest)?).map_err(|_| Stop::Malformed)?,
+            stamp: Stamp {
+                version: u32::from_le_bytes(take(rest)?),
+                access: u32::from_le_bytes(take(rest)?),
+            },
+            expires_at_ms: match tag & EXPIRES {
+                0 => None,
+                _ => Some(i64::from_le_bytes(take(rest)?)),
+            },
+        })
+    }
+}
+
 /// Decodes a record. `layout` defines the values that are allowed.
 pub fn take_record<'a>(rest: &mut &'a [u8], layout: &Layout) -> Result<Record<'a>, Stop> {
-    let [tag] = take(rest)?;
-    let database = usize::try_from(take_varint(rest)?).map_err(|_| Stop::Malformed)?;
-    let stamp = Stamp {
-        version: u32::from_le_bytes(take(rest)?),
-        access: u32::from_le_bytes(take(rest)?),
-    };
-    let expiry = match tag & EXPIRES {
-        0 => Expiry::None,
-        _ => Expiry::At(i64::from_le_bytes(take(rest)?)),
-    };
-    let key = take_bytes(rest)?;
-    let value = match tag & KIND_MASK {
+    let (head, key) = (RecordHead::take(rest)?, take_bytes(rest)?);
+    let value = match head.kind {
         KIND_INT => NewValue::Int(i64::from_le_bytes(take(rest)?)),
         KIND_STRING => NewValue::String(take_bytes(rest)?),
         KIND_RAW => NewValue::raw(take_bytes(rest)?),
@@ -274,9 +311,9 @@ pub fn take_record<'a>(rest: &mut &'a [u8], layout: &Layout) -> Result<Record<'a
         _ => return Err(Stop::Malformed),
     };
     Ok(Record {
-        database,
-        stamp,
-        expiry,
+        database: head.database,
+        stamp: head.stamp,
+        expiry: head.expires_at_ms.map_or(Expiry::None, Expiry::At),
         key,
         value,
     })

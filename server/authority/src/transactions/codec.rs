@@ -1,5 +1,6 @@
 //! [`Transactions`] in checkpoints and digests.
 
+use bailiwick_keyspace::Entry;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bytes::Bytes;
 
@@ -40,6 +41,35 @@ impl Transactions {
     /// Encodes this with all of its writes.
     pub fn encode(&self) -> Vec<u8> {
         self.encode_with(|writes| writes.encode(usize::MAX).unwrap_or_default())
+    }
+
+    /// Takes the paged values out of the prepared writes, with their attempts and databases. They may
+    /// not fit into memory, so a checkpoint streams them like its keys.
+    pub fn take_paged_writes(&mut self) -> Vec<(TransactionId, usize, Entry)> {
+        let mut taken = Vec::new();
+        for (id, part) in &mut self.prepared {
+            for write in &mut part.writes.writes {
+                let entry = write.entry.take_if(|it| it.is_paged());
+                taken.extend(entry.map(|it| (*id, write.database, it)));
+            }
+        }
+        taken
+    }
+
+    /// Puts one of them back; `None` if the attempt has no such write.
+    pub fn restore_write(
+        &mut self,
+        id: TransactionId,
+        database: usize,
+        entry: Entry,
+    ) -> Option<()> {
+        let part = self.prepared.get_mut(&id)?;
+        let mut writes = part.writes.writes.iter_mut();
+        let write = writes.rfind(|it| it.database == database && *it.key == *entry.key())?;
+        part.memory_bytes += entry.memory_bytes();
+        self.memory_bytes += entry.memory_bytes();
+        write.entry = Some(entry);
+        Some(())
     }
 
     /// Like [`Transactions::encode`] without the values, which may be large.

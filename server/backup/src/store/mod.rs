@@ -2,6 +2,7 @@
 
 mod directory;
 mod memory;
+mod overflow;
 mod paced;
 mod s3;
 
@@ -13,6 +14,7 @@ use bailiwick_runtime::wait;
 
 pub(crate) use directory::DirectoryStore;
 pub(crate) use memory::MemoryStore;
+pub(crate) use overflow::OverflowStore;
 pub(crate) use paced::PacedStore;
 pub(crate) use s3::S3Store;
 

@@ -201,7 +201,7 @@ impl FedGroup {
         };
         let next_ns = (self.feeds).turn((&state, &group.readers().leases), around, clocks);
         drop(state);
-        self.feeds.release_garbage();
+        self.feeds.work_unlocked();
         let is_idle = self.feeds.is_idle();
         if is_idle != was_idle {
             group.readers().set_feeder((!is_idle).then(thread::current));

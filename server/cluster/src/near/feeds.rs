@@ -24,6 +24,8 @@ const DECLINED_NS: u64 = 200_000_000;
 const NO_MEMORY_NS: u64 = 30_000_000_000;
 /// Interval at which a node is looked for in a region that has no reader.
 const VACANT_NS: u64 = 100_000_000;
+/// Time for which a region has no stream after a value could not be read.
+const UNREADABLE_NS: u64 = 5_000_000_000;
 
 /// The nodes of a cluster, as a leader sees them.
 pub trait Regions {
@@ -125,6 +127,15 @@ impl Feeds {
                 Some(due_ns) if due_ns <= now_ns => feed.update(state, leases, clocks).map(Some),
                 _ => Ok(None),
             };
+            if let Some(reason) = feed.export.failure() {
+                tracing::warn!(
+                    group = self.group.0,
+                    reason,
+                    "a reader's copy cannot be made"
+                );
+                (region.feed, region.looks_at_ns) = (None, now_ns + UNREADABLE_NS);
+                continue;
+            }
             match made {
                 Ok(update) => self.messages.extend(update.map(|it| (feed.node, it))),
                 Err(FeedLost) => {
@@ -240,10 +251,10 @@ impl Feeds {
         std::mem::take(&mut self.messages)
     }
 
-    /// Frees old versions of large values. That can take long, so the state must not be locked.
-    pub fn release_garbage(&mut self) {
+    /// Frees old versions of large values, and reads pages ahead. The state must not be locked.
+    pub fn work_unlocked(&mut self) {
         let feeds = self.regions.values_mut().flat_map(|it| &mut it.feed);
-        feeds.for_each(|feed| feed.export.release_garbage());
+        feeds.for_each(|feed| feed.export.work_unlocked());
     }
 
     /// Describes each region that is to have a reader.

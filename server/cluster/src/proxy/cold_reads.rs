@@ -27,7 +27,7 @@ pub(super) struct ColdReads(Mutex<BTreeMap<(NodeId, RequestBatch), (BatchValues,
 #[derive(Default)]
 pub(super) struct BatchValues {
     values: NeededValues,
-    /// For each of these requests, the number of stubs up to its last.
+    /// For each of these requests, the number of reads up to its last.
     ends: Vec<usize>,
 }
 
@@ -61,8 +61,8 @@ impl ColdReads {
         let bytes: usize = waiting.values().map(|it| it.0.values.bytes()).sum();
         if waiting.len() < MAX_BATCHES && bytes < MAX_BYTES && !waiting.contains_key(&name) {
             let waker = Arc::new(BatchWaker(queue.clone(), name, body.clone())).into();
-            // All stubs, so that there is a job to wake it even if another request has just read them.
-            let wait = tier.fetch(needed.values.stubs.iter(), &waker);
+            // All of them, so that there is a job to wake it even if another request has just read them.
+            let wait = tier.fetch(needed.values.reads.iter().cloned(), &waker);
             waiting.insert(name, (needed, wait));
         }
     }
@@ -85,13 +85,14 @@ impl BatchValues {
                 this.values
                     .add(&state.keyspace, *database, command, asked.args(*request));
             }
-            this.ends.push(this.values.stubs.len());
+            this.ends.push(this.values.reads.len());
             if this.values.is_full() {
                 break;
             }
         }
         group.node_tier().count_request(&this.values);
-        Some(this).filter(|it| !it.values.stubs.is_empty())
+        group.node_tier().load_ahead(&this.values);
+        Some(this).filter(|it| !it.values.is_empty())
     }
 
     pub(super) fn has_unread(&self) -> bool {
@@ -102,8 +103,8 @@ impl BatchValues {
     /// rest. If that is the very first, returns its outcome instead.
     pub(super) fn cut(&self, proposals: &mut Vec<Box<Proposal>>) -> Option<Vec<u8>> {
         let mut left = self.ends.len();
-        if let Some((stub, error)) = self.values.first_missing() {
-            left = self.ends.partition_point(|end| *end <= stub);
+        if let Some((read, error)) = self.values.first_missing() {
+            left = self.ends.partition_point(|end| *end <= read);
             if left == 0 {
                 let (reply, mut outcome) =
                     (format!("-{}\r\n", NodeTier::refusal(error)), Vec::new());

@@ -7,6 +7,7 @@
 use bailiwick_directory::directory::SurveyOrder;
 use bailiwick_group::group::{Change, ChangeGuard};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
+use bailiwick_keyspace::{PageLocator, PageName, PageRecord};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::state::tier::ValueName;
 
@@ -47,6 +48,8 @@ pub enum RemoteRequest {
     Capture(Vec<u8>),
     /// The copy of a value, for a member.
     Value(GroupId, ValueName),
+    /// The content of a page, for a member.
+    Page(GroupId, Box<PageName>),
     /// The subscribers among the clients of a node.
     Subscribers(Vec<u8>),
 }
@@ -80,6 +83,7 @@ impl RemoteRequest {
             Self::Capture(_) => (51, Vec::new()),
             Self::Limits(_) => (60, Vec::new()),
             Self::Value(group, ref name) => (61, vec![group.0.into(), name.version.into()]),
+            Self::Page(group, _) => (63, vec![group.0.into()]),
             Self::Survey(it) => (40, vec![it.id, it.parent, it.salt, it.keep_ms]),
         };
         out.push(kind);
@@ -94,6 +98,7 @@ impl RemoteRequest {
             | Self::Capture(it)
             | Self::Subscribers(it) => put_bytes(out, it),
             Self::Value(_, name) => put_bytes(out, &name.key),
+            Self::Page(_, name) => put_page_name(name, out),
             _ => {}
         }
     }
@@ -135,6 +140,7 @@ impl RemoteRequest {
                     key: reader.string()?.to_vec(),
                 },
             ),
+            [63] => Self::Page(group(reader)?, Box::new(take_page_name(reader)?)),
             [40] => Self::Survey(SurveyOrder {
                 id: reader.varint()?,
                 parent: reader.varint()?,
@@ -144,6 +150,45 @@ impl RemoteRequest {
             _ => return Err(DecodeError::Malformed(0)),
         })
     }
+}
+
+fn put_page_name(name: &PageName, out: &mut Vec<u8>) {
+    let (record, locator) = (&name.record, name.record.locator);
+    put_bytes(out, &name.key);
+    for number in [
+        name.tree,
+        name.from_front,
+        name.from_back,
+        record.items,
+        record.count,
+        record.content_bytes,
+    ] {
+        put_varint(out, number as u64);
+    }
+    put_bytes(out, &record.key);
+    for number in [locator.id.into(), locator.bytes.into(), locator.fingerprint] {
+        put_varint(out, number);
+    }
+}
+
+fn take_page_name(reader: &mut Reader<'_>) -> Result<PageName, DecodeError> {
+    Ok(PageName {
+        key: reader.string()?.to_vec(),
+        tree: reader.length()?,
+        from_front: reader.length()?,
+        from_back: reader.length()?,
+        record: PageRecord {
+            items: reader.length()?,
+            count: reader.length()?,
+            content_bytes: reader.length()?,
+            key: reader.string()?.to_vec(),
+            locator: PageLocator {
+                id: reader.varint()? as u32,
+                bytes: reader.varint()? as u32,
+                fingerprint: reader.varint()?,
+            },
+        },
+    })
 }
 
 #[cfg(test)]

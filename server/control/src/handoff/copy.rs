@@ -35,7 +35,6 @@ const MANY: usize = 100_000;
 const FEW_CHUNKS: usize = 2;
 
 const TOO_MUCH: &str = "too many changes at once; restarting the copy";
-pub(crate) const DAMAGED: &str = "a value on disk is damaged; the status names its key";
 const TOO_FAST: &str = "writes come faster than they can be copied";
 
 /// The next thing to send.
@@ -107,9 +106,9 @@ impl Copying {
         self.ledger.set_shift(shift);
     }
 
-    /// Frees old versions of large values. That can take long, so the state must not be locked.
-    pub fn release_garbage(&mut self) {
-        self.ledger.release_garbage();
+    /// Frees old versions of large values, and reads pages ahead. The state must not be locked.
+    pub fn work_unlocked(&mut self) {
+        self.ledger.work_unlocked();
     }
 
     /// Number of keys that were sent and still exist, and total number of bytes sent.
@@ -127,9 +126,9 @@ impl Copying {
     /// The cold values of the next two chunks, about. Keys that have changed are hardly ever cold.
     #[must_use]
     pub fn needed_values(&self, state: &State) -> NeededValues {
-        let pass = self
-            .pass
-            .map(|from| state.values_to_export(&self.prefix, from, 2 * self.chunk_bytes));
+        let pass = self.pass.map(|from| {
+            state.values_to_export(&self.prefix, from, 2 * self.chunk_bytes, &self.ledger)
+        });
         pass.unwrap_or_default()
     }
 
@@ -143,11 +142,8 @@ impl Copying {
             let (chunk, next) =
                 state.export_chunk(&self.prefix, from, self.chunk_bytes, &mut self.ledger);
             self.pass = next;
-            if self.ledger.lacks_values() {
-                return CopyPiece::Lost(DAMAGED);
-            }
-            if !chunk.is_empty() {
-                return self.chunk(chunk);
+            if let Some(piece) = self.piece_of(chunk) {
+                return piece;
             }
         }
         loop {
@@ -215,7 +211,7 @@ impl Copying {
     /// The next chunk of the large keys that are under way.
     fn next_patches(&mut self, state: &State) -> Option<CopyPiece> {
         let chunk = state.export_patches(&self.prefix, self.chunk_bytes, &mut self.ledger);
-        (!chunk.is_empty()).then(|| self.chunk(chunk))
+        self.piece_of(chunk)
     }
 
     /// Number of changed keys to be sent; `None` if it is unknown.
@@ -256,15 +252,18 @@ impl Copying {
             let (chunk, done) = state.export_keys(prefix, &self.taken, self.chunk_bytes, ledger);
             self.taken.drain(..done);
             self.round = self.round.saturating_sub(done);
-            if !chunk.is_empty() {
-                return self.chunk(chunk);
+            if let Some(piece) = self.piece_of(chunk) {
+                return piece;
             }
         }
         CopyPiece::Settled
     }
 
-    fn chunk(&mut self, chunk: Vec<u8>) -> CopyPiece {
+    fn piece_of(&mut self, chunk: Vec<u8>) -> Option<CopyPiece> {
+        if let Some(why) = self.ledger.failure() {
+            return Some(CopyPiece::Lost(why));
+        }
         self.bytes += chunk.len() as u64;
-        CopyPiece::Chunk(chunk)
+        (!chunk.is_empty()).then_some(CopyPiece::Chunk(chunk))
     }
 }

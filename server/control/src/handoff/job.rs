@@ -304,7 +304,7 @@ fn hand_over(
         rare::delay("handoff-copy");
         _in_memory = group.read_ahead(|state| source.needed_values(state));
         let step = source.next(&group.state(), answer.take());
-        source.release_garbage();
+        source.work_unlocked();
         let (keys, bytes) = source.sent();
         progress.note(Sample {
             phase: source.stage().name(),

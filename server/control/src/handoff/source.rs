@@ -209,9 +209,9 @@ impl Source {
         self.copy.as_ref().map_or((0, 0), Copying::sent)
     }
 
-    /// Frees old versions of large values. That can take long, so the state must not be locked.
-    pub fn release_garbage(&mut self) {
-        self.copy.iter_mut().for_each(Copying::release_garbage);
+    /// Frees old versions of large values, and reads pages ahead. The state must not be locked.
+    pub fn work_unlocked(&mut self) {
+        self.copy.iter_mut().for_each(Copying::work_unlocked);
     }
 
     /// Whether it continues without waiting for an answer.
@@ -452,8 +452,8 @@ impl Source {
         let (first, mut sent) = (ExportPosition::default(), Exported::default());
         sent.set_shift(self.shift);
         let (payload, _) = state.export_chunk(&self.prefix, first, usize::MAX, &mut sent);
-        if sent.lacks_values() {
-            return self.give_up(super::copy::DAMAGED);
+        if let Some(why) = sent.failure() {
+            return self.give_up(why);
         }
         self.stage = Stage::Committing;
         let order = Order::new("_RECEIVE", &self.prefix)

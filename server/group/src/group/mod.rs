@@ -58,7 +58,7 @@ use bailiwick_runtime::{Wait, threads};
 use bytes::Bytes;
 
 pub use checkpoint::checkpointer::{CheckpointStatus, Checkpoints};
-pub use checkpoint::offline::{StoppedNode, read_states};
+pub use checkpoint::offline::StoppedNode;
 pub use checkpoint::purging::purge_files;
 pub use checkpoint::recovery::{LoadProgress, RecoverError};
 pub use checkpoint::reload::ReloadError;

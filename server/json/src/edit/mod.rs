@@ -84,6 +84,7 @@ impl<'a> Editor<'a> {
         order.sort_unstable_by_key(|index| (Reverse(matches[*index]), *index));
         let mut results: Results<R> = matches.iter().map(|_| None).collect();
         for index in order {
+            self.document.limit_loans();
             self.work.spend(1)?;
             if self.node(matches[index]).kind() == kind {
                 results[index] = Some(change(self, matches[index])?);
@@ -106,11 +107,11 @@ impl<'a> Editor<'a> {
     fn outermost(&self, mut matches: Matches) -> Matches {
         if matches.len() > 1 {
             matches.sort_unstable();
-            let mut end = 0;
+            let (mut end, mut cursor) = (0, self.root().cursor());
             matches.retain(|place| {
                 let is_outside = place.start() >= end;
                 if is_outside {
-                    end = self.node(*place).span().end;
+                    end = cursor.at(*place).span().end;
                 }
                 is_outside
             });

@@ -26,6 +26,7 @@ impl Editor<'_> {
         self.expect_changes(matches.len());
         let mut count = 0;
         for place in matches.into_iter().rev() {
+            self.document.limit_loans();
             let node = self.node(place);
             let cleared: &[u8] = match node.kind() {
                 Kind::Array if !node.is_empty() => b"[]",
@@ -43,14 +44,17 @@ impl Editor<'_> {
     pub(super) fn remove(&mut self, places: &[Place]) -> Result<()> {
         let mut gaps: Vec<Range<usize>> = Vec::new();
         for place in places {
+            self.document.limit_loans();
             let end = self.node(*place).span().end;
             match gaps.last_mut() {
                 Some(sibling) if sibling.end + 1 == place.start() => sibling.end = end,
                 _ => gaps.push(place.start()..end),
             }
         }
-        gaps.iter_mut()
-            .for_each(|gap| *gap = self.with_comma(gap.clone()));
+        for gap in &mut gaps {
+            self.document.limit_loans();
+            *gap = self.with_comma(gap.clone());
+        }
         self.expect_changes(gaps.len());
         // Otherwise a chunk would be summarised again for each value that it loses.
         let near = gaps.chunk_by(|one, next| next.start - one.end < CHUNK_MIN_BYTES);

@@ -74,16 +74,18 @@ impl Editor<'_> {
     }
 
     fn merge_at(&mut self, place: Place, patch: Node<'_>) -> Result<()> {
+        self.document.limit_loans();
         let (target, mut added) = (self.node(place), Vec::new());
         if (target.kind(), patch.kind()) != (Kind::Object, Kind::Object) {
             put_without_nulls(patch, &mut added)?;
             return self.replace(place, &added);
         }
         let mut present = Vec::new();
-        for member in patch.children() {
+        let mut members = patch.children();
+        while let Some(member) = members.advance() {
             self.work.spend(STEP)?;
             match target.member(member.escaped_name()) {
-                Some(own) => present.push((own.place(), member.place())),
+                Some(own) => present.push((own, member.place())),
                 None if member.kind() == Kind::Null => {}
                 None => {
                     added.push(b',');
@@ -112,11 +114,17 @@ impl Editor<'_> {
 fn put_without_nulls(patch: Node<'_>, out: &mut Vec<u8>) -> Result<()> {
     patch.work().spend(STEP)?;
     if patch.kind() != Kind::Object {
-        patch.text().for_each(|piece| out.extend_from_slice(piece));
-        return Ok(());
+        return patch.each_piece(|piece| {
+            out.extend_from_slice(piece);
+            Ok(())
+        });
     }
     out.push(b'{');
-    for member in patch.children().filter(|it| it.kind() != Kind::Null) {
+    let mut members = patch.children();
+    while let Some(member) = members.advance() {
+        if member.kind() == Kind::Null {
+            continue;
+        }
         out.extend_from_slice(member.name_token());
         put_without_nulls(member, out)?;
         out.push(b',');

@@ -1,12 +1,14 @@
 //! [`Node`]: a value within a document, and the ways to its parts.
 
+mod cursor;
 mod stretch;
 
 use std::borrow::Cow;
 use std::ops::Range;
 
-use crate::chunk::NameHash;
-use crate::document::{DocumentRef, first_token};
+pub use self::cursor::{Children, Cursor};
+use crate::document::{DocumentRef, first_token, is_one_token};
+use crate::error::Result;
 use crate::number::Number;
 use crate::token;
 use crate::work::{STEP, Work};
@@ -62,7 +64,7 @@ impl<'a> Node<'a> {
 
     #[inline]
     pub(crate) fn new(document: DocumentRef<'a>, work: &'a Work, place: Place) -> Self {
-        let rest = document.rest(place.value as usize);
+        let rest = document.rest_for(place.value as usize, work);
         Self {
             document,
             work,
@@ -75,7 +77,11 @@ impl<'a> Node<'a> {
     #[must_use]
     #[inline]
     pub fn at(self, place: Place) -> Self {
-        Self::new(self.document, self.work, place)
+        Self {
+            place,
+            rest: self.rest_at(place.value as usize),
+            ..self
+        }
     }
 
     pub(crate) fn place(self) -> Place {
@@ -156,7 +162,10 @@ impl<'a> Node<'a> {
     }
 
     pub(crate) fn name_token(self) -> &'a [u8] {
-        &self.document.rest(self.place.start())[..self.offset() - self.place.start()]
+        let rest = self.rest_at(self.place.start());
+        // A probe may lack it.
+        rest.get(..self.offset() - self.place.start())
+            .unwrap_or_default()
     }
 
     /// The text of a scalar.
@@ -168,12 +177,12 @@ impl<'a> Node<'a> {
         self.place.value as usize
     }
 
-    /// [`DocumentRef::rest`] behind the value's start, which needs no search within its chunk.
+    /// [`DocumentRef::rest_for`], which needs no search from the value to the end of its chunk.
     #[inline]
     fn rest_at(self, at: usize) -> &'a [u8] {
-        match self.rest.get(at - self.offset()..) {
+        match self.rest.get(at.wrapping_sub(self.offset())..) {
             Some(rest @ [_, ..]) => rest,
-            _ => self.document.rest(at),
+            _ => self.document.rest_for(at, self.work),
         }
     }
 
@@ -181,7 +190,9 @@ impl<'a> Node<'a> {
     pub(crate) fn span(self) -> Range<usize> {
         let end = match self.offset() {
             0 => None,
-            _ if self.is_container() => self.stretches().after(|_, _| true).map(|it| it.end()),
+            _ if self.is_container() => {
+                self.stretches().after(self, |_, _| true).map(|it| it.end())
+            }
             start => Some(start + self.token().len()),
         };
         self.offset()..end.unwrap_or(self.document.text_len())
@@ -194,8 +205,24 @@ impl<'a> Node<'a> {
         (all / self.document.text_len().max(1) as u64) as usize
     }
 
-    pub(crate) fn text(self) -> impl Iterator<Item = &'a [u8]> {
-        self.document.slices(self.span())
+    /// Calls `visit` with its text, in pieces of whole tokens.
+    #[inline]
+    pub(crate) fn each_piece(self, mut visit: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
+        let (mut span, mut cursor) = (self.span(), self.cursor());
+        while !span.is_empty() {
+            let rest = cursor.origin().rest_at(span.start);
+            assert!(!rest.is_empty(), "a value is within its document");
+            visit(&rest[..rest.len().min(span.len())])?;
+            span.start += rest.len();
+        }
+        Ok(())
+    }
+
+    /// In a probe, adds the pages of these bytes of the document.
+    pub(crate) fn need(self, bytes: Range<usize>) {
+        if let DocumentRef::Large(rope) = self.document {
+            self.work.may_read(rope.tree(), bytes);
+        }
     }
 
     /// Whether it is an array or an object with nothing in it.
@@ -210,76 +237,72 @@ impl<'a> Node<'a> {
         if self.first_child().is_none() {
             return 0;
         }
-        let mut len = 1;
-        let last = self.stretches().after(|commas, _| {
-            len += commas;
-            true
-        });
-        len + last.map_or(0, |it| it.count_commas())
-    }
-
-    /// The values in an array or an object.
-    pub fn children(self) -> impl Iterator<Item = Self> {
-        self.children_from(0)
-    }
-
-    /// The same from this index on.
-    pub fn children_from(self, index: usize) -> impl Iterator<Item = Self> {
-        std::iter::successors(self.child(index), move |child| {
-            let end = child.span().end;
-            (child.rest_at(end).first() == Some(&b',')).then(|| self.child_at(end + 1))
-        })
+        let last = self.stretches().after(self, |_, _| true);
+        1 + last.map_or(0, |it| it.commas_before + it.count_commas())
     }
 
     pub(crate) fn child(self, index: usize) -> Option<Self> {
         let first = self.first_child()?;
-        let Some(mut to_pass) = index.checked_sub(1) else {
+        let Some(to_pass) = index.checked_sub(1) else {
             return Some(first);
         };
-        let stretch = self.stretches().after(|commas, _| {
-            let rest = to_pass.checked_sub(commas);
-            to_pass = rest.unwrap_or(to_pass);
-            rest.is_some()
-        })?;
-        stretch.nth_comma(to_pass).map(|at| self.child_at(at + 1))
+        let stretch = self
+            .stretches()
+            .after(self, move |commas, _| commas <= to_pass)?;
+        let comma = stretch.nth_comma(to_pass - stretch.commas_before)?;
+        Some(self.child_at(comma + 1))
     }
 
     /// The member whose name is spelled like this.
-    pub(crate) fn member(self, name: &[u8]) -> Option<Self> {
+    pub(crate) fn member(self, name: &[u8]) -> Option<Place> {
         if self.kind() != Kind::Object {
             return None;
         }
         self.work.count(name.len());
-        let hash = NameHash::of(name);
-        let mut stretches = self.stretches();
-        std::iter::from_fn(|| stretches.after(|_, chunk| !chunk.may_have(hash)))
-            .filter(|it| it.may_have(hash))
-            .find_map(|it| it.find_name(name))
-            .map(|at| self.child_at(at))
+        let (start, token_bytes) = (self.find_name(name)?, name.len() + r#""":"#.len());
+        // The same work as for reading the token.
+        self.work.count(
+            STEP + if is_one_token(token_bytes) {
+                0
+            } else {
+                token_bytes
+            },
+        );
+        Some(Place {
+            value: (start + token_bytes) as u32,
+            start: start as u32,
+            depth: self.place.depth + 1,
+        })
     }
 
     fn first_child(self) -> Option<Self> {
         (self.is_container() && !self.is_empty()).then(|| self.child_at(self.offset() + 1))
     }
 
+    /// The next value in its container.
+    #[inline]
+    fn sibling(self) -> Option<Self> {
+        let (end, is_member) = (self.span().end, self.place.start < self.place.value);
+        let has_more = self.rest_at(end).starts_with(b",");
+        has_more.then(|| self.starting_at(end + 1, self.place.depth, is_member))
+    }
+
     fn child_at(self, start: usize) -> Self {
+        self.starting_at(start, self.place.depth + 1, self.kind() == Kind::Object)
+    }
+
+    fn starting_at(self, start: usize, depth: u32, is_member: bool) -> Self {
         self.work.count(STEP);
-        let rest = self.rest_at(start);
-        let place = Place {
+        let mut place = Place {
             value: start as u32,
             start: start as u32,
-            depth: self.place.depth + 1,
+            depth,
         };
-        let mut child = Self {
-            place,
-            rest,
-            ..self
-        };
-        if self.kind() == Kind::Object {
-            let value = start + first_token(rest, self.work).len();
-            child.rest = child.rest_at(value);
-            child.place.value = value as u32;
+        let node = self.at(place);
+        if !is_member {
+            return node;
         }
-        child
+        place.value += first_token(node.rest, self.work).len() as u32;
+        node.at(place)
     }
 }

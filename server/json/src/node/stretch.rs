@@ -1,13 +1,14 @@
 //! [`Stretch`]: the part of an array or an object that is in one chunk.
 
-use bailiwick_tree::{Item, Items};
+use bailiwick_tree::ItemRef;
 use memchr::memmem;
 
 use super::Node;
-use crate::chunk::{Chunk, Link, NameHash};
+use crate::chunk::{Link, NameHash, Outline};
 use crate::document::{DocumentRef, is_one_token};
-use crate::token;
+use crate::rope::Rope;
 use crate::work::Work;
+use crate::{page, token};
 
 /// A search for bytes is this many times as fast as a scan of tokens.
 const SEARCH_SPEED: usize = 16;
@@ -17,22 +18,25 @@ pub(super) struct Stretch<'a> {
     document: DocumentRef<'a>,
     work: &'a Work,
     start: usize,
-    /// The text of a first stretch, to the end of its chunk. Later ones begin with their chunk.
-    rest: Option<&'a [u8]>,
+    /// From there to the end of the chunk.
+    text: &'a [u8],
     /// Number of containers within the container that are open at the start.
     depth: usize,
     /// The container's own commas; `None` in its last stretch.
-    pub(super) commas: Option<usize>,
+    commas: Option<usize>,
+    /// Those in its earlier stretches.
+    pub(super) commas_before: usize,
     /// `None` if the container has no other stretch, so that the summary does not know it.
-    chunk: Option<&'a Chunk>,
+    link: Option<&'a Link>,
 }
 
-/// The chunks behind the one in which a container begins.
-struct LaterChunks<'a> {
-    links: Items<'a, Link>,
-    /// The offset of the next one.
+/// The chunks behind the one in which a container begins. The fields describe the next one.
+#[derive(Clone, Copy)]
+struct LaterChunks {
+    number: usize,
     start: usize,
     depth: usize,
+    commas_before: usize,
 }
 
 impl<'a> Node<'a> {
@@ -43,96 +47,152 @@ impl<'a> Node<'a> {
             document: self.document,
             work: self.work,
             start: self.offset() + 1,
-            rest: self.rest.get(1..),
+            text: &self.rest[1..],
             depth: 0,
             commas: None,
-            chunk: None,
+            commas_before: 0,
+            link: None,
         };
         let mut later = None;
         if let DocumentRef::Large(rope) = self.document {
             let (link, span) = rope.link_at(self.offset());
-            let number = link.spot().index;
-            let (chunk, offset) = (&*link.lend().chunk, self.offset() - span.start);
-            let mut openings = chunk.openings.iter();
+            let number = link.spot().index + 1;
+            let (link, offset) = (link.lend(), self.offset() - span.start);
+            let mut openings = link.chunk.openings.iter();
             if let Some(own) = openings.find(|it| usize::from(it.offset) == offset) {
-                (first.commas, first.chunk) = (Some(own.commas.into()), Some(chunk));
+                (first.commas, first.link) = (Some(own.commas.into()), Some(link));
                 later = Some(LaterChunks {
-                    links: rope.links_from(number + 1),
+                    number,
                     start: span.end,
                     depth: openings.len(),
+                    commas_before: own.commas.into(),
                 });
             }
         }
         // The bracket may be the last byte of its chunk.
-        let is_first_due = self.rest.len() > 1;
-        Stretches {
-            first,
-            is_first_due,
-            later,
+        let first = (!first.text.is_empty()).then_some(first);
+        Stretches { first, later }
+    }
+
+    /// The offset of a name in an object.
+    #[inline]
+    pub(super) fn find_name(self, name: &[u8]) -> Option<usize> {
+        let (hash, work) = (NameHash::of(name), self.work);
+        let (mut stretches, mut cursor) = (self.stretches(), self.cursor());
+        loop {
+            let stretch = stretches.after(cursor.origin(), move |_, chunk| {
+                !hash.may_be_in(chunk.names) || is_absent_from_page(name, chunk, work)
+            })?;
+            if stretch
+                .link
+                .is_none_or(|it| hash.may_be_in(it.outline().names))
+                && let Some(start) = stretch.find_name(name)
+            {
+                return Some(start);
+            }
         }
     }
 }
 
 /// See [`Node::stretches`].
 pub(super) struct Stretches<'a> {
-    first: Stretch<'a>,
-    is_first_due: bool,
-    later: Option<LaterChunks<'a>>,
+    first: Option<Stretch<'a>>,
+    later: Option<LaterChunks>,
 }
 
 impl<'a> Stretches<'a> {
-    /// Returns the next stretch that is not passed. `passes` is asked about all but the last one,
-    /// and gets the number of their commas and their chunks.
+    /// Returns the next stretch that is not passed, and reads it through `container`. `passes` is
+    /// asked about all but the last one, and gets the commas up to their ends, and their chunks.
     #[inline]
-    pub(super) fn after(
+    pub(super) fn after<'n>(
         &mut self,
-        mut passes: impl FnMut(usize, &Chunk) -> bool,
-    ) -> Option<Stretch<'a>> {
-        let first = self.first;
-        if std::mem::take(&mut self.is_first_due)
+        container: Node<'n>,
+        passes: impl Fn(usize, Outline<'_>) -> bool,
+    ) -> Option<Stretch<'n>>
+    where
+        'a: 'n,
+    {
+        if let Some(first) = self.first.take()
             && !first
                 .commas
-                .zip(first.chunk)
-                .is_some_and(|(commas, chunk)| passes(commas, chunk))
+                .zip(first.link)
+                .is_some_and(|(commas, link)| passes(commas, link.outline()))
         {
             return Some(first);
         }
-        let stretch = self.later.as_mut()?.after(first, passes)?;
-        self.later.take_if(|_| stretch.commas.is_none());
-        Some(stretch)
+        let Node { document, work, .. } = container;
+        let (from, DocumentRef::Large(rope)) = (self.later.take()?, document) else {
+            return None;
+        };
+        let (at, link) = match rope.tree().is_paged() {
+            true => from.pass_in_pages(rope, work, passes),
+            false => from.pass_in_memory(rope, passes),
+        };
+        work.count(2 * (at.number - from.number + 1));
+        let link = link?;
+        let chunk = link.outline();
+        let commas = (chunk.closes == at.depth).then_some(chunk.commas);
+        self.later = commas.map(|commas| LaterChunks {
+            number: at.number + 1,
+            start: at.start + chunk.text_bytes,
+            depth: chunk.opens,
+            commas_before: at.commas_before + commas,
+        });
+        Some(Stretch {
+            document,
+            work,
+            start: at.start,
+            text: &link.chunk.text,
+            depth: at.depth,
+            commas,
+            commas_before: at.commas_before,
+            link: Some(link),
+        })
     }
 }
 
-impl<'a> LaterChunks<'a> {
+impl LaterChunks {
+    /// Goes to the first chunk that is not passed, and returns it too.
     #[inline]
-    fn after(
-        &mut self,
-        first: Stretch<'a>,
-        mut passes: impl FnMut(usize, &Chunk) -> bool,
-    ) -> Option<Stretch<'a>> {
-        let (mut start, mut depth) = (self.start, self.depth);
-        let passed = self.links.pass_while(|link| {
-            let closes = usize::from(link.closes);
-            let is_passed =
-                closes < depth || closes == depth && passes(link.commas.into(), &link.chunk);
-            if is_passed {
-                start += link.count();
-                depth = depth - closes + usize::from(link.opens);
+    fn pass_in_memory(
+        mut self,
+        rope: &Rope,
+        passes: impl Fn(usize, Outline<'_>) -> bool,
+    ) -> (Self, Option<&Link>) {
+        let mut links = rope.links_from(self.number);
+        let passed = links.pass_while(|link| self.pass(link.outline(), &passes));
+        self.number += passed;
+        (self, links.next().map(ItemRef::lend))
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn pass_in_pages<'r>(
+        mut self,
+        rope: &'r Rope,
+        work: &Work,
+        passes: impl Fn(usize, Outline<'_>) -> bool,
+    ) -> (Self, Option<&'r Link>) {
+        self.number = rope.pass_outlines(self.number, |chunk| self.pass(chunk, &passes));
+        match work.may_read(rope.tree(), self.start..self.start + 1) {
+            true => (self, rope.links_from(self.number).next().map(ItemRef::lend)),
+            false => (self, None),
+        }
+    }
+
+    /// Passes the next chunk if it can, but leaves counting it to the caller.
+    #[inline]
+    fn pass(&mut self, chunk: Outline<'_>, passes: &impl Fn(usize, Outline<'_>) -> bool) -> bool {
+        if chunk.closes >= self.depth {
+            let commas = self.commas_before + chunk.commas;
+            if chunk.closes > self.depth || !passes(commas, chunk) {
+                return false;
             }
-            is_passed
-        });
-        first.work.count(2 * (passed + 1));
-        let link = self.links.next()?.lend();
-        let closes = usize::from(link.closes);
-        (self.start, self.depth) = (start + link.count(), link.opens.into());
-        Some(Stretch {
-            start,
-            rest: None,
-            depth,
-            commas: (closes == depth).then_some(link.commas.into()),
-            chunk: Some(&link.chunk),
-            ..first
-        })
+            self.commas_before = commas;
+        }
+        self.start += chunk.text_bytes;
+        self.depth = self.depth - chunk.closes + chunk.opens;
+        true
     }
 }
 
@@ -162,18 +222,12 @@ impl Stretch<'_> {
         })
     }
 
-    #[inline]
-    pub(super) fn may_have(&self, name: NameHash) -> bool {
-        self.chunk.is_none_or(|chunk| chunk.may_have(name))
-    }
-
-    pub(super) fn find_name(self, name: &[u8]) -> Option<usize> {
-        if let Some(chunk) = self.chunk {
-            // This makes the errors of the filter cheap.
-            self.work.count(chunk.text.len() / SEARCH_SPEED);
-            let text = Some(&chunk.text).filter(|it| it.len() > name.len())?;
-            self.work.count(name.len());
-            memmem::find(text, name)?;
+    fn find_name(self, name: &[u8]) -> Option<usize> {
+        if self
+            .link
+            .is_some_and(|it| !has_name(&it.chunk.text, name, self.work))
+        {
+            return None;
         }
         // Neighbouring names tend to differ at their ends.
         let is_it = |own: &[u8]| own.last() == name.last() && own == name;
@@ -183,8 +237,8 @@ impl Stretch<'_> {
     /// Looks at the container's own tokens, up to its closing bracket.
     #[inline]
     fn find(self, mut is_wanted: impl FnMut(&[u8]) -> bool) -> Option<usize> {
-        let text = self.rest.or_else(|| self.chunk.map(|it| &*it.text))?;
-        if is_one_token(text) {
+        let text = self.text;
+        if is_one_token(text.len()) {
             return is_wanted(text).then_some(self.start);
         }
         let mut depth = self.depth;
@@ -202,4 +256,38 @@ impl Stretch<'_> {
         self.work.count(text.len());
         None
     }
+}
+
+/// Whether [`has_name`] is known to fail for a chunk on disk. If so, this counts the same work.
+#[inline]
+fn is_absent_from_page(name: &[u8], chunk: Outline<'_>, work: &Work) -> bool {
+    let page_names = chunk.page_names.filter(|_| !work.matches_bare_names);
+    // Hashing a name that is longer than the chunk would be uncounted work.
+    let is_absent =
+        page_names.is_some_and(|it| chunk.text_bytes <= name.len() || !page::may_have(it, name));
+    if is_absent {
+        work.count(search_work(chunk.text_bytes, name));
+    }
+    is_absent
+}
+
+/// Whether the text has the bytes of a name's token. This makes the errors of filters cheap.
+fn has_name(text: &[u8], name: &[u8], work: &Work) -> bool {
+    work.count(search_work(text.len(), name));
+    // Quotes are frequent, so the search without them is faster.
+    text.len() > name.len()
+        && memmem::find(text, name).is_some_and(|at| {
+            work.matches_bare_names
+                || (text[..at].ends_with(b"\"") && text[at + name.len()..].starts_with(b"\":"))
+                || memmem::find(text, &token::name(name)).is_some()
+        })
+}
+
+fn search_work(text_bytes: usize, name: &[u8]) -> usize {
+    text_bytes / SEARCH_SPEED
+        + if text_bytes > name.len() {
+            name.len()
+        } else {
+            0
+        }
 }

@@ -76,6 +76,7 @@ impl Filter<'_> {
             Self::Compare(left, comparison, right) => {
                 let (left, lefts) = left.values(current, root)?;
                 let (right, rights) = right.values(current, root)?;
+                let (mut left, mut right) = (left.cursor(), right.cursor());
                 any(&lefts, |one| {
                     any(&rights, |other| {
                         comparison.holds(left.at(*one), right.at(*other))

@@ -7,6 +7,7 @@ mod case_folding;
 mod filter;
 mod parse;
 mod pattern;
+mod probe;
 mod select;
 
 use std::borrow::Cow;
@@ -16,6 +17,7 @@ use smallvec::SmallVec;
 use crate::error::Result;
 use crate::node::{Node, Place};
 use filter::Filter;
+pub use probe::Reach;
 
 /// The values that a path selects, in the order of replies.
 pub type Matches = SmallVec<[Place; 2]>;
@@ -47,6 +49,12 @@ enum Selector<'a> {
     },
     Wildcard,
     Filter(Box<Filter<'a>>),
+}
+
+impl Segment<'_> {
+    fn is_singular(&self) -> bool {
+        !self.is_recursive && matches!(self.selector, Selector::Name(_) | Selector::Index(_))
+    }
 }
 
 impl Path<'_> {
@@ -85,10 +93,7 @@ impl Path<'_> {
     /// Whether it has only single names and indexes.
     #[must_use]
     pub fn is_singular(&self) -> bool {
-        let is_single = |it: &Selector<'_>| matches!(it, Selector::Name(_) | Selector::Index(_));
-        self.segments
-            .iter()
-            .all(|it| !it.is_recursive && is_single(&it.selector))
+        self.segments.iter().all(Segment::is_singular)
     }
 
     /// The name with which it ends.

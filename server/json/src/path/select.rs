@@ -6,7 +6,7 @@ use super::filter::FilterRoot;
 use super::{Matches, Segment, Selector};
 use crate::error::{JsonError, Result};
 use crate::limits::MATCHES_MAX;
-use crate::node::{Kind, Node};
+use crate::node::{Kind, Node, Place};
 use crate::work::STEP;
 
 /// In the filters of the segments, `$` stands for `root`.
@@ -15,12 +15,13 @@ pub(super) fn select(segments: &[Segment<'_>], root: Node<'_>) -> Result<Matches
         root: FilterRoot::new(root),
         found: smallvec![root.place()],
     };
+    let mut cursor = root.cursor();
     for segment in segments {
         root.work().spend(1)?;
         for place in std::mem::take(&mut selection.found) {
-            selection.apply(&segment.selector, root.at(place))?;
+            selection.apply(&segment.selector, cursor.at(place))?;
             if segment.is_recursive {
-                selection.descend(&segment.selector, root.at(place))?;
+                selection.descend(&segment.selector, cursor.at(place))?;
             }
         }
     }
@@ -32,15 +33,16 @@ struct Selection<'a> {
     found: Matches,
 }
 
-impl<'a> Selection<'a> {
+impl Selection<'_> {
     /// It keeps a stack of its own, since filters within filters would multiply the depth of calls.
-    fn descend(&mut self, selector: &Selector<'_>, node: Node<'a>) -> Result<()> {
-        let mut levels = vec![node.children()];
-        while let Some(level) = levels.last_mut() {
-            match level.find(|child| child.is_container()) {
+    fn descend(&mut self, selector: &Selector<'_>, node: Node<'_>) -> Result<()> {
+        let (mut levels, mut cursor) = (vec![node.child(0).map(Node::place)], node.cursor());
+        while let Some(next) = levels.last_mut() {
+            match cursor.advance(next) {
+                Some(child) if !child.is_container() => {}
                 Some(child) => {
                     self.apply(selector, child)?;
-                    levels.push(child.children());
+                    levels.push(child.child(0).map(Node::place));
                 }
                 None => levels.truncate(levels.len() - 1),
             }
@@ -48,22 +50,23 @@ impl<'a> Selection<'a> {
         Ok(())
     }
 
-    fn apply(&mut self, selector: &Selector<'_>, node: Node<'a>) -> Result<()> {
+    fn apply(&mut self, selector: &Selector<'_>, node: Node<'_>) -> Result<()> {
         node.work().spend(STEP)?;
         match selector {
             Selector::Name(name) => self.add(node.member(name)),
             Selector::Union(all) => all.iter().try_for_each(|it| self.apply(it, node)),
-            Selector::Wildcard => self.add(node.children()),
+            Selector::Wildcard => self.add(node.children().places()),
             Selector::Filter(filter) => node.children().try_for_each(|child| {
                 let holds = filter.holds(child, &self.root)?;
-                self.add(holds.then_some(child))
+                self.add(holds.then_some(child.place()))
             }),
             _ if node.kind() != Kind::Array => Ok(()),
-            Selector::Index(index) => self.add(node.child(position(*index, node))),
+            Selector::Index(index) => self.add(node.child(position(*index, node)).map(Node::place)),
             Selector::Slice { start, end, step } => {
                 let (start, end) = (position(*start, node), position(*end, node));
                 self.add(
                     node.children_from(start)
+                        .places()
                         .take(end.saturating_sub(start))
                         .step_by(*step),
                 )
@@ -71,19 +74,19 @@ impl<'a> Selection<'a> {
         }
     }
 
-    fn add(&mut self, nodes: impl IntoIterator<Item = Node<'a>>) -> Result<()> {
-        for node in nodes {
+    fn add(&mut self, places: impl IntoIterator<Item = Place>) -> Result<()> {
+        for place in places {
             if self.found.len() == MATCHES_MAX {
                 return Err(JsonError::TooMuchWork);
             }
-            self.found.push(node.place());
+            self.found.push(place);
         }
         Ok(())
     }
 }
 
 /// As in Redis, an index before the first element means the first.
-fn position(index: i64, array: Node<'_>) -> usize {
+pub(super) fn position(index: i64, array: Node<'_>) -> usize {
     let distance = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);
     match index {
         0.. => distance,

@@ -120,11 +120,29 @@ fn a_document_follows_a_tree_and_its_summaries_follow_from_its_chunks() {
         let mut rng = Rng::with_seed(seed);
         let mut tree = value(&mut rng, 3000);
         let mut document = Document::from(text(&tree.to_string()));
+        let (mut paged, store) = (document.clone(), MemoryStore::new(5000));
         for step in 0..60 {
             let mut at = "$".to_owned();
             let picked = pick(&mut rng, &mut tree, &mut at);
             let kept = (step % 2 == 0).then(|| (document.clone(), shown(&document)));
-            edit(&mut document, |it| change(&mut rng, &at, picked, it)).unwrap();
+            let spent = |document: &mut Document, rng: &mut Rng, picked: &mut Value| {
+                edit(document, |it| {
+                    change(rng, &at, picked, it).map(|()| it.root().work().spent())
+                })
+                .unwrap()
+            };
+            spill(&mut paged, &store);
+            let reads = store.reads.load(Relaxed);
+            path(&format!("{at}[?@==$]")).need(
+                paged.view(),
+                Reach::Ends,
+                &mut PageNeeds::looking(usize::MAX),
+            );
+            assert_eq!(store.reads.load(Relaxed), reads);
+            let mut same_rng = Rng::with_seed(rng.get_seed());
+            let on_disk = spent(&mut paged, &mut same_rng, &mut picked.clone());
+            assert_eq!(spent(&mut document, &mut rng, picked), on_disk);
+            assert!(paged == document, "seed {seed}, step {step}");
             assert!(kept.is_none_or(|(clone, before)| shown(&clone) == before));
             let parsed = |json: String| serde_json::from_str::<Value>(&json).unwrap();
             assert!(

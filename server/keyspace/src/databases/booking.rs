@@ -26,7 +26,8 @@ impl Entry {
         let cold = self
             .cold_value()
             .map(|it| self.key().len() + it.locator().bytes as usize);
-        cold.unwrap_or_else(|| self.memory_bytes()) as u64 + KEY_OVERHEAD_BYTES
+        cold.unwrap_or_else(|| self.memory_bytes() + self.page_usage().disk_bytes) as u64
+            + KEY_OVERHEAD_BYTES
     }
 }
 

@@ -8,7 +8,7 @@
 
 use super::{Keyspace, Totals};
 use crate::slot_range::prefix_of;
-use crate::{Expiry, Garbage, NewValue, Table, Visibility};
+use crate::{Expiry, Garbage, NewValue, Patch, Table, Visibility};
 
 /// Which keys of a partition begin with a prefix, judging by its name.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -125,12 +125,41 @@ impl Keyspace {
         expiry: Expiry,
         access: u32,
     ) {
-        let (shadow, stamp) = (database + self.databases(), self.stamp(access));
+        let stamp = self.stamp(access);
+        self.change_shadow(database, key, |table| table.set(key, value, expiry, stamp));
+    }
+
+    /// Like [`Keyspace::stage_patch`], for a key in the shadow of a database.
+    #[must_use]
+    pub fn patch_shadow(
+        &mut self,
+        database: usize,
+        key: &[u8],
+        patch: &Patch<'_>,
+        access: u32,
+    ) -> bool {
+        let (seed, stamp) = (self.seed, self.stamp(access));
+        self.change_shadow(database, key, |table| patch.apply(table, key, seed, stamp))
+    }
+
+    /// Removes a key from the shadow of a database.
+    pub fn remove_shadow(&mut self, database: usize, key: &[u8]) {
+        let removed = self.change_shadow(database, key, |table| table.remove(key));
+        self.garbage.extend(removed.map(Garbage::Entry));
+    }
+
+    fn change_shadow<R>(
+        &mut self,
+        database: usize,
+        key: &[u8],
+        change: impl FnOnce(&mut Table) -> R,
+    ) -> R {
+        let shadow = database + self.databases();
         let slot = self.slot(key);
         let slot = slot.expect("the fence lets no key pass that has no partition");
         self.add_tables(slot, shadow);
         self.partitions[slot].note(shadow, key);
-        self.change_table(slot, shadow, |table| table.set(key, value, expiry, stamp));
+        self.change_table(slot, shadow, change)
     }
 
     /// Removes the shadow keys of all served partitions.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Keyspace;
-use crate::{ColdKeys, ColdValue, Entry, Segment, Table};
+use crate::{ColdKeys, ColdValue, Entry, Object, Segment, Table};
 
 /// A place in the walk. It may be out of date: then a segment is skipped or seen twice.
 #[derive(Clone, Copy, Debug, Default)]
@@ -11,6 +11,14 @@ pub struct SegmentCursor {
     partition: usize,
     database: usize,
     segment: usize,
+}
+
+impl SegmentCursor {
+    /// Whether both are in one table.
+    #[must_use]
+    pub fn is_same_table(self, other: Self) -> bool {
+        (self.partition, self.database) == (other.partition, other.database)
+    }
 }
 
 /// Where the value of an entry goes.
@@ -53,11 +61,7 @@ impl Keyspace {
 
     /// Moves the value of an entry that the walk has found at a place, unless the key has changed since.
     pub fn move_value(&mut self, at: SegmentCursor, entry: &Entry, to: &TierMove) {
-        if self
-            .partitions
-            .get(at.partition)
-            .is_none_or(|it| it.tables.len() <= at.database)
-        {
+        if self.table_at(at).is_none() {
             return;
         }
         let key = entry.key();
@@ -73,6 +77,69 @@ impl Keyspace {
             }
         };
         self.change_key(at.partition, at.database, key, change);
+    }
+
+    /// Returns a key of the table at a place, unless it is cold.
+    #[must_use]
+    pub fn resident_at(&self, at: SegmentCursor, key: &[u8]) -> Option<&Entry> {
+        self.table_at(at)?.resident(key)
+    }
+
+    /// Changes where the elements of a key's value are, which is no write.
+    pub fn move_pages(
+        &mut self,
+        at: SegmentCursor,
+        key: &[u8],
+        change: &mut dyn FnMut(&mut Object),
+    ) {
+        if self.table_at(at).is_some() {
+            self.change_key(at.partition, at.database, key, |table| {
+                table.move_pages(key, change)
+            });
+        }
+    }
+
+    /// Releases the pages that lookups in a key's value have read.
+    pub fn end_loans(&mut self, database: usize, key: &[u8]) {
+        let Some(partition) = self.slot(key) else {
+            return;
+        };
+        let at = SegmentCursor {
+            partition,
+            database,
+            segment: 0,
+        };
+        if self
+            .resident_at(at, key)
+            .is_some_and(|it| it.page_usage().lent_bytes > 0)
+        {
+            self.move_pages(at, key, &mut |object| {
+                if let Some(value) = object.paged_mut() {
+                    value.end_loans();
+                }
+            });
+        }
+    }
+
+    /// Returns the last result of [`Keyspace::set_page_bytes`], if the walk has passed a whole table.
+    #[must_use]
+    pub fn page_bytes_at_table_end(&self, at: SegmentCursor) -> Option<u64> {
+        let table = self.table_at(at)?;
+        table
+            .nth_segment(at.segment)
+            .is_none()
+            .then_some(table.page_bytes)
+    }
+
+    /// Notes the size of the pages that the walk has found in a table.
+    pub fn set_page_bytes(&mut self, at: SegmentCursor, bytes: u64) {
+        if self.table_at(at).is_some() {
+            self.partitions[at.partition].tables[at.database].page_bytes = bytes;
+        }
+    }
+
+    fn table_at(&self, at: SegmentCursor) -> Option<&Table> {
+        self.partitions.get(at.partition)?.tables.get(at.database)
     }
 
     /// Restores the cold keys of a segment from a checkpoint, into a staged partition if one is named.

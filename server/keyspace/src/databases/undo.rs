@@ -24,7 +24,7 @@ const SPARE_KEY_BYTES: usize = 4096;
 /// Maximum size of an entry that is copied instead of shared.
 const COPIED_BYTES: usize = 512;
 /// If a value has shrunk by more, its old version is garbage.
-const DROPPED_MAX_BYTES: usize = 64 << 10;
+const DROPPED_MAX_BYTES: u64 = 64 << 10;
 
 /// Changes since the undo was opened, in order.
 ///
@@ -238,7 +238,7 @@ impl Keyspace {
     /// left it only the pieces that were copied, and a replacement has made it garbage already.
     fn has_shrunk(&self, database: usize, old: &Entry) -> bool {
         self.entry(database, old.key())
-            .is_none_or(|new| new.memory_bytes() + DROPPED_MAX_BYTES < old.memory_bytes())
+            .is_none_or(|new| new.booked_bytes() + DROPPED_MAX_BYTES < old.booked_bytes())
     }
 
     /// Restores the state at [`Keyspace::begin_undo`].

@@ -4,8 +4,11 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::Entry;
-use crate::cold::{ColdValue, TYPE_NAMES, Unreadable};
-use crate::{NewValue, Object, ValueRef};
+use crate::cold::{ColdValue, TYPE_NAMES};
+use crate::{NewValue, Object, Unreadable, ValueRef};
+
+/// The size of the largest values that are read from disk whole.
+const WHOLE_COPY_MAX_BYTES: usize = 64 << 20;
 
 impl Entry {
     /// The value, if this is a stub.
@@ -39,12 +42,34 @@ impl Entry {
         }
     }
 
-    /// Like [`Entry::memory_bytes`], as if the value were not on disk. Reads it.
+    /// Like [`Entry::load`], and checks all pages without keeping them. It comes before a walk over
+    /// the value that cannot return an error.
+    ///
+    /// # Errors
+    /// The value or a page cannot be read.
+    pub fn verify(&self) -> Result<(), Unreadable> {
+        match self.resident_object().and_then(Object::paged) {
+            Some(value) => self
+                .hold_pages(0, &mut |needs| value.need_all(needs))
+                .map(drop),
+            None => self.load(),
+        }
+    }
+
+    /// Whether it has so few pages that a copy of all of it can be made in memory. The answer
+    /// differs between replicas.
+    #[must_use]
+    pub fn fits_in_memory(&self) -> bool {
+        self.page_usage().disk_bytes <= WHOLE_COPY_MAX_BYTES
+    }
+
+    /// Like [`Entry::memory_bytes`], as if the value were not on disk. Reads that of a stub.
+    /// Pages count by their size on disk.
     #[must_use]
     pub fn loaded_bytes(&self) -> usize {
         match self.cold_value() {
             Some(_) => self.thawed().memory_bytes(),
-            None => self.memory_bytes(),
+            None => self.memory_bytes() + self.page_usage().disk_bytes,
         }
     }
 

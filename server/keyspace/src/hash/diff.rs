@@ -1,5 +1,7 @@
 //! Steps between versions of a large hash: a field's name, value and expiry.
 
+use bailiwick_tree::PageNeeds;
+
 use super::large::LargeHash;
 use super::{Fields, Hash, HashField};
 use crate::FIELD_EXPIRY_MAX_MS;
@@ -21,6 +23,12 @@ impl Patchable for Hash {
             unreachable!("only large hashes are compared");
         };
         new.tree.diff(&old.tree, progress, out)
+    }
+
+    fn need_diff(&self, old: &Self, progress: &DiffProgress, bytes: usize, needs: &mut PageNeeds) {
+        if let (Fields::Large(old), Fields::Large(new)) = (&old.0, &self.0) {
+            new.tree.need_diff(&old.tree, progress, bytes, needs);
+        }
     }
 
     fn is_valid(step: PatchStep<'_>) -> bool {

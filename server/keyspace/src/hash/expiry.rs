@@ -15,12 +15,24 @@ impl<'a> HashRef<'a> {
     }
 
     /// Calls `visit` with all fields that have not expired at `now_ms`.
-    pub fn visit_live(self, now_ms: i64, mut visit: impl FnMut(HashField<'a>)) {
+    pub fn visit_live(self, now_ms: i64, mut visit: impl FnMut(HashField<'_>)) {
         self.visit_fields(0, usize::MAX, |field| {
             if !field.is_expired(now_ms) {
                 visit(field);
             }
         });
+    }
+
+    /// Returns all fields that have not expired at `now_ms`. All pages stay held.
+    #[must_use]
+    pub fn live_fields(self, now_ms: i64) -> Vec<HashField<'a>> {
+        let mut fields = Vec::with_capacity(self.live_len(now_ms));
+        self.lend_fields(0, usize::MAX, |field| {
+            if !field.is_expired(now_ms) {
+                fields.push(field);
+            }
+        });
+        fields
     }
 
     /// Counts the fields that have not expired at `now_ms`.
@@ -83,9 +95,12 @@ impl Hash {
             }
             Fields::Large(large) if large.expiries.len() > 0 => {
                 let before = large.tree.clone();
-                for record in before.iter_from(0).filter(|it| it.expires_at_ms.is_some()) {
-                    large.set_expiry(record.key, shifted(record.expires_at_ms));
-                }
+                before.visit_while(0, before.len(), &mut |record| {
+                    if record.expires_at_ms.is_some() {
+                        large.set_expiry(record.key, shifted(record.expires_at_ms));
+                    }
+                    true
+                });
             }
             Fields::Packed(_) | Fields::Large(_) => {}
         }

@@ -64,6 +64,24 @@ pub(super) struct ExpiryIndex {
 }
 
 impl ExpiryIndex {
+    /// Reverses [`ExpiryIndex::visit_chunks`].
+    pub(super) fn from_chunks<'a>(parts: impl Iterator<Item = &'a [u8]>) -> Option<Self> {
+        let mut chunks = CountedTree::default();
+        for part in parts {
+            let (deadlines, rest) = part.as_chunks::<DEADLINE_BYTES>();
+            let is_valid = rest.is_empty() && (1..CHUNK_MAX).contains(&deadlines.len());
+            chunks.push(is_valid.then(|| DeadlineChunk::of(deadlines))?);
+        }
+        Some(Self { chunks })
+    }
+
+    /// Calls `visit` with the bytes of each chunk.
+    pub(super) fn visit_chunks(&self, visit: &mut dyn FnMut(&[u8])) {
+        for chunk in self.chunks.range(0..self.chunks.len()) {
+            visit(chunk.deadlines.as_flattened());
+        }
+    }
+
     #[inline]
     pub(super) fn len(&self) -> usize {
         self.chunks.count()

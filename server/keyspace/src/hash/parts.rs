@@ -3,11 +3,16 @@
 //! A field has two parts: its name and its value. In the representations with expiries, every value
 //! is followed by the field's expiry, in the same part.
 
+use std::io;
+use std::sync::Arc;
+
+use bailiwick_tree::PageStore;
+
 use super::large::LargeHash;
 use super::view::{FieldsRef, HashRef};
 use super::{Fields, Hash, HashField, max_fields, small};
 use crate::packed::{Packed, Parts};
-use crate::{Elements, Layout, Restore, Threshold, field_expiry};
+use crate::{Elements, Layout, Loader, Restore, Threshold, field_expiry};
 
 pub(super) const PACKED: u8 = 0;
 const LARGE: u8 = 1;
@@ -110,6 +115,10 @@ impl Elements for Hash {
 
 impl Restore for Hash {
     fn restore(representation: u8, parts: &mut Parts<'_>, layout: &Layout) -> Option<Self> {
+        if let Some(mut loader) = HashLoader::new(representation, layout) {
+            loader.add(parts)?;
+            return loader.finish();
+        }
         let mut packed = || {
             Packed::restore(
                 parts,
@@ -120,32 +129,66 @@ impl Restore for Hash {
         };
         Some(Self(match representation {
             PACKED => Fields::Packed(packed()?),
-            LARGE => restore_large(parts, layout.seed, false)?,
-            // A group with members of the released level must refuse what these refuse.
-            _ if *layout != Layout::of_anything(layout.seed) => return None,
-            PACKED_EXPIRING => {
+            PACKED_EXPIRING if allows_expiries(layout) => {
                 Fields::Expiring(packed().map(Packed::into_tight).filter(|packed| {
                     small::stored_fields(packed.view())
                         .all(|stored| field_expiry::is_valid(stored.value))
                 })?)
             }
-            LARGE_EXPIRING => restore_large(parts, layout.seed, true)?,
             _ => return None,
         }))
     }
 }
 
-fn restore_large(parts: &mut Parts<'_>, seed: u64, has_expiries: bool) -> Option<Fields> {
-    let mut large = LargeHash::new(seed);
-    while let Some(name) = parts.next() {
-        let stored = parts.next()?;
-        let field = match has_expiries {
-            true => field_expiry::is_valid(stored).then(|| small::decode(name, stored))?,
-            false => HashField::new(name, stored, None),
-        };
-        if !large.put(field.record()) {
-            return None;
-        }
+/// A group with members of the released level must refuse what these refuse.
+fn allows_expiries(layout: &Layout) -> bool {
+    *layout == Layout::of_anything(layout.seed)
+}
+
+/// Restores a large hash.
+pub struct HashLoader {
+    large: LargeHash,
+    has_expiries: bool,
+}
+
+impl Loader for HashLoader {
+    type Value = Hash;
+
+    fn new(representation: u8, layout: &Layout) -> Option<Self> {
+        let has_expiries = representation == LARGE_EXPIRING && allows_expiries(layout);
+        (representation == LARGE || has_expiries).then(|| Self {
+            large: LargeHash::new(layout.seed),
+            has_expiries,
+        })
     }
-    Some(Fields::Large(Box::new(large)))
+
+    fn add(&mut self, parts: &mut Parts<'_>) -> Option<()> {
+        while let Some(name) = parts.next() {
+            let stored = parts.next()?;
+            let field = match self.has_expiries {
+                true => field_expiry::is_valid(stored).then(|| small::decode(name, stored))?,
+                false => HashField::new(name, stored, None),
+            };
+            if !self.large.put(field.record()) {
+                return None;
+            }
+        }
+        parts.is_done().then_some(())
+    }
+
+    fn heap_bytes(&self) -> usize {
+        HashRef(FieldsRef::Large(&self.large)).heap_bytes()
+    }
+
+    fn spill(&mut self, store: &Arc<dyn PageStore>) -> io::Result<()> {
+        self.large
+            .tree
+            .tree_mut()
+            .spill(usize::MAX, store)
+            .map(drop)
+    }
+
+    fn finish(self) -> Option<Hash> {
+        Some(Hash(Fields::Large(Box::new(self.large))))
+    }
 }

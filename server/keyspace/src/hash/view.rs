@@ -57,12 +57,24 @@ impl<'a> HashRef<'a> {
     }
 
     /// Calls `visit` with up to `count` fields and their values, starting at number `from`.
-    pub fn visit_pairs(self, from: usize, count: usize, mut visit: impl FnMut(&'a [u8], &'a [u8])) {
+    pub fn visit_pairs(self, from: usize, count: usize, mut visit: impl FnMut(&[u8], &[u8])) {
         self.visit_fields(from, count, |field| visit(field.name, field.value));
     }
 
     /// Calls `visit` with up to `count` fields, starting at number `from`.
-    pub fn visit_fields(self, from: usize, count: usize, visit: impl FnMut(HashField<'a>)) {
+    /// Holds one page at a time.
+    pub fn visit_fields(self, from: usize, count: usize, mut visit: impl FnMut(HashField<'_>)) {
+        let Some(tree) = self.paged_tree() else {
+            return self.lend_fields(from, count, visit);
+        };
+        tree.visit_while(from, count, &mut |record| {
+            visit(HashField::of(record));
+            true
+        });
+    }
+
+    /// Like [`HashRef::visit_fields`], but the fields can be kept, and so their pages stay held.
+    pub(super) fn lend_fields(self, from: usize, count: usize, visit: impl FnMut(HashField<'a>)) {
         match self.0 {
             FieldsRef::Packed(packed) => small::stored_fields(packed)
                 .skip(from)
@@ -85,7 +97,7 @@ impl<'a> HashRef<'a> {
     #[must_use]
     pub fn nth(self, number: usize) -> Option<HashField<'a>> {
         let mut found = None;
-        self.visit_fields(number, 1, |field| found = Some(field));
+        self.lend_fields(number, 1, |field| found = Some(field));
         found
     }
 
@@ -97,13 +109,16 @@ impl<'a> HashRef<'a> {
                 .tree
                 .scan(cursor, count, |record| visit(HashField::of(record)));
         }
-        self.visit_fields(0, usize::MAX, visit);
+        self.lend_fields(0, usize::MAX, visit);
         0
     }
 }
 
 impl PartialEq for HashRef<'_> {
     fn eq(&self, other: &Self) -> bool {
+        if let (FieldsRef::Large(one), FieldsRef::Large(other)) = (self.0, other.0) {
+            return one.tree == other.tree;
+        }
         let pairs = |hash: &Self| {
             let mut pairs = Vec::new();
             hash.visit(0, hash.len(), &mut |part| pairs.push(part.to_vec()));

@@ -2,11 +2,24 @@
 
 use std::cmp::Ordering;
 
+use bailiwick_tree::PageNeeds;
+
 use super::leaf::Leaf;
 use super::{HashTree, Record};
 use crate::patch::{self, DiffCursor, DiffPlace, DiffProgress, PUT, PatchWriter, REMOVE};
 
 impl HashTree {
+    /// Adds the pages that [`HashTree::diff`] reads next, if it handles about `bytes`.
+    pub(crate) fn need_diff(
+        &self,
+        old: &Self,
+        at: &DiffProgress,
+        bytes: usize,
+        needs: &mut PageNeeds,
+    ) {
+        patch::need_gaps([&old.leaves, &self.leaves], at, bytes, needs);
+    }
+
     /// Writes further steps from `old`, which has the same seed. Their number is the record's
     /// expiry, or 0. Returns true after the last one.
     pub(crate) fn diff(&self, old: &Self, at: &mut DiffProgress, out: &mut PatchWriter) -> bool {

@@ -17,6 +17,8 @@ mod diff;
 mod interpolation;
 mod leaf;
 mod packed_leaf;
+mod page_format;
+mod pages;
 #[cfg(test)]
 mod tests;
 mod write;
@@ -43,7 +45,7 @@ const DEFRAG_LEAVES: usize = 48;
 ///
 /// Invariants: no leaf is empty; records of equal hash are in one leaf.
 #[derive(Clone, Debug)]
-pub(super) struct HashTree {
+pub struct HashTree {
     seed: u64,
     with_values: bool,
     leaves: CountedTree<LeafRef>,
@@ -57,6 +59,11 @@ impl HashTree {
             with_values,
             leaves: CountedTree::default(),
         }
+    }
+
+    /// Returns the seed of its hashes.
+    pub(super) fn seed(&self) -> u64 {
+        self.seed
     }
 
     /// Number of records.
@@ -89,6 +96,9 @@ impl HashTree {
 
     /// Prefetches the leaves of up to [`LOOK_AHEAD`] keys, and then their records.
     pub(super) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        if self.is_paged() {
+            return;
+        }
         let mut places = [None; LOOK_AHEAD];
         for (place, key) in places.iter_mut().zip(keys) {
             let hash = self.hash(key);
@@ -107,6 +117,9 @@ impl HashTree {
 
     /// Whether `key` exists.
     pub(super) fn contains(&self, key: &[u8]) -> bool {
+        if self.has_lent_enough() {
+            return self.contains_without_loan(key);
+        }
         matches!(self.find(self.hash(key), key), Some((_, Ok(_))))
     }
 
@@ -143,10 +156,9 @@ impl HashTree {
         count: usize,
         mut visit: impl FnMut(Record<'a>),
     ) -> u64 {
-        if cursor >> (64 - POSITION_SHIFT) != 0 {
+        let Some(first) = first_hash_at(cursor) else {
             return 0;
-        }
-        let first = cursor << POSITION_SHIFT;
+        };
         let mut visited = 0;
         let mut last = None;
         for leaf in self.leaves_from(self.index_of(first)) {
@@ -164,9 +176,12 @@ impl HashTree {
     }
 
     /// Returns the leaf for a key, and the position of its record or where that would be inserted;
-    /// `None` if the tree is empty.
+    /// `None` if the tree is empty, or the directory shows that the key needs a new leaf.
     #[inline]
     fn find(&self, hash: u64, key: &[u8]) -> Option<(ItemRef<'_, LeafRef>, Result<usize, usize>)> {
+        if self.is_paged() && self.index_behind_long_page(hash).is_some() {
+            return None;
+        }
         let (link, high) = self.leaves.search_hash(hash)?;
         // The first leaf also stands for the hashes below its own.
         let guess = Fraction::new(hash.max(link.low), link.low, high);
@@ -220,4 +235,21 @@ impl HashTree {
         }
         end < self.leaves.len()
     }
+}
+
+impl PartialEq for HashTree {
+    fn eq(&self, other: &Self) -> bool {
+        let (mut other, mut rank) = (other.clone(), 0);
+        self.len() == other.len()
+            && self.visit_while(0, self.len(), &mut |record| {
+                other.limit_loans();
+                rank += 1;
+                other.nth(rank - 1) == Some(record)
+            })
+    }
+}
+
+/// Returns the lowest hash at a cursor, unless that is behind the end.
+fn first_hash_at(cursor: u64) -> Option<u64> {
+    cursor.checked_mul(1 << POSITION_SHIFT)
 }

@@ -12,7 +12,7 @@ const MAX_RECORDS: usize = 64;
 
 /// Maximum size of a leaf's records in bytes; a leaf with more is split, unless it has a single
 /// record.
-const MAX_BYTES: usize = 4096;
+pub(super) const MAX_BYTES: usize = 4096;
 
 /// A key with its value, as they were inserted. If all values of a tree are empty, they take no
 /// space.
@@ -72,6 +72,19 @@ impl PackedLeaf {
         let mut leaf = Self::default();
         leaf.insert(0, hash, record, with_values);
         leaf
+    }
+
+    /// Creates a leaf from hashes and results of [`PackedLeaf::slice`].
+    pub(super) fn of_slices<'a>(
+        records: impl ExactSizeIterator<Item = (u64, &'a [u8])> + Clone,
+    ) -> Self {
+        let mut heads = Vec::with_capacity(records.len());
+        let mut bytes = Vec::with_capacity(records.clone().map(|(_, slice)| slice.len()).sum());
+        for (hash, slice) in records {
+            heads.push(Head::new(hash, bytes.len()));
+            bytes.extend_from_slice(slice);
+        }
+        Self { heads, bytes }
     }
 
     pub(super) fn content_bytes(&self) -> usize {
@@ -194,13 +207,17 @@ impl PackedLeaf {
     }
 
     /// Returns where to split the leaf; `None` if it is not full, or if all records have the same
-    /// hash, as these must stay together.
-    pub(super) fn split_point(&self) -> Option<usize> {
+    /// hash, as these must stay together. The lower part gets more if the next records will pass it.
+    pub(super) fn split_point(&self, is_appending: bool) -> Option<usize> {
         if !self.is_full() {
             return None;
         }
         let parts = |at: &usize| self.hash(*at) != self.hash(*at - 1);
-        let middle = self.len() / 2;
+        let middle = if is_appending {
+            self.len() * 3 / 4
+        } else {
+            self.len() / 2
+        };
         (middle.max(1)..self.len())
             .find(parts)
             .or_else(|| (1..middle).rev().find(parts))
@@ -238,7 +255,8 @@ impl PackedLeaf {
         head.map_or(self.bytes.len(), |head| head.start as usize)
     }
 
-    fn slice(&self, at: usize) -> &[u8] {
+    /// Returns the bytes of a record.
+    pub(super) fn slice(&self, at: usize) -> &[u8] {
         &self.bytes[self.start(at)..self.start(at + 1)]
     }
 

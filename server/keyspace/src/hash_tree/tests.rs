@@ -1,7 +1,10 @@
 //! Tests that compare trees with a map: content, order, ranks, sums, clones and scans.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
+use bailiwick_tree::{Item, MemoryStore, PageBytes, PageNeeds, Pageable, Run};
 use proptest::prelude::*;
 
 use super::*;
@@ -12,6 +15,10 @@ type Model = BTreeMap<(u64, Vec<u8>), Vec<u8>>;
 
 fn model_key(key: &[u8]) -> (u64, Vec<u8>) {
     (KeyHash::of(key, SEED).0, key.to_vec())
+}
+
+fn spill(tree: &mut HashTree, store: &Arc<MemoryStore>) {
+    tree.tree_mut().spill(usize::MAX, &store.handle()).unwrap();
 }
 
 fn check(tree: &HashTree, model: &Model) {
@@ -27,7 +34,9 @@ proptest! {
     fn a_tree_is_a_map_in_hash_order(
         steps in prop::collection::vec((0..6u8, any::<u16>(), 0..40usize), 0..60),
         with_values: bool,
+        is_paged: bool,
     ) {
+        let store = MemoryStore::new(4096);
         let (mut tree, mut model) = (HashTree::new(SEED, with_values), Model::new());
         let mut frozen = (tree.clone(), model.clone());
         for (step, number, len) in steps {
@@ -46,6 +55,9 @@ proptest! {
                     prop_assert_eq!(tree.remove(&key), was_there);
                 }
             }
+            if is_paged {
+                spill(&mut tree, &store);
+            }
             check(&tree, &model);
             check(&frozen.0, &frozen.1);
             if len % 3 == 0 {
@@ -61,10 +73,16 @@ proptest! {
     #[test]
     fn long_values_stand_alone_in_their_leaves(
         steps in prop::collection::vec((0..300u16, 0..20_000usize), 0..200),
+        is_paged: bool,
     ) {
+        let store = MemoryStore::new(usize::MAX);
+        store.lacks_memory.store(true, Relaxed);
         let (mut tree, mut model) = (HashTree::new(SEED, true), Model::new());
         for (number, len) in steps {
             let (key, value) = (number.to_be_bytes(), vec![1; len / 7 * (len % 7)]);
+            if is_paged && number % 8 == 0 {
+                spill(&mut tree, &store);
+            }
             tree.insert(&key, &value);
             model.insert(model_key(&key), value);
         }
@@ -81,6 +99,69 @@ proptest! {
         prop_assert!(tree.leaves.is_empty() && tree.heap_bytes() < 1000);
         check(&frozen, &model);
     }
+}
+
+/// Mostly short records, and some that fill a page.
+fn mixed_tree() -> HashTree {
+    let mut tree = HashTree::new(SEED, true);
+    for number in 0..5000i64 {
+        tree.put(Record {
+            key: &number.to_be_bytes(),
+            value: &vec![
+                1;
+                if number % 200 == 1 {
+                    4 * number as usize
+                } else {
+                    9
+                }
+            ],
+            expires_at_ms: (number % 3 == 1).then_some(number),
+        });
+    }
+    tree
+}
+
+#[test]
+fn a_tree_with_other_leaves_can_replace_each_page() {
+    let (mut tree, store) = (mixed_tree(), MemoryStore::new(usize::MAX));
+    let mut loaded = HashTree::new(SEED, true);
+    for (rank, record) in tree.iter_from(0).enumerate() {
+        loaded.put(record);
+        if rank % 500 == 0 {
+            spill(&mut loaded, &store);
+        }
+    }
+    assert_eq!(store.reads.load(Relaxed), 0);
+    assert!(loaded.leaves.len() < 165, "leaves are well over half full");
+    spill(&mut tree, &store);
+    let mut done = 0;
+    while let Some(run) = tree.tree().next_run(&mut done, &*store).unwrap() {
+        let Run::Cold(record) = run else { continue };
+        let needs = &mut PageNeeds::reading(usize::MAX);
+        let content = LeafRef::copy_content(&loaded.leaves, &record, needs).unwrap();
+        let shape = LeafRef::shape_for(&content, record.items).unwrap();
+        let page = PageBytes { shape, content };
+        assert!(record.count == 1 || record.locator.bytes <= 16 << 10);
+        let leaves = LeafRef::decode(&page).unwrap();
+        assert_eq!(
+            leaves.iter().map(Item::content_bytes).sum::<usize>(),
+            record.content_bytes
+        );
+        store.pages.lock().get_mut(&record.locator.id).unwrap().0 = page;
+    }
+    tree.check_invariants();
+    assert_eq!(tree, mixed_tree());
+}
+
+#[test]
+fn a_long_record_is_not_read_for_its_neighbours() {
+    let (mut tree, store) = (HashTree::new(SEED, true), MemoryStore::new(usize::MAX));
+    for number in 0..100 {
+        assert!(!tree.remove(&[number]) && tree.insert(&[number], &[1; 9000]));
+        spill(&mut tree, &store);
+    }
+    assert_eq!(store.reads.load(Relaxed), 0);
+    tree.check_invariants();
 }
 
 #[test]

@@ -26,10 +26,11 @@ impl HashTree {
     pub(super) fn put_hashed(&mut self, hash: u64, record: Record<'_>) -> bool {
         debug_assert!(self.with_values || record.value.is_empty());
         let Some((link, at)) = self.find(hash, record.key) else {
-            self.insert_leaf(0, hash, record);
+            self.insert_leaf(self.index_behind_long_page(hash).unwrap_or(0), hash, record);
             return true;
         };
         if at.is_ok() && !self.with_values {
+            self.limit_loans();
             return false;
         }
         let spot = link.spot();
@@ -76,6 +77,7 @@ impl HashTree {
     /// Removes `key`; false if it does not exist.
     pub(crate) fn remove(&mut self, key: &[u8]) -> bool {
         let Some((link, Ok(at))) = self.find(self.hash(key), key) else {
+            self.limit_loans();
             return false;
         };
         let spot = link.spot();
@@ -107,7 +109,10 @@ impl HashTree {
             leaf.is_full()
         };
         if self.leaves.edit_at(spot, |link| link.change(from, put)) {
-            self.split_while_full(spot.index);
+            // Checkpoints and patches bring records in hash order.
+            let is_appending =
+                spot.index + 1 == self.leaves.len() && from + 1 == self.link(spot.index).len;
+            self.split_while_full(spot.index, is_appending);
         }
     }
 
@@ -154,7 +159,11 @@ impl HashTree {
         self.leaves.insert(index, LeafRef::of(leaf));
     }
 
+    /// Returns a leaf if it is packed and in memory: a fuller neighbour is not worth a read.
     fn packed(&self, index: usize) -> Option<&PackedLeaf> {
+        if self.leaves.is_cold(index) {
+            return None;
+        }
         self.leaves.get(index)?.lend().leaf.packed()
     }
 
@@ -167,10 +176,13 @@ impl HashTree {
             .insert(index + 1, LeafRef::of(Leaf::Packed(upper)));
     }
 
-    fn split_while_full(&mut self, index: usize) {
-        while let Some(at) = self.packed(index).and_then(PackedLeaf::split_point) {
+    fn split_while_full(&mut self, index: usize, is_appending: bool) {
+        while let Some(at) = self
+            .packed(index)
+            .and_then(|leaf| leaf.split_point(is_appending))
+        {
             self.split(index, at);
-            self.split_while_full(index + 1);
+            self.split_while_full(index + 1, is_appending);
         }
     }
 

@@ -29,16 +29,19 @@ const ENTRY_OVERHEAD_BYTES: usize = 8;
 /// Number of bytes saved by merging two packs.
 const MERGED_OVERHEAD_BYTES: usize = 7;
 
+/// A search releases the pages that it has passed when they take this much memory.
+const LENT_MAX_BYTES: usize = 512 << 10;
+
 /// A pack with its lengths, so that skipping it does not access its memory.
 #[derive(Clone)]
-struct PackLink {
-    pack: Shared<Pack>,
+pub(super) struct PackLink {
+    pub(super) pack: Shared<Pack>,
     len: u32,
     entry_bytes: u32,
 }
 
 impl PackLink {
-    fn new(pack: Pack) -> Self {
+    pub(super) fn new(pack: Pack) -> Self {
         Self {
             len: pack.len() as u32,
             entry_bytes: pack.entries().len() as u32,
@@ -109,7 +112,7 @@ pub(super) struct ElementPosition {
 /// Redis's format, as any limit allows.
 #[derive(Clone, Default)]
 pub(super) struct Chunked {
-    links: CountedTree<PackLink>,
+    pub(super) links: CountedTree<PackLink>,
 }
 
 impl Chunked {
@@ -306,6 +309,9 @@ impl Chunked {
             };
             if left == 0 || link >= self.links.len() {
                 return before - self.len();
+            }
+            if self.links.lent_bytes() > LENT_MAX_BYTES {
+                self.links.end_loans();
             }
             let held = self.link(link);
             let found = equal_entries(&held.pack, element, from, left);

@@ -1,10 +1,13 @@
 //! Steps between versions of a long list: the number is a pack's position, and the value its bytes.
 
+use bailiwick_tree::PageNeeds;
+
 use super::chunked::Chunked;
 use super::pack::Pack;
 use super::{List, ListEncoding, PACK_SIZES};
 use crate::patch::{
     DiffProgress, INSERT_PIECE, PUT, PatchStep, PatchWriter, Patchable, REMOVE, diff_pieces,
+    need_piece_gaps,
 };
 
 impl Patchable for List {
@@ -25,6 +28,12 @@ impl Patchable for List {
             progress,
             out,
         )
+    }
+
+    fn need_diff(&self, old: &Self, progress: &DiffProgress, bytes: usize, needs: &mut PageNeeds) {
+        if let (ListEncoding::Chunked(old), ListEncoding::Chunked(new)) = (&old.form, &self.form) {
+            need_piece_gaps([&old.links, &new.links], progress, bytes, needs);
+        }
     }
 
     fn is_valid(step: PatchStep<'_>) -> bool {

@@ -13,9 +13,13 @@ mod chunked;
 mod diff;
 pub(crate) mod element;
 mod iter;
+mod loader;
 mod pack;
+mod pages;
 #[cfg(test)]
 mod tests;
+
+use std::ops::Range;
 
 use super::defrag::Mover;
 use super::elements::{Elements, Restore};
@@ -26,6 +30,7 @@ use pack::Pack;
 
 pub use element::Element;
 pub use iter::{Iter, IterBack};
+pub use loader::ListLoader;
 
 /// Maximum size of a pack with several elements where only their number is limited, and by default,
 /// measured in Redis's format.
@@ -133,17 +138,9 @@ impl List {
             let form = ListEncoding::Packed(Pack::from_entries(packs.next()?)?);
             return packs.next().is_none().then_some(Self { form });
         }
-        let mut chunked = Chunked::default();
-        for entries in packs {
-            let pack = Pack::from_entries(entries)?;
-            let is_fit = pack.len() == 1 || limit.allows(pack.listpack_bytes(), pack.len());
-            if pack.len() == 0 || !is_fit {
-                return None;
-            }
-            chunked.push_pack(pack, limit);
-        }
-        let form = ListEncoding::Chunked(Box::new(chunked));
-        Some(Self { form })
+        let mut loader = ListLoader::with_limit(limit);
+        packs.try_for_each(|entries| loader.add_pack(entries))?;
+        Some(loader.into_list())
     }
 
     /// Whether the list is a tree of packs rather than a single one.
@@ -224,6 +221,38 @@ impl List {
     #[must_use]
     pub fn iter_back(&self, end: usize) -> IterBack<'_> {
         IterBack::new(self, end)
+    }
+
+    /// Calls `visit` with each of these indexes and its element, starting at one end, until it
+    /// returns false. Unlike the iterators, this holds one page at a time.
+    #[inline]
+    pub fn walk(
+        &self,
+        indexes: Range<usize>,
+        from: End,
+        visit: impl FnMut(usize, Element<'_>) -> bool,
+    ) {
+        if self.paged_links().is_some() {
+            // The move lets the other branch keep the closure in registers.
+            self.walk_pages(indexes, from, &mut { visit });
+        } else {
+            self.walk_lending(indexes, from, visit);
+        }
+    }
+
+    /// Returns whether `visit` has always returned true.
+    #[inline]
+    fn walk_lending(
+        &self,
+        indexes: Range<usize>,
+        from: End,
+        mut visit: impl FnMut(usize, Element<'_>) -> bool,
+    ) -> bool {
+        let Range { start, end } = indexes;
+        match from {
+            End::Front => indexes.zip(self.iter(start)).all(|(at, it)| visit(at, it)),
+            End::Back => (indexes.rev().zip(self.iter_back(end))).all(|(at, it)| visit(at, it)),
+        }
     }
 
     /// Must be called before adding or setting `count` strings with `bytes` in total: the list
@@ -378,8 +407,11 @@ impl Elements for List {
     }
 
     fn visit(&self, from: usize, count: usize, visit: &mut dyn FnMut(&[u8])) {
-        let elements = self.iter(from).take(count);
-        elements.for_each(|element| element.with_bytes(&mut *visit));
+        let end = from.saturating_add(count).min(self.len());
+        self.walk(from..end, End::Front, |_, element| {
+            element.with_bytes(&mut *visit);
+            true
+        });
     }
 
     /// The boundaries between packs determine when the list becomes a single pack again.
@@ -392,9 +424,14 @@ impl Elements for List {
     }
 
     fn visit_pieces(&self, from: usize, count: usize, visit: &mut dyn FnMut(&[u8])) {
-        (from..self.pack_count())
-            .take(count)
-            .for_each(|at| visit(self.pack_bytes(at)));
+        let pieces = from..from.saturating_add(count).min(self.pack_count());
+        let Some(links) = self.paged_links() else {
+            return pieces.for_each(|at| visit(self.pack_bytes(at)));
+        };
+        links.visit(pieces, false, &mut |_, link| {
+            visit(link.pack.entries());
+            true
+        });
     }
 }
 

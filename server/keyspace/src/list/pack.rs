@@ -196,7 +196,8 @@ impl Pack {
         );
     }
 
-    fn with_entries(entries: &[u8], len: usize) -> Self {
+    /// Creates a pack from `len` entries, which must be valid.
+    pub(super) fn with_entries(entries: &[u8], len: usize) -> Self {
         let mut buf = Vec::with_capacity(allocator_size(HEADER_BYTES + entries.len()));
         buf.extend_from_slice(&(HEADER_BYTES as u32).to_le_bytes());
         buf.extend_from_slice(&(len as u32).to_le_bytes());

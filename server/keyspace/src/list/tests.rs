@@ -1,12 +1,14 @@
 //! Tests that compare a list with a plain sequence, and check when its representation changes.
 
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering::Relaxed;
 
 use proptest::prelude::*;
 
 use super::*;
 use crate::codec::Reader;
 use crate::patch::{DiffProgress, PatchStep, PatchWriter, Patchable};
+use crate::{Loader, MemoryStore, Paged};
 
 const LIMIT: PackLimit = PackLimit {
     bytes: 8192,
@@ -314,16 +316,54 @@ fn a_difference_costs_what_has_changed() {
     assert_eq!(patches_between(&old, &new), 1);
 }
 
+#[test]
+fn a_paged_list_is_loaded_walked_and_thinned_out_in_bounded_memory() {
+    const MAX_BYTES: usize = 640 << 10;
+    let mut hot = list(words(1000, 4000).flat_map(|word| [word, b"x".to_vec()]));
+    let store = MemoryStore::new(usize::MAX);
+    let mut loader = ListLoader::new(CHUNKED, &Layout::new(0)).unwrap();
+    for from in (0..hot.pieces()).step_by(50) {
+        let mut chunk = Vec::new();
+        hot.visit_pieces(from, 50, &mut |part| crate::packed::put(&mut chunk, part));
+        loader.add(&mut Parts::new(&chunk)).unwrap();
+        assert!(loader.heap_bytes() < MAX_BYTES);
+        loader.spill(&store.handle()).unwrap();
+    }
+    let mut paged = loader.finish().unwrap();
+    let mut packs = hot.packs().collect::<VecDeque<_>>();
+    paged.visit_pieces(0, usize::MAX, &mut |part| {
+        assert_eq!(Some(part), packs.pop_front())
+    });
+    let mut parts = 0;
+    paged.visit(5, usize::MAX, &mut |_| parts += 1);
+    assert_eq!((packs.len(), parts), (0, 7995));
+    assert_eq!(store.reads.load(Relaxed), 2 * paged.page_usage().pages);
+
+    store.lacks_memory.store(true, Relaxed);
+    for list in [&mut hot, &mut paged] {
+        assert_eq!(list.remove_equal(b"absent", End::Front, 1), 0);
+        assert_eq!(list.remove_equal(b"x", End::Back, usize::MAX), 4000);
+    }
+    assert!(paged.heap_bytes() < MAX_BYTES);
+    assert!(store.peak_loaded_bytes.load(Relaxed) < MAX_BYTES as isize);
+    assert_eq!(paged, hot);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(12))]
     #[test]
     fn a_deep_list_leaves_its_clones_alone(
         changes in prop::collection::vec((change(), 1..25usize), 1..25),
+        is_paged: bool,
     ) {
+        let store = MemoryStore::new(200).handle();
         let mut list = deep(2500);
         let mut model = VecDeque::from(contents(&list));
         let mut versions = vec![(list.clone(), model.clone())];
         for (mut change, factor) in changes {
+            if is_paged && factor % 2 == 0 {
+                list.spill_all(&store).unwrap();
+            }
             match &mut change {
                 Change::Remove(_, count) => *count *= factor,
                 Change::Share => versions.push((list.clone(), model.clone())),

@@ -9,6 +9,7 @@
 //! with a clone, which shares all pieces that have not been written to since. Strings are in
 //! `string`, the receiver's side is in `receive`.
 
+mod pass;
 mod receive;
 mod string;
 #[cfg(test)]
@@ -19,8 +20,9 @@ pub use receive::Patch;
 use bailiwick_json::Document;
 use bailiwick_sketch::Sketch;
 
-use crate::patch::{DiffProgress, END, PatchWriter, Patchable};
-use crate::{Elements, ValueRef};
+use self::pass::Pass;
+use crate::patch::{PatchWriter, Patchable};
+use crate::{Elements, Unreadable, ValueRef};
 use crate::{Entry, Hash, List, NewValue, Object, ObjectRef, Set, SortedSet, Stamp, Stream};
 
 /// The types of values that can be patched, with their numbers in a patch.
@@ -90,8 +92,9 @@ pub struct PatchSender {
     patch_bytes: usize,
     /// The version at the end of the last pass.
     old: Entry,
-    /// The version that the present pass leads to.
-    pass: Option<(Entry, Box<DiffProgress>)>,
+    /// False while that is the empty value.
+    has_base: bool,
+    pass: Option<Box<Pass>>,
 }
 
 impl PatchSender {
@@ -110,6 +113,7 @@ impl PatchSender {
             patch_type,
             patch_bytes,
             old: patch_type.empty(b"", seed),
+            has_base: false,
             pass: None,
         })
     }
@@ -118,7 +122,8 @@ impl PatchSender {
     #[must_use]
     pub fn with_base(entry: &Entry, seed: u64, patch_bytes: usize) -> Option<Self> {
         let mut sender = Self::new(entry, seed, patch_bytes)?;
-        sender.old = entry.clone();
+        sender.old = entry.detached().into_owned();
+        sender.has_base = true;
         Some(sender)
     }
 
@@ -128,10 +133,45 @@ impl PatchSender {
         PatchType::of(entry) == Some(self.patch_type)
     }
 
+    /// Whether it is sending all of a paged value.
+    #[must_use]
+    pub fn is_in_first_paged_pass(&self) -> bool {
+        !self.has_base && self.pass.as_ref().is_some_and(|it| it.new.is_paged())
+    }
+
+    /// Reads the pages for the next patch of the present pass. Blocks.
+    pub fn read_ahead(&mut self) {
+        if let Some(pass) = &mut self.pass {
+            pass.read_ahead(&self.old);
+        }
+    }
+
+    /// Replaces the last version by the equal one in the table, if more of that is on disk.
+    /// Otherwise the sender would keep in memory what has been spilled.
+    pub fn share_spill<'a>(
+        &mut self,
+        find: impl FnOnce(&[u8]) -> Option<&'a Entry>,
+        garbage: &mut Vec<Entry>,
+    ) {
+        let before = self.old.page_usage();
+        if before.hot_bytes > 0
+            && let Some(entry) = find(self.old.key())
+            && entry.page_usage().pages > before.pages
+        {
+            garbage.push(std::mem::replace(
+                &mut self.old,
+                entry.detached().into_owned(),
+            ));
+        }
+    }
+
     /// Returns the next patch, and whether it ends a pass. After a pass the receiver has the key as
     /// it was when the pass began.
     ///
     /// `entry` is the present one. Versions that are no longer needed are added to `garbage`.
+    ///
+    /// # Errors
+    /// A page cannot be read.
     ///
     /// # Panics
     /// Unless [`PatchSender::can_reach`] holds for the entry.
@@ -140,54 +180,37 @@ impl PatchSender {
         entry: &Entry,
         out: &mut PatchWriter,
         garbage: &mut Vec<Entry>,
-    ) -> (Vec<u8>, bool) {
+    ) -> Result<(Vec<u8>, bool), Unreadable> {
         assert!(self.can_reach(entry), "a patch to another type");
-        let (new, progress) = self
-            .pass
-            .get_or_insert_with(|| (entry.clone(), Box::default()));
-        let expires_at_ms = new.expires_at_ms();
-        let (old, new) = (object_of(&self.old), object_of(new));
-        let is_last = match self.patch_type {
-            PatchType::String => string::diff([old, new], self.patch_bytes, progress, out),
-            _ => diff(old, new, progress, out),
+        let pass = self.pass.get_or_insert_with(|| Pass::to(entry));
+        let expires_at_ms = pass.new.expires_at_ms();
+        let is_last = if self.patch_type == PatchType::String {
+            let versions = [object_of(&self.old), object_of(&pass.new)];
+            string::diff(versions, self.patch_bytes, &mut pass.progress, out)
+        } else {
+            pass.write(&self.old, out)?
         };
-        if let Some((new, _)) = self.pass.take_if(|_| is_last) {
-            garbage.push(std::mem::replace(&mut self.old, new));
+        if let Some(pass) = self.pass.take_if(|_| is_last) {
+            garbage.push(std::mem::replace(&mut self.old, pass.new));
+            self.has_base = true;
         }
         let expires_at_ms = expires_at_ms.map(|at_ms| out.shift.expiry(at_ms));
         let mut patch = vec![self.patch_type as u8, u8::from(expires_at_ms.is_some())];
         patch.extend(expires_at_ms.into_iter().flat_map(i64::to_le_bytes));
         patch.extend_from_slice(&out.take_steps());
-        (patch, is_last)
+        Ok((patch, is_last))
     }
 
     /// Gives the key up, and adds the versions that it holds to `garbage`.
     pub fn end(self, garbage: &mut Vec<Entry>) {
         garbage.push(self.old);
-        garbage.extend(self.pass.map(|(new, _)| new));
+        garbage.extend(self.pass.map(|pass| pass.new));
     }
 }
 
 fn object_of(entry: &Entry) -> &Object {
     let object = entry.separate_object();
     object.expect("values that can be patched are not embedded")
-}
-
-fn diff(old: &Object, new: &Object, progress: &mut DiffProgress, out: &mut PatchWriter) -> bool {
-    let is_done = match (old, new) {
-        (Object::List(old), Object::List(new)) => new.diff(old, progress, out),
-        (Object::Set(old), Object::Set(new)) => new.diff(old, progress, out),
-        (Object::Hash(old), Object::Hash(new)) => new.diff(old, progress, out),
-        (Object::SortedSet(old), Object::SortedSet(new)) => new.diff(old, progress, out),
-        (Object::Stream(old), Object::Stream(new)) => new.diff(old, progress, out),
-        (Object::Sketch(old), Object::Sketch(new)) => new.diff(old, progress, out),
-        (Object::Json(old), Object::Json(new)) => new.diff(old, progress, out),
-        _ => unreachable!("a sender keeps its type"),
-    };
-    if is_done {
-        out.step(END, size_of_value(new), b"", b"");
-    }
-    is_done
 }
 
 /// A number that both sides compare after a pass, to notice steps that are missing.

@@ -39,6 +39,15 @@ impl<'a> Patch<'a> {
         })
     }
 
+    /// Whether it is for a list, a set, a hash, a sorted set or a stream.
+    #[must_use]
+    pub fn is_of_collection(&self) -> bool {
+        !matches!(
+            self.patch_type,
+            PatchType::String | PatchType::Sketch | PatchType::Json
+        )
+    }
+
     /// Applies the patch to a key, which is absent while it has no elements. Returns whether every
     /// step has had its effect. A value of another type stays as it is.
     pub(crate) fn apply(&self, table: &mut Table, key: &[u8], seed: u64, stamp: Stamp) -> bool {

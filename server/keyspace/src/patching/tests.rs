@@ -1,12 +1,18 @@
 //! Values of each type are edited at random between their patches, and must arrive as they are.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
 use bailiwick_json::{Condition, Editor, Path, Text, Work};
 use proptest::prelude::*;
 
 use super::*;
 use crate::list::{End, PackLimit, Side};
+use crate::samples::{objects, spill};
 use crate::stream::{Group, Kept, Pending, ProducerRecord, Trim};
-use crate::{Aggregate, Fenced, HashField, Layout, Member, Parts, StreamId, StringMut, Table};
+use crate::{
+    Aggregate, Fenced, HashField, Layout, Member, MemoryStore, Parts, StreamId, StringMut, Table,
+};
 
 const PATCH_BYTES: usize = 600;
 /// The largest step of these values, and the head of a patch.
@@ -147,6 +153,7 @@ struct Sides {
     table: Table,
     dice: Dice,
     names: usize,
+    store: Arc<MemoryStore>,
 }
 
 impl Sides {
@@ -158,6 +165,7 @@ impl Sides {
             table: Table::new(SEED + 1),
             dice: Dice(seed),
             names: edits,
+            store: MemoryStore::new(2000),
         };
         sides.replace(edits);
         sides
@@ -186,7 +194,9 @@ impl Sides {
 
     fn next_patch(&mut self) -> (Vec<u8>, bool) {
         let mut out = PatchWriter::new(PATCH_BYTES);
-        (self.sender).next_patch(&self.entry, &mut out, &mut Vec::new())
+        (self.sender)
+            .next_patch(&self.entry, &mut out, &mut Vec::new())
+            .unwrap()
     }
 
     fn apply(&mut self, patch: &[u8]) -> Option<bool> {
@@ -210,6 +220,14 @@ impl Sides {
             if is_last {
                 return (patches, bytes);
             }
+        }
+    }
+
+    fn spill_both(&mut self) {
+        spill(&mut self.entry, &self.store.handle());
+        if let Some(mut held) = self.table.remove(b"k") {
+            spill(&mut held, &self.store.handle());
+            self.table.insert(held);
         }
     }
 
@@ -280,6 +298,8 @@ proptest! {
                         1 => sides.replace(edits),
                         2..=5 => sides.restore(),
                         6 => sides.entry.set_expiry(Some(edits as i64), Stamp::default()),
+                        7..=9 if seed.is_multiple_of(2) => sides.spill_both(),
+                        10..=19 => sides.sender.read_ahead(),
                         count => sides.edit(count % 8),
                     }
                     sides.send();
@@ -386,7 +406,7 @@ fn a_patch_that_follows_a_lost_one_does_not_fit() {
 #[test]
 fn a_document_arrives_in_chunks_and_then_only_those_that_have_changed() {
     let mut sides = Sides::new(PatchType::String, 1, 1);
-    let [.., document] = crate::samples::objects(3000);
+    let [.., document] = objects(3000);
     sides
         .entry
         .replace(NewValue::Object(document), None, Stamp::default());
@@ -421,5 +441,35 @@ fn a_document_arrives_in_chunks_and_then_only_those_that_have_changed() {
         }
         assert!(bytes < most_bytes, "{path}: {bytes}");
         sides.assert_arrived();
+    }
+}
+
+#[test]
+fn pages_are_read_ahead_a_spill_is_no_change_and_damage_is_an_error() {
+    for object in objects(10_000) {
+        let hot = Entry::new(b"k", NewValue::Object(object), None, Stamp::default());
+        let (mut paged, store) = (hot.clone(), MemoryStore::new(8 << 10));
+        spill(&mut paged, &store.handle());
+        let next = |sender: &mut PatchSender| {
+            sender.next_patch(&paged, &mut PatchWriter::new(128 << 10), &mut Vec::new())
+        };
+        let pass = |mut sender: PatchSender| {
+            let (mut patches, mut is_done) = next(&mut sender).unwrap();
+            while !is_done {
+                sender.read_ahead();
+                let reads = store.reads.load(Relaxed);
+                let (patch, is_last) = next(&mut sender).unwrap();
+                assert_eq!(store.reads.load(Relaxed), reads, "{}", hot.type_name());
+                patches.extend(patch);
+                is_done = is_last;
+            }
+            assert_eq!(store.loaded_bytes.load(Relaxed), 0, "{}", hot.type_name());
+            patches.len()
+        };
+        let from_nothing = || PatchSender::new(&paged, SEED, PATCH_BYTES).unwrap();
+        assert!(pass(from_nothing()) > 400_000);
+        assert!(pass(PatchSender::with_base(&hot, SEED, PATCH_BYTES).unwrap()) < 100);
+        store.pages.lock().clear();
+        assert!(next(&mut from_nothing()).is_err(), "{}", hot.type_name());
     }
 }

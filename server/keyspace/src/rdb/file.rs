@@ -254,7 +254,7 @@ fn take_key_data<'a>(input: &mut Input<'_>) -> Result<Item<'a>, Stop> {
 pub mod put {
     use super::super::output::{put_bytes, put_length, put_string};
     use super::super::portable::Recipient;
-    use super::super::sink::KeySink;
+    use super::super::sink::FlushingSink;
     use super::super::{Crc, VALKEY_VERSION, WRITE_VERSION};
     use super::{AUX, END, EXPIRE_TIME_MS, SELECT_DB};
     use crate::Entry;
@@ -303,9 +303,20 @@ pub mod put {
         out: &mut Vec<u8>,
         flush: &mut dyn FnMut(&mut Vec<u8>),
     ) {
+        live_entry_in_pieces(recipient, entry, 0, out, flush);
+    }
+
+    /// The same without the fields that have expired at `now_ms`.
+    pub fn live_entry_in_pieces(
+        recipient: Recipient,
+        entry: &Entry,
+        now_ms: i64,
+        out: &mut Vec<u8>,
+        flush: &mut dyn FnMut(&mut Vec<u8>),
+    ) {
         expiry(entry.expires_at_ms(), out);
-        let key = entry.key();
-        recipient.put(entry, 0, &mut KeySink { key, out, flush });
+        let key = Some(entry.key());
+        recipient.put(entry, now_ms, &mut FlushingSink { key, out, flush });
     }
 
     fn expiry(expires_at_ms: Option<i64>, out: &mut Vec<u8>) {

@@ -14,6 +14,7 @@ use bailiwick_json::{DEPTH_MAX, Document, DocumentRef, Number, Text, put_string}
 use super::input::Stop;
 use super::module::{self, PartReader};
 use super::sink::Sink;
+use crate::Elements;
 use crate::json::JSON_TYPE;
 
 /// The version that is written, which Redis and Valkey both read.
@@ -32,7 +33,9 @@ const MEMBER: u64 = 128;
 
 pub(super) fn put(document: DocumentRef<'_>, out: &mut impl Sink) {
     module::put_value(JSON_TYPE, VERSION, out, |parts| {
-        parts.put_pieces(document.text_len(), document.text())
+        parts.put_pieces(document.text_len(), |write| {
+            document.visit(0, document.len(), write)
+        })
     });
 }
 

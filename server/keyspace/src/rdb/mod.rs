@@ -60,6 +60,7 @@ pub use stream_tail::StreamTail;
 
 use crate::{Entry, Layout, Object, ObjectRef, ValueRef};
 use input::Input;
+use sink::FlushingSink;
 
 /// Newest version whose dumps can be read: that of Redis 8.10.
 pub const READ_VERSION: u16 = 15;
@@ -170,12 +171,37 @@ pub fn dump(entry: &Entry) -> Vec<u8> {
     out
 }
 
+/// Passes [`dump`], or with a form [`portable::dump`], to `write` without holding all of it.
+pub fn dump_in_pieces(entry: &Entry, form: Option<ListpackForm>, write: &mut dyn FnMut(&[u8])) {
+    let (mut rest, mut crc, mut kind) = (Vec::new(), Crc::default(), None);
+    let mut flush = |out: &mut Vec<u8>| {
+        kind = kind.or(out.first().copied());
+        crc.update(out);
+        write(out);
+        out.clear();
+    };
+    let mut sink = FlushingSink {
+        key: None,
+        out: &mut rest,
+        flush: &mut flush,
+    };
+    match form {
+        Some(form) => portable::put_dumped(entry, form, &mut sink),
+        None => write::put_value(entry.value(), &mut sink),
+    }
+    flush(&mut rest);
+    let version = oldest_version_with(kind).to_le_bytes();
+    crc.update(&version);
+    write(&version);
+    write(&crc.value().to_le_bytes());
+}
+
 /// Like [`dump`], but in [`VALUE_VERSION`] for a stream that would otherwise lose the time when a
 /// consumer last received an entry.
 #[must_use]
 pub fn dump_with_active_times(entry: &Entry) -> Vec<u8> {
     match entry.value() {
-        ValueRef::Object(ObjectRef::Stream(value)) => stream_value::dump(value, ListpackForm::Old),
+        ValueRef::Object(ObjectRef::Stream(_)) => portable::dump(entry, ListpackForm::Old),
         _ => dump(entry),
     }
 }
@@ -196,20 +222,24 @@ pub fn is_written(kind: u8) -> bool {
 
 /// Completes a type and a value, as in a file, to a dump.
 pub fn put_footer(value: &mut Vec<u8>) {
-    let version = match value.first() {
-        None | Some(..kind::SET_LISTPACK) => WRITE_VERSION,
-        Some(kind::HASH_EXPIRING_PREVIEW..=kind::HASH_LISTPACK_EXPIRING) => FIELD_EXPIRY_VERSION,
-        Some(kind::STREAM_4..=kind::ARRAY) => VERSION_OF_8_8,
-        Some(&(kind::TEMPLATE_LISTPACK | kind::TEMPLATE_ARRAY)) => READ_VERSION,
-        Some(&kind::HASH_OF_VALKEY) => {
-            value[0] = kind::HASH_EXPIRING_PREVIEW;
-            VALKEY_VERSION
-        }
-        Some(_) => VALUE_VERSION,
-    };
+    let version = oldest_version_with(value.first().copied());
+    if version == VALKEY_VERSION {
+        value[0] = kind::HASH_EXPIRING_PREVIEW;
+    }
     value.extend_from_slice(&version.to_le_bytes());
     let crc = Crc::of(value);
     value.extend_from_slice(&crc.to_le_bytes());
+}
+
+fn oldest_version_with(kind: Option<u8>) -> u16 {
+    match kind {
+        None | Some(..kind::SET_LISTPACK) => WRITE_VERSION,
+        Some(kind::HASH_EXPIRING_PREVIEW..=kind::HASH_LISTPACK_EXPIRING) => FIELD_EXPIRY_VERSION,
+        Some(kind::STREAM_4..=kind::ARRAY) => VERSION_OF_8_8,
+        Some(kind::TEMPLATE_LISTPACK | kind::TEMPLATE_ARRAY) => READ_VERSION,
+        Some(kind::HASH_OF_VALKEY) => VALKEY_VERSION,
+        Some(_) => VALUE_VERSION,
+    }
 }
 
 /// Returns the type and value in a dump, without the footer.

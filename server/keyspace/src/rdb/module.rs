@@ -13,7 +13,7 @@ use bailiwick_sketch::{Bloom, Sketch};
 
 use super::input::{Input, Stop};
 use super::output::put_length;
-use super::sink::Sink;
+use super::sink::{PieceSink, Sink};
 use super::{Edition, json, kind, sketch};
 use crate::Object;
 use crate::json::JSON_TYPE;
@@ -150,9 +150,9 @@ impl<S: Sink> PartWriter<'_, S> {
     }
 
     /// Writes one string from short pieces that have `len` bytes in all.
-    pub(super) fn put_pieces<'p>(&mut self, len: usize, pieces: impl Iterator<Item = &'p [u8]>) {
+    pub(super) fn put_pieces(&mut self, len: usize, write: impl FnOnce(PieceSink<'_>)) {
         put_length(STRING, self.0.buffer());
         put_length(len as u64, self.0.buffer());
-        pieces.for_each(|piece| self.0.buffer().extend_from_slice(piece));
+        write(&mut |piece| self.0.buffer().extend_from_slice(piece));
     }
 }

@@ -11,7 +11,7 @@ use super::{
     kind, put_footer, stream_value, write,
 };
 use crate::list::Element;
-use crate::{Elements, Entry, HashRef, ObjectRef, ValueRef};
+use crate::{Elements, Entry, HashRef, List, ObjectRef, ValueRef};
 
 /// What the reader of a value understands.
 #[derive(Clone, Copy, Debug)]
@@ -30,14 +30,21 @@ pub const STREAM_LOSS: &str = "the records and limits of idempotent producers (I
 /// Returns the reply of DUMP.
 #[must_use]
 pub fn dump(entry: &Entry, form: ListpackForm) -> Vec<u8> {
+    let mut out = Vec::new();
+    put_dumped(entry, form, &mut out);
+    put_footer(&mut out);
+    out
+}
+
+pub(super) fn put_dumped(entry: &Entry, form: ListpackForm, out: &mut impl Sink) {
     if let ValueRef::Object(ObjectRef::Stream(stream)) = entry.value() {
-        return stream_value::dump(stream, form);
+        return stream_value::put_whole(stream, stream_value::has_active_times(stream), form, out);
     }
     let recipient = Recipient {
         version: FIELD_EXPIRY_VERSION,
         form: Some(form),
     };
-    recipient.dump(entry, 0)
+    recipient.put(entry, 0, out);
 }
 
 /// Returns the form of the ambiguous entries in a serialized value of
@@ -85,6 +92,13 @@ impl Recipient {
             && !self.keeps_producers()
     }
 
+    /// Like [`form_in`], for the value that it would get of an entry.
+    #[must_use]
+    pub fn form_in(self, entry: &Entry) -> Option<ListpackForm> {
+        self.form
+            .filter(|_| StreamTail::of(entry).is_some_and(|it| it.has_entries()))
+    }
+
     /// Returns type and value of an entry that has not expired at `now_ms`, without expired fields.
     #[must_use]
     pub fn value(self, entry: &Entry, now_ms: i64) -> Vec<u8> {
@@ -120,7 +134,7 @@ impl Recipient {
             {
                 write::put_unpacked_sorted_set(set, out)
             }
-            ObjectRef::List(list) if list.packs().any(|it| listpack::form_of(it).is_some()) => {
+            ObjectRef::List(list) if has_ambiguous_pack(list) => {
                 write::put_unpacked_list(list, out)
             }
             ObjectRef::Stream(stream) if self.keeps_producers() && self.form.is_some() => {
@@ -143,5 +157,13 @@ fn is_ambiguous_listpack(hash: HashRef<'_>) -> bool {
             is_found |= is_ambiguous(Element::Bytes(part))
         });
     }
+    is_found
+}
+
+fn has_ambiguous_pack(list: &List) -> bool {
+    let mut is_found = false;
+    list.visit_pieces(0, list.pack_count(), &mut |pack| {
+        is_found = is_found || listpack::form_of(pack).is_some();
+    });
     is_found
 }

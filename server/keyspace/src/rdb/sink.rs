@@ -6,6 +6,9 @@ use crate::RawString;
 /// A file's buffer is handed over whenever it has about this size.
 const PIECE_BYTES: usize = 256 << 10;
 
+/// Takes bytes piece by piece.
+pub(super) type PieceSink<'a> = &'a mut dyn FnMut(&[u8]);
+
 /// The receiver of a value's serialization.
 pub(super) trait Sink {
     /// Returns the buffer for the next bytes, which may be a few kilobytes.
@@ -43,15 +46,16 @@ impl Sink for Vec<u8> {
     }
 }
 
-/// A key of a file, whose name stands between its type and its value.
-pub(super) struct KeySink<'a> {
-    pub(super) key: &'a [u8],
+/// A buffer that is emptied while a value is written.
+pub(super) struct FlushingSink<'a> {
+    /// In a file, it stands between the type and the value.
+    pub(super) key: Option<&'a [u8]>,
     pub(super) out: &'a mut Vec<u8>,
     /// Empties the buffer.
     pub(super) flush: &'a mut dyn FnMut(&mut Vec<u8>),
 }
 
-impl Sink for KeySink<'_> {
+impl Sink for FlushingSink<'_> {
     fn buffer(&mut self) -> &mut Vec<u8> {
         if self.out.len() >= PIECE_BYTES {
             (self.flush)(self.out);
@@ -61,18 +65,22 @@ impl Sink for KeySink<'_> {
 
     fn kind(&mut self, kind: u8) {
         self.out.push(kind);
-        put_bytes(self.key, self.out);
+        if let Some(key) = self.key {
+            put_bytes(key, self.out);
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::Ordering::Relaxed;
+
     use super::super::file::put;
     use super::super::portable::Recipient;
-    use super::super::{WRITE_VERSION, write};
+    use super::super::{ListpackForm, WRITE_VERSION, dump, dump_in_pieces, portable, write};
     use super::*;
-    use crate::samples::objects;
-    use crate::{Entry, NewValue, Object, Stamp};
+    use crate::samples::{objects, spill};
+    use crate::{Entry, MemoryStore, NewValue, Object, Stamp};
 
     #[test]
     fn a_large_value_is_written_without_being_held_as_a_whole() {
@@ -93,6 +101,33 @@ mod tests {
             assert!(out.capacity() <= 4 * PIECE_BYTES, "{}", out.capacity());
             file.append(&mut out);
             assert!(file == expected, "{}", entry.value().type_name());
+        }
+    }
+
+    #[test]
+    fn a_paged_value_has_the_same_dumps_and_is_read_page_by_page() {
+        for object in objects(10_000) {
+            let mut entry = Entry::new(b"key", NewValue::Object(object), None, Stamp::default());
+            let (store, form) = (MemoryStore::new(8 << 10), ListpackForm::New);
+            let dumps = [
+                (None, dump(&entry)),
+                (Some(form), portable::dump(&entry, form)),
+            ];
+            spill(&mut entry, &store.handle());
+            store.peak_loaded_bytes.store(0, Relaxed);
+            for (form, expected) in dumps {
+                let mut pieces = Vec::new();
+                dump_in_pieces(&entry, form, &mut |piece| pieces.extend_from_slice(piece));
+                assert!(pieces == expected, "{}", entry.type_name());
+            }
+            assert_eq!(entry.verify(), Ok(()));
+            assert!(
+                store.peak_loaded_bytes.load(Relaxed) < 100_000,
+                "{}",
+                entry.type_name()
+            );
+            store.pages.lock().clear();
+            assert!(entry.verify().is_err(), "{}", entry.type_name());
         }
     }
 }

@@ -50,9 +50,9 @@ impl<S: Sink> PartSink for PartWriter<'_, S> {
     }
 
     fn prefixed_array(&mut self, prefix: &[u8], array: &Pages) {
-        self.put_pieces(
-            prefix.len() + array.bytes(),
-            [prefix].into_iter().chain(array.iter()),
-        );
+        self.put_pieces(prefix.len() + array.bytes(), |write| {
+            write(prefix);
+            array.iter().for_each(|page| write(&page));
+        });
     }
 }

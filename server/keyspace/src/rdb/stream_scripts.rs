@@ -3,8 +3,9 @@
 //! They are scripts, because a server that lacks a command would discard the whole transaction.
 
 use std::iter;
+use std::sync::Arc;
 
-use crate::stream::{Group, Producers, StreamId};
+use crate::stream::{Group, ProducerRecord, Producers, StreamId};
 
 /// Maximum number of records or entries in one request.
 const SCRIPT_ITEMS: usize = 1000;
@@ -33,17 +34,13 @@ impl StreamScript {
     }
 }
 
-/// Returns the scripts that set the limits, and the records of the entries from `start` to `end`.
+/// Returns the scripts that set the limits, and these records.
 pub fn for_producers(
     key: &[u8],
     producers: &Producers,
-    start: StreamId,
-    end: StreamId,
+    records: impl Iterator<Item = Arc<ProducerRecord>>,
 ) -> impl Iterator<Item = StreamScript> {
     let limits = producers.head.limits;
-    let records = producers
-        .records_from(start)
-        .take_while(move |it| it.id <= end);
     let items = records.map(|it| [it.producer.to_vec(), it.message.to_vec(), text(it.id)]);
     scripts(
         RECORD,

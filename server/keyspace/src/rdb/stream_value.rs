@@ -11,9 +11,9 @@ use super::output::put_length;
 use super::sink::Sink;
 use super::stream::{self, Id};
 use super::stream_producers::{self, RdbProducers};
-use super::{ListpackForm, kind, put_footer};
+use super::{ListpackForm, kind};
 use crate::Thresholds;
-use crate::stream::{Group, Pending, Producers, Stream, StreamId};
+use crate::stream::{EntryRange, Group, Pending, Producers, Stream, StreamEntry, StreamId};
 
 /// Number of entries per written node.
 const NODE_ENTRIES: usize = 100;
@@ -84,14 +84,10 @@ fn group_from_rdb(rdb: &stream::RdbGroup) -> Option<Group> {
     Some(group)
 }
 
-/// Returns a dump in the oldest version that keeps everything.
-pub(super) fn dump(value: &Stream, form: ListpackForm) -> Vec<u8> {
+/// Whether a consumer last received an entry at another time than it was last seen.
+pub(super) fn has_active_times(value: &Stream) -> bool {
     let mut consumers = value.groups().flat_map(|(_, group)| group.consumers());
-    let with_active = consumers.any(|consumer| consumer.active_ms != Some(consumer.seen_ms));
-    let mut out = Vec::new();
-    put_whole(value, with_active, form, &mut out);
-    put_footer(&mut out);
-    out
+    consumers.any(|consumer| consumer.active_ms != Some(consumer.seen_ms))
 }
 
 /// Writes the type and the stream with its producers and unowned entries. `with_active` asks for the
@@ -127,11 +123,20 @@ pub(super) fn put(
     });
     put_length(len.div_ceil(NODE_ENTRIES) as u64, out.buffer());
     let (mut first, mut last) = (None, Id::default());
-    for node in rdb_nodes(value, len) {
-        first.get_or_insert(node[0].id);
-        last = node[node.len() - 1].id;
-        stream::put_node(&node, form, out.buffer());
-    }
+    let (mut node, mut left) = (Vec::new(), len);
+    value.entries().visit(EntryRange::ALL, |entry| {
+        if left == 0 {
+            return false;
+        }
+        (last, left) = (rdb_id(entry.id), left - 1);
+        first.get_or_insert(last);
+        node.push(rdb_entry(entry));
+        if node.len() == NODE_ENTRIES || left == 0 {
+            stream::put_node(&node, form, out.buffer());
+            node.clear();
+        }
+        true
+    });
     let mut rest = without_nodes(value);
     if len < value.len() {
         rest.last_id = last;
@@ -144,23 +149,14 @@ pub(super) fn put(
     }
 }
 
-fn rdb_nodes(value: &Stream, len: usize) -> impl Iterator<Item = Vec<stream::RdbStreamEntry>> {
-    let mut entries = value
-        .range(StreamId::MIN, StreamId::MAX)
-        .take(len)
-        .map(|entry| {
-            let pairs = entry.pairs();
-            stream::RdbStreamEntry {
-                id: rdb_id(entry.id),
-                fields: pairs
-                    .map(|(name, field)| (name.to_vec().into(), field.to_vec().into()))
-                    .collect(),
-            }
-        });
-    std::iter::from_fn(move || {
-        let node: Vec<_> = entries.by_ref().take(NODE_ENTRIES).collect();
-        (!node.is_empty()).then_some(node)
-    })
+fn rdb_entry(entry: StreamEntry<'_>) -> stream::RdbStreamEntry {
+    let pairs = entry.pairs();
+    stream::RdbStreamEntry {
+        id: rdb_id(entry.id),
+        fields: pairs
+            .map(|(name, field)| (name.to_vec().into(), field.to_vec().into()))
+            .collect(),
+    }
 }
 
 fn without_nodes(value: &Stream) -> stream::RdbStream {

@@ -47,18 +47,16 @@ pub(super) fn put_value(value: ValueRef<'_>, out: &mut impl Sink) {
 fn put_list(list: &List, out: &mut impl Sink) {
     out.kind(kind::LIST_QUICKLIST_2);
     put_length(list.pack_count() as u64, out.buffer());
-    for entries in list.packs() {
+    list.visit_pieces(0, list.pack_count(), &mut |entries| {
         put_length(NODE_PACKED, out.buffer());
         put_bytes(&listpack::around(entries), out.buffer());
-    }
+    });
 }
 
 pub(super) fn put_unpacked_list(list: &List, out: &mut impl Sink) {
     out.kind(kind::LIST);
     put_length(list.len() as u64, out.buffer());
-    for element in list.iter(0) {
-        element.with_bytes(|bytes| out.string(bytes));
-    }
+    list.visit(0, list.len(), &mut |element| out.string(element));
 }
 
 /// A packed set is written element by element: a listpack would require a later version.
@@ -122,10 +120,11 @@ pub(super) fn put_unpacked_sorted_set(set: SortedSetRef<'_>, out: &mut impl Sink
     out.kind(kind::ZSET_2);
     put_length(set.len() as u64, out.buffer());
     // Redis loads sorted sets faster if they start with the highest score.
-    for (member, score) in set.walk(0..set.len(), true) {
+    set.visit_ranks(0..set.len(), true, |(member, score)| {
         out.string(member);
         out.buffer().extend_from_slice(&score.to_le_bytes());
-    }
+        true
+    });
 }
 
 fn put_packed_score(score: f64, writer: &mut Writer) {

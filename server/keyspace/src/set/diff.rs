@@ -1,5 +1,7 @@
 //! Steps between versions of a large set: a member is the name.
 
+use bailiwick_tree::PageNeeds;
+
 use super::{Members, Set};
 use crate::hash_tree::HashTree;
 use crate::patch::{DiffProgress, PUT, PatchStep, PatchWriter, Patchable, REMOVE};
@@ -20,6 +22,12 @@ impl Patchable for Set {
             unreachable!("only large sets are compared");
         };
         new.diff(old, progress, out)
+    }
+
+    fn need_diff(&self, old: &Self, progress: &DiffProgress, bytes: usize, needs: &mut PageNeeds) {
+        if let (Members::Large(old), Members::Large(new)) = (&old.0, &self.0) {
+            new.need_diff(old, progress, bytes, needs);
+        }
     }
 
     fn is_valid(step: PatchStep<'_>) -> bool {

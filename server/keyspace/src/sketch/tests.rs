@@ -1,11 +1,15 @@
 //! Sketches survive checkpoints and patches.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use bailiwick_sketch::{
     Bloom, BloomOptions, CountMin, Cuckoo, CuckooOptions, Grid, PAGE_BYTES, Room, TDigest, TopK,
 };
+use bailiwick_tree::MemoryStore;
 
 use super::*;
 use crate::codec::{Reader, put_bytes};
+use crate::paging::Paged;
 
 fn add(sketch: &mut Sketch, number: u32) {
     let (item, room) = (&number.to_le_bytes(), &mut Room::unlimited());
@@ -66,11 +70,24 @@ fn patches_follow_growth_and_changes_of_kind() {
         TDigest::new(100, room).unwrap().into(),
     ];
     let mut old = Sketch::Empty;
+    let (mut old_paged, store) = (Sketch::Empty, MemoryStore::new(usize::MAX).handle());
     for mut sketch in sketches {
+        let mut paged = sketch.clone();
         for numbers in [0..0, 0..500, 500..3000] {
-            numbers.for_each(|number| add(&mut sketch, number));
+            for number in numbers {
+                add(&mut sketch, number);
+                add(&mut paged, number);
+            }
+            assert!(
+                paged
+                    .arrays()
+                    .all(|it| it.tree().is_none() == paged.needs_conversion())
+            );
+            paged.spill_all(&store).unwrap();
+            assert!(paged == sketch);
             pass(&old, &sketch);
-            old = sketch.clone();
+            pass(&old_paged, &paged);
+            (old, old_paged) = (sketch.clone(), paged.clone());
         }
         add(&mut sketch, 9999);
         assert!(pass(&old, &sketch) <= 5, "{}", sketch.type_name());
@@ -89,4 +106,35 @@ fn a_pass_does_not_look_at_shared_pages() {
     let mut out = PatchWriter::new(3 * PAGE_BYTES);
     assert!(new.diff(&old, &mut DiffProgress::default(), &mut out));
     assert_eq!(out.take_steps().len() / PAGE_BYTES, 2);
+}
+
+#[test]
+fn a_filter_on_disk_reads_what_its_probe_names_and_keeps_nothing() {
+    let options = BloomOptions {
+        capacity: 1 << 20,
+        ..BloomOptions::default()
+    };
+    let mut hot = Sketch::from(Bloom::new(options, &mut Room::unlimited()).unwrap());
+    (0..100).for_each(|number| add(&mut hot, number));
+    let store = MemoryStore::new(usize::MAX);
+    let mut loader = SketchLoader::new(hot.number(), &Layout::new(0)).unwrap();
+    for from in (0..hot.len()).step_by(PAGES_AT_ONCE) {
+        let mut chunk = Vec::new();
+        hot.visit(from, PAGES_AT_ONCE, &mut |part| put_bytes(&mut chunk, part));
+        loader.add(&mut Parts::new(&chunk)).unwrap();
+        loader.spill(&store.handle()).unwrap();
+        assert!(loader.heap_bytes() < hot.heap_bytes() / 10);
+    }
+    let mut cold = loader.finish().unwrap();
+    assert!(cold == hot);
+    assert_eq!(store.loaded_bytes.load(Relaxed), 0);
+
+    let (Sketch::Bloom(filter), mut needs) = (&cold, PageNeeds::reading(usize::MAX)) else {
+        panic!("the kind is kept");
+    };
+    filter.need_item(&100u32.to_le_bytes(), true, &mut needs);
+    assert!(needs.bytes() <= 64 << 10);
+    store.reads.store(0, Relaxed);
+    add(&mut cold, 100);
+    assert_eq!(store.reads.load(Relaxed), 0);
 }

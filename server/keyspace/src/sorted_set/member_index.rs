@@ -76,6 +76,10 @@ impl MemberIndex {
         }
     }
 
+    pub(super) fn seed(&self) -> u64 {
+        self.seed
+    }
+
     pub(super) fn heap_bytes(&self) -> usize {
         self.block_bytes + self.segments.heap_bytes()
     }
@@ -151,7 +155,7 @@ impl MemberIndex {
             if passed > 0 && (visited >= count || passed >= most) {
                 return (link.low >> POSITION_SHIFT).max(cursor + 1);
             }
-            for (at, member) in self.in_hash_order(link.lend(), cursor) {
+            for (at, member) in self.in_hash_order(link.lend(), cursor, POSITION_SHIFT) {
                 if last.replace(at).is_some_and(|it| it != at) && visited >= count {
                     return at;
                 }
@@ -179,7 +183,7 @@ impl MemberIndex {
         // Going by rank passes any number of empty segments at once.
         while let Some((link, _)) = self.segments.seek(rank) {
             rank += link.len;
-            for (at, member) in self.in_hash_order(link.lend(), cursor) {
+            for (at, member) in self.in_hash_order(link.lend(), cursor, 0) {
                 if last.replace(at).is_some_and(|it| it != at) && visited >= count {
                     return at;
                 }
@@ -190,23 +194,46 @@ impl MemberIndex {
         0
     }
 
+    /// Visits the members in hash order, from number `from` on, until `visit` returns false.
+    pub(super) fn visit(&self, mut from: usize, visit: &mut dyn FnMut(Scored<'_>) -> bool) {
+        while let Some((link, skipped)) = self.segments.seek(from) {
+            from += link.len - skipped;
+            if !self
+                .in_hash_order(link.lend(), 0, 0)
+                .skip(skipped)
+                .all(|(_, member)| visit(member))
+            {
+                return;
+            }
+        }
+    }
+
     /// Returns the segment with this number, unless it is shared. Its members must stay the same.
     pub(super) fn unshared_segment(&mut self, number: usize) -> Option<&mut Segment> {
         Shared::get_mut(&mut self.segments.unshared_mut(number)?.segment)
     }
 
-    /// Returns the members of a segment from a position on, with their positions.
-    fn in_hash_order<'a>(&self, link: &'a SegmentLink, from: u64) -> Vec<(u64, Scored<'a>)> {
-        let position = |block: &Entry| KeyHash::of(block.key(), self.seed).0 >> POSITION_SHIFT;
+    /// Returns the members of a segment from a position on, with their positions. The lowest
+    /// `ignored_bits` of a hash do not count for the order; with 0, it is that of the paged form.
+    fn in_hash_order<'a>(
+        &self,
+        link: &'a SegmentLink,
+        from: u64,
+        ignored_bits: u32,
+    ) -> impl Iterator<Item = (u64, Scored<'a>)> {
+        let hash = |block: &Entry| KeyHash::of(block.key(), self.seed).0 >> ignored_bits;
+        let position = move |hash: u64| hash >> (POSITION_SHIFT - ignored_bits);
         link.segment.prefetch_all();
         let mut found: Vec<_> = link
             .segment
             .resident()
-            .map(|block| (position(block), (block.key(), score_of(block))))
-            .filter(|&(at, _)| at >= from)
+            .map(|block| (hash(block), (block.key(), score_of(block))))
+            .filter(|&(hash, _)| position(hash) >= from)
             .collect();
-        found.sort_unstable_by_key(|&(at, (member, _))| (at, member));
+        found.sort_unstable_by_key(|&(hash, (member, _))| (hash, member));
         found
+            .into_iter()
+            .map(move |(hash, member)| (position(hash), member))
     }
 
     #[inline]

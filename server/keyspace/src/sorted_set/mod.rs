@@ -3,15 +3,21 @@
 //! There are two representations, with Redis's names. A set starts *small* (`listpack`), packed
 //! into one allocation. When it gets more members, or a longer one, than the keyspace's thresholds
 //! allow ([`Layout`]), it becomes *large* (`skiplist`): a hash table and a counting tree. It is not
-//! converted back when it shrinks; commands that store a whole new set choose by its content.
+//! converted back when it shrinks; commands that store a whole new set choose by its content. A large
+//! set takes another form before it goes to disk in pages, which no command can tell.
 //!
 //! Members with equal scores are ordered by their bytes. A score is never NaN, which commands
 //! ensure. Large sets can hold -0 and small ones cannot, but Redis displays both as 0.
 
+mod conversion;
 mod diff;
 mod element;
+mod hot;
 mod large;
+mod loader;
 mod member_index;
+mod paged;
+mod pages;
 mod small;
 #[cfg(test)]
 mod tests;
@@ -22,13 +28,18 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::ops::Range;
 
+pub use self::conversion::SortedSetConversion;
+use self::hot::HotSet;
 use self::large::Large;
+pub use self::loader::SortedSetLoader;
+pub use self::pages::SortedSetPages;
 use self::small::Small;
 pub use self::view::{SortedSetRef, Walk};
 use super::defrag::Mover;
 use super::elements::{Elements, Restore};
 use super::layout::{Layout, Threshold};
 use super::packed::Parts;
+use super::paging::Loader;
 
 const REPRESENTATION_SMALL: u8 = 0;
 const REPRESENTATION_LARGE: u8 = 1;
@@ -54,12 +65,29 @@ impl Default for SortedSet {
 }
 
 impl SortedSet {
-    /// Where a large set would look for a member.
-    pub(crate) fn locate(&self, member: &[u8]) -> Option<(&crate::Segment, crate::KeyHash)> {
+    fn of_large(large: Large) -> Self {
+        Self(SortedSetEncoding::Large(Box::new(large)))
+    }
+
+    #[inline]
+    fn large(&self) -> Option<&Large> {
         match &self.0 {
             SortedSetEncoding::Small(_) => None,
-            SortedSetEncoding::Large(large) => Some(large.index().locate(member)),
+            SortedSetEncoding::Large(large) => Some(large),
         }
+    }
+
+    #[inline]
+    fn hot(&self) -> Option<&HotSet> {
+        match self.large()? {
+            Large::Hot(hot) => Some(hot),
+            Large::Paged(_) => None,
+        }
+    }
+
+    /// Where a large set in the hot form would look for a member.
+    pub(crate) fn locate(&self, member: &[u8]) -> Option<(&crate::Segment, crate::KeyHash)> {
+        Some(self.hot()?.index().locate(member))
     }
 
     /// Creates an empty set for `members` expected members, the longest of which has `longest`
@@ -67,7 +95,7 @@ impl SortedSet {
     #[must_use]
     pub fn expecting(members: usize, longest: usize, layout: &Layout) -> Self {
         if members > max_members(layout) || longest > layout.most(Threshold::ZsetValue) {
-            Self(SortedSetEncoding::Large(Box::new(Large::new(layout.seed))))
+            Self::of_large(Large::new(layout.seed))
         } else {
             Self::default()
         }
@@ -115,11 +143,7 @@ impl SortedSet {
     pub fn remove_ranks(&mut self, ranks: Range<usize>) {
         match &mut self.0 {
             SortedSetEncoding::Small(small) => small.remove(ranks),
-            SortedSetEncoding::Large(large) => {
-                for _ in ranks.clone() {
-                    large.remove(ranks.start);
-                }
-            }
+            SortedSetEncoding::Large(large) => large.remove(ranks),
         }
     }
 
@@ -184,7 +208,10 @@ impl SortedSet {
                 mover.vec(&mut small.0);
                 false
             }
-            SortedSetEncoding::Large(large) => large.defragment(piece, mover),
+            SortedSetEncoding::Large(large) => match &mut **large {
+                Large::Hot(hot) => hot.defragment(piece, mover),
+                Large::Paged(paged) => paged.defragment(piece, mover),
+            },
         }
     }
 }
@@ -217,31 +244,22 @@ impl Elements for SortedSet {
 
 impl Restore for SortedSet {
     fn restore(representation: u8, parts: &mut Parts<'_>, layout: &Layout) -> Option<Self> {
-        let mut take = || {
-            let member = parts.next()?;
-            let score = parts.next().and_then(|score| score.try_into().ok());
-            // A missing or invalid score becomes NaN, which is rejected.
-            Some((member, score.map_or(f64::NAN, f64::from_le_bytes)))
-        };
-        let form = match representation {
-            REPRESENTATION_SMALL => {
-                let longest = layout.most(Threshold::ZsetValue);
-                SortedSetEncoding::Small(Small::restore(take, max_members(layout), longest)?)
-            }
-            REPRESENTATION_LARGE => {
-                let mut large = Box::new(Large::new(layout.seed));
-                while let Some((member, score)) = take() {
-                    if score.is_nan() || large.score(member).is_some() {
-                        return None;
-                    }
-                    large.insert(member, score);
-                }
-                SortedSetEncoding::Large(large)
-            }
-            _ => return None,
-        };
-        Some(Self(form))
+        if representation == REPRESENTATION_SMALL {
+            let longest = layout.most(Threshold::ZsetValue);
+            let small = Small::restore(|| take_member(parts), max_members(layout), longest)?;
+            return Some(Self(SortedSetEncoding::Small(small)));
+        }
+        let mut loader = SortedSetLoader::new(representation, layout)?;
+        loader.add(parts)?;
+        loader.finish()
     }
+}
+
+/// Takes the parts of a member. A missing or invalid score becomes NaN, which must be rejected.
+fn take_member<'a>(parts: &mut Parts<'a>) -> Option<Scored<'a>> {
+    let member = parts.next()?;
+    let score = parts.next().and_then(|score| score.try_into().ok());
+    Some((member, score.map_or(f64::NAN, f64::from_le_bytes)))
 }
 
 /// Returns the maximum number of members in a small set.
@@ -268,4 +286,20 @@ impl fmt::Debug for SortedSet {
 fn order(one: Scored<'_>, other: Scored<'_>) -> Ordering {
     let by_score = one.1.partial_cmp(&other.1).expect("scores are numbers");
     by_score.then_with(|| one.0.cmp(other.0))
+}
+
+/// Returns the first number that does not pass; `None` if a test has no result. Lexical ranges over
+/// different scores depend on which numbers it tries.
+fn bisect(
+    mut numbers: Range<usize>,
+    mut passes: impl FnMut(usize) -> Option<bool>,
+) -> Option<usize> {
+    while !numbers.is_empty() {
+        let middle = numbers.start.midpoint(numbers.end);
+        match passes(middle)? {
+            true => numbers.start = middle + 1,
+            false => numbers.end = middle,
+        }
+    }
+    Some(numbers.start)
 }

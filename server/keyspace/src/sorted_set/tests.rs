@@ -1,14 +1,26 @@
 //! Tests that compare sorted sets with a model, and check their size in memory.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bailiwick_tree::{CountedTree, MemoryStore, PageNeeds, Pageable, PagedTree, Run};
 use proptest::prelude::*;
 
 use super::*;
+use crate::paging::Paged;
+use crate::patch::{DiffProgress, PatchStep, PatchWriter, Patchable};
 
 const LAYOUT: Layout = Layout::new(3);
 
 fn check(set: &SortedSet) {
-    if let SortedSetEncoding::Large(large) = &set.0 {
-        large.check_invariants();
+    if let Some(hot) = set.hot() {
+        hot.check_invariants();
+    }
+    if let Some(paged) = set.view().paged() {
+        paged.members.check_invariants();
+        paged.scores.leaves.check_invariants();
+        assert_eq!(paged.scores.leaves.count(), set.len());
+        assert!(set.view().iter().all(|it| paged.score(it.0) == Some(it.1)));
     }
 }
 
@@ -207,10 +219,7 @@ fn both_representations_hold_every_kind_of_score() {
 fn members_that_come_in_order_fill_the_nodes() {
     let grows = |count, score: fn(usize) -> f64| {
         let set = numbered(count, score);
-        let SortedSetEncoding::Large(large) = &set.0 else {
-            panic!("a large set")
-        };
-        large.tree().heap_bytes() as f64 / count as f64
+        set.hot().unwrap().tree().heap_bytes() as f64 / count as f64
     };
     assert!(grows(50_000, |number| number as f64) < 18.0);
     assert!(grows(50_000, |number| mixed(number) as f64) < 26.0);
@@ -335,4 +344,135 @@ fn a_scan_stops_where_that_of_a_table_with_the_same_history_does() {
         }
     }
     check(&full);
+}
+
+fn converted(set: &SortedSet, store: &Arc<MemoryStore>) -> SortedSet {
+    SortedSetConversion::start(set, &store.handle())
+        .unwrap()
+        .converted()
+}
+
+/// Short members, and long ones that agree beyond what the directory keeps. Most scores are tied.
+fn edit(set: &mut SortedSet, step: usize) {
+    let number = mixed(step) % 701;
+    let (byte, len) = [(0, 0), (b'a', 40), (b'a', 300), (0xff, 300), (b'a', 1500)][number % 5];
+    let member = [vec![byte; len], name(number as u16)].concat();
+    match step % 150 {
+        0 => set.remove_ranks(set.len() / 3..set.len() * 2 / 3),
+        1 => set.remove_ranks(0..set.len().min(5)),
+        2 => set.remove_ranks(set.len().saturating_sub(5)..set.len()),
+        3..30 => _ = set.remove(&member),
+        _ => _ = set.set(&member, [0.0, -0.0, 1.0, number as f64][step % 4], &LAYOUT),
+    }
+}
+
+fn edited(mut set: SortedSet, steps: Range<usize>) -> SortedSet {
+    steps.for_each(|step| edit(&mut set, step));
+    set
+}
+
+#[test]
+fn both_large_forms_give_the_same_results() {
+    let (mut hot, store) = (SortedSet::empty_large(LAYOUT.seed), MemoryStore::new(4000));
+    let mut paged = converted(&hot, &store);
+    for step in 0..1500 {
+        store.lacks_memory.store(step > 700, Relaxed);
+        let [one, other] = [&mut hot, &mut paged].map(|set| {
+            edit(set, step);
+            let (set, mut seen) = (set.view(), Vec::new());
+            let cursor = set.scan_exact(mixed(step) as u64 >> 18, 3, |it| seen.push(it.0.to_vec()));
+            let start = mixed(step) % (set.len() + 1);
+            set.visit_ranks(start..set.len().min(start + 9), step % 2 == 1, |it| {
+                seen.push(it.0.to_vec());
+                true
+            });
+            let bound = seen.first().cloned().unwrap_or_default();
+            (
+                cursor,
+                seen,
+                set.lex_point(|it| it.0 < &bound[..]),
+                set.rank((&bound, 0.0)),
+            )
+        });
+        assert!(one == other, "{step}");
+        if step % 40 == 1 {
+            paged.spill_all(&store.handle()).unwrap();
+            assert!(paged == hot, "{step}");
+            check(&paged.clone());
+        }
+    }
+}
+
+#[test]
+fn differences_lead_from_any_form_to_any_other() {
+    let (old, store) = (edited(SortedSet::default(), 0..400), MemoryStore::new(4000));
+    let new = edited(old.clone(), 400..600);
+    let mut conversion = SortedSetConversion::start(&old, &store.handle()).unwrap();
+    assert!(!conversion.catch_up(&new, 10) && conversion.catch_up(&old, 0));
+    let old_paged = conversion.converted();
+    assert!(conversion.catch_up(&new, 1000) && !conversion.catch_up(&old_paged, 1000));
+    let new_paged = conversion.converted();
+    for (from, to) in [
+        (&old, &new_paged),
+        (&old_paged, &new),
+        (&old_paged, &new_paged),
+    ] {
+        let (mut copy, mut progress, mut is_done) = (from.clone(), DiffProgress::default(), false);
+        while !is_done {
+            let mut out = PatchWriter::new(2000);
+            is_done = to.diff(from, &mut progress, &mut out);
+            let steps = out.take_steps();
+            let mut reader = crate::codec::Reader::new(&steps);
+            while let Some(step) = PatchStep::take(&mut reader) {
+                assert!(copy.apply(step));
+            }
+        }
+        assert!(copy == new);
+    }
+}
+
+#[test]
+fn a_loader_that_spills_takes_any_order_but_no_member_twice() {
+    let (set, store) = (
+        numbered(20_000, |it| mixed(it) as f64),
+        MemoryStore::new(3000),
+    );
+    let load = |last: usize| {
+        let mut loader = SortedSetLoader::new(REPRESENTATION_LARGE, &LAYOUT)?;
+        for from in (500..set.len()).step_by(500).chain([last]) {
+            let mut chunk = Vec::new();
+            set.visit(from, 500, &mut |part| crate::packed::put(&mut chunk, part));
+            loader.add(&mut Parts::new(&chunk))?;
+            loader.spill(&store.handle()).unwrap();
+        }
+        loader.finish()
+    };
+    let loaded = load(0).unwrap();
+    assert!(loaded == set && loaded.heap_bytes() < set.heap_bytes() / 4);
+    let pages = loaded.page_usage().pages;
+    assert!(store.pages.lock().len() == pages && store.writes.load(Relaxed) < 2 * pages);
+    check(&loaded.clone());
+    assert!(load(1).is_none());
+}
+
+#[test]
+fn a_replica_with_other_leaves_can_reproduce_each_page() {
+    fn compare<T: Pageable>(ours: &CountedTree<T>, theirs: &CountedTree<T>, store: &MemoryStore) {
+        let mut done = 0;
+        while let Some(run) = ours.next_run(&mut done, store).unwrap() {
+            let Run::Cold(record) = run else { continue };
+            let mut page = store.pages.lock()[&record.locator.id].0.clone();
+            let copy = T::copy_content(theirs, &record, &mut PageNeeds::reading(usize::MAX));
+            assert!(copy.as_ref() == Some(&page.content));
+            page.shape = T::shape_for(&page.content, record.items).unwrap();
+            assert_eq!(T::decode(&page).unwrap().len(), record.items);
+        }
+    }
+    let (empty, store) = (SortedSet::empty_large(LAYOUT.seed), MemoryStore::new(4000));
+    let mut theirs = edited(converted(&empty, &store), 0..400);
+    theirs.spill_all(&store.handle()).unwrap();
+    let ours = converted(&edited(empty, 0..400), &store);
+    let [ours, theirs] = [&ours, &theirs].map(|it| &it.view().paged().unwrap().scores.leaves);
+    assert!(ours.is_paged());
+    compare(ours, theirs, &store);
 }

@@ -1,12 +1,15 @@
 //! [`SortedSetRef`]: reading a sorted set.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::ops::Range;
 
 use super::large::Large;
+use super::paged::{self, PagedSet, ScoreTree};
 use super::small::{self, SmallRef};
 use super::{
-    REPRESENTATION_LARGE, REPRESENTATION_SMALL, Scored, SortedSet, SortedSetEncoding, order, tree,
+    REPRESENTATION_LARGE, REPRESENTATION_SMALL, Scored, SortedSet, SortedSetEncoding, bisect,
+    order, tree,
 };
 use crate::Elements;
 
@@ -39,6 +42,14 @@ impl<'a> SortedSetRef<'a> {
         Self(EncodingRef::Small(SmallRef(bytes)))
     }
 
+    #[inline]
+    pub(super) fn paged(self) -> Option<&'a PagedSet> {
+        match self.0 {
+            EncodingRef::Large(Large::Paged(paged)) => Some(paged),
+            _ => None,
+        }
+    }
+
     /// Returns the score of a member.
     #[must_use]
     pub fn score(self, member: &[u8]) -> Option<f64> {
@@ -57,7 +68,7 @@ impl<'a> SortedSetRef<'a> {
                 .iter()
                 .take_while(|&element| order(element, place).is_lt())
                 .count(),
-            EncodingRef::Large(large) => large.tree().rank(place),
+            EncodingRef::Large(large) => large.rank(place),
         }
     }
 
@@ -70,7 +81,8 @@ impl<'a> SortedSetRef<'a> {
             EncodingRef::Small(small) => {
                 small.iter().take_while(|&element| before(element)).count()
             }
-            EncodingRef::Large(large) => large.tree().partition_point(before),
+            EncodingRef::Large(Large::Hot(hot)) => hot.tree().partition_point(before),
+            EncodingRef::Large(Large::Paged(paged)) => paged.scores.partition_point(&before),
         }
     }
 
@@ -78,24 +90,17 @@ impl<'a> SortedSetRef<'a> {
     /// scores differ, the boundary that it finds still depends only on content and representation.
     #[must_use]
     pub fn lex_point(self, before: impl Fn(Scored<'_>) -> bool) -> usize {
-        let EncodingRef::Large(large) = self.0 else {
-            return self.partition_point(before);
-        };
-        let tree = large.tree();
-        if tree.has_one_score() {
-            return tree.partition_point(before);
-        }
-        let (mut low, mut high) = (0, tree.len());
-        while low < high {
-            let middle = low.midpoint(high);
-            let (leaf, first) = tree.leaf(middle);
-            if before(leaf[middle - first].scored()) {
-                low = middle + 1;
-            } else {
-                high = middle;
+        let point = match self.0 {
+            EncodingRef::Large(Large::Paged(paged)) => paged.scores.search_lex(&before, None),
+            EncodingRef::Large(Large::Hot(hot)) if !hot.tree().has_one_score() => {
+                bisect(0..hot.len(), |rank| {
+                    let (leaf, first) = hot.tree().leaf(rank);
+                    Some(before(leaf[rank - first].scored()))
+                })
             }
-        }
-        low
+            _ => return self.partition_point(before),
+        };
+        point.expect("it may read any member")
     }
 
     /// Returns all members in order.
@@ -103,14 +108,18 @@ impl<'a> SortedSetRef<'a> {
         self.walk(0..self.len(), false)
     }
 
-    /// Returns the members with these ranks in order, or in reverse order if `reverse`.
+    /// Returns the members with these ranks in order, or in reverse order if `reverse`. Their pages
+    /// stay on loan; [`SortedSetRef::visit_ranks`] avoids that.
     ///
     /// # Panics
     /// If a rank does not exist.
     #[must_use]
     pub fn walk(self, ranks: Range<usize>, reverse: bool) -> Walk<'a> {
         Walk(match self.0 {
-            EncodingRef::Large(large) => Steps::Large(large.walk(ranks.start, ranks.end, reverse)),
+            EncodingRef::Large(Large::Hot(hot)) => {
+                Steps::Hot(hot.walk(ranks.start, ranks.end, reverse))
+            }
+            EncodingRef::Large(Large::Paged(paged)) => Steps::Paged(&paged.scores, ranks, reverse),
             EncodingRef::Small(small) => {
                 let len = ranks.len();
                 let mut iter = small.iter();
@@ -124,16 +133,46 @@ impl<'a> SortedSetRef<'a> {
         })
     }
 
+    /// Like [`SortedSetRef::walk`], but holds one page at a time. Calls `visit` until it returns
+    /// false; returns whether it never has.
+    #[inline]
+    pub fn visit_ranks(
+        self,
+        ranks: Range<usize>,
+        reverse: bool,
+        mut visit: impl FnMut(Scored<'_>) -> bool,
+    ) -> bool {
+        match self.paged() {
+            Some(paged) => paged.scores.visit(ranks, reverse, &mut visit),
+            None => self.walk(ranks, reverse).all(visit),
+        }
+    }
+
+    /// Calls `visit` with each member and score until it returns false, in an order that differs
+    /// between replicas. The paged form passes copies, in hash order, so that looking them up in other
+    /// values reads each page once.
+    pub fn visit_unordered(self, mut visit: impl FnMut(Cow<'a, [u8]>, f64) -> bool) {
+        match self.paged() {
+            Some(paged) => {
+                paged.visit_by_hash(0, usize::MAX, &mut |it| visit(it.0.to_vec().into(), it.1))
+            }
+            None => _ = self.iter().all(|it| visit(it.0.into(), it.1)),
+        }
+    }
+
     /// Visits about `count` members from a cursor on, and returns the next cursor, or 0 at the end.
     /// Every member that exists throughout a scan is visited; a small set is visited all at once.
     /// Where a call stops depends on the history of the set.
-    pub fn scan(self, cursor: u64, count: usize, visit: impl FnMut(Scored<'a>)) -> u64 {
+    pub fn scan(self, cursor: u64, count: usize, mut visit: impl FnMut(Scored<'a>)) -> u64 {
         match self.0 {
             EncodingRef::Small(small) => {
                 small.iter().for_each(visit);
                 0
             }
-            EncodingRef::Large(large) => large.index().scan(cursor, count, visit),
+            EncodingRef::Large(Large::Hot(hot)) => hot.index().scan(cursor, count, visit),
+            EncodingRef::Large(Large::Paged(set)) => set
+                .members
+                .scan(cursor, count, |record| visit(paged::scored(record))),
         }
     }
 
@@ -141,8 +180,8 @@ impl<'a> SortedSetRef<'a> {
     /// of the first member that was not visited.
     pub fn scan_exact(self, cursor: u64, count: usize, visit: impl FnMut(Scored<'a>)) -> u64 {
         match self.0 {
-            EncodingRef::Small(_) => self.scan(cursor, count, visit),
-            EncodingRef::Large(large) => large.index().scan_exact(cursor, count, visit),
+            EncodingRef::Large(Large::Hot(hot)) => hot.index().scan_exact(cursor, count, visit),
+            _ => self.scan(cursor, count, visit),
         }
     }
 }
@@ -180,19 +219,30 @@ impl Elements for SortedSetRef<'_> {
     fn visit(&self, from: usize, count: usize, visit: &mut dyn FnMut(&[u8])) {
         let start = from.min(self.len());
         let end = start.saturating_add(count).min(self.len());
-        for (member, score) in self.walk(start..end, false) {
+        self.visit_ranks(start..end, false, |(member, score)| {
             visit(member);
             visit(&score.to_le_bytes());
-        }
+            true
+        });
     }
 }
 
 impl PartialEq for SortedSetRef<'_> {
     fn eq(&self, other: &Self) -> bool {
-        let bits = |(member, score): Scored<'_>| (member.to_vec(), score.to_bits());
-        self.representation() == other.representation()
-            && self.len() == other.len()
-            && self.iter().map(bits).eq(other.iter().map(bits))
+        let is_same = |one: Scored<'_>, other: Scored<'_>| {
+            one.0 == other.0 && one.1.to_bits() == other.1.to_bits()
+        };
+        if self.representation() != other.representation() || self.len() != other.len() {
+            return false;
+        }
+        let (mut members, mut rank) = (other.iter(), 0);
+        self.visit_ranks(0..self.len(), false, |one| {
+            rank += 1;
+            match other.paged() {
+                Some(_) => other.visit_ranks(rank - 1..rank, false, |it| is_same(one, it)),
+                None => members.next().is_some_and(|it| is_same(one, it)),
+            }
+        })
     }
 }
 
@@ -213,7 +263,9 @@ enum Steps<'a> {
     Forward(std::iter::Take<small::SmallIter<'a>>),
     /// Members in ascending order, which are taken from the end.
     Backward(Vec<Scored<'a>>),
-    Large(tree::TreeWalk<'a>),
+    Hot(tree::TreeWalk<'a>),
+    /// The remaining ranks, and whether they are taken from the end.
+    Paged(&'a ScoreTree, Range<usize>, bool),
 }
 
 impl<'a> Iterator for Walk<'a> {
@@ -223,7 +275,9 @@ impl<'a> Iterator for Walk<'a> {
         match &mut self.0 {
             Steps::Forward(steps) => steps.next(),
             Steps::Backward(steps) => steps.pop(),
-            Steps::Large(steps) => steps.next(),
+            Steps::Hot(steps) => steps.next(),
+            Steps::Paged(tree, ranks, false) => Some(tree.at(ranks.next()?)),
+            Steps::Paged(tree, ranks, true) => Some(tree.at(ranks.next_back()?)),
         }
     }
 }

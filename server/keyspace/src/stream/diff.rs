@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use bailiwick_tree::Shared;
+use bailiwick_tree::{PageNeeds, Shared};
 
 use super::bytes::{SliceReader, put_id, put_signed, put_string};
 use super::group::{Consumer, Group, NOBODY, Pending};
@@ -122,6 +122,29 @@ impl Patchable for Stream {
         false
     }
 
+    fn need_diff(&self, old: &Self, at: &DiffProgress, bytes: usize, needs: &mut PageNeeds) {
+        if at.walk > NEW_NODES {
+            return;
+        }
+        let (old, new) = (&old.body.log, &self.body.log);
+        let mut gaps = at.gaps_left(|| new.gaps(old, at.walk == OLD_NODES));
+        if at.walk == OLD_NODES {
+            gaps.extend(new.gaps(old, false));
+        }
+        patch::need_ranges(
+            &old.links,
+            &mut gaps.iter().map(|it| it.old.clone()),
+            bytes,
+            needs,
+        );
+        patch::need_ranges(
+            &new.links,
+            &mut gaps.iter().map(|it| it.new.clone()),
+            bytes,
+            needs,
+        );
+    }
+
     fn is_valid(step: PatchStep<'_>) -> bool {
         StreamChange::of(step).is_some()
     }
@@ -170,20 +193,21 @@ impl Patchable for Stream {
 impl Stream {
     fn diff_nodes(&self, old: &Self, at: &mut DiffProgress, out: &mut PatchWriter) {
         let (walk, log, mut value) = (at.walk, &self.body.log, Vec::new());
-        let is_done = log.compare(&old.body.log, at, out, |old, new, out| {
-            match (walk, old, new) {
+        let is_done = log.compare(
+            &old.body.log,
+            walk == OLD_NODES,
+            at,
+            out,
+            |old, new, out| match (walk, old, new) {
                 (OLD_NODES, Some(node), None) => out.step(REMOVE, 0, b"", &node.first.to_bytes()),
-                (NEW_NODES, _, Some(node)) if old == new => {
-                    out.charge(node.heap_bytes() / COMPARED_PER_BYTE)
-                }
-                (NEW_NODES, _, Some(node)) => {
+                (NEW_NODES, _, Some(node)) if old != new => {
                     value.clear();
                     node.put(&mut value);
                     out.step(PUT, 0, b"", &value);
                 }
-                _ => {}
-            }
-        });
+                _ => out.charge(new.or(old).map_or(0, StreamNode::used_bytes) / COMPARED_PER_BYTE),
+            },
+        );
         if is_done && walk == NEW_NODES {
             let ids = [self.last_id(), self.max_deleted_id()].map(StreamId::to_bytes);
             out.step(HEAD, self.entries_added(), b"", ids.as_flattened());

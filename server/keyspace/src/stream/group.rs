@@ -367,6 +367,11 @@ impl Group {
         found
     }
 
+    /// Returns the entries that [`Group::idle`] looks up, in its order.
+    pub fn longest_idle_ids(&self) -> impl Iterator<Item = StreamId> {
+        self.by_time.skip(0).map(|((_, id), ())| id)
+    }
+
     /// Indexes the pending entries from `start` on again, because their IDs may be reused.
     pub(super) fn reindex_from(&mut self, start: StreamId) {
         for (id, pending) in self.pending.range(start) {

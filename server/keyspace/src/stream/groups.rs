@@ -91,7 +91,7 @@ impl Stream {
                 last_id: body.last_id,
                 entries_added: body.entries_added,
             };
-            group.released = body.log.has_held().then(Vec::new);
+            group.released = (!body.log.held.is_empty()).then(Vec::new);
             let result = change(group, &entries);
             for id in group.released.take().unwrap_or_default() {
                 body.log.unhold(id);

@@ -5,34 +5,33 @@
 
 use std::cmp::Ordering;
 use std::mem::size_of;
+use std::ops::Range;
 
-use bailiwick_tree::{CountedTree, Item, ItemRef, Shared};
+use bailiwick_tree::{CountedTree, Gap, Item, ItemRef, Shared, Span};
 
+use super::held::HeldRanges;
 use super::id::StreamId;
 use super::node::{Pairs, StreamEntry, StreamNode};
 use crate::defrag::Mover;
 use crate::layout::Thresholds;
 use crate::patch::{self, DiffCursor, DiffProgress, PatchWriter};
 
-/// The mark of a node that is not held.
-const UNMARKED: u32 = u32::MAX;
+/// A change that looks into many pages holds about this much of them.
+const LENT_MAX_BYTES: usize = 1 << 20;
 
 /// A node with its first ID and its length, so that a search does not access the node's memory.
 #[derive(Clone)]
-struct NodeLink {
+pub(super) struct NodeLink {
     first: StreamId,
     live: u32,
-    /// The mark of the log if each of the node's entries is known to be pending in a group.
-    mark: u32,
-    node: Shared<StreamNode>,
+    pub(super) node: Shared<StreamNode>,
 }
 
 impl NodeLink {
-    fn new(node: StreamNode) -> Self {
+    pub(super) fn new(node: StreamNode) -> Self {
         Self {
             first: node.first,
             live: node.live,
-            mark: UNMARKED,
             node: Shared::new(node),
         }
     }
@@ -66,6 +65,37 @@ impl Item for NodeLink {
     }
 }
 
+/// The entries from `start` to `end`, both included.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EntryRange {
+    /// The lowest ID.
+    pub start: StreamId,
+    /// The highest ID.
+    pub end: StreamId,
+    /// True if the latest entry comes first.
+    pub is_reversed: bool,
+}
+
+impl EntryRange {
+    /// All entries in order.
+    pub const ALL: Self = Self::starting_at(StreamId::MIN);
+    /// All entries, the latest first.
+    pub const ALL_REVERSED: Self = Self {
+        is_reversed: true,
+        ..Self::ALL
+    };
+
+    /// Returns the entries from `start` on.
+    #[must_use]
+    pub const fn starting_at(start: StreamId) -> Self {
+        Self {
+            start,
+            end: StreamId::MAX,
+            is_reversed: false,
+        }
+    }
+}
+
 /// Selects the entries removed by XADD and XTRIM.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trim {
@@ -76,6 +106,28 @@ pub struct Trim {
     /// Maximum number of entries to remove, beyond which no further node is started; 0 for no
     /// limit.
     pub limit: u64,
+}
+
+impl Trim {
+    /// Returns how many of `len` entries may still go after `removed` others, whatever their IDs.
+    pub(super) fn room(self, len: usize, removed: u64) -> usize {
+        let surplus = match self.kept {
+            Kept::Latest(kept) => (len as u64).saturating_sub(kept),
+            Kept::From(_) => len as u64,
+        };
+        match self.limit {
+            0 => surplus as usize,
+            limit => surplus.min(limit - removed) as usize,
+        }
+    }
+
+    /// Returns the ID from which on entries stay, or the highest if they are chosen by number.
+    pub(super) fn first_kept(self) -> StreamId {
+        match self.kept {
+            Kept::Latest(_) => StreamId::MAX,
+            Kept::From(id) => id,
+        }
+    }
 }
 
 /// The entries that a trim keeps.
@@ -94,11 +146,8 @@ pub enum Kept {
 /// reaches it.
 #[derive(Clone, Default)]
 pub(super) struct Log {
-    links: CountedTree<NodeLink>,
-    /// Raising it voids all marks. No node is held once it has reached [`UNMARKED`].
-    mark: u32,
-    /// False if no node is marked as held.
-    has_held: bool,
+    pub(super) links: CountedTree<NodeLink>,
+    pub(super) held: HeldRanges,
 }
 
 impl Log {
@@ -119,7 +168,7 @@ impl Log {
 
     /// Returns the heap memory used in bytes. Constant time.
     pub(super) fn heap_bytes(&self) -> usize {
-        self.links.heap_bytes()
+        self.links.heap_bytes() + self.held.heap_bytes()
     }
 
     /// Adds an entry, whose ID must be higher than all others.
@@ -127,6 +176,10 @@ impl Log {
         let bytes = pairs.iter().map(|(name, value)| name.len() + value.len());
         let bytes: usize = bytes.sum();
         self.forget_deleted(id);
+        if !self.held.is_empty() {
+            // After XSETID, the ID may be lower than earlier ones.
+            self.held.remove(id..StreamId::MAX);
+        }
         if let Some(link) = self.links.last() {
             let last = self.links.len() - 1;
             if link.node.has_room(bytes, thresholds) {
@@ -176,6 +229,7 @@ impl Log {
         {
             return None;
         }
+        self.unhold_all();
         if replaces {
             self.links.edit(at, |link| *link = NodeLink::new(node));
         } else {
@@ -192,15 +246,41 @@ impl Log {
         true
     }
 
-    /// Continues a [`patch::merge`] of the nodes that two versions do not share.
+    /// Returns the nodes of the old or the new version that the two do not share. Of the other one, the
+    /// gaps have only what may match them, so that a long run of it is not read in vain.
+    pub(super) fn gaps(&self, old: &Self, is_for_old: bool) -> Vec<Gap> {
+        let mut gaps = self.links.gaps(&old.links);
+        gaps.retain_mut(|gap| {
+            let (log, nodes, other, others) = match is_for_old {
+                true => (old, &gap.old, self, &mut gap.new),
+                false => (self, &gap.new, old, &mut gap.old),
+            };
+            // Gaps do not divide pages, so this reads none.
+            let near = |at: usize| {
+                other.nodes_near(
+                    log.node_id(at.min(log.node_count() - 1))
+                        .expect("it exists"),
+                )
+            };
+            if !nodes.is_empty() {
+                *others =
+                    others.start.max(near(nodes.start).start)..others.end.min(near(nodes.end).end);
+            }
+            !nodes.is_empty()
+        });
+        gaps
+    }
+
+    /// Continues a [`patch::merge`] of the nodes in [`Log::gaps`].
     pub(super) fn compare(
         &self,
         old: &Self,
+        is_for_old: bool,
         at: &mut DiffProgress,
         out: &mut PatchWriter,
         mut compare: impl FnMut(Option<&StreamNode>, Option<&StreamNode>, &mut PatchWriter),
     ) -> bool {
-        let gaps = || self.links.gaps(&old.links);
+        let gaps = || self.gaps(old, is_for_old);
         patch::each_gap(at, gaps, |gap, old_at, new_at| {
             let cursors = (
                 NodeCursor(old, &mut old_at.leaf, gap.old.end),
@@ -212,6 +292,7 @@ impl Log {
 
     /// Removes an entry; false if it does not exist.
     pub(super) fn remove(&mut self, id: StreamId) -> bool {
+        self.limit_loans();
         let Some((at, link)) = self.find(id).filter(|(_, link)| link.node.has(id)) else {
             return false;
         };
@@ -266,7 +347,16 @@ impl Log {
         };
         match kept {
             Kept::Latest(kept) => node_of(allowed.min(self.len() as u64 - kept - 1)),
-            Kept::From(id) => self.find(id).map_or(0, |(at, _)| at.min(node_of(allowed))),
+            Kept::From(id) => {
+                // Only the nearer bound is looked up, since the other may be in another page.
+                let ranks = self.span_of(id).map_or(0..0, |it| it.ranks());
+                let by_id = || self.find(id).map_or(0, |(at, _)| at);
+                match () {
+                    () if allowed >= ranks.end as u64 => by_id(),
+                    () if allowed < ranks.start as u64 => node_of(allowed),
+                    () => by_id().min(node_of(allowed)),
+                }
+            }
         }
     }
 
@@ -312,53 +402,54 @@ impl Log {
 
     /// Marks a node as held: each of its entries is pending in a group. The mark only saves work.
     pub(super) fn hold(&mut self, at: usize) {
-        let mark = self.mark;
-        self.links.edit(at, |link| link.mark = mark);
-        self.has_held = true;
+        let (ids, live) = (self.ids_of(at..at + 1), self.node(at).live);
+        self.held.add(ids, live);
     }
 
-    /// Whether a node may be marked as held.
-    pub(super) fn has_held(&self) -> bool {
-        self.has_held
-    }
-
-    /// Removes the mark of the node that an ID belongs to.
+    /// Removes the mark of the node or page that an ID belongs to.
     pub(super) fn unhold(&mut self, id: StreamId) {
-        if let Some((at, link)) = self.find(id)
-            && self.is_held(link)
-        {
-            self.links.edit(at, |link| link.mark = UNMARKED);
+        if self.held.contains(id) {
+            let ids = self.ids_of(self.nodes_near(id));
+            self.held.remove(ids);
         }
     }
 
     /// Removes all marks.
     pub(super) fn unhold_all(&mut self) {
-        if std::mem::take(&mut self.has_held) {
-            self.mark = self.mark.saturating_add(1);
+        self.held = HeldRanges::default();
+    }
+
+    /// Returns the node behind those from `at` on that are held, have at most `max_live` entries, and
+    /// end before `bound`. They are not read. The last node is never passed.
+    pub(super) fn pass_held(&self, at: usize, max_live: usize, bound: StreamId) -> usize {
+        let behind = self.node_id(at).and_then(|first| {
+            Some(self.held.pass(first, max_live).min(bound)).filter(|id| *id > first)
+        });
+        behind.and_then(|id| self.find(id)).map_or(at, |it| it.0)
+    }
+
+    /// Releases the pages that lookups have read, if they are many.
+    pub(super) fn limit_loans(&mut self) {
+        if self.links.lent_bytes() > LENT_MAX_BYTES {
+            self.links.end_loans();
         }
     }
 
-    /// Returns the number of held nodes from `at` on that `may_pass` accepts, without reading
-    /// them. It gets the number of a node's entries, and an ID that is higher than theirs.
-    pub(super) fn held_from(&self, at: usize, may_pass: impl Fn(usize, StreamId) -> bool) -> usize {
-        let mut links = self.links_from(at);
-        let Some(mut link) = links.next() else {
-            return 0;
-        };
-        let passed = links.take_while(|&next| {
-            let before = std::mem::replace(&mut link, next);
-            self.is_held(before) && may_pass(before.live as usize, next.first)
-        });
-        passed.count()
-    }
-
-    fn is_held(&self, link: &NodeLink) -> bool {
-        link.mark == self.mark && link.mark != UNMARKED && link.live > 0
-    }
-
-    /// Whether the entry exists.
+    /// Whether the entry exists. Takes no loan.
     pub(super) fn has(&self, id: StreamId) -> bool {
+        if self.links.is_paged() {
+            return self.visit_entry(id, &mut |_| {});
+        }
         self.find(id).is_some_and(|(_, link)| link.node.has(id))
+    }
+
+    /// Returns the number of entries up to an ID.
+    pub(super) fn len_up_to(&self, id: StreamId, is_included: bool) -> usize {
+        self.find(id).map_or(0, |(at, link)| {
+            let entries = link.node.entries();
+            let earlier = entries.take_while(|it| it.id < id || is_included && it.id == id);
+            self.links.count_before(at) + earlier.count()
+        })
     }
 
     /// Returns the ID of the first entry.
@@ -388,27 +479,80 @@ impl Log {
             .take_while(move |entry| entry.id <= end)
     }
 
-    /// Returns the entries from `end` back to `start`, both included.
-    pub(super) fn range_back(
+    /// Calls `visit` with entries until it returns false. Holds one page at a time.
+    pub(super) fn visit_entries(
         &self,
-        start: StreamId,
-        end: StreamId,
-    ) -> impl Iterator<Item = StreamEntry<'_>> {
-        let to = self.find(end).map_or(0, |(at, _)| at + 1);
-        let nodes = self.links.range(0..to).rev().map(ItemRef::lend);
-        nodes
-            .flat_map(|link| {
-                // Entries can only be read forwards, but a node has few.
-                let entries: Vec<_> = link.node.entries().collect();
-                entries.into_iter().rev()
-            })
-            .skip_while(move |entry| entry.id > end)
-            .take_while(move |entry| entry.id >= start)
+        range: EntryRange,
+        mut visit: impl FnMut(StreamEntry<'_>) -> bool,
+    ) {
+        let EntryRange {
+            start,
+            end,
+            is_reversed,
+        } = range;
+        self.links
+            .visit(self.nodes_with(range), is_reversed, &mut |_, link| {
+                if link.node.last < start || link.first > end {
+                    return true;
+                }
+                let entries = link.node.entries().skip_while(|it| it.id < start);
+                let mut entries = entries.take_while(|it| it.id <= end);
+                match is_reversed {
+                    // Entries can only be read forwards, but a node has few.
+                    true => Vec::from_iter(entries).into_iter().rev().all(&mut visit),
+                    false => entries.all(&mut visit),
+                }
+            });
     }
 
-    /// Returns the first IDs of all nodes.
-    pub(super) fn node_ids(&self) -> impl Iterator<Item = StreamId> {
-        self.links_from(0).map(|link| link.first)
+    /// Calls `visit` with an entry; false if it does not exist.
+    pub(super) fn visit_entry(&self, id: StreamId, visit: &mut dyn FnMut(StreamEntry<'_>)) -> bool {
+        !self
+            .links
+            .visit(self.nodes_near(id), false, &mut |_, link| {
+                if (link.first..=link.node.last).contains(&id)
+                    && let Some(entry) = link.node.entries().find(|it| it.id == id)
+                {
+                    visit(entry);
+                    return false;
+                }
+                true
+            })
+    }
+
+    /// Returns nodes that have all entries of a range. Reads no page.
+    pub(super) fn nodes_with(&self, range: EntryRange) -> Range<usize> {
+        self.nodes_near(range.start).start..self.nodes_near(range.end).end
+    }
+
+    /// Returns the span that an ID belongs to, or else the first.
+    pub(super) fn span_of(&self, id: StreamId) -> Option<Span<'_, NodeLink>> {
+        self.links.span_of_key(|first| *first <= id)
+    }
+
+    /// Returns the first ID of a node. Reads no page for the first node in it.
+    pub(super) fn node_id(&self, at: usize) -> Option<StreamId> {
+        match self.links.span_at(at)? {
+            span if span.indexes().start == at => Some(*span.key),
+            _ => self.links.get(at).map(|link| link.first),
+        }
+    }
+
+    /// Returns the node that an ID belongs to, or else the first. In a page, it may be any.
+    fn nodes_near(&self, id: StreamId) -> Range<usize> {
+        if self.links.is_paged()
+            && let Some(span) = self.span_of(id).filter(|it| it.page.is_some())
+        {
+            return span.indexes();
+        }
+        let at = self.find(id).map_or(0, |(at, _)| at);
+        at..self.links.len().min(at + 1)
+    }
+
+    /// Returns the IDs for which [`Log::nodes_near`] finds these nodes.
+    fn ids_of(&self, nodes: Range<usize>) -> Range<StreamId> {
+        let start = self.node_id(nodes.start).filter(|_| nodes.start > 0);
+        start.unwrap_or(StreamId::MIN)..self.node_id(nodes.end).unwrap_or(StreamId::MAX)
     }
 
     /// Panics if an invariant of the type does not hold.
@@ -426,7 +570,7 @@ impl Log {
     }
 
     /// Returns the node that an ID belongs to: the last one whose first ID is not higher.
-    fn find(&self, id: StreamId) -> Option<(usize, &NodeLink)> {
+    pub(super) fn find(&self, id: StreamId) -> Option<(usize, &NodeLink)> {
         let link = self.links.search(|first| *first <= id)?;
         (link.first <= id).then(|| (link.spot().index, link.lend()))
     }
@@ -450,7 +594,7 @@ impl Log {
         self.links.edit(at, |link| {
             let node = Shared::make_mut(&mut link.node);
             let result = change(node);
-            (link.live, link.mark) = (node.live, UNMARKED);
+            link.live = node.live;
             result
         })
     }

@@ -13,10 +13,13 @@ mod bytes;
 mod diff;
 mod group;
 mod groups;
+mod held;
 mod id;
 mod id_map;
 mod log;
+mod needs;
 mod node;
+mod pages;
 mod pieces;
 mod producers;
 mod radix;
@@ -27,12 +30,11 @@ mod tests;
 use std::mem::size_of;
 use std::sync::Arc;
 
-use bailiwick_tree::Shared;
+use bailiwick_tree::{Item, Shared};
 
 use super::defrag::Mover;
-use super::elements::{Elements, Restore};
-use super::layout::{Layout, Thresholds};
-use super::packed::Parts;
+use super::elements::Elements;
+use super::layout::Thresholds;
 use super::shift::TimeShift;
 use groups::GroupTotals;
 use id_map::IdMap;
@@ -40,8 +42,9 @@ use log::Log;
 
 pub use group::{Consumer, Group, Pending, Slot};
 pub use id::StreamId;
-pub use log::{Kept, Trim};
+pub use log::{EntryRange, Kept, Trim};
 pub use node::{Pairs, StreamEntry};
+pub use pieces::StreamLoader;
 pub use producers::{ProducerLimits, ProducerRecord, Producers, ProducersHead};
 pub use references::{References, Trimmed};
 
@@ -183,26 +186,33 @@ impl Stream {
         self.body.log.has(id)
     }
 
-    /// Returns the entries from `start` to `end`, both included.
+    /// Returns the number of entries with a higher ID.
+    #[must_use]
+    pub fn len_behind(&self, id: StreamId) -> usize {
+        self.len() - self.body.log.len_up_to(id, true)
+    }
+
+    /// Returns the entries from `start` to `end`, both included. Unlike with [`Entries::visit`], the
+    /// pages that it passes stay in memory.
     pub fn range(&self, start: StreamId, end: StreamId) -> impl Iterator<Item = StreamEntry<'_>> {
         self.body.log.range(start, end)
     }
 
-    /// Returns the entries from `end` back to `start`, both included.
-    pub fn range_back(
-        &self,
-        start: StreamId,
-        end: StreamId,
-    ) -> impl Iterator<Item = StreamEntry<'_>> {
-        self.body.log.range_back(start, end)
+    /// Returns the number of nodes.
+    #[must_use]
+    pub fn node_count(&self) -> usize {
+        self.body.log.node_count()
     }
 
-    /// Returns the number of nodes, and the number of nodes in the radix tree that Redis would use
-    /// for them.
+    /// Returns the number of nodes in the radix tree that Redis would use. Reads all pages.
     #[must_use]
-    pub fn tree_sizes(&self) -> (usize, usize) {
-        let ids = self.body.log.node_ids();
-        (self.body.log.node_count(), radix::node_count(ids))
+    pub fn radix_node_count(&self) -> usize {
+        let (links, mut counter) = (&self.body.log.links, radix::RadixCounter::default());
+        links.visit(0..links.len(), false, &mut |_, link| {
+            counter.add(*link.key());
+            true
+        });
+        counter.finish()
     }
 
     /// Shifts the times of all groups and producers.
@@ -287,7 +297,7 @@ pub struct Entries<'a> {
     entries_added: u64,
 }
 
-impl<'a> Entries<'a> {
+impl Entries<'_> {
     /// Number of entries.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -312,10 +322,9 @@ impl<'a> Entries<'a> {
         self.log.has(id)
     }
 
-    /// Returns the entry with this ID.
-    #[must_use]
-    pub fn get(&self, id: StreamId) -> Option<StreamEntry<'a>> {
-        self.log.range(id, id).next()
+    /// Calls `visit` with an entry; false if it does not exist.
+    pub fn visit_one(&self, id: StreamId, mut visit: impl FnMut(StreamEntry<'_>)) -> bool {
+        self.log.visit_entry(id, &mut visit)
     }
 
     /// Returns the ID of the first entry, or 0-0 if there is none.
@@ -336,9 +345,9 @@ impl<'a> Entries<'a> {
         self.log.last_id().unwrap_or_default()
     }
 
-    /// Returns the entries from `start` on.
-    pub fn from(&self, start: StreamId) -> impl Iterator<Item = StreamEntry<'a>> + use<'a> {
-        self.log.range(start, StreamId::MAX)
+    /// Calls `visit` with entries until it returns false. Holds one page at a time.
+    pub fn visit(&self, range: EntryRange, visit: impl FnMut(StreamEntry<'_>) -> bool) {
+        self.log.visit_entries(range, visit);
     }
 
     /// Whether an entry from `start` on may have been deleted between others, so that entries
@@ -412,24 +421,17 @@ impl Elements for Stream {
     }
 }
 
-impl Restore for Stream {
-    fn restore(representation: u8, parts: &mut Parts<'_>, layout: &Layout) -> Option<Self> {
-        if representation != REPRESENTATION {
-            return None;
-        }
-        Self::from_pieces(parts, &layout.thresholds)
-    }
-}
-
 impl PartialEq for Stream {
     /// Whether both have the same content, history and nodes.
     fn eq(&self, other: &Self) -> bool {
-        let pieces = |stream: &Self| {
+        const STEP: usize = 256;
+        let pieces = |stream: &Self, from| {
             let mut pieces = Vec::new();
-            stream.write_pieces(0, usize::MAX, &mut |piece| pieces.push(piece.to_vec()));
+            stream.write_pieces(from, STEP, &mut |piece| pieces.push(piece.to_vec()));
             pieces
         };
-        pieces(self) == pieces(other)
+        let mut starts = (0..self.piece_count().max(other.piece_count())).step_by(STEP);
+        starts.all(|from| pieces(self, from) == pieces(other, from))
     }
 }
 

@@ -187,6 +187,11 @@ impl StreamNode {
         }
     }
 
+    /// Encoded size of the names and the entries.
+    pub(super) fn used_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
     /// Encoded size of the entries.
     pub(super) fn entry_bytes(&self) -> usize {
         self.bytes.len() - self.names_end as usize
@@ -229,7 +234,15 @@ impl StreamNode {
 
     /// Decodes a node from all of `piece`; `None` unless [`StreamNode::put`] could have written it.
     pub(super) fn take(piece: &[u8], thresholds: &Thresholds) -> Option<Self> {
-        let mut reader = SliceReader::new(piece);
+        let node = Self::take_unchecked(&mut SliceReader::new(piece), None)?;
+        node.is_sound(max_entries(thresholds)).then_some(node)
+    }
+
+    /// Decodes a node without looking at its entries. Without `used_bytes`, it has all the rest.
+    pub(super) fn take_unchecked(
+        reader: &mut SliceReader<'_>,
+        used_bytes: Option<usize>,
+    ) -> Option<Self> {
         let (first, last) = (reader.id()?, reader.id()?);
         let mut number = || u32::try_from(reader.number()?).ok();
         let (live, deleted, names, names_end) = (number()?, number()?, number()?, number()?);
@@ -241,9 +254,11 @@ impl StreamNode {
             listpack_bytes: reader.size()?,
             names,
             names_end,
-            bytes: reader.rest.to_vec(),
+            bytes: reader
+                .take(used_bytes.unwrap_or(reader.rest.len()))?
+                .to_vec(),
         };
-        node.is_sound(max_entries(thresholds)).then_some(node)
+        (names_end as usize <= node.bytes.len()).then_some(node)
     }
 
     /// Whether the bytes match the numbers.

@@ -19,13 +19,16 @@
 //! unowned entries, whose consumer is the position behind the last one.
 
 use std::collections::HashMap;
+use std::io;
+use std::sync::Arc;
+
+use bailiwick_tree::PageStore;
 
 use super::bytes::{SliceReader, put_id, put_number, put_signed, put_string};
 use super::group::{Group, NOBODY, Pending, Slot};
 use super::node::StreamNode;
-use super::{Parts, ProducerRecord, Producers, ProducersHead, Stream, StreamId};
-use crate::TimeShift;
-use crate::layout::Thresholds;
+use super::{ProducerRecord, Producers, ProducersHead, REPRESENTATION, Stream, StreamId};
+use crate::{Elements, Layout, Loader, Paged, Parts, Restore, Thresholds, TimeShift};
 
 /// Number of pending entries in a piece.
 const DELIVERIES: usize = 256;
@@ -53,12 +56,13 @@ impl Stream {
         if numbers.start == 0 && numbers.next().is_some() {
             write(&mut |out| self.put_head(out));
         }
-        while (1..=nodes).contains(&numbers.start)
-            && let Some(number) = numbers.next()
-        {
-            write(&mut |out| self.body.log.node(number - 1).put(out));
-        }
+        let indexes = numbers.start.saturating_sub(1)..numbers.end.saturating_sub(1);
+        self.body.log.links.visit(indexes, false, &mut |_, link| {
+            write(&mut |out| link.node.put(out));
+            true
+        });
         let mut first = 1 + nodes;
+        numbers.start = numbers.start.max(first);
         for (name, group) in self.groups() {
             if numbers.is_empty() {
                 return;
@@ -104,25 +108,92 @@ impl Stream {
             put_number(out, producers.records.len() as u64);
         }
     }
+}
 
-    /// Restores a stream from its pieces; `None` if they are invalid.
-    pub(super) fn from_pieces(pieces: &mut Parts<'_>, thresholds: &Thresholds) -> Option<Self> {
-        let mut stream = Self::default();
-        let mut head = SliceReader::new(pieces.next()?);
-        stream.body.last_id = head.id()?;
-        stream.body.max_deleted_id = head.id()?;
-        stream.body.entries_added = head.number()?;
-        let (nodes, groups) = (head.number()?, head.number()?);
-        let mut before = None;
-        for _ in 0..nodes {
-            let node = StreamNode::take(pieces.next()?, thresholds)?;
-            if before >= Some(node.first) {
-                return None;
+/// Restores a stream from its pieces.
+pub struct StreamLoader {
+    stream: Stream,
+    thresholds: Thresholds,
+    /// The number of nodes; `None` before the head.
+    nodes: Option<usize>,
+    /// The part of the head about groups and producers.
+    head_rest: Vec<u8>,
+    /// The pieces behind the nodes. They are smaller than what they become, which stays in memory.
+    tail: Vec<u8>,
+}
+
+impl Loader for StreamLoader {
+    type Value = Stream;
+
+    fn new(representation: u8, layout: &Layout) -> Option<Self> {
+        (representation == REPRESENTATION).then(|| Self {
+            stream: Stream::default(),
+            thresholds: layout.thresholds,
+            nodes: None,
+            head_rest: Vec::new(),
+            tail: Vec::new(),
+        })
+    }
+
+    fn add(&mut self, parts: &mut Parts<'_>) -> Option<()> {
+        for piece in parts.by_ref() {
+            match self.has_all_nodes() {
+                true => put_string(&mut self.tail, piece),
+                false => self.add_head_or_node(piece)?,
             }
-            before = Some(node.last);
-            stream.body.log.push(node);
         }
-        for _ in 0..groups {
+        parts.is_done().then_some(())
+    }
+
+    fn heap_bytes(&self) -> usize {
+        self.stream.heap_bytes() + self.tail.capacity()
+    }
+
+    fn spill(&mut self, store: &Arc<dyn PageStore>) -> io::Result<()> {
+        self.stream.spill_all(store)
+    }
+
+    fn finish(mut self) -> Option<Stream> {
+        let tail = std::mem::take(&mut self.tail);
+        let mut pieces = Parts::new(&tail);
+        self.finish_with(&mut pieces).filter(|_| pieces.is_done())
+    }
+}
+
+impl Restore for Stream {
+    fn restore(representation: u8, parts: &mut Parts<'_>, layout: &Layout) -> Option<Self> {
+        StreamLoader::new(representation, layout)?.finish_with(parts)
+    }
+}
+
+impl StreamLoader {
+    fn has_all_nodes(&self) -> bool {
+        self.nodes == Some(self.stream.node_count())
+    }
+
+    fn add_head_or_node(&mut self, piece: &[u8]) -> Option<()> {
+        let body = &mut *self.stream.body;
+        if self.nodes.is_some() {
+            let node = StreamNode::take(piece, &self.thresholds)?;
+            let before = body.log.links.last().map(|link| link.node.last);
+            return (before < Some(node.first)).then(|| body.log.push(node));
+        }
+        let mut head = SliceReader::new(piece);
+        body.last_id = head.id()?;
+        body.max_deleted_id = head.id()?;
+        body.entries_added = head.number()?;
+        self.nodes = Some(head.size()?);
+        self.head_rest = head.rest.to_vec();
+        Some(())
+    }
+
+    /// Takes the missing pieces; `None` if they are invalid.
+    fn finish_with(mut self, pieces: &mut Parts<'_>) -> Option<Stream> {
+        while !self.has_all_nodes() {
+            self.add_head_or_node(pieces.next()?)?;
+        }
+        let (mut stream, mut head) = (self.stream, SliceReader::new(&self.head_rest));
+        for _ in 0..head.number()? {
             let (name, group) = take_group(pieces)?;
             if !stream.add_group(name, group) {
                 return None;

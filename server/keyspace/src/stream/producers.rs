@@ -164,10 +164,16 @@ impl Producers {
     /// Returns the entry that a message became, if that is still remembered.
     #[must_use]
     pub fn find(&self, producer: &[u8], message: &[u8], now_ms: i64) -> Option<StreamId> {
+        let record = self.record(producer, message)?;
+        (!self.head.limits.has_expired(record.since_ms, now_ms)).then_some(record.id)
+    }
+
+    /// Returns the record of a message, even if it has expired.
+    #[must_use]
+    pub fn record(&self, producer: &[u8], message: &[u8]) -> Option<Arc<ProducerRecord>> {
         let digest = digest_of(producer, message);
         let id = self.by_message.get(digest)?;
-        let record = self.records.get(ProducerKey { id, digest })?;
-        (!self.head.limits.has_expired(record.since_ms, now_ms)).then_some(id)
+        self.records.get(ProducerKey { id, digest })
     }
 
     /// Like [`Self::add`], for a [new](ProducerRecord::new) record in a group with this clock.

@@ -6,34 +6,26 @@
 
 use super::id::{ID_BYTES, StreamId};
 
-/// Returns the number of nodes in the tree over these keys, which must be ascending.
-pub(super) fn node_count(keys: impl Iterator<Item = StreamId>) -> usize {
-    let mut path = Path::default();
-    let mut before: Option<[u8; ID_BYTES]> = None;
-    for key in keys.map(StreamId::to_bytes) {
-        if let Some(before) = before {
-            path.part(common_prefix(&before, &key));
-        }
-        // The end of the key.
-        path.count += 1;
-        before = Some(key);
-    }
-    match before {
-        // Only the root exists.
-        None => 1,
-        Some(_) => path.finish(),
-    }
-}
-
-/// The path to the last key.
+/// Counts the nodes of the tree, and keeps only the path to the last key.
 #[derive(Default)]
-struct Path {
-    /// Depths at which it branches off from other keys, in ascending order.
+pub(super) struct RadixCounter {
+    last: Option<[u8; ID_BYTES]>,
+    /// Depths at which the path branches off from other keys, in ascending order.
     partings: Vec<usize>,
     count: usize,
 }
 
-impl Path {
+impl RadixCounter {
+    /// Adds a key, which must be the highest.
+    pub(super) fn add(&mut self, id: StreamId) {
+        let key = id.to_bytes();
+        if let Some(before) = self.last.replace(key) {
+            self.part(common_prefix(&before, &key));
+        }
+        // The end of the key.
+        self.count += 1;
+    }
+
     /// Adds a branch at this depth, where the next key differs from the last one.
     fn part(&mut self, depth: usize) {
         let below = self.leave(|parting| parting > depth);
@@ -44,7 +36,8 @@ impl Path {
         self.count += stretch(below - depth - 1);
     }
 
-    fn finish(mut self) -> usize {
+    /// Returns the number of nodes. Without keys, that is the root.
+    pub(super) fn finish(mut self) -> usize {
         let top = self.leave(|_| true);
         self.count + stretch(top)
     }
@@ -75,7 +68,11 @@ mod tests {
     use super::*;
 
     fn count(ids: &[(u64, u64)]) -> usize {
-        node_count(ids.iter().map(|&(ms, seq)| StreamId { ms, seq }))
+        let mut counter = RadixCounter::default();
+        for &(ms, seq) in ids {
+            counter.add(StreamId { ms, seq });
+        }
+        counter.finish()
     }
 
     #[test]

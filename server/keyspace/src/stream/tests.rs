@@ -1,13 +1,16 @@
 //! Tests that compare streams with a simple model, and encode them as pieces.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
 
+use bailiwick_tree::{MemoryStore, PagedTree};
 use proptest::prelude::*;
 
 use super::node::StreamNode;
 use super::*;
 use crate::codec::Reader;
 use crate::patch::{DiffProgress, PatchStep, PatchWriter, Patchable};
+use crate::{Layout, Loader, Paged, Parts, Restore};
 
 type Fields = Vec<(Vec<u8>, Vec<u8>)>;
 type Model = BTreeMap<StreamId, Fields>;
@@ -96,6 +99,37 @@ fn a_stream_is_restored_from_its_pieces_in_any_steps() {
         restored(&pieces(&Stream::default(), 1)),
         Some(Stream::default())
     );
+}
+
+#[test]
+fn a_stream_spills_while_it_is_loaded_and_is_restored_from_its_frame() {
+    let (stream, layout, store) = (rich(), Layout::new(7), MemoryStore::new(1));
+    let mut loader = StreamLoader::new(REPRESENTATION, &layout).unwrap();
+    for piece in pieces(&stream, 1) {
+        let mut chunk = Vec::new();
+        bytes::put_string(&mut chunk, &piece);
+        loader.add(&mut Parts::new(&chunk)).unwrap();
+        loader.spill(&store.handle()).unwrap();
+    }
+    let (loaded, mut frame, mut done) = (loader.finish().unwrap(), Vec::new(), 0);
+    loaded.visit_frame(&mut |part| bytes::put_string(&mut frame, part));
+    let mut again = Stream::from_frame(&mut Parts::new(&frame), &layout).unwrap();
+    while let Some(run) = loaded.body.log.links.next_run(&mut done, &*store).unwrap() {
+        again
+            .body
+            .log
+            .links
+            .push_run(&run, &store.handle())
+            .unwrap();
+    }
+    assert_eq!(store.reads.load(Relaxed), 0);
+    assert_eq!(again, stream);
+    again
+        .entries()
+        .visit(EntryRange::ALL, |entry| again.has(entry.id));
+    assert!((1..5000).contains(&store.peak_loaded_bytes.load(Relaxed)));
+    patches_between(&Stream::default(), &again);
+    patches_between(&again, &deep());
 }
 
 #[test]
@@ -188,7 +222,7 @@ fn whole_nodes_are_removed_where_redis_would() {
         whole_nodes: true,
         limit,
     };
-    assert_eq!(stream.tree_sizes().0, 10);
+    assert_eq!(stream.node_count(), 10);
     assert_eq!(stream.trim(trim(Kept::Latest(950), 0)), 0);
     assert_eq!(stream.trim(trim(Kept::Latest(850), 0)), 100);
     assert_eq!(stream.trim(trim(Kept::Latest(0), 250)), 200);
@@ -208,6 +242,26 @@ fn deep() -> Stream {
     }
     stream.set_last_id(id(700, 1), None, None);
     stream
+}
+
+#[test]
+fn a_trim_leaves_the_same_empty_nodes_with_and_without_pages() {
+    let (hot, mut cold) = (deep(), deep());
+    cold.spill_all(&MemoryStore::new(100).handle()).unwrap();
+    for at in (0..4).chain(300..306) {
+        for kept in [Kept::Latest(at), Kept::From(id(at, at % 3))] {
+            for limit in [0, 99, 100, 101] {
+                let trim = Trim {
+                    kept,
+                    whole_nodes: false,
+                    limit,
+                };
+                let [ours, theirs] = [hot.clone(), cold.clone()]
+                    .map(|mut it| (it.trim_with(trim, References::Delete).count, it));
+                assert_eq!(ours, theirs, "{trim:?}");
+            }
+        }
+    }
 }
 
 #[test]
@@ -324,6 +378,7 @@ enum Step {
     Delete(u64),
     Trim(u64, bool, bool, u64),
     Share,
+    Spill,
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -333,6 +388,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (0..600u64, any::<bool>(), any::<bool>(), 0..300u64)
             .prop_map(|(at, latest, whole, limit)| Step::Trim(at, latest, whole, limit)),
         1 => Just(Step::Share),
+        1 => Just(Step::Spill),
     ]
 }
 
@@ -362,6 +418,7 @@ proptest! {
     ) {
         let (mut stream, mut model) = (Stream::default(), Model::new());
         let mut shared: Option<(Stream, Model)> = None;
+        let store = MemoryStore::new(9000).handle();
         for step in steps {
             match step {
                 Step::Append(ms, seq, len) => {
@@ -386,6 +443,7 @@ proptest! {
                     check_trim(&mut stream, &mut model, Trim { kept, whole_nodes, limit });
                 }
                 Step::Share => shared = Some((stream.clone(), model.clone())),
+                Step::Spill => stream.spill_all(&store).unwrap(),
             }
         }
         for (stream, model) in shared.into_iter().chain([(stream, model)]) {
@@ -401,10 +459,15 @@ proptest! {
                 (id(end, 0), id(start, 3)),
             ] {
                 let forwards: Vec<_> = stream.range(start, end).map(copy).collect();
-                let mut back: Vec<_> = stream.range_back(start, end).map(copy).collect();
-                back.reverse();
                 prop_assert_eq!(&forwards, &all(start, end));
-                prop_assert_eq!(&back, &all(start, end));
+                for is_reversed in [false, true] {
+                    let mut visited = Vec::new();
+                    stream.entries().visit(EntryRange { start, end, is_reversed }, |entry| {
+                        visited.insert(if is_reversed { 0 } else { visited.len() }, copy(entry));
+                        true
+                    });
+                    prop_assert_eq!(&visited, &forwards);
+                }
             }
             let ends = (stream.first_id(), stream.top_id());
             let edge = |id: Option<&StreamId>| id.copied().unwrap_or_default();

@@ -3,16 +3,17 @@
 use std::borrow::Cow;
 
 use super::Table;
-use crate::{ColdKeys, ColdValue, Entry, KeyHash, SEGMENT_MAX_ENTRIES, Segment};
+use crate::{ColdKeys, ColdValue, Entry, KeyHash, Object, SEGMENT_MAX_ENTRIES, Segment};
 
 /// A deeper segment in a checkpoint is taken for damage: it would need billions of keys.
 const MAX_DEPTH: u8 = 28;
 
 impl Table {
-    /// The number of keys whose values are only on disk, and the size of those.
+    /// The number of keys whose values are only on disk, and the size of those and of all pages.
+    /// The latter may be out of date.
     #[must_use]
     pub fn cold_totals(&self) -> (usize, u64) {
-        (self.cold_len, self.cold_bytes)
+        (self.cold_len, self.cold_bytes + self.page_bytes)
     }
 
     /// Like [`Table::get`], but leaves no stub behind.
@@ -69,6 +70,32 @@ impl Table {
             if keeps_copy {
                 self.change_segment(hash, |it| it.note_warm(hash, entry, value));
             }
+        }
+    }
+
+    pub(crate) fn resident(&self, key: &[u8]) -> Option<&Entry> {
+        let (segment, hash) = self.locate(key);
+        segment.find(hash, |it| it.key() == key)
+    }
+
+    /// Changes a resident object without a new version or an access.
+    pub(crate) fn move_pages(&mut self, key: &[u8], change: &mut dyn FnMut(&mut Object)) {
+        if self
+            .resident(key)
+            .and_then(Entry::resident_object)
+            .is_none()
+        {
+            return;
+        }
+        let hash = self.hash(key);
+        let index = self.prepare_change(hash, key);
+        if let Some(entry) = Self::unshare(&mut self.segments[index]).get_mut(hash, key) {
+            let before = entry.memory_bytes();
+            entry.edit(entry.version(), &mut |object| {
+                change(object);
+                false
+            });
+            self.heap_bytes = self.heap_bytes - before + entry.memory_bytes();
         }
     }
 

@@ -217,7 +217,7 @@ impl Snapshot {
             for segment in table.into_segments() {
                 segment.prefetch_all();
                 for entry in segment.iter() {
-                    entry.load().map_err(io::Error::other)?;
+                    entry.verify().map_err(io::Error::other)?;
                     let entry = shift.entry(&entry);
                     reduced_streams += u64::from(recipient.has_stream_loss(&entry));
                     let mut written = Ok(());

@@ -7,7 +7,7 @@ mod layer;
 mod stored;
 mod valkey;
 
-use bailiwick_tree::Item;
+use bailiwick_tree::{Item, PageNeeds};
 
 pub use layer::Layer;
 pub use valkey::ValkeyOptions;
@@ -140,6 +140,21 @@ impl Bloom {
         Ok(true)
     }
 
+    /// Adds the pages that looking for an item reads, or adding it.
+    pub fn need_item(&self, item: &[u8], is_added: bool, needs: &mut PageNeeds) {
+        let hashes = self.hashes(item);
+        for (age, FilledLayer { layer, array }) in self.layers.iter().rev().enumerate() {
+            let is_written = is_added && age == 0;
+            let has_all_bits = layer.positions(hashes, self.is_valkey()).all(|(at, mask)| {
+                let is_held = array.need_cell::<1>(at, needs);
+                is_written || (is_held && array.cell::<1>(at)[0] & mask != 0)
+            });
+            if has_all_bits && !is_written {
+                break;
+            }
+        }
+    }
+
     /// Returns the layers, the oldest first.
     #[inline]
     pub fn layers(&self) -> impl ExactSizeIterator<Item = &Layer> {
@@ -195,7 +210,7 @@ impl Bloom {
     fn push(&mut self, layer: Layer, room: &mut Room) -> Result<(), Refusal> {
         require(layer.is_valid(self.is_valkey()) && self.layers.len() < MAX_LAYERS)?;
         let bytes = room.take(self.array_bytes(), layer.bits / 8)?;
-        let array = Pages::zeroed(bytes);
+        let array = Pages::zeroed_beside(bytes, self.layers.iter().next().map(|it| &it.array));
         self.layers.push(FilledLayer { layer, array });
         Ok(())
     }

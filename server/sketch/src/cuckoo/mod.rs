@@ -7,10 +7,13 @@
 mod probe;
 mod stored;
 
+use bailiwick_tree::PageNeeds;
+
 use crate::format::Stored;
-use crate::pages::{PAGE_BYTES, Pages};
+use crate::pages::Pages;
 use crate::room::{Refusal, Room, require};
 use crate::row::Row;
+use crate::slot::PAGE_BYTES;
 use probe::{FREE, Probe};
 
 /// Every look-up visits every table.
@@ -128,6 +131,16 @@ impl Cuckoo {
         self.removals = 0;
     }
 
+    /// Adds the pages with the buckets of an item.
+    pub fn need_item(&self, item: &[u8], needs: &mut PageNeeds) {
+        let probe = Probe::of(item, self.options.bucket_slots);
+        for table in self.tables.iter() {
+            for bucket in probe.buckets(table) {
+                table.need(bucket, needs);
+            }
+        }
+    }
+
     /// Returns the parameters, as they were rounded.
     #[must_use]
     pub fn options(&self) -> CuckooOptions {
@@ -181,7 +194,8 @@ impl Cuckoo {
             Some(last) => last.bytes() as u64 * u64::from(self.options.expansion),
         };
         let bytes = room.take(self.array_bytes(), slots)?;
-        self.tables.push(Pages::zeroed(bytes));
+        let table = Pages::zeroed_beside(bytes, self.tables.iter().next());
+        self.tables.push(table);
         Ok(())
     }
 
@@ -191,7 +205,7 @@ impl Cuckoo {
         let bucket_slots = self.options.bucket_slots;
         let mut is_empty = true;
         for page in 0..tables.at(number).page_count() {
-            let held = tables.at(number).sparse_page(page).to_vec();
+            let held = tables.at(number).sparse_page(page).into_owned();
             *slots_left = slots_left.checked_sub(held.len())?;
             for (slot, fingerprint) in (page * PAGE_BYTES..).zip(held).filter(|it| it.1 != FREE) {
                 *slots_left = slots_left.checked_sub(2 * usize::from(bucket_slots) * number)?;

@@ -44,11 +44,20 @@ impl Probe {
     }
 
     pub(super) fn count(self, table: &Pages) -> usize {
-        let buckets = [self, self.other()].into_iter();
-        let slots = buckets
-            .flat_map(|it| table.slices(it.bucket(table)))
-            .flatten();
-        slots.filter(|&&held| held == self.fingerprint).count()
+        let mut count = 0;
+        for bucket in self.buckets(table) {
+            table.each_slice(bucket, |slots| {
+                count += slots
+                    .iter()
+                    .filter(|held| **held == self.fingerprint)
+                    .count();
+            });
+        }
+        count
+    }
+
+    pub(super) fn buckets(self, table: &Pages) -> [Range<usize>; 2] {
+        [self.bucket(table), self.other().bucket(table)]
     }
 
     /// Takes a free slot, if there is one.
@@ -106,8 +115,6 @@ impl Probe {
     }
 
     fn find_here(self, table: &Pages, content: u8) -> Option<usize> {
-        let bucket = self.bucket(table);
-        let mut slots = table.slices(bucket.clone()).flatten();
-        Some(bucket.start + slots.position(|&held| held == content)?)
+        table.find(self.bucket(table), content)
     }
 }

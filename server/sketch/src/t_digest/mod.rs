@@ -9,6 +9,8 @@ mod stored;
 
 pub use distribution::Distribution;
 
+use bailiwick_tree::PageNeeds;
+
 use crate::pages::Pages;
 use crate::room::{Refusal, Room, require};
 use centroid::Centroid;
@@ -87,6 +89,24 @@ impl TDigest {
     #[must_use]
     pub fn distribution(&self) -> Option<Distribution> {
         Distribution::new(&self.centroids(), self.min, self.max)
+    }
+
+    /// Adds the pages that estimates and unions read.
+    pub fn need_nodes(&self, needs: &mut PageNeeds) {
+        self.nodes
+            .need(0..self.node_count() * Centroid::BYTES, needs);
+    }
+
+    /// Adds the pages that so many calls of [`TDigest::add`] read.
+    pub fn need_additions(&self, count: usize, needs: &mut PageNeeds) {
+        let end = self.node_count() + count;
+        let start = if end < self.capacity() {
+            self.node_count()
+        } else {
+            0
+        };
+        self.nodes
+            .need(start * Centroid::BYTES..end * Centroid::BYTES, needs);
     }
 
     /// Returns the lowest observation.
@@ -193,8 +213,17 @@ impl TDigest {
 
     /// Returns the nodes as a compression would leave them.
     fn centroids(&self) -> Vec<Centroid> {
-        let cells = (0..self.node_count()).map(|index| self.nodes.cell(index));
-        let mut centroids = cells.map(Centroid::decode).collect();
+        let mut centroids = Vec::with_capacity(self.node_count());
+        self.nodes
+            .each_slice(0..self.node_count() * Centroid::BYTES, |slice| {
+                centroids.extend(
+                    slice
+                        .as_chunks()
+                        .0
+                        .iter()
+                        .map(|cell| Centroid::decode(*cell)),
+                );
+            });
         if self.unmerged.count > 0 {
             centroid::merge(
                 &mut centroids,

@@ -9,6 +9,7 @@ use super::{Bucket, HEAP, NAMES, TopK};
 use crate::format::Stored;
 use crate::pages::Pages;
 use crate::room::{Refusal, Room};
+use crate::slot::PAGE_BYTES;
 
 /// Free bytes for each place after a move of the names, which takes time for each place.
 const SPARE_BYTES: usize = 8;
@@ -24,16 +25,20 @@ pub(super) struct Leader {
 
 impl Leader {
     pub(super) const BYTES: usize = 16;
-}
 
-impl TopK {
-    pub(super) fn leader(&self, place: usize) -> Leader {
-        let bits = u128::from_le_bytes(self.arrays[HEAP].cell(place));
-        Leader {
+    fn decode(cell: [u8; Self::BYTES]) -> Self {
+        let bits = u128::from_le_bytes(cell);
+        Self {
             bucket: Bucket::from_bits(bits as u64),
             name_at: (bits >> 64) as u32,
             name_bytes: (bits >> 96) as u32,
         }
+    }
+}
+
+impl TopK {
+    pub(super) fn leader(&self, place: usize) -> Leader {
+        Leader::decode(self.arrays[HEAP].cell(place))
     }
 
     pub(super) fn set_leader(&mut self, place: usize, leader: Leader) {
@@ -51,11 +56,21 @@ impl TopK {
     }
 
     pub(super) fn place_of(&self, item: &[u8], fingerprint: u32) -> Option<usize> {
-        (0..self.k()).rfind(|&place| {
-            let leader = self.leader(place);
+        let is_it = |cell: &[u8; Leader::BYTES]| {
+            let leader = Leader::decode(*cell);
             leader.bucket.fingerprint == fingerprint
                 && leader.name_bytes as usize == item.len() + 1
                 && self.name(leader).as_deref() == Some(item)
+        };
+        let heap = &self.arrays[HEAP];
+        (0..heap.page_count()).rev().find_map(|number| {
+            let found = heap.with_page(number, |page| {
+                page.as_chunks::<{ Leader::BYTES }>()
+                    .0
+                    .iter()
+                    .rposition(is_it)
+            });
+            Some(number * (PAGE_BYTES / Leader::BYTES) + found?)
         })
     }
 
@@ -105,7 +120,8 @@ impl TopK {
         let growth = bytes.saturating_sub(self.arrays[NAMES].bytes());
         room.take(self.array_bytes(), growth as u64)?;
         let old = self.clone();
-        (self.arrays[NAMES], self.names_end) = (Pages::zeroed(bytes), 0);
+        self.arrays[NAMES] = Pages::zeroed_beside(bytes, Some(&old.arrays[HEAP]));
+        self.names_end = 0;
         for (place, leader) in old.leaders().enumerate() {
             if let Some(name) = old.name(leader) {
                 let moved = self.append(leader.bucket, &name);

@@ -9,6 +9,8 @@ mod stored;
 
 use std::cmp::Reverse;
 
+use bailiwick_tree::PageNeeds;
+
 use crate::grid::Grid;
 use crate::murmur::hash32;
 use crate::pages::Pages;
@@ -49,7 +51,7 @@ impl TopK {
             grid,
             decay,
             names_end: 0,
-            arrays: [buckets, heap, Pages::default()],
+            arrays: [buckets, heap, Pages::zeroed(0)],
         })
     }
 
@@ -114,6 +116,19 @@ impl TopK {
         leaders
             .into_iter()
             .map(|it| (self.name(it).unwrap_or_default(), it.bucket.count))
+    }
+
+    /// Adds the pages with the buckets of an item.
+    pub fn need_item(&self, item: &[u8], needs: &mut PageNeeds) {
+        for cell in self.grid.cells(item) {
+            self.arrays[BUCKETS].need_cell::<{ Bucket::BYTES }>(cell, needs);
+        }
+    }
+
+    /// Adds the pages with the listed items.
+    pub fn need_list(&self, needs: &mut PageNeeds) {
+        self.arrays[HEAP].need(0..self.arrays[HEAP].bytes(), needs);
+        self.arrays[NAMES].need(0..self.names_end, needs);
     }
 
     /// Returns the maximum length of the list.

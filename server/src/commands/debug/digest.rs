@@ -16,7 +16,8 @@ use std::fmt;
 
 use sha1::{Digest as _, Sha1};
 
-use bailiwick_keyspace::{Elements, Entry, ObjectRef, Stream, StreamId, ValueRef};
+use bailiwick_keyspace::stream::EntryRange;
+use bailiwick_keyspace::{Elements, Entry, ObjectRef, Stream, ValueRef};
 
 /// Numbers of the types.
 const TYPE_STRING: u32 = 0;
@@ -114,9 +115,10 @@ impl Digest {
                 self.add_pair(field.name, field.value, is_marked);
             }),
             ValueRef::Object(ObjectRef::SortedSet(set)) => {
-                for (member, score) in set.iter() {
+                set.visit_ranks(0..set.len(), false, |(member, score)| {
                     self.add_pair(member, &style.score_text(score), false);
-                }
+                    true
+                });
             }
             ValueRef::Object(ObjectRef::Stream(stream)) => self.mix_entries(stream),
             // Redis's modules add nothing of their content.
@@ -140,13 +142,14 @@ impl Digest {
 
     /// Mixes the ID, the fields and the values of each entry; consumer groups make no difference.
     fn mix_entries(&mut self, stream: &Stream) {
-        for entry in stream.range(StreamId::MIN, StreamId::MAX) {
+        stream.entries().visit(EntryRange::ALL, |entry| {
             self.mix(format!("{}.{}", entry.id.ms, entry.id.seq).as_bytes());
             for (name, value) in entry.pairs() {
                 name.with_bytes(|bytes| self.mix(bytes));
                 value.with_bytes(|bytes| self.mix(bytes));
             }
-        }
+            true
+        });
     }
 
     /// Begins a database that has at least one key.

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bailiwick_control::databases;
 use bailiwick_frame::Encoder;
-use bailiwick_group::group::Group;
+use bailiwick_group::group::{Group, NodeTier};
 use bailiwick_keyspace::{
     AccessClock, Entry, Frozen, Object, ObjectRef, SEGMENT_MAX_ENTRIES, Table, ValueRef,
     parse_canonical_int,
@@ -210,8 +210,15 @@ fn with_key(
     })
 }
 
+fn verify(entry: &Entry) -> Outcome {
+    entry
+        .verify()
+        .map_err(|error| NodeTier::refusal(Some(&error)))
+}
+
 fn object(context: &mut NodeContext<'_>) -> NodeOutcome {
     with_key(context, |entry, now_ms, out| {
+        verify(entry)?;
         let clock = AccessClock::new(Default::default(), now_ms, 1);
         let (address, value) = (entry.key().as_ptr(), entry.value());
         let access = entry.access() & 0xff_ffff;
@@ -302,6 +309,7 @@ fn digest(context: &mut NodeContext<'_>) -> NodeOutcome {
                     if std::mem::take(&mut is_empty) {
                         digest.begin_database(number);
                     }
+                    verify(&entry)?;
                     digest.add_key(&entry, style, now_ms);
                 }
             }
@@ -339,6 +347,7 @@ fn digest_value(context: &mut NodeContext<'_>) -> NodeOutcome {
                 false => keys.find_in(keys.node.core.group().map(|it| &**it), &name)?,
             };
             let entry = found.entry.filter(|it| !it.is_expired(found.now_ms));
+            entry.iter().try_for_each(verify)?;
             out.simple(&Digest::of_value(entry.as_ref(), style, found.now_ms).to_string());
         }
         Ok(())

@@ -107,7 +107,7 @@ impl Report {
         }
         let group = node.core.group().ok_or(CommandError::Loading)?;
         let state = group.glance().ok_or_else(|| group.busy_error())?;
-        let size = (state.keyspace.len(), state.keyspace.memory_bytes());
+        let size = (state.keyspace.len(), state.keyspace.partition_bytes(prefix));
         Ok(Self {
             row: only_row(),
             parent: None,

@@ -31,7 +31,7 @@ pub(in crate::connection) struct Unfetched {
 #[derive(Default)]
 pub(super) struct Fetched {
     values: NeededValues,
-    /// The request of each stub.
+    /// The request of each read.
     requests: Vec<usize>,
     /// True if any of them may add data.
     may_grow: bool,
@@ -56,6 +56,7 @@ impl Connection {
         let (mut fetched, mut database, mut locked) =
             (Fetched::default(), self.session.database, None);
         let mut is_last = !self.session.is_authenticated;
+        let mut queued = self.session.queued.as_ref().filter(|it| !it.is_broken);
         for at in first..request.requests.len() {
             if at > first && (is_last || fetched.values.is_full()) {
                 self.unfetched = Some(Box::new(Unfetched { at, refusal: None }));
@@ -71,40 +72,61 @@ impl Connection {
             if is_last || self.session.user.denies(command, args).is_some() {
                 continue;
             }
-            if command.name == "select" {
-                database = parse_canonical_int(args.arg(1)).map_or(database, |it| it as usize);
-            }
-            let mut look_in = |id| {
-                locked.take_if(|(group, _)| *group != id);
-                let Some(group) = groups.get(&id).filter(|it| it.has_cold_values()) else {
-                    return;
+            // The pages of commands that were queued earlier have been released since.
+            let ended = queued.take_if(|_| matches!(command.name, "exec" | "discard"));
+            let steps = ended
+                .filter(|_| command.name == "exec")
+                .into_iter()
+                .flat_map(|queued| {
+                    let steps = queued.steps.iter();
+                    steps.map(move |it| (it.command, queued.arguments.get(it.request), true))
+                });
+            for (command, args, is_queued) in steps.chain([(command, args, false)]) {
+                if command.name == "select" {
+                    database = parse_canonical_int(args.arg(1)).map_or(database, |it| it as usize);
+                }
+                let mut look_in = |id| {
+                    locked.take_if(|(group, _)| *group != id);
+                    let Some(group) = groups.get(&id).filter(|it| it.has_cold_values()) else {
+                        return;
+                    };
+                    if (group.standing().serves() || self.reads_copy(group, command))
+                        && let (_, Some(state)) =
+                            locked.get_or_insert_with(|| (id, group.state_unless_held()))
+                    {
+                        let add = if is_queued {
+                            NeededValues::add_pages
+                        } else {
+                            NeededValues::add
+                        };
+                        add(
+                            &mut fetched.values,
+                            &state.keyspace,
+                            database,
+                            &command,
+                            args,
+                        );
+                        fetched.may_grow |= command.may_grow();
+                        fetched.requests.resize(fetched.values.reads.len(), at);
+                    }
                 };
-                if (group.standing().serves() || self.reads_copy(group, command))
-                    && let (_, Some(state)) =
-                        locked.get_or_insert_with(|| (id, group.state_unless_held()))
-                {
-                    fetched
-                        .values
-                        .add(&state.keyspace, database, &command, args);
-                    fetched.may_grow |= command.may_grow();
-                    fetched.requests.resize(fetched.values.stubs.len(), at);
+                match routes.as_ref().map(|it| (it, it.of(&command, args))) {
+                    None => look_in(ROOT_GROUP),
+                    Some((_, Route::To(Target::Group(id)))) => look_in(id),
+                    Some((routes, Route::Several)) => {
+                        let keys = command.keys.indexes(args).filter_map(|at| args.get(at));
+                        BTreeSet::from_iter(keys.map(|it| routes.group_of(it)))
+                            .into_iter()
+                            .for_each(look_in);
+                    }
+                    Some(_) => {}
                 }
-            };
-            match routes.as_ref().map(|it| (it, it.of(&command, args))) {
-                None => look_in(ROOT_GROUP),
-                Some((_, Route::To(Target::Group(id)))) => look_in(id),
-                Some((routes, Route::Several)) => {
-                    let keys = command.keys.indexes(args).filter_map(|at| args.get(at));
-                    BTreeSet::from_iter(keys.map(|it| routes.group_of(it)))
-                        .into_iter()
-                        .for_each(look_in);
-                }
-                Some(_) => {}
             }
         }
         core.group_replicas.tier().count_request(&fetched.values);
+        core.group_replicas.tier().load_ahead(&fetched.values);
         let has_to_wait = fetched.may_grow && core.group_replicas.lags_in_spilling();
-        (has_to_wait || !fetched.requests.is_empty()).then(|| Box::new(fetched))
+        (has_to_wait || !fetched.values.is_empty()).then(|| Box::new(fetched))
     }
 
     /// Whether a command runs on this node even while other members serve its clients.
@@ -135,11 +157,11 @@ impl Connection {
                     Poll::Pending
                 }
             });
-            let _seen_in_the_stubs = timeout(patience, reads).await;
+            let _seen_in_the_reads = timeout(patience, reads).await;
         }
-        if let Some((stub, error)) = fetched.values.first_missing() {
+        if let Some((read, error)) = fetched.values.first_missing() {
             // An earlier request may replace the value.
-            let at = fetched.requests[stub];
+            let at = fetched.requests[read];
             let refusal = (at == first).then(|| NodeTier::refusal(error));
             self.unfetched = Some(Box::new(Unfetched { at, refusal }));
         }

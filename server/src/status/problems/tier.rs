@@ -31,8 +31,9 @@ pub(super) fn summary(status: &ClusterStatus) -> Option<String> {
     let slowest_us = reports(status).map(|it| it.1.read_p99_us).max()?;
     let sum = |of: fn(&TierReport) -> u64| reports(status).map(|it| of(it.1)).sum::<u64>();
     Some(format!(
-        "Disk tier: {} values with {}, on all nodes together. {} hits in memory, {} misses; 99 % of reads within {} ms.",
-        sum(|it| it.values),
+        "Disk tier: {} values and {} pages with {}, on all nodes together. {} hits in memory, {} misses; 99 % of reads within {} ms.",
+        sum(|it| it.values.saturating_sub(it.pages)),
+        sum(|it| it.pages),
         size(sum(|it| it.value_bytes)),
         sum(|it| it.hits),
         sum(|it| it.misses),

@@ -98,6 +98,8 @@ pub struct ReadContext<'a> {
     /// Source of random numbers that must be the same on every replica, for reads by scripts;
     /// otherwise the node's own are used.
     pub chance: Option<&'a Cell<u64>>,
+    /// Entries with pages, and the [clones](Entry::detached) that the command reads in their place.
+    pub detached: &'a [(&'a Entry, Entry)],
 }
 
 impl<'a> ReadContext<'a> {
@@ -158,7 +160,9 @@ impl<'a> ReadContext<'a> {
     /// Returns the entry of `key` without recording anything.
     #[must_use]
     pub fn peek(&self, key: &[u8]) -> Option<&'a Entry> {
-        self.keyspace.get(self.database, key, self.now_ms)
+        let entry = self.keyspace.get(self.database, key, self.now_ms)?;
+        let detached = self.detached.iter().find(|it| std::ptr::eq(it.0, entry));
+        Some(detached.map_or(entry, |it| &it.1))
     }
 
     /// Returns the string at `key`; `WRONGTYPE` if it has another type.

@@ -60,15 +60,30 @@ pub(super) static COMMANDS: &[Command] = &[
 
 fn dump(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     match ctx.get(args.arg(1)) {
-        Some(entry) if ctx.level >= Level::V8 => out.bulk(&portable::dump(
+        Some(entry) if ctx.level >= Level::V8 => put_dump(
             &TimeShift(ctx.keyspace.clock_offset.0).entry(entry),
-            ListpackForm::of(&ctx.keyspace.thresholds),
-        )),
+            Some(ListpackForm::of(&ctx.keyspace.thresholds)),
+            out,
+        ),
         Some(entry) if ctx.level >= Level::V7 => out.bulk(&rdb::dump_with_active_times(entry)),
         Some(entry) => out.bulk(&rdb::dump(entry)),
         None => out.null(),
     }
     Ok(())
+}
+
+/// Replies with a dump, which is portable if it has a form. That of a paged value is made twice, so
+/// that it takes only the memory that the reply is granted.
+pub(super) fn put_dump(entry: &Entry, form: Option<ListpackForm>, out: &mut Encoder<'_>) {
+    if !entry.is_paged() {
+        return out
+            .bulk(&form.map_or_else(|| rdb::dump(entry), |form| portable::dump(entry, form)));
+    }
+    let mut len = 0;
+    rdb::dump_in_pieces(entry, form, &mut |piece| len += piece.len());
+    out.bulk_of_len(len, |out| {
+        rdb::dump_in_pieces(entry, form, &mut |piece| out.raw(piece))
+    });
 }
 
 /// The options after the value.

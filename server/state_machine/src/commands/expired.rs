@@ -92,11 +92,10 @@ impl WriteContext<'_> {
             key,
             &mut |hash, gone| {
                 for name in &mut names {
-                    if hash
+                    let is_expired = hash
                         .view()
-                        .field(name)
-                        .is_some_and(|field| field.is_expired(now_ms))
-                    {
+                        .look_up(|hash| hash.field(name).is_some_and(|it| it.is_expired(now_ms)));
+                    if is_expired {
                         hash.remove(name);
                         gone(name);
                     }

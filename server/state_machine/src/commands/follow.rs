@@ -308,6 +308,11 @@ fn recreate(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
     let database = usize::try_from(parse::integer(args.arg(2))?).map_err(|_| NO_DATABASE)?;
     let mut batch = Vec::new();
     if let Some(entry) = ctx.keyspace.entry(database, args.arg(1)) {
+        if !entry.fits_in_memory() {
+            return Err(CommandError::text(
+                "ERR the value is too large to be copied to another group",
+            ));
+        }
         let own = ctx.keyspace.clock_offset;
         let offset = master_offset(args.get(3), own, ctx.now_ms, ctx.level);
         let entry = TimeShift(offset.0).entry(entry);

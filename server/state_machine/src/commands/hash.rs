@@ -198,7 +198,12 @@ fn hmget(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcom
     let fields = args.from(2);
     out.array(fields.len());
     for field in fields.iter() {
-        write_value(live_value(hash, field, ctx.now_ms), out);
+        match hash {
+            Some(hash) => {
+                hash.look_up(|hash| write_value(live_value(Some(hash), field, ctx.now_ms), out))
+            }
+            None => out.null(),
+        }
     }
     Ok(())
 }

@@ -132,9 +132,28 @@ fn hscan(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcom
         Walk::Elements
     };
     let options = ScanOptions::parse(args, 3, walk)?;
+    let is_wanted =
+        |field: HashField<'_>| options.matches(field.name) && !field.is_expired(ctx.now_ms);
+    if let Some(tree) = hash.paged_tree() {
+        let (ranks, next) = tree.scan_ranks(cursor, options.count);
+        scan::write_uncounted(next, out, |out| {
+            let mut len = 0;
+            hash.visit_fields(ranks.start, ranks.len(), |field| {
+                if is_wanted(field) {
+                    out.bulk(field.name);
+                    if options.with_values {
+                        out.bulk(field.value);
+                    }
+                    len += 1 + usize::from(options.with_values);
+                }
+            });
+            len
+        });
+        return Ok(());
+    }
     let mut found = Vec::new();
     let next = hash.scan(cursor, options.count, |field| {
-        if options.matches(field.name) && !field.is_expired(ctx.now_ms) {
+        if is_wanted(field) {
             found.push(field.name);
             found.extend(options.with_values.then_some(field.value));
         }
@@ -149,6 +168,9 @@ fn hrandfield(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
         let hash = ctx.object::<Hash>(args.arg(1))?;
         let chosen = hash.and_then(|hash| match hash.expired_len(ctx.now_ms) {
             0 => hash.nth(random::below(ctx.random(), hash.len())),
+            _ if hash.paged_tree().is_some() => {
+                hash.nth(chosen_ranks(ctx, hash, SampleSize::Repeated(1)).next()?)
+            }
             _ => chosen_fields(ctx, hash, SampleSize::Repeated(1)).pop(),
         });
         match chosen {
@@ -166,31 +188,10 @@ fn hrandfield(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
         out.array(0);
         return Ok(());
     };
-    match wanted {
-        SampleSize::Repeated(count) if count > hash.len() => {
-            let mut all = Vec::new();
-            hash.visit_live(ctx.now_ms, |field| all.push(field));
-            let fields = random::repeated(all, count, || ctx.random());
-            write_fields(fields, with_values, out);
-        }
-        _ => write_fields(
-            chosen_fields(ctx, hash, wanted).into_iter(),
-            with_values,
-            out,
-        ),
-    }
-    Ok(())
-}
-
-fn write_fields<'a>(
-    pairs: impl ExactSizeIterator<Item = HashField<'a>>,
-    with_values: bool,
-    out: &mut Encoder<'_>,
-) {
     let nested = with_values && out.protocol() == Protocol::Resp3;
     let parts = if with_values && !nested { 2 } else { 1 };
-    out.array(parts * pairs.len());
-    for field in pairs {
+    out.array(parts * wanted.of(hash.live_len(ctx.now_ms)));
+    let mut write = |field: HashField<'_>| {
         if nested {
             out.array(2);
         }
@@ -198,7 +199,17 @@ fn write_fields<'a>(
         if with_values {
             out.bulk(field.value);
         }
+    };
+    match wanted {
+        _ if hash.paged_tree().is_some() => {
+            chosen_ranks(ctx, hash, wanted).for_each(|rank| hash.visit_fields(rank, 1, &mut write));
+        }
+        SampleSize::Repeated(count) if count > hash.len() => {
+            random::repeated(hash.live_fields(ctx.now_ms), count, || ctx.random()).for_each(write);
+        }
+        _ => chosen_fields(ctx, hash, wanted).into_iter().for_each(write),
     }
+    Ok(())
 }
 
 fn chosen_fields<'a>(
@@ -207,35 +218,64 @@ fn chosen_fields<'a>(
     wanted: SampleSize,
 ) -> Vec<HashField<'a>> {
     let len = hash.live_len(ctx.now_ms);
-    let numbers = match wanted {
+    let mut numbers = match wanted {
         SampleSize::Different(count) => random::different(count, len, || ctx.random()),
         SampleSize::Repeated(count) => (0..count)
             .map(|_| random::below(ctx.random(), len))
             .collect(),
     };
-    if len > PASSED_OVER && numbers.len() < len / 4 {
+    if is_small_part(numbers.len(), len) {
         if len < hash.len() {
-            return drawn_fields(ctx, hash, wanted);
+            numbers = drawn_ranks(ctx, hash, wanted).collect();
         }
         return numbers.iter().filter_map(|&at| hash.nth(at)).collect();
     }
-    let mut all = Vec::with_capacity(len);
-    hash.visit_live(ctx.now_ms, |field| all.push(field));
+    let all = hash.live_fields(ctx.now_ms);
     numbers.iter().map(|&at| all[at]).collect()
+}
+
+/// Returns the ranks of [`chosen_fields`] without holding their pages. Both use the random numbers
+/// alike, since a script must get the same fields on every replica.
+#[cold]
+fn chosen_ranks<'a>(
+    ctx: &'a ReadContext<'_>,
+    hash: HashRef<'a>,
+    wanted: SampleSize,
+) -> Box<dyn Iterator<Item = usize> + 'a> {
+    let len = hash.live_len(ctx.now_ms);
+    let numbers = wanted.draw(len, move || ctx.random());
+    if len == hash.len() {
+        return numbers;
+    }
+    if is_small_part(wanted.of(len), len) {
+        numbers.for_each(drop);
+        return Box::new(drawn_ranks(ctx, hash, wanted));
+    }
+    // For each expired field, the number of live ones before it.
+    let (mut expired, mut live) = (Vec::new(), 0usize);
+    hash.visit_fields(0, hash.len(), |field| match field.is_expired(ctx.now_ms) {
+        true => expired.push(live),
+        false => live += 1,
+    });
+    Box::new(numbers.map(move |at| at + expired.partition_point(|&before| before <= at)))
+}
+
+fn is_small_part(count: usize, len: usize) -> bool {
+    len > PASSED_OVER && count < len / 4
 }
 
 /// Chooses a small part of the live fields. Ranks also count expired fields, so a draw that hits
 /// one is repeated.
-fn drawn_fields<'a>(
+fn drawn_ranks(
     ctx: &ReadContext<'_>,
-    hash: HashRef<'a>,
+    hash: HashRef<'_>,
     wanted: SampleSize,
-) -> Vec<HashField<'a>> {
-    let (SampleSize::Different(count) | SampleSize::Repeated(count)) = wanted;
+) -> impl Iterator<Item = usize> {
     let mut seen = BTreeSet::new();
-    std::iter::from_fn(|| hash.nth(random::below(ctx.random(), hash.len())))
-        .filter(|field| !field.is_expired(ctx.now_ms))
-        .filter(|field| matches!(wanted, SampleSize::Repeated(_)) || seen.insert(field.name))
-        .take(count)
-        .collect()
+    std::iter::repeat_with(move || random::below(ctx.random(), hash.len()))
+        .filter(move |&at| {
+            hash.look_up(|hash| hash.nth(at).is_some_and(|it| !it.is_expired(ctx.now_ms)))
+        })
+        .filter(move |&at| matches!(wanted, SampleSize::Repeated(_)) || seen.insert(at))
+        .take(wanted.of(hash.len()))
 }

@@ -2,6 +2,8 @@
 //!
 //! Changes inside a list are in `list_edit`, moves between lists in `list_move`.
 
+use std::ops::Range;
+
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::list::{Element, End, List, PackLimit};
 
@@ -215,10 +217,7 @@ fn lrange(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outco
         return Ok(());
     };
     let (start, count) = span(start, stop, list.len());
-    out.array(count);
-    for element in list.iter(start).take(count) {
-        write_element(element, out);
-    }
+    write_elements(list, start..start + count, End::Front, out);
     Ok(())
 }
 
@@ -242,6 +241,16 @@ pub(super) fn write_element(element: Element<'_>, out: &mut Encoder<'_>) {
         Element::Bytes(bytes) => out.bulk(bytes),
         number => number.with_bytes(|bytes| out.bulk(bytes)),
     }
+}
+
+/// Writes an array of elements, starting at one end.
+#[inline]
+fn write_elements(list: &List, indexes: Range<usize>, from: End, out: &mut Encoder<'_>) {
+    out.array(indexes.len());
+    list.walk(indexes, from, |_, element| {
+        write_element(element, out);
+        true
+    });
 }
 
 /// Calls `f` with the element at one end of a list, which must not be empty, then removes it.
@@ -271,26 +280,23 @@ pub(super) fn write_and_remove(
     limit: PackLimit,
     out: &mut Encoder<'_>,
 ) -> u64 {
-    let len = list.len();
-    let count = usize::try_from(count).map_or(len, |count| count.min(len));
-    out.array(count);
-    let start = match end {
-        End::Front => {
-            let elements = list.iter(0).take(count);
-            elements.for_each(|element| write_element(element, out));
-            0
-        }
-        End::Back => {
-            let elements = list.iter_back(len).take(count);
-            elements.for_each(|element| write_element(element, out));
-            len - count
-        }
-    };
+    let indexes = outermost(0..list.len(), end, count);
+    let (start, count) = (indexes.start, indexes.len());
+    write_elements(list, indexes, end, out);
     if count > 0 {
         list.remove(start, count);
         list.settle(limit);
     }
     count as u64
+}
+
+/// Returns up to `count` of these indexes, at one end.
+pub(super) fn outermost(indexes: Range<usize>, end: End, count: u64) -> Range<usize> {
+    let count = count.min(indexes.len() as u64) as usize;
+    match end {
+        End::Front => indexes.start..indexes.start + count,
+        End::Back => indexes.end - count..indexes.end,
+    }
 }
 
 /// Returns the first index and the number of elements for `start` and `stop`, where negative

@@ -4,7 +4,7 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::list::{Element, End, List, Side};
 
 use super::flags::{DENYOOM, READONLY, WRITE};
-use super::list::{ROW, resolve, span};
+use super::list::{ROW, outermost, resolve, span};
 use super::parse::{integer, integer_within};
 use super::{Command, CommandError, Handler, Outcome, ReadContext, WriteContext, is_option};
 use crate::commands::key_uses;
@@ -109,10 +109,14 @@ fn linsert(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         return Ok(());
     };
     let pivot = Element::of(args.arg(3));
-    let (found, limit) = (
-        list.iter(0).position(|held| held == pivot),
-        ctx.pack_limit(),
-    );
+    let (mut found, limit) = (None, ctx.pack_limit());
+    list.walk(0..list.len(), End::Front, |index, held| {
+        let is_pivot = held == pivot;
+        if is_pivot {
+            found = Some(index);
+        }
+        !is_pivot
+    });
     if found.is_none() && !list.would_outgrow(1, element.len(), limit) {
         out.integer(-1);
         return Ok(());
@@ -164,24 +168,24 @@ fn ltrim(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
 }
 
 /// A search by LPOS.
-struct PositionSearch {
-    from: End,
+pub(super) struct PositionSearch {
+    pub(super) from: End,
     /// Number of matches to skip.
     skipped: u64,
     /// Maximum number of matches, 0 for all; `None` for a single match, which is not returned as an
     /// array.
     count: Option<u64>,
     /// Maximum number of elements to compare.
-    max_len: usize,
+    pub(super) max_len: u64,
 }
 
 impl PositionSearch {
-    fn parse(args: Args<'_>) -> Result<Self, CommandError> {
+    pub(super) fn parse(args: Args<'_>) -> Result<Self, CommandError> {
         let mut search = Self {
             from: End::Front,
             skipped: 0,
             count: None,
-            max_len: usize::MAX,
+            max_len: u64::MAX,
         };
         for option in (3..args.len()).step_by(2) {
             let value = args.get(option + 1).ok_or(CommandError::Syntax)?;
@@ -202,8 +206,8 @@ impl PositionSearch {
                 }
                 () if is_option(args, option, "maxlen") => {
                     search.max_len = match positive(NEGATIVE_MAXLEN)? {
-                        0 => usize::MAX,
-                        len => usize::try_from(len).unwrap_or(usize::MAX),
+                        0 => u64::MAX,
+                        len => len,
                     };
                 }
                 () => return Err(CommandError::Syntax),
@@ -212,16 +216,19 @@ impl PositionSearch {
         Ok(search)
     }
 
+    /// Returns the number of matches after which it stops, including the skipped ones.
+    pub(super) fn max_matches(&self) -> u64 {
+        match self.count {
+            Some(0) => u64::MAX,
+            count => self.skipped + count.unwrap_or(1),
+        }
+    }
+
     /// Calls `found` with the index of each requested match.
     fn run(&self, list: &List, element: Element<'_>, mut found: impl FnMut(usize)) {
-        let wanted = match self.count {
-            None => 1,
-            Some(0) => u64::MAX,
-            Some(count) => count,
-        };
-        let len = list.len();
-        let mut matches = 0;
-        let mut look = |index: usize, held: Element<'_>| {
+        let indexes = outermost(0..list.len(), self.from, self.max_len);
+        let (mut matches, max_matches) = (0, self.max_matches());
+        list.walk(indexes, self.from, move |index, held| {
             if held != element {
                 return true;
             }
@@ -229,18 +236,8 @@ impl PositionSearch {
             if matches > self.skipped {
                 found(index);
             }
-            matches - self.skipped.min(matches) < wanted
-        };
-        match self.from {
-            End::Front => {
-                let mut elements = list.iter(0).take(self.max_len).enumerate();
-                elements.all(|(at, held)| look(at, held));
-            }
-            End::Back => {
-                let mut elements = list.iter_back(len).take(self.max_len).enumerate();
-                elements.all(|(at, held)| look(len - 1 - at, held));
-            }
-        }
+            matches < max_matches
+        });
     }
 }
 

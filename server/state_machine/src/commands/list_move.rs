@@ -145,8 +145,8 @@ fn lmpop(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
 pub(super) struct ListMultiPop<'a> {
     args: Args<'a>,
     keys: Range<usize>,
-    from: End,
-    count: u64,
+    pub(super) from: End,
+    pub(super) count: u64,
 }
 
 impl<'a> ListMultiPop<'a> {

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{Entry, TimeShift, rdb};
-use xxhash_rust::xxh3::xxh3_128;
+use xxhash_rust::xxh3::Xxh3Default;
 
+use super::dump::put_dump;
 use super::flags::{INTERNAL, READONLY, WRITE};
 use super::{
     Category, Command, CommandError, DEFAULT, Flag, Handler, Keys, NodeCommand, Outcome,
@@ -136,22 +137,22 @@ fn dumped(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outco
         out.array(0);
         return Ok(());
     };
-    let dump = rdb::dump(entry);
     let at_ms = entry.expires_at_ms();
     out.array(3);
-    out.bulk(fingerprint(entry, &dump).as_bytes());
+    out.bulk(fingerprint(entry).as_bytes());
     out.bulk_display(at_ms.map_or(0, |at_ms| (at_ms - ctx.now_ms).max(1)));
     // The fingerprint is of steady times, so that a step of the clock is no change of the key.
-    match TimeShift(ctx.keyspace.clock_offset.0) {
-        TimeShift::ZERO => out.bulk(&dump),
-        to_visible => out.bulk(&rdb::dump(&to_visible.entry(entry))),
-    }
+    put_dump(
+        &TimeShift(ctx.keyspace.clock_offset.0).entry(entry),
+        None,
+        out,
+    );
     Ok(())
 }
 
 /// `_DELDUMPED key fingerprint`: 1 if the key was unchanged and has been removed.
 fn delete_dumped(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let is_same = |entry: &Entry| fingerprint(entry, &rdb::dump(entry)).as_bytes() == args.arg(2);
+    let is_same = |entry: &Entry| fingerprint(entry).as_bytes() == args.arg(2);
     let is_removed = ctx.peek(args.arg(1)).is_some_and(is_same) && ctx.remove(args.arg(1));
     out.integer(is_removed.into());
     Ok(())
@@ -159,7 +160,9 @@ fn delete_dumped(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'
 
 /// The version alone misses changes in consumer groups. The content alone misses that the other
 /// server is a node of this cluster, and has restored the key onto itself.
-fn fingerprint(entry: &Entry, dump: &[u8]) -> String {
+fn fingerprint(entry: &Entry) -> String {
+    let mut hash = Xxh3Default::new();
+    rdb::dump_in_pieces(entry, None, &mut |piece| hash.update(piece));
     let at_ms = entry.expires_at_ms().unwrap_or(0);
-    format!("{:x}-{at_ms:x}-{:x}", entry.version(), xxh3_128(dump))
+    format!("{:x}-{at_ms:x}-{:x}", entry.version(), hash.digest128())
 }

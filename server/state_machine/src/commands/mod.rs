@@ -79,6 +79,7 @@ mod not_served;
 mod number;
 mod object;
 mod open;
+pub(crate) mod pages;
 mod parse;
 mod placement;
 mod prefix;
@@ -166,7 +167,7 @@ pub use script::{
 pub use share::{ListingLocks, Page, ScanRequest, scan_request};
 pub use shortage::Shortage;
 pub use sources::{SourceUse, Sources};
-pub use staging::{StageRequest, changes_stage};
+pub use staging::{STAGE_PATCH, STAGE_PATCH_MISFIT, StageRequest, changes_stage};
 pub use steps::{carrier_of, step_replies};
 pub(crate) use stream::idle::drained_stream;
 pub use stream::idle::recheck_of;

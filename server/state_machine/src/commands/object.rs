@@ -281,6 +281,7 @@ mod tests {
             is_scripted: false,
             script: &crate::commands::ScriptInput::NONE,
             chance: None,
+            detached: &[],
             copies: None,
         };
         let ranges = [(0, 1), (1, 2), (2, 3)].map(|(start, end)| ArgRange { start, end });

@@ -22,6 +22,26 @@ pub(super) enum SampleSize {
 }
 
 impl SampleSize {
+    /// Returns how many of `len` elements are selected.
+    pub(super) fn of(self, len: usize) -> usize {
+        match self {
+            Self::Different(count) => count.min(len),
+            Self::Repeated(count) => count,
+        }
+    }
+
+    /// Returns the numbers of the selected elements, for a value that may not fit into memory.
+    pub(super) fn draw<'a>(
+        self,
+        len: usize,
+        mut random: impl FnMut() -> u64 + 'a,
+    ) -> Box<dyn Iterator<Item = usize> + 'a> {
+        match self {
+            Self::Different(count) => different_compactly(count, len, &mut random),
+            Self::Repeated(count) => Box::new((0..count).map(move |_| below(random(), len))),
+        }
+    }
+
     /// Parses a count, which is negative if elements may repeat.
     pub(super) fn parse(arg: &[u8]) -> Result<Self, CommandError> {
         const TOO_LOW: CommandError = CommandError::text(
@@ -70,6 +90,31 @@ pub(super) fn different(count: usize, len: usize, mut random: impl FnMut() -> u6
         }
     }
     chosen.into_iter().collect()
+}
+
+/// Returns the same numbers as [`different`], with at most a bit of memory for each one below `len`.
+#[cold]
+pub(super) fn different_compactly(
+    count: usize,
+    len: usize,
+    random: &mut dyn FnMut() -> u64,
+) -> Box<dyn Iterator<Item = usize>> {
+    /// What [`different`] takes for each chosen number.
+    const LISTED_BITS: usize = 256;
+    if count >= len {
+        return Box::new(0..len);
+    }
+    if count < len / LISTED_BITS {
+        return Box::new(different(count, len, random).into_iter());
+    }
+    let has = |bits: &[u8], number: usize| bits[number / 8] & (1 << (number % 8)) != 0;
+    let mut bits = vec![0u8; len.div_ceil(8)];
+    for last in len - count..len {
+        let drawn = below(random(), last + 1);
+        let chosen = if has(&bits, drawn) { last } else { drawn };
+        bits[chosen / 8] |= 1 << (chosen % 8);
+    }
+    Box::new((0..len).filter(move |&number| has(&bits, number)))
 }
 
 #[cfg(test)]

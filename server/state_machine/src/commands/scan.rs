@@ -96,6 +96,20 @@ pub(super) fn write_head(cursor: u64, len: usize, out: &mut Encoder<'_>) {
     out.array(len);
 }
 
+/// Writes a reply whose strings cannot be held until they are counted. `write` returns their number.
+#[cold]
+pub(super) fn write_uncounted(
+    cursor: u64,
+    out: &mut Encoder<'_>,
+    write: impl FnOnce(&mut Encoder<'_>) -> usize,
+) {
+    out.array(2);
+    out.bulk_display(cursor);
+    let started = out.deferred_array();
+    let len = write(out);
+    out.finish_array(started, len);
+}
+
 /// Parses a cursor like C's `strtoul`, which Redis uses: signs are accepted, an empty text is zero,
 /// and everything after a zero byte is ignored.
 pub(super) fn parse_cursor(arg: &[u8]) -> Result<u64, CommandError> {

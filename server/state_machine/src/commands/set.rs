@@ -140,6 +140,15 @@ pub(super) fn write_member(member: Member<'_>, out: &mut Encoder<'_>) {
     member.with_bytes(|bytes| out.bulk(bytes));
 }
 
+/// Writes a whole set.
+pub(super) fn write_set(set: &Set, out: &mut Encoder<'_>) {
+    out.set(set.len());
+    set.visit_while(0, set.len(), |member| {
+        write_member(member, out);
+        true
+    });
+}
+
 fn sadd(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let (layout, members) = (ctx.layout(), args.from(2));
     let added = ctx.edit_or_create(args.arg(1), |set: &mut Set| {
@@ -165,11 +174,9 @@ fn srem(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
 }
 
 fn smembers(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let set = ctx.object::<Set>(args.arg(1))?;
-    out.set(set.map_or(0, Set::len));
-    if let Some(set) = set {
-        set.iter_from(0)
-            .for_each(|member| write_member(member, out));
+    match ctx.object::<Set>(args.arg(1))? {
+        Some(set) => write_set(set, out),
+        None => out.set(0),
     }
     Ok(())
 }
@@ -223,6 +230,20 @@ fn sscan(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcom
         return Ok(());
     };
     let options = ScanOptions::parse(args, 3, Walk::Elements)?;
+    if let Some(tree) = set.paged_tree() {
+        let (ranks, next) = tree.scan_ranks(cursor, options.count);
+        scan::write_uncounted(next, out, |out| {
+            let mut len = 0;
+            set.visit(ranks.start, ranks.len(), &mut |member| {
+                if options.matches(member) {
+                    out.bulk(member);
+                    len += 1;
+                }
+            });
+            len
+        });
+        return Ok(());
+    }
     let mut found = Vec::new();
     let next = set.scan(cursor, options.count, |member| {
         if member.with_bytes(|bytes| options.matches(bytes)) {

@@ -10,7 +10,7 @@ use bailiwick_keyspace::{Elements, Member, Set};
 use super::flags::{DENYOOM, READONLY, WRITE};
 use super::growth::ELEMENT_BYTES;
 use super::parse::integer;
-use super::set::{ROW, write_member};
+use super::set::{ROW, write_member, write_set};
 use super::{Command, CommandError, Handler, Keys, Outcome, ReadContext, WriteContext, is_option};
 use crate::commands::key_uses;
 
@@ -100,36 +100,53 @@ const STORE: Command = Command {
     ..ROW
 };
 
-/// Computes members from sets; `None` is an absent set.
-type SetOperation = fn(&[Option<&Set>], &mut dyn FnMut(Member<'_>));
+/// Visits members that are computed from sets, until the visitor returns false. `None` is an absent
+/// set.
+type SetOperation = fn(&[Option<&Set>], &mut dyn FnMut(Member<'_>) -> bool);
 
 fn sinter(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let sets = read_sets(ctx, args.iter().skip(1))?;
-    let mut found = Vec::new();
-    intersect(&sets, |member| {
-        found.push(member);
-        true
-    });
-    write_members(found.into_iter(), out);
-    Ok(())
+    reply(ctx, args, out, intersect)
 }
 
 fn sunion(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let sets = read_sets(ctx, args.iter().skip(1))?;
+    let (sets, layout) = (read_sets(ctx, args.iter().skip(1))?, ctx.keyspace.layout());
+    if sets.iter().flatten().any(|set| set.paged_tree().is_some()) {
+        let (started, mut len) = (out.deferred_array(), 0);
+        let sets = Vec::from_iter(sets.into_iter().flatten());
+        Set::visit_union(&sets, &layout, &mut |member| {
+            out.bulk(member);
+            len += 1;
+        });
+        out.finish_set(started, len);
+        return Ok(());
+    }
     let mut union = Set::default();
     unite(&sets, &mut |member| {
-        union.add(member, &ctx.keyspace.layout());
+        union.add(member, &layout);
+        true
     });
-    out.set(union.len());
-    union
-        .iter_from(0)
-        .for_each(|member| write_member(member, out));
+    write_set(&union, out);
     Ok(())
 }
 
 fn sdiff(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    reply(ctx, args, out, subtract)
+}
+
+fn reply(
+    ctx: &ReadContext<'_>,
+    args: Args<'_>,
+    out: &mut Encoder<'_>,
+    operation: SetOperation,
+) -> Outcome {
     let sets = read_sets(ctx, args.iter().skip(1))?;
-    write_members(difference(&sets).collect::<Vec<_>>().into_iter(), out);
+    let (started, mut len) = (out.deferred_array(), 0);
+    operation(&sets, &mut |member| {
+        write_member(member, out);
+        len += 1;
+        true
+    });
+    out.finish_set(started, len);
     Ok(())
 }
 
@@ -137,7 +154,7 @@ fn sintercard(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
     let (keys, limit) = parse_counted(args)?;
     let sets = read_sets(ctx, args.iter().skip(2).take(keys))?;
     let mut count = 0;
-    intersect(&sets, |_| {
+    intersect(&sets, &mut |_| {
         count += 1;
         limit == 0 || count < limit
     });
@@ -170,12 +187,7 @@ fn parse_counted(args: Args<'_>) -> Result<(usize, i64), CommandError> {
 }
 
 fn sinterstore(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    store(ctx, args, out, |sets, add| {
-        intersect(sets, |member| {
-            add(member);
-            true
-        });
-    })
+    store(ctx, args, out, intersect)
 }
 
 fn sunionstore(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
@@ -183,7 +195,7 @@ fn sunionstore(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>
 }
 
 fn sdiffstore(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    store(ctx, args, out, |sets, add| difference(sets).for_each(add))
+    store(ctx, args, out, subtract)
 }
 
 fn store(
@@ -202,9 +214,7 @@ fn store(
                 Member::Bytes(bytes) => bytes.len(),
                 Member::Int(_) => 0,
             };
-            if tally.has_room() && result.add(member, &layout) {
-                tally.add(len + ELEMENT_BYTES);
-            }
+            !result.add(member, &layout) || tally.add(len + ELEMENT_BYTES)
         });
     }
     ctx.claim(tally.bytes)?;
@@ -221,7 +231,7 @@ fn read_sets<'a, 'k>(
 }
 
 /// Visits the members that all sets have, until `visit` returns false.
-fn intersect<'a>(sets: &[Option<&'a Set>], mut visit: impl FnMut(Member<'a>) -> bool) {
+fn intersect(sets: &[Option<&Set>], visit: &mut dyn FnMut(Member<'_>) -> bool) {
     let sets: Option<Vec<&Set>> = sets.iter().copied().collect();
     let Some(mut sets) = sets else { return };
     // Starts with few candidates, and with the sets that exclude most of them.
@@ -229,30 +239,25 @@ fn intersect<'a>(sets: &[Option<&'a Set>], mut visit: impl FnMut(Member<'a>) -> 
     let Some((smallest, others)) = sets.split_first() else {
         return;
     };
-    for member in smallest.iter_from(0) {
-        if others.iter().all(|set| set.contains(member)) && !visit(member) {
+    smallest.visit_while(0, smallest.len(), |member| {
+        !others.iter().all(|set| set.contains(member)) || visit(member)
+    });
+}
+
+/// Visits the members of all sets, possibly more than once.
+fn unite(sets: &[Option<&Set>], visit: &mut dyn FnMut(Member<'_>) -> bool) {
+    for set in sets.iter().flatten() {
+        if !set.visit_while(0, set.len(), &mut *visit) {
             return;
         }
     }
 }
 
-/// Visits the members of all sets, possibly more than once.
-fn unite(sets: &[Option<&Set>], visit: &mut dyn FnMut(Member<'_>)) {
-    let members = sets.iter().flatten().flat_map(|set| set.iter_from(0));
-    members.for_each(visit);
-}
-
-/// Returns the members of the first set that no other set has.
-fn difference<'a>(sets: &[Option<&'a Set>]) -> impl Iterator<Item = Member<'a>> {
-    let (first, others) = match sets.split_first() {
-        Some((first, others)) => (*first, others),
-        None => (None, sets),
-    };
-    let members = first.into_iter().flat_map(|set| set.iter_from(0));
-    members.filter(|&member| !others.iter().flatten().any(|set| set.contains(member)))
-}
-
-fn write_members<'a>(members: impl ExactSizeIterator<Item = Member<'a>>, out: &mut Encoder<'_>) {
-    out.set(members.len());
-    members.for_each(|member| write_member(member, out));
+/// Visits the members of the first set that no other set has.
+fn subtract(sets: &[Option<&Set>], visit: &mut dyn FnMut(Member<'_>) -> bool) {
+    if let [Some(first), others @ ..] = sets {
+        first.visit_while(0, first.len(), |member| {
+            others.iter().flatten().any(|set| set.contains(member)) || visit(member)
+        });
+    }
 }

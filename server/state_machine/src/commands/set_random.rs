@@ -10,7 +10,7 @@ use super::flags::{FAST, READONLY, WRITE};
 use super::key_change::ChangeKind;
 use super::parse::integer;
 use super::random::{self, SampleSize};
-use super::set::{ROW, write_member};
+use super::set::{ROW, write_member, write_set};
 use super::{Command, CommandError, Handler, Noop, NoopReply, Outcome, ReadContext, WriteContext};
 use crate::commands::key_uses;
 
@@ -67,6 +67,13 @@ fn srandmember(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
         out.array(0);
         return Ok(());
     };
+    if set.paged_tree().is_some() {
+        out.array(wanted.of(set.len()));
+        for number in wanted.draw(set.len(), || ctx.random()) {
+            set.visit(number, 1, &mut |member| out.bulk(member));
+        }
+        return Ok(());
+    }
     let numbers = match wanted {
         SampleSize::Different(count) => random::different(count, set.len(), || ctx.random()),
         SampleSize::Repeated(count) if count > set.len() => {
@@ -109,14 +116,17 @@ fn positive_count(arg: &[u8]) -> Result<usize, CommandError> {
     count.and_then(|count| count.try_into().ok()).ok_or(WRONG)
 }
 
+fn take_nth(set: &mut Set, number: usize) -> Vec<u8> {
+    let member = set.nth(number).expect("the number is below the length");
+    let member = member.with_bytes(<[u8]>::to_vec);
+    set.remove(Member::Bytes(&member));
+    member
+}
+
 fn pop_one(ctx: &mut WriteContext<'_>, key: &[u8], out: &mut Encoder<'_>) -> Outcome {
     let random = ctx.next_random();
     let popped = ctx.edit(key, |set: &mut Set| {
-        let member = set.nth(random::below(random, set.len()));
-        let member = member.expect("a set that is there has members");
-        let member = member.with_bytes(<[u8]>::to_vec);
-        set.remove(Member::Bytes(&member));
-        (member, 1)
+        (take_nth(set, random::below(random, set.len())), 1)
     })?;
     match popped {
         Some(member) => out.bulk(&member),
@@ -137,9 +147,7 @@ fn pop_several(
     };
     let len = set.len();
     if count >= len {
-        out.set(len);
-        set.iter_from(0)
-            .for_each(|member| write_member(member, out));
+        write_set(set, out);
         // SPOP has an event of its own, followed by the removal of the key.
         let popped = ChangeKind::Changed {
             is_new: false,
@@ -151,9 +159,17 @@ fn pop_several(
         ctx.note_changes(len as u64 - 1);
         return Ok(());
     }
+    if set.paged_tree().is_some() {
+        let numbers = random::different_compactly(count, len, &mut || ctx.next_random());
+        return pop_with(ctx, key, count, |set| {
+            out.set(count);
+            for (taken, number) in numbers.enumerate() {
+                out.bulk(&take_nth(set, number - taken));
+            }
+        });
+    }
     let numbers = random::different(count, len, || ctx.next_random());
-    let layout = ctx.layout();
-    ctx.edit(key, |set: &mut Set| {
+    pop_with(ctx, key, count, |set| {
         let chosen = members_at(set, &numbers).into_iter();
         let chosen: Vec<Vec<u8>> = chosen
             .map(|member| member.with_bytes(<[u8]>::to_vec))
@@ -163,7 +179,20 @@ fn pop_several(
             set.remove(Member::Bytes(member));
             out.bulk(member);
         }
-        if (len - count) * REBUILD_FACTOR <= count {
+    })
+}
+
+/// Lets `remove` take `count` members, which are not all.
+fn pop_with(
+    ctx: &mut WriteContext<'_>,
+    key: &[u8],
+    count: usize,
+    remove: impl FnOnce(&mut Set),
+) -> Outcome {
+    let layout = ctx.layout();
+    ctx.edit(key, |set: &mut Set| {
+        remove(set);
+        if set.len() * REBUILD_FACTOR <= count {
             set.rebuild(&layout);
         }
         ((), count as u64)

@@ -11,6 +11,7 @@
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
+use std::ops::Range;
 
 use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{Args, Encoder};
@@ -34,6 +35,9 @@ const CROSSSLOT: CommandError = CommandError::text(
     "CROSSSLOT Keys that BY or GET of SORT name don't hash to the same slot: they belong to \
      different groups, and cannot run atomically; see ROUTE EXPLAIN",
 );
+
+/// A paged value may not fit into memory, so it is read in batches of this many elements.
+const PAGED_BATCH: usize = 256;
 
 const ROW: Command = Command {
     arity: -2,
@@ -70,6 +74,12 @@ pub(super) static COMMANDS: &[Command] = &[
         ..ROW
     },
 ];
+
+/// Whether the command is sure to read all elements of its key.
+pub(super) fn reads_all(args: Args<'_>) -> bool {
+    SortOptions::parse(args, true)
+        .is_ok_and(|it| !matches!(it.order, SortOrder::Kept) || (it.offset <= 0 && it.count < 0))
+}
 
 fn sort_ro(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let options = SortOptions::parse(args, false)?;
@@ -120,7 +130,8 @@ fn output<'a>(
     key: &[u8],
     mut show: impl FnMut(Option<Cow<'a, [u8]>>),
 ) -> Outcome {
-    let source = SortSource::find(ctx, key)?;
+    let entry = ctx.get(key);
+    let (source, is_paged) = (SortSource::of(entry)?, entry.is_some_and(Entry::is_paged));
     let range = options.range(source.len());
     // A stored result must not depend on the internal order of a set, nor must the result seen by a
     // script, nor the key at which the command is not served.
@@ -134,24 +145,24 @@ fn output<'a>(
         }
         order => order,
     };
-    let elements = match order {
-        SortOrder::Kept => source.part(range, options.desc),
-        _ => {
-            let all = source.part(0..source.len(), false);
-            let mut sorted = options.sort(ctx, order, all)?;
-            sorted.truncate(range.end);
-            sorted.split_off(range.start)
+    let mut show_all = |elements: &[Cow<'a, [u8]>]| -> Outcome {
+        for element in elements {
+            if options.get.is_empty() {
+                show(Some(element.clone()));
+            }
+            for pattern in &options.get {
+                show(look_up(ctx, pattern, element)?);
+            }
         }
+        Ok(())
     };
-    for element in &elements {
-        if options.get.is_empty() {
-            show(Some(element.clone()));
-        }
-        for pattern in &options.get {
-            show(look_up(ctx, pattern, element)?);
-        }
+    if let SortOrder::Kept = order {
+        return source
+            .batches(range, options.desc, is_paged)
+            .try_for_each(|it| show_all(&it));
     }
-    Ok(())
+    let all = source.batches(0..source.len(), false, is_paged);
+    show_all(&options.sort(ctx, order, all, range.end)?[range.start..])
 }
 
 /// Sort order.
@@ -226,7 +237,7 @@ impl<'a> SortOptions<'a> {
     }
 
     /// Returns the part of `len` elements selected by LIMIT.
-    fn range(&self, len: usize) -> std::ops::Range<usize> {
+    fn range(&self, len: usize) -> Range<usize> {
         let bounded = |number: i64| usize::try_from(number.max(0)).map_or(len, |n| n.min(len));
         let start = bounded(self.offset);
         let end = match self.count {
@@ -236,30 +247,43 @@ impl<'a> SortOptions<'a> {
         start..end
     }
 
+    /// Returns the first `kept` elements of the order.
     fn sort<'e>(
         &self,
         ctx: &ReadContext<'e>,
         order: SortOrder<'_>,
-        elements: Vec<Cow<'e, [u8]>>,
+        batches: impl Iterator<Item = Vec<Cow<'e, [u8]>>>,
+        kept: usize,
     ) -> Result<Vec<Cow<'e, [u8]>>, CommandError> {
-        let mut rows = Vec::with_capacity(elements.len());
-        for element in elements {
-            rows.push((weight(ctx, order, &element)?, element));
+        let select = |rows: &mut Vec<(Weight<'e>, Cow<'e, [u8]>)>| {
+            rows.sort_by(|one, other| {
+                let ordering = compare(one, other);
+                if self.desc {
+                    ordering.reverse()
+                } else {
+                    ordering
+                }
+            });
+            rows.truncate(kept);
+        };
+        let (mut rows, mut has_no_number) = (Vec::new(), false);
+        for batch in batches {
+            if rows.len() > 2 * kept {
+                select(&mut rows);
+            }
+            rows.reserve(batch.len());
+            for element in batch {
+                match weight(ctx, order, &element)? {
+                    // A later key that is not served takes precedence.
+                    Weight::Number(number) if number.is_nan() => has_no_number = true,
+                    weight => rows.push((weight, element)),
+                }
+            }
         }
-        if rows
-            .iter()
-            .any(|(weight, _)| matches!(weight, Weight::Number(number) if number.is_nan()))
-        {
+        if has_no_number {
             return Err(NO_NUMBER);
         }
-        rows.sort_by(|one, other| {
-            let ordering = compare(one, other);
-            if self.desc {
-                ordering.reverse()
-            } else {
-                ordering
-            }
-        });
+        select(&mut rows);
         Ok(rows.into_iter().map(|(_, element)| element).collect())
     }
 }
@@ -366,6 +390,7 @@ fn check_place(ctx: &ReadContext<'_>, key: &[u8]) -> Outcome {
 }
 
 /// The value whose elements are sorted.
+#[derive(Clone, Copy)]
 enum SortSource<'a> {
     Nothing,
     List(&'a List),
@@ -374,8 +399,8 @@ enum SortSource<'a> {
 }
 
 impl<'a> SortSource<'a> {
-    fn find(ctx: &ReadContext<'a>, key: &[u8]) -> Result<Self, CommandError> {
-        match ctx.get(key).map(Entry::value) {
+    fn of(entry: Option<&'a Entry>) -> Result<Self, CommandError> {
+        match entry.map(Entry::value) {
             None => Ok(Self::Nothing),
             Some(ValueRef::Object(ObjectRef::List(list))) => Ok(Self::List(list)),
             Some(ValueRef::Object(ObjectRef::Set(set))) => Ok(Self::Set(set)),
@@ -393,9 +418,54 @@ impl<'a> SortSource<'a> {
         }
     }
 
+    /// Like [`SortSource::part`], in several batches if the value is paged.
+    fn batches(
+        self,
+        range: Range<usize>,
+        reverse: bool,
+        is_paged: bool,
+    ) -> impl Iterator<Item = Vec<Cow<'a, [u8]>>> {
+        let step = if is_paged { PAGED_BATCH } else { usize::MAX };
+        range
+            .clone()
+            .step_by(step)
+            .map(move |start| match is_paged {
+                true => self.copied_part(start..range.end.min(start + step), reverse),
+                false => self.part(start..range.end, reverse),
+            })
+    }
+
+    /// Like [`SortSource::part`], but leaves no pages on loan.
+    #[cold]
+    fn copied_part(&self, range: Range<usize>, reverse: bool) -> Vec<Cow<'a, [u8]>> {
+        let reverse = reverse && !matches!(self, Self::Set(_));
+        let from = if reverse {
+            self.len() - range.end
+        } else {
+            range.start
+        };
+        let (count, mut copies) = (range.len(), Vec::new());
+        let mut copy = |element: &[u8]| copies.push(Cow::Owned(element.to_vec()));
+        match *self {
+            Self::Nothing => {}
+            Self::List(list) => list.visit(from, count, &mut copy),
+            Self::Set(set) => set.visit(from, count, &mut copy),
+            Self::SortedSet(set) => {
+                set.visit_ranks(from..from + count, false, |(member, _)| {
+                    copy(member);
+                    true
+                });
+            }
+        }
+        if reverse {
+            copies.reverse();
+        }
+        copies
+    }
+
     /// Returns a range of the elements in their order. If `reverse`, positions count from the end
     /// and the result is reversed, except for a set, which has no end.
-    fn part(&self, range: std::ops::Range<usize>, reverse: bool) -> Vec<Cow<'a, [u8]>> {
+    fn part(&self, range: Range<usize>, reverse: bool) -> Vec<Cow<'a, [u8]>> {
         let listed = |element| match element {
             Element::Bytes(bytes) => Cow::Borrowed(bytes),
             Element::Int(number) => Cow::Owned(number.to_string().into_bytes()),

@@ -8,9 +8,10 @@
 use bailiwick_authority::authority::Share;
 use bailiwick_authority::transactions::{DatabaseChange, StageChange};
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::codec::put_varint;
 use bailiwick_keyspace::rdb::Value;
-use bailiwick_keyspace::{Expiry, NewValue, TimeShift};
+use bailiwick_keyspace::{Expiry, NewValue, Patch, TimeShift};
 
 use super::dump::object_of;
 use super::flags::{DENYOOM, INTERNAL, READONLY, WRITE};
@@ -23,6 +24,14 @@ use super::{
 /// The epochs of children are made of twice the fencing counter, and have to stay within an `i64`.
 const MAX_FENCE: u64 = 1 << 61;
 
+/// From level 8, the first byte of the values by which STAGEKEY takes a large collection in patches.
+/// No dump begins with it. Alone, it removes the staged key, and the reply is the group's clock offset.
+/// Otherwise that offset (i64) follows, and then a [`Patch`] with the group's steady times.
+pub const STAGE_PATCH: u8 = 0xff;
+/// The reply to a patch after which its key has to be sent again from the start.
+pub const STAGE_PATCH_MISFIT: &str = "ERR the patch does not fit the staged key";
+
+const BAD_PATCH: CommandError = CommandError::text("ERR the patch is malformed");
 const BAD_ID: CommandError = CommandError::text("ERR the stage id must be even and positive");
 const BAD_FENCE: CommandError = CommandError::text("ERR the fencing token is out of range");
 const BAD_EXPIRY: CommandError = CommandError::text("ERR the expiry must not be negative");
@@ -219,6 +228,18 @@ fn stage_key(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) 
     if ctx.keyspace.stage_id() > id {
         return Err(stale(id, ctx.keyspace.stage_id()));
     }
+    match payload {
+        _ if ctx.level < Level::V8 => return stage_dump(ctx, args, out),
+        [STAGE_PATCH, rest @ ..] => stage_patch(ctx, key, rest, out)?,
+        _ => stage_dump(ctx, args, out)?,
+    }
+    // A group that has not seen the beginning would let an earlier run go on changing this key.
+    ctx.keyspace.raise_stage_id(id);
+    Ok(())
+}
+
+fn stage_dump(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let (key, payload) = (args.arg(2), args.arg(4));
     let to_steady = TimeShift(ctx.keyspace.clock_offset.0).reversed();
     let expiry = match parse::integer(args.arg(3))? {
         ..0 => return Err(BAD_EXPIRY),
@@ -232,6 +253,33 @@ fn stage_key(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) 
     };
     let access = ctx.fresh_access(key);
     (ctx.keyspace).set_shadow(ctx.database, key, value, expiry, access);
+    out.ok();
+    Ok(())
+}
+
+fn stage_patch(
+    ctx: &mut WriteContext<'_>,
+    key: &[u8],
+    payload: &[u8],
+    out: &mut Encoder<'_>,
+) -> Outcome {
+    let offset = ctx.keyspace.clock_offset.0;
+    if payload.is_empty() {
+        ctx.keyspace.remove_shadow(ctx.database, key);
+        out.integer(offset);
+        return Ok(());
+    }
+    let (assumed, patch) = payload.split_first_chunk().ok_or(BAD_PATCH)?;
+    // A client may commit after any patch, and half a document or sketch would be invalid.
+    let patch = Patch::decode(patch)
+        .filter(Patch::is_of_collection)
+        .ok_or(BAD_PATCH)?;
+    let access = ctx.fresh_access(key);
+    if i64::from_le_bytes(*assumed) != offset
+        || !ctx.keyspace.patch_shadow(ctx.database, key, &patch, access)
+    {
+        return Err(CommandError::text(STAGE_PATCH_MISFIT));
+    }
     out.ok();
     Ok(())
 }

@@ -195,14 +195,8 @@ fn inspect(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outc
 }
 
 fn entries_behind(stream: &Stream, id: StreamId) -> usize {
-    let entries = id.next().map(|start| stream.entries().from(start));
-    match entries
-        .into_iter()
-        .flatten()
-        .take(MAX_COUNTED_ENTRIES)
-        .count()
-    {
-        MAX_COUNTED_ENTRIES => ALL_REQUESTS,
+    match stream.len_behind(id) {
+        MAX_COUNTED_ENTRIES.. => ALL_REQUESTS,
         count => count,
     }
 }

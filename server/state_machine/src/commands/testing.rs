@@ -226,6 +226,7 @@ pub(super) fn execute(
                 is_scripted: false,
                 script,
                 chance: None,
+                detached: &[],
                 copies: None,
             };
             handler(&context, args, out)

@@ -3,9 +3,11 @@
 //! **The checks decide how a log entry executes,** so changing one needs a new level.
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_keyspace::Page;
 
 use super::{
     Command, CommandError, Outcome, WriteContext, WriteHandler, check_writable, effects, limits,
+    pages,
 };
 
 /// Who runs a writing command.
@@ -150,9 +152,13 @@ impl WriteCall<'_> {
         if self.checks.refuses_when_full {
             limits::check_room(ctx.keyspace, ctx.authority, self.command, args)?;
         }
-        match self.checks.records_effects && ctx.counters.effects.is_on() {
+        let outcome = match self.checks.records_effects && ctx.counters.effects.is_on() {
             true => effects::run_recorded(ctx, self.command, self.handler, args, out),
             false => (self.handler)(ctx, args, out),
+        };
+        if Page::are_used() {
+            pages::end_loans(ctx, self.command, args);
         }
+        outcome
     }
 }

@@ -81,6 +81,7 @@ impl WriteContext<'_> {
             is_scripted: self.is_scripted,
             script: self.script,
             chance: None,
+            detached: &[],
             copies: None,
         }
     }

@@ -12,9 +12,10 @@
 //!         | [UNWATCHED_EDITS u8 | count u32 of each slot]
 //!         | (FROZEN_POLICIES u8 | prefix | version u64 | policies)*
 //!         | [CLOCK_OFFSET u8 | milliseconds i64]
-//!         | [STAGE_ID u8 | id u64] | mark of a full prefix* | record* | staged*
+//!         | [STAGE_ID u8 | id u64] | mark of a full prefix* | record* | staged* | prepared*
 //! group   = origins | replies | 0 u8 or 1 u8, configuration, sealed at | waiters
 //! staged  = Partition u8 | prefix | record*
+//! prepared = PREPARED u8 | attempt | record      TRANSACTIONS has this write as a removal
 //! ```
 //!
 //! with records as in [`record`](bailiwick_authority::record).
@@ -31,7 +32,7 @@
 //! The writer may cut the stream into blocks anywhere; checksums and completeness are left to the
 //! file around it. Records come in no particular order. Numbers are little-endian; the database and
 //! lengths are LEB128.
-//! A node's own checkpoints have the keys that are on disk in [blocks of their own](super::tier).
+//! A node's own checkpoints have cold keys and paged values in [blocks of their own](super::tier).
 //!
 //! The writer uses a [`FrozenState`], which shares the segments of the live tables, so commands can
 //! run meanwhile.
@@ -44,13 +45,13 @@ use bailiwick_ids::Mark;
 use bailiwick_ids::{ConfigurationId, GroupId, Level, LogIndex};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bailiwick_keyspace::{
-    AccessPolicy, CREATION_SLOTS, ClockOffset, Frozen, FrozenKeyspace, Fullness, Layout, PrefixMap,
-    SharedSegment, Thresholds,
+    AccessPolicy, CREATION_SLOTS, ClockOffset, Entry, Expiry, Frozen, FrozenKeyspace, Fullness,
+    Layout, NewValue, PageStore, PrefixMap, SharedSegment, Table, Thresholds,
 };
 
 use super::digest::Digests;
 use super::origins::Origins;
-use super::tier::Tier;
+use super::tier::{PagedReader, Tier};
 use super::{MAX_DATABASES, State, empty_keyspace};
 use crate::commands::Scripts;
 use crate::node_numbers::NodeNumbers;
@@ -61,10 +62,10 @@ use bailiwick_authority::cluster_table::ClusterTable;
 use bailiwick_authority::configuration::{Configuration, put_members, take_members};
 use bailiwick_authority::policy::Policies;
 use bailiwick_authority::record::{
-    LAST_ENTRY, NODES, PARTITION, SETTINGS, Stop, THRESHOLDS, UPSTREAM, USERS, full_mark, take,
-    take_bytes, take_record,
+    LAST_ENTRY, NODES, PARTITION, Record, RecordLoader, SETTINGS, SpillLimit, Stop, THRESHOLDS,
+    UPSTREAM, USERS, full_mark, take, take_bytes, take_record,
 };
-use bailiwick_authority::transactions::Transactions;
+use bailiwick_authority::transactions::{TransactionId, Transactions};
 use writer::BLOCK_BYTES;
 pub use writer::ContentWriter;
 
@@ -78,6 +79,10 @@ const PARTITIONS: u8 = 0x70;
 
 /// First byte of the item with the transactions across groups. No record begins with it.
 const TRANSACTIONS: u8 = 0x6f;
+
+/// First byte of the item before a paged value of a prepared attempt, from level 8. No record begins
+/// with it.
+const PREPARED: u8 = 0x56;
 
 /// First byte of the item that says how often each database was swapped. No record begins with it.
 const SWAPS: u8 = 0x6e;
@@ -98,6 +103,9 @@ const CLOCK_OFFSET: u8 = 0x53;
 
 /// From level 8, in place of `THRESHOLDS` if one of the extended settings is used.
 const EXTENDED_THRESHOLDS: u8 = 0x55;
+
+/// A value that is being loaded gets at least one part in this many of the loading limit.
+const VALUE_SHARE: u64 = 16;
 
 /// The version without origins and configuration.
 const VERSION_1: u32 = 1;
@@ -140,6 +148,7 @@ pub struct FrozenState {
     swaps: Vec<u8>,
     unwatched_edits: Vec<u8>,
     tables: FrozenKeyspace,
+    pages: Option<Arc<dyn PageStore>>,
 }
 
 impl FrozenState {
@@ -176,6 +185,11 @@ impl FrozenState {
             swaps: state.keyspace.encode_swaps(),
             unwatched_edits: state.keyspace.encode_unwatched_edits(),
             tables: state.keyspace.freeze(),
+            pages: state
+                .tier
+                .as_ref()
+                .filter(|_| state.level >= Level::V8)
+                .map(Tier::page_store),
         }
     }
 
@@ -199,7 +213,8 @@ impl FrozenState {
 
     /// Starts writing the snapshot.
     #[must_use]
-    pub fn into_writer(self) -> ContentWriter {
+    pub fn into_writer(mut self) -> ContentWriter {
+        let prepared = self.authority.transactions.take_paged_writes();
         let mut out = Vec::with_capacity(2 * BLOCK_BYTES);
         out.extend_from_slice(&self.applied.0.to_le_bytes());
         out.extend_from_slice(&self.time_ms.to_le_bytes());
@@ -290,11 +305,22 @@ impl FrozenState {
         }
         let staged = self.tables.staged.into_iter().flat_map(|(prefix, tables)| {
             let segments = tables.into_iter().flat_map(segments);
-            std::iter::once(Part::Partition(prefix)).chain(segments)
+            std::iter::once(Part::Section(PARTITION, prefix)).chain(segments)
+        });
+        let prepared = prepared.into_iter().flat_map(|(id, database, entry)| {
+            let mut table = Table::new(0);
+            table.insert(entry);
+            let start = Part::Section(PREPARED, id.to_string().into_bytes().into());
+            std::iter::once(start).chain(segments((database, table.freeze())))
         });
         let visible = self.tables.visible.into_iter().chain(self.tables.shadows);
         let visible = visible.flat_map(segments);
-        let mut writer = ContentWriter::new(Box::new(visible.chain(staged)), out);
+        let mut writer = ContentWriter::new(
+            Box::new(visible.chain(staged).chain(prepared)),
+            out,
+            self.pages,
+            self.seed,
+        );
         if let Some(part) = oversized {
             writer.refuse(part);
         }
@@ -306,8 +332,16 @@ impl FrozenState {
 enum Part {
     /// Keys of a database.
     Segment(usize, SharedSegment),
-    /// Start of the partition that is arriving under this prefix.
-    Partition(Box<[u8]>),
+    /// Start of a [`RecordSection`]: the first byte of its item, and its name.
+    Section(u8, Box<[u8]>),
+}
+
+/// What records belong to.
+enum RecordSection {
+    Visible,
+    /// The partition that is arriving under this prefix.
+    Staged(Vec<u8>),
+    Prepared(TransactionId),
 }
 
 fn segments((database, table): (usize, Frozen)) -> impl Iterator<Item = Part> {
@@ -354,11 +388,15 @@ pub struct Restorer {
     wanted_bytes: usize,
     consumed: u64,
     state: Option<State>,
-    /// The staged partition that the next records belong to.
-    staged: Option<Vec<u8>>,
+    /// That of the next records.
+    section: RecordSection,
     tier: Option<Arc<Tier>>,
     /// True if the next block has cold keys.
     expects_cold: bool,
+    /// The paged value that the next block belongs to.
+    paged: Option<PagedReader>,
+    /// The large value that `pending` goes on with.
+    loader: Option<RecordLoader>,
 }
 
 impl Default for Restorer {
@@ -377,9 +415,11 @@ impl Restorer {
             wanted_bytes: 0,
             consumed: 0,
             state: None,
-            staged: None,
+            section: RecordSection::Visible,
             tier: None,
             expects_cold: false,
+            paged: None,
+            loader: None,
         }
     }
 
@@ -402,11 +442,22 @@ impl Restorer {
 
     /// Processes the next block.
     pub fn block(&mut self, block: &[u8]) -> Result<(), RestoreError> {
+        if let Some(reader) = self.paged.take() {
+            return self.read_paged(reader, block).ok_or(RestoreError::NoValues);
+        }
         if std::mem::replace(&mut self.expects_cold, block.is_empty()) {
             self.read_pending()?;
+            if block.is_empty() {
+                (self.expects_cold, self.paged) = (false, Some(PagedReader::default()));
+                return Ok(());
+            }
             let both = self.tier.as_ref().zip(self.state.as_mut());
             let restored = both.and_then(|(tier, it)| {
-                tier.restore_block(block, self.staged.as_deref(), &mut it.keyspace)
+                let staged = match &self.section {
+                    RecordSection::Staged(prefix) => Some(&prefix[..]),
+                    _ => None,
+                };
+                tier.restore_block(block, staged, &mut it.keyspace)
             });
             return restored.ok_or(RestoreError::NoValues);
         }
@@ -417,6 +468,16 @@ impl Restorer {
         self.read_pending()
     }
 
+    fn read_paged(&mut self, mut reader: PagedReader, block: &[u8]) -> Option<()> {
+        let state = self.state.as_mut()?;
+        match reader.block(block, &spill_limit(state)?) {
+            Ok(key) => store_entry(key, &self.section, state).ok()?,
+            Err(Stop::Incomplete) => self.paged = Some(reader),
+            Err(Stop::Malformed) => return None,
+        }
+        Some(())
+    }
+
     fn read_pending(&mut self) -> Result<(), RestoreError> {
         let mut pending = std::mem::take(&mut self.pending);
         let mut rest = &pending[..];
@@ -425,10 +486,10 @@ impl Restorer {
                 read_head(&mut rest, self.version).map_err(|_| RestoreError::Malformed(0))?;
         }
         if let Some(state) = &mut self.state {
+            state.tier.clone_from(&self.tier);
             loop {
-                let mut cursor = rest;
-                match read_record(&mut cursor, &mut self.staged, state) {
-                    Ok(()) => rest = cursor,
+                match read_next(&mut rest, &mut self.loader, &mut self.section, state) {
+                    Ok(()) => {}
                     Err(Stop::Incomplete) => break,
                     Err(Stop::Malformed) => {
                         let at = self.consumed + (pending.len() - rest.len()) as u64;
@@ -436,7 +497,6 @@ impl Restorer {
                     }
                 }
             }
-            state.tier.clone_from(&self.tier);
             state.spill_while_loading(AccessPolicy::default());
         }
         let done = pending.len() - rest.len();
@@ -458,7 +518,9 @@ impl Restorer {
     pub fn finish(mut self) -> Result<State, RestoreError> {
         self.read_pending()?;
         match self.state {
-            Some(mut state) if self.pending.is_empty() => {
+            Some(mut state)
+                if self.pending.is_empty() && self.loader.is_none() && self.paged.is_none() =>
+            {
                 // The waiters have looked at these keys before the checkpoint was taken. If only
                 // this replica let them look again, its state could diverge from the others.
                 state.keyspace.awaited.take_touched();
@@ -629,9 +691,52 @@ fn read_group(group: &[u8], version: u32) -> Result<GroupPart, DecodeError> {
     Ok((origins, configuration, waiters))
 }
 
+/// Takes a whole item, or as much of a large value as has arrived.
+fn read_next(
+    rest: &mut &[u8],
+    loader: &mut Option<RecordLoader>,
+    section: &mut RecordSection,
+    state: &mut State,
+) -> Result<(), Stop> {
+    if let Some(value) = loader {
+        let limit = spill_limit(state).filter(|_| may_have_pages(state, value.key()));
+        value.take_chunks(rest, limit.as_ref())?;
+        let key = loader.take().and_then(RecordLoader::finish);
+        return store_entry(key.ok_or(Stop::Malformed)?, section, state);
+    }
+    let mut cursor = *rest;
+    match read_record(&mut cursor, section, state) {
+        Ok(()) => *rest = cursor,
+        Err(Stop::Incomplete) => {
+            let begun = RecordLoader::begin(rest, state.keyspace.seed(), None);
+            // Any other item is read again when more of it has arrived.
+            *loader = Some(begun.map_err(|_| Stop::Incomplete)?);
+        }
+        malformed => return malformed,
+    }
+    Ok(())
+}
+
+fn may_have_pages(state: &State, key: &[u8]) -> bool {
+    let takes_all_keys = state.tier.as_deref().is_some_and(Tier::takes_all_keys);
+    let rule = state.authority.policies().stores_on_disk(key);
+    state.level >= Level::V8 && rule.unwrap_or(takes_all_keys)
+}
+
+/// Returns what a state leaves to a value that is being loaded; `None` without a tier.
+fn spill_limit(state: &State) -> Option<SpillLimit> {
+    let tier = state.tier.as_ref()?;
+    let limit = tier.loading_limit();
+    let free_bytes = limit.saturating_sub(state.memory_bytes() as u64);
+    Some(SpillLimit {
+        store: tier.page_store(),
+        max_bytes: free_bytes.max(limit / VALUE_SHARE) as usize,
+    })
+}
+
 fn read_record(
     rest: &mut &[u8],
-    staged: &mut Option<Vec<u8>>,
+    section: &mut RecordSection,
     state: &mut State,
 ) -> Result<(), Stop> {
     let keyspace = &mut state.keyspace;
@@ -642,7 +747,14 @@ fn read_record(
     }
     if rest.first() == Some(&PARTITION) {
         let [_] = take(rest)?;
-        *staged = Some(take_bytes(rest)?.to_vec());
+        *section = RecordSection::Staged(take_bytes(rest)?.to_vec());
+        return Ok(());
+    }
+    if rest.first() == Some(&PREPARED) {
+        let [_] = take(rest)?;
+        *section = RecordSection::Prepared(
+            TransactionId::parse(take_bytes(rest)?).ok_or(Stop::Malformed)?,
+        );
         return Ok(());
     }
     if matches!(rest.first(), Some(&(THRESHOLDS | EXTENDED_THRESHOLDS))) {
@@ -720,17 +832,57 @@ fn read_record(
         return Ok(());
     }
     let record = take_record(rest, &Layout::of_anything(keyspace.seed()))?;
+    store_record(record, section, state)
+}
+
+fn store_entry(
+    (database, entry): (usize, Entry),
+    section: &RecordSection,
+    state: &mut State,
+) -> Result<(), Stop> {
+    let record = Record {
+        database,
+        stamp: entry.stamp(),
+        expiry: entry.expires_at_ms().map_or(Expiry::None, Expiry::At),
+        key: entry.key(),
+        value: NewValue::Same(&entry),
+    };
+    store_record(record, section, state)
+}
+
+fn store_record(
+    record: Record<'_>,
+    section: &RecordSection,
+    state: &mut State,
+) -> Result<(), Stop> {
+    let keyspace = &mut state.keyspace;
     if record.database >= keyspace.databases_with_shadows() {
         return Err(Stop::Malformed);
     }
     let (database, key) = (record.database, record.key);
     let (value, expiry, stamp) = (record.value, record.expiry, record.stamp);
-    let is_fit = match staged {
-        Some(prefix) => keyspace.restore_staged(prefix, (database, key), value, expiry, stamp),
-        None => keyspace.restore(database, key, value, expiry, stamp),
+    let is_fit = match section {
+        RecordSection::Staged(prefix) => {
+            keyspace.restore_staged(prefix, (database, key), value, expiry, stamp)
+        }
+        RecordSection::Visible => keyspace.restore(database, key, value, expiry, stamp),
+        RecordSection::Prepared(id) => {
+            let at_ms = match expiry {
+                Expiry::At(at_ms) => Some(at_ms),
+                _ => None,
+            };
+            let entry = Entry::new(key, value, at_ms, stamp);
+            state
+                .authority
+                .transactions
+                .restore_write(*id, database, entry)
+                .is_some()
+        }
     };
     is_fit.then_some(()).ok_or(Stop::Malformed)
 }
 
+#[cfg(test)]
+mod paged_tests;
 #[cfg(test)]
 mod tests;

@@ -20,6 +20,9 @@
 //! A value under the rule `STORE disk` counts by a byte that its key keeps when it is cold. A replica
 //! that would have to read any other value from disk takes no digest of that slice.
 //!
+//! From level 8, the bytes of collections under that rule change only the lower half of a digest. A
+//! replica on which one of them has pages sets that half to zero, and then it is not compared.
+//!
 //! No digests are taken at level 5. Its builds can leave expired keys in memory, depending on the
 //! history of their tables. The first entry of level 6 removes these on all replicas.
 
@@ -28,7 +31,7 @@ use std::collections::VecDeque;
 
 use bailiwick_authority::configuration::put_members;
 use bailiwick_authority::policy::Policies;
-use bailiwick_ids::LogIndex;
+use bailiwick_ids::{Level, LogIndex};
 use bailiwick_keyspace::codec::put_varint;
 use bailiwick_keyspace::{
     Elements, Entry, ObjectRef, RawString, Sketch, Table, Thresholds, ValueRef,
@@ -62,6 +65,8 @@ const STRETCH_BYTES: usize = 8 * 1024;
 /// Maximum number of elements of a value that are digested at a time.
 const STRETCH_ELEMENTS: usize = 128;
 
+const LOWER_HALF: u64 = u32::MAX as u64;
+
 /// The latest digests of a state.
 ///
 /// Invariants: `latest.len() <= REMEMBERED_DIGESTS`; indexes rise.
@@ -91,26 +96,72 @@ impl Digests {
     }
 }
 
+/// Whether two replicas with these digests may have the same state.
+pub(super) fn agree(ours: u64, theirs: u64) -> bool {
+    let is_partial = ours & LOWER_HALF == 0 || theirs & LOWER_HALF == 0;
+    ours == theirs || (is_partial && ours & !LOWER_HALF == theirs & !LOWER_HALF)
+}
+
+/// The part of a digest for collections that may have pages.
+#[derive(Default)]
+struct Collections {
+    /// False if they count like other values.
+    are_apart: bool,
+    sum: u64,
+    has_pages: bool,
+}
+
+impl Collections {
+    /// Adds a value under the rule `STORE disk`, and returns what stands for it beside its key.
+    fn add(&mut self, entry: &Entry) -> u64 {
+        if !self.are_apart || entry.type_name() == "string" {
+            return fingerprint(entry).into();
+        }
+        self.has_pages |= entry.is_paged();
+        if !self.has_pages {
+            self.sum = self
+                .sum
+                .wrapping_add(xxh3_64_with_seed(entry.key(), fingerprint(entry).into()));
+        }
+        0
+    }
+}
+
 /// Returns the digest of the slice whose turn it is at the state's index; `None` if it needs the disk.
 pub(super) fn digest(state: &State) -> Option<u64> {
     let policies = state.authority.policies();
     let round = state.applied.0 / DIGEST_EVERY;
     let keyspace = &state.keyspace;
+    let mut collections = Collections {
+        are_apart: state.level >= Level::V8,
+        ..Collections::default()
+    };
     let keys = if state.authority.has_many_children() {
         let bits = slice_bits(keyspace.visible_partitions()) + 1;
         let [large, small] = keyspace.share(round, bits);
-        let of = |tables: Vec<(&[u8], usize, &Table)>, round| {
+        let mut of = |tables: Vec<(&[u8], usize, &Table)>, round| {
             let keys = tables.iter().map(|(.., table)| table.len()).sum();
-            digest_slice(tables, policies, keys, round)
+            digest_slice(tables, policies, keys, round, &mut collections)
         };
         of(large, round)?.wrapping_add(of(small, round >> bits)?)
     } else {
         let keys = keyspace.len() + keyspace.shadow_len();
-        digest_slice(keyspace.all_tables(), policies, keys, round)?
+        digest_slice(
+            keyspace.all_tables(),
+            policies,
+            keys,
+            round,
+            &mut collections,
+        )?
     };
     let mut frame = Vec::new();
     put_frame(&mut frame, state);
-    Some(xxh3_64_with_seed(&frame, keys))
+    let digest = xxh3_64_with_seed(&frame, keys) ^ (collections.sum & LOWER_HALF);
+    Some(if collections.has_pages {
+        digest & !LOWER_HALF
+    } else {
+        digest
+    })
 }
 
 /// Sums the hashes of the keys whose turn it is, among tables with about so many `keys` in all.
@@ -119,6 +170,7 @@ fn digest_slice<'a>(
     policies: &Policies,
     keys: usize,
     round: u64,
+    collections: &mut Collections,
 ) -> Option<u64> {
     let bits = slice_bits(keys);
     let slice = round & ((1 << bits) - 1);
@@ -127,8 +179,8 @@ fn digest_slice<'a>(
     for (prefix, database, table) in tables {
         let add = |entry: Cow<'_, Entry>| {
             let value = match policies.stores_on_disk(entry.key()) {
-                Some(true) => (u8::MAX, fingerprint(&entry).into()),
-                _ if entry.cold_value().is_some() => return None,
+                Some(true) => (u8::MAX, collections.add(&entry)),
+                _ if entry.cold_value().is_some() || entry.is_paged() => return None,
                 _ => value_digest(&entry, round),
             };
             record.clear();

@@ -28,17 +28,22 @@ mod large_keys;
 use std::collections::HashMap;
 
 use bailiwick_authority::record::{DISCARD, GONE, put_key_item, put_transferred};
+use bailiwick_frame::RequestBuf;
 use bailiwick_ids::Level;
-use bailiwick_keyspace::{Entry, Table, TimeShift};
+use bailiwick_keyspace::{Entry, Table, TimeShift, Unreadable};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::State;
 use super::tier::NeededValues;
+use crate::commands::lookup_logged;
 use large_keys::LargeKeys;
 
 /// Maximum number of keys scanned at once, and the number scanned at first, as keys can be large.
 const SCAN_KEYS: usize = 256;
 const FIRST_SCAN_KEYS: usize = 8;
+
+const DAMAGED: &str = "a value on disk is damaged; the status names its key";
+const TOO_LARGE: &str = "a value has more than 64 MB on disk, and cannot be sent in one piece";
 
 /// Position from which an export continues, in the scan through all databases of a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -58,7 +63,7 @@ pub struct Exported {
     large: LargeKeys,
     /// True if keys are taken from whichever partition has them.
     is_of_visible_keys: bool,
-    lacks_values: bool,
+    failure: Option<&'static str>,
     shift: TimeShift,
 }
 
@@ -80,10 +85,15 @@ impl Exported {
         self.digest
     }
 
-    /// Whether [`State::export_chunk`] has left out a key, whose value cannot be read from disk.
+    /// Returns why a value on disk was left out. The export is useless then.
     #[must_use]
-    pub fn lacks_values(&self) -> bool {
-        self.lacks_values
+    pub fn failure(&self) -> Option<&'static str> {
+        self.failure
+    }
+
+    /// Returns the result of a read, or notes its failure.
+    pub(super) fn check<T>(&mut self, read: Result<T, Unreadable>) -> Option<T> {
+        read.inspect_err(|_| self.failure = Some(DAMAGED)).ok()
     }
 
     pub(super) fn note(&mut self, database: usize, key: &[u8], record: Option<u64>) {
@@ -119,16 +129,17 @@ impl State {
         let (mut at, mut keys, mut sent) = (from, FIRST_SCAN_KEYS, 0);
         let tables = self.keyspace.partition_tables(prefix);
         while let Some(table) = tables.get(at.database) {
-            if chunk.len() >= max_bytes || exported.has_patches() || exported.lacks_values {
+            if chunk.len() >= max_bytes || exported.has_patches() || exported.failure.is_some() {
                 return (chunk, Some(at));
             }
             let database = at.database;
             at.position = table.scan(at.position, keys, |entry| {
-                let entry = with_read_ahead(table, &entry);
-                match entry.load() {
-                    Ok(()) => put_entry(entry, database, &mut chunk, exported),
-                    Err(_) => exported.lacks_values = true,
-                }
+                put_entry(
+                    with_read_ahead(table, &entry),
+                    database,
+                    &mut chunk,
+                    exported,
+                );
                 sent += 1;
             });
             if at.position == 0 {
@@ -149,24 +160,33 @@ impl State {
         chunk
     }
 
-    /// The cold values among the next so many bytes of an export.
+    /// The cold values among the next so many bytes of an export, and the pages of those that travel
+    /// whole.
     #[must_use]
     pub fn values_to_export(
         &self,
         prefix: &[u8],
         mut at: ExportPosition,
         max_bytes: usize,
+        exported: &Exported,
     ) -> NeededValues {
         let (mut needed, mut bytes, mut keys, mut seen) =
             (NeededValues::default(), 0, FIRST_SCAN_KEYS, 0);
         let tables = self.keyspace.partition_tables(prefix);
         while let Some(table) = tables.get(at.database).filter(|_| bytes < max_bytes) {
             at.position = table.scan(at.position, keys, |entry| {
-                bytes += entry.cold_value().map_or(entry.memory_bytes(), |it| {
-                    entry.key().len() + it.locator().bytes as usize
-                });
+                bytes += entry.booked_bytes() as usize;
                 seen += 1;
                 needed.add_value(with_read_ahead(table, &entry));
+                if entry.is_paged()
+                    && !exported.is_large(&entry)
+                    && at.database < self.keyspace.databases()
+                {
+                    let request = RequestBuf::of([&b"DUMP"[..], entry.key()]);
+                    if let Ok(dump) = lookup_logged(request.get(0)) {
+                        needed.add_pages(&self.keyspace, at.database, &dump, request.get(0));
+                    }
+                }
             });
             at.database += usize::from(at.position == 0);
             keys = fitting_keys(seen, bytes, max_bytes);
@@ -223,7 +243,7 @@ fn with_read_ahead<'a>(table: &'a Table, entry: &'a Entry) -> &'a Entry {
 }
 
 fn put_entry(entry: &Entry, database: usize, chunk: &mut Vec<u8>, exported: &mut Exported) {
-    if !exported.large.defer(entry, database) {
+    if exported.check(entry.load()).is_some() && !exported.large.defer(entry, database) {
         put_whole(entry, database, chunk, exported);
     }
 }
@@ -238,6 +258,12 @@ fn put_gone(database: usize, key: &[u8], chunk: &mut Vec<u8>, exported: &mut Exp
 }
 
 fn put_whole(entry: &Entry, database: usize, chunk: &mut Vec<u8>, exported: &mut Exported) {
+    if !entry.fits_in_memory() {
+        exported.failure = Some(TOO_LARGE);
+    }
+    if exported.failure.is_some() || exported.check(entry.verify()).is_none() {
+        return;
+    }
     if exported.large.forget(database, entry.key()) {
         put_key_item(DISCARD, database, entry.key(), chunk);
     }

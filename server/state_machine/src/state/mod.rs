@@ -69,7 +69,7 @@ pub use origins::{Admission, Origins};
 pub use outlet::{EffectSink, Outlet};
 pub use read_view::{ReadView, TransactionRefusal, as_step};
 pub use removals::{is_removal, removes};
-pub use restoring::{commits_in, put_restored_key};
+pub use restoring::{commits_in, put_restored_head};
 
 use crate::commands::{
     Command, CommandError, Counters, Outcome, ReadContext, ScriptInput, Scripts, not_served_of,
@@ -306,6 +306,7 @@ impl State {
             is_scripted: false,
             script: &ScriptInput::NONE,
             chance: None,
+            detached: &[],
             copies: Some((self.applied, &self.copies)),
         }
     }

@@ -8,7 +8,7 @@ use bailiwick_keyspace::AccessClock;
 use super::{State, Watched, end_reply, not_served_by, replace_reply};
 use crate::commands::{
     Command, CommandError, Counters, Handler, NO_MIGRATE, NodeCommand, Outcome, ReadContext,
-    ScriptInput, events,
+    ScriptInput, events, pages,
 };
 
 /// A state, and the time at which it is read.
@@ -67,7 +67,7 @@ impl ReadView<'_> {
                     copies: own.copies.filter(|_| self.entry_level.is_none()),
                     ..own
                 };
-                handler(&context, args, out)
+                pages::run_read(&context, command, handler, args, out)
             }
             (None, Handler::Node(NodeCommand::Migrate)) => Err(NO_MIGRATE),
             (None, _) => Err(CommandError::text(

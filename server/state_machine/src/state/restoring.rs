@@ -1,6 +1,6 @@
 //! What a restore does to states that no log continues.
 
-use bailiwick_authority::record::{put_record, record_hash};
+use bailiwick_authority::record::{put_head, streamed_hash};
 use bailiwick_authority::transactions::{TransactionId, Verdict};
 use bailiwick_frame::{Protocol, RequestBuf};
 use bailiwick_ids::{Level, LogIndex};
@@ -71,16 +71,14 @@ impl State {
     /// A digest of all keys with their values and expiries. Reads all of them.
     #[must_use]
     pub fn digest_of_keys(&self) -> u64 {
-        let (mut sum, mut record) = (0u64, Vec::new());
+        let mut sum = 0u64;
         for database in 0..self.keyspace.databases() {
             for entry in self
                 .keyspace
                 .iter(database)
                 .filter(|it| !it.is_expired(self.time_ms))
             {
-                record.clear();
-                put_record(&entry, database, Stamp::default(), &mut record);
-                sum = sum.wrapping_add(record_hash(&entry, database, &record));
+                sum = sum.wrapping_add(streamed_hash(&entry, database));
             }
         }
         sum
@@ -107,13 +105,13 @@ pub fn commits_in(entry: &[u8]) -> Option<Vec<TransactionId>> {
     Some(ids)
 }
 
-/// Appends a key to the content of a checkpoint of a [`State::successor`].
-pub fn put_restored_key(database: usize, entry: &Entry, content: &mut Vec<u8>) {
+/// Appends the head of a record to the content of a checkpoint of a [`State::successor`].
+pub fn put_restored_head(database: usize, entry: &Entry, content: &mut Vec<u8>) {
     // No write of the new database may get the same version soon, or WATCH would miss it. Keys of
     // one name differ in theirs, by which members repair values.
     let stamp = Stamp {
         version: u32::MAX - database as u32,
         access: entry.access(),
     };
-    put_record(entry, database, stamp, content);
+    put_head(entry, database, stamp, content);
 }

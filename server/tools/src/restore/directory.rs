@@ -11,6 +11,7 @@ use std::sync::mpsc;
 use std::thread;
 
 use anyhow::{Context, Result, anyhow, bail};
+use bailiwick_authority::record::ChunkCursor;
 use bailiwick_backup::moment::Moment;
 use bailiwick_backup::restore::Image;
 use bailiwick_group::group::{FIRST_CONFIGURATION, ROOT_GROUP};
@@ -18,9 +19,9 @@ use bailiwick_replication::{CheckpointHeader, CheckpointWriter, DataDir};
 use bailiwick_runtime::threads;
 use bailiwick_services::backup::RESTORE_FOLDER;
 use bailiwick_settings::clock::now_ms;
-use bailiwick_state_machine::state::{FrozenState, State, put_restored_key};
+use bailiwick_state_machine::state::{FrozenState, State, put_restored_head};
 
-use super::{Restored, definitions};
+use super::{Restored, definitions, reordering};
 use crate::progress::Progress;
 use crate::reading::Reading;
 
@@ -125,7 +126,7 @@ impl RestoreDirectory {
         let state = image
             .root()
             .successor(data.identity().hash_seed, image.fence(Moment(now_ms())));
-        let keys = write_checkpoint(&data, &state, image, progress)?;
+        let keys = write_checkpoint(&data, &work, &state, image, progress)?;
         drop(data);
         if let Some(text) = definitions::acl_file(&restored.users) {
             let mut file = File::options()
@@ -175,6 +176,7 @@ fn remove(path: &Path) -> io::Result<()> {
 /// Encodes the keys while another thread writes them. Returns their number.
 fn write_checkpoint(
     data: &DataDir,
+    work: &Path,
     state: &State,
     image: &Image,
     progress: &mut Progress,
@@ -200,24 +202,56 @@ fn write_checkpoint(
                 .try_for_each(|it| it.chunks(BLOCK_BYTES).try_for_each(|it| file.block(it)))?;
             file.finish()
         })?;
-        let (mut keys, mut count, mut bytes) = (image.keys().peekable(), 0, 0);
-        while keys.peek().is_some() {
-            let mut block = Vec::with_capacity(BLOCK_BYTES / 2);
-            while let Some((database, entry)) = keys.next_if(|_| block.len() < BLOCK_BYTES / 4) {
-                entry.load().map_err(io::Error::other)?;
-                put_restored_key(database, &entry, &mut block);
-                count += 1;
-            }
+        let mut bytes = 0;
+        let encoded = encode_keys(image, state.keyspace.seed(), work, &mut |block, count| {
             bytes += block.len() as u64;
             progress.show(count, bytes, None);
-            if sender.send(block).is_err() {
-                break;
-            }
-        }
+            sender.send(block).map_err(io::Error::other)
+        });
         drop(sender);
         writer
             .join()
             .expect("a panic ends the process")
-            .map(|_| count)
+            .and(encoded)
     })
+}
+
+/// Passes blocks of records to `send`, with the number of keys so far, which it also returns.
+fn encode_keys(
+    image: &Image,
+    seed: u64,
+    work: &Path,
+    send: &mut dyn FnMut(Vec<u8>, u64) -> io::Result<()>,
+) -> io::Result<u64> {
+    let (mut block, mut scratch, mut count) = (Vec::new(), Vec::new(), 0);
+    for (database, entry) in image.keys() {
+        count += 1;
+        let mut flush = |block: &mut Vec<u8>| match block.len() < BLOCK_BYTES / 4 {
+            true => Ok(()),
+            false => send(
+                std::mem::replace(block, Vec::with_capacity(BLOCK_BYTES / 2)),
+                count,
+            ),
+        };
+        entry.load().map_err(io::Error::other)?;
+        put_restored_head(database, &entry, &mut block);
+        if let Some(order) = reordering::NewOrder::of(&entry, seed) {
+            order.put_chunks(
+                &entry,
+                &tempfile::tempfile_in(work)?,
+                &mut block,
+                &mut flush,
+            )?;
+        } else {
+            let mut chunks = ChunkCursor::default();
+            while chunks
+                .put_next(&entry, &mut scratch, &mut block)
+                .map_err(io::Error::other)?
+            {
+                flush(&mut block)?;
+            }
+        }
+        flush(&mut block)?;
+    }
+    send(block, count).map(|()| count)
 }

@@ -11,6 +11,7 @@ mod directory;
 mod groups;
 mod open_keys;
 mod orders;
+mod reordering;
 mod running;
 mod source;
 mod spreads;

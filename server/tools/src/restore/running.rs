@@ -136,9 +136,9 @@ pub(super) fn count_keys(client: &mut NodeClient) -> Result<Option<i64>> {
 /// A restore deletes the keys that its image lacks, which is wrong where the source has a gap.
 pub(super) fn refuse_uncovered_keys(client: &mut NodeClient, image: &Image) -> Result<()> {
     let restored: HashSet<Vec<u8>> = image
-        .keys()
-        .filter(|(_, it)| !image.covers(it.key()))
-        .map(|(_, it)| it.key().to_vec())
+        .stored_keys()
+        .filter(|it| !image.covers(it.1.key()))
+        .map(|it| it.1.key().to_vec())
         .collect();
     let (pattern, mut database, mut cursor) = (pattern_of(&image.prefix), 0, b"0".to_vec());
     while select(client, database)? {

@@ -1,7 +1,8 @@
 //! [`Staging`]: sends keys to where clients do not see them, and has them swapped in at one instant.
 //!
 //! `docs/internals/staging.md` has the other side. The id of a restore is a number that rises, followed
-//! by a hash of what is restored. So a second run of the same restore finds the keys of the first.
+//! by a hash of what is restored. So a second run of the same restore finds the keys of the first,
+//! unless they are sent in patches.
 
 use std::borrow::Cow;
 use std::io::{self, Write as _};
@@ -12,11 +13,12 @@ use bailiwick_backup::moment::{Moment, RecoveryPoint};
 use bailiwick_backup::restore::Image;
 use bailiwick_frame::reply::Resp2Frame;
 use bailiwick_frame::{ErrorCode, ErrorRetry};
-use bailiwick_keyspace::{Entry, TimeShift, rdb};
+use bailiwick_keyspace::{Entry, PatchSender, PatchWriter, TimeShift, Unreadable, rdb};
 use bailiwick_runtime::wait;
 use bailiwick_services::node_client::{NodeClient, NodeError, Requests};
 use bailiwick_services::rdb_input::shown_key;
 use bailiwick_settings::clock::now_ms;
+use bailiwick_state_machine::commands::{STAGE_PATCH, STAGE_PATCH_MISFIT};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::progress::Progress;
@@ -24,10 +26,18 @@ use crate::progress::Progress;
 /// Limits of one pipeline. It is answered before the next is sent.
 const BATCH_KEYS: usize = 2048;
 const BATCH_BYTES: usize = 2 << 20;
+/// A larger collection is sent in patches.
+const WHOLE_MAX_BYTES: u64 = 4 << 20;
+const PATCH_BYTES: usize = 512 << 10;
+/// How often such a key is begun again, after a patch was applied twice or the node's clock has stepped.
+const PATCH_RESTARTS: usize = 3;
 /// The low bits of an id that are the hash. The lowest is set by the commit.
 const HASH_BITS: u32 = 29;
 /// The low bits of the hash that depend on the order of the keys, which may differ between runs.
 const ORDER_BITS: u32 = 9;
+/// One of those marks a run that may send patches. No other run continues it: either could commit
+/// while the other has sent half a key.
+const PATCHES_BIT: i64 = 2;
 /// Time for which a step is repeated while a group has no leader, or keys are moving.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Time after which the user is told why.
@@ -80,7 +90,11 @@ fn hash_of(image: &Image, is_new: bool, keys: &[(usize, Cow<'_, Entry>)]) -> i64
     let order = keys
         .iter()
         .fold(origin, |sum, it| xxh3_64_with_seed(it.1.key(), sum));
-    ((origin >> (64 - HASH_BITS)) ^ (order % (1 << ORDER_BITS))) as i64 & !1
+    let hash = ((origin >> (64 - HASH_BITS)) ^ (order % (1 << ORDER_BITS))) as i64 & !1;
+    match keys.iter().any(|it| is_large_collection(&it.1)) {
+        true => hash | PATCHES_BIT,
+        false => hash & !PATCHES_BIT,
+    }
 }
 
 /// Extends the hash of a set of keys.
@@ -99,7 +113,7 @@ impl<'a> Staging<'a> {
     ) -> Result<Self, NodeError> {
         let (prefix, hash) = (&image.prefix, hash_of(image, is_new, keys));
         let (mut id, mut sent) = (ask(client, "STAGEID", prefix)?, 0);
-        if id % (1 << HASH_BITS) == hash {
+        if id % (1 << HASH_BITS) == hash && hash & PATCHES_BIT == 0 {
             // Any keys of the last pipeline may be missing.
             sent = (ask(client, "STAGECOUNT", prefix)? as usize)
                 .min(keys.len())
@@ -132,7 +146,7 @@ impl<'a> Staging<'a> {
         let mut bytes = 0;
         while self.sent < self.keys.len() {
             let first = self.sent;
-            match patiently(|| self.send_batch()) {
+            match self.send_next() {
                 Ok(batch_bytes) => bytes += batch_bytes as u64,
                 Err(error) => return Err(self.give_up(&error)),
             }
@@ -182,7 +196,88 @@ impl<'a> Staging<'a> {
         })
     }
 
-    /// Sends the next keys of one database, and returns their size.
+    /// Sends one large key or a batch, and returns its size.
+    fn send_next(&mut self) -> Result<usize, NodeError> {
+        let (keys, mut restarts) = (self.keys, 0);
+        let (database, entry) = &keys[self.sent];
+        let database = database.to_string();
+        let doing = format!("SELECT {database}");
+        patiently(|| {
+            self.client
+                .expect_ok(&doing, &[b"SELECT", database.as_bytes()])
+        })?;
+        if is_large_collection(entry) {
+            loop {
+                match self.send_patches(entry) {
+                    Ok(Some(bytes)) => return Ok(bytes),
+                    Ok(None) => break,
+                    Err(NodeError::Refused { reply, .. })
+                        if reply == STAGE_PATCH_MISFIT && restarts < PATCH_RESTARTS =>
+                    {
+                        restarts += 1
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        patiently(|| self.send_batch())
+    }
+
+    /// Sends the next key in patches, and returns their size; `None` if it can only be sent whole.
+    fn send_patches(&mut self, entry: &Entry) -> Result<Option<usize>, NodeError> {
+        let entry = &*entry.read_once().map_err(|it| self.unreadable(&it))?;
+        let Some(mut sender) =
+            PatchSender::new(entry, self.image.root().keyspace.seed(), PATCH_BYTES)
+        else {
+            return Ok(None);
+        };
+        let offset = match self.stage(entry.key(), &[STAGE_PATCH]) {
+            Ok(Resp2Frame::Integer(offset)) => offset,
+            // A group below level 8 takes it for a damaged dump.
+            Err(NodeError::Refused { reply, .. }) if reply.starts_with("ERR DUMP") => {
+                return Ok(None);
+            }
+            other => return other.map(|_| None),
+        };
+        let mut bytes = 0;
+        loop {
+            let mut out = PatchWriter::new(PATCH_BYTES);
+            out.shift = TimeShift(self.shifts[self.sent].0.saturating_sub(offset));
+            sender.read_ahead();
+            let next = sender.next_patch(entry, &mut out, &mut Vec::new());
+            let (patch, is_last) = next.map_err(|it| self.unreadable(&it))?;
+            self.stage(
+                entry.key(),
+                &[&[STAGE_PATCH][..], &offset.to_le_bytes(), &patch].concat(),
+            )?;
+            bytes += patch.len();
+            if is_last {
+                self.sent += 1;
+                return Ok(Some(bytes));
+            }
+        }
+    }
+
+    fn stage(&mut self, key: &[u8], value: &[u8]) -> Result<Resp2Frame, NodeError> {
+        let id = self.id.to_string();
+        patiently(|| {
+            match self
+                .client
+                .call(&[b"STAGEKEY", id.as_bytes(), key, b"0", value])?
+            {
+                Resp2Frame::Error(reply) => Err(self
+                    .client
+                    .refused(&format!("key {}", shown_key(key)), reply)),
+                reply => Ok(reply),
+            }
+        })
+    }
+
+    fn unreadable(&self, error: &Unreadable) -> NodeError {
+        self.client.refused("the restore", error.to_string())
+    }
+
+    /// Sends the next keys of the selected database, and returns their size.
     fn send_batch(&mut self) -> Result<usize, NodeError> {
         let (rest, id, mut requests) = (
             &self.keys[self.sent..],
@@ -190,19 +285,17 @@ impl<'a> Staging<'a> {
             Requests::default(),
         );
         let database = rest[0].0;
-        self.client.expect_ok(
-            &format!("SELECT {database}"),
-            &[b"SELECT", database.to_string().as_bytes()],
-        )?;
         for ((_, entry), shift) in rest
             .iter()
             .take(BATCH_KEYS)
             .take_while(|it| it.0 == database)
             .zip(&self.shifts[self.sent..])
         {
-            let entry = &*entry
-                .read_once()
-                .map_err(|it| self.client.refused("the restore", it.to_string()))?;
+            if !requests.is_empty() && is_large_collection(entry) {
+                break;
+            }
+            let entry = &*entry.read_once().map_err(|it| self.unreadable(&it))?;
+            let entry = &*entry.without_pages().map_err(|it| self.unreadable(&it))?;
             let entry = &*shift.entry(entry);
             let expiry = entry.expires_at_ms().unwrap_or(0).to_string();
             requests.push(&[
@@ -261,6 +354,14 @@ impl<'a> Staging<'a> {
             error.to_string().trim_end_matches('.')
         )
     }
+}
+
+fn is_large_collection(entry: &Entry) -> bool {
+    entry.booked_bytes() > WHOLE_MAX_BYTES
+        && matches!(
+            entry.type_name(),
+            "list" | "set" | "hash" | "zset" | "stream"
+        )
 }
 
 /// The moment that undoes what this connection does next. With `is_exact` it always has a suffix.

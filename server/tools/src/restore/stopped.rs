@@ -87,15 +87,18 @@ impl StoppedNodes {
         let groups = BTreeSet::from_iter(all.nodes.iter().flat_map(StoppedNode::groups));
         all.ends = groups
             .into_iter()
-            .filter_map(|id| Some((id, all.read_end(id)?)))
+            .filter_map(|id| Some((id, all.read_end(id, reading)?)))
             .collect();
         Ok(all)
     }
 
-    fn read_end(&self, id: GroupId) -> Option<LogEnd> {
+    fn read_end(&self, id: GroupId, reading: &mut Reading) -> Option<LogEnd> {
         let node = self.members(id).max_by_key(|it| it.latest_ms(id))?;
         let at_ms = node.latest_ms(id)?;
-        let state = node.state_at(id, at_ms).ok().filter(|it| it.time_ms > 0)?;
+        let state = node
+            .state_at(id, at_ms, reading.tier())
+            .ok()
+            .filter(|it| it.time_ms > 0)?;
         let lag_ms = Some(at_ms - state.time_ms)
             .filter(|it| *it > STEP_MS)
             .unwrap_or(0);
@@ -135,8 +138,10 @@ impl StoppedNodes {
         for (id, end) in ends.filter(|it| (it.1.lead_ms - lead_ms).abs() > 2 * STEP_MS) {
             let (own_ms, own) = (wall.0 + end.lead_ms, point(end.lead_ms));
             let choice = format!("by the clocks of group {id}, that time is --at \"{own}\"");
-            let has_begun =
-                |node: &StoppedNode| node.state_at(*id, own_ms).is_ok_and(|it| it.time_ms > 0);
+            let has_begun = |node: &StoppedNode| {
+                node.state_at(*id, own_ms, reading.tier())
+                    .is_ok_and(|it| it.time_ms > 0)
+            };
             if own_ms < end.at.0 && self.members(*id).any(has_begun) {
                 bail!(
                     "the groups disagree about the time: {choice}, and by others --at \"{}\". \
@@ -247,7 +252,7 @@ impl History for StoppedNodes {
         &self,
         id: GroupId,
         at: Moment,
-        _: &mut dyn Watcher,
+        watcher: &mut dyn Watcher,
     ) -> Result<(State, Option<CommitTrail>), BackupError> {
         let reaching = self
             .members(id)
@@ -266,13 +271,13 @@ impl History for StoppedNodes {
                 self.wall_clocks().wall(at)
             ))
         })?;
-        let replay = |from_oldest| {
+        let mut replay = |from_oldest| {
             let mut trail: Option<CommitTrail> = None;
             let mut observe = |state: &State, at_ms: i64, entry: &[u8]| match &mut trail {
                 Some(trail) => trail.note(state, Moment(at_ms), entry),
                 None => trail = Some(CommitTrail::begin(state, Moment(at_ms))),
             };
-            let state = node.replay(id, at.0, from_oldest, &mut observe);
+            let state = node.replay(id, at.0, from_oldest, watcher.tier(), &mut observe);
             let state = state.map_err(|it| BackupError::Refused(it.to_string()))?;
             Ok::<_, BackupError>((state, trail))
         };

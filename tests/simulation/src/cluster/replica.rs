@@ -36,6 +36,8 @@ pub(super) const REQUEST_TIMEOUT_NS: u64 = 2 * SECOND;
 const RETRY_NS: u64 = 100 * MS;
 /// Time after which a write is stalled, and another thread takes the turns.
 const PATIENCE_NS: u64 = 200 * MS;
+/// Small enough for the larger sets and sorted sets of a run to be paged.
+const PAGE_BYTES: usize = 256;
 
 /// Input of a replica's thread.
 pub(super) enum Input {
@@ -178,7 +180,8 @@ impl Running {
         replica.limit_level(level);
         // Some replicas have nearly all values on disk, and must not differ from the others.
         if (options.origin.incarnation + u64::from(options.origin.node)).is_multiple_of(4) {
-            state.tier = Tier::open(Arc::<MemoryFiles>::default(), true, Arc::default()).ok();
+            let tier = Tier::open(Arc::<MemoryFiles>::default(), true, Arc::default());
+            state.tier = tier.ok().inspect(|it| it.limit_pages(PAGE_BYTES));
         }
         let tuning = Tuning {
             spill_above_bytes: 1,

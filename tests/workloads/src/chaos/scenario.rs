@@ -152,6 +152,10 @@ impl Scenario {
                 wanted -= usize::from(scenario.add(names.remove(0)));
             }
         }
+        // No other workload has values that are large enough for pages.
+        if scenario.has("cold") && !without.contains(&"pages") {
+            scenario.add("pages");
+        }
         Ok(scenario)
     }
 

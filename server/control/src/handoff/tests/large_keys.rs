@@ -105,7 +105,7 @@ impl Move {
             true => self.copying.last_piece(&self.source),
             false => self.copying.next_piece(&self.source),
         };
-        self.copying.release_garbage();
+        self.copying.work_unlocked();
         let CopyPiece::Chunk(chunk) = piece else {
             assert_eq!(piece, CopyPiece::Settled);
             return false;

@@ -9,5 +9,6 @@ pub(crate) mod reload;
 pub(crate) mod replay_record;
 pub(crate) mod restart;
 pub(crate) mod rests;
+mod scratch_files;
 pub(crate) mod store;
 pub(crate) mod trimming;

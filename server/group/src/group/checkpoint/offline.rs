@@ -16,9 +16,11 @@ use bailiwick_replication::{
     CheckpointReader, DataDir, Error, GroupId, LogIndex, Recovery, Wal, WalOptions, checkpoint,
 };
 use bailiwick_state_machine::commands::Counters;
+use bailiwick_state_machine::state::tier::Tier;
 use bailiwick_state_machine::state::{Executor, State, moment_of};
 
 use super::recovery::{read_checkpoint, report_cuts};
+use super::scratch_files::ScratchFiles;
 use crate::group::{FIRST_CONFIGURATION, LoadProgress, NodeTier, ROOT_GROUP, RecoverError};
 
 /// Number of bytes of the log that are read at once.
@@ -38,17 +40,6 @@ pub struct StoppedNode {
 struct StartingPoint {
     moment_ms: i64,
     path: Option<PathBuf>,
-}
-
-/// Reads the latest states of all groups that a stopped node has data of.
-///
-/// # Errors
-/// The directory is in use, or its data cannot be used.
-pub fn read_states(path: &Path) -> Result<Vec<(GroupId, State)>, RecoverError> {
-    let node = StoppedNode::open(path, None)?;
-    node.groups()
-        .map(|id| Ok((id, node.state_at(id, i64::MAX)?)))
-        .collect()
 }
 
 impl StoppedNode {
@@ -149,12 +140,18 @@ impl StoppedNode {
             .max(newest())
     }
 
-    /// The state of one of them after the entries up to a moment.
+    /// The state of one of them after the entries up to a moment. What exceeds the loading limit of
+    /// `scratch`, an unused tier, goes there.
     ///
     /// # Errors
     /// The files do not reach back so far, or cannot be used.
-    pub fn state_at(&self, group: GroupId, moment_ms: i64) -> Result<State, RecoverError> {
-        self.replay(group, moment_ms, false, &mut |_, _, _| {})
+    pub fn state_at(
+        &self,
+        group: GroupId,
+        moment_ms: i64,
+        scratch: Option<Arc<Tier>>,
+    ) -> Result<State, RecoverError> {
+        self.replay(group, moment_ms, false, scratch, &mut |_, _, _| {})
     }
 
     /// The same, from the newest or the oldest checkpoint. `observe` gets the first state and each
@@ -167,14 +164,14 @@ impl StoppedNode {
         group: GroupId,
         moment_ms: i64,
         from_oldest: bool,
+        scratch: Option<Arc<Tier>>,
         observe: &mut impl FnMut(&State, i64, &[u8]),
     ) -> Result<State, RecoverError> {
         let (mut refused, progress) = (String::new(), LoadProgress::default());
-        let tier = Arc::<NodeTier>::default().open(
-            group,
-            self.data.group_checkpoint_path(group),
-            false,
-        )?;
+        let path = self.data.group_checkpoint_path(group);
+        let own = Arc::<NodeTier>::default().open(group, path.clone(), false)?;
+        let tier = ScratchFiles::tier(own, scratch)
+            .map_err(|source| RecoverError::Values { path, source })?;
         let mut points = self.starting_points(group, &mut refused);
         if from_oldest {
             points.reverse();
@@ -186,8 +183,9 @@ impl StoppedNode {
             match point
                 .path
                 .as_deref()
-                .map_or(Ok(State::empty()), |it| read(it).map(|it| it.1))
-            {
+                .map_or(Ok(State::with_tier(Some(tier.clone()))), |it| {
+                    read(it).map(|it| it.1)
+                }) {
                 Ok(state) => {
                     observe(&state, point.moment_ms, &[]);
                     return self.apply_rest(group, state, moment_ms, observe);

@@ -455,6 +455,7 @@ pub fn replay(
                 let mut needed = NeededValues::default();
                 if state.tier.as_ref().is_some_and(|it| it.is_used()) {
                     needed.add_entry(&state.keyspace, entry);
+                    readers.load_ahead(&needed);
                     readers.fetch_now(needed.unread());
                 }
                 CausalClock::of_process().raise(moment_of(entry));

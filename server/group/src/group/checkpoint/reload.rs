@@ -5,6 +5,7 @@
 //! differ in anything but access times, the old one stays and the difference is reported: then
 //! either the disk lost something, or apply is not the pure function that it has to be.
 
+use bailiwick_authority::record::streamed_hash;
 use bailiwick_keyspace::Keyspace;
 use bailiwick_state_machine::state::State;
 
@@ -113,7 +114,11 @@ fn database_difference(live: &Keyspace, loaded: &Keyspace, database: usize) -> O
     }
     let differs = live.iter(database).find(|entry| {
         loaded.entry(database, entry.key()).is_none_or(|other| {
-            other.value() != entry.value()
+            let has_same_value = match entry.is_paged() || other.is_paged() {
+                true => streamed_hash(entry, database) == streamed_hash(other, database),
+                false => other.value() == entry.value(),
+            };
+            !has_same_value
                 || other.expires_at_ms() != entry.expires_at_ms()
                 || other.version() != entry.version()
         })

@@ -1,16 +1,16 @@
-//! Reads cold values before they are needed, many at once, and without a lock of the state.
+//! Reads cold values and pages before they are needed, many at once, and without a lock of the state.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::Waker;
 use std::time::Duration;
 
-use bailiwick_keyspace::{Entry, Unreadable};
+use bailiwick_keyspace::{Page, Unreadable};
 use bailiwick_runtime::rare;
 use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::State;
-use bailiwick_state_machine::state::tier::NeededValues;
+use bailiwick_state_machine::state::tier::{DiskRead, NeededValues};
 use parking_lot::MutexGuard;
 
 use super::NodeTier;
@@ -19,11 +19,19 @@ use crate::group::{Group, Shared};
 
 /// Maximum number of reads that the disk has at a time.
 const READERS_MAX: usize = 32;
+/// Pages that nobody waits for get no further thread beyond this number.
+const AHEAD_READERS_MAX: usize = 4;
+/// Maximum number of those pages in the queue.
+const AHEAD_MAX: usize = 256;
 
 /// The values that wait for a thread. Each client and batch has one [`NeededValues`] at a time here.
 #[derive(Default)]
 pub(super) struct ReadQueue {
-    waiting: VecDeque<(Entry, DiskJob)>,
+    waiting: VecDeque<(DiskRead, DiskJob)>,
+    /// Pages for the cache, which are read when nothing else waits.
+    ahead: VecDeque<Page>,
+    /// Their identities, until they have been read.
+    expected: BTreeSet<usize>,
     readers: usize,
     /// True while one of them has been called, and has not come yet.
     is_calling: bool,
@@ -34,10 +42,10 @@ impl NodeTier {
     pub(in crate::group) const TIMEOUT: &str =
         "IOERR The disk with the values of this request does not respond. Nothing was done";
 
-    /// Has the values of stubs read, each of which keeps its outcome.
-    pub fn fetch<'a>(
+    /// Starts some reads, each of which keeps its outcome.
+    pub fn fetch(
         self: &Arc<Self>,
-        stubs: impl Iterator<Item = &'a Entry>,
+        reads: impl Iterator<Item = DiskRead>,
         waker: &Waker,
     ) -> DiskWait {
         let (wait, mut queue) = (DiskWait::new(waker), self.reads.lock());
@@ -45,23 +53,36 @@ impl NodeTier {
         if queue.readers == READERS_MAX && queue.waiting.len() == queue.waiting.capacity() {
             queue.waiting.retain(|it| !it.1.is_abandoned());
         }
-        queue
-            .waiting
-            .extend(stubs.map(|it| (it.clone(), wait.add_job())));
+        queue.waiting.extend(reads.map(|it| (it, wait.add_job())));
         self.call_reader(queue);
         wait
     }
 
     /// Like [`NodeTier::fetch`], and blocks until then.
-    pub(in crate::group) fn fetch_now<'a>(
+    pub(in crate::group) fn fetch_now(
         self: &Arc<Self>,
-        mut stubs: impl Iterator<Item = &'a Entry>,
+        reads: impl Iterator<Item = impl Into<DiskRead>>,
     ) {
-        if let Some(first) = stubs.next() {
-            let others = self.fetch(stubs, Waker::noop());
-            let _kept_in_the_stub = first.load();
+        let mut reads = reads.map(Into::<DiskRead>::into);
+        if let Some(first) = reads.next() {
+            let others = self.fetch(reads, Waker::noop());
+            first.run();
             others.block(Duration::MAX);
         }
+    }
+
+    /// Has the pages loaded that later commands will probably need.
+    pub fn load_ahead(self: &Arc<Self>, needed: &NeededValues) {
+        if needed.ahead().is_empty() || !self.has_threads {
+            return;
+        }
+        let mut queue = self.reads.lock();
+        for page in needed.ahead() {
+            if queue.ahead.len() < AHEAD_MAX && queue.expected.insert(page.identity()) {
+                queue.ahead.push_back(page.clone());
+            }
+        }
+        self.call_reader(queue);
     }
 
     /// Blocks until a wait is over, or for this long.
@@ -105,11 +126,9 @@ impl NodeTier {
     /// Threads are called one by one, each by the one before. Waking one takes longer than several reads
     /// from the page cache, so those need few.
     fn call_reader(self: &Arc<Self>, mut queue: MutexGuard<'_, ReadQueue>) {
-        if self.has_threads
-            && !queue.is_calling
-            && !queue.waiting.is_empty()
-            && queue.readers < READERS_MAX
-        {
+        let is_wanted = !queue.waiting.is_empty() && queue.readers < READERS_MAX
+            || !queue.ahead.is_empty() && queue.readers < AHEAD_READERS_MAX;
+        if self.has_threads && !queue.is_calling && is_wanted {
             queue.is_calling = true;
             queue.readers += 1;
             drop(queue);
@@ -121,11 +140,22 @@ impl NodeTier {
     fn read_waiting(self: &Arc<Self>) {
         let mut queue = self.reads.lock();
         queue.is_calling = false;
-        while let Some((stub, job)) = queue.waiting.pop_front() {
-            self.call_reader(queue);
-            rare::delay("tier-read");
-            job.run(move || drop(stub.load()));
-            queue = self.reads.lock();
+        loop {
+            if let Some((read, job)) = queue.waiting.pop_front() {
+                self.call_reader(queue);
+                rare::delay("tier-read");
+                job.run(move || read.run());
+                queue = self.reads.lock();
+            } else if let Some(page) = queue.ahead.pop_front() {
+                self.call_reader(queue);
+                let identity = page.identity();
+                // The request that needs it meets a failure again.
+                drop((page.load(), page));
+                queue = self.reads.lock();
+                queue.expected.remove(&identity);
+            } else {
+                break;
+            }
         }
         queue.readers -= 1;
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Instant;
 
-use bailiwick_keyspace::{Entry, Unreadable};
+use bailiwick_keyspace::{Entry, PageName, Unreadable};
 use bailiwick_replication::{GroupId, LogIndex};
 use bailiwick_state_machine::state::tier::{CheckpointPin, Damage, ValueFiles};
 use bailiwick_value_store::ValueStore;
@@ -143,16 +143,25 @@ impl TierFiles {
             return Err(io::Error::new(ErrorKind::StorageFull, text));
         }
         if self.store.read().is_none() {
-            let store = ValueStore::open(&self.directory.join(VALUES))?;
+            self.create()?;
+        }
+        self.with_store(|it| it.put(id, value))
+    }
+
+    /// Several threads may write their first pages at once.
+    fn create(&self) -> io::Result<()> {
+        let mut store = self.store.write();
+        if store.is_none() {
+            let created = ValueStore::open(&self.directory.join(VALUES))?;
             self.directory
                 .ancestors()
                 .take(3)
                 .filter(|it| it.is_dir())
                 .try_for_each(sync_directory)?;
-            *self.store.write() = Some(store);
+            *store = Some(created);
             self.node.is_used.store(true, Relaxed);
         }
-        self.with_store(|it| it.put(id, value))
+        Ok(())
     }
 }
 
@@ -199,6 +208,10 @@ impl ValueFiles for TierFiles {
         self.node.others.get()?.copy(self.group, stub)
     }
 
+    fn fetch_page(&self, name: &PageName) -> Option<Vec<u8>> {
+        self.node.others.get()?.copy_page(self.group, name)
+    }
+
     fn note_damage(&self, damage: &Damage) {
         let Damage {
             id,
@@ -215,10 +228,25 @@ impl ValueFiles for TierFiles {
             if known.len() == DAMAGE_MAX {
                 known.pop_first();
             }
-            known.insert(*id, error.clone());
+            // That of a page may name its key by now.
+            known.entry(*id).or_insert_with(|| error.clone());
         }
         if count < DAMAGE_MAX as u64 || count.is_power_of_two() {
             tracing::error!(%error, %cause, is_repaired, "a value on disk is damaged; check the disk");
+        }
+    }
+
+    fn note_page_repair(&self, id: u32, error: &Unreadable, is_repaired: bool) {
+        let mut known = self.damage.lock();
+        if is_repaired {
+            let was_damaged = known.remove(&id).is_some();
+            self.node
+                .counters
+                .repaired
+                .fetch_add(was_damaged.into(), Relaxed);
+        } else if let Some(unnamed) = known.get_mut(&id).filter(|it| **it != *error) {
+            tracing::error!(%error, "a damaged page cannot be repaired");
+            *unnamed = error.clone();
         }
     }
 

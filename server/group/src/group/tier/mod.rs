@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
-use bailiwick_keyspace::{Entry, SegmentCursor};
+use bailiwick_keyspace::{Entry, PageName, SegmentCursor};
 use bailiwick_replication::{GroupId, LogIndex, NodeId, checkpoint};
 use bailiwick_state_machine::state::State;
 use bailiwick_state_machine::state::tier::{CheckpointPin, Tier};
@@ -39,6 +39,9 @@ pub const READ_TIME_BOUNDS_US: [u64; 10] = [
 pub trait OtherMembers: Send + Sync {
     /// Gets the value of a stub.
     fn copy(&self, group: GroupId, stub: &Entry) -> Option<Vec<u8>>;
+
+    /// Gets the content of a page.
+    fn copy_page(&self, group: GroupId, name: &PageName) -> Option<Vec<u8>>;
 
     /// Whether they are at least two, and this member is the last by its applied entries and then by its
     /// number. That cannot hold for two at once, nor before one that has given up its data votes again.
@@ -82,9 +85,11 @@ pub struct TierCounters {
 /// What a group has on this node's disk.
 #[derive(Clone, Debug, Default)]
 pub struct TierFigures {
-    /// Values that are in use, and their size. Some are in memory, too.
+    /// Values and pages that are in use, and their size. Some are in memory, too.
     pub values: u64,
     pub bytes: u64,
+    /// The pages among them.
+    pub pages: u64,
     /// The size of the files.
     pub file_bytes: u64,
     /// One of the damaged values that are known.
@@ -98,8 +103,8 @@ pub(super) struct GroupTier {
     may_spill: AtomicBool,
     /// It has nothing to spill unless the node's data has grown beyond this.
     exhausted_bytes: AtomicU64,
-    /// The version of the rules, and whether there was room, at the last step.
-    seen: Mutex<(u64, bool)>,
+    /// The version of the rules, whether there was room, and the period for pages, at the last step.
+    seen: Mutex<(u64, bool, Option<i64>)>,
     /// Held while values are removed.
     swept: Mutex<upkeep::Swept>,
 }
@@ -173,7 +178,7 @@ impl NodeTier {
         self.is_used.load(Relaxed)
     }
 
-    /// The memory of values that were read and are in no table, which `used_memory` leaves out.
+    /// The memory of values and pages that were read and are in no table, which `used_memory` leaves out.
     #[must_use]
     pub fn cached_bytes(&self) -> u64 {
         self.stub_bytes.load(Relaxed).max(0).unsigned_abs()
@@ -195,13 +200,6 @@ impl GroupTier {
             seen: Mutex::default(),
             swept: Mutex::default(),
         })
-    }
-
-    #[inline]
-    pub(super) fn note_state(&self, state: &State) {
-        if self.may_spill.load(Relaxed) != state.may_spill() {
-            self.may_spill.store(state.may_spill(), Relaxed);
-        }
     }
 
     #[inline]
@@ -269,7 +267,8 @@ impl Group {
     }
 
     /// The number and size of its keys with a prefix that are in memory, and of those that are only on
-    /// disk. It walks all keys, a few at a time, and blocks.
+    /// disk. A key with pages counts as one of the latter, and adds to both sizes. It walks all keys, a
+    /// few at a time, and blocks.
     #[must_use]
     pub fn tiers_under(&self, prefix: &[u8]) -> [u64; 4] {
         let (mut cursor, mut sums) = (SegmentCursor::default(), [0; 4]);
@@ -279,12 +278,12 @@ impl Group {
                 .cold_keys()
                 .into_iter()
                 .flat_map(|it| it.locators_under(prefix));
-            for (at, bytes) in hot
-                .map(|it| (0, it.memory_bytes() as u64))
-                .chain(cold.map(|it| (2, it.bytes.into())))
-            {
-                sums[at] += 1;
-                sums[at + 1] += bytes;
+            let hot = hot.map(|it| (it.memory_bytes() as u64, it.page_usage().disk_bytes as u64));
+            for (memory_bytes, disk_bytes) in hot.chain(cold.map(|it| (0, it.bytes.into()))) {
+                sums[0] += u64::from(disk_bytes == 0);
+                sums[1] += memory_bytes;
+                sums[2] += u64::from(disk_bytes > 0);
+                sums[3] += disk_bytes;
             }
         }
         sums
@@ -298,6 +297,7 @@ impl Group {
         Some(TierFigures {
             values: usage.values,
             bytes: usage.bytes,
+            pages: usage.pages,
             file_bytes: files.disk_bytes(),
             damage: files
                 .damage(|id| tier.values.holds(id))

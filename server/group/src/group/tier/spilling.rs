@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use bailiwick_keyspace::AccessClock;
 use bailiwick_runtime::{rare, wait};
+use bailiwick_state_machine::state::State;
 use bailiwick_state_machine::state::tier::{SpillGoal, SpillWalk};
 
 use super::{DiskWait, GroupTier};
@@ -36,6 +37,10 @@ const BUSY_PAUSE: Duration = Duration::from_millis(5);
 const IDLE_PAUSE: Duration = Duration::from_millis(100);
 /// Attempts to get the lock of the state, of a millisecond each. A script may hold it for long.
 const LOCK_TRIES: usize = 50;
+/// Times that a step catches up with the writes to a value that it copies, before it takes the lock.
+const CATCH_UP_ROUNDS: usize = 8;
+/// Interval for looking at paged values, which may have got other keys without a read.
+const PAGES_EVERY_MS: i64 = 4000;
 /// Interval for looking at the disk, and for starting the upkeep.
 const DISK_EVERY: Duration = Duration::from_millis(100);
 const UPKEEP_EVERY: Duration = Duration::from_secs(1);
@@ -137,6 +142,17 @@ impl Shared {
         }
     }
 
+    /// Follows a change of the state. A new rule takes effect even if no further entry comes.
+    #[inline]
+    pub(in crate::group) fn note_tier_rules(&self, state: &State) {
+        if let Some(tier) = &self.tier
+            && tier.may_spill.load(Relaxed) != state.may_spill()
+        {
+            tier.may_spill.store(state.may_spill(), Relaxed);
+            self.start_spilling();
+        }
+    }
+
     /// Starts the node's thread, if this group has work for it.
     pub(in crate::group) fn start_spilling(&self) {
         let node = &self.hooks.tier;
@@ -167,28 +183,45 @@ impl Shared {
             .state
             .try_read_for(BUSY_PAUSE)
             .filter(|_| !self.lacks_keys())?;
+        let now_ms = self.time_ms(&state, boot_ns());
         let goal = SpillGoal {
             excess_bytes: used
                 .checked_sub(limit - limit / HEADROOM)
                 .map_or(0, |it| 1 + it + limit / BATCH),
-            may_write: state.may_spill() && node.room_bytes.load(Relaxed) >= 0,
+            is_near_maxmemory: (1..=used + used / ROOM).contains(&tuning.max_memory_bytes),
+            writable_bytes: u64::try_from(node.room_bytes.load(Relaxed))
+                .ok()
+                .filter(|_| state.may_spill()),
             has_room: used < limit - limit / ROOM,
-            clock: &AccessClock::new(tuning.access, self.time_ms(&state, boot_ns()), 0),
+            clock: &AccessClock::new(tuning.access, now_ms, 0),
         };
-        let seen = (state.authority.changes(), goal.has_room);
+        // It changes once in each interval with writes, and once after the last.
+        let period = (tier.values.usage().pages > 0)
+            .then_some(now_ms.min(state.time_ms + PAGES_EVERY_MS) / PAGES_EVERY_MS);
+        let seen = (state.authority.changes(), goal.has_room, period);
         if std::mem::replace(&mut *tier.seen.lock(), seen) != seen {
             walk.unsettle();
         }
         if goal.excess_bytes == 0 {
             tier.exhausted_bytes.store(0, Relaxed);
             node.failure.lock().take_if(|_| goal.has_room);
-            if walk.is_settled(&tier.values) || !tier.values.is_used() {
+            if walk.is_settled(&tier.values, &state) || !tier.values.is_used() {
                 return None;
             }
         }
         let mut step = walk.plan(&tier.values, &state, goal);
         drop(state);
-        let has_failed = step.use_disk(&tier.values).is_err();
+        let mut has_failed = step.use_disk(&tier.values).is_err();
+        for _ in 0..CATCH_UP_ROUNDS {
+            if !has_failed
+                && step.may_lag()
+                && let Some(state) = self.state.try_read_for(BUSY_PAUSE)
+            {
+                step.refresh(&state.keyspace);
+                drop(state);
+                has_failed = step.use_disk(&tier.values).is_err();
+            }
+        }
         if has_failed {
             // Until the next look at the disk.
             node.room_bytes.store(-1, Relaxed);
@@ -206,7 +239,7 @@ impl Shared {
         } else if step.freed_bytes > 0 {
             tier.exhausted_bytes.store(0, Relaxed);
         }
-        Some(goal.excess_bytes > 0 && !is_exhausted)
+        Some((goal.excess_bytes > 0 || step.freed_bytes > 0) && !is_exhausted)
     }
 }
 
@@ -255,12 +288,18 @@ fn run_spilling(hooks: &GroupHooks) {
 /// Takes steps, in the first group that can free more and those before it. A group is first by its
 /// share of the memory, so that all walks go round at the same pace.
 fn step_any(groups: &[Arc<Group>]) -> Option<bool> {
-    let mut left = fastrand::u64(..=groups.iter().map(|it| it.memory_bytes()).sum::<u64>());
-    let first = groups.iter().position(|it| {
-        left.checked_sub(it.memory_bytes())
-            .map(|it| left = it)
-            .is_none()
-    });
+    let memory = |group: &Arc<Group>| {
+        let cached = group
+            .shared
+            .tier
+            .as_ref()
+            .map(|it| it.values.page_cache_bytes());
+        group.memory_bytes() + cached.unwrap_or(0)
+    };
+    let mut left = fastrand::u64(..=groups.iter().map(memory).sum::<u64>());
+    let first = groups
+        .iter()
+        .position(|it| left.checked_sub(memory(it)).map(|it| left = it).is_none());
     let mut outcome = None;
     for group in groups
         .iter()

@@ -47,10 +47,10 @@ impl Shared {
     /// Runs `remove`, which takes away the directory with the checkpoints and the values.
     pub(in crate::group) fn giving_up_values<T>(&self, remove: impl FnOnce() -> T) -> T {
         let _no_writes = self.tier.as_ref().map(|tier| {
-            let walk = tier.values.walk();
+            let stop = tier.values.stop_writes();
             tier.files().into_iter().for_each(TierFiles::close);
             tier.values.note_removed();
-            walk
+            stop
         });
         remove()
     }
@@ -75,7 +75,7 @@ impl Group {
         let Some((tier, files)) = self.used_tier() else {
             return Ok(());
         };
-        let (mut swept, _no_writes) = (tier.swept.lock(), tier.values.walk());
+        let (mut swept, _no_writes) = (tier.swept.lock(), tier.values.stop_writes());
         swept.turns_left = 0;
         if self
             .spare_disk_bytes()

@@ -45,7 +45,7 @@ impl Shared {
         self.totals.add(counters);
         self.hooks.cluster_level.raise(state.level);
         self.memory.note(state.memory_bytes());
-        self.tier.iter().for_each(|it| it.note_state(state));
+        self.note_tier_rules(state);
         self.publish_events(group, counters);
         let mut served = Vec::new();
         for (id, woken) in state.waiters.take_woken() {

@@ -175,6 +175,10 @@ fn trimmable_bytes(entry: &Entry, counts_disk: bool) -> Option<u64> {
     if let Some(cold) = entry.cold_value() {
         return (counts_disk && entry.type_name() == "stream").then(|| cold.locator().bytes.into());
     }
+    // Its oldest entries are on disk, and the others can go there too.
+    if entry.is_paged() && !counts_disk {
+        return None;
+    }
     match entry.value() {
         ValueRef::Object(object) => Stream::of(object).map(Stream::entry_bytes),
         ValueRef::Int(_) | ValueRef::String(_) => None,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::LAYOUT;
-use crate::{Elements, Hash, HashField, Layout, Object, Parts, Restore, rdb};
+use crate::{Elements, Hash, HashField, Layout, MemoryStore, Object, Paged, Parts, Restore, rdb};
 
 fn restored(hash: &Hash, layout: &Layout) -> Option<Hash> {
     let mut bytes = Vec::new();
@@ -13,6 +13,23 @@ fn restored(hash: &Hash, layout: &Layout) -> Option<Hash> {
         crate::packed::put(&mut bytes, part)
     });
     Hash::restore(hash.representation(), &mut Parts::new(&bytes), layout)
+}
+
+/// Spills a large hash, and returns what a node's own checkpoint makes of it.
+fn paged(mut hash: Hash) -> Hash {
+    let (store, mut frame) = (MemoryStore::new(1024).handle(), Vec::new());
+    hash.spill_all(&store).unwrap();
+    hash.visit_frame(&mut |part| crate::packed::put(&mut frame, part));
+    let (mut copy, mut done) = (
+        Hash::from_frame(&mut Parts::new(&frame), &LAYOUT).unwrap(),
+        0,
+    );
+    hash.trees(&mut |tree| {
+        while let Some(run) = tree.next_run(&mut done, &*store).unwrap() {
+            copy.trees_mut(&mut |tree| tree.push_run(&run, &store).unwrap());
+        }
+    });
+    copy
 }
 
 proptest! {
@@ -38,6 +55,9 @@ proptest! {
             }
         }
         let mut copy = restored(&hash, &Layout::of_anything(LAYOUT.seed)).unwrap();
+        if copy.is_large() {
+            copy = paged(copy);
+        }
         for now_ms in 0..25 {
             let live = model.values().filter(|at| at.is_none_or(|at| at >= now_ms));
             prop_assert_eq!(hash.view().live_len(now_ms), live.count());

@@ -3,8 +3,8 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::Thresholds;
 use crate::stream::{Group, Pending};
+use crate::{MemoryStore, PageNeeds, Paged, PagedTree, Thresholds};
 
 fn id(ms: u64) -> StreamId {
     StreamId { ms, seq: 0 }
@@ -80,11 +80,12 @@ fn a_deleted_entry_leaves_the_index_until_its_id_can_return() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
     #[test]
-    fn marks_and_index_change_no_result(
-        steps in prop::collection::vec((0..12u8, 1..60u64, 0..12u64), 0..60),
+    fn marks_index_and_pages_change_no_result(
+        steps in prop::collection::vec((0..14u8, 1..60u64, 0..12u64), 0..60),
     ) {
         // Long values make nodes of a few entries.
         let mut stream = backlog(60, &[b'v'; 900]);
+        let store = MemoryStore::new(9000).handle();
         for (step, ms, other) in steps {
             let name: &[u8] = if other % 3 == 0 { b"h" } else { b"g" };
             match step {
@@ -105,11 +106,14 @@ proptest! {
                     let all: Vec<_> = all.iter().map(|it| it.1).take(other as usize).collect();
                     prop_assert_eq!(idle(&mut stream, ms as i64, other as usize), all);
                 }
+                7 => stream.spill_all(&store).unwrap(),
+                8 => (1..ms / 2).for_each(|ms| acknowledge(&mut stream, name, ms)),
                 _ => {
                     let kept = if step % 2 == 0 { Kept::Latest(ms) } else { Kept::From(id(ms)) };
-                    let trim = Trim { limit: other, ..exactly(kept) };
+                    let trim = Trim { limit: other / 2 * 3, ..exactly(kept) };
                     let mut unmarked = stream.clone();
                     unmarked.body.log.unhold_all();
+                    unmarked.body.log.links.recall(&mut PageNeeds::reading(usize::MAX));
                     let [ours, theirs] = [&mut stream, &mut unmarked]
                         .map(|stream| stream.trim_with(trim, References::Acknowledged));
                     prop_assert_eq!((ours.count, ours.holes), (theirs.count, theirs.holes));

@@ -15,6 +15,7 @@
 mod discovery;
 mod install;
 pub(super) mod lost;
+pub(super) mod pages;
 mod part;
 mod residency;
 mod scope;

@@ -20,7 +20,7 @@ use crate::commands::authority::MALFORMED;
 use crate::commands::key_change::KeyChange;
 use crate::commands::{
     CommandError, Handler, Outcome, ReadContext, ScriptInput, WriteCaller, WriteContext, events,
-    limits,
+    limits, pages,
 };
 
 const TOO_MANY: CommandError =
@@ -240,12 +240,14 @@ pub(super) fn read_step(
     out: &mut Encoder<'_>,
 ) -> Outcome {
     match step.command.handler {
-        Handler::Read(handler) if !step.command.runs_script() => handler(
+        Handler::Read(handler) if !step.command.runs_script() => pages::run_read(
             &ReadContext {
                 database: step.database,
                 may_wait: false,
                 ..*ctx
             },
+            &step.command,
+            handler,
             step.args,
             out,
         ),

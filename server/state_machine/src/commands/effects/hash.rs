@@ -12,6 +12,11 @@ use crate::commands::{is_option, parse};
 
 /// A server without HPEXPIREAT would discard the whole transaction if it got the command itself.
 const SET_TIMES: &[u8] = b"redis.pcall('HPEXPIREAT',KEYS[1],unpack(ARGV))";
+/// A late replica may take a field for expired, and then ignore HPERSIST. So its time is raised first.
+const REMOVE_TIMES: &[u8] = b"redis.pcall('HPEXPIREAT',KEYS[1],'9999999999999',unpack(ARGV)) \
+    redis.pcall('HPERSIST',KEYS[1],unpack(ARGV))";
+/// A longer value is not sent again when only its time changes.
+const RESENT_MAX_BYTES: usize = 4096;
 /// Maximum number of fields for one such script; Lua's stack is limited.
 const SCRIPT_FIELDS: usize = 1000;
 
@@ -36,16 +41,43 @@ impl Executed<'_> {
         let Some(hash) = self.ctx.peek(key).and_then(Entry::as_hash) else {
             return self.all_values();
         };
-        let present: Vec<_> = names.iter().filter_map(|name| hash.field(name)).collect();
-        if !present.is_empty() {
-            // This also removes their old times.
-            let pairs = present.iter().flat_map(|field| [field.name, field.value]);
-            self.send_with(&[b"HSET", key], pairs);
-            self.field_times(key, &present);
+        let sets_values = matches!(self.command.name, "hsetex" | "hincrbyfloat");
+        let is_sent = |field: &HashField<'_>| sets_values || field.value.len() <= RESENT_MAX_BYTES;
+        let mut absent = Vec::new();
+        // In parts, since each field may hold a page.
+        for names in names.chunks(SCRIPT_FIELDS) {
+            hash.look_up(|hash| {
+                let mut present = Vec::new();
+                for &name in names {
+                    match hash.field(name) {
+                        Some(field) => present.push(field),
+                        None => absent.push(name),
+                    }
+                }
+                if present.iter().any(is_sent) {
+                    // This also removes their old times.
+                    let sent = present.iter().filter(|it| is_sent(it));
+                    self.send_with(&[b"HSET", key], sent.flat_map(|it| [it.name, it.value]));
+                }
+                for field in present
+                    .iter()
+                    .filter(|it| !is_sent(it) && it.expires_at_ms.is_none())
+                {
+                    self.send(&[
+                        b"EVAL",
+                        REMOVE_TIMES,
+                        b"1",
+                        key,
+                        b"FIELDS",
+                        b"1",
+                        field.name,
+                    ]);
+                }
+                self.field_times(key, &present);
+            });
         }
-        if present.len() < names.len() {
-            let absent = names.iter().filter(|name| hash.field(name).is_none());
-            self.send_with(&[b"HDEL", key], absent.copied());
+        if !absent.is_empty() {
+            self.send_with(&[b"HDEL", key], absent.iter().copied());
         }
     }
 
@@ -55,9 +87,7 @@ impl Executed<'_> {
             .as_hash()
             .filter(|hash| hash.next_expiry_ms().is_some())
         {
-            let mut fields = Vec::new();
-            hash.visit_live(self.ctx.now_ms, |field| fields.push(field));
-            self.field_times(entry.key(), &fields);
+            self.field_times(entry.key(), &hash.live_fields(self.ctx.now_ms));
         }
     }
 

@@ -6,7 +6,7 @@
 use bailiwick_frame::{Args, ReplyRef};
 use bailiwick_keyspace::rdb::StreamTail;
 use bailiwick_keyspace::rdb::portable::Recipient;
-use bailiwick_keyspace::{Sketch, TimeShift, rdb};
+use bailiwick_keyspace::{Entry, Sketch, TimeShift, rdb};
 
 use crate::commands::json::{has_same_effect_in_redis, written_value};
 use crate::commands::sketch::is_sketch_command;
@@ -98,7 +98,7 @@ impl<'a> Executed<'a> {
             "xtrim" => self.trim(),
             "xnack" => self.nack(),
             "xcfgset" => self.producers(None),
-            "xidmprecord" => self.producers(args.get(4)),
+            "xidmprecord" => self.producer_record(),
             "xdelex" | "xackdel" => self.delete_entries(),
             _ => self.all_values(),
         }
@@ -127,6 +127,9 @@ impl<'a> Executed<'a> {
                 None => self.send(&[b"SET", key, value]),
             });
         }
+        if !self.can_dump(entry) {
+            return;
+        }
         let recipient = Recipient {
             version: rdb::WRITE_VERSION,
             form: None,
@@ -139,12 +142,24 @@ impl<'a> Executed<'a> {
         }
     }
 
+    /// Whether a value can be sent whole. If not, replicas get a new snapshot, which is streamed.
+    fn can_dump(&self, entry: &Entry) -> bool {
+        let can_dump = entry.fits_in_memory() && entry.verify().is_ok();
+        if !can_dump {
+            self.ctx.counters.effects.lose();
+        }
+        can_dump
+    }
+
     /// The replica may still have an expired key at the target, and Redis cannot copy a sketch.
     fn copy(&self) {
         let (args, source) = (self.args, self.ctx.peek(self.args.arg(1)));
         let Some(sketch) = source.filter(|it| Sketch::NAMES.contains(&it.type_name())) else {
             return self.send_with(&[], args.iter().chain([&b"REPLACE"[..]]));
         };
+        if !self.can_dump(sketch) {
+            return;
+        }
         let named = args
             .iter()
             .skip(3)

@@ -45,7 +45,18 @@ impl Executed<'_> {
         let key = self.args.arg(1);
         let id = ids_among(entry.into_iter()).pop_first().unwrap_or_default();
         if let Some(producers) = stream_at(self.ctx, key).and_then(Stream::producers) {
-            stream_scripts::for_producers(key, producers, id, id)
+            let records = producers.records_from(id).take_while(|it| it.id == id);
+            stream_scripts::for_producers(key, producers, records)
+                .for_each(|script| self.send(&script.words()));
+        }
+    }
+
+    /// XIDMPRECORD, whose entry may have any number of other records.
+    pub(super) fn producer_record(&self) {
+        let key = self.args.arg(1);
+        if let Some(producers) = stream_at(self.ctx, key).and_then(Stream::producers) {
+            let record = producers.record(self.args.arg(2), self.args.arg(3));
+            stream_scripts::for_producers(key, producers, record.into_iter())
                 .for_each(|script| self.send(&script.words()));
         }
     }

@@ -119,6 +119,32 @@ fn values_are_sent_where_the_replica_may_lack_a_setting_or_an_option() {
     assert_eq!(effects_of(&mut fixture, "BF.ADD b y"), "BF.ADD b y");
 }
 
+#[test]
+fn only_the_changed_part_is_sent() {
+    let (mut fixture, long) = (Fixture::default(), "x".repeat(5000));
+    run(&mut fixture, &format!("HSET h f {long}"));
+    run(&mut fixture, "JSON.SET j $ [1,2]");
+    run(&mut fixture, "XADD x 9000000000000 f v");
+    run(
+        &mut fixture,
+        &format!("XIDMPRECORD x p {long} 9000000000000"),
+    );
+    for (line, end) in [
+        ("HPEXPIRE h 5 FIELDS 1 f", "1 h SOON FIELDS 1 f"),
+        ("HPERSIST h FIELDS 1 f", "1 h FIELDS 1 f"),
+        // `effects_of` drops the paths.
+        ("JSON.MERGE j $[0] 3", "JSON.SET j 3"),
+        ("JSON.SET j $[1] [0.5] FPHA FP16", "JSON.SET j [0.5]"),
+        ("XIDMPRECORD x q m 9000000000000", "q m 9000000000000-0"),
+    ] {
+        let effects = effects_of(&mut fixture, line);
+        assert!(
+            effects.ends_with(end) && effects.len() < 1000,
+            "{line}: {effects}"
+        );
+    }
+}
+
 /// Small changes of the large values of [`with_large_values`].
 const SMALL_CHANGES: &str = "APPEND k x; SETRANGE k 1 y; SETBIT k 1 1; BITFIELD k SET u8 0 1; \
     GETEX k EX 99; PERSIST k; EXPIRE l 99; COPY h h2; RENAME h2 h3; MOVE h3 1; \

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use bailiwick_authority::policy::{FEED_DATABASE, Feed, Policies};
-use bailiwick_keyspace::stream::{Kept, Stream, Trim};
+use bailiwick_keyspace::stream::{EntryRange, Kept, Stream, Trim};
 use bailiwick_keyspace::{Aggregate, Entry, NewValue, StreamId};
 
 use super::marks::{FLUSHES, START};
@@ -69,11 +69,14 @@ pub(in crate::commands) fn catch_up(ctx: &WriteContext<'_>, prepared: &Entry) ->
     );
     let from = old.last_id().next().filter(|it| *it <= present.top_id())?;
     let mut stream = old.clone();
-    for entry in present.entries().from(from) {
-        let owned = Vec::from_iter(entry.pairs().map(|it| (it.0.to_vec(), it.1.to_vec())));
-        let pairs = Vec::from_iter(owned.iter().map(|it| (&it.0[..], &it.1[..])));
-        stream.append(entry.id, &pairs, &ctx.keyspace.thresholds);
-    }
+    present
+        .entries()
+        .visit(EntryRange::starting_at(from), |entry| {
+            let owned = Vec::from_iter(entry.pairs().map(|it| (it.0.to_vec(), it.1.to_vec())));
+            let pairs = Vec::from_iter(owned.iter().map(|it| (&it.0[..], &it.1[..])));
+            stream.append(entry.id, &pairs, &ctx.keyspace.thresholds);
+            true
+        });
     // If the feed has trimmed beyond the prepared entries, they would hide the gap.
     stream.trim(Trim {
         kept: Kept::From(present.first_id()),

@@ -4,6 +4,7 @@
 //! that works on sorted sets works on places. Rows and handlers are in `place` and `search`; the
 //! area of a search is a `shape`.
 
+pub(super) mod pages;
 pub(super) mod place;
 mod position;
 pub(super) mod search;

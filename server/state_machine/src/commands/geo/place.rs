@@ -59,6 +59,18 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
 ];
 
 fn geoadd(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let (options, pairs) = parse_geoadd(args)?;
+    let tally = add_members(ctx, args.arg(1), &pairs, options)?;
+    out.integer(tally.count(options) as i64);
+    Ok(())
+}
+
+/// Scores with their members.
+type ScoredPlaces<'a> = Vec<(f64, &'a [u8])>;
+
+pub(in crate::commands) fn parse_geoadd(
+    args: Args<'_>,
+) -> Result<(ZaddOptions, ScoredPlaces<'_>), CommandError> {
     let mut options = ZaddOptions::default();
     let mut first = 2;
     while first < args.len() {
@@ -78,9 +90,7 @@ fn geoadd(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     for at in (first..args.len()).step_by(3) {
         pairs.push((position(args, at)?.score(), args.arg(at + 2)));
     }
-    let tally = add_members(ctx, args.arg(1), &pairs, options)?;
-    out.integer(tally.count(options) as i64);
-    Ok(())
+    Ok((options, pairs))
 }
 
 fn geodist(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

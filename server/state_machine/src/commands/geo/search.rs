@@ -1,5 +1,7 @@
 //! Searches around a place: GEOSEARCH, GEOSEARCHSTORE, and the older GEORADIUS family.
 
+use std::borrow::Cow;
+
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{SortedSet, SortedSetRef};
 
@@ -14,6 +16,9 @@ use crate::commands::{Command, CommandError, Handler, Keys, Outcome, ReadContext
 
 const COST: &str = "O(N+log(M)) where N is the number of places in the cells that cover what is \
                     searched and M the size of the sorted set";
+
+/// A search with a count collects at least this many places between two selections.
+const SELECTED_TOGETHER: usize = 4096;
 
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
@@ -162,7 +167,7 @@ fn list_or_store(
         } else {
             found.score
         };
-        stored.set(found.member, score, &layout);
+        stored.set(&found.member, score, &layout);
     }
     ctx.claim(bytes)?;
     ctx.store(target.key, stored);
@@ -172,7 +177,7 @@ fn list_or_store(
 
 /// A place within the shape.
 struct GeoMatch<'a> {
-    member: &'a [u8],
+    member: Cow<'a, [u8]>,
     score: f64,
     position: Position,
     distance_m: f64,
@@ -191,6 +196,12 @@ fn search<'a, 's>(
         Some(set) => find(set, &request),
         None => Vec::new(),
     };
+    select(&request, &mut found);
+    Ok((request, found))
+}
+
+/// Sorts the places, and keeps as many as are asked for.
+fn select(request: &GeoRequest<'_>, found: &mut Vec<GeoMatch<'_>>) {
     let order = match request.order {
         // The nearest places are returned, so they must be sorted.
         GeoOrder::None if request.count > 0 && !request.any => GeoOrder::Nearest,
@@ -204,7 +215,6 @@ fn search<'a, 's>(
     if request.count > 0 {
         found.truncate(request.count);
     }
-    Ok((request, found))
 }
 
 fn find<'s>(set: SortedSetRef<'s>, request: &GeoRequest<'_>) -> Vec<GeoMatch<'s>> {
@@ -212,22 +222,33 @@ fn find<'s>(set: SortedSetRef<'s>, request: &GeoRequest<'_>) -> Vec<GeoMatch<'s>
     let Some(shape) = request.shape() else {
         return found;
     };
-    let is_enough = |found: &Vec<_>| request.any && found.len() >= request.count;
+    let mut add = |member: Cow<'s, [u8]>, score| {
+        let position = Position::of_score(score);
+        if let Some(distance_m) = shape.distance_m(position) {
+            found.push(GeoMatch {
+                member,
+                score,
+                position,
+                distance_m,
+            });
+            // The places within the shape may not fit into memory.
+            if request.count > 0 && found.len() / 2 >= request.count.max(SELECTED_TOGETHER) {
+                select(request, &mut found);
+            }
+        }
+        !request.any || found.len() < request.count
+    };
     for cell in shape.cells() {
         let (low, high) = cell.scores();
-        for (member, score) in set.walk(ScoreRange::below(low, high).ranks(set), false) {
-            if is_enough(&found) {
-                return found;
-            }
-            let position = Position::of_score(score);
-            if let Some(distance_m) = shape.distance_m(position) {
-                found.push(GeoMatch {
-                    member,
-                    score,
-                    position,
-                    distance_m,
-                });
-            }
+        let ranks = ScoreRange::below(low, high).ranks(set);
+        let wants_more = match set.pages() {
+            Some(_) => set.visit_ranks(ranks, false, |it| add(Cow::Owned(it.0.to_vec()), it.1)),
+            None => set
+                .walk(ranks, false)
+                .all(|it| add(Cow::Borrowed(it.0), it.1)),
+        };
+        if !wants_more {
+            break;
         }
     }
     found
@@ -245,7 +266,7 @@ fn write_found(request: &GeoRequest<'_>, found: &[GeoMatch<'_>], out: &mut Encod
         if details > 0 {
             out.array(details + 1);
         }
-        out.bulk(found.member);
+        out.bulk(&found.member);
         if request.with_distance {
             write_distance(found.distance_m / request.unit_m, out);
         }

@@ -97,7 +97,7 @@ fn hsetex(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     let names = || pairs.iter().step_by(2);
     ctx.drop_expired_fields(key, names());
     let hash = ctx.peek_object::<Hash>(key)?;
-    let exists = |name| hash.is_some_and(|hash| hash.get(name).is_some());
+    let exists = |name| hash.is_some_and(|hash| hash.look_up(|hash| hash.get(name).is_some()));
     let is_allowed = options
         .key_exists
         .is_none_or(|wanted| hash.is_some() == wanted)

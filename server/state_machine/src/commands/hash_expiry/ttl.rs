@@ -162,8 +162,10 @@ fn write_times(
     let names = only_fields(args)?;
     out.array(names.len());
     for name in names.iter() {
-        let field = hash.and_then(|hash| hash.live_field(name, ctx.now_ms));
-        out.integer(match field.map(|field| field.expires_at_ms) {
+        let expiry = hash.and_then(|hash| {
+            hash.look_up(|hash| Some(hash.live_field(name, ctx.now_ms)?.expires_at_ms))
+        });
+        out.integer(match expiry {
             None => NO_FIELD,
             Some(None) => NO_EXPIRY,
             Some(Some(at_ms)) => (at_ms - base_ms + unit_ms - 1) / unit_ms,

@@ -20,8 +20,11 @@ pub(super) fn update_fields(
     let changes = ctx.edit_or_create(key, |hash: &mut Hash| {
         let mut changes = 0;
         for name in names.iter() {
-            let field = hash.view().field(name);
-            if !decide(field) || field.is_none() {
+            let is_chosen = hash.view().look_up(|hash| {
+                let field = hash.field(name);
+                decide(field) && field.is_some()
+            });
+            if !is_chosen {
                 continue;
             }
             changes += 1;

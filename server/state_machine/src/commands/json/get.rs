@@ -73,6 +73,13 @@ impl<'a> GetOptions<'a> {
     }
 }
 
+/// The paths of a `JSON.GET`; none if its options are invalid.
+pub(in crate::commands) fn paths_of_get(args: Args<'_>) -> impl Iterator<Item = &[u8]> {
+    GetOptions::parse(args, Protocol::Resp3)
+        .into_iter()
+        .flat_map(|it| it.paths)
+}
+
 fn get(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let GetOptions {
         paths,
@@ -88,13 +95,14 @@ fn get(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome 
             (ReplyFormat::Text, _) => several_paths(root, &paths, style, out)?,
             _ => {
                 out.array(paths.len());
+                let mut cursor = root.cursor();
                 for path in &paths {
                     let matches =
                         Path::parse(path).map_or(Ok(Matches::new()), |it| it.select(root))?;
                     out.array(matches.len());
                     matches
                         .iter()
-                        .try_for_each(|it| format.write(root.at(*it), style, out))?;
+                        .try_for_each(|it| format.write(cursor.at(*it), style, out))?;
                 }
             }
         }
@@ -103,7 +111,7 @@ fn get(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome 
 }
 
 fn mget(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    metered(ctx.counters, 0, |work| {
+    metered(ctx.counters, ctx.level, 0, |work| {
         reply::all_or_nothing(out, |out| each_key(ctx, args, work, out))
     })
 }
@@ -163,9 +171,11 @@ fn print(
     matches: &Matches,
     is_legacy: bool,
 ) -> Result<(), JsonError> {
-    let mut nodes = matches.iter().map(|it| root.at(*it));
     match is_legacy {
-        true => printer.value(nodes.next().ok_or(JsonError::NoMatch)?),
-        false => printer.array(nodes),
+        true => printer.value(
+            root.cursor()
+                .at(*matches.first().ok_or(JsonError::NoMatch)?),
+        ),
+        false => printer.array(root, matches),
     }
 }

@@ -133,7 +133,9 @@ fn inspect(
             0 => return FAIL_NO_MATCH(out),
             _ => matches.truncate(1),
         }
-        matches.iter().map(|it| root.at(*it)).try_for_each(|node| {
+        let mut cursor = root.cursor();
+        matches.iter().try_for_each(|place| {
+            let node = cursor.at(*place);
             root.work().spend(ELEMENT_WORK)?;
             match misses.only.filter(|(kind, _)| *kind != node.kind()) {
                 None => write(node, out),
@@ -202,8 +204,10 @@ fn objkeys(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outc
     };
     inspect(ctx, args, out, misses, &|object, out| {
         out.array(object.len());
-        object.children().for_each(|it| out.bulk(&it.name()));
-        Ok(())
+        object.children().try_for_each(|it| {
+            out.bulk(&it.name());
+            Ok(())
+        })
     })
 }
 
@@ -227,8 +231,11 @@ fn arrindex(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
         } else {
             start.min(len - 1)
         };
-        let indexes = start.max(0)..if stop > 0 { stop } else { len + stop };
-        for (element, index) in array.children_from(indexes.start as usize).zip(indexes) {
+        let mut indexes = start.max(0)..if stop > 0 { stop } else { len + stop };
+        let mut elements = array.children_from(indexes.start as usize);
+        while let Some(element) = elements.advance()
+            && let Some(index) = indexes.next()
+        {
             if element.is_identical(wanted)? {
                 return count(index as usize, out);
             }
@@ -263,7 +270,8 @@ fn write_nested(node: Node<'_>, out: &mut Encoder<'_>) -> Outcome {
         Kind::Object => {
             out.array(1 + 2 * node.len());
             out.simple("{");
-            for member in node.children() {
+            let mut members = node.children();
+            while let Some(member) = members.advance() {
                 out.bulk(&member.name());
                 write_nested(member, out)?;
             }

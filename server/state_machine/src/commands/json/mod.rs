@@ -14,6 +14,7 @@ pub(super) mod set;
 mod tests;
 
 use bailiwick_frame::Args;
+use bailiwick_ids::Level;
 use bailiwick_json::{
     Document, DocumentRef, Editor, JsonError, Kind, Node, Path, Place, Printer, Results, Style,
     Work,
@@ -82,14 +83,18 @@ pub(super) fn has_same_effect_in_redis(command: &Command, args: Args<'_>) -> boo
     }
 }
 
-/// The text that a successful write has left at its path, if that is short, and `JSON.SET` with the
-/// same path has the same effect in Redis.
+/// The text that a successful write has left at its path, if that is below the root, and `JSON.SET`
+/// with the same path has the same effect in Redis.
 pub(super) fn written_value(
     ctx: &WriteContext<'_>,
     command: &Command,
     args: Args<'_>,
 ) -> Option<Vec<u8>> {
-    if !matches!(command.name, "json.numpowby" | "json.clear") || Path::is_root(path_at(args, 2)) {
+    if !matches!(
+        command.name,
+        "json.numpowby" | "json.clear" | "json.merge" | "json.set"
+    ) || Path::is_root(path_at(args, 2))
+    {
         return None;
     }
     let path = Path::parse(args.arg(2))
@@ -114,7 +119,7 @@ pub(super) fn may_claim(command: &Command) -> bool {
 }
 
 /// The argument at an index, or else the legacy path of the root.
-fn path_at(args: Args<'_>, index: usize) -> &[u8] {
+pub(super) fn path_at(args: Args<'_>, index: usize) -> &[u8] {
     args.get(index).unwrap_or(b".")
 }
 
@@ -145,8 +150,9 @@ fn document_of(entry: Option<&Entry>) -> Result<Option<DocumentRef<'_>>, Command
 
 /// Gives a command its budget, and notes what it has used for a script that may have called it.
 #[inline]
-fn metered<R>(counters: &Counters, bytes: usize, run: impl FnOnce(&Work) -> R) -> R {
-    let work = Work::for_bytes(bytes);
+fn metered<R>(counters: &Counters, level: Level, bytes: usize, run: impl FnOnce(&Work) -> R) -> R {
+    let mut work = Work::for_bytes(bytes);
+    work.matches_bare_names = level < Level::V8;
     let result = run(&work);
     counters.work.set(work.spent());
     result
@@ -181,10 +187,10 @@ fn edit<R>(
     change: impl FnOnce(&mut Editor<'_>) -> Result<R, JsonError>,
 ) -> Result<Option<R>, CommandError> {
     let (room, mut added) = (GrowthRoom::of(ctx, args), 0);
-    let counters = ctx.counters;
+    let (counters, level) = (ctx.counters, ctx.level);
     let edited = ctx.edit(args.arg(1), |document: &mut Document| {
         let len = document.view().text_len();
-        let outcome = metered(counters, len + room.carried, |work| {
+        let outcome = metered(counters, level, len + room.carried, |work| {
             Editor::run(document, work, room.total, change)
         });
         added = document.view().text_len().saturating_sub(len);

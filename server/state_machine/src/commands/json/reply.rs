@@ -49,7 +49,8 @@ impl ReplyFormat {
             }
             (_, Kind::Object) => {
                 out.map(node.len());
-                for member in node.children() {
+                let mut members = node.children();
+                while let Some(member) = members.advance() {
                     out.bulk(&member.name());
                     self.write(member, style, out)?;
                 }
@@ -99,7 +100,7 @@ pub(super) fn read(
     out: &mut Encoder<'_>,
     write: impl FnOnce(Node<'_>, &mut Encoder<'_>) -> Outcome,
 ) -> Outcome {
-    metered(ctx.counters, document.text_len(), |work| {
+    metered(ctx.counters, ctx.level, document.text_len(), |work| {
         all_or_nothing(out, |out| write(Node::root(document, work), out))
     })
 }

@@ -176,7 +176,7 @@ fn mset(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
     if args.len() % 3 != 1 {
         return Err(CommandError::arity("json.mset"));
     }
-    metered(ctx.counters, 0, |work| set_all(ctx, args, work))?;
+    metered(ctx.counters, ctx.level, 0, |work| set_all(ctx, args, work))?;
     confirm(true, out)
 }
 

@@ -87,7 +87,7 @@ fn writes_have_events_and_reach_redis_replicas_as_they_are_if_that_is_safe() {
         ("JSON.TOGGLE k $[0]", "", ""),
         ("JSON.FORGET k $[0]", "json.del", "JSON.FORGET"),
         ("JSON.DEL k $[0,0]", "json.del", "RESTORE"),
-        ("JSON.MERGE k $[0] 5", "json.merge", "RESTORE"),
+        ("JSON.MERGE k $[0] 5", "json.merge", "JSON.SET"),
         ("JSON.DEL k", "json.del del", "JSON.DEL"),
     ] {
         fixture.counters.effects.switch_on(true);

@@ -5,6 +5,7 @@
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Level;
+use bailiwick_keyspace::{PageNeeds, parse_canonical_int};
 use bailiwick_sketch::{Bloom, Cuckoo, Kind, Stored};
 
 use super::access::{create, edit, found};
@@ -107,6 +108,17 @@ pub(super) fn load_cuckoo(
     }
     out.ok();
     Ok(())
+}
+
+/// Adds the pages of the chunk that a SCANDUMP returns, or that a LOADCHUNK overwrites.
+pub(in crate::commands) fn need_chunk(filter: &impl Stored, args: Args<'_>, needs: &mut PageNeeds) {
+    let loaded_bytes = args.get(3).map(<[u8]>::len);
+    let iterator = parse_canonical_int(args.arg(2)).unwrap_or(0);
+    let first = iterator.saturating_sub(loaded_bytes.unwrap_or(0) as i64);
+    if let Some(ChunkPlace { array, at, .. }) = locate(filter, first) {
+        let end = at + loaded_bytes.unwrap_or(CHUNK_MAX_BYTES);
+        filter.array(array).need(at..end, needs);
+    }
 }
 
 fn next_chunk(filter: &impl Stored, iterator: i64) -> Option<(i64, Vec<u8>)> {

@@ -9,7 +9,7 @@ mod access;
 mod arguments;
 pub(super) mod bloom;
 mod bloom_options;
-mod chunks;
+pub(super) mod chunks;
 pub(super) mod count_min;
 pub(super) mod cuckoo;
 mod cuckoo_options;
@@ -20,7 +20,7 @@ pub(super) mod t_digest;
 #[cfg(test)]
 mod tests;
 pub(super) mod top_k;
-mod work;
+pub(super) mod work;
 
 use super::{Command, CommandError, DEFAULT, Group, Keys};
 

@@ -2,7 +2,7 @@
 //! item costly, and a write would hold up every replica, so such requests must be short.
 
 use bailiwick_frame::Args;
-use bailiwick_sketch::{Bloom, Cuckoo, Grid, Stored, TDigest, TopK};
+use bailiwick_sketch::{Bloom, Cuckoo, Grid, Sketch, Stored, TDigest, TopK};
 
 use super::arguments::ensure;
 use crate::commands::{Counters, Outcome};
@@ -10,6 +10,7 @@ use crate::commands::{Counters, Outcome};
 const BASE: u64 = 1_000_000_000;
 /// With ordinary parameters an item takes less, so that any number of them is accepted.
 const PER_ITEM: u64 = 2000;
+const LOOK_UP_MAX: u64 = BASE / 100;
 
 const CELL: u64 = 16;
 /// A power and two logarithms.
@@ -28,6 +29,18 @@ pub(super) fn afford(counters: &Counters, items: Args<'_>, each: u64) -> Outcome
     )?;
     counters.work.set(work);
     Ok(())
+}
+
+/// Whether the cells of these items may be looked for before their request is checked.
+pub(in crate::commands) fn can_look_up(sketch: &Sketch, items: Args<'_>) -> bool {
+    let each = match sketch {
+        Sketch::Bloom(filter) => of_bloom(filter),
+        Sketch::Cuckoo(filter) => of_cuckoo(filter),
+        Sketch::CountMin(counts) => of_grid(counts.grid(), items),
+        Sketch::TopK(top) => of_grid(top.grid(), items),
+        Sketch::TDigest(_) | Sketch::Empty => 0,
+    };
+    each.saturating_mul(items.len() as u64) <= LOOK_UP_MAX
 }
 
 pub(super) fn of_bloom(filter: &Bloom) -> u64 {

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use bailiwick_ids::Level;
-use bailiwick_keyspace::{Scored, SortedSetRef};
+use bailiwick_keyspace::{Elements, PageNeeds, Scored, SortedSetPages, SortedSetRef};
 
 use crate::commands::CommandError;
 use crate::commands::double::loose_double;
@@ -65,22 +65,40 @@ impl ScoreRange {
         if min.score > max.score || (min.score == max.score && excludes) {
             return 0..0;
         }
-        let start = set.partition_point(|(_, score)| match min.exclusive {
-            true => score <= min.score,
-            false => score < min.score,
-        });
-        let end = set.partition_point(|(_, score)| match max.exclusive {
-            true => score < max.score,
-            false => score <= max.score,
-        });
-        start..end
+        set.partition_point(|it| self.is_before_start(it))
+            ..set.partition_point(|it| self.is_before_end(it))
+    }
+
+    /// Adds the pages that [`ScoreRange::ranks`] reads. Returns whether all are held.
+    pub(in crate::commands) fn need(
+        &self,
+        pages: SortedSetPages<'_>,
+        needs: &mut PageNeeds,
+    ) -> bool {
+        let start = pages.need_partition_point(&|it| self.is_before_start(it), needs);
+        let end = pages.need_partition_point(&|it| self.is_before_end(it), needs);
+        start.is_some() && end.is_some()
+    }
+
+    fn is_before_start(&self, (_, score): Scored<'_>) -> bool {
+        match self.min.exclusive {
+            true => score <= self.min.score,
+            false => score < self.min.score,
+        }
+    }
+
+    fn is_before_end(&self, (_, score): Scored<'_>) -> bool {
+        match self.max.exclusive {
+            true => score < self.max.score,
+            false => score <= self.max.score,
+        }
     }
 }
 
 /// Members between two ends: `[a`, `(a` excluding the end itself, `-`, `+`. Only meaningful for
 /// sets in which all scores are equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct LexRange<'a> {
+pub(in crate::commands) struct LexRange<'a> {
     min: LexEnd<'a>,
     max: LexEnd<'a>,
 }
@@ -104,6 +122,31 @@ impl<'a> LexEnd<'a> {
         }
     }
 
+    /// An open end takes no search, which reads many pages if scores differ.
+    fn rank(
+        self,
+        set: SortedSetRef<'_>,
+        level: Level,
+        before: impl Fn(Scored<'_>) -> bool,
+    ) -> usize {
+        match self {
+            Self::Lowest => 0,
+            Self::Highest => set.len(),
+            _ if level >= Level::V8 => set.lex_point(before),
+            _ => set.partition_point(before),
+        }
+    }
+
+    fn need(
+        self,
+        pages: SortedSetPages<'_>,
+        before: &dyn Fn(Scored<'_>) -> bool,
+        needs: &mut PageNeeds,
+    ) -> bool {
+        matches!(self, Self::Lowest | Self::Highest)
+            || pages.need_lex_point(before, needs).is_some()
+    }
+
     /// Compares a member with this end.
     fn cmp(self, member: &[u8]) -> Ordering {
         match self {
@@ -124,23 +167,31 @@ impl<'a> LexRange<'a> {
 
     /// Returns the ranks of these members.
     pub(super) fn ranks(&self, set: SortedSetRef<'_>, level: Level) -> Range<usize> {
-        let start = lex_point(set, level, |(member, _)| match self.min.cmp(member) {
-            Ordering::Equal => matches!(self.min, LexEnd::Excluding(_)),
-            order => order.is_lt(),
-        });
-        let end = lex_point(set, level, |(member, _)| match self.max.cmp(member) {
-            Ordering::Equal => matches!(self.max, LexEnd::Including(_)),
-            order => order.is_lt(),
-        });
+        let start = self.min.rank(set, level, |it| self.is_before_start(it));
+        let end = self.max.rank(set, level, |it| self.is_before_end(it));
         // The ends may be in the wrong order.
         start..end.max(start)
     }
-}
 
-fn lex_point(set: SortedSetRef<'_>, level: Level, before: impl Fn(Scored<'_>) -> bool) -> usize {
-    match level >= Level::V8 {
-        true => set.lex_point(before),
-        false => set.partition_point(before),
+    /// Adds the pages that [`LexRange::ranks`] reads. Returns whether all are held.
+    pub(super) fn need(&self, pages: SortedSetPages<'_>, needs: &mut PageNeeds) -> bool {
+        let has_start = self.min.need(pages, &|it| self.is_before_start(it), needs);
+        let has_end = self.max.need(pages, &|it| self.is_before_end(it), needs);
+        has_start && has_end
+    }
+
+    fn is_before_start(&self, (member, _): Scored<'_>) -> bool {
+        match self.min.cmp(member) {
+            Ordering::Equal => matches!(self.min, LexEnd::Excluding(_)),
+            order => order.is_lt(),
+        }
+    }
+
+    fn is_before_end(&self, (member, _): Scored<'_>) -> bool {
+        match self.max.cmp(member) {
+            Ordering::Equal => matches!(self.max, LexEnd::Including(_)),
+            order => order.is_lt(),
+        }
     }
 }
 

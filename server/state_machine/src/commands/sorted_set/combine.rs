@@ -5,13 +5,13 @@
 //! affects a sum.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{Elements, Member, ObjectRef, Set, SortedSet, SortedSetRef, ValueRef};
 
 use super::combine_options::{Accepted, CombineOptions, keys};
-use super::{ROW, write_members};
+use super::{ROW, write_head, write_member};
 use crate::commands::flags::{DENYOOM, READONLY, WRITE};
 use crate::commands::growth::SCORED_BYTES;
 use crate::commands::key_uses;
@@ -124,6 +124,10 @@ enum Operation {
 /// A result, in no particular order.
 type Members<'a> = Vec<(Cow<'a, [u8]>, f64)>;
 
+/// Is called for each member of a result, and tells whether to keep it. Sets on disk can have a
+/// result that does not fit into memory.
+type Keeps<'a> = &'a mut dyn FnMut(&[u8]) -> bool;
+
 fn zunion(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     list(ctx, args, Operation::Union, "zunion", out)
 }
@@ -149,9 +153,11 @@ fn list(
         limit: false,
     };
     let (sources, options) = InputSet::find_all(ctx, args, 1, command, accepted)?;
-    let result = sorted(combine(sources, operation, &options));
-    let members = result.iter().map(|(member, score)| (&member[..], *score));
-    write_members(members, result.len(), options.with_scores, out);
+    let result = sorted(combine(sources, operation, &options, &mut |_| true));
+    write_head(result.len(), options.with_scores, out);
+    for (member, score) in &result {
+        write_member((&member[..], *score), options.with_scores, out);
+    }
     Ok(())
 }
 
@@ -162,8 +168,12 @@ fn zintercard(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
         limit: true,
     };
     let (sources, options) = InputSet::find_all(ctx, args, 1, "zintercard", accepted)?;
-    let members = combine(sources, Operation::Intersection, &options);
-    out.integer(members.len() as i64);
+    let mut count = 0;
+    combine(sources, Operation::Intersection, &options, &mut |_| {
+        count += 1;
+        false
+    });
+    out.integer(count);
     Ok(())
 }
 
@@ -193,18 +203,19 @@ fn store(
     };
     let reader = ctx.reader();
     let (sources, options) = InputSet::find_all(&reader, args, 2, command, accepted)?;
-    let result = sorted(combine(sources, operation, &options));
+    let mut tally = ctx.tally();
+    let mut fits = |member: &[u8]| tally.add(member.len() + SCORED_BYTES);
+    let result = sorted(combine(sources, operation, &options, &mut fits));
     let longest = result.iter().map(|(member, _)| member.len()).max();
     let (len, layout) = (result.len(), ctx.layout());
-    let bytes = result.iter().map(|(it, _)| it.len() + SCORED_BYTES).sum();
-    if !ctx.tally().add(bytes) {
+    if !tally.has_room() {
         return Err(CommandError::NoRoom);
     }
     let mut stored = SortedSet::expecting(len, longest.unwrap_or(0), &layout);
     for (member, score) in result {
         stored.set(&member, score, &layout);
     }
-    ctx.claim(bytes)?;
+    ctx.claim(tally.bytes)?;
     ctx.store(args.arg(1), stored);
     out.integer(len as i64);
     Ok(())
@@ -260,21 +271,23 @@ impl<'a> InputSet<'a> {
         }
     }
 
-    fn members(self) -> Members<'a> {
+    /// Calls `visit` with the members in any order, until it returns false. Those in pages are copied.
+    fn visit(self, mut visit: impl FnMut(Cow<'a, [u8]>, f64) -> bool) {
+        fn bytes(member: Member<'_>) -> Cow<'_, [u8]> {
+            match member {
+                Member::Bytes(bytes) => Cow::Borrowed(bytes),
+                Member::Int(number) => Cow::Owned(number.to_string().into_bytes()),
+            }
+        }
         match self {
-            Self::Absent => Vec::new(),
-            Self::Unscored(set) => {
-                let bytes = |member| match member {
-                    Member::Bytes(bytes) => Cow::Borrowed(bytes),
-                    Member::Int(number) => Cow::Owned(number.to_string().into_bytes()),
-                };
-                let members = set.iter_from(0).map(bytes);
-                members.map(|member| (member, 1.0)).collect()
+            Self::Absent => {}
+            Self::Unscored(set) if set.paged_tree().is_some() => {
+                set.visit_while(0, set.len(), |it| {
+                    visit(Cow::Owned(bytes(it).into_owned()), 1.0)
+                });
             }
-            Self::Sorted(set) => {
-                let borrowed = |(member, score)| (Cow::Borrowed(member), score);
-                set.iter().map(borrowed).collect()
-            }
+            Self::Unscored(set) => _ = set.iter_from(0).all(|it| visit(bytes(it), 1.0)),
+            Self::Sorted(set) => set.visit_unordered(visit),
         }
     }
 }
@@ -283,6 +296,7 @@ fn combine<'a>(
     sources: Vec<InputSet<'a>>,
     operation: Operation,
     options: &CombineOptions,
+    keeps: Keeps<'_>,
 ) -> Members<'a> {
     let mut weighted: Vec<_> = sources
         .into_iter()
@@ -292,53 +306,79 @@ fn combine<'a>(
         weighted.sort_by_key(|(source, _)| source.len());
     }
     match operation {
-        Operation::Union => union(&weighted, options),
-        Operation::Intersection => intersection(&weighted, options),
-        Operation::Difference => difference(&weighted),
+        Operation::Union => union(&weighted, options, keeps),
+        Operation::Intersection => intersection(&weighted, options, keeps),
+        Operation::Difference => difference(&weighted, keeps),
     }
 }
 
-fn union<'a>(sources: &[(InputSet<'a>, f64)], options: &CombineOptions) -> Members<'a> {
+fn union<'a>(
+    sources: &[(InputSet<'a>, f64)],
+    options: &CombineOptions,
+    keeps: Keeps<'_>,
+) -> Members<'a> {
     let mut scores: BTreeMap<Cow<'a, [u8]>, f64> = BTreeMap::new();
     for &(source, weight) in sources {
-        for (member, score) in source.members() {
+        source.visit(|member, score| {
             let next = first_score(weight, options.aggregate.input(score));
-            scores
-                .entry(member)
-                .and_modify(|score| *score = options.aggregate.add(*score, next))
-                .or_insert(next);
-        }
+            match scores.entry(member) {
+                Entry::Occupied(mut total) => {
+                    *total.get_mut() = options.aggregate.add(*total.get(), next)
+                }
+                Entry::Vacant(place) if keeps(place.key()) => _ = place.insert(next),
+                Entry::Vacant(_) => return false,
+            }
+            true
+        });
     }
     scores.into_iter().collect()
 }
 
-fn intersection<'a>(sources: &[(InputSet<'a>, f64)], options: &CombineOptions) -> Members<'a> {
+fn intersection<'a>(
+    sources: &[(InputSet<'a>, f64)],
+    options: &CombineOptions,
+    keeps: Keeps<'_>,
+) -> Members<'a> {
     let Some((&(first, weight), others)) = sources.split_first() else {
         return Vec::new();
     };
-    let in_all = |(member, score): (Cow<'a, [u8]>, f64)| {
+    let in_all = |member: &[u8], score: f64| {
         let mut total = first_score(weight, options.aggregate.input(score));
         for (other, weight) in others {
-            let next = options.aggregate.input(other.score(&member)?) * weight;
+            let next = options.aggregate.input(other.score(member)?) * weight;
             total = options.aggregate.add(total, next);
         }
-        Some((member, total))
+        Some(total)
     };
-    let members = first.members().into_iter().filter_map(in_all);
-    members.take(options.limit).collect()
+    let (mut members, mut left) = (Vec::new(), options.limit);
+    first.visit(|member, score| {
+        if let Some(total) = in_all(&member, score) {
+            left -= 1;
+            if keeps(&member) {
+                members.push((member, total));
+            }
+        }
+        left > 0
+    });
+    members
 }
 
-fn difference<'a>(sources: &[(InputSet<'a>, f64)]) -> Members<'a> {
+fn difference<'a>(sources: &[(InputSet<'a>, f64)], keeps: Keeps<'_>) -> Members<'a> {
     let Some(((first, _), others)) = sources.split_first() else {
         return Vec::new();
     };
-    let mut members = first.members();
+    let mut members = Vec::new();
     let in_none = |member: &[u8]| {
         others
             .iter()
             .all(|(other, _)| other.score(member).is_none())
     };
-    members.retain(|(member, _)| in_none(member));
+    first.visit(|member, score| {
+        if in_none(&member) && keeps(&member) {
+            members.push((member, score));
+        }
+        true
+    });
     members
 }
 

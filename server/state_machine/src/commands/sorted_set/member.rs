@@ -156,6 +156,30 @@ fn zscan(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcom
         false => Walk::Elements,
     };
     let options = ScanOptions::parse(args, 3, walk)?;
+    let (width, mut text) = (1 + usize::from(options.with_values), Vec::new());
+    let mut write = |(member, score): Scored<'_>, out: &mut Encoder<'_>| {
+        out.bulk(member);
+        if options.with_values {
+            // Written as a string, even where scores are otherwise doubles.
+            text.clear();
+            bailiwick_frame::format_double(score, &mut text);
+            out.bulk(&text);
+        }
+    };
+    if let Some(pages) = set.pages() {
+        let (ranks, next) = pages.members().scan_ranks(cursor, options.count);
+        scan::write_uncounted(next, out, |out| {
+            let mut len = 0;
+            pages.visit_members(ranks, &mut |member| {
+                if options.matches(member.0) {
+                    write(member, out);
+                    len += width;
+                }
+            });
+            len
+        });
+        return Ok(());
+    }
     let mut found: Vec<Scored<'_>> = Vec::new();
     let visit = |(member, score)| {
         if options.matches(member) {
@@ -166,18 +190,7 @@ fn zscan(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcom
         true => set.scan_exact(cursor, options.count, visit),
         false => set.scan(cursor, options.count, visit),
     };
-    let width = 1 + usize::from(options.with_values);
     scan::write_head(next, width * found.len(), out);
-    let mut text = Vec::new();
-    for (member, score) in found {
-        out.bulk(member);
-        if !options.with_values {
-            continue;
-        }
-        // Written as a string, even where scores are otherwise doubles.
-        text.clear();
-        bailiwick_frame::format_double(score, &mut text);
-        out.bulk(&text);
-    }
+    found.into_iter().for_each(|member| write(member, out));
     Ok(())
 }

@@ -21,8 +21,10 @@ pub(super) mod sample;
 #[cfg(test)]
 mod tests;
 
+use std::ops::Range;
+
 use bailiwick_frame::{Encoder, Protocol};
-use bailiwick_keyspace::Scored;
+use bailiwick_keyspace::{Scored, SortedSetRef};
 
 use super::{Category, Command, DEFAULT, Group, Keys};
 
@@ -52,15 +54,18 @@ fn write_member((member, score): Scored<'_>, with_score: bool, out: &mut Encoder
     }
 }
 
-/// Writes a whole list.
-fn write_members<'a>(
-    members: impl Iterator<Item = Scored<'a>>,
-    len: usize,
+/// Writes the members with these ranks, without a header.
+fn write_ranks(
+    set: SortedSetRef<'_>,
+    ranks: Range<usize>,
+    reverse: bool,
     with_scores: bool,
     out: &mut Encoder<'_>,
 ) {
-    write_head(len, with_scores, out);
-    members.for_each(|member| write_member(member, with_scores, out));
+    set.visit_ranks(ranks, reverse, |member| {
+        write_member(member, with_scores, out);
+        true
+    });
 }
 
 /// Writes a score, or null if there is none.

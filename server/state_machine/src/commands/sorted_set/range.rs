@@ -5,7 +5,7 @@ use bailiwick_keyspace::{SortedSet, SortedSetRef};
 
 use super::bounds::{LexRange, ScoreRange};
 use super::range_query::{By, RangeQuery, RangeSyntax};
-use super::{ROW, write_members};
+use super::{ROW, write_head, write_ranks};
 use crate::commands::flags::{DENYOOM, FAST, READONLY, WRITE};
 use crate::commands::growth::SCORED_BYTES;
 use crate::commands::key_uses;
@@ -159,8 +159,9 @@ fn list(
     let query = RangeQuery::parse(args, form)?;
     match ctx.object::<SortedSet>(args.arg(1))? {
         Some(set) => {
-            let (members, len) = query.members(set, ctx.level);
-            write_members(members, len, query.options.with_scores, out);
+            let (ranks, options) = (query.ranks(set, ctx.level), &query.options);
+            write_head(ranks.len(), options.with_scores, out);
+            write_ranks(set, ranks, options.reverse, options.with_scores, out);
         }
         None => out.array(0),
     }
@@ -178,12 +179,15 @@ fn zrangestore(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>
     let (layout, mut stored, mut len) = (ctx.layout(), SortedSet::default(), 0);
     let mut tally = ctx.tally();
     if let Some(set) = ctx.object::<SortedSet>(args.arg(2))? {
-        let (members, count) = query.members(set, ctx.level);
-        len = count;
+        let ranks = query.ranks(set, ctx.level);
+        len = ranks.len();
         stored.expect(len, &layout);
-        for (member, score) in members.take_while(|it| tally.add(it.0.len() + SCORED_BYTES)) {
-            stored.set(member, score, &layout);
-        }
+        set.visit_ranks(ranks, query.options.reverse, |(member, score)| {
+            if tally.add(member.len() + SCORED_BYTES) {
+                stored.set(member, score, &layout);
+            }
+            tally.has_room()
+        });
     }
     ctx.claim(tally.bytes)?;
     ctx.store(args.arg(1), stored);

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bailiwick_frame::Args;
 use bailiwick_ids::Level;
-use bailiwick_keyspace::{Elements, SortedSetRef, Walk};
+use bailiwick_keyspace::{Elements, PageNeeds, SortedSetPages, SortedSetRef};
 
 use super::bounds::{LexRange, ScoreRange};
 use crate::commands::parse::integer;
@@ -36,9 +36,9 @@ pub struct RangeSyntax {
 }
 
 /// A parsed query.
-pub(super) struct RangeQuery<'a> {
-    window: RangeBounds<'a>,
-    pub(super) options: RangeOptions,
+pub(in crate::commands) struct RangeQuery<'a> {
+    pub(in crate::commands) window: RangeBounds<'a>,
+    pub(in crate::commands) options: RangeOptions,
 }
 
 /// A query without the ends of its range.
@@ -53,7 +53,7 @@ pub struct RangeOptions {
 
 /// The range, before LIMIT is applied.
 #[derive(Clone, Copy)]
-pub(super) enum RangeBounds<'a> {
+pub(in crate::commands) enum RangeBounds<'a> {
     Ranks(i64, i64),
     Scores(ScoreRange),
     Members(LexRange<'a>),
@@ -101,7 +101,10 @@ impl RangeOptions {
 }
 
 impl<'a> RangeQuery<'a> {
-    pub(super) fn parse(args: Args<'a>, form: RangeSyntax) -> Result<Self, CommandError> {
+    pub(in crate::commands) fn parse(
+        args: Args<'a>,
+        form: RangeSyntax,
+    ) -> Result<Self, CommandError> {
         let options = RangeOptions::parse(args, form)?;
         let ends = (args.arg(form.first), args.arg(form.first + 1));
         let window = match (options.by, options.reverse) {
@@ -112,14 +115,8 @@ impl<'a> RangeQuery<'a> {
         Ok(Self { window, options })
     }
 
-    /// Returns the requested members of a set, and their number.
-    pub(super) fn members<'s>(&self, set: SortedSetRef<'s>, level: Level) -> (Walk<'s>, usize) {
-        let ranks = self.ranks(set, level);
-        let len = ranks.len();
-        (set.walk(ranks, self.options.reverse), len)
-    }
-
-    fn ranks(&self, set: SortedSetRef<'_>, level: Level) -> Range<usize> {
+    /// Returns the ranks of the requested members.
+    pub(in crate::commands) fn ranks(&self, set: SortedSetRef<'_>, level: Level) -> Range<usize> {
         let window = match self.window {
             RangeBounds::Ranks(start, end) if self.options.reverse => {
                 let ranks = absolute(start, end, set.len());
@@ -148,7 +145,10 @@ impl<'a> RangeQuery<'a> {
 
 impl<'a> RangeBounds<'a> {
     /// Parses the lower and the higher end of a range.
-    pub(super) fn parse(by: By, (min, max): (&'a [u8], &'a [u8])) -> Result<Self, CommandError> {
+    pub(in crate::commands) fn parse(
+        by: By,
+        (min, max): (&'a [u8], &'a [u8]),
+    ) -> Result<Self, CommandError> {
         Ok(match by {
             By::Rank => Self::Ranks(integer(min)?, integer(max)?),
             By::Score => Self::Scores(ScoreRange::parse(min, max)?),
@@ -156,8 +156,21 @@ impl<'a> RangeBounds<'a> {
         })
     }
 
+    /// Adds the pages that [`RangeBounds::ranks`] reads. Returns whether all are held.
+    pub(in crate::commands) fn need(
+        &self,
+        pages: SortedSetPages<'_>,
+        needs: &mut PageNeeds,
+    ) -> bool {
+        match self {
+            Self::Ranks(..) => true,
+            Self::Scores(range) => range.need(pages, needs),
+            Self::Members(range) => range.need(pages, needs),
+        }
+    }
+
     /// Returns the ranks of the members in this range.
-    pub(super) fn ranks(&self, set: SortedSetRef<'_>, level: Level) -> Range<usize> {
+    pub(in crate::commands) fn ranks(&self, set: SortedSetRef<'_>, level: Level) -> Range<usize> {
         match self {
             Self::Ranks(start, end) => absolute(*start, *end, set.len()),
             Self::Scores(range) => range.ranks(set),

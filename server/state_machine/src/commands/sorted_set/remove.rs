@@ -6,7 +6,7 @@ use bailiwick_frame::{Args, Encoder, Protocol};
 use bailiwick_keyspace::{Elements, SortedSet, SortedSetRef};
 
 use super::range_query::{By, RangeBounds};
-use super::{ROW, write_member, write_members};
+use super::{ROW, write_head, write_member, write_ranks};
 use crate::commands::context::is_absent_or;
 use crate::commands::flags::{FAST, WRITE};
 use crate::commands::key_uses;
@@ -167,7 +167,7 @@ fn remove_range(
 
 /// The end from which members are removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum End {
+pub(in crate::commands) enum End {
     Lowest,
     Highest,
 }
@@ -209,19 +209,21 @@ fn pop(ctx: &mut WriteContext<'_>, args: Args<'_>, end: End, out: &mut Encoder<'
         .transpose()?;
     let popped = ctx.edit(args.arg(1), |set: &mut SortedSet| {
         let ranks = end.ranks(set.view(), count.unwrap_or(1));
-        let (len, members) = (
-            ranks.len(),
-            set.view().walk(ranks.clone(), end == End::Highest),
-        );
+        let (len, reverse) = (ranks.len(), end == End::Highest);
         match count {
-            Some(_) => write_members(members, len, true, out),
+            Some(_) => {
+                write_head(len, true, out);
+                write_ranks(set.view(), ranks.clone(), reverse, true, out);
+            }
             // The reply is a list of pairs only if there is a count.
             None => {
                 out.array(2 * len);
-                members.for_each(|(member, score)| {
-                    out.bulk(member);
-                    out.double(score);
-                });
+                set.view()
+                    .walk(ranks.clone(), reverse)
+                    .for_each(|(member, score)| {
+                        out.bulk(member);
+                        out.double(score);
+                    });
             }
         }
         set.remove_ranks(ranks);
@@ -244,8 +246,8 @@ fn zmpop(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
 pub(in crate::commands) struct SortedSetMultiPop<'a> {
     args: Args<'a>,
     keys: Range<usize>,
-    end: End,
-    count: usize,
+    pub(in crate::commands) end: End,
+    pub(in crate::commands) count: usize,
 }
 
 impl<'a> SortedSetMultiPop<'a> {
@@ -293,13 +295,15 @@ impl<'a> SortedSetMultiPop<'a> {
                 out.array(2);
                 out.bulk(key);
                 out.array(len);
-                for member in set.view().walk(ranks.clone(), self.end == End::Highest) {
-                    // The reply has pairs in both versions of the protocol.
-                    if out.protocol() == Protocol::Resp2 {
-                        out.array(2);
-                    }
-                    write_member(member, true, out);
-                }
+                set.view()
+                    .visit_ranks(ranks.clone(), self.end == End::Highest, |member| {
+                        // The reply has pairs in both versions of the protocol.
+                        if out.protocol() == Protocol::Resp2 {
+                            out.array(2);
+                        }
+                        write_member(member, true, out);
+                        true
+                    });
                 set.remove_ranks(ranks);
                 ((), len as u64)
             })?;

@@ -3,9 +3,9 @@
 //! The command changes nothing, so it uses the node's own random sequence.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::{Elements, Scored, SortedSet, SortedSetRef};
+use bailiwick_keyspace::{Elements, SortedSet};
 
-use super::{ROW, write_members};
+use super::{ROW, write_head, write_ranks};
 use crate::commands::flags::READONLY;
 use crate::commands::key_uses;
 use crate::commands::random::{self, SampleSize};
@@ -30,7 +30,10 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
 fn zrandmember(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     if args.len() == 2 {
         match ctx.object::<SortedSet>(args.arg(1))? {
-            Some(set) => out.bulk(at(set, random::below(ctx.random(), set.len())).0),
+            Some(set) => {
+                let rank = random::below(ctx.random(), set.len());
+                write_ranks(set, rank..rank + 1, false, false, out);
+            }
             None => out.null(),
         }
         return Ok(());
@@ -51,21 +54,9 @@ fn zrandmember(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
         out.array(0);
         return Ok(());
     };
-    let ranks = match wanted {
-        SampleSize::Different(count) => random::different(count, set.len(), || ctx.random()),
-        SampleSize::Repeated(count) => {
-            let members = (0..count).map(|_| at(set, random::below(ctx.random(), set.len())));
-            write_members(members, count, with_scores, out);
-            return Ok(());
-        }
-    };
-    let members = ranks.iter().map(|&rank| at(set, rank));
-    write_members(members, ranks.len(), with_scores, out);
+    write_head(wanted.of(set.len()), with_scores, out);
+    for rank in wanted.draw(set.len(), || ctx.random()) {
+        write_ranks(set, rank..rank + 1, false, with_scores, out);
+    }
     Ok(())
-}
-
-fn at(set: SortedSetRef<'_>, rank: usize) -> Scored<'_> {
-    let mut walk = set.walk(rank..rank + 1, false);
-    walk.next()
-        .expect("the rank is below the number of members")
 }

@@ -1,14 +1,18 @@
 use bailiwick_authority::transactions::{DatabaseChange, StageChange, WriteSet};
-use bailiwick_keyspace::{Entry, NewValue, Stamp, rdb};
+use bailiwick_keyspace::{Entry, NewValue, PatchSender, PatchWriter, Stamp, rdb};
 
+use super::STAGE_PATCH;
 use crate::commands::testing::{Fixture, check, run};
 use crate::upstream::FollowMode;
 
 /// The request that stages the number 2, with these arguments before the value.
 fn staging(arguments: &str) -> String {
     let entry = Entry::new(b"", NewValue::from_bytes(b"2"), None, Stamp::default());
-    let bytes = rdb::dump(&entry).into_iter();
-    let escaped = Vec::from_iter(bytes.map(|it| format!("\\x{it:02x}")));
+    request(arguments, &rdb::dump(&entry))
+}
+
+fn request(arguments: &str, value: &[u8]) -> String {
+    let escaped = Vec::from_iter(value.iter().map(|it| format!("\\x{it:02x}")));
     format!("STAGEKEY {arguments} \"{}\"", escaped.concat())
 }
 
@@ -97,4 +101,57 @@ fn prepared_changes_are_decoded_as_they_were_encoded() {
     };
     let decoded = WriteSet::decode(&set.encode(99).unwrap(), 0, 1).unwrap();
     assert_eq!(decoded.databases, set.databases);
+}
+
+#[test]
+fn a_list_is_staged_in_patches_and_a_repeated_one_is_noticed() {
+    let fixture = &mut Fixture::default();
+    for number in 0..40 {
+        run(fixture, &format!("RPUSH a {number:x>1000}"));
+    }
+    let (expected, mut patches) = (run(fixture, "LRANGE a 0 -1"), Vec::new());
+    let entry = fixture.keyspace.entry(0, b"a").unwrap().clone();
+    let mut sender = PatchSender::new(&entry, 0, 1).unwrap();
+    let last = loop {
+        let (patch, is_last) = sender
+            .next_patch(&entry, &mut PatchWriter::new(1), &mut Vec::new())
+            .unwrap();
+        let line = request("2 b 0", &[&[STAGE_PATCH][..], &[0; 8], &patch].concat());
+        if is_last {
+            break line;
+        }
+        patches.push(line);
+    };
+    let restart = request("2 b 0", &[STAGE_PATCH]);
+    check(
+        fixture,
+        &[("STAGEBEGIN 2 0", "+OK"), (&staging("2 b 0"), "+OK")],
+    );
+    refuses(
+        fixture,
+        &[&patches[0], &request("2 b 0", &[STAGE_PATCH, 0])],
+        "-ERR the patch",
+    );
+    for (rounds, reply) in [(2, "-ERR the patch does not fit"), (1, "+OK")] {
+        check(fixture, &[(&restart, "0")]);
+        for line in (0..rounds).flat_map(|_| &patches) {
+            check(fixture, &[(line, "+OK")]);
+        }
+        assert!(run(fixture, &last).starts_with(reply));
+    }
+    check(
+        fixture,
+        &[("STAGECOMMIT 2 b", "+OK"), ("LRANGE b 0 -1", &expected)],
+    );
+}
+
+#[test]
+fn a_staged_key_makes_earlier_runs_stale_in_a_group_that_has_seen_no_beginning() {
+    let fixture = &mut Fixture::default();
+    let restart = |id: u64| request(&format!("{id} a 0"), &[STAGE_PATCH]);
+    check(fixture, &[(&restart(2), "0"), (&restart(4), "0")]);
+    refuses(fixture, &[&restart(2), &staging("2 a 0")], "-STALE");
+    check(fixture, &[(&staging("6 a 0"), "+OK")]);
+    refuses(fixture, &[&restart(4), "STAGECOMMIT 4 a"], "-STALE");
+    check(fixture, &[("STAGECOMMIT 6 a", "+OK"), ("INCR a", "3")]);
 }

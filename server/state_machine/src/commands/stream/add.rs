@@ -97,6 +97,22 @@ struct AddOptions<'a> {
 
 impl<'a> AddOptions<'a> {
     fn parse(args: Args<'a>, is_add: bool, ctx: &WriteContext<'_>) -> Result<Self, CommandError> {
+        Self::parse_for(
+            args,
+            is_add,
+            ctx.level,
+            &ctx.keyspace.thresholds,
+            is_from_master(ctx),
+        )
+    }
+
+    fn parse_for(
+        args: Args<'a>,
+        is_add: bool,
+        level: Level,
+        thresholds: &Thresholds,
+        is_from_master: bool,
+    ) -> Result<Self, CommandError> {
         let mut options = Self {
             producer: None,
             trim: None,
@@ -104,7 +120,7 @@ impl<'a> AddOptions<'a> {
             create: true,
             id: NewId::Auto,
             end: 2,
-            default_limit: default_limit(&ctx.keyspace.thresholds),
+            default_limit: default_limit(thresholds),
         };
         let mut limit = None;
         while options.end < args.len() {
@@ -126,11 +142,11 @@ impl<'a> AddOptions<'a> {
             } else if is_add && is_option(args, at, "nomkstream") {
                 options.create = false;
             } else if let (None, Some(given)) = (options.references, references_at(args, at))
-                && ctx.level >= Level::V6
+                && level >= Level::V6
             {
                 options.references = Some(given);
             } else if is_add
-                && ctx.level >= Level::V8
+                && level >= Level::V8
                 && let Some(given) = ProducerOption::at(args, at)
             {
                 if options.producer.replace(given).is_some() {
@@ -139,7 +155,7 @@ impl<'a> AddOptions<'a> {
                 options.end += given.check()?;
             } else if is_add {
                 options.id = id::new_id(args.arg(at))?;
-                if options.producer.is_some() && !is_from_master(ctx) {
+                if options.producer.is_some() && !is_from_master {
                     return Err(EXPLICIT_ID);
                 }
                 break;
@@ -188,6 +204,13 @@ impl<'a> AddOptions<'a> {
             (_, None) => Ok(()),
         }
     }
+}
+
+/// Returns the trim of an XADD or XTRIM, as it is with the default size of nodes.
+pub(in crate::commands) fn trim_of(args: Args<'_>, is_add: bool) -> Option<(Trim, References)> {
+    let options =
+        AddOptions::parse_for(args, is_add, Level::CURRENT, &Thresholds::DEFAULT, true).ok()?;
+    Some((options.trim?, options.references.unwrap_or_default()))
 }
 
 fn xadd(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

@@ -76,14 +76,7 @@ struct Claim {
 
 impl Claim {
     /// Makes the consumer the owner of an entry that exists and has been idle for long enough.
-    fn take(
-        &self,
-        group: &mut Group,
-        entries: &Entries<'_>,
-        slot: Slot,
-        id: StreamId,
-        out: &mut Encoder<'_>,
-    ) -> bool {
+    fn take(&self, group: &mut Group, slot: Slot, id: StreamId) -> bool {
         let deliveries = match group.pending(id) {
             Some(held) => {
                 let idle_ms = self.now_ms.wrapping_sub(held.delivered_ms);
@@ -106,11 +99,14 @@ impl Claim {
         };
         group.set_pending(id, pending);
         group.note_active(slot, self.now_ms);
-        match entries.get(id) {
-            Some(entry) if !self.just_id => write_entry(entry, out),
-            _ => write_id(id, out),
-        }
         true
+    }
+
+    /// Writes the reply for an entry that was taken.
+    fn write(&self, entries: &Entries<'_>, id: StreamId, out: &mut Encoder<'_>) {
+        if self.just_id || !entries.visit_one(id, |entry| write_entry(entry, out)) {
+            write_id(id, out);
+        }
     }
 }
 
@@ -226,7 +222,8 @@ fn xclaim(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
         for &id in &options.ids {
             if !entries.has(id) {
                 changes += u64::from(group.remove_pending(id));
-            } else if claim.take(group, entries, slot, id, out) {
+            } else if claim.take(group, slot, id) {
+                claim.write(entries, id, out);
                 claimed += 1;
             }
         }
@@ -283,6 +280,17 @@ fn xautoclaim(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>)
     Ok(())
 }
 
+/// Returns the ID at which an XAUTOCLAIM starts, and how many pending entries it may look up.
+pub(in crate::commands) fn reach_of_sweep(args: Args<'_>) -> Option<(StreamId, u64)> {
+    let count = match (6..args.len()).rfind(|&at| is_option(args, at, "count")) {
+        Some(at) => parse_count(args.get(at + 1)?).ok()?,
+        None => DEFAULT_COUNT,
+    };
+    let takes_all = integer(args.arg(4)).ok()? <= 0;
+    let attempts = count * if takes_all { 1 } else { ATTEMPTS_FACTOR };
+    Some((id::start(args.arg(5)).ok()?, attempts))
+}
+
 fn parse_count(arg: &[u8]) -> Result<u64, CommandError> {
     let count = integer(arg)
         .ok()
@@ -302,9 +310,7 @@ fn sweep(
     out: &mut Encoder<'_>,
 ) -> u64 {
     let mut attempts = count * ATTEMPTS_FACTOR;
-    let (mut gone, mut claimed, mut next) = (Vec::new(), 0, Some(start));
-    let mut body = Vec::new();
-    let mut list = Encoder::new(&mut body, out.protocol());
+    let (mut gone, mut claimed, mut next) = (Vec::new(), Vec::new(), Some(start));
     let cursor = loop {
         let found = next.and_then(|next| group.pending_from(next).next());
         let Some((id, _)) = found else {
@@ -319,16 +325,16 @@ fn sweep(
             group.remove_pending(id);
             gone.push(id);
             count -= 1;
-        } else if claim.take(group, entries, slot, id, &mut list) {
-            claimed += 1;
+        } else if claim.take(group, slot, id) {
+            claimed.push(id);
             count -= 1;
         }
     };
     out.array(3);
     write_id(cursor, out);
-    out.array(claimed);
-    out.raw(&body);
+    out.array(claimed.len());
+    claimed.iter().for_each(|&id| claim.write(entries, id, out));
     out.array(gone.len());
     gone.iter().for_each(|&id| write_id(id, out));
-    (claimed + gone.len()) as u64
+    (claimed.len() + gone.len()) as u64
 }

@@ -63,7 +63,9 @@ pub(super) fn references_at(args: Args<'_>, at: usize) -> Option<References> {
 }
 
 /// Returns the option and the texts of the IDs.
-fn parse(mut args: Args<'_>) -> Result<(References, Vec<&[u8]>), CommandError> {
+pub(in crate::commands) fn parse(
+    mut args: Args<'_>,
+) -> Result<(References, Vec<&[u8]>), CommandError> {
     let (mut references, mut ids) = (None, None);
     while !args.is_empty() {
         if let (None, Some(given)) = (references, references_at(args, 0)) {

@@ -2,8 +2,8 @@
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Level;
-use bailiwick_keyspace::stream::{Consumer, Group, ProducerLimits, Stream};
-use bailiwick_keyspace::{ClockOffset, StreamId, Threshold};
+use bailiwick_keyspace::stream::{Consumer, EntryRange, Group, ProducerLimits, Stream};
+use bailiwick_keyspace::{ClockOffset, Paged, StreamId, Threshold};
 
 use super::super::parse::integer;
 use super::super::{
@@ -18,6 +18,9 @@ use crate::commands::key_uses;
 
 /// Default number of entries of each kind shown by FULL.
 const DEFAULT_COUNT: u64 = 10;
+
+/// The size of the pages that are read for an exact `radix-tree-nodes`.
+const COUNTED_MAX_BYTES: usize = 1 << 20;
 
 /// The rows of this module.
 pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
@@ -133,7 +136,13 @@ fn write_progress(stream: &Stream, group: &Group, level: Level, out: &mut Encode
 fn stream(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let stream = find(ctx, args)?;
     let full = parse_full(args)?;
-    let (keys, nodes) = stream.tree_sizes();
+    let keys = stream.node_count();
+    // Replicas differ in their pages, and must agree on what a logged script sees.
+    let nodes = match ctx.chance.is_some() || has_few_pages(stream) {
+        true => stream.radix_node_count(),
+        // Most keys have an end and a path of their own.
+        false => 2 * keys,
+    };
     let has_producers = stream.producers().is_some() || shows_all_fields(ctx);
     out.map(9 + usize::from(full.is_none()) + 6 * usize::from(has_producers));
     number("length", stream.len() as i64, out);
@@ -159,6 +168,11 @@ fn stream(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outco
     Ok(())
 }
 
+/// Whether counting the nodes of the radix tree, which reads all pages, is cheap.
+pub(in crate::commands) fn has_few_pages(stream: &Stream) -> bool {
+    stream.page_usage().disk_bytes <= COUNTED_MAX_BYTES
+}
+
 /// Older clients fail on fields that they do not know, so by default a stream has those of Redis 8.6
 /// and 8.8 only if it uses their features.
 fn shows_all_fields(ctx: &ReadContext<'_>) -> bool {
@@ -179,7 +193,7 @@ fn write_producers(ctx: &ReadContext<'_>, stream: &Stream, out: &mut Encoder<'_>
 }
 
 /// Parses the number of entries shown by FULL, 0 for all; `None` without FULL.
-fn parse_full(args: Args<'_>) -> Result<Option<u64>, CommandError> {
+pub(in crate::commands) fn parse_full(args: Args<'_>) -> Result<Option<u64>, CommandError> {
     let is_known = match args.len() {
         3 => return Ok(None),
         4 => is_option(args, 3, "full"),
@@ -200,16 +214,13 @@ fn parse_full(args: Args<'_>) -> Result<Option<u64>, CommandError> {
 
 fn write_ends(stream: &Stream, out: &mut Encoder<'_>) {
     number("groups", stream.groups().len() as i64, out);
-    let all = (StreamId::MIN, StreamId::MAX);
-    let ends = [
-        ("first-entry", stream.range(all.0, all.1).next()),
-        ("last-entry", stream.range_back(all.0, all.1).next()),
-    ];
-    for (name, entry) in ends {
+    for (name, id) in [
+        ("first-entry", stream.first_id()),
+        ("last-entry", stream.top_id()),
+    ] {
         out.bulk(name.as_bytes());
-        match entry {
-            Some(entry) => write_entry(entry, out),
-            None => out.null(),
+        if !stream.entries().visit_one(id, |it| write_entry(it, out)) {
+            out.null();
         }
     }
 }
@@ -217,7 +228,7 @@ fn write_ends(stream: &Stream, out: &mut Encoder<'_>) {
 fn write_full(ctx: &ReadContext<'_>, stream: &Stream, count: u64, out: &mut Encoder<'_>) {
     let offset = ctx.keyspace.clock_offset;
     out.bulk(b"entries");
-    write_entries(stream.range(StreamId::MIN, StreamId::MAX), count, out);
+    write_entries(stream, EntryRange::ALL, count, out);
     out.bulk(b"groups");
     out.array(stream.groups().len());
     for (name, group) in stream.groups() {

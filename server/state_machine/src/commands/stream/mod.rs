@@ -18,7 +18,7 @@ pub(super) mod producers;
 pub(super) mod range;
 pub(super) mod read;
 mod read_group;
-mod reply;
+pub(super) mod reply;
 #[cfg(test)]
 mod tests;
 

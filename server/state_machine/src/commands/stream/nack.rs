@@ -41,7 +41,7 @@ enum DeliveryCount {
 pub(in crate::commands) struct NackRequest {
     pub(in crate::commands) ids: Vec<StreamId>,
     deliveries: DeliveryCount,
-    force: bool,
+    pub(in crate::commands) force: bool,
 }
 
 impl NackRequest {

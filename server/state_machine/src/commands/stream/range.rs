@@ -1,7 +1,7 @@
 //! XRANGE and XREVRANGE.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::stream::Stream;
+use bailiwick_keyspace::stream::{EntryRange, Stream};
 
 use super::super::parse::integer;
 use super::super::{Command, CommandError, Handler, Outcome, ReadContext, is_option};
@@ -44,8 +44,12 @@ fn xrevrange(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
     range(ctx, args, true, out)
 }
 
-fn range(ctx: &ReadContext<'_>, args: Args<'_>, back: bool, out: &mut Encoder<'_>) -> Outcome {
-    let (start, end) = if back { (3, 2) } else { (2, 3) };
+/// Returns the range and its COUNT.
+pub(in crate::commands) fn parse(
+    args: Args<'_>,
+    is_reversed: bool,
+) -> Result<(EntryRange, Option<u64>), CommandError> {
+    let (start, end) = if is_reversed { (3, 2) } else { (2, 3) };
     let (start, end) = (id::start(args.arg(start))?, id::end(args.arg(end))?);
     let mut count = None;
     for at in (4..args.len()).step_by(2) {
@@ -55,14 +59,25 @@ fn range(ctx: &ReadContext<'_>, args: Args<'_>, back: bool, out: &mut Encoder<'_
         }
         count = Some(u64::try_from(integer(value)?).unwrap_or(0));
     }
+    Ok((
+        EntryRange {
+            start,
+            end,
+            is_reversed,
+        },
+        count,
+    ))
+}
+
+fn range(ctx: &ReadContext<'_>, args: Args<'_>, back: bool, out: &mut Encoder<'_>) -> Outcome {
+    let (range, count) = parse(args, back)?;
     let Some(stream) = ctx.object::<Stream>(args.arg(1))? else {
         out.array(0);
         return Ok(());
     };
     match count {
         Some(0) => out.null_array(),
-        _ if back => write_entries(stream.range_back(start, end), count.unwrap_or(0), out),
-        _ => write_entries(stream.range(start, end), count.unwrap_or(0), out),
+        _ => write_entries(stream, range, count.unwrap_or(0), out),
     }
     Ok(())
 }

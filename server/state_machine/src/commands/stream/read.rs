@@ -3,7 +3,7 @@
 use bailiwick_frame::{Args, Encoder, Protocol};
 use bailiwick_ids::Level;
 use bailiwick_keyspace::StreamId;
-use bailiwick_keyspace::stream::Stream;
+use bailiwick_keyspace::stream::{EntryRange, Stream};
 
 use super::super::block::{milliseconds, nothing_there};
 use super::super::parse::integer;
@@ -62,7 +62,7 @@ pub(in crate::commands) struct ReadRequest<'a> {
     /// The argument of CLAIM.
     pub(in crate::commands) min_idle_ms: Option<i64>,
     /// Maximum number of entries from each stream; 0 for all.
-    pub(super) count: u64,
+    pub(in crate::commands) count: u64,
     /// True if the client is willing to wait for an entry; the time-out is handled by its node.
     pub(in crate::commands) may_block: bool,
     /// Index of the first key.
@@ -143,6 +143,11 @@ impl<'a> ReadRequest<'a> {
         let (args, first) = (self.args, self.first);
         let count = (args.len() - first) / 2;
         (first..first + count).map(move |at| (args.arg(at), args.arg(at + count)))
+    }
+
+    /// Returns the text of the ID for the key at this index of the arguments.
+    pub(in crate::commands) fn id_for(&self, key_at: usize) -> Option<&'a [u8]> {
+        self.args.get(key_at + (self.args.len() - self.first) / 2)
     }
 
     /// Returns the condition to wait for if there are no entries after `ids`, in which `$` has been
@@ -263,7 +268,7 @@ fn xread(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcom
     write_streams_header(served.len(), out);
     for (key, stream, start) in served {
         write_stream_header(key, out);
-        write_entries(stream.entries().from(start), request.count, out);
+        write_entries(stream, EntryRange::starting_at(start), request.count, out);
     }
     Ok(())
 }

@@ -9,7 +9,7 @@
 
 use bailiwick_frame::{Args, Encoder, Protocol};
 use bailiwick_ids::Level;
-use bailiwick_keyspace::stream::{Entries, Group, Pending, Slot, Stream};
+use bailiwick_keyspace::stream::{Entries, EntryRange, Group, Pending, Slot, Stream};
 use bailiwick_keyspace::{ClockOffset, StreamId};
 
 use super::super::{CommandError, Outcome, ReadContext, WriteContext, feeds};
@@ -183,24 +183,22 @@ impl Delivery<'_> {
         } else {
             &[]
         };
-        let unread = start.map(|start| self.entries.from(start));
-        for entry in unread
-            .into_iter()
-            .flatten()
-            .take(at_most(request.count) - count)
-        {
-            lag::advance(self.group, self.entries, entry.id, self.level);
-            write_entry_with(entry, history, out);
-            count += 1;
-            if request.no_ack {
-                continue;
-            }
-            let pending = Pending {
-                consumer: self.slot,
-                delivered_ms: self.now_ms,
-                deliveries: 1,
-            };
-            self.group.set_pending(entry.id, pending);
+        let (entries, limit) = (self.entries, at_most(request.count));
+        let pending = Pending {
+            consumer: self.slot,
+            delivered_ms: self.now_ms,
+            deliveries: 1,
+        };
+        if let Some(start) = start.filter(|_| count < limit) {
+            entries.visit(EntryRange::starting_at(start), |entry| {
+                lag::advance(self.group, entries, entry.id, self.level);
+                write_entry_with(entry, history, out);
+                if !request.no_ack {
+                    self.group.set_pending(entry.id, pending);
+                }
+                count += 1;
+                count < limit
+            });
         }
         if count > 0 && !request.no_ack || !idle.is_empty() {
             self.group.note_active(self.slot, self.now_ms);
@@ -210,13 +208,13 @@ impl Delivery<'_> {
 
     /// Takes over an idle entry. The reply has its idle time and its earlier deliveries.
     fn claim(&mut self, id: StreamId, before: Pending, out: &mut Encoder<'_>) {
-        let entry = self
-            .entries
-            .get(id)
-            .expect("only existing entries are claimable");
         let unix_ms = self.offset.visible(self.now_ms);
         let idle_ms = unix_ms.saturating_sub(delivery_time(before, self.offset));
-        write_entry_with(entry, &[idle_ms, before.deliveries as i64], out);
+        let history = [idle_ms, before.deliveries as i64];
+        let exists = self
+            .entries
+            .visit_one(id, |it| write_entry_with(it, &history, out));
+        assert!(exists, "only existing entries are claimable");
         let pending = Pending {
             consumer: self.slot,
             delivered_ms: self.now_ms,
@@ -232,14 +230,13 @@ impl Delivery<'_> {
         let ids: Vec<StreamId> = ids.collect();
         out.array(ids.len());
         for id in ids {
-            let Some(entry) = self.entries.get(id) else {
+            if !self.entries.visit_one(id, |entry| write_entry(entry, out)) {
                 // The entry was deleted while it was pending.
                 out.array(2);
                 write_id(id, out);
                 out.null_array();
                 continue;
-            };
-            write_entry(entry, out);
+            }
             if let Some(pending) = self.group.pending(id) {
                 let again = Pending {
                     delivered_ms: self.now_ms,

@@ -3,7 +3,7 @@
 use bailiwick_frame::Encoder;
 
 use bailiwick_keyspace::StreamId;
-use bailiwick_keyspace::stream::StreamEntry;
+use bailiwick_keyspace::stream::{EntryRange, Stream, StreamEntry};
 
 /// Writes an ID as a bulk string.
 pub(super) fn write_id(id: StreamId, out: &mut Encoder<'_>) {
@@ -37,21 +37,18 @@ pub(super) fn write_entry_with(entry: StreamEntry<'_>, numbers: &[i64], out: &mu
 }
 
 /// Writes an array of up to `limit` entries, 0 for no limit.
-pub(super) fn write_entries<'a>(
-    entries: impl Iterator<Item = StreamEntry<'a>>,
-    limit: u64,
-    out: &mut Encoder<'_>,
-) {
+pub(super) fn write_entries(stream: &Stream, range: EntryRange, limit: u64, out: &mut Encoder<'_>) {
     let (array, mut count) = (out.deferred_array(), 0);
-    for entry in entries.take(at_most(limit)) {
+    stream.entries().visit(range, |entry| {
         write_entry(entry, out);
         count += 1;
-    }
+        count < at_most(limit)
+    });
     out.finish_array(array, count);
 }
 
 /// Converts a limit to a number of elements, where 0 means no limit.
-pub(super) fn at_most(limit: u64) -> usize {
+pub(in crate::commands) fn at_most(limit: u64) -> usize {
     match limit {
         0 => usize::MAX,
         limit => usize::try_from(limit).unwrap_or(usize::MAX),

@@ -3,9 +3,9 @@
 use std::io;
 use std::sync::Arc;
 
-use bailiwick_authority::record::{PARTITION, put_chunk, put_end, put_head};
+use bailiwick_authority::record::{ChunkCursor, RunCursor, put_frame_part, put_head};
 use bailiwick_keyspace::codec::put_bytes;
-use bailiwick_keyspace::{Entry, SharedSegment};
+use bailiwick_keyspace::{Entry, Object, PageStore, Paged, SharedSegment};
 
 use super::Part;
 use crate::state::tier::{CheckpointPin, blocks};
@@ -31,6 +31,15 @@ pub struct ContentWriter {
     /// If there is one, cold values stay where they are, and it keeps them.
     pin: Option<Arc<CheckpointPin>>,
     cold_block: Vec<u8>,
+    /// The store whose pages the pin can keep.
+    pages: Option<Arc<dyn PageStore>>,
+    seed: u64,
+}
+
+/// A place within a value whose head is written.
+enum ValuePosition {
+    Record(ChunkCursor),
+    Skeleton(RunCursor, Arc<dyn PageStore>, Arc<CheckpointPin>),
 }
 
 /// A place within a segment, whose entries keep their order as long as it is not written to.
@@ -39,16 +48,20 @@ struct SegmentPosition {
     segment: SharedSegment,
     /// Number of entries written.
     entry: usize,
-    /// Number of pieces written of the next entry's value; if set, the head of its record is
-    /// written too.
-    pieces: Option<usize>,
+    /// Where the last step ended, if it was within the next entry.
+    value: Option<ValuePosition>,
     /// The cold keys that are yet to be written with their values.
     stubs: Vec<Entry>,
 }
 
 impl ContentWriter {
     /// Creates a writer for the bytes in `out`, followed by these parts.
-    pub(super) fn new(parts: Parts, out: Vec<u8>) -> Self {
+    pub(super) fn new(
+        parts: Parts,
+        out: Vec<u8>,
+        pages: Option<Arc<dyn PageStore>>,
+        seed: u64,
+    ) -> Self {
         Self {
             parts,
             position: None,
@@ -57,6 +70,8 @@ impl ContentWriter {
             oversized: None,
             pin: None,
             cold_block: Vec::new(),
+            pages,
+            seed,
         }
     }
 
@@ -127,14 +142,14 @@ impl ContentWriter {
                         database,
                         segment,
                         entry: 0,
-                        pieces: None,
+                        value: None,
                         stubs,
                     }));
                 }
-                Part::Partition(prefix) => {
+                Part::Section(item, name) => {
                     self.flush_cold(sink)?;
-                    self.out.push(PARTITION);
-                    put_bytes(&mut self.out, &prefix);
+                    self.out.push(item);
+                    put_bytes(&mut self.out, &name);
                 }
             }
         }
@@ -150,22 +165,22 @@ impl ContentWriter {
     ) -> io::Result<Option<SegmentPosition>> {
         let segment = position.segment.clone();
         for entry in segment.resident().skip(position.entry) {
-            if position.pieces.is_none() {
+            if entry.value().elements().is_none() {
                 put_head(entry, position.database, entry.stamp(), &mut self.out);
-            }
-            if let Some(elements) = entry.value().elements() {
-                let mut from = position.pieces.take().unwrap_or(0);
-                while from < elements.pieces() {
+            } else {
+                let mut value = match position.value.take() {
+                    Some(value) => value,
+                    None => self.begin_value(position.database, entry, sink)?,
+                };
+                let mut has_more = true;
+                while has_more {
                     if *chunks == STEP_CHUNKS {
-                        position.pieces = Some(from);
+                        position.value = Some(value);
                         return Ok(Some(position));
                     }
-                    put_chunk(elements, from, &mut self.chunk, &mut self.out);
-                    self.flush_if_full(sink)?;
-                    from += elements.pieces_at_once();
+                    has_more = self.write_chunk(entry, &mut value, sink)?;
                     *chunks += 1;
                 }
-                put_end(&mut self.out);
             }
             self.flush_if_full(sink)?;
             position.entry += 1;
@@ -178,6 +193,61 @@ impl ContentWriter {
             }
         }
         Ok(None)
+    }
+
+    /// Writes what precedes the chunks of a value, or its runs.
+    fn begin_value(
+        &mut self,
+        database: usize,
+        entry: &Entry,
+        sink: &mut impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> io::Result<ValuePosition> {
+        let position = match (&self.pages, &self.pin) {
+            (Some(store), Some(pin)) if entry.is_paged() => {
+                ValuePosition::Skeleton(RunCursor::default(), store.clone(), pin.clone())
+            }
+            _ => {
+                put_head(entry, database, entry.stamp(), &mut self.out);
+                return Ok(ValuePosition::Record(ChunkCursor::default()));
+            }
+        };
+        self.flush(sink)?;
+        sink(&[])?;
+        sink(&[])?;
+        self.out.extend_from_slice(&self.seed.to_le_bytes());
+        put_head(entry, database, entry.stamp(), &mut self.out);
+        let mut written = Ok(());
+        paged_value(entry).visit_frame(&mut |part| {
+            if written.is_ok() {
+                put_frame_part(part, &mut self.out);
+                written = self.flush_if_full(sink);
+            }
+        });
+        written.map(|()| position)
+    }
+
+    /// Returns whether the value has more chunks.
+    fn write_chunk(
+        &mut self,
+        entry: &Entry,
+        position: &mut ValuePosition,
+        sink: &mut impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> io::Result<bool> {
+        let has_more = match position {
+            ValuePosition::Record(chunks) => chunks.put_next(entry, &mut self.chunk, &mut self.out),
+            ValuePosition::Skeleton(runs, store, pin) => runs.put_next(
+                paged_value(entry),
+                &**store,
+                &|page| pin.add_page(page),
+                &mut self.out,
+            ),
+        };
+        let has_more = has_more.map_err(io::Error::other)?;
+        match position {
+            ValuePosition::Skeleton(..) if !has_more => self.flush(sink)?,
+            _ => self.flush_if_full(sink)?,
+        }
+        Ok(has_more)
     }
 
     fn flush_if_full(&mut self, sink: &mut impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
@@ -208,4 +278,9 @@ impl ContentWriter {
         self.chunk.shrink_to(BLOCK_BYTES);
         Ok(())
     }
+}
+
+fn paged_value(entry: &Entry) -> &dyn Paged {
+    let value = entry.resident_object().and_then(Object::paged);
+    value.expect("only values with pages have skeletons")
 }

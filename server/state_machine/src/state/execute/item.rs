@@ -316,7 +316,7 @@ impl<'a> Execution<'a> {
             }
             LoggedItem::Seal(ref next) => applier.seal(next.0, &next.1),
             LoggedItem::Digest(index, theirs) => match applier.state.digests.at(index) {
-                Some(ours) if ours != theirs => {
+                Some(ours) if !crate::state::digest::agree(ours, theirs) => {
                     return Err(EntryFault::Diverged {
                         index,
                         ours,

@@ -5,7 +5,7 @@ use std::collections::{HashMap, VecDeque};
 use bailiwick_authority::record::{ACCESS, PATCH, put_key_item};
 use bailiwick_ids::Level;
 use bailiwick_keyspace::codec::put_bytes;
-use bailiwick_keyspace::{Entry, PatchSender, PatchWriter};
+use bailiwick_keyspace::{Entry, Keyspace, PatchSender, PatchWriter};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Exported, key_hash, put_gone, put_whole};
@@ -27,8 +27,9 @@ pub(super) struct LargeKeys {
 
 struct LargeKey {
     sender: PatchSender,
-    /// The value's size when the last patch was sent.
-    memory_bytes: usize,
+    database: usize,
+    /// The value's [`extent`] when the last patch was sent.
+    extent: usize,
 }
 
 impl LargeKeys {
@@ -55,15 +56,22 @@ impl LargeKeys {
     }
 
     fn is_large(&self, entry: &Entry) -> bool {
-        let is_above = |bytes| entry.loaded_bytes() > bytes;
+        let is_above = |bytes| entry.is_paged() || entry.loaded_bytes() > bytes;
         self.above_bytes.is_some_and(is_above) && PatchSender::is_possible(entry)
     }
 
     /// What was sent of a key, unless it is better to start from nothing.
     fn base_of(&self, hash: u64, entry: &Entry) -> Option<&LargeKey> {
-        self.sent.get(&hash).filter(|sent| {
-            sent.sender.can_reach(entry) && entry.loaded_bytes() >= sent.memory_bytes / 2
-        })
+        self.sent
+            .get(&hash)
+            .filter(|sent| sent.sender.can_reach(entry) && extent(entry) >= sent.extent / 2)
+    }
+
+    /// The hash of the key whose pass may have begun.
+    fn first_waiting(&self) -> Option<u64> {
+        self.waiting
+            .front()
+            .map(|(database, key)| key_hash(*database, key))
     }
 }
 
@@ -95,7 +103,8 @@ impl Exported {
         let bytes = self.large.above_bytes.unwrap_or_default();
         let sent = LargeKey {
             sender: PatchSender::with_base(entry, seed, bytes).expect("a large key can be patched"),
-            memory_bytes: entry.loaded_bytes(),
+            database,
+            extent: extent(entry),
         };
         let hash = key_hash(database, entry.key());
         self.large.sent.insert(hash, sent);
@@ -119,9 +128,33 @@ impl Exported {
         self.large.round_bytes.clear();
     }
 
-    /// Frees the versions of values that are no longer needed, which can take long.
-    pub fn release_garbage(&mut self) {
-        self.large.garbage.clear();
+    /// Frees old versions of large values, and reads the pages of the next patch. Both can take
+    /// long, so the state must not be locked.
+    pub fn work_unlocked(&mut self) {
+        let large = &mut self.large;
+        large.garbage.clear();
+        if let Some(sent) = large.first_waiting().and_then(|it| large.sent.get_mut(&it)) {
+            sent.sender.read_ahead();
+        }
+    }
+
+    /// Whether the next patch continues the first pass over a paged value.
+    pub(crate) fn is_in_first_paged_pass(&self) -> bool {
+        let sent = self
+            .large
+            .first_waiting()
+            .and_then(|it| self.large.sent.get(&it));
+        sent.is_some_and(|it| it.sender.is_in_first_paged_pass())
+    }
+
+    /// Stops holding the memory of what has been spilled. The receiver must have the visible keys
+    /// as they are now.
+    pub(crate) fn share_spills(&mut self, keyspace: &Keyspace) {
+        for sent in self.large.sent.values_mut() {
+            let database = sent.database;
+            sent.sender
+                .share_spill(|key| keyspace.entry(database, key), &mut self.large.garbage);
+        }
     }
 }
 
@@ -137,11 +170,13 @@ impl State {
         let (mut chunk, mut out) = (Vec::new(), PatchWriter::new(max_bytes));
         out.shift = exported.shift;
         while !out.is_full()
+            && exported.failure.is_none()
             && let Some((database, key)) = exported.large.waiting.pop_front()
         {
             let start = chunk.len();
             // The key may have changed in any way since it began to wait.
             match self.entry_to_export(prefix, (database, &key), exported) {
+                Some(entry) if exported.check(entry.load()).is_none() => {}
                 Some(entry) if exported.large.is_large(entry) => {
                     out.charge(key.len());
                     if !self.put_patch((entry, database), &mut out, &mut chunk, exported) {
@@ -170,11 +205,12 @@ impl State {
         let large = &exported.large;
         let expected = keys.iter().filter_map(|(database, key)| {
             let entry = self.keyspace.partition_entry(prefix, *database, key);
-            let entry = entry.filter(|entry| large.is_large(entry))?;
+            let entry = entry.filter(|entry| entry.load().is_ok() && large.is_large(entry))?;
             let (hash, bytes) = (key_hash(*database, key), entry.loaded_bytes());
             let known = large.base_of(hash, entry).zip(large.round_bytes.get(&hash));
             Some(known.map_or(bytes, |(sent, last)| {
-                last + bytes.abs_diff(sent.memory_bytes)
+                let extent = extent(entry);
+                last + extent.abs_diff(sent.extent) * (bytes / extent.max(1)).max(1)
             }))
         });
         expected.sum()
@@ -199,15 +235,19 @@ impl State {
             let sender = PatchSender::new(entry, self.keyspace.seed(), bytes);
             LargeKey {
                 sender: sender.expect("a large key can be patched"),
-                memory_bytes: 0,
+                database,
+                extent: 0,
             }
         });
-        sent.memory_bytes = entry.loaded_bytes();
-        let (patch, is_last) = sent.sender.next_patch(entry, out, &mut large.garbage);
+        sent.extent = extent(entry);
+        let next = sent.sender.next_patch(entry, out, &mut large.garbage);
+        let Some((patch, is_last)) = exported.check(next) else {
+            return false;
+        };
         let start = chunk.len();
         put_key_item(PATCH, database, entry.key(), chunk);
         put_bytes(chunk, &patch);
-        *large.round_bytes.entry(hash).or_default() += chunk.len() - start;
+        *exported.large.round_bytes.entry(hash).or_default() += chunk.len() - start;
         exported.digest = exported.digest.wrapping_add(xxh3_64(&chunk[start..]));
         // A reader needs no access clocks, and may run an older build than the group.
         if is_last && self.level >= Level::V8 && !exported.is_of_visible_keys {
@@ -215,5 +255,13 @@ impl State {
             chunk.extend_from_slice(&exported.shift.access(entry.access()).to_le_bytes());
         }
         is_last
+    }
+}
+
+/// A number that grows with a value. Unlike its memory, it does not change when pages are spilled.
+fn extent(entry: &Entry) -> usize {
+    match entry.value().elements() {
+        Some(elements) => elements.least_bytes() + elements.len(),
+        None => entry.loaded_bytes(),
     }
 }

@@ -9,12 +9,16 @@
 
 use bailiwick_authority::record::{put_head, put_transferred};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
-use bailiwick_keyspace::{Entry, ObjectRef, PatchSender, Stamp, ValueRef};
+use bailiwick_keyspace::{
+    Entry, Object, ObjectRef, PageNeeds, PatchSender, Stamp, Unreadable, ValueRef,
+};
 use bytes::Bytes;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// Approximate size of a slice. It is part of the protocol.
 const SLICE_BYTES: usize = 64 << 10;
+/// Size of the pages that are read ahead for the slices of one message.
+const AHEAD_BYTES: usize = 8 * SLICE_BYTES;
 
 /// The encoded checksums of some keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,6 +47,8 @@ pub(super) struct SliceHasher {
     /// The next piece of a collection, or byte of a string.
     position: usize,
     checksum: u64,
+    /// Keeps the next pages in memory.
+    _ahead: Option<PageNeeds>,
 }
 
 impl<'a> KeyChecksum<'a> {
@@ -70,13 +76,13 @@ impl<'a> KeyChecksum<'a> {
             ChecksumScope::Record if has_slices && entry.memory_bytes() > SLICE_BYTES => {
                 return false;
             }
-            ChecksumScope::Record => KeyChecksum::of_record(self.database, entry, scratch),
+            ChecksumScope::Record => Ok(KeyChecksum::of_record(self.database, entry, scratch)),
             _ if !has_slices => return false,
             _ => hasher
                 .get_or_insert_with(|| SliceHasher::new(self.database, entry))
                 .next_slice(&mut 0),
         };
-        own.scope == self.scope && own.checksum == self.checksum
+        own.is_ok_and(|own| own.scope == self.scope && own.checksum == self.checksum)
     }
 
     pub(super) fn put(&self, out: &mut Vec<u8>) {
@@ -117,17 +123,39 @@ impl SliceHasher {
         }
         Self {
             database,
-            entry: entry.clone(),
+            entry: entry.detached().into_owned(),
+            _ahead: None,
             position: 0,
             checksum: xxh3_64(&head),
         }
     }
 
+    /// Reads the pages of the next slices. Blocks.
+    pub(super) fn read_ahead(&mut self) {
+        let entry = self.entry.detached();
+        if let Some(value) = entry.resident_object().and_then(Object::paged)
+            && let Some(elements) = entry.value().elements()
+        {
+            let pieces = elements.pieces();
+            let end = self.position + AHEAD_BYTES * pieces / entry.loaded_bytes() + 1;
+            let held = entry.hold_pages(AHEAD_BYTES, &mut |needs| {
+                value.need_pieces(self.position..end, needs)
+            });
+            // The slice that gets to a damaged page reports it.
+            self._ahead = held.ok();
+        }
+    }
+
     /// Hashes the next slice, and adds its size to `hashed_bytes`.
-    pub(super) fn next_slice(&mut self, hashed_bytes: &mut usize) -> KeyChecksum<'_> {
+    pub(super) fn next_slice(
+        &mut self,
+        hashed_bytes: &mut usize,
+    ) -> Result<KeyChecksum<'_>, Unreadable> {
         let (value, end_bytes) = (self.entry.value(), *hashed_bytes + SLICE_BYTES);
         let is_last = if let Some(elements) = value.elements() {
             while self.position < elements.pieces() && *hashed_bytes < end_bytes {
+                let pieces = self.position..self.position + elements.pieces_at_once();
+                let _held = self.entry.detached().hold_pieces(pieces)?;
                 elements.visit_pieces(self.position, elements.pieces_at_once(), &mut |part| {
                     self.checksum = chain(self.checksum, part);
                     *hashed_bytes += part.len() + 1;
@@ -147,7 +175,7 @@ impl SliceHasher {
             *hashed_bytes += slice.len();
             self.position == string.len()
         };
-        KeyChecksum {
+        Ok(KeyChecksum {
             scope: match is_last {
                 true => ChecksumScope::LastSlice,
                 false => ChecksumScope::Slice,
@@ -155,7 +183,7 @@ impl SliceHasher {
             database: self.database,
             key: self.entry.key(),
             checksum: self.checksum,
-        }
+        })
     }
 }
 

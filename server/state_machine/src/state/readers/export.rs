@@ -25,6 +25,8 @@ const PATCH_ABOVE_BYTES: usize = 16 << 10;
 const STEP_KEYS: usize = 512;
 /// Maximum number of steps for which the state is held at once.
 const MAX_STEPS: usize = 16;
+/// Interval at which the large values are checked for spilled pages.
+const SPILL_CHECK_MS: u64 = 1000;
 
 /// What one reader has been sent.
 pub struct CopyExport {
@@ -37,6 +39,8 @@ pub struct CopyExport {
     taken: Vec<(usize, Box<[u8]>)>,
     /// Of the scripts that were sent.
     scripts_digest: u64,
+    /// The group's time at the last check for spilled pages.
+    checked_ms: i64,
 }
 
 /// A scan of all covered keys.
@@ -109,6 +113,7 @@ impl CopyExport {
             ledger: Exported::of_visible_keys(PATCH_ABOVE_BYTES),
             taken: Vec::new(),
             scripts_digest: 0,
+            checked_ms: 0,
         };
         (export, head)
     }
@@ -139,14 +144,15 @@ impl CopyExport {
         self.comparison.is_some()
     }
 
-    /// Returns the checksums of about `max_bytes` of keys and values; `None` after the comparison.
+    /// Returns the checksums of about `max_bytes` of keys and values; `None` after the comparison
+    /// or a [failure](CopyExport::failure).
     /// The reader must have answered all of them before [`CopyExport::next`] is called.
     pub fn next_checksums(&mut self, state: &State, max_bytes: usize) -> Option<KeyChecksums> {
         let CopyComparison { scan, keys, hasher } = self.comparison.as_mut()?;
         let (mut out, mut record, mut hashed_bytes, mut pages) = (Vec::new(), Vec::new(), 0, 0);
         while hashed_bytes < max_bytes && pages < MAX_STEPS {
             if let Some(large) = hasher {
-                let slice = large.next_slice(&mut hashed_bytes);
+                let slice = self.ledger.check(large.next_slice(&mut hashed_bytes))?;
                 slice.put(&mut out);
                 if slice.scope == ChecksumScope::LastSlice {
                     self.ledger
@@ -155,8 +161,13 @@ impl CopyExport {
                 }
             } else if let Some((database, key)) = keys.pop() {
                 match state.keyspace.entry(database, &key) {
+                    Some(entry) if self.ledger.check(entry.load()).is_none() => return None,
                     Some(entry) if self.ledger.is_large(entry) => {
                         *hasher = Some(SliceHasher::new(database, entry));
+                        if entry.is_paged() {
+                            // Its pages are read before the next call.
+                            break;
+                        }
                     }
                     Some(entry) => {
                         let whole = KeyChecksum::of_record(database, entry, &mut record);
@@ -183,8 +194,11 @@ impl CopyExport {
     }
 
     /// Exports about `max_bytes` of what the reader lacks. `now_ms` is the group's time. `None` if
-    /// the changes are not known, so that the export has to begin again.
+    /// the changes are not known or cannot be read, so that the export has to begin again.
     pub fn next(&mut self, state: &State, now_ms: i64, max_bytes: usize) -> Option<CopyChanges> {
+        if self.failure().is_some() {
+            return None;
+        }
         assert!(!self.is_comparing(), "keys are sent during the comparison");
         let (mut chunk, mut is_complete) = (Vec::new(), false);
         for _ in 0..MAX_STEPS {
@@ -204,6 +218,18 @@ impl CopyExport {
                 self.taken.drain(..done);
                 chunk.append(&mut keys);
             }
+            if self.failure().is_some() {
+                return None;
+            }
+            // Its pages are read ahead. Later passes go on here, or a busy value would change
+            // again before each point.
+            if self.ledger.is_in_first_paged_pass() {
+                break;
+            }
+        }
+        if is_complete && self.checked_ms.abs_diff(now_ms) >= SPILL_CHECK_MS {
+            self.checked_ms = now_ms;
+            self.ledger.share_spills(&state.keyspace);
         }
         self.ledger.begin_round();
         let digest = state.scripts.shared_digest();
@@ -218,9 +244,18 @@ impl CopyExport {
         })
     }
 
-    /// Frees old versions of large values. That can take long, so the state must not be locked.
-    pub fn release_garbage(&mut self) {
-        self.ledger.release_garbage();
+    /// See [`Exported::failure`].
+    #[must_use]
+    pub fn failure(&self) -> Option<&'static str> {
+        self.ledger.failure()
+    }
+
+    /// See [`Exported::work_unlocked`].
+    pub fn work_unlocked(&mut self) {
+        self.ledger.work_unlocked();
+        if let Some(hasher) = self.comparison.as_mut().and_then(|it| it.hasher.as_mut()) {
+            hasher.read_ahead();
+        }
     }
 
     /// Takes changed keys, or else those of the next page of the first pass. None are taken only if

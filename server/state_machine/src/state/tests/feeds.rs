@@ -134,7 +134,7 @@ impl FedGroup {
         let from = std::mem::replace(&mut self.seen, stream.last_id())
             .next()
             .unwrap();
-        let shown = stream.entries().from(from).map(|entry| {
+        let shown = stream.range(from, StreamId::MAX).map(|entry| {
             let value = |name: &str| entry.pairs().find(|it| it.0.to_vec() == name.as_bytes());
             let values = fields.split(' ').filter_map(value);
             Vec::from_iter(values.map(|it| it.1.to_vec().escape_ascii().to_string())).join(" ")

@@ -1,16 +1,18 @@
-//! Cold keys in a node's own checkpoints.
+//! Cold keys and paged values in a node's own checkpoints.
 //!
 //! ```text
-//! cold block = (database | depth of the segment u8 | access u32 | its cold records)*
+//! cold block  = (database | depth of the segment u8 | access u32 | its cold records)*
+//! paged value = hash seed u64 | skeleton
 //! ```
 //!
-//! Each follows an empty block, which stands between two records of the content. So whoever passes a
-//! checkpoint on can put the values in its place without reading the rest.
+//! A cold block follows an empty block, which stands between two records of the content. A paged value
+//! follows two of them, and has blocks of its own. So whoever passes a checkpoint on can put the values
+//! in their place without reading the rest.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use bailiwick_authority::record::put_record;
+use bailiwick_authority::record::{RecordLoader, SpillLimit, Stop, put_record, take};
 use bailiwick_keyspace::codec::{Reader, put_bytes, put_varint};
 use bailiwick_keyspace::{ColdKeys, Entry, Keyspace, Segment, Unreadable};
 
@@ -41,6 +43,43 @@ pub(in crate::state) fn put_segment(
 pub fn put_cold_key(database: usize, stub: &Entry, out: &mut Vec<u8>) -> Result<(), Unreadable> {
     stub.load()
         .map(|()| put_record(stub, database, stub.stamp(), out))
+}
+
+/// Restores a paged value from its blocks. The caller holds the pin of their checkpoint.
+#[derive(Default)]
+pub struct PagedReader {
+    /// The bytes of an incomplete head or chunk.
+    pending: Vec<u8>,
+    loader: Option<RecordLoader>,
+}
+
+impl PagedReader {
+    /// Takes the next block, and returns the key with its database after the last one. The pages are
+    /// in the store of `limit`.
+    ///
+    /// # Errors
+    /// More blocks are needed, or they are not of this store.
+    pub fn block(&mut self, block: &[u8], limit: &SpillLimit) -> Result<(usize, Entry), Stop> {
+        self.pending.extend_from_slice(block);
+        let mut rest = &self.pending[..];
+        let mut loader = match self.loader.take() {
+            Some(loader) => loader,
+            None => {
+                let seed = u64::from_le_bytes(take(&mut rest)?);
+                RecordLoader::begin(&mut rest, seed, Some(limit.store.clone()))?
+            }
+        };
+        if let Err(stop) = loader.take_chunks(&mut rest, Some(limit)) {
+            let done = self.pending.len() - rest.len();
+            self.pending.drain(..done);
+            self.loader = Some(loader);
+            return Err(stop);
+        }
+        loader
+            .finish()
+            .filter(|_| rest.is_empty())
+            .ok_or(Stop::Malformed)
+    }
 }
 
 impl Tier {

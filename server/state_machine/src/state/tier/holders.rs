@@ -3,15 +3,17 @@
 //! *Invariant: an id is given out again only after its value was removed, and that only while nothing
 //! in memory retains it and no pin has it.*
 
+use std::collections::BTreeMap;
+use std::io;
 use std::sync::{Arc, Weak};
 
-use bailiwick_keyspace::Locator;
+use bailiwick_keyspace::{Locator, PageLocator};
 use parking_lot::Mutex;
 
 /// The count of an id without a value.
 const FREE: u8 = u8::MAX;
-/// A count that has got here stays, and so does its value until the next start.
-const COUNTLESS: u8 = FREE - 1;
+/// The highest count. Copies of a paged value can be any number of holders.
+const COUNT_MAX: u8 = FREE - 1;
 /// Ids are added, and examined, this many at a time.
 const STEP_IDS: usize = 4096;
 
@@ -19,6 +21,8 @@ const STEP_IDS: usize = 4096;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TierUsage {
     pub values: u64,
+    /// How many of them are pages.
+    pub pages: u64,
     pub bytes: u64,
     /// The size of all that were given up since the start.
     pub released_bytes: u64,
@@ -38,17 +42,52 @@ pub struct CheckpointPin {
 pub(super) struct Holders {
     /// The number of holders, by id.
     counts: Vec<u8>,
+    /// The holders beyond the highest count.
+    surplus: BTreeMap<u32, u64>,
     /// No id below it is free.
     first_free: usize,
     pins: Vec<Weak<CheckpointPin>>,
     pub(super) usage: TierUsage,
 }
 
+/// A whole value or a page.
+#[derive(Clone, Copy)]
+pub(super) struct Held {
+    id: u32,
+    bytes: u32,
+    is_page: bool,
+}
+
+impl From<Locator> for Held {
+    fn from(Locator { id, bytes, .. }: Locator) -> Self {
+        Self {
+            id,
+            bytes,
+            is_page: false,
+        }
+    }
+}
+
+impl From<PageLocator> for Held {
+    fn from(PageLocator { id, bytes, .. }: PageLocator) -> Self {
+        Self {
+            id,
+            bytes,
+            is_page: true,
+        }
+    }
+}
+
 impl CheckpointPin {
+    /// The caller must retain it meanwhile.
+    pub(in crate::state) fn add_page(&self, page: PageLocator) {
+        self.add([page].into_iter());
+    }
+
     /// The caller must retain them meanwhile.
-    pub(super) fn add(&self, values: impl Iterator<Item = Locator>) {
+    pub(super) fn add(&self, values: impl Iterator<Item: Into<Held>>) {
         let mut bits = self.bits.lock();
-        for Locator { id, .. } in values {
+        for Held { id, .. } in values.map(Into::into) {
             let word = id as usize / 64;
             if word >= bits.len() {
                 bits.resize(word + 1, 0);
@@ -72,6 +111,7 @@ impl Holders {
             first_free: counts.len(),
             counts,
             pins: Vec::new(),
+            surplus: BTreeMap::new(),
             usage: TierUsage::default(),
         }
     }
@@ -80,24 +120,27 @@ impl Holders {
         self.counts.len() as u32
     }
 
-    /// The lowest free id, which retaining it takes, and the end of all.
-    pub(super) fn next_id(&mut self) -> Option<(u32, u32)> {
+    /// Retains the lowest free id for a new value or page.
+    pub(super) fn take_id(&mut self, bytes: u32, is_page: bool) -> io::Result<u32> {
         let len = self.counts.len();
         let skipped = self.counts[self.first_free..]
             .iter()
             .position(|it| *it == FREE);
         self.first_free = skipped.map_or(len, |it| self.first_free + it);
         if skipped.is_none() {
-            u32::try_from(len + STEP_IDS).ok()?;
+            u32::try_from(len + STEP_IDS)
+                .map_err(|_| io::Error::other("a group has room for 2^32 values on disk"))?;
             if len + STEP_IDS > self.counts.capacity() {
                 self.counts.reserve_exact(STEP_IDS + len / 8);
             }
             self.counts.resize(len + STEP_IDS, FREE);
         }
-        Some((self.first_free as u32, self.end()))
+        let id = self.first_free as u32;
+        self.retain(Held { id, bytes, is_page });
+        Ok(id)
     }
 
-    pub(super) fn retain(&mut self, value: Locator) {
+    pub(super) fn retain(&mut self, value: Held) {
         match &mut self.counts[value.id as usize] {
             count @ (0 | &mut FREE) => {
                 if *count == FREE {
@@ -105,22 +148,29 @@ impl Holders {
                 }
                 *count = 1;
                 self.usage.values += 1;
+                self.usage.pages += u64::from(value.is_page);
                 self.usage.bytes += u64::from(value.bytes);
             }
-            count => *count = COUNTLESS.min(*count + 1),
+            &mut COUNT_MAX => *self.surplus.entry(value.id).or_default() += 1,
+            count => *count += 1,
         }
     }
 
-    pub(super) fn release(&mut self, value: Locator) {
+    pub(super) fn release(&mut self, value: Held) {
         let count = &mut self.counts[value.id as usize];
         assert!(
             !matches!(*count, 0 | FREE),
             "value {} has no holder",
             value.id
         );
-        *count -= u8::from(*count != COUNTLESS);
+        match self.surplus.remove(&value.id) {
+            None => *count -= 1,
+            Some(1) => {}
+            Some(more) => _ = self.surplus.insert(value.id, more - 1),
+        }
         if *count == 0 {
             self.usage.values -= 1;
+            self.usage.pages -= u64::from(value.is_page);
             self.usage.bytes -= u64::from(value.bytes);
             self.usage.released_bytes += u64::from(value.bytes);
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use bailiwick_keyspace::{Entry, Unreadable};
+use bailiwick_keyspace::{Entry, PageName, Unreadable};
 use parking_lot::Mutex;
 
 use super::{Damage, ValueFiles};
@@ -35,7 +35,13 @@ impl ValueFiles for MemoryFiles {
         None
     }
 
+    fn fetch_page(&self, _: &PageName) -> Option<Vec<u8>> {
+        None
+    }
+
     fn note_damage(&self, _: &Damage) {}
+
+    fn note_page_repair(&self, _: u32, _: &Unreadable, _: bool) {}
 
     fn give_up(&self, error: &Unreadable) -> ! {
         panic!("{error}")

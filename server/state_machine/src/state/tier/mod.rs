@@ -8,36 +8,51 @@
 //! Under id 0 is a number above all ids in use. All I/O is behind [`ValueFiles`].
 
 pub(super) mod blocks;
+mod disk_read;
 mod holders;
 mod memory_files;
 mod needs;
+mod page_cache;
+mod page_moves;
+mod pages;
 mod repair;
+mod residue;
 mod spill;
+mod step;
 #[cfg(test)]
 mod tests;
+mod watched;
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{
+    AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed,
+};
 
 use bailiwick_keyspace::{
-    ColdStore, ColdValue, Entry, Layout, Locator, NewValue, Stamp, Unreadable,
+    ColdStore, ColdValue, Entry, Layout, Locator, NewValue, PageName, Stamp, Unreadable,
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::digest::fingerprint;
 use bailiwick_authority::record::{put_record, take_record};
-pub use blocks::put_cold_key;
+pub use blocks::{PagedReader, put_cold_key};
+pub use disk_read::{DiskRead, PageRead};
 use holders::Holders;
 pub use holders::{CheckpointPin, TierUsage};
 pub use memory_files::MemoryFiles;
 pub use needs::NeededValues;
+use page_cache::PageCache;
 pub use repair::{Damage, ValueName};
-pub use spill::{SpillGoal, SpillStep, SpillWalk};
+pub use spill::{SpillGoal, SpillWalk};
+pub use step::SpillStep;
 
 /// The id under which the end of the ids is stored.
 const END_ID: u32 = 0;
+
+/// No type has larger pages. A value of less than two such pages goes to disk as a whole.
+const PAGE_BYTES_MAX: usize = 64 << 10;
 
 /// Values under numbers. They need to be durable only after [`ValueFiles::sync`].
 #[allow(
@@ -57,8 +72,14 @@ pub trait ValueFiles: std::any::Any + Send + Sync {
     /// Asks the other members for [their copy](super::State::copy_of) of a value. Blocks.
     fn fetch_copy(&self, stub: &Entry) -> Option<Vec<u8>>;
 
+    /// The same for [the content of a page](super::State::copy_of_page).
+    fn fetch_page(&self, name: &PageName) -> Option<Vec<u8>>;
+
     /// Is told of each read that finds damage.
     fn note_damage(&self, damage: &Damage);
+
+    /// Is told what has become of a damaged page. Unlike that of its read, this error names the key.
+    fn note_page_repair(&self, id: u32, error: &Unreadable, is_repaired: bool);
 
     /// See [`ColdStore::give_up`].
     fn give_up(&self, error: &Unreadable) -> !;
@@ -68,16 +89,24 @@ pub trait ValueFiles: std::any::Any + Send + Sync {
 pub struct Tier {
     files: Arc<dyn ValueFiles>,
     holders: Mutex<Holders>,
-    /// Whoever writes values holds it.
+    /// Whoever writes whole values holds it.
     walk: Mutex<SpillWalk>,
+    /// Whoever writes pages shares it.
+    page_writes: RwLock<()>,
+    page_cache: Mutex<PageCache>,
+    page_bytes_max: AtomicUsize,
+    /// The memory of the pages that were thawed since the walk's last step.
+    thawed_bytes: AtomicI64,
+    /// Held while `saved_end` is raised.
+    saving_end: Mutex<()>,
     /// The end of the ids as the files have it.
     saved_end: AtomicU32,
     /// The hash seed of the group, which decoding needs.
     seed: AtomicU64,
-    /// The memory of stubs. The tiers of a node share it.
+    /// The memory of stubs and loaded pages. The tiers of a node share it.
     stub_bytes: Arc<AtomicI64>,
-    /// Set when a stub is made or reads its value.
-    has_new_stubs: AtomicBool,
+    /// Set when a stub is made or reads its value, and when a page is used.
+    has_new_work: AtomicBool,
     /// Set once the group is known to have level 8.
     keeps_access_clocks: AtomicBool,
     /// True if keys without a rule may go to disk, too.
@@ -107,10 +136,15 @@ impl Tier {
             files,
             holders: Mutex::new(Holders::with_leftovers(end)),
             walk: Mutex::default(),
+            page_writes: RwLock::default(),
+            page_cache: Mutex::default(),
+            page_bytes_max: PAGE_BYTES_MAX.into(),
+            thawed_bytes: AtomicI64::new(0),
+            saving_end: Mutex::default(),
             saved_end: end.into(),
             seed: AtomicU64::new(0),
             stub_bytes,
-            has_new_stubs: AtomicBool::new(false),
+            has_new_work: AtomicBool::new(false),
             keeps_access_clocks: AtomicBool::new(false),
             takes_all_keys,
             loading_bytes: u64::MAX.into(),
@@ -147,7 +181,19 @@ impl Tier {
         self.loading_bytes.store(bytes, Relaxed);
     }
 
-    /// The walk that chooses values. No other thread writes any while it is held.
+    /// Returns what [`Tier::limit_loading`] has set.
+    #[must_use]
+    pub fn loading_limit(&self) -> u64 {
+        self.loading_bytes.load(Relaxed)
+    }
+
+    /// No other thread writes values or pages while the result is held.
+    #[must_use]
+    pub fn stop_writes(&self) -> impl Sized {
+        (self.walk(), self.page_writes.write())
+    }
+
+    /// The walk that chooses values.
     pub fn walk(&self) -> MutexGuard<'_, SpillWalk> {
         self.walk.lock()
     }
@@ -196,23 +242,24 @@ impl Tier {
     fn write(self: &Arc<Self>, entry: &Entry, out: &mut Vec<u8>) -> io::Result<Arc<ColdValue>> {
         encode(entry, out);
         let bytes = u32::try_from(out.len() + size_of::<u64>()).map_err(io::Error::other)?;
-        let (id, end) = self
-            .holders
-            .lock()
-            .next_id()
-            .ok_or_else(|| io::Error::other("a group has room for 2^32 values on disk"))?;
-        // From here on the id is taken, and a failed write leaves it to the sweep.
-        let value = ColdValue::new(
-            self.clone(),
-            Locator::new(entry, id, bytes, fingerprint(entry)),
-        );
-        if end > self.saved_end.load(Relaxed) {
+        let id = self.holders.lock().take_id(bytes, false)?;
+        let locator = Locator::new(entry, id, bytes, fingerprint(entry));
+        // From here on the value holds the id, and a failed write leaves it to the sweep.
+        let value = ColdValue::new(self.clone(), locator);
+        self.holders.lock().release(locator.into());
+        self.put(id, sealed(out, entry.key(), id))?;
+        Ok(value)
+    }
+
+    fn put(&self, id: u32, stored: &[u8]) -> io::Result<()> {
+        if id >= self.saved_end.load(Relaxed) {
+            let _saving = self.saving_end.lock();
+            let end = self.holders.lock().end();
             self.files
                 .put(END_ID, sealed(&mut end.to_le_bytes().to_vec(), b"", END_ID))?;
             self.saved_end.store(end, Relaxed);
         }
-        self.files.put(id, sealed(out, entry.key(), id))?;
-        Ok(value)
+        self.files.put(id, stored)
     }
 
     fn read(&self, key: &[u8], value: Locator) -> io::Result<Entry> {
@@ -240,12 +287,12 @@ impl Tier {
 impl ColdStore for Tier {
     fn retain(&self, values: &mut dyn Iterator<Item = Locator>) {
         let mut holders = self.holders.lock();
-        values.for_each(|it| holders.retain(it));
+        values.for_each(|it| holders.retain(it.into()));
     }
 
     fn release(&self, values: &mut dyn Iterator<Item = Locator>) {
         let mut holders = self.holders.lock();
-        values.for_each(|it| holders.release(it));
+        values.for_each(|it| holders.release(it.into()));
     }
 
     fn load(&self, stub: &Entry, value: Locator) -> Result<Entry, Unreadable> {
@@ -260,7 +307,7 @@ impl ColdStore for Tier {
     fn count_memory(&self, bytes: isize) {
         self.stub_bytes.fetch_add(bytes as i64, Relaxed);
         if bytes > 0 {
-            self.has_new_stubs.store(true, Relaxed);
+            self.has_new_work.store(true, Relaxed);
         }
     }
 

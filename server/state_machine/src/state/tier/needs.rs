@@ -1,10 +1,16 @@
-//! [`NeededValues`]: the cold values that some commands will look at, so that they can be read first.
+//! [`NeededValues`]: the cold values and pages that some commands will look at, so that they can be
+//! read first.
 //!
 //! This only saves waiting. A value that is missed here is read when its command runs.
 
-use bailiwick_frame::Args;
-use bailiwick_keyspace::{Entry, Keyspace, Unreadable};
+use std::sync::{Arc, OnceLock};
 
+use bailiwick_frame::{Args, RequestBuf};
+use bailiwick_keyspace::{Entry, Keyspace, Page, PageNeeds, Unreadable};
+use smallvec::SmallVec;
+
+use super::disk_read::{DiskRead, PageRead};
+use crate::commands::pages::{Consumed, HELD_BYTES, PageRequest, visit_requests};
 use crate::commands::{self, Command};
 use crate::state::entry::ItemReader;
 
@@ -14,26 +20,46 @@ const MAX_BYTES: usize = 1 << 20;
 /// Of these, this much.
 const COMMAND_MAX_BYTES: usize = 64 << 20;
 
-/// Stubs. What is read through them stays in memory while they are held.
+/// Room for the pages that a command turns out to need once it has its first ones.
+const FURTHER_BYTES: usize = 128 << 10;
+
+/// What some commands need. It stays in memory while this is held.
 #[derive(Default)]
 pub struct NeededValues {
-    pub stubs: Vec<Entry>,
+    /// In the order of their commands.
+    pub reads: Vec<DiskRead>,
     /// The number of values that were in memory.
     pub hits: u64,
-    bytes: usize,
+    stub_bytes: usize,
+    /// Holds the pages that were in memory. `None` before the first paged value.
+    pages: Option<PageNeeds>,
+    /// By the address of the entry.
+    consumed: SmallVec<[(usize, Consumed); 4]>,
 }
 
 impl NeededValues {
     /// Whether no more commands should be added.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.stubs.len() >= MAX_VALUES || self.bytes >= MAX_BYTES
+        self.reads.len() >= MAX_VALUES || self.bytes() >= MAX_BYTES
     }
 
-    /// The size of the values.
+    /// Whether there is nothing to read or to hold.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.bytes() == 0
+    }
+
+    /// The size of the values and pages.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.stub_bytes + self.pages.as_ref().map_or(0, PageNeeds::bytes)
+    }
+
+    /// The pages that later commands will probably need, with repetitions.
+    #[must_use]
+    pub fn ahead(&self) -> &[Page] {
+        self.pages.as_ref().map_or(&[], |it| &it.ahead)
     }
 
     /// Adds what a command needs.
@@ -45,23 +71,79 @@ impl NeededValues {
                 entry.cold_value().inspect(|it| it.count_fetch());
                 self.add_value(entry);
             }
+            self.add_pages(keyspace, database, command, args);
         }
+    }
+
+    /// Adds only the pages that a command needs.
+    pub fn add_pages(
+        &mut self,
+        keyspace: &Keyspace,
+        database: usize,
+        command: &Command,
+        args: Args<'_>,
+    ) {
+        if !Page::are_used() {
+            return;
+        }
+        // The keys of a command share one copy of its arguments.
+        let mut copy: Option<(*const u8, Arc<RequestBuf>)> = None;
+        visit_requests(keyspace, database, command, args, &mut |entry, request| {
+            let Some((consumed, max_bytes)) = self.look(entry, request) else {
+                return;
+            };
+            let address = request.args.arg(0).as_ptr();
+            copy.take_if(|it| it.0 != address);
+            let (_, args) = copy
+                .get_or_insert_with(|| (address, Arc::new(RequestBuf::of(request.args.iter()))));
+            self.hits = self.hits.saturating_sub(1);
+            self.reads.push(DiskRead::Pages(Arc::new(PageRead {
+                entry: Some(entry.detached().into_owned()).into(),
+                name: request.name,
+                args: args.clone(),
+                key_at: request.key_at,
+                consumed,
+                max_bytes,
+                outcome: OnceLock::new(),
+            })));
+        });
+    }
+
+    /// Holds the pages of a request that are in memory. If it needs others, returns what earlier
+    /// commands consume, and the size that its read may hold.
+    fn look(&mut self, entry: &Entry, request: PageRequest<'_>) -> Option<(Consumed, usize)> {
+        let pages = self
+            .pages
+            .get_or_insert_with(|| PageNeeds::looking(HELD_BYTES));
+        let address = std::ptr::from_ref(entry).addr();
+        let known = self.consumed.iter().position(|it| it.0 == address);
+        let before = known.map_or_else(Consumed::default, |at| self.consumed.swap_remove(at).1);
+        let (mut consumed, misses, bytes) = (before, pages.misses, pages.bytes());
+        request.need(entry, &mut consumed, pages);
+        if consumed != Consumed::default() {
+            self.consumed.push((address, consumed));
+        }
+        // A member of a sorted set leads to two more pages.
+        let max_bytes = 3 * (pages.bytes() - bytes) + FURTHER_BYTES;
+        (pages.misses > misses).then_some((before, max_bytes.min(HELD_BYTES.saturating_sub(bytes))))
     }
 
     /// Adds the value of an entry that a lookup has returned, if that is a stub.
     pub(crate) fn add_value(&mut self, entry: &Entry) {
         let Some(value) = entry
             .cold_value()
-            .filter(|_| self.bytes < COMMAND_MAX_BYTES)
+            .filter(|_| self.stub_bytes < COMMAND_MAX_BYTES)
         else {
             return;
         };
         let bytes = value.locator().bytes as usize;
         // Otherwise a pipeline on one large key would be cut into single requests.
-        let mut recent = self.stubs.iter().rev().take(MAX_VALUES);
-        if bytes <= MAX_BYTES / MAX_VALUES || !recent.any(|it| it.cold_value() == Some(value)) {
-            self.bytes += bytes;
-            self.stubs.push(entry.clone());
+        let mut recent = self.reads.iter().rev().take(MAX_VALUES);
+        let is_same =
+            |read: &DiskRead| matches!(read, DiskRead::Value(it) if it.cold_value() == Some(value));
+        if bytes <= MAX_BYTES / MAX_VALUES || !recent.any(is_same) {
+            self.stub_bytes += bytes;
+            self.reads.push(entry.into());
         }
     }
 
@@ -95,21 +177,22 @@ impl NeededValues {
         }
     }
 
-    /// The stubs whose values have not been read.
-    pub fn unread(&self) -> impl Iterator<Item = &Entry> {
-        self.stubs
+    /// The reads that have not ended.
+    pub fn unread(&self) -> impl Iterator<Item = DiskRead> {
+        self.reads
             .iter()
-            .filter(|it| it.cold_value().is_some_and(|it| it.outcome().is_none()))
+            .filter(|it| it.outcome().is_none())
+            .cloned()
     }
 
-    /// The number of the first stub that lacks its value, and the reason if its read has ended.
+    /// The number of the first read that has not succeeded, and the reason if it has ended.
     #[must_use]
     pub fn first_missing(&self) -> Option<(usize, Option<&Unreadable>)> {
-        self.stubs
+        self.reads
             .iter()
             .enumerate()
-            .find_map(|(at, it)| match it.cold_value()?.outcome() {
-                Some(Ok(_)) => None,
+            .find_map(|(at, it)| match it.outcome() {
+                Some(Ok(())) => None,
                 Some(Err(error)) => Some((at, Some(error))),
                 None => Some((at, None)),
             })

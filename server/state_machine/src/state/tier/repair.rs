@@ -1,20 +1,20 @@
-//! Replaces a value that cannot be read by the copy of another member.
+//! Replaces a value or a page that cannot be read by the copy of another member.
 //!
 //! *Invariant: a copy is of the same write as the value that it replaces,* however far the other
 //! member is ahead or behind. Each write gives its key a version that no key of that name has, in any
 //! database. Without one, only the encoding of a value changes, or the consumer groups of a stream. So
-//! the copy of a stream has to be of an entry at which this member had the damaged value.
+//! the copy of a stream has to be of an entry at which this member had the damaged value. A page is
+//! verified by its fingerprint instead.
 
 use std::io::{self, ErrorKind};
+use std::sync::Arc;
 
-use bailiwick_keyspace::slot_range::quoted;
-use bailiwick_keyspace::{Entry, Locator, Unreadable};
+use bailiwick_keyspace::{
+    DamagedPage, Entry, Locator, Object, PageName, PageStore, SortedSetConversion, Unreadable,
+};
 
 use super::{Tier, encode, sealed};
 use crate::state::State;
-
-/// Messages show this much of a key.
-const SHOWN_KEY_BYTES: usize = 100;
 
 /// What all members of a group know a value by.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl Tier {
         cause: io::Error,
     ) -> Result<Entry, Unreadable> {
         let outcome = self.replace_by_copy(stub, value);
-        let key = quoted(&stub.key()[..stub.key().len().min(SHOWN_KEY_BYTES)]);
+        let key = stub.shown_key();
         if cause.kind() != ErrorKind::InvalidData {
             let text = format!(
                 "the value of key {key} cannot be read from disk ({})",
@@ -57,6 +57,19 @@ impl Tier {
         };
         self.files.note_damage(&damage);
         outcome.ok_or(damage.error)
+    }
+
+    /// See [`PageStore::repair_page`].
+    pub(super) fn replace_page_by_copy(&self, page: &DamagedPage) -> bool {
+        let locator = page.name.record.locator;
+        let copy = self
+            .files
+            .fetch_page(&page.name)
+            .and_then(|it| page.restore(it));
+        let is_repaired = copy.is_some_and(|it| self.rewrite_page(locator, it).is_ok());
+        self.files
+            .note_page_repair(locator.id, &page.error, is_repaired);
+        is_repaired
     }
 
     /// The copy keeps the id, so the checkpoints that name it are mended, too.
@@ -110,4 +123,41 @@ impl State {
             Some(copy)
         })
     }
+
+    /// Like [`State::copy_of`], for the content of a page.
+    #[must_use]
+    pub fn copy_of_page(&self, name: PageName) -> Option<impl FnOnce() -> Option<Vec<u8>> + use<>> {
+        let entries =
+            (0..self.keyspace.databases()).filter_map(|it| self.keyspace.entry(it, &name.key));
+        let (entries, tier) = (Vec::from_iter(entries.cloned()), self.tier.clone()?);
+        Some(move || {
+            entries.into_iter().find_map(|entry| {
+                let entry = match entry.cold_value() {
+                    Some(it) => tier.read(entry.key(), it.locator()).ok()?,
+                    None => entry,
+                };
+                let value = with_trees(entry.resident_object()?.clone(), &tier.page_store())?;
+                let (mut number, mut copy) = (0, None);
+                value.paged()?.trees(&mut |tree| {
+                    if number == name.tree {
+                        copy = tree.copy_page(&name);
+                    }
+                    number += 1;
+                });
+                copy
+            })
+        })
+    }
+}
+
+/// Gives a value the form in which it can have pages.
+fn with_trees(mut value: Object, store: &Arc<dyn PageStore>) -> Option<Object> {
+    match &mut value {
+        Object::SortedSet(set) if set.needs_conversion() => {
+            *set = SortedSetConversion::start(set, store).ok()?.converted()
+        }
+        Object::Sketch(sketch) if sketch.needs_conversion() => sketch.convert(),
+        _ => {}
+    }
+    Some(value)
 }

@@ -3,19 +3,20 @@
 //! A walk goes round all segments, like the hand of a clock. Each step looks at a few hundred values in
 //! memory and gives up the least used quarter. Values that were read for a single request go first, so a
 //! scan does not push out those that are in use.
-//!
-//! A step has three parts, so that no lock of the state is held while the disk works.
 
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bailiwick_ids::Level;
 use bailiwick_keyspace::{
-    AccessClock, AccessPolicy, ColdValue, Entry, Keyspace, Segment, SegmentCursor, TierMove,
+    AccessClock, AccessPolicy, ColdValue, Entry, Object, PageStore, Segment, SegmentCursor,
+    TierMove,
 };
 
-use super::Tier;
+use super::page_moves::{PageMove, needs_conversion};
+use super::residue::{LastResort, Residue};
+use super::watched::WatchedValues;
+use super::{SpillStep, Tier};
 use crate::state::State;
 
 /// A step ends after so many values that could go, or so many segments and keys.
@@ -25,17 +26,27 @@ const STEP_LOOKS: usize = 2048;
 const STEP_BYTES: u64 = 1 << 20;
 /// One candidate in this many goes.
 const VICTIM_SHARE: usize = 4;
-/// Longer keys and larger values stay in memory. A value is written and read as a whole.
+/// Longer keys and larger values go to disk only in pages.
 const KEY_MAX_BYTES: usize = 1024;
 const VALUE_MAX_BYTES: usize = 64 << 20;
+/// While memory is short, one part in this many of a group's is left to the cache of pages, and
+/// another to the watched values.
+const PAGES_SHARE: u64 = 4;
+/// A queue that is mostly on disk keeps no more in memory. The rest would get there anyway, and
+/// checkpoints would write it, too.
+const BACKLOG_HOT_BYTES: usize = 8 << 20;
+/// A paged value counts as idle after so many seconds.
+const IDLE_S: u32 = 60;
 
 /// What a step is to achieve.
 #[derive(Clone, Copy)]
 pub struct SpillGoal<'a> {
     /// The memory to free.
     pub excess_bytes: u64,
-    /// False if only values that have a copy on disk can go.
-    pub may_write: bool,
+    /// True if writes would soon be refused, or keys evicted.
+    pub is_near_maxmemory: bool,
+    /// The room on the disk; `None` if only values that have a copy there can go.
+    pub writable_bytes: Option<u64>,
     /// True if there is memory for values to come back.
     pub has_room: bool,
     pub clock: &'a AccessClock,
@@ -53,17 +64,10 @@ pub struct SpillWalk {
     is_settled: bool,
     /// A state that is being loaded had nothing to spill, and is left alone up to this size.
     spared_bytes: u64,
-}
-
-/// The moves of one step.
-#[derive(Default)]
-pub struct SpillStep {
-    /// A value without a move is yet to be written.
-    moves: Vec<(SegmentCursor, Entry, Option<TierMove>)>,
-    /// The memory that it frees, about.
-    pub freed_bytes: u64,
-    /// True if it was the last of a round.
-    pub ends_round: bool,
+    watched: WatchedValues,
+    /// The size of the pages that it has passed in the present table.
+    table_page_bytes: u64,
+    residue: Residue,
 }
 
 /// A value in memory that could go.
@@ -72,6 +76,8 @@ struct Candidate<'a> {
     at: SegmentCursor,
     segment: &'a Segment,
     entry: &'a Entry,
+    /// False if it would go as a whole.
+    in_pages: bool,
 }
 
 impl SpillWalk {
@@ -83,8 +89,14 @@ impl SpillWalk {
 
     /// Whether it has nothing to do unless memory is short.
     #[must_use]
-    pub fn is_settled(&self, tier: &Tier) -> bool {
-        self.is_settled && !tier.has_new_stubs.load(Relaxed)
+    pub fn is_settled(&mut self, tier: &Tier, state: &State) -> bool {
+        self.is_settled
+            && !tier.has_new_work.load(Relaxed)
+            && !self
+                .watched
+                .entries(&state.keyspace)
+                .iter()
+                .any(|it| is_hot_backlog(it.1))
     }
 
     /// Makes it go round again, after the rules or the free memory have changed.
@@ -100,6 +112,18 @@ impl SpillWalk {
         let policies = state.authority.policies();
         let is_tiered = |key: &[u8]| policies.stores_on_disk(key).unwrap_or(tier.takes_all_keys);
         let mut recalled_bytes = 0;
+        let has_pages = tier.usage().pages > 0;
+        let page_room = goal.writable_bytes.filter(|_| state.level >= Level::V8);
+        let can_page =
+            |entry: &Entry| page_room.is_some_and(|room| can_go_in_pages(entry, tier, room));
+        let last_resort = self.residue.last_resort;
+        self.plan_pages(
+            tier,
+            state,
+            goal,
+            &|it| is_tiered(it.key()) && can_page(it),
+            &mut step,
+        );
         while candidates.len() < STEP_CANDIDATES
             && looks < STEP_LOOKS
             && recalled_bytes < STEP_BYTES
@@ -109,26 +133,49 @@ impl SpillWalk {
                 break;
             };
             let (at, cold) = (self.cursor, segment.cold_keys());
-            let mut offer = |entry, coldness| {
+            let mut offer = |entry, coldness, in_pages| {
                 candidates.push(Candidate {
                     coldness,
                     at,
                     segment,
                     entry,
+                    in_pages,
                 })
             };
             looks += 1;
-            if goal.excess_bytes > 0 || cold.is_some() {
+            if goal.excess_bytes > 0 || cold.is_some() || has_pages {
                 segment.prefetch_all();
                 for entry in segment.resident() {
                     let has_copy = || cold.is_some_and(|it| it.copy_of(entry).is_some());
                     looks += 1;
+                    let is_paged = has_pages && self.note_pages(at, entry, &mut step);
                     if !is_tiered(entry.key()) {
                         step.add_if(has_copy(), at, entry, TierMove::Recall);
-                    } else if can_go(entry) && (goal.may_write || has_copy()) {
-                        offer(entry, coldness(entry, goal.clock));
+                        if is_paged && !goal.has_room {
+                            // The cache grows into all the room that there is.
+                            let released = tier.page_cache.lock().release(u64::MAX, Some(0));
+                            self.has_recalled |= released > 0;
+                        } else if is_paged && recalled_bytes < STEP_BYTES {
+                            step.add_pages(at, entry, PageMove::recall(STEP_BYTES as usize));
+                            recalled_bytes += STEP_BYTES.min(entry.booked_bytes());
+                        }
+                    } else if can_page(entry) {
+                        if is_queue(entry) {
+                            self.watched.offer(at, entry);
+                        }
+                        offer(entry, coldness(entry, goal.clock), true);
+                    } else if can_go_whole(entry)
+                        && (goal.writable_bytes.is_some() || has_copy())
+                        && (!is_paged || last_resort >= last_resort_for(entry, goal.clock))
+                    {
+                        offer(entry, coldness(entry, goal.clock), false);
                     }
                 }
+            }
+            if let Some(known) = state.keyspace.page_bytes_at_table_end(at) {
+                let bytes = std::mem::take(&mut self.table_page_bytes);
+                step.table_sizes
+                    .extend((bytes != known).then_some((at, bytes)));
             }
             let Some(cold) = cold else { continue };
             for (stub, value) in cold.lent().filter_map(|it| Some((it, it.cold_value()?))) {
@@ -140,7 +187,7 @@ impl SpillWalk {
                     // A request that waits for the value holds a clone.
                     step.add_if(!stub.is_shared(), at, stub, TierMove::Forget);
                 } else if !stub.is_shared() {
-                    offer(stub, u32::MAX);
+                    offer(stub, u32::MAX, false);
                 }
             }
             let shared = cold.shared_prefix();
@@ -152,77 +199,121 @@ impl SpillWalk {
                 }
             }
         }
-        self.has_found |= !candidates.is_empty() || goal.excess_bytes == 0;
+
         self.has_recalled |= recalled_bytes > 0;
-        step.choose_victims(tier, candidates, goal.excess_bytes);
+        let has_victims = choose_victims(&mut step, tier, candidates, goal.excess_bytes);
+        self.has_found |= has_victims || step.freed_bytes > 0 || goal.excess_bytes == 0;
+        self.residue.freed_bytes += step.freed_bytes;
         if step.ends_round {
+            // The cache is released before anything has to be written for its memory.
+            let is_short = goal.is_near_maxmemory
+                && goal.excess_bytes > tier.page_cache_bytes() + self.residue.freed_bytes;
+            self.has_found |= self.residue.end_round(state.memory_bytes(), is_short);
+            if !self.has_found {
+                step.freed_bytes += tier.page_cache.lock().release(goal.excess_bytes, None);
+                // Readers refill the cache, so writers must not wait until it stays empty.
+                self.has_found = step.freed_bytes >= goal.excess_bytes;
+            }
             self.is_exhausted = !std::mem::take(&mut self.has_found);
             self.is_settled =
-                !(std::mem::take(&mut self.has_recalled) | tier.has_new_stubs.swap(false, Relaxed));
+                !(std::mem::take(&mut self.has_recalled) | tier.has_new_work.swap(false, Relaxed));
         }
         step
     }
+
+    /// Frees what the cache and the watched values have beyond their shares.
+    fn plan_pages(
+        &mut self,
+        tier: &Arc<Tier>,
+        state: &State,
+        goal: SpillGoal<'_>,
+        can_page: &dyn Fn(&Entry) -> bool,
+        step: &mut SpillStep,
+    ) {
+        tier.thawed_bytes.store(0, Relaxed);
+        let mut cache = tier.page_cache.lock();
+        let share_bytes = (state.memory_bytes() as u64 + cache.bytes()) / PAGES_SHARE;
+        step.freed_bytes += cache.release(goal.excess_bytes.min(STEP_BYTES), Some(share_bytes));
+        cache.allow(share_bytes, goal.has_room);
+        drop(cache);
+
+        let mut watched = self.watched.entries(&state.keyspace);
+        for (at, entry) in watched.iter().filter(|it| it.1.page_usage().lent_bytes > 0) {
+            step.add_pages(*at, entry, PageMove::EndLoans);
+        }
+        watched.retain(|it| can_page(it.1));
+        let hot_bytes = |it: &(SegmentCursor, &Entry)| it.1.page_usage().hot_bytes as u64;
+        if step.freed_bytes >= goal.excess_bytes.min(STEP_BYTES)
+            || watched.iter().map(hot_bytes).sum::<u64>() <= share_bytes
+        {
+            watched.retain(|it| is_hot_backlog(it.1));
+        }
+        if let Some((at, entry)) = watched.into_iter().max_by_key(hot_bytes) {
+            step.spill_pages(tier, at, entry, STEP_BYTES);
+        }
+    }
+
+    /// Counts the pages of a value that the walk passes. Returns whether it has any.
+    fn note_pages(&mut self, at: SegmentCursor, entry: &Entry, step: &mut SpillStep) -> bool {
+        let usage = entry.page_usage();
+        if usage.pages == 0 {
+            return false;
+        }
+        self.watched.offer(at, entry);
+        self.table_page_bytes += usage.disk_bytes as u64;
+        if can_go_whole(entry) {
+            self.residue.bytes += entry.memory_bytes().saturating_sub(usage.hot_bytes);
+        }
+        if usage.lent_bytes > 0 {
+            step.add_pages(at, entry, PageMove::EndLoans);
+            self.has_found |= usage.lent_bytes as u64 >= STEP_BYTES;
+        }
+        true
+    }
 }
 
-impl SpillStep {
-    /// Whether it moves nothing.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.moves.is_empty()
-    }
-
-    /// Writes and reads the values. The caller still holds the walk.
-    ///
-    /// # Errors
-    /// A value cannot be written. The other moves can still be made.
-    pub fn use_disk(&mut self, tier: &Arc<Tier>) -> io::Result<()> {
-        let mut buffer = Vec::new();
-        for (_, entry, to) in &mut self.moves {
-            match to {
-                None => *to = Some(TierMove::Spill(tier.write(entry, &mut buffer)?)),
-                // If that fails, the key stays cold, and the files have been told.
-                Some(TierMove::Recall) => drop(entry.load()),
-                Some(_) => {}
+/// Adds the least used candidates to a step. Returns whether any of them can go.
+fn choose_victims(
+    step: &mut SpillStep,
+    tier: &Arc<Tier>,
+    mut all: Vec<Candidate<'_>>,
+    excess_bytes: u64,
+) -> bool {
+    all.sort_unstable_by_key(|it| std::cmp::Reverse(it.coldness));
+    let mut victims = 0;
+    for &Candidate {
+        at,
+        segment,
+        entry,
+        in_pages,
+        ..
+    } in &all
+    {
+        let wanted_bytes = excess_bytes
+            .min(STEP_BYTES)
+            .saturating_sub(step.freed_bytes);
+        if wanted_bytes == 0 || victims == all.len().div_ceil(VICTIM_SHARE) {
+            break;
+        }
+        if in_pages {
+            victims += usize::from(step.spill_pages(tier, at, entry, wanted_bytes));
+            continue;
+        }
+        let (bytes, to) = match entry.cold_value() {
+            Some(value) => (value.memory_bytes(), Some(TierMove::Forget)),
+            None => {
+                let copy = segment.cold_keys().and_then(|it| it.copy_of(entry));
+                (
+                    whole_bytes(entry),
+                    copy.map(|it| TierMove::Spill(ColdValue::new(tier.clone(), it))),
+                )
             }
-        }
-        Ok(())
+        };
+        step.freed_bytes += bytes as u64;
+        step.moves.push((at, entry.clone(), to));
+        victims += 1;
     }
-
-    /// Makes the moves. The values are freed when the step is dropped.
-    pub fn apply(&self, keyspace: &mut Keyspace) {
-        for (at, entry, to) in &self.moves {
-            to.iter().for_each(|to| keyspace.move_value(*at, entry, to));
-        }
-    }
-
-    fn add_if(&mut self, is_wanted: bool, at: SegmentCursor, entry: &Entry, to: TierMove) {
-        self.moves
-            .extend(is_wanted.then(|| (at, entry.clone(), Some(to))));
-    }
-
-    fn choose_victims(&mut self, tier: &Arc<Tier>, mut all: Vec<Candidate<'_>>, excess_bytes: u64) {
-        all.sort_unstable_by_key(|it| std::cmp::Reverse(it.coldness));
-        for &Candidate {
-            at, segment, entry, ..
-        } in &all[..all.len().div_ceil(VICTIM_SHARE)]
-        {
-            if self.freed_bytes >= excess_bytes.min(STEP_BYTES) {
-                break;
-            }
-            let (bytes, to) = match entry.cold_value() {
-                Some(value) => (value.memory_bytes(), Some(TierMove::Forget)),
-                None => {
-                    let copy = segment.cold_keys().and_then(|it| it.copy_of(entry));
-                    (
-                        entry.memory_bytes(),
-                        copy.map(|it| TierMove::Spill(ColdValue::new(tier.clone(), it))),
-                    )
-                }
-            };
-            self.freed_bytes += bytes as u64;
-            self.moves.push((at, entry.clone(), to));
-        }
-    }
+    victims > 0
 }
 
 impl State {
@@ -251,7 +342,8 @@ impl State {
         let used = |state: &Self| {
             state.memory_bytes() as u64 + tier.stub_bytes.load(Relaxed).max(0) as u64
         };
-        let (limit, mut walk) = (tier.loading_bytes.load(Relaxed), tier.walk());
+        let (limit, mut walk) = (tier.loading_limit(), tier.walk());
+        tier.thawed_bytes.store(0, Relaxed);
         if used(self) <= limit.max(walk.spared_bytes) {
             return;
         }
@@ -259,7 +351,8 @@ impl State {
         while let excess_bytes @ 1.. = used(self).saturating_sub(limit - limit / 16) {
             let goal = SpillGoal {
                 excess_bytes,
-                may_write: true,
+                is_near_maxmemory: false,
+                writable_bytes: Some(u64::MAX),
                 has_room: false,
                 clock,
             };
@@ -280,10 +373,59 @@ impl State {
 }
 
 /// A table finds expiring fields through their hashes, so these stay.
-fn can_go(entry: &Entry) -> bool {
+fn can_go_whole(entry: &Entry) -> bool {
     entry.key().len() <= KEY_MAX_BYTES
-        && entry.memory_bytes() <= VALUE_MAX_BYTES
+        && whole_bytes(entry) <= VALUE_MAX_BYTES
         && entry.next_field_expiry_ms().is_none()
+}
+
+fn whole_bytes(entry: &Entry) -> usize {
+    entry.memory_bytes() + entry.page_usage().disk_bytes
+}
+
+/// A value gets its first pages only if that frees most of it, or if it is too large to go otherwise.
+fn can_go_in_pages(entry: &Entry, tier: &Tier, writable_bytes: u64) -> bool {
+    let Some(value) = entry.resident_object() else {
+        return false;
+    };
+    let (usage, bytes) = (entry.page_usage(), entry.memory_bytes());
+    // A conversion that fails frees nothing. That of a sorted set writes each member twice.
+    if needs_conversion(value) && 2 * bytes as u64 > writable_bytes {
+        return false;
+    }
+    let hot_bytes = if needs_conversion(value) {
+        bytes
+    } else {
+        usage.hot_bytes
+    };
+    if usage.pages > 0 || bytes > VALUE_MAX_BYTES {
+        return hot_bytes > 0;
+    }
+    bytes >= 2 * tier.page_bytes_max()
+        && hot_bytes >= bytes / 2
+        && entry.next_field_expiry_ms().is_none()
+}
+
+/// A large value that is in use would be read and written again and again.
+fn last_resort_for(entry: &Entry, clock: &AccessClock) -> LastResort {
+    let is_idle = !clock.counts_frequency() && clock.idle_s(entry) >= IDLE_S;
+    match is_idle || whole_bytes(entry) as u64 <= STEP_BYTES {
+        true => LastResort::Idle,
+        false => LastResort::All,
+    }
+}
+
+/// Most of such a value is idle even while its key is in use.
+fn is_queue(entry: &Entry) -> bool {
+    matches!(
+        entry.resident_object(),
+        Some(Object::List(_) | Object::Stream(_))
+    )
+}
+
+fn is_hot_backlog(entry: &Entry) -> bool {
+    let usage = entry.page_usage();
+    is_queue(entry) && (BACKLOG_HOT_BYTES..usage.disk_bytes).contains(&usage.hot_bytes)
 }
 
 fn coldness(entry: &Entry, clock: &AccessClock) -> u32 {

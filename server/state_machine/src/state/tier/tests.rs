@@ -44,6 +44,49 @@ const COMMANDS: &[&str] = &[
     "EVAL return(redis.call('scan',0,'type','hash')) 0",
 ];
 
+/// On a few large values. `V` stands for one of 300 long elements, `Q` for one in quotes, and `T`
+/// for any of the values.
+const PAGED_COMMANDS: &[&str] = &[
+    "RPUSH l V V V V V V",
+    "LPUSH l V V V V V V",
+    "LPOP l 3",
+    "LMOVE l l RIGHT LEFT",
+    "LSET l N V",
+    "LREM l 2 V",
+    "LINSERT l AFTER V N",
+    "LPOS l V",
+    "XADD x * a V b V c V",
+    "XGROUP CREATE x g 0",
+    "XREADGROUP GROUP g c COUNT 1 STREAMS x >",
+    "XTRIM x MAXLEN 60",
+    "XINFO STREAM x",
+    "HSET h V N N V",
+    "HDEL h V N",
+    "HPEXPIRE h N FIELDS 1 V",
+    "HRANDFIELD h 3",
+    "HSCAN h 0",
+    "SADD s V V V",
+    "SPOP s",
+    "SINTERCARD 2 s s",
+    "ZADD z N V N V N V",
+    "ZPOPMIN z",
+    "ZRANK z V",
+    "ZCOUNT z N N",
+    "ZSCAN z 0",
+    "ZRANDMEMBER z -2",
+    "BF.INSERT b CAPACITY 50000 ITEMS V V",
+    "JSON.SET j $ [] NX",
+    "JSON.ARRAPPEND j $ Q Q Q",
+    "JSON.GET j $[7]",
+    "COPY T K REPLACE",
+    "RENAME K J",
+    "DUMP T",
+    "DEL K",
+];
+
+/// Small enough for many pages in values of some kilobytes.
+const PAGE_BYTES: usize = 8192;
+
 /// A state with a tier, its last checkpoint, and the log after that.
 struct TieredReplica {
     state: State,
@@ -88,6 +131,7 @@ impl TieredReplica {
             pin: None,
             log: Vec::new(),
         };
+        this.tier().limit_pages(PAGE_BYTES);
         this.run("");
         this.save();
         this
@@ -125,6 +169,7 @@ impl TieredReplica {
         let left = self.files.0.lock().clone();
         self.files = Arc::new(MemoryFiles(left.into()));
         let tier = Tier::open(self.files.clone(), true, Arc::default()).unwrap();
+        tier.limit_pages(PAGE_BYTES);
         self.pin = Some(tier.pin(true));
         let mut restorer = Restorer::new().with_tier(Some(tier));
         self.checkpoint
@@ -139,24 +184,26 @@ impl TieredReplica {
 
 #[test]
 fn no_reply_depends_on_what_is_cold_and_no_value_is_lost_or_left() {
-    for seed in 0..12 {
-        let (mut random, keys) = (
-            fastrand::Rng::with_seed(seed),
-            [20, 1500][seed as usize % 2],
-        );
+    for seed in 0..18 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let (commands, keys) =
+            [(COMMANDS, 20), (COMMANDS, 1500), (PAGED_COMMANDS, 2)][seed as usize % 3];
         let (mut plain, mut tiered, mut step) = (State::empty(), TieredReplica::new(), None);
         let mut frozen = (FrozenState::of(&tiered.state), 0);
         run(&mut plain, "");
         for _ in 0..3000 {
             let mut key = || format!("{}:{}", ["k", "key"][random.usize(..2)], random.u32(..keys));
             let (one, other, number) = (key(), key(), random.u32(1..300).to_string());
-            let words = COMMANDS
-                .get(random.usize(..=COMMANDS.len()))
+            let words = commands
+                .get(random.usize(..=commands.len()))
                 .unwrap_or(&"")
                 .split(' ');
             let words = words.map(|word| match word {
                 "K" => one.clone(),
                 "J" => other.clone(),
+                "V" => format!("{:v<300}", random.u32(..300)),
+                "Q" => format!("\"{number:q<300}\""),
+                "T" => char::from(b"lxhszbj"[random.usize(..7)]).to_string(),
                 "N" | "vN" => word.replace('N', &number),
                 _ => word.replace("'K'", &format!("'{one}'")),
             });
@@ -172,7 +219,8 @@ fn no_reply_depends_on_what_is_cold_and_no_value_is_lost_or_left() {
                     let (has_room, clock) = (random.bool(), &AccessClock::default());
                     let goal = SpillGoal {
                         excess_bytes: random.u64(..9000),
-                        may_write: true,
+                        is_near_maxmemory: false,
+                        writable_bytes: Some(u64::MAX),
                         has_room,
                         clock,
                     };
@@ -180,7 +228,7 @@ fn no_reply_depends_on_what_is_cold_and_no_value_is_lost_or_left() {
                         .use_disk(&tier)
                         .unwrap();
                 }
-                (0..200, Some(step)) => step.apply(&mut tiered.state.keyspace),
+                (0..200, Some(mut step)) => step.apply(&mut tiered.state.keyspace),
                 (200..203, _) => tiered.save(),
                 (203, _) => tiered.crash(),
                 (204..210, _) => drop(tier.sweep(|| true).unwrap()),
@@ -211,6 +259,12 @@ fn no_reply_depends_on_what_is_cold_and_no_value_is_lost_or_left() {
         assert_eq!(
             restored(&tiered.state).digest_of_keys(),
             plain.digest_of_keys(),
+            "seed {seed}"
+        );
+        tiered.spill_all();
+        assert_eq!(
+            tiered.tier().usage().pages > 30,
+            commands == PAGED_COMMANDS,
             "seed {seed}"
         );
         drop((step, frozen, tiered.run("FLUSHALL")));
@@ -283,14 +337,10 @@ fn commands_that_are_not_fetched_for_need_no_value_and_damage_is_named() {
             &lookup(request.get(0)).unwrap(),
             request.get(0),
         );
-        assert_eq!(needed.stubs.len(), usize::from(line == "GET a"), "{line}");
-        match needed.stubs.first() {
-            Some(stub) => assert!(
-                stub.load()
-                    .unwrap_err()
-                    .0
-                    .ends_with("'a' is damaged on disk")
-            ),
+        assert_eq!(needed.reads.len(), usize::from(line == "GET a"), "{line}");
+        needed.unread().for_each(|it| it.run());
+        match needed.first_missing() {
+            Some((_, error)) => assert!(error.unwrap().0.ends_with("'a' is damaged on disk")),
             None => drop([line, "", "", ""].map(|it| replica.run(it))),
         }
     }
@@ -338,4 +388,89 @@ fn cold_keys_keep_their_access_clocks_from_level_8() {
             [&[80_000], &ACCESSES[1..]].concat()
         );
     }
+}
+
+#[test]
+fn digests_compare_all_but_the_collections_of_a_slice_with_pages() {
+    use crate::state::digest::agree;
+    assert!(agree(7 << 32, 7 << 32 | 5) && agree(7 << 32 | 5, 7 << 32));
+    assert!(!agree(7 << 32, 8 << 32 | 5) && !agree(7 << 32 | 4, 7 << 32 | 5));
+}
+
+#[test]
+fn a_growing_queue_goes_to_disk_before_other_keys() {
+    let mut replica = TieredReplica::new();
+    replica.tier().limit_loading(4 << 20);
+    for key in 0..2000 {
+        replica.run(&format!("SET {key} value"));
+    }
+    for _ in 0..4000 {
+        replica.run(&format!("RPUSH queue {}", "v".repeat(4000)));
+        replica.state.spill_while_loading(AccessPolicy::default());
+        assert!(replica.state.memory_bytes() <= 4 << 20);
+    }
+    let usage = replica.tier().usage();
+    assert!(usage.values - usage.pages < 700, "{usage:?}");
+}
+
+#[test]
+fn paged_values_go_as_a_whole_if_their_ends_fill_the_memory() {
+    let mut replica = TieredReplica::new();
+    replica.tier().limit_loading(5 << 20);
+    let elements = format!(" {}", "v".repeat(20_000)).repeat(5);
+    for key in 0..300 {
+        replica.run(&format!("RPUSH {key}{elements}"));
+        replica.state.spill_while_loading(AccessPolicy::default());
+    }
+    assert!(replica.state.memory_bytes() <= 5 << 20);
+}
+
+#[test]
+fn pages_are_read_ahead_and_calls_leave_no_loans() {
+    let mut replica = TieredReplica::new();
+    for number in 0..400 {
+        replica.run(&format!("RPUSH q {number:x<1000}"));
+    }
+    replica.spill_all();
+    let needs_of = |replica: &TieredReplica, lines: &[&str]| {
+        let mut needed = NeededValues::default();
+        for line in lines {
+            let request = RequestBuf::of(line.split(' ').map(str::as_bytes));
+            let command = crate::commands::lookup_logged(request.get(0)).unwrap();
+            needed.add(&replica.state.keyspace, 0, &command, request.get(0));
+        }
+        needed.unread().for_each(|it| it.run());
+        needed
+    };
+    assert!(needs_of(&replica, &["RPUSH q x", "LLEN q", "MEMORY USAGE q"]).is_empty());
+    for line in [
+        "LINDEX q 300",
+        "LREM q -1 absent",
+        "EVAL return(redis.call('lindex','q',300)) 0",
+        "EVAL_RO return(redis.call('lindex','q',300)) 0",
+    ] {
+        assert_ne!(replica.run(line)[0], b'-', "{line}");
+        let usage = replica.state.keyspace.entry(0, b"q").unwrap().page_usage();
+        assert!(usage.pages > 0 && usage.lent_bytes == 0, "{line}");
+    }
+    // This empties the cache.
+    replica.save();
+    replica.crash();
+    let batch = ["LPOP q 30", "_BLOCK 1 1 1 2 0 BLMPOP 0 1 q LEFT COUNT 30"];
+    let held = needs_of(&replica, &batch);
+    assert!(held.reads.len() == 2 && !held.ahead().is_empty());
+    replica.files.0.lock().clear();
+    for line in batch {
+        assert!(replica.run(line).len() > 30_000, "{line}");
+    }
+    let failed = needs_of(&replica, &["DUMP q"]);
+    assert!(
+        failed
+            .first_missing()
+            .unwrap()
+            .1
+            .unwrap()
+            .0
+            .ends_with("key 'q'")
+    );
 }

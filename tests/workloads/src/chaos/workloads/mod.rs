@@ -15,6 +15,7 @@ mod locks;
 mod messages;
 mod near_reads;
 mod open_prefixes;
+mod pages;
 mod queues;
 mod quotas;
 mod registers;
@@ -49,6 +50,7 @@ pub(super) const WORKLOADS: &[WorkloadKind] = &[
     messages::KIND,
     near_reads::KIND,
     open_prefixes::KIND,
+    pages::KIND,
     queues::KIND,
     quotas::KIND,
     registers::KIND,

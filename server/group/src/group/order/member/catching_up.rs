@@ -90,7 +90,7 @@ impl Member {
         let old = mem::replace(&mut *state, new);
         self.shared.lacks_keys.store(false, Ordering::Relaxed);
         state.authority.note_installed(index);
-        self.shared.tier.iter().for_each(|it| it.note_state(&state));
+        self.shared.note_tier_rules(&state);
         self.shared.start_spilling();
         // It is known whether these were applied, but not with which outcome.
         let origin = self.options.origin;

@@ -230,11 +230,9 @@ impl Member {
     }
 
     fn start_fetch(&self, values: NeededValues) -> ValueFetch {
-        let wait = self
-            .shared
-            .hooks
-            .tier
-            .fetch(values.unread(), &self.tier_waits.waker);
+        let tier = &self.shared.hooks.tier;
+        let wait = tier.fetch(values.unread(), &self.tier_waits.waker);
+        tier.load_ahead(&values);
         ValueFetch { values, wait }
     }
 

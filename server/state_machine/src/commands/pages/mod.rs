@@ -1,0 +1,139 @@
+//! The pages that a command will read, so that they can be loaded while no lock is held.
+//!
+//! This changes no result. A page that is missed here is read when its command runs.
+
+mod calls;
+mod hash;
+mod json;
+mod list;
+mod set;
+mod sketch;
+mod sorted_set;
+mod stream;
+
+use bailiwick_frame::Args;
+use bailiwick_keyspace::{Entry, Keyspace, Object, PageNeeds, Unreadable};
+
+pub(crate) use self::calls::{end_loans, hold_for_call, run_read};
+use super::{Command, Keys, cross_group, lookup_logged};
+
+/// The size of the pages that are held for the commands of one batch.
+pub(crate) const HELD_BYTES: usize = 16 << 20;
+
+/// Beyond those, this much of a value is verified for a command. The rest is left to the command,
+/// which would otherwise always time out, even if it stops early.
+const VERIFIED_BYTES: usize = 64 << 20;
+
+/// A reader that goes through a value in order has about this much loaded ahead of it.
+const AHEAD_BYTES: usize = 512 << 10;
+
+/// A command that names a paged value. Only its number of arguments has been checked.
+#[derive(Clone, Copy)]
+pub(crate) struct PageRequest<'a> {
+    /// The name in the command table.
+    pub(crate) name: &'static str,
+    pub(crate) args: Args<'a>,
+    /// The index of the argument that is the value's key.
+    pub(crate) key_at: usize,
+}
+
+/// The numbers of elements that earlier commands of a batch will have taken from a value.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Consumed {
+    pub(crate) front: usize,
+    pub(crate) back: usize,
+    /// The elements at each end of a list whose pages those commands have added.
+    pub(crate) probed_front: usize,
+    pub(crate) probed_back: usize,
+    /// The entries of a stream that its groups will have read.
+    pub(crate) delivered: usize,
+    /// The entries that a stream will have gained.
+    pub(crate) added: usize,
+}
+
+impl PageRequest<'_> {
+    /// Adds the pages that it reads. Reads only pages that `needs` holds.
+    pub(crate) fn need(self, entry: &Entry, consumed: &mut Consumed, needs: &mut PageNeeds) {
+        let Some(value) = entry.resident_object() else {
+            return;
+        };
+        let reads_all = match self.name {
+            "dump" | "_dumped" | "_deldumped" | "_recreate" => true,
+            "sort" | "sort_ro" => self.key_at == 1 && super::sort::reads_all(self.args),
+            _ => false,
+        };
+        match value.paged() {
+            Some(value) if reads_all => value.need_pieces(0..usize::MAX, needs),
+            _ => need_by_type(value, self, consumed, needs),
+        }
+    }
+
+    /// Reads those pages of a [detached](Entry::detached) entry, and holds them up to a size. Blocks.
+    pub(crate) fn hold(
+        self,
+        entry: &Entry,
+        mut consumed: Consumed,
+        max_bytes: usize,
+    ) -> Result<PageNeeds, Unreadable> {
+        entry.hold_pages(max_bytes, &mut |needs| {
+            needs.verifiable_bytes = VERIFIED_BYTES;
+            self.need(entry, &mut consumed, needs);
+        })
+    }
+}
+
+/// Calls `visit` with each paged value that a command names, or the commands that it carries.
+pub(crate) fn visit_requests(
+    keyspace: &Keyspace,
+    database: usize,
+    command: &Command,
+    args: Args<'_>,
+    visit: &mut dyn FnMut(&Entry, PageRequest<'_>),
+) {
+    if let Keys::Inner { at } = command.keys {
+        let args = args.from(at.into());
+        if !args.is_empty()
+            && let Ok(inner) = lookup_logged(args)
+        {
+            visit_requests(keyspace, database, &inner, args, visit);
+        }
+    } else if cross_group::pages::has_steps(command) {
+        cross_group::pages::visit_part(keyspace, args, visit);
+    } else {
+        let name = command.name;
+        for (key_at, entry) in paged_entries(keyspace, database, command, args) {
+            visit(entry, PageRequest { name, args, key_at });
+        }
+    }
+}
+
+/// Returns the paged values that a command names, with the indexes of their keys.
+fn paged_entries<'k>(
+    keyspace: &'k Keyspace,
+    database: usize,
+    command: &Command,
+    args: Args<'_>,
+) -> impl Iterator<Item = (usize, &'k Entry)> {
+    let keys = command.keys.indexes(args);
+    keys.filter_map(move |at| Some((at, keyspace.entry(database, args.get(at)?)?)))
+        .filter(|(_, entry)| entry.is_paged())
+}
+
+/// Adds the pages that a command of the value's own type reads. Reads only pages that `needs` holds.
+fn need_by_type(
+    value: &Object,
+    request: PageRequest<'_>,
+    consumed: &mut Consumed,
+    needs: &mut PageNeeds,
+) {
+    match value {
+        Object::List(list) => list::need(list, request, consumed, needs),
+        Object::Stream(stream) => stream::need(stream, request, consumed, needs),
+        Object::SortedSet(set) => sorted_set::need(set, request, consumed, needs),
+        Object::Hash(hash) => hash::need(hash, request, needs),
+        Object::Set(set) => set::need(set, request, needs),
+        Object::Sketch(sketch) => sketch::need(sketch, request, needs),
+        Object::Json(document) => json::need(document, request, needs),
+        _ => {}
+    }
+}
