@@ -5,6 +5,8 @@
 //! of the machine meets them all. What is compared is the median of the ratios within rounds. A
 //! second process of the first peer, its twin, shows how far two equal servers differ.
 //!
+//! A sustained run is one slice, on a server that has no other run.
+//!
 //! How it fails: an error reply, a GET that misses, or a server that ends stops the comparison;
 //! a comparison with failed requests in it would compare nothing.
 
@@ -31,6 +33,7 @@ use crate::report::Machine;
 use crate::rounds::{Contender, ROUNDS, Runs, Versions, in_turn};
 use crate::schedule::Stop;
 use crate::servers::{Binaries, Class, Kind, Server};
+use crate::stats::Figures;
 use crate::target::{Leader, Target};
 use crate::tls::Tls;
 
@@ -76,7 +79,8 @@ pub(crate) struct SelfArgs {
     plan: Plan,
 }
 
-fn node_counts() -> impl TypedValueParser<Value = usize> {
+/// Parses a number of nodes: one or three.
+pub(crate) fn node_counts() -> impl TypedValueParser<Value = usize> {
     PossibleValuesParser::new(["1", "3"]).try_map(|count| count.parse::<usize>())
 }
 
@@ -103,8 +107,15 @@ struct Plan {
     /// Length of each value [default: the workload's]
     #[arg(long)]
     value_bytes: Option<usize>,
+    /// Make 3 rounds of uninterrupted runs of 10 s, in which the peers rewrite their logs
+    #[arg(long, conflicts_with = "slice_ms")]
+    sustained: bool,
     /// Length of each run in seconds
-    #[arg(long, default_value_t = 0.5)]
+    #[arg(
+        long,
+        default_value_t = 0.5,
+        default_value_if("sustained", "true", "10")
+    )]
     seconds: f64,
     /// Length of each run in operations, in one slice
     #[arg(long, conflicts_with = "seconds")]
@@ -117,6 +128,7 @@ struct Plan {
     warm_up: f64,
     /// Rounds
     #[arg(long, visible_alias = "runs", default_value_t = ROUNDS)]
+    #[arg(default_value_if("sustained", "true", "3"))]
     rounds: usize,
     /// Start no twin, and so measure no noise
     #[arg(long)]
@@ -161,6 +173,9 @@ pub(crate) fn beside_peers(args: &CompareArgs, peer: Contender) -> Result<Findin
             comparison.versions = lineup.versions()?;
             if !plan.no_twin {
                 lineup.add_twin(&args.programs, class, tls.as_ref())?;
+            }
+            if plan.sustained {
+                lineup.let_peers_rewrite()?;
             }
             let enter = |(who, server)| Entrant::new(who, Box::<Server>::new(server), plan.keys);
             Ok(lineup.into_servers().map(enter).collect())
@@ -226,6 +241,7 @@ impl Plan {
         let slices = slices.round().max(1.0) as u32;
         let (slices, slice) = match self.requests_per_run {
             Some(requests) => (1, Stop::Requests(requests)),
+            None if self.sustained => (1, Stop::After(length)),
             None => (slices, Stop::After(length / slices)),
         };
         Ok(Turns {
@@ -247,35 +263,55 @@ impl Plan {
         let row = |workload: &Workload| Row {
             workload: workload.name,
             class,
+            least_rate: workload.least_rate(class),
             runs: Runs::new(),
         };
         let mut rows: Vec<Row> = workloads.iter().map(row).collect();
         for round in 1..=self.rounds {
-            let mut entrants = start()?;
+            let mut entrants = Vec::new();
             for (workload, row) in workloads.iter().zip(&mut rows) {
                 let place = format!("{round}/{} {} {}", self.rounds, class.name(), workload.name);
-                let filled = entrants.iter_mut().try_for_each(|it| it.fill(workload));
-                filled.context(place.clone())?;
-                let floor = has_floor && workload.suits_floor();
-                let floor = floor.then(|| Server::start_floor(workload.value_bytes));
-                let floor = floor.transpose()?;
-                let floor = floor.map(|it| Entrant::new(Contender::Floor, Box::new(it), self.keys));
-                let order = in_turn(entrants.iter().chain(&floor), round);
-                let runs = round::measure(&order, workload, &turns, round as u64);
+                if entrants.is_empty() {
+                    entrants = start()?;
+                }
+                let runs: Result<Vec<(Contender, Figures)>> = if self.sustained {
+                    let run =
+                        |it: Entrant| Ok((it.who, it.sustain(workload, &turns, round as u64)?));
+                    in_turn(entrants.drain(..), round)
+                        .into_iter()
+                        .map(run)
+                        .collect()
+                } else {
+                    self.interleave(&mut entrants, workload, has_floor, round)
+                };
                 let mut rates = Vec::new();
-                for (entrant, run) in order.iter().zip(runs.context(place.clone())?) {
-                    rates.push(format!(
-                        "{} {:.0}/s",
-                        entrant.who.name(),
-                        run.operations_per_s
-                    ));
-                    row.runs.add(entrant.who, run);
+                for (who, run) in runs.context(place.clone())? {
+                    rates.push(format!("{} {:.0}/s", who.name(), run.operations_per_s));
+                    row.runs.add(who, run);
                 }
                 rates.sort();
                 eprintln!("{place}: {}", rates.join(", "));
             }
         }
         Ok(rows)
+    }
+
+    /// Makes one run of each entrant, and of the floor, in slices that take turns.
+    fn interleave(
+        &self,
+        entrants: &mut [Entrant],
+        workload: &Workload,
+        has_floor: bool,
+        round: usize,
+    ) -> Result<Vec<(Contender, Figures)>> {
+        entrants.iter_mut().try_for_each(|it| it.fill(workload))?;
+        let floor = has_floor && workload.suits_floor();
+        let floor = floor.then(|| Server::start_floor(workload.value_bytes));
+        let floor = floor.transpose()?;
+        let floor = floor.map(|it| Entrant::new(Contender::Floor, Box::new(it), self.keys));
+        let order = in_turn(entrants.iter().chain(&floor), round);
+        let runs = round::measure(&order, workload, &self.turns()?, round as u64)?;
+        Ok(order.iter().map(|it| it.who).zip(runs).collect())
     }
 }
 
@@ -290,8 +326,8 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    fn findings(&self, with_disk: bool) -> Result<Findings> {
-        let overview = tables::overview(&self.rows, with_disk);
+    fn findings(&self, is_beside_itself: bool) -> Result<Findings> {
+        let overview = tables::overview(&self.rows, is_beside_itself, self.plan.sustained);
         if let Some(path) = &self.plan.markdown {
             let written = std::fs::write(path, overview.markdown());
             written.with_context(|| format!("cannot write {}", path.display()))?;
@@ -326,5 +362,16 @@ mod tests {
             .collect();
         assert_eq!(chosen, [("set-lone", 1, 4), ("get-64k", 20, 4)]);
         assert_eq!(args.plan.turns().unwrap().slices, 3);
+    }
+
+    #[test]
+    fn sustained_runs_are_long_and_have_one_slice() {
+        let line = "bench compare redis --sustained";
+        let Command::Compare(Compare::Redis(args)) = Cli::parse_from(line.split(' ')).command
+        else {
+            panic!("another command");
+        };
+        let slices = args.plan.turns().unwrap().slices;
+        assert_eq!((args.plan.seconds, args.plan.rounds, slices), (10.0, 3, 1));
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, ensure};
 
+use crate::admin::Admin;
 use crate::rounds::{Contender, Versions, in_turn};
 use crate::servers::{Binaries, Class, Kind, Server};
 use crate::tls::Tls;
@@ -78,6 +79,20 @@ impl Lineup {
     ) -> Result<()> {
         let twin = Server::start_with(&programs.binaries, Kind::Redis, class, tls)?;
         self.0.push((Contender::Twin, twin));
+        Ok(())
+    }
+
+    /// Lets the peers and the twin rewrite their logs, as they do by default.
+    ///
+    /// # Errors
+    /// If one does not answer.
+    pub(crate) fn let_peers_rewrite(&self) -> Result<()> {
+        for (who, server) in &self.0 {
+            if *who != Contender::Bailiwick {
+                let mut admin = Admin::connect(server.address())?;
+                admin.ask(&["CONFIG", "SET", "auto-aof-rewrite-percentage", "100"])?;
+            }
+        }
         Ok(())
     }
 

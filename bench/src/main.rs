@@ -14,6 +14,7 @@
 
 mod admin;
 mod affinity;
+mod backlog;
 mod backup;
 mod benchmark;
 mod catchup;
@@ -127,6 +128,8 @@ enum Command {
     ModuleTypes(module_types::ModuleTypesArgs),
     /// Reads, space and restart with many times maxmemory on disk
     Tier(tier::TierArgs),
+    /// Queues of many times maxmemory through kills, and single writes to cold collections
+    Backlog(backlog::BacklogArgs),
     /// How long writes wait when the leader of three nodes is killed
     Failover(failover::FailoverArgs),
     /// Throughput of three nodes while a follower that missed writes catches up
@@ -225,6 +228,7 @@ fn run(command: &Command) -> anyhow::Result<()> {
         Command::Limits(args) => limits::run(args),
         Command::ModuleTypes(args) => module_types::run(args),
         Command::Tier(args) => tier::run(args),
+        Command::Backlog(args) => backlog::run(args),
         Command::Failover(args) => failover::run(args),
         Command::Catchup(args) => catchup::run(args),
         Command::Grow(args) => grow::run(args),

@@ -6,8 +6,17 @@ use crate::admin::info_field;
 
 /// The bytes that the process has caused to be written to disks, those still in the cache too.
 pub(crate) fn written_bytes(pid: u32) -> f64 {
+    io_counter(pid, "write_bytes")
+}
+
+/// The bytes that it has read from files, those from the cache too.
+pub(crate) fn read_bytes(pid: u32) -> f64 {
+    io_counter(pid, "rchar")
+}
+
+fn io_counter(pid: u32, name: &str) -> f64 {
     let text = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
-    let bytes = info_field(&text, "write_bytes").and_then(|it| it.trim().parse().ok());
+    let bytes = info_field(&text, name).and_then(|it| it.trim().parse().ok());
     bytes.unwrap_or(f64::NAN)
 }
 

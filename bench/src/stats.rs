@@ -23,6 +23,8 @@ pub(crate) struct Figures {
     pub(crate) generator_cpu_ns_per_operation: f64,
     /// What the server wrote to disks, where it is measured.
     pub(crate) written_bytes_per_operation: f64,
+    /// Checkpoints or rewrites of the log that the server began, where they are counted.
+    pub(crate) checkpoints: f64,
 }
 
 impl Figures {
@@ -50,6 +52,7 @@ impl Figures {
             server_kernel_share: figure(|run| run.server_kernel_share),
             generator_cpu_ns_per_operation: figure(|run| run.generator_cpu_ns_per_operation),
             written_bytes_per_operation: figure(|run| run.written_bytes_per_operation),
+            checkpoints: figure(|run| run.checkpoints),
         }
     }
 }

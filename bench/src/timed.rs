@@ -77,6 +77,7 @@ pub(crate) fn figures(outcome: &LoadOutcome, cpu: Duration) -> Result<Figures> {
         server_kernel_share: f64::NAN,
         generator_cpu_ns_per_operation: per_operation(outcome.generator_cpu),
         written_bytes_per_operation: f64::NAN,
+        checkpoints: f64::NAN,
     })
 }
 

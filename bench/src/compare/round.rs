@@ -6,6 +6,8 @@ use std::time::Duration;
 use anyhow::Result;
 
 use super::workloads::Workload;
+use crate::admin::{Admin, info_field};
+use crate::interrupt;
 use crate::load::{Generator, LoadSpec};
 use crate::meter::Meter;
 use crate::requests::{KeyOrder, Mix};
@@ -20,6 +22,9 @@ use crate::timed::figures;
 const FILL_CLIENTS: usize = 16;
 const FILL_PIPELINE: usize = 256;
 const FILL_BATCH_BYTES: usize = 256 * 1024;
+
+/// Longer than the period of the timer with which a peer begins a rewrite.
+const CHECKPOINT_POLL: Duration = Duration::from_millis(200);
 
 /// One who takes part in a round.
 pub(super) struct Entrant {
@@ -60,6 +65,39 @@ impl Entrant {
         let mut generator = Generator::connect(spec)?.sending(commands, &Names::new())?;
         let filled = generator.run(&Stop::Requests(spec.shape.keys));
         filled.map(drop).map_err(|error| self.target.explain(error))
+    }
+
+    /// Fills the target, makes one run, and stops the target, so that neither a checkpoint nor
+    /// unwritten pages of its files slow down the next one.
+    pub(super) fn sustain(
+        mut self,
+        workload: &Workload,
+        turns: &Turns,
+        seed: u64,
+    ) -> Result<Figures> {
+        self.fill(workload)?;
+        let before = loop {
+            interrupt::check()?;
+            std::thread::sleep(CHECKPOINT_POLL);
+            if let (begun, false) = self.checkpoints()? {
+                break begun;
+            }
+        };
+        let mut run = measure(&[&self], workload, turns, seed)?[0];
+        run.checkpoints = self.checkpoints()?.0 - before;
+        Ok(run)
+    }
+
+    /// How many checkpoints or rewrites of the log have begun, and whether one is under way.
+    fn checkpoints(&self) -> Result<(f64, bool)> {
+        let info = Admin::connect(self.target.address())?.ask(&["INFO", "persistence"])?;
+        let number = |field: &str| -> f64 {
+            let value = info_field(&info, field).and_then(|it| it.parse().ok());
+            value.unwrap_or(f64::NAN)
+        };
+        // A peer counts a rewrite when it begins; bailiwick counts a save when it ends.
+        let begun = number("aof_rewrites") + number("rdb_saves") + number("rdb_bgsave_in_progress");
+        Ok((begun, number("aof_rewrite_in_progress") > 0.0))
     }
 
     fn spec(&self, workload: &Workload) -> LoadSpec {
@@ -118,7 +156,6 @@ pub(super) fn measure(
 mod tests {
     use super::super::workloads::WORKLOADS;
     use super::*;
-    use crate::admin::Admin;
     use crate::node_program::NodeProgram;
     use crate::servers::{Binaries, Class, Kind, Server};
 

@@ -10,11 +10,16 @@ use crate::servers::Class;
 use crate::stats::{Figures, median, ratio};
 use crate::summary::{self, Line};
 
+/// The target for our p99 over that of the better peer.
+const MOST_P99: f64 = 1.2;
+
 /// One workload in one class.
 #[derive(Debug, Serialize)]
 pub(super) struct Row {
     pub(super) workload: &'static str,
     pub(super) class: Class,
+    /// The target for our rate over that of the better peer.
+    pub(super) least_rate: f64,
     pub(super) runs: Runs<Figures>,
 }
 
@@ -24,19 +29,30 @@ impl Row {
     }
 
     /// Ours over the peer that is better in this figure: `worse` picks our worse ratio.
-    fn over_better(&self, field: fn(&Figures) -> f64, worse: fn(f64, f64) -> f64) -> String {
+    fn over_better(&self, field: fn(&Figures) -> f64, worse: fn(f64, f64) -> f64) -> f64 {
         let runs = self.runs.by(field);
         let ratios = runs.peers().map(|peer| runs.ours_over(peer));
-        times(ratios.fold(f64::NAN, worse))
+        ratios.fold(f64::NAN, worse)
     }
 
     /// By how much the first peer and its twin differ within a round, as the median over rounds.
-    fn noise(&self, field: fn(&Figures) -> f64) -> String {
+    fn noise(&self, field: fn(&Figures) -> f64) -> f64 {
         let runs = self.runs.by(field);
         let first = runs.peers().next().map_or(&[][..], |peer| runs.of(peer));
         let pairs = runs.of(Contender::Twin).iter().zip(first);
         let apart = pairs.map(|(twin, peer)| (ratio(*twin, *peer) - 1.0).abs());
-        percent(median(apart))
+        median(apart)
+    }
+}
+
+/// Judges a figure that is worse than its target by `factor`.
+fn verdict(factor: f64, noise: f64) -> &'static str {
+    if factor <= 1.0 {
+        "met"
+    } else if factor <= 1.0 + noise {
+        "in noise"
+    } else {
+        "MISSED"
     }
 }
 
@@ -45,17 +61,21 @@ fn percent(share: f64) -> String {
 }
 
 /// One line for each workload: each server's figures, our ratios, and the noise.
-pub(super) fn overview(rows: &[Row], with_disk: bool) -> Table {
+pub(super) fn overview(rows: &[Row], is_beside_itself: bool, is_sustained: bool) -> Table {
+    let has_verdicts = is_sustained && !is_beside_itself;
     let peers: BTreeSet<_> = rows.iter().flat_map(|row| row.runs.peers()).collect();
     let mut head = vec!["workload".to_owned(), "class".to_owned()];
-    let named = peers.iter().map(|peer| peer.name()).chain(["ours"]);
-    head.extend(
-        named.flat_map(|name| [&format!("{name} kop/s"), "p99 ms", "cpu us"].map(str::to_owned)),
-    );
+    for name in peers.iter().map(|peer| peer.name()).chain(["ours"]) {
+        head.extend([&format!("{name} kop/s"), "p99 ms", "cpu us"].map(str::to_owned));
+        head.extend(is_sustained.then(|| "saves".to_owned()));
+    }
     let mut head: Vec<&str> = head.iter().map(String::as_str).collect();
     head.extend(["rate", "p99", "cpu"]);
-    head.extend(with_disk.then_some("disk"));
+    head.extend(is_beside_itself.then_some("disk"));
     head.extend(["noise rate", "noise p99", "load"]);
+    if has_verdicts {
+        head.extend(["rate target", "p99 target"]);
+    }
     let mut table = Table::new(2, &head);
     for row in rows {
         let mut cells = row.names();
@@ -66,20 +86,23 @@ pub(super) fn overview(rows: &[Row], with_disk: bool) -> Table {
                 figure(figures.p99_us / 1e3, 2),
                 figure(figures.server_cpu_ns_per_operation / 1e3, 2),
             ]);
+            cells.extend(is_sustained.then(|| figure(figures.checkpoints, 0)));
         }
-        cells.extend([
-            row.over_better(|run| run.operations_per_s, f64::min),
-            row.over_better(|run| run.p99_us, f64::max),
-            row.over_better(|run| run.server_cpu_ns_per_operation, f64::max),
-        ]);
+        let rate = row.over_better(|run| run.operations_per_s, f64::min);
+        let p99 = row.over_better(|run| run.p99_us, f64::max);
+        let cpu = row.over_better(|run| run.server_cpu_ns_per_operation, f64::max);
+        cells.extend([rate, p99, cpu].map(times));
         let disk = || row.over_better(|run| run.written_bytes_per_operation, f64::max);
-        cells.extend(with_disk.then(disk));
+        cells.extend(is_beside_itself.then(disk).map(times));
         let load = |run: &Figures| run.operations_per_s * run.generator_cpu_ns_per_operation / 1e9;
-        cells.extend([
-            row.noise(|run| run.operations_per_s),
-            row.noise(|run| run.p99_us),
-            percent(row.runs.by(load).median(Contender::Bailiwick)),
-        ]);
+        let load = row.runs.by(load).median(Contender::Bailiwick);
+        let rate_noise = row.noise(|run| run.operations_per_s);
+        let p99_noise = row.noise(|run| run.p99_us);
+        cells.extend([rate_noise, p99_noise, load].map(percent));
+        if has_verdicts {
+            cells.push(verdict(row.least_rate / rate, rate_noise).to_owned());
+            cells.push(verdict(p99 / MOST_P99, p99_noise).to_owned());
+        }
         table.row(cells);
     }
     table
@@ -151,6 +174,7 @@ mod tests {
                 p99_us,
                 server_cpu_ns_per_operation,
                 generator_cpu_ns_per_operation: 2000.0,
+                checkpoints: 2.0,
                 ..Figures::median(&[])
             };
             runs.add(who, figures);
@@ -158,13 +182,17 @@ mod tests {
         let row = Row {
             workload: "get",
             class: Class::Memory,
+            least_rate: 1.55,
             runs,
         };
-        let text = overview(&[row], false).render();
+        let text = overview(&[row], false, true).render();
         let cells: Vec<_> = text.lines().last().unwrap().split_whitespace().collect();
         assert_eq!(
             cells.join(" "),
-            "get memory 100.0 1.00 8.00 200.0 4.00 4.00 300.0 0.50 3.00 1.50x 0.50x 0.75x 5% 10% 60%"
+            "get memory 100.0 1.00 8.00 2 200.0 4.00 4.00 2 300.0 0.50 3.00 2 \
+             1.50x 0.50x 0.75x 5% 10% 60% in noise met"
         );
+        assert_eq!(verdict(1.06, 0.05), "MISSED");
+        assert_eq!(verdict(1.01, f64::NAN), "MISSED");
     }
 }

@@ -10,6 +10,7 @@ use anyhow::Result;
 
 use crate::admin::Admin;
 use crate::load::{Step, Then};
+use crate::servers::Class;
 use crate::template::Names;
 
 const KIB: usize = 1024;
@@ -73,7 +74,7 @@ const MOVING: &[Step] = &[
 ];
 
 /// In the order in which they run. `setex-p16` comes after all that read the keys it lets expire.
-pub(super) const WORKLOADS: [Workload; 31] = [
+pub(super) const WORKLOADS: [Workload; 34] = [
     Workload::cache("get", GET),
     Workload::cache("set", SET),
     Workload::cache("get-lone", GET).clients(1),
@@ -121,6 +122,16 @@ pub(super) const WORKLOADS: [Workload; 31] = [
     Workload::large("get-64k", "GET 64k:{key}", 64 * KIB)
         .after("SET 64k:{key} {value}")
         .clients(20),
+    Workload::large("hash-64k", "HSET file:{key} data {value}", 64 * KIB).clients(20),
+    Workload::large("list-64k", "RPUSH uploads {value}; LPOP uploads", 64 * KIB)
+        .after("RPUSH uploads {value}")
+        .clients(20),
+    Workload::large(
+        "stream-64k",
+        "XADD frames MAXLEN ~ 1024 * data {value}",
+        64 * KIB,
+    )
+    .clients(20),
     Workload::large("set-1m", "SET 1m:{key} {value}", KIB * KIB).clients(8),
     Workload::large("get-1m", "GET 1m:{key}", KIB * KIB)
         .after("SET 1m:{key} {value}")
@@ -181,6 +192,19 @@ impl Workload {
         Self {
             value_bytes,
             ..self
+        }
+    }
+
+    /// The target for our rate over that of the better peer.
+    pub(super) fn least_rate(&self, class: Class) -> f64 {
+        let has_log = matches!(class, Class::Interval | Class::Always);
+        let is_atomic = ["EVAL", "FCALL", "MULTI"]
+            .iter()
+            .any(|it| self.commands.starts_with(it));
+        if has_log && is_atomic && self.pipeline > 1 {
+            1.3
+        } else {
+            1.0
         }
     }
 
