@@ -335,7 +335,8 @@ fn directories_with_half_a_transaction_are_refused() {
     let directory = server::directory().unwrap();
     let [copy, file] = ["copy", "keys.rdb"].map(|it| path_in(&directory, it));
     let mut cluster = two_groups(&clock);
-    run_all(&mut cluster.lines(1), &["MSET k 1 us:k 1"]);
+    // The write waits for the key's lock, so the copy has all of this transaction.
+    run_all(&mut cluster.lines(1), &["MSET k 1 us:k 1", "SET us:k 1"]);
     let [root, us] = kill_both(&mut cluster);
     let copied = std::process::Command::new("cp")
         .args(["-a", &us, &copy])
