@@ -272,8 +272,14 @@ fn a_group_survives_a_script_without_end() {
     let is_end = text.starts_with("ERR the script was ended") || text.starts_with("UNCERTAIN");
     assert!(is_end, "{text}");
     for node in cluster.nodes() {
-        let mut client = cluster.connect(node).unwrap();
-        assert_eq!(client.run("GET a").unwrap(), Value::bytes("1"));
+        let (mut client, mut reply) = (cluster.lines(node), String::new());
+        // Its client may have timed out before the script ends.
+        wait_until("the end of the script", || {
+            reply = client.call("GET a");
+            !reply.starts_with("-BUSY")
+        })
+        .unwrap();
+        assert_eq!(reply, "$1|1");
     }
     cluster.wait_for_agreement().unwrap();
 }
