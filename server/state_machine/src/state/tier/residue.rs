@@ -4,7 +4,7 @@
 
 /// Idle values go once their residue has this size, and is half of the group's memory.
 const CROWDED_BYTES: usize = 4 << 20;
-/// A round that frees less has found little else.
+/// Less than this is no alternative, because new writes always bring a little.
 const PROGRESS_BYTES: u64 = 64 << 10;
 
 /// Which paged values may go as a whole.
@@ -22,8 +22,8 @@ pub(super) enum LastResort {
 pub(super) struct Residue {
     /// What pages cannot free in the values that this round has passed, and that could go as a whole.
     pub(super) bytes: usize,
-    /// What this round has freed.
-    pub(super) freed_bytes: u64,
+    /// What else this round has found that could go.
+    pub(super) other_bytes: u64,
     pub(super) last_resort: LastResort,
 }
 
@@ -31,7 +31,7 @@ impl Residue {
     /// Decides for the next round. Returns whether more values can go in it than in this one.
     pub(super) fn end_round(&mut self, group_bytes: usize, is_near_maxmemory: bool) -> bool {
         let round = std::mem::take(self);
-        if is_near_maxmemory && round.bytes > 0 && round.freed_bytes < PROGRESS_BYTES {
+        if is_near_maxmemory && round.bytes > 0 && round.other_bytes < PROGRESS_BYTES {
             self.last_resort = LastResort::All;
         } else if round.bytes > CROWDED_BYTES.max(group_bytes / 2) {
             self.last_resort = LastResort::Idle;

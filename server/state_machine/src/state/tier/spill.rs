@@ -80,6 +80,19 @@ struct Candidate<'a> {
     in_pages: bool,
 }
 
+impl Candidate<'_> {
+    /// The memory that it can free without the last resort.
+    fn ordinary_bytes(&self) -> u64 {
+        let usage = self.entry.page_usage();
+        let bytes = match self.entry.cold_value() {
+            Some(value) => value.memory_bytes(),
+            None if usage.pages > 0 => usage.hot_bytes,
+            None => self.entry.memory_bytes(),
+        };
+        bytes as u64
+    }
+}
+
 impl SpillWalk {
     /// Whether the last round has found nothing that could go, and this one neither.
     #[must_use]
@@ -201,13 +214,18 @@ impl SpillWalk {
         }
 
         self.has_recalled |= recalled_bytes > 0;
+        self.residue.other_bytes += candidates
+            .iter()
+            .map(Candidate::ordinary_bytes)
+            .sum::<u64>();
         let has_victims = choose_victims(&mut step, tier, candidates, goal.excess_bytes);
         self.has_found |= has_victims || step.freed_bytes > 0 || goal.excess_bytes == 0;
-        self.residue.freed_bytes += step.freed_bytes;
+
         if step.ends_round {
             // The cache is released before anything has to be written for its memory.
             let is_short = goal.is_near_maxmemory
-                && goal.excess_bytes > tier.page_cache_bytes() + self.residue.freed_bytes;
+                && goal.excess_bytes
+                    > tier.page_cache_bytes() + self.residue.other_bytes + step.freed_bytes;
             self.has_found |= self.residue.end_round(state.memory_bytes(), is_short);
             if !self.has_found {
                 step.freed_bytes += tier.page_cache.lock().release(goal.excess_bytes, None);
