@@ -184,11 +184,14 @@ impl Shared {
             .try_read_for(BUSY_PAUSE)
             .filter(|_| !self.lacks_keys())?;
         let now_ms = self.time_ms(&state, boot_ns());
+        let stored = self.hooks.memory.used_bytes();
         let goal = SpillGoal {
             excess_bytes: used
                 .checked_sub(limit - limit / HEADROOM)
                 .map_or(0, |it| 1 + it + limit / BATCH),
-            is_near_maxmemory: (1..=used + used / ROOM).contains(&tuning.max_memory_bytes),
+            // A group with less than its share leaves it to the others, whose pages can go.
+            is_near_maxmemory: (1..=stored + stored / ROOM).contains(&tuning.max_memory_bytes)
+                && state.memory_bytes() as u64 >= (stored - stored / ROOM) / self.memory.sharers(),
             writable_bytes: u64::try_from(node.room_bytes.load(Relaxed))
                 .ok()
                 .filter(|_| state.may_spill()),
