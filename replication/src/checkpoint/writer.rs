@@ -13,10 +13,10 @@ use crate::sys;
 
 /// Number of bytes written to the file at once.
 const BUFFER_BYTES: usize = 256 << 10;
-/// Synced at least this often, so that the log's syncs do not have to wait for gigabytes.
-const SYNC_BYTES: u64 = 32 << 20;
+/// Synced at least this often, because a sync of the log waits for all that the disk was given.
+const SYNC_BYTES: u64 = 2 << 20;
 /// The disk is given its work in steps of this size, so that it writes while the next are made.
-const WRITEBACK_BYTES: u64 = 2 << 20;
+const WRITEBACK_BYTES: u64 = 1 << 20;
 
 /// A checkpoint being written.
 #[derive(Debug)]

@@ -135,8 +135,8 @@ pub(crate) struct LogFile {
     zeroed: AtomicU64,
     /// End of the space that the engine has reserved.
     reserved: AtomicU64,
-    /// Whether zeros in advance pay, by the size of the last sync.
-    wants_zeros: AtomicBool,
+    /// Size of the last sync, from which the next ones are predicted.
+    last_sync_bytes: AtomicU64,
     /// Held during a sync. The kernel reports a lost write once, so of two syncs at the same time
     /// one could succeed before the other has recorded the failure.
     syncing: Mutex<()>,
@@ -167,7 +167,7 @@ impl LogFile {
             durable: Arc::new(AtomicU64::new(len)),
             zeroed: AtomicU64::new(0),
             reserved: AtomicU64::new(len),
-            wants_zeros: AtomicBool::new(false),
+            last_sync_bytes: AtomicU64::new(SMALL_SYNC_BYTES + 1),
             syncing: Mutex::new(()),
             cuts: AtomicU64::new(0),
             sample: Mutex::new(None),
@@ -259,6 +259,14 @@ impl LogFile {
         self.written().saturating_sub(self.durable()) >= SYNC_AHEAD_BYTES
     }
 
+    fn has_small_syncs(&self) -> bool {
+        self.last_sync_bytes.load(Ordering::Relaxed) <= SMALL_SYNC_BYTES
+    }
+
+    fn has_large_syncs(&self) -> bool {
+        self.last_sync_bytes.load(Ordering::Relaxed) >= SYNC_AHEAD_BYTES
+    }
+
     /// Makes all written bytes durable. After a failure it does nothing and promises nothing.
     pub(crate) fn sync_data(&self) {
         let _alone = self.syncing.lock();
@@ -271,22 +279,24 @@ impl LogFile {
             Ok(()) if cuts == self.cuts.load(Ordering::Acquire) => {
                 let before = self.durable.fetch_max(written, Ordering::AcqRel);
                 let bytes = written.saturating_sub(before);
-                let pays = bytes <= SMALL_SYNC_BYTES || bytes >= SYNC_AHEAD_BYTES;
-                self.wants_zeros.store(pays, Ordering::Relaxed);
+                self.last_sync_bytes.store(bytes, Ordering::Relaxed);
             }
             Ok(()) => {}
             Err(error) => self.fail("sync", &error),
         }
     }
 
-    /// Syncs, and frees the cached pages that were durable before. They are rarely read, and the
-    /// system would otherwise keep finding and clearing new pages for a log that grows fast.
+    /// Syncs until the file is no longer behind, so that the disk does not idle until the next append.
+    /// Frees the cached pages that were durable before each sync. They are rarely read, and the system
+    /// would otherwise keep finding and clearing new pages for a log that grows fast.
     fn sync_and_uncache(&self) {
-        let durable = self.durable();
-        self.sync_data();
-        if durable > 0 {
-            // A failure only costs that saving.
-            let _ = sys::forget_cached(&self.file, Some(durable));
+        while self.is_behind() && self.health.check().is_ok() {
+            let durable = self.durable();
+            self.sync_data();
+            if durable > 0 {
+                // A failure only costs that saving.
+                let _ = sys::forget_cached(&self.file, Some(durable));
+            }
         }
     }
 
@@ -344,7 +354,7 @@ impl LogFile {
     fn zero_ahead(&self, offset: u64, len: u64) {
         let (end, zeroed) = (offset + len, self.zeroed.load(Ordering::Relaxed));
         let is_small = len <= ZERO_AHEAD_BYTES / 2;
-        if end <= zeroed || !is_small || !self.wants_zeros.load(Ordering::Relaxed) {
+        if end <= zeroed || !is_small || !(self.has_small_syncs() || self.has_large_syncs()) {
             return;
         }
         let piece_end = end.next_multiple_of(ZERO_AHEAD_BYTES);
@@ -450,7 +460,10 @@ impl WriteExt for Cursor {
     }
 
     fn allocate(&mut self, offset: usize, size: usize) -> io::Result<()> {
-        sys::allocate(&self.file.file, offset as u64, size as u64)?;
+        // Allocating can wait for the disk during a large sync, which gains nothing from it.
+        if !self.file.has_large_syncs() {
+            sys::allocate(&self.file.file, offset as u64, size as u64)?;
+        }
         let end = (offset + size) as u64;
         self.file.reserved.fetch_max(end, Ordering::Relaxed);
         Ok(())
