@@ -12,6 +12,7 @@ const EDITS: &[(&str, &str, &str)] = &[
     ("lstate.c", "g->ud = ud;", "@ g->is_portable = bailiwick_is_new_state_portable();"),
     ("lstring.c", "for (l1=l;", "if (step > 1 && is_portable(L)) h = bailiwick_hash(str, l); else @"),
     ("lstring.c", "ts->tsv.len == l", "ts->tsv.hash == h && @"),
+    ("lvm.c", "lua_number2str(s, n)", "if (!write_integer(s, n)) @"),
     ("lvm.c", "op(nb, nc)", "portable_##op(L, nb, nc)"),
     ("lvm.c", "luai_numadd(nb,", "portable_luai_numadd(L, nb,"),
     ("lvm.c", "luai_numsub(nb,", "portable_luai_numsub(L, nb,"),

@@ -88,3 +88,13 @@ INLINE void push_computed(lua_State *L, double result) {
 INLINE void check_second(lua_State *L) {
   if (is_portable(L)) luaL_checknumber(L, 2);
 }
+
+/* Writes what `%.14g` would for a small whole number, many times faster; false for other numbers. */
+INLINE bool write_integer(char *out, double n) {
+  if (signbit(n) || !(n < 1e14) || n != (double)(long)n) return false;
+  long rest = (long)n;
+  for (long power = 10; power <= rest; power *= 10) out++;
+  *++out = '\0';
+  do *--out = '0' + rest % 10; while (rest /= 10);
+  return true;
+}

@@ -86,6 +86,8 @@ fn numbers_are_those_of_redis_on_x86_64() {
         ("p-n, n/p, p%n, p^n, n^p", "nan -nan nan nan -nan"),
         ("'nan'+n, n+'nan', 'nan'*n, n*'nan'", "nan -nan nan -nan"),
         ("inf-inf, inf*0, 1%0, (-1)^0.5", "-nan -nan -nan -nan"),
+        ("0, -1/inf, 9, 10, -10, 1.5", "0 -0 9 10 -10 1.5"),
+        ("1e14 - 1, 1e14, inf", "99999999999999 1e+14 inf"),
         ("math.sqrt(-1), math.fmod(1, 0)", "-nan -nan"),
         ("math.log(-1), math.sin(inf)", "-nan -nan"),
         ("math.abs(n), math.floor(p)", "nan nan"),
