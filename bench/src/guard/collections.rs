@@ -30,6 +30,9 @@ pub(super) const TESTS: &[GuardTest] = &[
     ("zscore", Some("zset"), "ZSCORE zset {key}"),
     ("zadd", Some("zset"), "ZADD zset {number} {key}"),
     ("rpush-lpop", Some("list"), "RPUSH list {value}; LPOP list"),
+    // Before the stream loses its first entry.
+    ("xack", Some("stream"), "XGROUP SETID stream acked 0; \
+        XREADGROUP GROUP acked {client} COUNT 1 STREAMS stream >; XACK stream acked 1-0"),
     // Before `xadd`, which leaves the group behind.
     ("xreadgroup", Some("stream"), "XADD stream MAXLEN ~ @length * f {value}; \
         XREADGROUP GROUP g c COUNT 1 NOACK STREAMS stream >"),
@@ -72,7 +75,9 @@ pub(super) fn fill(admin: &mut Admin, key: &str, length: u64, value: &str) -> Re
         admin.ask_all(&[request(key, from..length.min(from + AT_ONCE), value)])?;
     }
     if key == "stream" {
-        admin.ask(&["XGROUP", "CREATE", key, "g", "$"])?;
+        for group in ["g", "acked"] {
+            admin.ask(&["XGROUP", "CREATE", key, group, "$"])?;
+        }
     }
     Ok(used_memory(admin)? - empty)
 }
