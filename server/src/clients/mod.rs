@@ -21,7 +21,6 @@ use bailiwick_group::trace::Traceparent;
 use bailiwick_settings::open_files;
 use bailiwick_state_machine::acl::DEFAULT_USER;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
 use push_queue::PushQueue;
@@ -133,12 +132,12 @@ pub struct Client {
     pub unreleased: AtomicU32,
     /// One of [`IDLE`], [`WAITS`], and the two orders of `CLIENT UNBLOCK`.
     blocking: AtomicU8,
-    unblocked: Notify,
     /// Number of changes of the user's rights, and the number at which the waiting request was last
     /// checked and allowed to go on.
     rights_changes: AtomicU64,
     rights_seen: AtomicU64,
-    rights: Notify,
+    /// True if no wait has noticed the last change yet.
+    has_new_rights: AtomicBool,
     /// Channels, patterns and shard channels subscribed to.
     pub subscriptions: [AtomicU32; 3],
     /// True if another node has become the master of a shard channel that it listens to.
@@ -196,10 +195,9 @@ impl Client {
             changes_users: AtomicBool::new(false),
             unreleased: AtomicU32::new(0),
             blocking: AtomicU8::new(IDLE),
-            unblocked: Notify::new(),
             rights_changes: AtomicU64::new(0),
             rights_seen: AtomicU64::new(0),
-            rights: Notify::new(),
+            has_new_rights: AtomicBool::new(false),
             subscriptions: Default::default(),
             known_new_masters: AtomicU32::new(0),
             has_moved_channels: AtomicBool::new(false),
@@ -295,7 +293,8 @@ impl Client {
     /// again.
     pub fn change_rights(&self) {
         self.rights_changes.fetch_add(1, Ordering::AcqRel);
-        self.rights.notify_one();
+        self.has_new_rights.store(true, Ordering::SeqCst);
+        self.push_queue.wake_task();
     }
 
     /// Whether a request waits that has not been checked since the last change, or is being
@@ -317,9 +316,9 @@ impl Client {
         self.rights_seen.store(changes, Ordering::Release);
     }
 
-    /// Waits for a change of rights.
-    pub async fn rights_changed(&self) {
-        self.rights.notified().await;
+    /// Whether the rights have changed since the last call.
+    pub fn take_rights_change(&self) -> bool {
+        self.has_new_rights.swap(false, Ordering::AcqRel)
     }
 
     /// `CLIENT UNBLOCK`: false if the client does not wait for keys, or was already told to stop.
@@ -327,7 +326,7 @@ impl Client {
         let order = if with_error { END_WITH_ERROR } else { END };
         let is_taken = self.order(WAITS, order);
         if is_taken {
-            self.unblocked.notify_one();
+            self.push_queue.wake_task();
         }
         is_taken
     }
@@ -335,18 +334,16 @@ impl Client {
     /// Whether [`unblock`](Self::unblock) has told the client to stop, and it still waits.
     #[must_use]
     pub fn is_being_unblocked(&self) -> bool {
-        matches!(self.blocking.load(Ordering::Acquire), END | END_WITH_ERROR)
+        self.unblock_order().is_some()
     }
 
-    /// Waits for `CLIENT UNBLOCK`; true if it asks for an error.
-    pub async fn unblock_ordered(&self) -> bool {
-        loop {
-            match self.blocking.load(Ordering::Acquire) {
-                END => return false,
-                END_WITH_ERROR => return true,
-                // A notification may be left from an order that came too late.
-                _ => self.unblocked.notified().await,
-            }
+    /// The order of `CLIENT UNBLOCK`, if there is one; true if it asks for an error.
+    #[must_use]
+    pub fn unblock_order(&self) -> Option<bool> {
+        match self.blocking.load(Ordering::Acquire) {
+            END => Some(false),
+            END_WITH_ERROR => Some(true),
+            _ => None,
         }
     }
 

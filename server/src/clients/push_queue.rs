@@ -91,8 +91,8 @@ impl PushQueue {
         }
         let is_first = !self.has_pending.swap(true, Ordering::Release);
         drop(inner);
-        if is_first && let Some(waker) = self.waker.get() {
-            waker.wake_by_ref();
+        if is_first {
+            self.wake_task();
         }
         true
     }
@@ -102,6 +102,11 @@ impl PushQueue {
         let inner = self.inner.lock();
         self.has_pending.store(true, Ordering::Release);
         drop(inner);
+        self.wake_task();
+    }
+
+    /// Wakes the connection's task, so that it checks again what it waits for.
+    pub fn wake_task(&self) {
         if let Some(waker) = self.waker.get() {
             waker.wake_by_ref();
         }

@@ -161,6 +161,7 @@ fn start(worker: &Rc<Worker>, stream: Stream, session: Session, is_relayed: bool
         caching_hints: None,
         unfetched: None,
         last_batch: LastBatch::default(),
+        wait_timer: blocking::WaitTimer::default(),
         meter: Meter::of(worker),
         trace: None,
         throttled: None,
@@ -237,6 +238,7 @@ pub(crate) struct Connection {
     caching_hints: Option<Box<execute::CachingHints>>,
     unfetched: Option<Box<execute::Unfetched>>,
     last_batch: LastBatch,
+    wait_timer: blocking::WaitTimer,
     /// `None` if the node does not count traffic by prefix.
     meter: Option<Box<Meter>>,
     /// The span of the running requests, if they are traced.

@@ -72,6 +72,8 @@ pub struct Worker {
     pub is_tracing: bool,
     mailbox: Arc<Mailbox>,
     slots: Slots,
+    /// Empty proposals for tickets.
+    spare_proposals: RefCell<Vec<Box<Proposal>>>,
     pending: RefCell<Vec<Box<Proposal>>>,
     /// Time at which the first timed one of the pending proposals came; 0 if there is none.
     pending_since_ns: Cell<u64>,
@@ -150,6 +152,7 @@ impl Worker {
             stats,
             mailbox: Arc::default(),
             slots: Slots::default(),
+            spare_proposals: RefCell::default(),
             pending: RefCell::default(),
             pending_since_ns: Cell::new(0),
             answered_ns: Cell::new(0),
@@ -332,6 +335,7 @@ async fn release_caches(worker: Rc<Worker>) {
     thread_caches::release_on_request(|| {
         worker.read_buffers.clear();
         worker.reply_buffers.clear();
+        worker.spare_proposals.borrow_mut().clear();
         release_lua_states();
     })
     .await;
@@ -377,6 +381,10 @@ async fn wait_for_shutdown(worker: &Worker) {
 /// Connections that wait for a request are ended here.
 async fn drain(worker: &Worker) {
     debug_assert!(worker.node.attention.has(Condition::Closing));
+    // Blocked clients end their waits themselves.
+    for client in worker.clients.borrow().values() {
+        client.push_queue.wake_task();
+    }
     let deadline = tokio::time::Instant::now() + DRAIN;
     let is_busy = || !worker.clients.borrow().is_empty() || Rc::strong_count(&worker.awaited) > 1;
     while is_busy() && tokio::time::Instant::now() < deadline {

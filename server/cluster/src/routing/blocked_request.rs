@@ -354,7 +354,7 @@ impl BlockedRequest {
         match event {
             WaitEvent::Woken(WakeReason::Done(reply)) => {
                 self.is_settled = true;
-                WaitStep::Reply(reply.to_vec())
+                WaitStep::Reply(reply.into())
             }
             WaitEvent::Woken(WakeReason::Again) => self.ask(context),
             WaitEvent::Woken(WakeReason::Lost) => self.uncertain(),

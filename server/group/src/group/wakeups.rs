@@ -10,13 +10,14 @@
 //! handles a wake-up.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::sync::{Arc, OnceLock};
+use std::task::{self, Poll};
 use std::time::Duration;
 
 use bailiwick_replication::GroupId;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
 
 use bailiwick_state_machine::waiters::{WaiterId, Woken};
 
@@ -54,13 +55,14 @@ struct WakeupSlots {
 #[derive(Default)]
 struct Slot {
     state: Mutex<SlotState>,
-    woken: Notify,
     recipient: OnceLock<Arc<dyn Recipient>>,
 }
 
 #[derive(Default)]
 struct SlotState {
     reason: Option<WakeReason>,
+    /// The task that has last waited for a reason.
+    listener: Option<task::Waker>,
     /// The group of this node in whose state it waits, if the reply comes from there.
     group: Option<GroupId>,
 }
@@ -165,8 +167,11 @@ impl Slot {
         if !is_weaker && !matches!(state.reason, Some(WakeReason::Done(_))) {
             state.reason = Some(reason);
         }
+        let listener = state.listener.take();
         drop(state);
-        self.woken.notify_one();
+        if let Some(listener) = listener {
+            listener.wake();
+        }
     }
 }
 
@@ -211,14 +216,17 @@ impl Wakeup {
         self.slot.state.lock().reason.take()
     }
 
-    /// Waits until it is woken.
+    /// Waits until it is woken. Only one task may wait at a time.
     pub async fn woken(&self) -> WakeReason {
-        loop {
-            if let Some(reason) = self.take() {
-                return reason;
+        poll_fn(|context| {
+            let mut state = self.slot.state.lock();
+            if let Some(reason) = state.reason.take() {
+                return Poll::Ready(reason);
             }
-            self.slot.woken.notified().await;
-        }
+            state.listener = Some(context.waker().clone());
+            Poll::Pending
+        })
+        .await
     }
 }
 

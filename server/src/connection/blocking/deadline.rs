@@ -62,6 +62,16 @@ impl WaitDeadline {
         by_slowest.min(self.limit.saturating_sub(monotonic))
     }
 
+    /// A lower bound of the remaining time, which is zero only if the wait is over. It reads no clock
+    /// until the timeout has passed on the monotonic one.
+    pub(super) fn remaining_at_least(&self, now: Instant) -> Duration {
+        let waited = now.duration_since(self.start.monotonic);
+        match waited < self.timeout {
+            true => self.timeout - waited,
+            false => self.remaining(),
+        }
+    }
+
     pub(super) fn has_passed(&self) -> bool {
         self.remaining().is_zero()
     }

@@ -37,9 +37,11 @@ mod deadline;
 mod lookout;
 mod standby;
 mod taking;
+mod timer;
 mod waiting;
 
 pub(super) use standby::{await_summoned, summon};
+pub(super) use timer::WaitTimer;
 pub use waiting::run_abandoned_waiters;
 
 use std::future::poll_fn;
@@ -48,6 +50,7 @@ use std::time::Duration;
 
 use bailiwick_cluster::routing::blocked_request::{WaitEvent, WaitStep};
 use bailiwick_frame::{Args, ErrorCode};
+use bailiwick_group::attention::Condition;
 use bailiwick_group::group::wakeups::{WakeReason, Wakeup};
 use bailiwick_replication::GroupId;
 use bailiwick_settings::clock;
@@ -58,7 +61,6 @@ use tokio::time::Instant;
 use super::routing::ask::{ask, nanos_of};
 use super::{Connection, End, READ_MAX_BYTES, stream_of};
 use crate::clients::bump;
-use crate::node::Shutdown;
 use crate::worker::READ_BYTES;
 use deadline::WaitDeadline;
 use taking::Taking;
@@ -241,7 +243,8 @@ impl Connection {
     ) -> Option<WaitEvent> {
         let client = self.guard.client.clone();
         client.begin_blocking();
-        let mut look_at = Instant::now() + look_after;
+        let mut now = Instant::now();
+        let mut look_at = now + look_after;
         loop {
             // A command that takes a right away waits until this check is done.
             let changes = client.rights_changes();
@@ -250,7 +253,7 @@ impl Connection {
             }
             client.note_rights(changes);
             let recheck_at = wait.recheck_at().filter(|at| *at < look_at);
-            let pause = recheck_at.unwrap_or(look_at).duration_since(Instant::now());
+            let pause = recheck_at.unwrap_or(look_at).duration_since(now);
             match self.listen(wait.wakeup(), deadline, pause).await {
                 BlockedEvent::Event(WaitEvent::Look) if recheck_at.is_some() => {
                     Box::pin(wait.recheck()).await
@@ -274,6 +277,7 @@ impl Connection {
                 BlockedEvent::Rights => {}
                 BlockedEvent::PushQueue => self.send_pushes().await.ok()?,
             }
+            now = Instant::now();
         }
     }
 
@@ -290,39 +294,34 @@ impl Connection {
         look_after: Duration,
     ) -> BlockedEvent {
         let client = self.guard.client.clone();
-        let mut orders = self.guard.worker.node.shutdown_orders();
-        let fed = self.guard.client.clone();
-        // The push queue has woken this task since the connection began (`listen_to_push_queue`).
-        let push_queue = poll_fn(move |_| match fed.push_queue.has_pending() {
+        let worker = self.guard.worker.clone();
+        // These need no registration: whoever causes them wakes the client's task.
+        let order = poll_fn(|_| {
+            if client.take_rights_change() {
+                Poll::Ready(BlockedEvent::Rights)
+            } else if let Some(with_error) = client.unblock_order() {
+                Poll::Ready(BlockedEvent::Event(WaitEvent::Ordered { with_error }))
+            } else if worker.node.attention.has(Condition::Closing) {
+                Poll::Ready(BlockedEvent::Event(WaitEvent::Shutdown))
+            } else {
+                Poll::Pending
+            }
+        });
+        let push_queue = poll_fn(|_| match client.push_queue.has_pending() {
             true => Poll::Ready(()),
             false => Poll::Pending,
         });
-        // Only the earlier of the two timers is started.
-        let mut remaining = deadline.map_or(Duration::MAX, |it| it.remaining());
-        let ends_first = remaining <= look_after;
-        let over = async move {
-            while let Some(deadline) = deadline.filter(|_| !remaining.is_zero()) {
-                tokio::time::sleep(remaining).await;
-                remaining = deadline.remaining();
-            }
-        };
-        let look = async move { tokio::time::sleep(look_after).await };
-        tokio::select! {
+        let mut timer = std::mem::take(&mut self.wait_timer);
+        let event = tokio::select! {
             biased;
             call = wakeup.woken() => BlockedEvent::Event(WaitEvent::Woken(call)),
-            () = client.rights_changed() => BlockedEvent::Rights,
-            with_error = client.unblock_ordered() => {
-                BlockedEvent::Event(WaitEvent::Ordered { with_error })
-            }
-            // An error means that the node is gone, which is as good as an order to shut down.
-            _ = orders.wait_for(|order| *order != Shutdown::No) => {
-                BlockedEvent::Event(WaitEvent::Shutdown)
-            }
-            () = over, if ends_first => BlockedEvent::Event(WaitEvent::TimeOut),
+            event = order => event,
+            event = timer.next_event(deadline.as_ref(), look_after) => BlockedEvent::Event(event),
             () = push_queue => BlockedEvent::PushQueue,
             () = self.watch_client() => BlockedEvent::Gone,
-            () = look, if !ends_first => BlockedEvent::Event(WaitEvent::Look),
-        }
+        };
+        self.wait_timer = timer;
+        event
     }
 
     /// Reads ahead until the client disconnects.

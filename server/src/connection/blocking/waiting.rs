@@ -139,7 +139,9 @@ impl Waiting {
             .target
             .group()
             .unwrap_or(blocked_request.group());
-        blocked_request.answered(group, &answered.outcome.replies, &*worker)
+        let step = blocked_request.answered(group, &answered.outcome.replies, &*worker);
+        worker.recycle(answered);
+        step
     }
 
     /// Waits until this node's copy of the log tells the outcome, and returns the last step.

@@ -213,6 +213,10 @@ impl StreamOptions {
 
 /// Parses a time-out in seconds, which may have a fraction, and rounds it up to milliseconds.
 pub(super) fn seconds(arg: &[u8], now_ms: i64) -> Result<u64, CommandError> {
+    // Whole seconds are the rule, and far cheaper to parse.
+    if let Ok(seconds) = integer(arg) {
+        return checked(i128::from(seconds) * 1000, now_ms);
+    }
     let seconds = Decimal::parse(arg).ok_or(BAD_TIMEOUT)?;
     checked(seconds.thousandfold(), now_ms)
 }
@@ -253,11 +257,10 @@ impl Blocked {
     /// internal replies.
     #[must_use]
     pub fn of_reply(reply: &[u8]) -> Self {
-        let text = std::str::from_utf8(reply).unwrap_or_default();
-        let words = text.strip_prefix("+BLOCKED ").map(str::split_whitespace);
-        let read = words.and_then(|mut words| {
-            let arrival_ms = words.next()?.parse().ok()?;
-            Some((arrival_ms, words.next()? == "1"))
+        let read = reply.strip_prefix(b"+BLOCKED ").and_then(|text| {
+            let mut words = text.trim_ascii_end().split(|&byte| byte == b' ');
+            let arrival_ms = integer(words.next()?).ok()?;
+            Some((arrival_ms, words.next()? == b"1"))
         });
         read.map_or(Self::Replied, |(arrival_ms, kept)| Self::Waits {
             arrival_ms,
@@ -274,13 +277,13 @@ impl Blocked {
     }
 
     fn of(waiter: &Waiter) -> String {
-        let (arrival_ms, kept) = (waiter.place.arrival_ms, u8::from(waiter.kept));
-        let mut words = format!("BLOCKED {arrival_ms} {kept}");
+        let mut digits = itoa::Buffer::new();
+        let kept = if waiter.kept { " 1" } else { " 0" };
+        let mut words = ["BLOCKED ", digits.format(waiter.place.arrival_ms), kept].concat();
         let request = waiter.request();
-        let first_key = StreamOptions::of(request).first_key;
         if waiter.kind == AwaitedType::Stream
             && !request.arg(0).starts_with(b"_")
-            && let Some(first) = first_key
+            && let Some(first) = StreamOptions::of(request).first_key
         {
             for id in request.iter().skip((first + request.len()) / 2) {
                 words.push(' ');

@@ -98,8 +98,8 @@ impl Applier<'_> {
                 return;
             };
             after = Some(place);
-            let waiter = self.state.waiters.get(id);
-            if let Some(waiter) = waiter.filter(|waiter| waiter.cares_for(kind)).cloned() {
+            let waiter = self.state.waiters.share(id);
+            if let Some(waiter) = waiter.filter(|waiter| waiter.cares_for(kind)) {
                 self.have_a_look(id, &waiter, left_bytes);
             }
         }

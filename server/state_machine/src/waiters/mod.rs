@@ -26,6 +26,7 @@ mod waiter;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::sync::Arc;
 
 use bailiwick_frame::{Args, Protocol};
 use bytes::Bytes;
@@ -45,10 +46,11 @@ type Queue = BTreeMap<QueuePosition, WaiterId>;
 ///
 /// Invariants: `queues` has each key of each member of `waiting` at its place, and nothing else; no
 /// queue or map of queues is empty; no waiter is in both `waiting` and `served`; places differ, and their ordinals
-/// are below `next_ordinal`. `woken` is empty between entries if the node takes it.
+/// are below `next_ordinal`. `woken` is empty between entries if the node takes it. [`Awaited`]
+/// counts each queue once, and besides only the waiters that watch for changes.
 #[derive(Debug, Default)]
 pub struct Waiters {
-    waiting: BTreeMap<WaiterId, Waiter>,
+    waiting: BTreeMap<WaiterId, Arc<Waiter>>,
     /// By database and key, so that a key can be looked up without a copy.
     queues: BTreeMap<usize, BTreeMap<Box<[u8]>, Queue>>,
     /// For each list that waiters would push to: the keys that they wait for, and how many do.
@@ -109,7 +111,12 @@ impl Waiters {
     /// Returns a waiter.
     #[must_use]
     pub fn get(&self, id: WaiterId) -> Option<&Waiter> {
-        self.waiting.get(&id)
+        self.waiting.get(&id).map(Arc::as_ref)
+    }
+
+    /// Returns a waiter for use while the state changes.
+    pub(crate) fn share(&self, id: WaiterId) -> Option<Arc<Waiter>> {
+        self.waiting.get(&id).cloned()
     }
 
     /// Whether any waiter also checks absent keys.
@@ -226,7 +233,9 @@ impl Waiters {
             incarnation,
             number,
         };
-        self.waiting.range(id(0)..=id(u64::MAX)).map(|(_, it)| it)
+        self.waiting
+            .range(id(0)..=id(u64::MAX))
+            .map(|(_, it)| &**it)
     }
 
     /// Returns the ids of waiters with a reply to fetch.
@@ -323,7 +332,7 @@ impl Waiters {
     pub fn keep_for_all_but(&mut self, is_member: impl Fn(u32) -> bool) {
         for (id, waiter) in &mut self.waiting {
             if !waiter.kept && !is_member(id.node) {
-                waiter.kept = true;
+                Arc::make_mut(waiter).kept = true;
                 self.woken.push((*id, Woken::Look));
             }
         }
@@ -337,9 +346,12 @@ impl Waiters {
 
     /// Registers all awaited keys in the keyspace after a state was restored.
     pub(super) fn await_all(&self, awaited: &mut Awaited) {
-        for waiter in self.waiting.values() {
+        for (database, key) in self.sources_with(b"") {
+            awaited.add(database, key, false);
+        }
+        for waiter in self.waiting.values().filter(|it| it.watches_changes()) {
             for key in &waiter.keys {
-                awaited.add(waiter.database, key, waiter.watches_changes());
+                awaited.add(waiter.database, key, true);
             }
         }
     }
@@ -362,7 +374,7 @@ impl Waiters {
         }
         let or_absent = self.waiting.values().filter(|waiter| waiter.or_absent);
         assert_eq!(or_absent.count(), self.or_absent);
-        let moves = self.waiting.values().filter_map(Waiter::moves);
+        let moves = self.waiting.values().filter_map(|waiter| waiter.moves());
         let counts = self.destinations.values().flat_map(BTreeMap::values);
         assert_eq!(moves.count(), counts.sum::<usize>());
     }
@@ -378,21 +390,26 @@ impl Waiters {
             let queues = self.queues.entry(waiter.database).or_default();
             let queue = match queues.get_mut(key) {
                 Some(queue) => queue,
-                None => queues.entry(key.clone()).or_default(),
+                None => {
+                    awaited.add(waiter.database, key, false);
+                    queues.entry(key.clone()).or_default()
+                }
             };
             queue.insert(waiter.place, id);
-            awaited.add(waiter.database, key, waiter.watches_changes());
+            if waiter.watches_changes() {
+                awaited.add(waiter.database, key, true);
+            }
         }
         if let Some((source, destination)) = waiter.moves() {
             let sources = self.destinations.entry(destination.into()).or_default();
             *sources.entry((waiter.database, source.into())).or_default() += 1;
         }
         self.or_absent += usize::from(waiter.or_absent);
-        let before = self.waiting.insert(id, waiter);
+        let before = self.waiting.insert(id, Arc::new(waiter));
         assert!(before.is_none(), "{id:?} waits twice");
     }
 
-    fn remove(&mut self, id: WaiterId, awaited: &mut Awaited) -> Option<Waiter> {
+    fn remove(&mut self, id: WaiterId, awaited: &mut Awaited) -> Option<Arc<Waiter>> {
         let waiter = self.waiting.remove(&id)?;
         self.or_absent -= usize::from(waiter.or_absent);
         if let Some((source, destination)) = waiter.moves()
@@ -416,11 +433,14 @@ impl Waiters {
             queue.remove(&waiter.place);
             if queue.is_empty() {
                 queues.remove(key);
+                awaited.remove(waiter.database, key, false);
             }
             if queues.is_empty() {
                 self.queues.remove(&waiter.database);
             }
-            awaited.remove(waiter.database, key, waiter.watches_changes());
+            if waiter.watches_changes() {
+                awaited.remove(waiter.database, key, true);
+            }
         }
         Some(waiter)
     }

@@ -161,8 +161,11 @@ impl Waiter {
 }
 
 impl WaiterRequest {
-    pub(super) fn of<'a>(args: impl Iterator<Item = &'a [u8]>) -> Self {
-        let mut request = Self::default();
+    pub(super) fn of<'a>(args: impl Iterator<Item = &'a [u8]> + Clone) -> Self {
+        let mut request = Self {
+            bytes: Vec::with_capacity(args.clone().map(<[u8]>::len).sum()),
+            ranges: Vec::with_capacity(args.size_hint().0),
+        };
         for arg in args {
             let start = request.bytes.len() as u32;
             request.bytes.extend_from_slice(arg);
