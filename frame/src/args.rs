@@ -10,6 +10,8 @@ use std::ops::Index;
 
 use bytes::Bytes;
 
+use crate::{LARGE_BYTES, SHARED_MIN_BYTES, copy_large};
+
 /// Room with which a composed request begins, so that its buffers need not grow step by step.
 const USUAL_REQUEST_BYTES: usize = 128;
 const USUAL_ARGS: usize = 16;
@@ -17,6 +19,9 @@ const USUAL_ARGS: usize = 16;
 /// Capacity that [`Requests`] keeps over [`Requests::clear`]. One huge request must not pin
 /// its megabytes for as long as the connection lives.
 const KEPT_RANGES: usize = 16 * 1024;
+
+/// A batch whose arguments are shorter on average is not worth [`Requests::share_long`].
+const SHARING_MEAN_BYTES: usize = 512;
 
 /// A half-open byte range in the buffer that was parsed.
 ///
@@ -30,7 +35,7 @@ pub struct ArgRange {
 }
 
 impl ArgRange {
-    /// Stands for the argument with this index among those that have buffers of their own.
+    /// Stands for the argument with this index among those that are not in the buffer.
     #[must_use]
     pub fn shared(index: usize) -> ArgRange {
         ArgRange {
@@ -80,7 +85,13 @@ impl<'a> Args<'a> {
         }
     }
 
-    /// The buffer of argument `i`, if it has one of its own.
+    /// The buffer of argument `i`, if it has one of its own, which may be kept.
+    #[inline]
+    pub fn own_buffer(&self, i: usize) -> Option<&'a Bytes> {
+        self.shared(i).filter(|it| it.len() >= LARGE_BYTES)
+    }
+
+    /// Argument `i`, if it can be passed on without a copy; see [`SHARED_MIN_BYTES`].
     #[inline]
     pub fn shared(&self, i: usize) -> Option<&'a Bytes> {
         self.shared.get(self.ranges.get(i)?.shared_index()?)
@@ -198,7 +209,7 @@ fn shared_slice(shared: &[Bytes], range: ArgRange) -> &[u8] {
 pub struct Requests {
     pub(crate) ranges: Vec<ArgRange>,
     ends: Vec<u32>,
-    /// The arguments that have buffers of their own.
+    /// The arguments that are not in the buffer.
     pub(crate) shared: Vec<Bytes>,
     /// See [`Requests::has_inline`].
     pub(crate) has_inline: bool,
@@ -281,6 +292,36 @@ impl Requests {
         self.finish();
     }
 
+    /// Makes the long arguments shared ones, if they take most of `buf`, which must hold nothing
+    /// but these requests. `buf` is then replaced by one with the other arguments, and returned.
+    #[inline]
+    pub fn share_long(&mut self, buf: &mut Vec<u8>) -> Option<Bytes> {
+        if buf.len() / SHARING_MEAN_BYTES < self.ranges.len() || !self.shared.is_empty() {
+            return None;
+        }
+        let lens = self.ranges.iter().map(|it| (it.end - it.start) as usize);
+        let short_bytes: usize = lens.filter(|len| *len < SHARED_MIN_BYTES).sum();
+        (short_bytes < buf.len() / 4).then(|| self.replace_buffer(buf, short_bytes))
+    }
+
+    fn replace_buffer(&mut self, buf: &mut Vec<u8>, short_bytes: usize) -> Bytes {
+        let whole = Bytes::from(std::mem::replace(buf, Vec::with_capacity(short_bytes)));
+        for range in &mut self.ranges {
+            let arg = &whole[range.start as usize..range.end as usize];
+            if arg.len() < SHARED_MIN_BYTES {
+                *range = ArgRange::new(buf.len(), buf.len() + arg.len());
+                buf.extend_from_slice(arg);
+            } else {
+                *range = ArgRange::shared(self.shared.len());
+                self.shared.push(match arg.len() {
+                    ..LARGE_BYTES => whole.slice_ref(arg),
+                    _ => copy_large(arg),
+                });
+            }
+        }
+        whole
+    }
+
     /// Makes one request of the ranges added since the last one.
     #[inline]
     pub(crate) fn finish(&mut self) {
@@ -324,6 +365,21 @@ mod tests {
         assert_eq!(args.from(2).arg(0), b"ccc");
         assert!(args.from(3).is_empty());
         assert!(args.from(9).is_empty());
+    }
+
+    #[test]
+    fn arguments_that_may_be_kept_do_not_pin_the_read_buffer() {
+        let lens = [3, SHARED_MIN_BYTES, SHARED_MIN_BYTES - 1, LARGE_BYTES];
+        let words = lens.map(|len| vec![(len % 251) as u8; len]);
+        let (mut requests, mut buf) = (Requests::default(), Vec::new());
+        requests.push(&mut buf, words.iter().map(Vec::as_slice));
+        let whole = requests.share_long(&mut buf).unwrap();
+        assert_eq!(buf.len(), lens[0] + lens[2]);
+        let args = requests.args(0, &buf);
+        assert!(args.iter().eq(words.iter().map(Vec::as_slice)));
+        let kept = [1, 3].map(|at| args.own_buffer(at).cloned());
+        requests.clear();
+        assert!(whole.is_unique() && kept[1].is_some());
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! the first unexpected byte it undoes its changes and reports nothing, and the parser takes the
 //! request from its start. Whatever it accepts, the parser would accept too, with the same result.
 
-use crate::{ArgRange, Limits, Requests};
+use crate::{ArgRange, LARGE_BYTES, Limits, Requests};
 
 /// Returns the arguments of the first request in `buf`, as far as they have arrived. Only a guess
 /// for prefetching, as the request may be malformed.
@@ -16,6 +16,18 @@ pub fn peek_arguments(buf: &[u8]) -> impl Iterator<Item = &[u8]> {
         at = start + bytes as usize + 2;
         buf.get(start..at - 2)
     })
+}
+
+/// Whether `buf` has the length of a large argument of its first request. Only a guess, too.
+#[must_use]
+pub fn announces_large_argument(buf: &[u8]) -> bool {
+    let (count, mut at) = length(buf, 0).unwrap_or_default();
+    let mut lengths = (0..count).map_while(|_| {
+        let (bytes, start) = length(buf, at)?;
+        at = start + bytes as usize + 2;
+        Some(bytes as usize)
+    });
+    lengths.any(|bytes| bytes >= LARGE_BYTES)
 }
 
 /// Appends the multibulk request at `start` to `out` and returns where it ends, if it is

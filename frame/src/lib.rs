@@ -45,9 +45,9 @@ pub use error_code::refusals::{ChangeRefusal, newer_incarnation};
 pub use error_code::{
     ErrorCode, ErrorEffect, ErrorRetry, KnownError, error_reason, passes_on_error,
 };
-pub use fast::peek_arguments;
+pub use fast::{announces_large_argument, peek_arguments};
 pub use limits::Limits;
 pub use parser::Parser;
 pub use reply_ref::ReplyRef;
 pub use request_buf::{RequestBuf, put_request};
-pub use splices::{LARGE_BYTES, LARGE_PADDING_BYTES, Splices, copy_large};
+pub use splices::{LARGE_BYTES, LARGE_PADDING_BYTES, SHARED_MIN_BYTES, Splices, copy_large};

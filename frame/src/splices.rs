@@ -8,6 +8,10 @@ use bytes::{Buf as _, Bytes};
 /// is cheaper than the system call that sharing takes.
 pub const LARGE_BYTES: usize = 32 << 10;
 
+/// From this size on, an argument may be shared. Below [`LARGE_BYTES`], it is a part of a read
+/// buffer, so whoever keeps it has to copy it.
+pub const SHARED_MIN_BYTES: usize = 4 << 10;
+
 /// Unused bytes before a large value in its buffer.
 ///
 /// The kernel copies with `rep movsb`, which takes four times as long on AMD's Zen 3 if, within

@@ -1,6 +1,6 @@
 //! Values that are shared on their way, and not copied.
 
-use bailiwick_frame::LARGE_BYTES;
+use bailiwick_frame::{LARGE_BYTES, SHARED_MIN_BYTES};
 use bailiwick_harness::client::{Client, Value, request};
 use bailiwick_harness::server::Launch;
 
@@ -63,6 +63,31 @@ fn replies_are_those_of_redis_and_the_log_has_the_same_data() {
         assert_eq!(ours.run("DEBUG DIGEST").unwrap(), digest, "{len} bytes");
         assert_eq!(ours.run("DEBUG RELOAD").unwrap(), Value::ok());
     }
+}
+
+#[test]
+fn values_of_mixed_sizes_in_one_read_are_stored_and_logged() {
+    let launch = Launch::unsynced().unwrap();
+    let mut node = launch.start().unwrap();
+    let mut client = node.connect().unwrap();
+    let values = [LARGE_BYTES, 9, SHARED_MIN_BYTES, 200, 9000].map(|len| value(len, len));
+    let push = |value: &Vec<u8>| request([&b"RPUSH"[..], b"k", value]);
+    // The first batch makes the node expect another large value.
+    for batch in [&values[..1], &values[1..]] {
+        let requests: Vec<u8> = batch.iter().flat_map(push).collect();
+        client.send(&requests).unwrap();
+        for _ in batch {
+            client.read().unwrap();
+        }
+    }
+    for (at, value) in values.iter().enumerate() {
+        let found = client.call([&b"LPOS"[..], b"k", value]).unwrap();
+        assert_eq!(found, Value::Integer(at as i64));
+    }
+    let stored = client.run("LRANGE k 0 -1").unwrap();
+    node.kill().unwrap();
+    node = launch.start().unwrap();
+    assert!(node.connect().unwrap().run("LRANGE k 0 -1").unwrap() == stored);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! [`Chunk`]: whole tokens of a long text, with a summary that follows from them alone.
+//! [`Chunk`]: whole tokens or a [`fragment`], with a summary that follows from that text alone.
 //!
 //! The summary is about the *crossing* containers: the arrays and objects that do not both begin and
 //! end in the chunk. All others are small enough to be scanned.
@@ -8,13 +8,13 @@ use std::ops::Range;
 use bailiwick_tree::{Item, Shared};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::token;
+use crate::{fragment, token};
 
 /// A chunk that becomes shorter is joined to a neighbour.
 pub(crate) const CHUNK_MIN_BYTES: usize = 1024;
 /// A little below a size of the allocator's blocks, so that edits rarely need the next one.
 const CHUNK_BYTES: usize = 2000;
-/// Only a chunk that is one token is longer.
+/// Only a chunk that is one token or a fragment is longer.
 pub(crate) const CHUNK_MAX_BYTES: usize = 4096;
 
 const NAMES_PER_WORD: usize = 4;
@@ -46,6 +46,8 @@ pub(crate) struct Link {
     opens: u16,
     /// The commas of the innermost container that surrounds the whole chunk.
     commas: u16,
+    /// The bytes of its string that a fragment stands for; 0 for any other chunk.
+    decoded_bytes: u16,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,6 +66,7 @@ pub(crate) struct Outline<'a> {
     pub(crate) closes: usize,
     pub(crate) opens: usize,
     pub(crate) commas: usize,
+    pub(crate) decoded_bytes: usize,
     pub(crate) names: &'a [Word],
     /// On disk: a filter of all names in its page.
     pub(crate) page_names: Option<&'a [Word]>,
@@ -115,11 +118,15 @@ impl NameHash {
 impl Link {
     /// Copies and summarises a text for which [`is_valid`] holds.
     pub(crate) fn new(text: &[u8]) -> Self {
+        let (tokens, decoded_bytes) = match fragment::is_fragment(text) {
+            true => (&[][..], fragment::decoded_len(text) as u16),
+            false => (text, 0),
+        };
         let (mut closes, mut commas) = (0, 0);
         let mut names = Vec::with_capacity(64);
         // With the number of names before each.
         let mut open: Vec<(Opening, usize)> = Vec::new();
-        for (offset, token) in token::all(text) {
+        for (offset, token) in token::all(tokens) {
             match token[0] {
                 b'[' | b'{' => {
                     let offset = offset as u16;
@@ -151,6 +158,7 @@ impl Link {
             closes,
             opens: open.len() as u16,
             commas,
+            decoded_bytes,
         }
     }
 
@@ -161,6 +169,7 @@ impl Link {
             closes: self.closes.into(),
             opens: self.opens.into(),
             commas: self.commas.into(),
+            decoded_bytes: self.decoded_bytes.into(),
             names: &self.chunk.names,
             page_names: None,
         }
@@ -226,11 +235,14 @@ impl Chunk {
 
 /// Whether a chunk can have a text of this length.
 pub(crate) fn is_valid(text: &[u8]) -> bool {
-    !text.is_empty() && (text.len() <= CHUNK_MAX_BYTES || token::first_len(text) == text.len())
+    !text.is_empty()
+        && (text.len() <= CHUNK_MAX_BYTES
+            || fragment::is_fragment(text)
+            || token::first_len(text) == text.len())
 }
 
-/// Divides whole tokens into chunks.
-pub(crate) fn cut(mut text: &[u8]) -> Vec<Link> {
+/// Divides whole tokens into chunks. The last token may be a first fragment, which stays as it is.
+pub(crate) fn cut(mut text: &[u8], divides_strings: bool) -> Vec<Link> {
     let mut links = Vec::with_capacity(text.len() / CHUNK_BYTES + 1);
     while !text.is_empty() {
         let is_beyond = |(start, token): &(usize, &[u8])| match *start {
@@ -241,7 +253,10 @@ pub(crate) fn cut(mut text: &[u8]) -> Vec<Link> {
         let has_enough_for_two = text.len() > CHUNK_BYTES + CHUNK_MIN_BYTES;
         let next = has_enough_for_two.then(|| token::all(text).find(is_beyond));
         let (first, rest) = text.split_at(next.flatten().map_or(text.len(), |it| it.0));
-        links.push(Link::new(first));
+        match divides_strings && first.ends_with(b"\"") {
+            true => links.extend(fragment::divide(first).map(Link::new)),
+            false => links.push(Link::new(first)),
+        }
         text = rest;
     }
     links

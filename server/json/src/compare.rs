@@ -31,6 +31,9 @@ impl Node<'_> {
         if let Some((one, other)) = self.number().zip(other.number()) {
             return Ok(same(one, other));
         }
+        if self.divided().is_some() || other.divided().is_some() {
+            return Ok(self.span().len() == other.span().len() && self.string() == other.string());
+        }
         if !self.is_container() {
             let (one, other) = (self.token(), other.token());
             self.work().count(one.len().min(other.len()) / 8);

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use crate::chunk::CHUNK_MAX_BYTES;
+use crate::fragment::FRAGMENT_MIN_BYTES;
 use crate::parse::Text;
 use crate::rope::Rope;
 use crate::token;
@@ -10,7 +11,7 @@ use crate::work::Work;
 
 /// Below this length, summaries would add more than a fifth to the memory.
 const SMALL_MAX_BYTES: usize = 6 * 1024;
-const _: () = assert!(CHUNK_MAX_BYTES <= SMALL_MAX_BYTES);
+const _: () = assert!(CHUNK_MAX_BYTES <= SMALL_MAX_BYTES && SMALL_MAX_BYTES < FRAGMENT_MIN_BYTES);
 
 /// A clone of this many bytes counts like a scan of one, though it takes no time: the counted work
 /// decides what a logged command does.
@@ -35,10 +36,16 @@ impl Document {
     /// Maximum length of a text in one piece.
     pub const SMALL_MAX_BYTES: usize = SMALL_MAX_BYTES;
 
-    pub(crate) fn from_compact(text: Vec<u8>) -> Self {
+    /// Makes a document to be stored. See [`Work::divides_strings`]; `from` leaves them whole.
+    #[must_use]
+    pub fn new(text: Text, divides_strings: bool) -> Self {
+        Self::from_compact(text.bytes, divides_strings)
+    }
+
+    pub(crate) fn from_compact(text: Vec<u8>, divides_strings: bool) -> Self {
         match text.len() {
             ..=SMALL_MAX_BYTES => Self::Small(text),
-            _ => Self::Large(Box::new(Rope::new(&text))),
+            _ => Self::Large(Box::new(Rope::new(&text, divides_strings))),
         }
     }
 
@@ -62,7 +69,7 @@ impl Document {
         }
     }
 
-    /// Replaces whole tokens within the value that is at `scope`.
+    /// Replaces whole tokens within the value that is at `scope`, or the last quote of a divided string.
     pub(crate) fn splice(
         &mut self,
         scope: Range<usize>,
@@ -77,7 +84,7 @@ impl Document {
         let len = self.view().text_len();
         if (len <= SMALL_MAX_BYTES) != matches!(self, Self::Small(_)) {
             work.count(2 * len);
-            *self = Self::from_compact(self.view().copy(0..len));
+            *self = Self::from_compact(self.view().copy(0..len), work.divides_strings);
         }
     }
 }
@@ -90,7 +97,7 @@ impl Default for Document {
 
 impl From<Text> for Document {
     fn from(text: Text) -> Self {
-        Self::from_compact(text.bytes)
+        Self::new(text, false)
     }
 }
 
@@ -114,7 +121,14 @@ impl<'a> DocumentRef<'a> {
         }
     }
 
-    /// The compact text, in pieces of whole tokens.
+    /// Whether a string has several chunks, which builds below level 8 misread. Reads no page.
+    #[must_use]
+    pub fn has_divided_strings(self) -> bool {
+        matches!(self, Self::Large(rope)
+            if rope.pass_outlines(0, |it| it.decoded_bytes == 0) < rope.chunk_count())
+    }
+
+    /// The compact text, chunk by chunk.
     pub fn text(self) -> impl Iterator<Item = &'a [u8]> {
         self.slices(0..self.text_len())
     }

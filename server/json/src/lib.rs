@@ -22,6 +22,7 @@ mod compare;
 mod document;
 mod edit;
 mod error;
+mod fragment;
 mod limits;
 mod node;
 mod number;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! content = (length | text)*
-//! summary = filter of the page | (length | closes | opens | commas | filter of the chunk)*
+//! summary = filter of the page | (length | closes | opens | commas | decoded | filter of the chunk)*
 //! filter  = count | word*
 //! ```
 //!
@@ -62,6 +62,7 @@ pub(crate) fn outlines(mut summary: &[u8]) -> impl Iterator<Item = Outline<'_>> 
             closes: take_number(&mut summary)?,
             opens: take_number(&mut summary)?,
             commas: take_number(&mut summary)?,
+            decoded_bytes: take_number(&mut summary)?,
             names: take_filter(&mut summary)?,
             page_names,
         })
@@ -98,7 +99,13 @@ fn summarize(links: Items<'_, Link>) -> Vec<u8> {
     let mut summary = Vec::new();
     put_filter(&filter, &mut summary);
     for chunk in links.map(|link| link.lend().outline()) {
-        for number in [chunk.text_bytes, chunk.closes, chunk.opens, chunk.commas] {
+        for number in [
+            chunk.text_bytes,
+            chunk.closes,
+            chunk.opens,
+            chunk.commas,
+            chunk.decoded_bytes,
+        ] {
             put_number(number, &mut summary);
         }
         put_filter(chunk.names, &mut summary);

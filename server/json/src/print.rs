@@ -1,6 +1,7 @@
 //! [`Printer`]: writes values as text, with or without white space.
 
 use crate::error::Result;
+use crate::fragment::is_fragment;
 use crate::node::{Node, Place};
 use crate::token;
 use crate::work::Work;
@@ -50,7 +51,10 @@ impl<'a> Printer<'a> {
         if indent.is_empty() && newline.is_empty() && space.is_empty() {
             return node.each_piece(|piece| self.put(piece));
         }
-        node.each_piece(|piece| token::all(piece).try_for_each(|(_, token)| self.token(token)))
+        node.each_piece(|piece| match is_fragment(piece) {
+            true => self.fragment(piece),
+            false => token::all(piece).try_for_each(|(_, token)| self.token(token)),
+        })
     }
 
     /// Writes an array of the values at these places.
@@ -98,6 +102,13 @@ impl<'a> Printer<'a> {
             Some(b':') => self.put(self.style.space),
             _ => Ok(()),
         }
+    }
+
+    fn fragment(&mut self, text: &[u8]) -> Result<()> {
+        if std::mem::take(&mut self.has_just_opened) {
+            self.begin_line()?;
+        }
+        self.put(text)
     }
 
     fn begin_line(&mut self) -> Result<()> {

@@ -5,13 +5,11 @@ use std::ops::Range;
 use bailiwick_tree::{CountedTree, Gap, Item, ItemRef, Items, Pageable, PagedTree, Shared};
 
 use crate::chunk::{self, CHUNK_MAX_BYTES, CHUNK_MIN_BYTES, Link, Outline};
-use crate::page;
 use crate::work::Work;
+use crate::{fragment, page};
 
 /// The memory that is counted for a rope itself. Logged commands see it, so it is no `size_of`.
 const ROPE_BYTES: usize = 56;
-/// A loop releases the pages that it has read once they have this size.
-const LENT_MAX_BYTES: usize = 256 << 10;
 
 /// The text of a large document. Where it is cut depends on its history, and is part of the
 /// replicated state.
@@ -21,9 +19,9 @@ pub struct Rope {
 }
 
 impl Rope {
-    pub(crate) fn new(text: &[u8]) -> Self {
+    pub(crate) fn new(text: &[u8], divides_strings: bool) -> Self {
         Self {
-            links: chunk::cut(text).into_iter().collect(),
+            links: chunk::cut(text, divides_strings).into_iter().collect(),
         }
     }
 
@@ -105,7 +103,7 @@ impl Rope {
 
     #[inline]
     pub(crate) fn has_lent_much(&self) -> bool {
-        self.links.lent_bytes() > LENT_MAX_BYTES
+        self.links.has_lent_enough()
     }
 
     /// Returns the number of the first chunk from `number` on that does not pass. Reads no page.
@@ -152,7 +150,7 @@ impl Rope {
         (link, start..start + len)
     }
 
-    /// Replaces whole tokens within the value that is at `scope`.
+    /// Replaces whole tokens within the value that is at `scope`, or the last quote of a divided string.
     pub(crate) fn splice(
         &mut self,
         scope: Range<usize>,
@@ -180,6 +178,7 @@ impl Rope {
         let (front, front_span) = self.link_at(range.start);
         let (back, back_span) = self.link_at(range.end.saturating_sub(1).max(range.start));
         let (first, last) = (front.spot().index, back.spot().index);
+        let extends_fragment = front.outline().decoded_bytes > 0 && range.start > front_span.start;
         let head = &front.lend().chunk.text[..range.start - front_span.start];
         let tail = &back.lend().chunk.text[range.end - back_span.start..];
         let is_short = head.len() + text.len() + tail.len() < CHUNK_MIN_BYTES;
@@ -206,10 +205,19 @@ impl Rope {
         ]
         .concat();
         work.count(2 * text.len());
-        self.replace_links(numbers, chunk::cut(&text));
+        let links = match extends_fragment {
+            true => fragment::divide(&text).map(Link::new).collect(),
+            false => chunk::cut(&text, work.divides_strings),
+        };
+        self.replace_links(numbers, links);
     }
 
-    fn replace_links(&mut self, numbers: Range<usize>, links: Vec<Link>) {
+    fn replace_links(&mut self, mut numbers: Range<usize>, links: Vec<Link>) {
+        if self.links.is_paged() && numbers.len() > 2 {
+            // Overwriting them would read their pages.
+            self.links.remove_range(numbers.start + 1..numbers.end - 1);
+            numbers.end = numbers.start + 2;
+        }
         let end = numbers.start + links.len();
         for (number, link) in (numbers.start..).zip(links) {
             match number < numbers.end {

@@ -319,6 +319,25 @@ fn a_path_reads_few_pages_and_its_probe_finds_them() {
 }
 
 #[test]
+fn changing_a_divided_string_reads_only_the_ends_that_its_probe_finds() {
+    let body = "x".repeat(1 << 20);
+    let mut cold = Document::new(text(&format!(r#"["{body}a","{body}b"]"#)), true);
+    assert_eq!(get(&cold, "$[?$[0]==$[1]]").unwrap(), "[]");
+    let (store, at) = (MemoryStore::new(usize::MAX), path("$[1]"));
+    spill(&mut cold, &store);
+    let mut needs = PageNeeds::reading(usize::MAX);
+    at.need(cold.view(), Reach::Ends, &mut needs);
+    assert!(store.reads.swap(0, Relaxed) <= 4);
+    let value = text(&format!(r#""{body}""#));
+    let lens = edit(&mut cold.clone(), |it| {
+        it.each(&at, Kind::String, |it, at| it.append(at, &value))
+    });
+    assert_eq!(lens.unwrap()[..], [Some(2 * body.len() + 1)]);
+    edit(&mut cold, |it| it.set(&at, &value, Condition::Always)).unwrap();
+    assert_eq!(store.reads.load(Relaxed), 0);
+}
+
+#[test]
 fn walks_hold_a_small_part_of_a_document_on_disk() {
     let record = |n| format!(r#""{n}":{{"id":{n},"body":"{n:0900}"}}"#);
     let records = Vec::from_iter((0..5000).map(record)).join(",");

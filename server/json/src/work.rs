@@ -25,6 +25,8 @@ pub struct Work {
     /// Whether a search for a member scans each chunk that has the bytes of its name, also without
     /// quotes and colon. That is the rule of level 7; the summary of a page cannot tell its cost.
     pub matches_bare_names: bool,
+    /// Whether a long string that is written gets several chunks. At level 7, it has one.
+    pub divides_strings: bool,
     /// Those of a probe, which reads only the pages that they hold.
     needs: Option<Box<RefCell<PageNeeds>>>,
 }
@@ -38,6 +40,7 @@ impl Work {
             spent: Cell::new(0),
             budget: Cell::new(BASE),
             matches_bare_names: false,
+            divides_strings: true,
             needs: None,
         };
         work.grant(bytes);

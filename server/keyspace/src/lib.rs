@@ -77,7 +77,7 @@ pub use awaited::Awaited;
 pub use bailiwick_sketch::Sketch;
 pub use bailiwick_tree::{
     DamagedPage, LoadedPage, MemoryStore, Page, PageBytes, PageLocator, PageName, PageNeeds,
-    PageRecord, PageStore, PageUsage, PagedTree, Run, TreeSpill, Unreadable,
+    PageRecord, PageStore, PageUsage, PagedTree, Run, TreeSpill, Unreadable, catch_damage,
 };
 pub use cache::LOOK_AHEAD;
 pub use canonical_int::parse_canonical_int;
@@ -94,7 +94,7 @@ pub use entry::{Entry, Stamp};
 pub use field_expiry::FIELD_EXPIRY_MAX_MS;
 pub use garbage::Garbage;
 pub use hash::{Hash, HashField, HashLoader, HashRef};
-pub use hash_tree::HashTree;
+pub use hash_tree::{FieldHead, HashTree};
 pub use json::JsonLoader;
 pub use key_hash::KeyHash;
 pub use layout::{Layout, Threshold, Thresholds};
@@ -103,7 +103,7 @@ pub use list::{List, ListLoader};
 pub use listing::{FrozenKeyspace, FrozenPartition};
 pub use packed::Parts;
 pub use paging::{Loader, Paged};
-pub use partition::{Changes, Visibility};
+pub use partition::{Changes, KeyRename, Visibility};
 pub use patch::PatchWriter;
 pub use patching::{Patch, PatchSender};
 pub use prefix_map::PrefixMap;

@@ -11,6 +11,10 @@ use bailiwick_tree::{PageNeeds, PageStore, PageUsage, PagedTree};
 
 use crate::{Layout, Parts};
 
+/// See [`Item::BULKY_BYTES`](bailiwick_tree::Item::BULKY_BYTES). It exceeds every page of several
+/// items, and every limit for the packs of a list.
+pub(crate) const BULKY_BYTES: usize = 128 << 10;
+
 /// A type whose large values can have pages.
 pub trait Paged {
     /// Calls `visit` with each tree, in an order that follows from the frame. A compact value has
@@ -33,6 +37,11 @@ pub trait Paged {
     /// Adds the pages that [`Elements::visit_pieces`](crate::Elements::visit_pieces) reads for those
     /// of these pieces that exist.
     fn need_pieces(&self, pieces: Range<usize>, needs: &mut PageNeeds);
+
+    /// Notes that its trees are about to be told this key. Returns false if they know it already.
+    fn note_key(&self, _key: &[u8]) -> bool {
+        true
+    }
 
     /// Adds all pages.
     fn need_all(&self, needs: &mut PageNeeds) {

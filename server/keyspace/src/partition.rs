@@ -14,6 +14,8 @@ use super::Table;
 /// Maximum number of changed keys recorded for the next round of an export, beyond which it has to
 /// start again.
 const MAX_TRACKED_KEYS: usize = 1 << 20;
+/// Maximum memory of the recorded renames. The values of further ones are sent again.
+const RENAMES_MAX_BYTES: usize = 256 << 10;
 
 /// The time of expiry of a partition in which nothing expires.
 pub(super) const NEVER: i64 = i64::MAX;
@@ -50,6 +52,15 @@ pub(super) struct Partition {
 pub(crate) struct Tracked {
     restart: bool,
     keys: BTreeSet<(usize, Box<[u8]>)>,
+    renames: Vec<KeyRename>,
+    rename_bytes: usize,
+}
+
+/// The old and the new database and key of a value.
+#[derive(Clone, Debug)]
+pub struct KeyRename {
+    pub from: (usize, Box<[u8]>),
+    pub to: (usize, Box<[u8]>),
 }
 
 /// Changes of a partition between two calls of [`Keyspace::take_changes`].
@@ -94,6 +105,14 @@ impl Partition {
         Some(self.tracked.lock().as_mut()?.take(max))
     }
 
+    pub(super) fn take_renames(&self) -> Option<Vec<KeyRename>> {
+        Some(self.tracked.lock().as_mut()?.take_renames())
+    }
+
+    pub(super) fn tracked(&mut self) -> Option<&mut Tracked> {
+        self.tracked.get_mut().as_deref_mut()
+    }
+
     /// Records that a key was written or removed, if changes are tracked.
     #[inline]
     pub(super) fn note(&mut self, database: usize, key: &[u8]) {
@@ -129,6 +148,23 @@ impl Tracked {
             return self.note_all();
         }
         self.keys.insert((database, key.into()));
+    }
+
+    pub(crate) fn note_rename(&mut self, rename: &KeyRename) {
+        if self.rename_bytes < RENAMES_MAX_BYTES {
+            self.rename_bytes += size_of::<KeyRename>() + rename.from.1.len() + rename.to.1.len();
+            self.renames.push(rename.clone());
+        }
+    }
+
+    pub(crate) fn take_renames(&mut self) -> Vec<KeyRename> {
+        self.rename_bytes = 0;
+        let renames = std::mem::take(&mut self.renames);
+        // The receiver will change both keys, even if they were sent after the rename.
+        for (database, key) in renames.iter().flat_map(|it| [&it.from, &it.to]) {
+            self.note(*database, key);
+        }
+        renames
     }
 
     pub(crate) fn note_all(&mut self) {

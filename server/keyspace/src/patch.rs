@@ -26,6 +26,8 @@ pub(crate) const END: u8 = 2;
 pub(crate) const OWN_ACTIONS: u8 = 3;
 /// For [`diff_pieces`]: adds a piece before the one at a position.
 pub(crate) const INSERT_PIECE: u8 = OWN_ACTIONS;
+/// For hashes, from level 8: sets or removes the expiry of a field, which keeps its value.
+pub(crate) const SET_EXPIRY: u8 = OWN_ACTIONS;
 
 /// A step counts as at least this many bytes, because small ones take as long to apply.
 const STEP_MIN_BYTES: usize = 48;
@@ -66,6 +68,8 @@ pub struct PatchWriter {
     budget: usize,
     /// Applies to all times that are written.
     pub shift: TimeShift,
+    /// True if the receiver accepts the expiry of a field without its value.
+    pub may_omit_values: bool,
     /// What a type that takes no loans has read of the pages of one version.
     pub(crate) unlent_bytes: usize,
 }
@@ -78,6 +82,7 @@ impl PatchWriter {
             steps: Vec::new(),
             budget: bytes,
             shift: TimeShift::ZERO,
+            may_omit_values: false,
             unlent_bytes: 0,
         }
     }

@@ -366,7 +366,7 @@ impl<'a> NewValue<'a> {
     #[must_use]
     #[inline]
     pub fn from_arg(args: Args<'a>, index: usize) -> Self {
-        match args.shared(index) {
+        match args.own_buffer(index) {
             Some(bytes) => Self::Object(Object::SharedString(Box::new(bytes.clone()))),
             None => Self::from_bytes(args.arg(index)),
         }

@@ -25,7 +25,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bailiwick_directory::cluster_file::Port;
-use bailiwick_frame::{Encoder, Limits, Parser, Splices};
+use bailiwick_frame::{Encoder, Limits, Parser, SHARED_MIN_BYTES, Splices};
 use bailiwick_group::attention::Condition;
 use bailiwick_group::client_memory::Reservation;
 use bailiwick_group::group::clock::boot_ns;
@@ -437,8 +437,15 @@ impl Connection {
                 let consumed = self.translate_names(*parsed.as_ref().unwrap_or(&0))?;
                 parsed = parsed.map(|_| consumed);
             }
+            let read_buffer = match &mut parsed {
+                Ok(consumed) if *consumed >= SHARED_MIN_BYTES => self.share_read_buffer(consumed),
+                _ => None,
+            };
             self.sample(0, sample_ratio);
             self.execute().await?;
+            if let Some(read_buffer) = read_buffer {
+                self.recycle_read_buffer(read_buffer);
+            }
             if !self.redirected_writes.get_mut().is_empty() {
                 self.redirected_writes.take();
             }
@@ -468,7 +475,7 @@ impl Connection {
                     tracing::warn!(client = %self.guard.client.address, "query buffer limit exceeded");
                     return Err(End::Closed);
                 }
-                Ok(count > 0 && consumed > 0 && !self.proposal().request.buffer.is_empty())
+                Ok(count > 0 && !self.proposal().request.buffer.is_empty())
             }
             Err(error) => {
                 let protocol = self.session.protocol;

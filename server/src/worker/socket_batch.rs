@@ -22,7 +22,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Wake, Waker};
 use std::{io, mem};
 
-use bailiwick_frame::peek_arguments;
+use bailiwick_frame::{announces_large_argument, peek_arguments};
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_keyspace::LOOK_AHEAD;
 use bailiwick_state_machine::commands;
@@ -38,6 +38,9 @@ const MAX_READS: usize = 64;
 /// Up to this many received bytes are copied out of the read buffer, which is then used again while
 /// it is in the cache. Small requests lie close together, and take little memory while they wait.
 const COPIED_BYTES: usize = 512;
+/// Size of the first read from a client that sends large arguments. These take a second read in any
+/// case, into their own buffers, and what the first one brings has to be copied there.
+const HEAD_BYTES: usize = 512;
 
 /// A client's socket, with what is needed to use it without its connection.
 pub struct Socket {
@@ -49,6 +52,8 @@ pub struct Socket {
     on_readable: Waker,
     /// Wakes its connection.
     connection: Waker,
+    /// True if the last read of at least [`HEAD_BYTES`] began a large argument.
+    expects_large: bool,
     /// While it is lent: the replies that are not sent yet.
     pub replies: Vec<u8>,
     /// While it is lent: the bytes that have arrived.
@@ -114,6 +119,7 @@ impl SocketBatch {
             ticket,
             on_readable: Arc::new(OnReadable { queue, ticket }).into(),
             connection: Waker::noop().clone(),
+            expects_large: false,
             replies: Vec::new(),
             received: Vec::new(),
             database: 0,
@@ -199,13 +205,27 @@ impl Socket {
 
     /// Receives once. True if that gave an event.
     fn receive(&mut self, worker: &Worker) -> bool {
-        let mut buffer = worker.read_buffers.take();
-        buffer.reserve(READ_BYTES);
+        let reads_head = self.expects_large && !matches!(self.stream, Stream::Tls(_));
+        let (mut buffer, room) = match reads_head {
+            true => (Vec::new(), HEAD_BYTES),
+            false => (worker.read_buffers.take(), READ_BYTES),
+        };
+        buffer.reserve(room);
         let context = &mut Context::from_waker(&self.on_readable);
-        let Poll::Ready(received) = self.stream.poll_receive(context, &mut buffer) else {
+        let Poll::Ready(mut received) = self.stream.poll_receive(context, &mut buffer) else {
             worker.read_buffers.give(buffer);
             return false;
         };
+        if let Some(head) = buffer.get(..HEAD_BYTES) {
+            self.expects_large = announces_large_argument(head);
+            if reads_head && !self.expects_large {
+                // A pipeline that is cut here would take two log entries.
+                buffer.reserve(READ_BYTES);
+                if let Poll::Ready(Ok(_)) = self.stream.poll_receive(context, &mut buffer) {
+                    received = Ok(buffer.len());
+                }
+            }
+        }
         if buffer.len() <= COPIED_BYTES {
             self.received = buffer.clone();
             worker.read_buffers.give(buffer);

@@ -18,7 +18,7 @@ use bailiwick_replication::GroupId;
 use bailiwick_runtime::ticks;
 use bailiwick_settings::clock;
 use tokio::task::{JoinHandle, spawn_local, yield_now};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::Worker;
 
@@ -26,6 +26,8 @@ use super::Worker;
 const EXPIRE_EVERY: Duration = Duration::from_millis(100);
 /// Maximum number of keys removed by one log entry.
 const EXPIRE_LIMIT: u64 = 2000;
+/// Pause of expiry in a group, if it needs a page that can be neither read nor repaired.
+const DAMAGE_PAUSE: Duration = Duration::from_secs(1);
 /// A key that expires within this time keeps the node from being idle, so that its event is punctual.
 const EXPIRY_HORIZON_MS: i64 = 2 * ticks::IDLE_FACTOR as i64 * EXPIRE_EVERY.as_millis() as i64;
 
@@ -89,11 +91,20 @@ async fn tend(worker: Rc<Worker>, group: Arc<Group>) {
     let (ticket, started) = (worker.ticket(), Instant::now());
     let mut proposal = ticket.proposal();
     while is_enabled(&worker) {
+        let Some(pages) = group.fetch_expiring(EXPIRE_LIMIT).await else {
+            break;
+        };
+        // Applying such an expiry would stop the node. Without it, the entry still evicts.
+        let is_damaged = pages.first_missing().is_some();
+        let limit = if is_damaged { 0 } else { EXPIRE_LIMIT };
         let bytes_before = group.memory_bytes();
         proposal.request.target = group.id().into();
-        proposal.request.items.push(Item::Expire(EXPIRE_LIMIT));
+        proposal.request.items.push(Item::Expire(limit));
         proposal = ticket.submit(proposal).await;
         proposal.request.items.clear();
+        if is_damaged {
+            sleep(DAMAGE_PAUSE).await;
+        }
         // Connections get their turn between two entries.
         yield_now().await;
         // Work that may be making no progress continues at the next tick.

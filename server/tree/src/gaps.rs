@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 use crate::item::Item;
 use crate::node::{Node, filled, items_before};
-use crate::tree::CountedTree;
+use crate::tree::{CountedTree, End};
 
 /// Has room for two bottom nodes, so that a single change needs no allocation on any level.
 type Row<P> = SmallVec<[P; 64]>;
@@ -36,13 +36,15 @@ impl<T: Item> CountedTree<T> {
     #[inline(never)]
     fn row(&self) -> Vec<Part<'_>> {
         let mut row = Vec::with_capacity(3);
-        row.extend(self.first().map(|item| Part::item(item.identity(), 0)));
+        let part_at = |end| {
+            let identity = self.map_end(end, T::identity, |cold| cold.page.identity())?;
+            Some(Part::item(identity, self.end_index(end)))
+        };
+        row.extend(part_at(End::Front));
         if let Some(root) = self.middle() {
             row.push(Part::node(&root.node, 1..self.len() - 1));
         }
-        if let Some(item) = self.last().filter(|_| self.len() > 1) {
-            row.push(Part::item(item.identity(), self.len() - 1));
-        }
+        row.extend(part_at(End::Back));
         row
     }
 }

@@ -17,6 +17,10 @@ pub trait Item: Clone + Send + Sync + 'static {
     /// Whether the length changes only at the back. Nodes are then full, and indexed by shifts.
     const IS_ARRAY: bool = false;
 
+    /// An item with one element and more content than this is *bulky*. It can be on disk even at an
+    /// end of the tree, and is moved and discarded unread. Not for arrays.
+    const BULKY_BYTES: Option<usize> = None;
+
     /// Returns the key. Keeping keys in order is up to the user of the tree.
     fn key(&self) -> &Self::Key;
 
@@ -104,6 +108,13 @@ impl Sums {
             content_bytes: item.content_bytes(),
             heap_bytes: item.heap_bytes(),
         }
+    }
+
+    /// Whether they are those of one [bulky](Item::BULKY_BYTES) item.
+    #[inline]
+    pub(crate) fn is_bulky<T: Item>(self) -> bool {
+        (self.items, self.count) == (1, 1)
+            && T::BULKY_BYTES.is_some_and(|it| self.content_bytes > it)
     }
 
     #[inline]

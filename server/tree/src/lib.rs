@@ -26,7 +26,7 @@ pub use gaps::Gap;
 pub use item::{Item, ItemRef, Shared, Spot};
 pub use page::{
     LoadedPage, MemoryStore, Page, PageBytes, PageLocator, PageNeeds, PageStore, Pageable,
-    Summarize, Unreadable,
+    Summarize, Unreadable, catch_damage,
 };
 pub use tree::{
     CountedTree, DamagedPage, Items, PageName, PageRecord, PageUsage, PagedTree, Run, Span,

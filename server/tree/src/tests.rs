@@ -27,6 +27,7 @@ impl<const A: bool> Clone for Piece<A> {
 impl<const A: bool> Item for Piece<A> {
     type Key = u64;
     const IS_ARRAY: bool = A;
+    const BULKY_BYTES: Option<usize> = if A { None } else { Some(1) };
 
     fn key(&self) -> &u64 {
         &self.0
@@ -138,7 +139,11 @@ impl<const A: bool> Pair<A> {
                 tree.remove_range(at..end);
                 model.drain(at..end);
             }
-            3..30 if at < len => {
+            3..10 if at < len => {
+                tree.replace(at, Piece(key));
+                model[at] = key;
+            }
+            10..30 if at < len => {
                 tree.edit(at, |piece| piece.0 = key);
                 assert_eq!(tree.unshared_mut(at), Some(&mut Piece(key)));
                 model[at] = key;

@@ -88,6 +88,29 @@ fn backups_and_saves_go_on_while_writes_wait_for_the_disk() {
 }
 
 #[test]
+fn a_repeated_restore_does_not_send_a_large_collection_again() {
+    let directory = server::directory().unwrap();
+    let target = path_in(&directory, "backup");
+    let node = backing_up(&target).start().unwrap();
+    let (client, port) = (&mut node.lines(), node.port().to_string());
+    await_status(client, "ok");
+    let fill = "EVAL \"for i = 1, 2500 do redis.call('SET', 'k' .. i, i) redis.call('RPUSH', 'list', ('x'):rep(2000)) end\" 0";
+    run_all(client, &[fill]);
+    let at = moment(client);
+    run_all(client, &["DEL list k1", "ACL SETUSER default -stagecommit"]);
+    await_moment(&[&target], &at);
+    let words = ["restore", &target, "--at", &at, "--to", &port];
+    let output = super::tool(&words).1;
+    assert!(output.contains("NOPERM"), "{output}");
+    run_all(client, &["ACL SETUSER default +@all", "CONFIG RESETSTAT"]);
+    expect_tool(&words, 0, "continuing after 2501 keys");
+    let received = client.info("stats", "total_net_input_bytes");
+    assert!(received.parse::<u64>().unwrap() < 1 << 20, "{received}");
+    assert_eq!(client.call("LLEN list"), ":2500");
+    assert_eq!(client.call("DBSIZE"), ":2501");
+}
+
+#[test]
 fn a_restore_keeps_the_stream_of_a_feed_and_tells_its_consumers() {
     let directory = server::directory().unwrap();
     let [target, data] = ["backup", "data"].map(|it| path_in(&directory, it));

@@ -1,41 +1,7 @@
-//! The cells that break the rule, and the commands to which it does not apply.
+//! The shapes and commands to which the rule does not apply.
 
-use crate::columns::Column::{self, Cold, Move, Reader};
-
-/// Shape, beginning of the command, and columns. Each of these cells must fail.
-pub const KNOWN_FAILURES: &[(&str, &str, &[Column])] = &[
-    // The value is sent again under its new name.
-    ("unedited string", "RENAME ", &[Move, Reader]),
-    ("unedited string", "RENAMENX ", &[Move, Reader]),
-    ("unedited string", "MOVE ", &[Move, Reader]),
-    // A patch has the expiry of a field only together with its value.
-    ("hash field", "HEXPIRE k 100 FIELDS 1 huge", &[Move, Reader]),
-    ("hash field", "HPERSIST ", &[Move, Reader]),
-    // The huge element is written when it leaves an end of its tree, and read when it returns there.
-    ("list element", "LPUSH ", &[Cold]),
-    ("list element", "RPOP ", &[Cold]),
-    ("hash field", "HSET ", &[Cold]),
-    ("hash field", "HDEL k {n}", &[Cold]),
-    // A chunk cannot end within a token.
-    ("string in a document", "JSON.STRAPPEND ", &Column::ALL),
-];
-
-/// The shapes that break the rule when they are cold, and are not run so. What grows in them gets no
-/// pages: up to 64 MiB they are read and written whole, and beyond that they stay in memory.
-pub const UNPAGED_SHAPES: &[&str] = &[
-    // The rule exempts cold strings.
-    "string",
-    "unedited string",
-    // The huge element is an end of its tree.
-    "set member",
-    "scored member",
-    "stream entry",
-    // Of a stream, only the entries have pages.
-    "groups",
-    "consumers",
-    "name of a consumer",
-    "producers",
-];
+/// These are not run cold: a string is read and written whole.
+pub const STRING_SHAPES: &[&str] = &["string", "unedited string"];
 
 /// Reasons, each with the commands that have keys and are in no shape.
 pub const UNMEASURED: &[(&str, &str)] = &[

@@ -21,7 +21,7 @@ use std::{env, iter, panic};
 use bailiwick_state_machine::commands::{self, Command, Keys};
 
 use columns::{Column, Cost, Trial};
-use exceptions::{KNOWN_FAILURES, UNMEASURED, UNPAGED_SHAPES};
+use exceptions::{STRING_SHAPES, UNMEASURED};
 use machine::Machine;
 use shapes::{ROUNDS, Request, Section, Shape, Size};
 
@@ -38,7 +38,7 @@ fn a_large_value_costs_at_most_three_times_as_much_as_a_small_one() {
     assert!(!shapes.is_empty(), "there is no such shape");
     let mut report = Vec::new();
     for shape in &shapes {
-        match panic::catch_unwind(|| unexpected_cells(shape)) {
+        match panic::catch_unwind(|| costly_cells(shape)) {
             Ok(lines) => report.extend(lines),
             Err(_) => report.push(format!("{}: panicked, see above", shape.name)),
         }
@@ -75,30 +75,20 @@ fn every_command_with_keys_is_measured_or_has_a_reason() {
     );
 }
 
-#[test]
-fn each_known_failure_names_one_command() {
-    let shapes = shapes::all();
-    for &(name, start, _) in KNOWN_FAILURES {
-        let shape = shapes.iter().find(|it| it.name == name).expect(name);
-        let lines = measured_lines(shape).filter(|line| line.starts_with(start));
-        assert_eq!(lines.count(), 1, "{name}: {start}");
-    }
-}
-
 fn measured_lines(shape: &Shape) -> impl Iterator<Item = &'static str> {
     let steps = shape.sections.iter().flat_map(|it| &it.steps);
     steps.filter(|it| it.is_measured).map(|it| it.line)
 }
 
 /// Returns a line for each command that has such cells.
-fn unexpected_cells(shape: &Shape) -> Vec<String> {
+fn costly_cells(shape: &Shape) -> Vec<String> {
     let name = shape.name;
     let build = || [SMALL_BYTES, LARGE_BYTES].map(|bytes| Machine::with_value(shape, bytes));
     let (mut machines, mut turn) = (build(), 0);
     let mut rows = Vec::from_iter(measured_lines(shape).map(|line| (line, Vec::<String>::new())));
     for column in Column::ALL {
         if column == Column::Cold {
-            if UNPAGED_SHAPES.contains(&name) {
+            if STRING_SHAPES.contains(&name) {
                 continue;
             }
             (machines, turn) = (build(), 0);
@@ -110,11 +100,8 @@ fn unexpected_cells(shape: &Shape) -> Vec<String> {
         }
         turn += ROUNDS;
         trials.into_iter().for_each(Trial::end);
-        for ((line, cells), costs) in rows.iter_mut().zip(costs) {
-            let is_known = KNOWN_FAILURES
-                .iter()
-                .any(|it| it.0 == name && line.starts_with(it.1) && it.2.contains(&column));
-            cells.extend(complaint(costs, column, is_known).map(|it| format!("{column:?} {it}")));
+        for ((_, cells), costs) in rows.iter_mut().zip(costs) {
+            cells.extend(complaint(costs, column).map(|it| format!("{column:?} {it}")));
         }
     }
     let rows = rows.iter().filter(|(_, cells)| !cells.is_empty());
@@ -147,17 +134,11 @@ fn mean_costs(section: &Section, trials: &mut [Trial<'_>; 2], first_turn: usize)
     measured.map(|(_, sums)| sums.map(mean)).collect()
 }
 
-fn complaint([small, large]: [Cost; 2], column: Column, is_known: bool) -> Option<String> {
+fn complaint([small, large]: [Cost; 2], column: Column) -> Option<String> {
     let fails = |small: usize, large: usize| large > MAX_RATIO * small.max(column.floor_bytes());
     let allocated = format!("allocates {}/{}", small.allocated, large.allocated);
-    match (
-        is_known,
-        fails(small.allocated, large.allocated),
-        fails(small.sent, large.sent),
-    ) {
-        (true, false, false) => Some(format!("is in KNOWN_FAILURES, but {allocated}")),
-        (false, _, true) => Some(format!("{allocated}, sends {}/{}", small.sent, large.sent)),
-        (false, true, false) => Some(allocated),
-        _ => None,
+    if fails(small.sent, large.sent) {
+        return Some(format!("{allocated}, sends {}/{}", small.sent, large.sent));
     }
+    fails(small.allocated, large.allocated).then_some(allocated)
 }

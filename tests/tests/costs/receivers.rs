@@ -40,6 +40,7 @@ impl Destination {
             keyspace: Keyspace::new(DATABASES, SEED),
             digest: 0,
         };
+        it.exported.set_receiver_level(Level::CURRENT);
         let mut position = Some(ExportPosition::default());
         while let Some(from) = position {
             let (chunk, next) = state.export_chunk(b"", from, CHUNK_BYTES, &mut it.exported);
@@ -50,11 +51,14 @@ impl Destination {
     }
 
     pub fn catch_up(&mut self, state: &State) -> usize {
+        let (mut chunk, renames) = (Vec::new(), state.keyspace.take_renames(b""));
+        self.exported.put_renames(renames, &mut chunk);
+        let sent = self.import_with_patches(state, chunk);
         let changes = state.keyspace.take_changes(b"", 16).unwrap();
         assert!(!changes.restart && changes.left == 0);
         self.exported.begin_round();
         let (chunk, _) = state.export_keys(b"", &changes.keys, usize::MAX, &mut self.exported);
-        let sent = self.import_with_patches(state, chunk);
+        let sent = sent + self.import_with_patches(state, chunk);
         assert_eq!(self.digest, self.exported.digest());
         assert_eq!(self.keyspace.len(), state.keyspace.len());
         self.exported.work_unlocked();
@@ -90,7 +94,8 @@ impl Reader {
     pub fn new(state: &State) -> Self {
         let mut authority = Authority::new(GroupId(0));
         authority.set_policies(policies("READERS us"));
-        let (export, head) = CopyExport::begin(state, Arc::new(authority.coverage("us")));
+        let (mut export, head) = CopyExport::begin(state, Arc::new(authority.coverage("us")));
+        export.set_receiver_level(Level::CURRENT);
         let copy = ReaderCopy::new(head);
         let mut reader = Self { export, copy };
         reader.catch_up(state);

@@ -147,6 +147,62 @@ fn each_type_outgrows_the_memory_survives_kills_and_is_deleted_unread() {
 }
 
 #[test]
+fn a_list_above_the_memory_is_copied_once_per_entry_and_within_quotas() {
+    let node = small().args(["--storage", "tiered"]).start().unwrap();
+    let client = &mut node.lines();
+    let rules = [
+        "PREFIX SET hot: STORE memory",
+        "PREFIX SET a:copy STORE disk",
+        "PREFIX SET q: STORE disk MAXDISK 20mb",
+    ];
+    accepts(client, &rules);
+    // An entry may exceed `maxmemory` by 32 MiB in any case.
+    fill(client, &[List], 20_000);
+    for line in [
+        "COPY a:list hot:list",
+        "COPY a:list q:list",
+        "EVAL \"for i = 1, 2 do redis.call('COPY', 'a:list', 'a:' .. i) end\" 0",
+    ] {
+        let reply = client.call(line);
+        assert!(reply.starts_with("-OOM"), "{line}: {reply}");
+    }
+    assert_eq!(client.call("COPY a:list a:copy"), ":1");
+    assert!(figure(client, "tier_reads") < 100);
+    accepts(client, &["LSET a:list 9000 x", "RENAME a:copy a:list"]);
+    each(client, 8990..9010, |at| List.read(at, at));
+}
+
+#[test]
+fn a_pop_whose_reply_cannot_fit_removes_nothing() {
+    let launch = Launch::unsynced().unwrap().args(["--spill-above", "1"]);
+    let node = launch.start().unwrap();
+    let client = &mut node.lines();
+    accepts(client, &["PREFIX SET a: STORE disk"]);
+    let held = fill(client, &ALL, ELEMENTS);
+    // The sorted set takes twice the space of the others.
+    wait_until("pages of each", || {
+        figure(client, "tier_value_bytes") > 11 * 1024 * u64::from(ELEMENTS)
+    })
+    .unwrap();
+    await_pages(client);
+    accepts(client, &["CONFIG SET maxmemory-clients 1mb"]);
+    for line in [
+        "LPOP a:list 9999",
+        "BLMPOP 0 2 a:none a:list RIGHT COUNT 900",
+        "SPOP a:set 900",
+        "ZPOPMAX a:zset 900",
+        "ZMPOP 1 a:zset MIN COUNT 900",
+    ] {
+        client.send(&format!("PING\n{line}"));
+        assert_eq!(client.read(), "+PONG");
+        assert!(client.read().starts_with("-OOM The reply"), "{line}");
+    }
+    accepts(client, &["CLIENT NO-EVICT ON"]);
+    check(client, &held);
+    assert!(client.call("LPOP a:list 900").starts_with("*900|"));
+}
+
+#[test]
 fn a_member_that_is_far_behind_makes_its_own_pages_of_a_checkpoint() {
     let mut cluster = start("--maxmemory", MAXMEMORY);
     cluster.terminate(3).unwrap();
@@ -229,11 +285,11 @@ fn a_damaged_page_fails_only_its_requests_unless_another_member_has_it() {
     let node = launch.start().unwrap();
     let client = &mut node.lines();
     let reads = damage_pages(client, launch.data_path()).map(|(it, at)| it.read(at, at).0);
-    for line in reads
-        .iter()
-        .map(String::as_str)
-        .chain(["LSET a:list 200 x"])
-    {
+    for line in reads.iter().map(String::as_str).chain([
+        "LSET a:list 200 x",
+        "SORT_RO a:list BY nosort LIMIT 200 1",
+        "EVAL 'return redis.call(ARGV[1], KEYS[1], 300)' 1 a:list LPOP",
+    ]) {
         let reply = client.call(line);
         assert!(reply.starts_with("-IOERR"), "{line}: {reply:.100}");
     }

@@ -7,8 +7,8 @@ use bailiwick_keyspace::{AccessClock, Entry, Expiry, Keyspace, Layout, Patch, St
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    ACCESS, DISCARD, GONE, PATCH, Record, Stop, put_key_item, put_record, record_hash, take,
-    take_bytes, take_record, take_varint,
+    ACCESS, DISCARD, GONE, PATCH, RENAME, Record, Stop, put_key_item, put_record, record_hash,
+    take, take_bytes, take_record, take_varint,
 };
 
 /// Effect of a chunk at the destination.
@@ -43,9 +43,12 @@ pub fn import_chunk(
     while !rest.is_empty() {
         let malformed = DecodeError::Malformed(chunk.len() - rest.len());
         let change = take_change(&mut rest, &rules.layout, rules.patches).map_err(|_| malformed)?;
-        let (database, key) = change.place();
-        if database >= keyspace.databases_with_shadows()
-            || !bailiwick_keyspace::slot_range::covers(prefix, key)
+        let is_foreign = |(database, key): (usize, &[u8])| {
+            database >= keyspace.databases_with_shadows()
+                || !bailiwick_keyspace::slot_range::covers(prefix, key)
+        };
+        if is_foreign(change.place())
+            || matches!(change, Change::Rename(_, _, to, _) if is_foreign(to))
         {
             return Err(malformed);
         }
@@ -77,6 +80,13 @@ pub fn import_chunk(
             }
             Change::Gone(..) | Change::Discard(..) => {
                 keyspace.unstage(prefix, database, key);
+            }
+            Change::Rename(_, _, to, hash) => {
+                if keyspace.stage_rename(prefix, (database, key), to) {
+                    imported.digest = imported.digest.wrapping_add(hash);
+                }
+                // The number of keys stays.
+                continue;
             }
             Change::Patch(_, _, patch, hash) => {
                 if keyspace.stage_patch(prefix, (database, key), &patch, clock.fresh()) {
@@ -118,7 +128,7 @@ impl MovedKey {
                     Some(Entry::new(key, record.value, at_ms, record.stamp))
                 }
                 Change::Gone(..) => None,
-                Change::Patch(..) | Change::Discard(..) | Change::Access(..) => return None,
+                _ => return None,
             };
             keys.push(Self {
                 database,
@@ -145,6 +155,8 @@ enum Change<'a> {
     Access(usize, &'a [u8], u32),
     /// With the hash of the item.
     Patch(usize, &'a [u8], Patch<'a>, u64),
+    /// With the new database and key, and the hash of the item.
+    Rename(usize, &'a [u8], (usize, &'a [u8]), u64),
 }
 
 impl<'a> Change<'a> {
@@ -154,6 +166,7 @@ impl<'a> Change<'a> {
             Self::Gone(database, key)
             | Self::Discard(database, key)
             | Self::Access(database, key, _)
+            | Self::Rename(database, key, ..)
             | Self::Patch(database, key, ..) => (*database, key),
         }
     }
@@ -168,22 +181,27 @@ fn take_change<'a>(
     match rest.first() {
         Some(&GONE) => {}
         Some(&(PATCH | DISCARD)) if patches >= Some(Level::V7) => {}
-        Some(&ACCESS) if patches >= Some(Level::V8) => {}
+        Some(&(ACCESS | RENAME)) if patches >= Some(Level::V8) => {}
         _ => return take_record(rest, layout).map(Change::Set),
     }
     let [item] = take(rest)?;
-    let database = usize::try_from(take_varint(rest)?).map_err(|_| Stop::Malformed)?;
-    let key = take_bytes(rest)?;
+    let (database, key) = take_place(rest)?;
+    let hash_up_to = |rest: &[u8]| xxh3_64(&start[..start.len() - rest.len()]);
     Ok(match item {
         GONE => Change::Gone(database, key),
         ACCESS => Change::Access(database, key, u32::from_le_bytes(take(rest)?)),
         DISCARD => Change::Discard(database, key),
+        RENAME => Change::Rename(database, key, take_place(rest)?, hash_up_to(rest)),
         _ => {
             let patch = Patch::decode(take_bytes(rest)?).ok_or(Stop::Malformed)?;
-            let hash = xxh3_64(&start[..start.len() - rest.len()]);
-            Change::Patch(database, key, patch, hash)
+            Change::Patch(database, key, patch, hash_up_to(rest))
         }
     })
+}
+
+fn take_place<'a>(rest: &mut &'a [u8]) -> Result<(usize, &'a [u8]), Stop> {
+    let database = usize::try_from(take_varint(rest)?).map_err(|_| Stop::Malformed)?;
+    Ok((database, take_bytes(rest)?))
 }
 
 fn held_hash(entry: &Entry, database: usize) -> u64 {

@@ -80,6 +80,8 @@ pub const PATCH: u8 = KIND_MASK - 32;
 pub const DISCARD: u8 = KIND_MASK - 33;
 /// First byte of an item of a transfer that holds the access clock of a key which came in patches.
 pub const ACCESS: u8 = KIND_MASK - 34;
+/// First byte of an item of a transfer that gives another name to a key which came in patches.
+pub const RENAME: u8 = KIND_MASK - 35;
 
 /// A decoded record.
 pub struct Record<'a> {

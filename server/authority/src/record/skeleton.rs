@@ -2,7 +2,7 @@
 //! chunks:
 //!
 //! ```text
-//! chunk = 0 | part of the frame, or: number of a tree, from 1 | run*
+//! chunk = 0 | part of the frame, or: number of a tree, from 1 | (run, or NEXT_TREE u8)*
 //! run   = HOT u8 | shape | content
 //!     or: COLD u8 | id | bytes | fingerprint | items | elements | content bytes | first key
 //! ```
@@ -24,9 +24,12 @@ use super::put_end;
 const FRAME: u8 = 0;
 const HOT: u8 = 0;
 const COLD: u8 = 1;
+const NEXT_TREE: u8 = 2;
 
 /// A chunk ends with the run that reaches this size.
 const CHUNK_BYTES: usize = 16 << 10;
+/// Or this much for each tree, since writing or loading a chunk passes all trees.
+const CHUNK_BYTES_PER_TREE: usize = 64;
 
 /// Appends a part of a skeleton's frame as a chunk.
 pub fn put_frame_part(part: &[u8], out: &mut Vec<u8>) {
@@ -42,6 +45,8 @@ pub struct RunCursor {
     trees: usize,
     /// The number of items written of the next one.
     items: usize,
+    /// The number of all trees, once a chunk is written.
+    tree_count: usize,
 }
 
 impl RunCursor {
@@ -57,61 +62,66 @@ impl RunCursor {
         keep: &dyn Fn(PageLocator),
         out: &mut Vec<u8>,
     ) -> Result<bool, Unreadable> {
-        let (wanted, mut numbers, mut chunk) = (self.trees, 0.., None);
+        let (first, mut number, mut chunk, mut outcome) = (self.trees, 0, Vec::new(), Ok(()));
+        put_varint(&mut chunk, first as u64 + 1);
         value.trees(&mut |tree| {
-            if numbers.next() == Some(wanted) {
-                chunk = Some(self.next_chunk(tree, store, keep));
+            if number == self.trees {
+                outcome = self.put_runs(tree, store, keep, &mut chunk);
             }
+            number += 1;
         });
-        let Some(chunk) = chunk else {
+        outcome?;
+        self.tree_count = number;
+        if first == number {
             put_end(out);
             return Ok(false);
-        };
-        put_bytes(out, &chunk?);
+        }
+        put_bytes(out, &chunk);
         Ok(true)
     }
 
-    fn next_chunk(
+    fn put_runs(
         &mut self,
         tree: &dyn PagedTree,
         store: &dyn PageStore,
         keep: &dyn Fn(PageLocator),
-    ) -> Result<Vec<u8>, Unreadable> {
-        let mut chunk = Vec::new();
-        put_varint(&mut chunk, self.trees as u64 + 1);
-        while chunk.len() < CHUNK_BYTES {
+        chunk: &mut Vec<u8>,
+    ) -> Result<(), Unreadable> {
+        while chunk.len() < CHUNK_BYTES.max(self.tree_count * CHUNK_BYTES_PER_TREE) {
             match tree.next_run(&mut self.items, store)? {
                 Some(Run::Hot(bytes)) => {
                     chunk.push(HOT);
-                    put_bytes(&mut chunk, &bytes.shape);
-                    put_bytes(&mut chunk, &bytes.content);
+                    put_bytes(chunk, &bytes.shape);
+                    put_bytes(chunk, &bytes.content);
                 }
                 Some(Run::Cold(page)) => {
                     let at = page.locator;
                     keep(at);
                     put_tagged(
-                        &mut chunk,
+                        chunk,
                         COLD,
                         &[at.id.into(), at.bytes.into(), at.fingerprint],
                     );
                     for number in [page.items, page.count, page.content_bytes] {
-                        put_varint(&mut chunk, number as u64);
+                        put_varint(chunk, number as u64);
                     }
-                    put_bytes(&mut chunk, &page.key);
+                    put_bytes(chunk, &page.key);
                 }
                 None => {
+                    chunk.push(NEXT_TREE);
                     (self.trees, self.items) = (self.trees + 1, 0);
                     break;
                 }
             }
         }
-        Ok(chunk)
+        Ok(())
     }
 }
 
-fn take_run(reader: &mut Reader<'_>) -> Result<Run, DecodeError> {
+/// `None` at the end of a tree.
+fn take_run(reader: &mut Reader<'_>) -> Result<Option<Run>, DecodeError> {
     let malformed = DecodeError::Malformed(reader.at());
-    Ok(match reader.array()? {
+    Ok(Some(match reader.array()? {
         [HOT] => Run::Hot(PageBytes {
             shape: reader.string()?.to_vec(),
             content: reader.string()?.to_vec(),
@@ -127,8 +137,9 @@ fn take_run(reader: &mut Reader<'_>) -> Result<Run, DecodeError> {
             content_bytes: reader.length()?,
             key: reader.string()?.to_vec(),
         }),
+        [NEXT_TREE] => return Ok(None),
         _ => return Err(malformed),
-    })
+    }))
 }
 
 /// Restores a value from the chunks of its skeleton. Reads no page.
@@ -165,17 +176,18 @@ impl ChunkLoader for SkeletonLoader {
                 (self.from_frame)(&mut Parts::new(&frame), &Layout::of_anything(self.seed));
         }
         let mut reader = Reader::new(chunk);
-        let (wanted, mut numbers, mut is_valid) = (reader.length().ok()?, 1.., false);
+        let (mut wanted, mut number, mut is_valid) = (reader.length().ok()?, 0, true);
         self.value.as_mut()?.paged_mut()?.trees_mut(&mut |tree| {
-            if numbers.next() == Some(wanted) {
-                is_valid = true;
-                while is_valid && !reader.is_done() {
-                    is_valid = take_run(&mut reader)
-                        .is_ok_and(|run| tree.push_run(&run, &self.store).is_some());
+            number += 1;
+            while is_valid && number == wanted && !reader.is_done() {
+                match take_run(&mut reader) {
+                    Ok(Some(run)) => is_valid = tree.push_run(&run, &self.store).is_some(),
+                    Ok(None) => wanted += 1,
+                    Err(_) => is_valid = false,
                 }
             }
         });
-        is_valid.then_some(())
+        (is_valid && reader.is_done()).then_some(())
     }
 
     fn memory_bytes(&self) -> usize {

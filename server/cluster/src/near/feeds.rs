@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bailiwick_authority::authority::Coverage;
 use bailiwick_group::group::{LEASE_NS, Leases};
-use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_state_machine::state::State;
 use parking_lot::Mutex;
 
@@ -35,6 +35,8 @@ pub trait Regions {
     fn candidates(&self, group: GroupId, region: &str) -> Vec<NodeId>;
     /// The nodes of a region to which there is a link.
     fn linked(&self, region: &str) -> Vec<NodeId>;
+    /// The level of a node's build; `None` without a link.
+    fn level(&self, node: NodeId) -> Option<Level>;
 }
 
 /// The streams of a group.
@@ -120,6 +122,9 @@ impl Feeds {
                 let (group, reader) = (self.group, Some(feed.node));
                 let told = regions.linked(name).into_iter();
                 (self.messages).extend(told.map(|to| (to, NearMessage::Located { group, reader })));
+            }
+            if let Some(level) = regions.level(feed.node) {
+                feed.export.set_receiver_level(level);
             }
             let due_ns = |feed: &ReaderStream| feed.due_ns(state.applied, announcement);
             let made = match due_ns(feed) {

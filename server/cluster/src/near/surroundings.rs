@@ -124,8 +124,11 @@ impl Regions for Surroundings {
 
     fn linked(&self, region: &str) -> Vec<NodeId> {
         let mut nodes = self.nodes_of(region);
-        let host = self.cluster_node.host();
-        nodes.retain(|node| host.linked(*node).is_some_and(|it| it.level >= Level::V7));
+        nodes.retain(|node| self.level(*node) >= Some(Level::V7));
         nodes
+    }
+
+    fn level(&self, node: NodeId) -> Option<Level> {
+        self.cluster_node.host().linked(node).map(|it| it.level)
     }
 }

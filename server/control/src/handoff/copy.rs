@@ -57,6 +57,9 @@ pub struct Copying {
     ledger: Exported,
     /// Changed keys that were taken and not sent yet, the next one first.
     taken: Vec<(usize, Box<[u8]>)>,
+    /// The items with which the next chunk begins. There will be one, since their keys count as
+    /// changed. If they were a chunk of their own, constant renames would hold up the copy.
+    renames: Vec<u8>,
     /// Number of keys of the present round that are still to be sent.
     round: usize,
     /// Number of keys in the previous round.
@@ -83,6 +86,7 @@ impl Copying {
                 false => Exported::default(),
             },
             taken: Vec::new(),
+            renames: Vec::new(),
             round: 0,
             last_round: usize::MAX,
             stalls: 0,
@@ -104,6 +108,11 @@ impl Copying {
     /// Converts all times to the receiver's clock. Call it before the first chunk.
     pub fn set_shift(&mut self, shift: TimeShift) {
         self.ledger.set_shift(shift);
+    }
+
+    /// See [`Exported::set_receiver_level`].
+    pub fn set_receiver_level(&mut self, level: Level) {
+        self.ledger.set_receiver_level(level);
     }
 
     /// Frees old versions of large values, and reads pages ahead. The state must not be locked.
@@ -134,6 +143,7 @@ impl Copying {
 
     /// The next chunk while clients are served.
     pub fn next_piece(&mut self, state: &State) -> CopyPiece {
+        self.take_renames(state);
         loop {
             if let Some(piece) = self.next_patches(state) {
                 return piece;
@@ -162,8 +172,22 @@ impl Copying {
 
     /// The next chunk while clients wait.
     pub fn last_piece(&mut self, state: &State) -> CopyPiece {
+        self.take_renames(state);
         self.round = usize::MAX;
-        self.next_changes(state)
+        let piece = self.next_changes(state);
+        if piece == CopyPiece::Settled && !injected_bug::is_on(InjectedBug::ChangesNotCopied) {
+            assert!(self.renames.is_empty(), "no chunk has followed a rename");
+            self.ledger.assert_complete();
+        }
+        piece
+    }
+
+    fn take_renames(&mut self, state: &State) {
+        let renames = state.keyspace.take_renames(&self.prefix);
+        // They would pile up while a settled copy waits for its freeze.
+        if self.renames.len() < self.chunk_bytes {
+            self.ledger.put_renames(renames, &mut self.renames);
+        }
     }
 
     /// Begins a round, unless it is unnecessary or pointless.
@@ -259,11 +283,15 @@ impl Copying {
         CopyPiece::Settled
     }
 
-    fn piece_of(&mut self, chunk: Vec<u8>) -> Option<CopyPiece> {
+    fn piece_of(&mut self, mut chunk: Vec<u8>) -> Option<CopyPiece> {
         if let Some(why) = self.ledger.failure() {
             return Some(CopyPiece::Lost(why));
         }
+        if chunk.is_empty() {
+            return None;
+        }
+        chunk.splice(..0, self.renames.drain(..));
         self.bytes += chunk.len() as u64;
-        (!chunk.is_empty()).then_some(CopyPiece::Chunk(chunk))
+        Some(CopyPiece::Chunk(chunk))
     }
 }

@@ -325,10 +325,16 @@ impl Source {
                     (true, true) => self.check_and_send(state),
                 }
             }
-            Stage::Arriving if matches!(answer, Ok(Reply::Simple(it)) if it == "GUARDED") => {
-                self.begin_sending(state)
+            Stage::Arriving => {
+                let copy = self.copy.as_mut().expect("it was made for the arrival");
+                if matches!(answer, Ok(Reply::Simple(it)) if it == "GUARDED") {
+                    copy.set_receiver_level(Level::V8);
+                    self.begin_sending(state)
+                } else {
+                    copy.set_receiver_level(Level::V7);
+                    self.check_and_send(state)
+                }
             }
-            Stage::Arriving => self.check_and_send(state),
             Stage::Copying => {
                 self.pending.pop_front();
                 self.copy(state)
@@ -451,6 +457,10 @@ impl Source {
         }
         let (first, mut sent) = (ExportPosition::default(), Exported::default());
         sent.set_shift(self.shift);
+        // Otherwise the request is guarded, and a destination below level 8 refuses it.
+        if self.neighbors.is_some() {
+            sent.set_receiver_level(Level::V7);
+        }
         let (payload, _) = state.export_chunk(&self.prefix, first, usize::MAX, &mut sent);
         if let Some(why) = sent.failure() {
             return self.give_up(why);

@@ -31,6 +31,10 @@ pub struct Tuning {
     pub is_tiered: bool,
     /// The memory of data above which values go to disk, if that is below the limit; 0 for the limit.
     pub spill_above_bytes: u64,
+    /// The size of the largest paged value that is read into memory to be sent in one piece.
+    pub whole_value_bytes: u64,
+    /// The same while the group follows Redis, which `maxmemory` must not stop.
+    pub followed_value_bytes: u64,
     /// Eviction policy when the limit is reached.
     pub eviction: Eviction,
     /// Number of keys sampled for each eviction.
@@ -78,6 +82,8 @@ impl Default for Tuning {
             max_memory_bytes: 0,
             is_tiered: false,
             spill_above_bytes: 0,
+            whole_value_bytes: u64::MAX,
+            followed_value_bytes: u64::MAX,
             eviction: Eviction::None,
             eviction_samples: 5,
             access: AccessPolicy::Recency,

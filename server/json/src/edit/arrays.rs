@@ -39,7 +39,7 @@ impl Editor<'_> {
             return Ok(None);
         };
         self.work.spend(2 * span.len())?;
-        let element = Document::from_compact(self.document.view().copy(span.clone()));
+        let element = Document::from_compact(self.document.view().copy(span.clone()), false);
         self.splice(node.span(), self.with_comma(span), b"")?;
         Ok(Some(element))
     }

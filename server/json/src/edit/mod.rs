@@ -131,7 +131,7 @@ impl<'a> Editor<'a> {
         self.splice(span.clone(), span.end - 1..span.end - 1, text)
     }
 
-    /// Replaces whole tokens within the value that is at `scope`.
+    /// Replaces whole tokens within the value that is at `scope`, or the last quote of a divided string.
     fn splice(&mut self, scope: Range<usize>, range: Range<usize>, text: &[u8]) -> Result<()> {
         self.work.spend(SPLICE + text.len())?;
         match self.document.view().text_len() - range.len() + text.len() {

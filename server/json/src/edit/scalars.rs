@@ -5,6 +5,7 @@ use crate::error::{JsonError, Result};
 use crate::node::Place;
 use crate::number::{Arithmetic, Number};
 use crate::parse::Text;
+use crate::token;
 
 impl Editor<'_> {
     /// Replaces a number by the result of an operation, and returns that.
@@ -31,11 +32,16 @@ impl Editor<'_> {
 
     /// Extends a string, and returns its length in bytes.
     pub fn append(&mut self, place: Place, more: &Text) -> Result<usize> {
-        let ([old @ .., b'"'], [b'"', more @ ..]) = (self.node(place).token(), &more.bytes[..])
-        else {
+        let node = self.node(place);
+        if let (Some(old), [b'"', tail @ ..]) = (node.divided(), &more.bytes[..]) {
+            let len = old.decoded_bytes + token::decode(&more.bytes).len();
+            self.splice(old.span.clone(), old.span.end - 1..old.span.end, tail)?;
+            return Ok(len);
+        }
+        let ([old @ .., b'"'], [b'"', more @ ..]) = (node.token(), &more.bytes[..]) else {
             return Err(JsonError::Expected("string"));
         };
         self.replace(place, &[old, more].concat())?;
-        Ok(self.node(place).string().len())
+        Ok(self.node(place).string_len())
     }
 }

@@ -2,6 +2,7 @@
 
 mod cursor;
 mod stretch;
+mod string;
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -139,12 +140,6 @@ impl<'a> Node<'a> {
         Number::of_token(self.token())
     }
 
-    /// The UTF-8 bytes of a string.
-    #[must_use]
-    pub fn string(self) -> Cow<'a, [u8]> {
-        self.decode(self.token())
-    }
-
     /// The UTF-8 bytes of a member's name.
     #[must_use]
     pub fn name(self) -> Cow<'a, [u8]> {
@@ -168,7 +163,7 @@ impl<'a> Node<'a> {
             .unwrap_or_default()
     }
 
-    /// The text of a scalar.
+    /// The text of a scalar; of a divided string, only the first fragment.
     pub(crate) fn token(self) -> &'a [u8] {
         first_token(self.rest, self.work)
     }
@@ -193,7 +188,10 @@ impl<'a> Node<'a> {
             _ if self.is_container() => {
                 self.stretches().after(self, |_, _| true).map(|it| it.end())
             }
-            start => Some(start + self.token().len()),
+            start => match self.divided() {
+                Some(string) => Some(string.span.end),
+                None => Some(start + self.token().len()),
+            },
         };
         self.offset()..end.unwrap_or(self.document.text_len())
     }
@@ -205,7 +203,7 @@ impl<'a> Node<'a> {
         (all / self.document.text_len().max(1) as u64) as usize
     }
 
-    /// Calls `visit` with its text, in pieces of whole tokens.
+    /// Calls `visit` with its text, in pieces of whole tokens and in fragments.
     #[inline]
     pub(crate) fn each_piece(self, mut visit: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
         let (mut span, mut cursor) = (self.span(), self.cursor());

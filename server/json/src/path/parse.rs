@@ -177,7 +177,7 @@ impl<'a> PathParser<'a> {
             Some(b'"' | b'\'') => [b"\"", &*self.string()?, b"\""].concat(),
             _ => self.word_or_number()?.into(),
         };
-        Ok(Operand::Literal(Document::from_compact(literal)))
+        Ok(Operand::Literal(Document::from_compact(literal, false)))
     }
 
     fn query(&mut self) -> Result<Vec<Segment<'a>>> {

@@ -16,8 +16,10 @@ pub enum Reach<'a> {
     Start,
     /// Both its ends, and the commas beside them.
     Ends,
-    /// Its ends, and those of the elements at two indexes.
+    /// Its ends, and those of the elements that are nearest to two indexes.
     Elements([i64; 2]),
+    /// Its ends, and all the text of the element that is nearest to an index.
+    ElementText(i64),
     /// Its ends, and those of the members that a merge patch names.
     Members(DocumentRef<'a>),
     /// The names of its members.
@@ -61,8 +63,15 @@ impl Reach<'_> {
             (Self::Names, Kind::Object) => node.children().places().for_each(drop),
             (Self::Members(patch), _) => need_members(node, Node::root(patch, node.work()))?,
             (Self::Elements(indexes), Kind::Array) => {
-                let elements = indexes.map(|index| node.child(position(index, node)));
+                let elements = indexes.map(|index| nearest_element(index, node));
                 elements.into_iter().flatten().for_each(need_ends);
+            }
+            (Self::ElementText(index), Kind::Array) => {
+                need_ends(node);
+                if let Some(element) = nearest_element(index, node) {
+                    need_ends(element);
+                    element.need(element.span());
+                }
             }
             _ => {}
         }
@@ -70,12 +79,16 @@ impl Reach<'_> {
     }
 }
 
+fn nearest_element(index: i64, array: Node<'_>) -> Option<Node<'_>> {
+    array.child(position(index, array).min(array.len().saturating_sub(1)))
+}
+
 fn need_ends(node: Node<'_>) {
     let (start, span) = (node.place().start(), node.span());
     // Counting the values of a container looks at the first.
     node.child(0);
     node.need(start.saturating_sub(1)..span.start);
-    node.need(span.end..span.end + 1);
+    node.need(span.end.saturating_sub(1)..span.end + 1);
 }
 
 fn need_members(node: Node<'_>, patch: Node<'_>) -> Result<()> {

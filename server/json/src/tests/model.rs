@@ -15,6 +15,14 @@ fn name(rng: &mut Rng) -> String {
     }
 }
 
+/// Its fragments begin and end with bytes that mean something outside of a string.
+fn string(rng: &mut Rng) -> String {
+    let parts = ["\"", "\":", "\\", "\u{1}", "u", ",", "]", "{", "é"];
+    let unit = String::from_iter((0..rng.u8(1..5)).map(|_| parts[rng.usize(..parts.len())]));
+    let most_bytes = [9, 9000, 25_000][rng.usize(..3)];
+    unit.repeat(rng.usize(..most_bytes) / unit.len())
+}
+
 fn value(rng: &mut Rng, size: usize) -> Value {
     let count = rng.usize(..=size).min([3, 20, 900][rng.usize(..3)]);
     let each = size / (count + 1);
@@ -65,8 +73,10 @@ fn pick<'a>(rng: &mut Rng, tree: &'a mut Value, path: &mut String) -> &'a mut Va
 }
 
 fn change(rng: &mut Rng, at: &str, tree: &mut Value, editor: &mut Editor<'_>) -> Result<()> {
-    let size = [0, 0, 30, 1500][rng.usize(..4)];
-    let new = value(rng, size);
+    let new = match rng.choice([0, 0, 30, 1500]).filter(|_| rng.u8(..16) > 0) {
+        Some(size) => value(rng, size),
+        None => string(rng).into(),
+    };
     let (json, own) = (text(&new.to_string()), path(at));
     match (rng.u8(..6), tree) {
         (0 | 1, Value::Array(array)) => {
@@ -105,12 +115,64 @@ fn change(rng: &mut Rng, at: &str, tree: &mut Value, editor: &mut Editor<'_>) ->
             )?;
             members.insert(name, new);
         }
+        (0..4, Value::String(old)) => {
+            let more = string(rng);
+            *old += &more;
+            let more = text(&json!(more).to_string());
+            let lens = editor.each(&own, Kind::String, |it, at| it.append(at, &more))?;
+            assert_eq!(lens[..], [Some(old.len())]);
+        }
         (_, tree) => {
             merge(tree, &new);
             editor.merge(&own, json)?;
         }
     }
     Ok(())
+}
+
+#[test]
+fn divided_strings_read_like_whole_ones() {
+    let (work, style) = (
+        Work::for_bytes(usize::MAX >> 16),
+        Style {
+            indent: b"  ",
+            newline: b"\n",
+            space: b" ",
+        },
+    );
+    for seed in 0..12 {
+        let mut rng = Rng::with_seed(seed);
+        let mut tree = Value::from_iter((0..3).map(|_| string(&mut rng)));
+        let mut document = Document::new(text(&tree.to_string()), seed % 2 == 0);
+        for _ in 0..5 {
+            let mut at = "$".to_owned();
+            let picked = pick(&mut rng, &mut tree, &mut at);
+            edit(&mut document, |it| change(&mut rng, &at, picked, it)).unwrap();
+        }
+        let whole = Document::from(text(&shown(&document)));
+        let [divided, whole] = [&document, &whole].map(|it| Node::root(it.view(), &work));
+        let read = |root: Node<'_>| {
+            let mut out = Vec::new();
+            Printer::new(style, &work, &mut |it| out.extend_from_slice(it))
+                .value(root)
+                .unwrap();
+            let strings = path("$[?@>='']")
+                .select(root)
+                .unwrap()
+                .into_iter()
+                .map(|it| root.at(it));
+            (
+                out,
+                Vec::from_iter(strings.map(|it| (it.string_len(), it.string().into_owned()))),
+            )
+        };
+        assert!(read(divided) == read(whole), "seed {seed}");
+        let expected = Document::from(text(&tree.to_string()));
+        assert_eq!(
+            divided.is_identical(Node::root(expected.view(), &work)),
+            Ok(true)
+        );
+    }
 }
 
 #[test]

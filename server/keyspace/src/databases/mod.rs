@@ -19,6 +19,7 @@ mod inventory;
 mod partitions;
 mod patches;
 mod read_log;
+mod renames;
 mod revisions;
 mod shadows;
 mod shares;

@@ -8,7 +8,7 @@
 
 use super::{Keyspace, Totals};
 use crate::slot_range::prefix_of;
-use crate::{Expiry, Garbage, NewValue, Patch, Table, Visibility};
+use crate::{Entry, Expiry, Garbage, NewValue, Patch, Table, Visibility};
 
 /// Which keys of a partition begin with a prefix, judging by its name.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -129,17 +129,36 @@ impl Keyspace {
         self.change_shadow(database, key, |table| table.set(key, value, expiry, stamp));
     }
 
-    /// Like [`Keyspace::stage_patch`], for a key in the shadow of a database.
+    /// Returns a key in the shadow of a database.
+    #[must_use]
+    pub fn shadow(&self, database: usize, key: &[u8]) -> Option<&Entry> {
+        self.entry(database + self.databases(), key)
+    }
+
+    /// Like [`Keyspace::stage_patch`], for a key in the shadow of a database. The key has the expiry
+    /// `partial_ms` until its last patch has fitted. One with another expiry stays as it is.
     #[must_use]
     pub fn patch_shadow(
         &mut self,
         database: usize,
         key: &[u8],
         patch: &Patch<'_>,
+        is_last: bool,
+        partial_ms: i64,
         access: u32,
     ) -> bool {
+        let staged = self.shadow(database, key);
+        if staged.is_some_and(|it| it.expires_at_ms() != Some(partial_ms)) {
+            return false;
+        }
         let (seed, stamp) = (self.seed, self.stamp(access));
-        self.change_shadow(database, key, |table| patch.apply(table, key, seed, stamp))
+        self.change_shadow(database, key, |table| {
+            let has_fitted = patch.apply(table, key, seed, stamp);
+            if !(has_fitted && is_last) {
+                table.set_expiry(key, Some(partial_ms), stamp);
+            }
+            has_fitted
+        })
     }
 
     /// Removes a key from the shadow of a database.

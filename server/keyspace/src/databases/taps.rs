@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 
 use super::Keyspace;
-use crate::partition::{Changes, Tracked};
+use crate::partition::{Changes, KeyRename, Tracked};
 use crate::slot_range::prefix_of;
 
 /// Collects changed keys for one consumer.
@@ -19,6 +19,19 @@ pub struct KeyTap {
     tracked: Mutex<Tracked>,
 }
 
+impl KeyTap {
+    /// Like [`Keyspace::take_renames`], for the renames among its keys.
+    #[must_use]
+    pub fn take_renames(&self) -> Vec<KeyRename> {
+        self.tracked.lock().take_renames()
+    }
+
+    fn covers(&self, key: &[u8]) -> bool {
+        let before = &self.prefixes[..self.prefixes.partition_point(|it| **it <= *key)];
+        before.last().is_some_and(|it| key.starts_with(it))
+    }
+}
+
 /// The taps of a keyspace.
 #[derive(Default)]
 pub(super) struct Taps(Mutex<Vec<Weak<KeyTap>>>);
@@ -26,9 +39,22 @@ pub(super) struct Taps(Mutex<Vec<Weak<KeyTap>>>);
 impl Taps {
     #[inline]
     pub(super) fn note(&mut self, database: usize, key: &[u8]) {
-        if !self.0.get_mut().is_empty() {
+        if self.has_any() {
             self.note_key(database, key);
         }
+    }
+
+    #[inline]
+    pub(super) fn has_any(&mut self) -> bool {
+        !self.0.get_mut().is_empty()
+    }
+
+    pub(super) fn note_rename(&mut self, rename: &KeyRename) {
+        self.each(|tap| {
+            if tap.covers(&rename.from.1) && tap.covers(&rename.to.1) {
+                tap.tracked.lock().note_rename(rename);
+            }
+        });
     }
 
     /// Records that any key of a partition may have changed.
@@ -50,8 +76,7 @@ impl Taps {
     #[inline(never)]
     fn note_key(&mut self, database: usize, key: &[u8]) {
         self.each(|tap| {
-            let before = &tap.prefixes[..tap.prefixes.partition_point(|it| **it <= *key)];
-            if before.last().is_some_and(|it| key.starts_with(it)) {
+            if tap.covers(key) {
                 tap.tracked.lock().note(database, key);
             }
         });

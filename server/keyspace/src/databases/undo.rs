@@ -6,7 +6,8 @@
 //! it would be for a checkpoint. [`Keyspace::roll_back`] restores everything: values with their
 //! versions, the write counter, the creation slots, the fencing counter, and the set of touched
 //! awaited keys. So a replica after a rollback has the same state as one that never started, and it
-//! does not matter on how many replicas a script needed a second attempt.
+//! does not matter on how many replicas a script needed a second attempt. Only the shape of a large
+//! sorted set may differ ([`Keyspace::note_members`]).
 //!
 //! An undo is opened and closed within one request. Partitions do not change meanwhile. Undos nest:
 //! only the innermost records, and it passes its records on if its changes are kept.
@@ -15,7 +16,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::Keyspace;
-use crate::{Entry, Expiry, Garbage, NewValue, RawString, Stamp, StringMut, Table};
+use crate::same_bytes::same_bytes;
+use crate::{
+    Aggregate, Elements, Entry, Expiry, Garbage, KeyRename, NewValue, Object, RawString, SortedSet,
+    SortedSetRef, Stamp, StringMut, Table,
+};
 
 /// Up to this many steps are searched for a key one by one, and their memory is used again.
 const FEW_STEPS: usize = 16;
@@ -23,6 +28,8 @@ const FEW_STEPS: usize = 16;
 const SPARE_KEY_BYTES: usize = 4096;
 /// Maximum size of an entry that is copied instead of shared.
 const COPIED_BYTES: usize = 512;
+/// Maximum number of members whose scores are recorded for an edit, instead of the sorted set.
+const FEW_MEMBERS: usize = 16;
 /// If a value has shrunk by more, its old version is garbage.
 const DROPPED_MAX_BYTES: u64 = 64 << 10;
 
@@ -49,6 +56,8 @@ pub(super) struct Undo {
     before: Counters,
     /// The undo that was open when this one began.
     outer: Option<Box<Undo>>,
+    /// The last step undoes the next edit, whose entry therefore need not be recorded.
+    covers_next_edit: bool,
 }
 
 /// Counters and lengths of lists when the undo was opened.
@@ -63,26 +72,53 @@ struct Counters {
 enum Step {
     /// A key and its original entry.
     Key(usize, Range<usize>, Option<Entry>),
-    /// Some bytes of a long string whose entry was not recorded.
+    /// An edit of a large value whose entry was not recorded.
     Overwritten {
         database: usize,
         key: Range<usize>,
         stamp: Stamp,
-        at: usize,
-        bytes: Box<[u8]>,
+        part: OldPart,
     },
     /// A cleared table: the slot of its partition, its database, its content.
-    Cleared(usize, usize, Table),
+    Cleared(usize, usize, Box<Table>),
     /// Two databases that were swapped.
     Swapped(usize, usize),
+    /// A rename, of which exports learn only if it is kept.
+    Renamed(KeyRename),
+}
+
+/// What an edit replaces in a large value.
+enum OldPart {
+    /// Bytes of a string, with their position.
+    Bytes(usize, Box<[u8]>),
+    /// Members of a sorted set, with their scores unless they were absent.
+    Scores(Vec<(Box<[u8]>, Option<f64>)>),
+}
+
+impl OldPart {
+    /// Copies the scores of members, if they are few and short, and no edit of them empties the set.
+    fn scores<'a>(
+        set: SortedSetRef<'_>,
+        members: impl Iterator<Item = (&'a [u8], Option<f64>)>,
+    ) -> Option<Self> {
+        let most = FEW_MEMBERS.min(set.len() / 2);
+        let copies = members.enumerate().map(|(at, (member, score))| {
+            (at < most && member.len() <= COPIED_BYTES).then(|| (Box::from(member), score))
+        });
+        copies.collect::<Option<Vec<_>>>().map(Self::Scores)
+    }
 }
 
 impl Undo {
     /// Whether one of the first few steps has the entry of a key.
     fn has_early_entry(&self, database: usize, key: &[u8]) -> bool {
         let is_same = |step: &Step| match step {
-            Step::Key(other, range, _) => *other == database && self.keys[range.clone()] == *key,
-            Step::Overwritten { .. } | Step::Cleared(..) | Step::Swapped(..) => false,
+            Step::Key(other, range, _) => {
+                *other == database && same_bytes(&self.keys[range.clone()], key)
+            }
+            Step::Overwritten { .. } | Step::Cleared(..) | Step::Swapped(..) | Step::Renamed(_) => {
+                false
+            }
         };
         self.steps[self.settled..]
             .iter()
@@ -125,9 +161,10 @@ impl Undo {
                     self.note_key(database, &inner.keys[key], entry);
                 }
                 known @ Step::Key(..) => inner.steps.push(known),
-                Step::Overwritten { .. } => unreachable!("only the outermost undo records bytes"),
-                Step::Cleared(slot, database, table) => self.note_cleared(slot, database, table),
+                Step::Overwritten { .. } => unreachable!("only the outermost undo records parts"),
+                Step::Cleared(slot, database, table) => self.note_cleared(slot, database, *table),
                 Step::Swapped(first, second) => self.note_swapped(first, second),
+                Step::Renamed(rename) => self.note_rename(rename),
             }
         }
         inner.touched.clear();
@@ -145,7 +182,8 @@ impl Undo {
 
     pub(super) fn note_cleared(&mut self, slot: usize, database: usize, table: Table) {
         self.touched.clear();
-        self.steps.push(Step::Cleared(slot, database, table));
+        self.steps
+            .push(Step::Cleared(slot, database, Box::new(table)));
         self.settled = self.steps.len();
     }
 
@@ -173,6 +211,10 @@ impl Undo {
         self.unwatched_edits.entry(slot).or_insert(before);
     }
 
+    pub(super) fn note_rename(&mut self, rename: KeyRename) {
+        self.steps.push(Step::Renamed(rename));
+    }
+
     pub(super) fn note_swapped(&mut self, first: usize, second: usize) {
         self.touched.clear();
         self.steps.push(Step::Swapped(first, second));
@@ -190,6 +232,14 @@ fn set_aside(entry: &Entry) -> Entry {
     Entry::new(entry.key(), value, expires_at_ms, entry.stamp())
 }
 
+/// Returns a large sorted set in the hot form.
+fn hot_set(object: &Object) -> Option<SortedSetRef<'_>> {
+    match object {
+        Object::SortedSet(set) if set.is_hot() => Some(set.view()),
+        _ => None,
+    }
+}
+
 impl Keyspace {
     /// Starts to record changes, until [`Keyspace::keep_changes`] or [`Keyspace::roll_back`].
     pub fn begin_undo(&mut self) {
@@ -200,6 +250,7 @@ impl Keyspace {
         };
         let mut undo = self.spare_undo.take().unwrap_or_default();
         (undo.before, undo.outer) = (before, self.undo.take());
+        undo.covers_next_edit = false;
         self.undo = Some(undo);
     }
 
@@ -208,6 +259,7 @@ impl Keyspace {
         let Some(mut undo) = self.undo.take() else {
             return;
         };
+        debug_assert!(!undo.covers_next_edit, "an announced edit was not made");
         let is_small = undo.steps.len().max(undo.creations.len()) <= FEW_STEPS
             && undo.keys.len() <= SPARE_KEY_BYTES;
         if let Some(mut outer) = undo.outer.take() {
@@ -221,7 +273,8 @@ impl Keyspace {
                 {
                     self.garbage.push(Garbage::Entry(entry));
                 }
-                Step::Cleared(_, _, table) => self.garbage.push(Garbage::Table(table)),
+                Step::Cleared(_, _, table) => self.garbage.push(Garbage::Table(*table)),
+                Step::Renamed(rename) => self.publish_rename(&rename),
                 Step::Key(..) | Step::Overwritten { .. } | Step::Swapped(..) => {}
             }
         }
@@ -255,11 +308,10 @@ impl Keyspace {
                     database,
                     key,
                     stamp,
-                    at,
-                    bytes,
+                    part,
                 } => {
                     let key = &undo.keys[key];
-                    let entry = self.with_bytes(database, key, stamp, at, &bytes);
+                    let entry = self.with_part(database, key, stamp, part);
                     self.put_back(
                         database,
                         key,
@@ -269,11 +321,12 @@ impl Keyspace {
                 Step::Cleared(slot, database, table) => {
                     self.partitions[slot].note_all();
                     let filled =
-                        self.change_table(slot, database, |held| std::mem::replace(held, table));
+                        self.change_table(slot, database, |held| std::mem::replace(held, *table));
                     self.garbage.push(Garbage::Table(filled));
                     self.rebook(slot);
                 }
                 Step::Swapped(first, second) => self.swap(first, second),
+                Step::Renamed(_) => {}
             }
         }
         // This comes last, because the steps above have changed the counters as well.
@@ -305,14 +358,14 @@ impl Keyspace {
         let Some(undo) = &mut self.undo else {
             return;
         };
-        if undo.touch(database, key) {
+        if !std::mem::take(&mut undo.covers_next_edit) && undo.touch(database, key) {
             let table = self.partitions[slot].tables.get(database);
             let entry = table.and_then(|table| table.get(key)).map(set_aside);
             undo.note_key(database, key, entry);
         }
     }
 
-    /// Runs an edit of a string that writes only within `range`. An open undo then records just
+    /// Runs one edit of a string that writes only within `range`. An open undo then records just
     /// these bytes if it can, because sharing the string would make the edit copy a chunk.
     #[inline]
     pub fn overwriting<R>(
@@ -322,55 +375,98 @@ impl Keyspace {
         range: Range<usize>,
         edit: impl FnOnce(&mut Self) -> R,
     ) -> R {
-        let is_noted = self.undo.is_some() && self.note_bytes(database, key, range).is_some();
-        let paused = self.undo.take_if(|_| is_noted);
-        let result = edit(self);
-        if is_noted {
-            self.undo = paused;
+        if self.undo.is_some() && range.len() <= COPIED_BYTES {
+            self.note_part(database, key, |object| {
+                let string = object.view().as_string()?;
+                (matches!(string, RawString::Chunked(_)) && range.end <= string.len())
+                    .then(|| OldPart::Bytes(range.start, string.window(range).into()))
+            });
         }
-        result
+        edit(self)
     }
 
-    fn note_bytes(&mut self, database: usize, key: &[u8], range: Range<usize>) -> Option<()> {
+    /// Announces that the next change is an edit of only these members of the sorted set at `key`.
+    /// An open undo then records just their scores if it can, because sharing the set would make
+    /// the edit copy hundreds of counted pointers.
+    ///
+    /// A rollback does not restore the shape of the set then, which replies show below level 8.
+    pub fn note_members<'a>(
+        &mut self,
+        database: usize,
+        key: &[u8],
+        members: impl Iterator<Item = &'a [u8]>,
+    ) {
+        self.note_part(database, key, |object| {
+            let set = hot_set(object)?;
+            OldPart::scores(set, members.map(|member| (member, set.score(member))))
+        });
+    }
+
+    /// Like [`Keyspace::note_members`], for the members with these ranks.
+    pub fn note_ranks(
+        &mut self,
+        database: usize,
+        key: &[u8],
+        ranks: impl FnOnce(SortedSetRef<'_>) -> Range<usize>,
+    ) {
+        self.note_part(database, key, |object| {
+            let set = hot_set(object)?;
+            let members = set.walk(ranks(set), false);
+            OldPart::scores(set, members.map(|(member, score)| (member, Some(score))))
+        });
+    }
+
+    /// Records the part of a value that the next edit replaces, if possible.
+    #[inline(never)]
+    fn note_part(
+        &mut self,
+        database: usize,
+        key: &[u8],
+        part_of: impl FnOnce(&Object) -> Option<OldPart>,
+    ) -> Option<()> {
         let undo = self.undo.as_ref()?;
         // After a recorded entry, later changes of the key would not be undone before this step.
-        if range.len() > COPIED_BYTES
-            || undo.outer.is_some()
+        if undo.outer.is_some()
             || undo.steps.len() >= FEW_STEPS
             || undo.has_early_entry(database, key)
         {
             return None;
         }
         let entry = self.table_of(database, key)?.get(key)?;
-        let string = entry.separate_object()?.view().as_string()?;
-        if !matches!(string, RawString::Chunked(_)) || range.end > string.len() {
-            return None;
-        }
-        let (stamp, at, bytes) = (entry.stamp(), range.start, string.window(range).into());
+        let (stamp, part) = (entry.stamp(), part_of(entry.separate_object()?)?);
         let undo = self.undo.as_mut()?;
         let key = undo.store_key(key);
         undo.steps.push(Step::Overwritten {
             database,
             key,
             stamp,
-            at,
-            bytes,
+            part,
         });
+        undo.covers_next_edit = true;
         Some(())
     }
 
-    /// A copy of the entry of a string, with other bytes at one position.
-    fn with_bytes(
-        &self,
-        database: usize,
-        key: &[u8],
-        stamp: Stamp,
-        at: usize,
-        bytes: &[u8],
-    ) -> Option<Entry> {
+    /// A copy of an entry, with a part of its value put back.
+    fn with_part(&self, database: usize, key: &[u8], stamp: Stamp, part: OldPart) -> Option<Entry> {
         let entry = self.table_of(database, key)?.get(key)?;
-        let mut object = entry.to_edited_string()?;
-        StringMut::of(&mut object)?.write(at, bytes);
+        let mut object;
+        match part {
+            OldPart::Bytes(at, bytes) => {
+                object = entry.to_edited_string()?;
+                StringMut::of(&mut object)?.write(at, &bytes);
+            }
+            OldPart::Scores(scores) => {
+                object = entry.separate_object()?.clone();
+                let set = SortedSet::of_mut(&mut object)?;
+                for (member, score) in scores {
+                    // A change of the score would keep the sign of a zero.
+                    set.remove(&member);
+                    if let Some(score) = score {
+                        set.set(&member, score, &self.layout());
+                    }
+                }
+            }
+        }
         Some(Entry::new(
             key,
             NewValue::Object(object),

@@ -23,9 +23,11 @@ impl Entry {
     /// Creates an unshared entry.
     #[must_use]
     pub fn new(key: &[u8], value: NewValue<'_>, expires_at_ms: Option<i64>, stamp: Stamp) -> Self {
-        Self(store(value, |stored| {
+        let this = Self(store(value, |stored| {
             Block::new(key, stored, expires_at_ms, stamp)
-        }))
+        }));
+        this.name_trees();
+        this
     }
 
     /// Replaces value and expiry, in place if the block is unshared and has the right size.
@@ -73,6 +75,7 @@ impl Entry {
         if self.cold_value().is_some() {
             *self = self.thawed();
         }
+        self.name_trees();
         let has_changed;
         let to_store = if let Some(object) = self.0.object_mut() {
             has_changed = change(object);

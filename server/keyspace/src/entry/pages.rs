@@ -9,9 +9,6 @@ use super::Entry;
 use crate::slot_range::quoted;
 use crate::{NewValue, Object, Paged};
 
-/// Messages show this much of a key.
-const SHOWN_KEY_BYTES: usize = 100;
-
 impl Entry {
     /// Returns what its value has in pages, or could move there. Reads nothing, also of a stub.
     #[must_use]
@@ -70,8 +67,18 @@ impl Entry {
         needs.into_result()
     }
 
+    /// Tells the trees of its value their key, by which they have damaged pages repaired.
+    #[inline]
+    pub(crate) fn name_trees(&self) {
+        if Page::are_used()
+            && let Some(object) = self.resident_object()
+        {
+            name_trees_of(object, self.key());
+        }
+    }
+
     pub(crate) fn repair(&self, page: &Page, cause: &Unreadable) -> Result<(), Unreadable> {
-        let error = Unreadable(format!("{cause}, in the value of key {}", self.shown_key()).into());
+        let error = cause.with_key(self.key());
         let (mut number, mut is_repaired) = (0, false);
         if let Some(value) = self.resident_object().and_then(Object::paged) {
             value.trees(&mut |tree| {
@@ -85,7 +92,7 @@ impl Entry {
     /// Returns its key for a message about damage.
     #[must_use]
     pub fn shown_key(&self) -> String {
-        quoted(&self.key()[..self.key().len().min(SHOWN_KEY_BYTES)])
+        quoted(&self.key()[..self.key().len().min(Unreadable::SHOWN_KEY_BYTES)])
     }
 
     /// Returns an equal entry without pages. The caller must have memory for all of it. Blocks.
@@ -110,5 +117,18 @@ impl Entry {
             self.expires_at_ms(),
             self.stamp(),
         )
+    }
+}
+
+#[cold]
+fn name_trees_of(object: &Object, key: &[u8]) {
+    if let Some(value) = object.paged().filter(|it| it.page_usage().pages > 0)
+        && value.note_key(key)
+    {
+        let mut number = 0;
+        value.trees(&mut |tree| {
+            tree.set_place(key, number);
+            number += 1;
+        });
     }
 }

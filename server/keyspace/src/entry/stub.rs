@@ -7,9 +7,6 @@ use super::Entry;
 use crate::cold::{ColdValue, TYPE_NAMES};
 use crate::{NewValue, Object, Unreadable, ValueRef};
 
-/// The size of the largest values that are read from disk whole.
-const WHOLE_COPY_MAX_BYTES: usize = 64 << 20;
-
 impl Entry {
     /// The value, if this is a stub.
     #[must_use]
@@ -60,7 +57,13 @@ impl Entry {
     /// differs between replicas.
     #[must_use]
     pub fn fits_in_memory(&self) -> bool {
-        self.page_usage().disk_bytes <= WHOLE_COPY_MAX_BYTES
+        let mut max_bytes = u64::MAX;
+        if let Some(value) = self.resident_object().and_then(Object::paged) {
+            value.trees(&mut |tree| max_bytes = max_bytes.min(tree.whole_value_bytes()));
+        }
+        // The pages of a sorted set have each member twice.
+        let copies = if self.type_name() == "zset" { 2 } else { 1 };
+        self.page_usage().disk_bytes as u64 / copies <= max_bytes
     }
 
     /// Like [`Entry::memory_bytes`], as if the value were not on disk. Reads that of a stub.

@@ -5,7 +5,7 @@ use bailiwick_tree::PageNeeds;
 use super::large::LargeHash;
 use super::{Fields, Hash, HashField};
 use crate::FIELD_EXPIRY_MAX_MS;
-use crate::patch::{DiffProgress, PUT, PatchStep, PatchWriter, Patchable, REMOVE};
+use crate::patch::{DiffProgress, PUT, PatchStep, PatchWriter, Patchable, REMOVE, SET_EXPIRY};
 
 impl Hash {
     pub(crate) fn is_large(&self) -> bool {
@@ -32,7 +32,8 @@ impl Patchable for Hash {
     }
 
     fn is_valid(step: PatchStep<'_>) -> bool {
-        matches!(step.action, PUT | REMOVE) && step.number <= FIELD_EXPIRY_MAX_MS as u64
+        matches!(step.action, PUT | REMOVE | SET_EXPIRY)
+            && step.number <= FIELD_EXPIRY_MAX_MS as u64
     }
 
     fn apply(&mut self, step: PatchStep<'_>) -> bool {
@@ -43,6 +44,11 @@ impl Patchable for Hash {
             return large.remove(step.name);
         }
         let at_ms = (step.number > 0).then_some(step.number as i64);
+        if step.action == SET_EXPIRY {
+            large.set_expiry(step.name, at_ms);
+            let head = large.tree.head(step.name);
+            return head.is_some_and(|it| it.expires_at_ms == at_ms);
+        }
         let record = HashField::new(step.name, step.value, at_ms).record();
         large.put(record);
         large.tree.record(step.name) == Some(record)

@@ -5,13 +5,19 @@
 use super::view::{FieldsRef, HashRef};
 use super::{Fields, Hash, HashField, small};
 use crate::packed::Packed;
-use crate::{Elements, TimeShift};
+use crate::{Elements, FieldHead, TimeShift};
 
 impl<'a> HashRef<'a> {
     /// Returns a field unless it has expired at `now_ms`.
     #[must_use]
     pub fn live_field(self, name: &[u8], now_ms: i64) -> Option<HashField<'a>> {
         self.field(name).filter(|field| !field.is_expired(now_ms))
+    }
+
+    /// Returns the head of a field unless it has expired at `now_ms`.
+    #[must_use]
+    pub fn live_head(self, name: &[u8], now_ms: i64) -> Option<FieldHead> {
+        self.head(name).filter(|head| !head.is_expired(now_ms))
     }
 
     /// Calls `visit` with all fields that have not expired at `now_ms`.

@@ -98,6 +98,12 @@ impl ExpiryIndex {
         self.chunks.first().map(|chunk| parts(&chunk.first))
     }
 
+    /// Like [`ExpiryIndex::first`], for all deadlines in order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (i64, u64)> {
+        let chunks = self.chunks.range(0..self.chunks.len());
+        chunks.flat_map(|chunk| chunk.lend().deadlines.iter().map(parts))
+    }
+
     /// Returns the latest time.
     pub(super) fn last_ms(&self) -> Option<i64> {
         Some(parts(self.chunks.last()?.deadlines.last()?).0)

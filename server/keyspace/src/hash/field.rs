@@ -26,7 +26,7 @@ impl<'a> HashField<'a> {
     /// millisecond.
     #[must_use]
     pub fn is_expired(&self, now_ms: i64) -> bool {
-        self.expires_at_ms.is_some_and(|at_ms| at_ms < now_ms)
+        self.record().head().is_expired(now_ms)
     }
 
     pub(super) fn of(record: Record<'a>) -> Self {

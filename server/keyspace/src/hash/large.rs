@@ -68,10 +68,7 @@ impl LargeHash {
     fn reindex(&mut self, field: &[u8], to_ms: Option<i64>) {
         let from_ms = match self.expiries.len() {
             0 => None,
-            _ => self
-                .tree
-                .record(field)
-                .and_then(|record| record.expires_at_ms),
+            _ => self.tree.head(field).and_then(|head| head.expires_at_ms),
         };
         self.move_deadline(field, from_ms, to_ms);
     }

@@ -21,6 +21,16 @@ impl<'a> HashRef<'a> {
         }
     }
 
+    /// Adds the pages that [`Hash::remove_expired`] reads.
+    pub fn need_expired(self, now_ms: i64, limit: usize, needs: &mut PageNeeds) {
+        if let FieldsRef::Large(large) = self.0 {
+            let due = large.expiries.iter().take_while(|it| it.0 < now_ms);
+            for (_, hash) in due.take(limit) {
+                large.tree.need_hash_prefix(hash, needs);
+            }
+        }
+    }
+
     /// Calls `read` with an equal hash. However often this is repeated, only a few pages stay held.
     #[inline]
     pub fn look_up<R>(self, read: impl FnOnce(HashRef<'_>) -> R) -> R {

@@ -2,8 +2,8 @@
 
 use super::large::LargeHash;
 use super::{Fields, Hash, HashField, small};
-use crate::Elements;
 use crate::packed::PackedRef;
+use crate::{Elements, FieldHead};
 
 /// A hash for reading, be it a [`Hash`](struct@Hash) or embedded in an entry.
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +53,16 @@ impl<'a> HashRef<'a> {
                 small::get(packed, name).map(|(name, stored)| small::decode(name, stored))
             }
             FieldsRef::Large(large) => large.tree.record(name).map(HashField::of),
+        }
+    }
+
+    /// Like [`HashRef::field`], but reads no bulky value from disk.
+    #[must_use]
+    #[inline]
+    pub fn head(self, name: &[u8]) -> Option<FieldHead> {
+        match self.0 {
+            FieldsRef::Large(large) => large.tree.head(name),
+            _ => self.field(name).map(|field| field.record().head()),
         }
     }
 

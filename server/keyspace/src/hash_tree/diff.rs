@@ -6,7 +6,9 @@ use bailiwick_tree::PageNeeds;
 
 use super::leaf::Leaf;
 use super::{HashTree, Record};
-use crate::patch::{self, DiffCursor, DiffPlace, DiffProgress, PUT, PatchWriter, REMOVE};
+use crate::patch::{
+    self, DiffCursor, DiffPlace, DiffProgress, PUT, PatchWriter, REMOVE, SET_EXPIRY,
+};
 
 impl HashTree {
     /// Adds the pages that [`HashTree::diff`] reads next, if it handles about `bytes`.
@@ -33,15 +35,26 @@ impl HashTree {
                 (Some((_, old)), Some((_, new)))
                     if old.expires_at_ms == new.expires_at_ms
                         && out.is_same(old.value, new.value) => {}
-                (_, Some((_, new))) => {
+                (old, Some((_, new))) => {
                     let at_ms = new.expires_at_ms.map_or(0, |it| out.shift.field_expiry(it));
-                    out.step(PUT, at_ms as u64, new.key, new.value);
+                    match old.is_some_and(|(_, old)| can_omit_value(old, new, out)) {
+                        true => out.step(SET_EXPIRY, at_ms as u64, new.key, b""),
+                        false => out.step(PUT, at_ms as u64, new.key, new.value),
+                    }
                 }
                 (Some((_, old)), None) => out.step(REMOVE, 0, old.key, b""),
                 (None, None) => {}
             })
         })
     }
+}
+
+/// Whether a long record has changed only its expiry, and the receiver has a step for that.
+fn can_omit_value(old: Record<'_>, new: Record<'_>, out: &mut PatchWriter) -> bool {
+    out.may_omit_values
+        && new.is_long()
+        && old.expires_at_ms != new.expires_at_ms
+        && (std::ptr::eq(old.value, new.value) || out.is_same(old.value, new.value))
 }
 
 struct RecordCursor<'a> {

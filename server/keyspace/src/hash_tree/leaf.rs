@@ -171,6 +171,7 @@ impl LeafRef {
 
 impl Item for LeafRef {
     type Key = u64;
+    const BULKY_BYTES: Option<usize> = Some(crate::paging::BULKY_BYTES);
 
     #[inline]
     fn key(&self) -> &u64 {

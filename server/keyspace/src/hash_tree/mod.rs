@@ -13,21 +13,25 @@
 //! **Bounds.** A change moves the bytes of its record, and a few kilobytes of others. A long record
 //! has a leaf of its own, unless another key has the same hash.
 
+mod bulky;
 mod diff;
 mod interpolation;
 mod leaf;
 mod packed_leaf;
 mod page_format;
 mod pages;
+mod recent;
 #[cfg(test)]
 mod tests;
 mod write;
 
 use bailiwick_tree::{CountedTree, ItemRef};
 
+pub use bulky::FieldHead;
 use interpolation::Fraction;
 use leaf::{Leaf, LeafRef};
 pub(super) use packed_leaf::Record;
+use recent::RecentPlace;
 
 use super::KeyHash;
 use super::cache::{LOOK_AHEAD, prefetch_line};
@@ -94,7 +98,7 @@ impl HashTree {
         Some(link.lend().leaf.record(at.ok()?, self.with_values))
     }
 
-    /// Prefetches the leaves of up to [`LOOK_AHEAD`] keys, and then their records.
+    /// Prefetches the leaves of up to [`LOOK_AHEAD`] keys, then their heads, and then their records.
     pub(super) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
         if self.is_paged() {
             return;
@@ -103,14 +107,21 @@ impl HashTree {
         for (place, key) in places.iter_mut().zip(keys) {
             let hash = self.hash(key);
             *place = self.leaves.search_hash(hash).map(|(link, high)| {
+                let spot = link.spot();
                 let LeafRef { low, leaf, .. } = link.lend();
                 prefetch_line(leaf.as_ptr());
-                (leaf, Fraction::new(hash.max(*low), *low, high))
+                (leaf, Fraction::new(hash.max(*low), *low, high), hash, spot)
             });
         }
-        for (leaf, guess) in places.into_iter().flatten() {
+        for (leaf, guess, ..) in places.iter().flatten() {
             if let Some(leaf) = leaf.packed() {
-                leaf.prefetch(guess);
+                leaf.prefetch_heads(*guess);
+            }
+        }
+        for &(leaf, guess, hash, spot) in places.iter().flatten() {
+            if let Some(leaf) = leaf.packed() {
+                let at = leaf.prefetch_record(hash, guess);
+                RecentPlace { hash, spot, at }.remember();
             }
         }
     }
@@ -125,6 +136,9 @@ impl HashTree {
 
     /// Returns the record with this rank in hash order.
     pub(super) fn nth(&self, rank: usize) -> Option<Record<'_>> {
+        if self.is_paged() && !self.leaves.can_read(self.leaves.span_of_rank(rank)?.page) {
+            return None;
+        }
         let (link, at) = self.leaves.seek(rank)?;
         Some(link.lend().leaf.record(at, self.with_values))
     }
@@ -179,14 +193,23 @@ impl HashTree {
     /// `None` if the tree is empty, or the directory shows that the key needs a new leaf.
     #[inline]
     fn find(&self, hash: u64, key: &[u8]) -> Option<(ItemRef<'_, LeafRef>, Result<usize, usize>)> {
-        if self.is_paged() && self.index_behind_long_page(hash).is_some() {
+        if self.is_paged() && !self.may_find(hash) {
             return None;
+        }
+        if let Some(place) = RecentPlace::of(hash)
+            && let Some(link) = self.leaves.revisit(place.spot)
+            && let Some(leaf) = link.leaf.packed()
+            && let Some(at) = leaf.find_at(place.at, hash, key, self.with_values)
+        {
+            return Some((link, at));
         }
         let (link, high) = self.leaves.search_hash(hash)?;
         // The first leaf also stands for the hashes below its own.
         let guess = Fraction::new(hash.max(link.low), link.low, high);
-        let at = link.leaf.find(hash, guess, key, self.with_values);
-        Some((link, at))
+        let found @ (Ok(at) | Err(at)) = link.leaf.find(hash, guess, key, self.with_values);
+        let spot = link.spot();
+        RecentPlace { hash, spot, at }.remember();
+        Some((link, found))
     }
 
     /// Returns the index of a leaf before which all hashes are lower.

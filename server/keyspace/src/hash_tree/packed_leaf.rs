@@ -127,9 +127,34 @@ impl PackedLeaf {
     }
 
     #[inline]
-    pub(super) fn prefetch(&self, guess: Fraction) {
+    pub(super) fn prefetch_heads(&self, guess: Fraction) {
         prefetch_around(&self.heads, guess);
-        prefetch_around(&self.bytes, guess);
+    }
+
+    /// Prefetches the beginning of the first record whose hash is not below `hash`, and returns its position.
+    #[inline]
+    pub(super) fn prefetch_record(&self, hash: u64, guess: Fraction) -> usize {
+        let at = guess.partition_point(&self.heads, |head| head.hash() < hash);
+        let start = self.bytes.as_ptr().wrapping_add(self.start(at));
+        prefetch_line(start);
+        prefetch_line(start.wrapping_add(LINE_BYTES));
+        at
+    }
+
+    /// Like [`Self::find`], if the records at and before `at` prove that to be the place in the tree.
+    #[inline]
+    pub(super) fn find_at(
+        &self,
+        at: usize,
+        hash: u64,
+        key: &[u8],
+        with_values: bool,
+    ) -> Option<Result<usize, usize>> {
+        let next = self.heads.get(at)?.hash();
+        if next == hash {
+            return same_bytes(self.record(at, with_values).key, key).then_some(Ok(at));
+        }
+        (self.hash(at.checked_sub(1)?) < hash && hash < next).then_some(Err(at))
     }
 
     /// Returns the position of `key`, or the one where it would be inserted.
@@ -140,7 +165,8 @@ impl PackedLeaf {
         key: &[u8],
         with_values: bool,
     ) -> Result<usize, usize> {
-        self.prefetch(guess);
+        self.prefetch_heads(guess);
+        prefetch_around(&self.bytes, guess);
         let mut at = guess.partition_point(&self.heads, |head| head.hash() < hash);
         while at < self.heads.len() && self.heads[at].hash() == hash {
             let present = self.record(at, with_values).key;

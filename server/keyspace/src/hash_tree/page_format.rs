@@ -7,8 +7,11 @@
 //!
 //! A short record is stored as in its leaf. A long one is `length of key u32 | key | value | expiry`.
 
-use bailiwick_tree::{CountedTree, Item, PageBytes, PageNeeds, PageRecord, Pageable};
+use bailiwick_tree::{
+    CountedTree, Item, PageBytes, PageNeeds, PageRecord, Pageable, Shared, Summarize,
+};
 
+use super::bulky;
 use super::leaf::{Leaf, LeafRef};
 use super::packed_leaf::{PackedLeaf, Record};
 use super::pages::{need_count_below, visit_ranks};
@@ -29,6 +32,7 @@ struct StoredRecord<'a> {
 impl Pageable for LeafRef {
     const PAGE_BYTES: usize = 16 << 10;
     const HAS_LOCAL_SHAPE: bool = true;
+    const SUMMARIZE: Option<Summarize<Self>> = Some(bulky::summarize);
 
     fn stored_bytes(&self) -> usize {
         self.content_bytes() + self.len * RECORD_HEAD_BYTES + LEAF_EXTRA_BYTES
@@ -50,12 +54,20 @@ impl Pageable for LeafRef {
         rest.is_empty().then_some(leaves)
     }
 
+    fn amend(&mut self, summary: &[u8]) {
+        if let Some((_, expires_at_ms)) = bulky::key_and_expiry(summary)
+            && let Leaf::Long(long) = Shared::make_mut(&mut self.leaf)
+        {
+            long.expires_at_ms = expires_at_ms;
+        }
+    }
+
     fn encode_key(key: &u64) -> Vec<u8> {
         key.to_le_bytes().to_vec()
     }
 
     fn decode_key(bytes: &[u8]) -> Option<u64> {
-        bytes.try_into().ok().map(u64::from_le_bytes)
+        bytes.first_chunk().copied().map(u64::from_le_bytes)
     }
 
     fn copy_content(
@@ -70,6 +82,7 @@ impl Pageable for LeafRef {
                 put_record(leaf, at, &mut content);
                 true
             });
+            bulky::revert_expiry(&mut content, &record.key);
             content
         })
     }

@@ -8,9 +8,6 @@ use super::leaf::{Leaf, LeafRef};
 use super::packed_leaf::MAX_BYTES;
 use super::{HashTree, POSITION_SHIFT, Record, first_hash_at};
 
-/// Lookups keep about this much, since one command may name more pages than fit into memory.
-const LENT_MAX_BYTES: usize = 256 << 10;
-
 /// A scan that is under way has about this much loaded ahead of it.
 const SCAN_AHEAD_BYTES: usize = 512 << 10;
 
@@ -36,24 +33,16 @@ impl HashTree {
         self.leaves.end_loans();
     }
 
-    /// Returns the memory of the pages that lookups have read.
-    #[inline]
-    pub(crate) fn lent_bytes(&self) -> usize {
-        self.leaves.lent_bytes()
-    }
-
-    /// Whether further lookups should use a clone, which releases its pages when it is dropped.
+    /// See [`CountedTree::has_lent_enough`].
     #[inline]
     pub(crate) fn has_lent_enough(&self) -> bool {
-        self.lent_bytes() > LENT_MAX_BYTES
+        self.leaves.has_lent_enough()
     }
 
     /// Releases the pages that lookups have read, if they are many.
     #[inline]
     pub(crate) fn limit_loans(&mut self) {
-        if self.has_lent_enough() {
-            self.end_loans();
-        }
+        self.leaves.limit_loans();
     }
 
     #[cold]
@@ -127,17 +116,36 @@ impl HashTree {
         }
     }
 
-    /// If the search for `hash` would read a long record that has another hash, returns the index
-    /// behind that.
+    /// Adds the pages of all hashes with the same upper half as this one, whose lower half is zero.
+    pub(crate) fn need_hash_prefix(&self, hash: u64, needs: &mut PageNeeds) {
+        let ends = [hash, hash | u64::from(u32::MAX)];
+        if let [Some(first), Some(last)] = ends.map(|it| span_of(&self.leaves, it)) {
+            self.leaves
+                .need_items(first.indexes().start..last.indexes().end, needs);
+        }
+    }
+
+    /// False if the directory shows that no record has this hash, or after damage that is caught.
     #[cold]
     #[inline(never)]
-    pub(super) fn index_behind_long_page(&self, hash: u64) -> Option<usize> {
+    pub(super) fn may_find(&self, hash: u64) -> bool {
+        span_of(&self.leaves, hash).is_some_and(|span| {
+            !is_other_long_record(&span, hash) && self.leaves.can_read(span.page)
+        })
+    }
+
+    /// If the search for `hash` would read a long record that has another hash, returns the index
+    /// of a new leaf beside that.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn index_beside_long_page(&self, hash: u64) -> Option<usize> {
         let span = span_of(&self.leaves, hash)?;
-        is_other_long_record(&span, hash).then(|| span.indexes().end)
+        is_other_long_record(&span, hash)
+            .then(|| span.indexes().start + usize::from(*span.key < hash))
     }
 }
 
-fn span_of(leaves: &CountedTree<LeafRef>, hash: u64) -> Option<Span<'_, LeafRef>> {
+pub(super) fn span_of(leaves: &CountedTree<LeafRef>, hash: u64) -> Option<Span<'_, LeafRef>> {
     leaves.span_of_key(|low| *low <= hash)
 }
 

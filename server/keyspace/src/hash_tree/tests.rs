@@ -165,6 +165,36 @@ fn a_long_record_is_not_read_for_its_neighbours() {
 }
 
 #[test]
+fn the_expiry_of_a_bulky_record_changes_unread_and_survives_reloads_and_repairs() {
+    let (mut tree, store) = (HashTree::new(SEED, true), MemoryStore::new(usize::MAX));
+    tree.insert(b"bulky", &vec![1; 200_000]);
+    let mut hot = tree.clone();
+    spill(&mut tree, &store);
+    let frozen = tree.clone();
+    for tree in [&mut tree, &mut hot] {
+        assert!((0..20).all(|number| tree.insert(&[number], b"short")));
+        tree.clone().check_invariants();
+        store.reads.store(0, Relaxed);
+        assert_eq!(tree.set_expiry(b"bulky", Some(7)), Some(None));
+        assert!((0..20).all(|number| tree.remove(&[number])));
+        assert_eq!(tree.head(b"bulky").unwrap().value_len, 200_000);
+        assert_eq!(store.reads.load(Relaxed), 0);
+    }
+    assert_eq!(frozen.record(b"bulky").unwrap().expires_at_ms, None);
+    for store in [store, MemoryStore::new(usize::MAX)] {
+        let run = tree.tree().next_run(&mut 0, &*store).unwrap().unwrap();
+        if let Run::Cold(record) = &run {
+            let needs = &mut PageNeeds::reading(usize::MAX);
+            let copy = LeafRef::copy_content(&hot.leaves, record, needs).unwrap();
+            assert!(copy == store.pages.lock()[&record.locator.id].0.content);
+        }
+        let mut loaded = HashTree::new(SEED, true);
+        loaded.tree_mut().push_run(&run, &store.handle()).unwrap();
+        assert_eq!(loaded, hot);
+    }
+}
+
+#[test]
 fn a_clone_shares_all_but_what_is_changed() {
     let mut tree = HashTree::new(SEED, false);
     for number in 0..100_000u32 {

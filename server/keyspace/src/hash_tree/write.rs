@@ -25,8 +25,14 @@ impl HashTree {
     #[inline]
     pub(super) fn put_hashed(&mut self, hash: u64, record: Record<'_>) -> bool {
         debug_assert!(self.with_values || record.value.is_empty());
+        if let Some((index, _)) = self.summarized(record.key) {
+            let leaf = Leaf::of(hash, record, self.with_values);
+            self.leaves.replace(index, LeafRef::of(leaf));
+            self.join(index);
+            return false;
+        }
         let Some((link, at)) = self.find(hash, record.key) else {
-            self.insert_leaf(self.index_behind_long_page(hash).unwrap_or(0), hash, record);
+            self.insert_leaf(self.index_beside_long_page(hash).unwrap_or(0), hash, record);
             return true;
         };
         if at.is_ok() && !self.with_values {
@@ -48,6 +54,11 @@ impl HashTree {
         key: &[u8],
         expires_at_ms: Option<i64>,
     ) -> Option<Option<i64>> {
+        if let Some((index, old)) = self.summarized(key)
+            && self.amend_expiry(index, expires_at_ms).is_some()
+        {
+            return Some(old.expires_at_ms);
+        }
         let hash = self.hash(key);
         let (link, at) = self.find(hash, key)?;
         let old = link.leaf.record(at.ok()?, self.with_values);
@@ -76,15 +87,17 @@ impl HashTree {
 
     /// Removes `key`; false if it does not exist.
     pub(crate) fn remove(&mut self, key: &[u8]) -> bool {
+        if let Some((index, _)) = self.summarized(key) {
+            self.remove_leaf(index);
+            return true;
+        }
         let Some((link, Ok(at))) = self.find(self.hash(key), key) else {
             self.limit_loans();
             return false;
         };
         let spot = link.spot();
         if link.len == 1 {
-            self.leaves.remove(spot.index);
-            // It may have kept two sparse leaves apart.
-            self.join_with_previous(spot.index);
+            self.remove_leaf(spot.index);
             return true;
         }
         let remove = |leaf: &mut PackedLeaf| {
@@ -157,6 +170,12 @@ impl HashTree {
     fn insert_leaf(&mut self, index: usize, hash: u64, record: Record<'_>) {
         let leaf = Leaf::of(hash, record, self.with_values);
         self.leaves.insert(index, LeafRef::of(leaf));
+    }
+
+    fn remove_leaf(&mut self, index: usize) {
+        self.leaves.discard(index);
+        // It may have kept two sparse leaves apart.
+        self.join_with_previous(index);
     }
 
     /// Returns a leaf if it is packed and in memory: a fuller neighbour is not worth a read.

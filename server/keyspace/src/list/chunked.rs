@@ -19,7 +19,7 @@ use std::ops::Range;
 use bailiwick_tree::{CountedTree, Gap, Item, Shared};
 
 use super::element::{self, Element};
-use super::pack::Pack;
+use super::pack::{ENVELOPE_BYTES, Pack};
 use super::{End, PackLimit, Side};
 use crate::defrag::{Mover, shared_bytes};
 
@@ -28,9 +28,6 @@ const ENTRY_OVERHEAD_BYTES: usize = 8;
 
 /// Number of bytes saved by merging two packs.
 const MERGED_OVERHEAD_BYTES: usize = 7;
-
-/// A search releases the pages that it has passed when they take this much memory.
-const LENT_MAX_BYTES: usize = 512 << 10;
 
 /// A pack with its lengths, so that skipping it does not access its memory.
 #[derive(Clone)]
@@ -71,6 +68,7 @@ impl PackLink {
 
 impl Item for PackLink {
     type Key = ();
+    const BULKY_BYTES: Option<usize> = Some(crate::paging::BULKY_BYTES);
 
     fn key(&self) -> &() {
         &()
@@ -130,8 +128,9 @@ impl Chunked {
 
     /// Removes and returns the only pack, if there is exactly one and it has shrunk enough.
     pub(super) fn take_only_pack(&mut self, limit: PackLimit) -> Option<Pack> {
-        let link = self.links.first()?;
-        if self.links.len() > 1 || !limit.allows_shrunk(link.pack.listpack_bytes(), link.len()) {
+        if self.packs() != 1
+            || !limit.allows_shrunk(self.entry_bytes() + ENVELOPE_BYTES, self.len())
+        {
             return None;
         }
         Some(Shared::unwrap_or_clone(self.links.remove(0).pack))
@@ -179,9 +178,10 @@ impl Chunked {
     pub(super) fn push(&mut self, end: End, bytes: &[u8], limit: PackLimit) {
         let element = Element::of(bytes);
         let packs = self.links.len();
+        // An end on disk is bulky, and so has no room.
         let (held, outer, behind) = match end {
-            End::Front => (self.links.first(), 0, 0),
-            End::Back => (self.links.last(), packs.wrapping_sub(1), packs),
+            End::Front => (self.links.first_in_memory(), 0, 0),
+            End::Back => (self.links.last_in_memory(), packs.wrapping_sub(1), packs),
         };
         match held {
             Some(link) if link.has_room(bytes.len(), limit) => {
@@ -228,9 +228,12 @@ impl Chunked {
     }
 
     /// Replaces an element.
-    pub(super) fn set(&mut self, place: ElementPosition, bytes: &[u8], limit: PackLimit) {
+    pub(super) fn set(&mut self, index: usize, bytes: &[u8], limit: PackLimit) {
         let element = Element::of(bytes);
-        let ElementPosition { link, offset } = place;
+        if let Some(span) = self.links.bulky_page_of_rank(index) {
+            return self.replace_link(span.indexes().start, single(element));
+        }
+        let ElementPosition { link, offset } = self.locate(index).1;
         let held = self.link(link);
         // An edit would first copy the old element, which may be huge.
         if held.len() == 1 {
@@ -268,10 +271,10 @@ impl Chunked {
         if count == 0 {
             return;
         }
-        let (pack, ElementPosition { mut link, offset }) = self.locate(start);
-        let first = (pack.len() - offset).min(count);
+        let (mut link, offset, len) = self.links.place_of(start).expect("the element exists");
+        let first = (len - offset).min(count);
         let mut left = count;
-        if first < pack.len() {
+        if first < len {
             self.edit(link, |pack| pack.remove(offset, first));
             left -= first;
             link += 1;
@@ -279,8 +282,8 @@ impl Chunked {
         if left == 0 {
             return;
         }
-        let (kept, left) = match self.links.seek(start + left) {
-            Some((held, offset)) => (held.spot().index, offset),
+        let (kept, left) = match self.links.place_of(start + left) {
+            Some((link, offset, _)) => (link, offset),
             None => (self.links.len(), 0),
         };
         match kept - link {
@@ -310,9 +313,7 @@ impl Chunked {
             if left == 0 || link >= self.links.len() {
                 return before - self.len();
             }
-            if self.links.lent_bytes() > LENT_MAX_BYTES {
-                self.links.end_loans();
-            }
+            self.links.limit_loans();
             let held = self.link(link);
             let found = equal_entries(&held.pack, element, from, left);
             let is_gone = found.len() == held.len();
@@ -407,11 +408,11 @@ impl Chunked {
     }
 
     pub(super) fn replace_link(&mut self, at: usize, pack: Pack) {
-        self.links.edit(at, |held| *held = PackLink::new(pack));
+        self.links.replace(at, PackLink::new(pack));
     }
 
     pub(super) fn remove_link(&mut self, at: usize) {
-        self.links.remove(at);
+        self.links.discard(at);
     }
 
     /// Moves the pack with this number; returns whether there are more.

@@ -62,7 +62,13 @@ impl<'a> Element<'a> {
     }
 
     /// Appends the entry to `out`.
+    #[inline]
     pub fn append_entry(self, out: &mut Vec<u8>) {
+        if let Self::Bytes(bytes) = self
+            && bytes.len() > MEDIUM_MAX_BYTES
+        {
+            return append_long_string(bytes, out);
+        }
         let start = out.len();
         out.resize(start + self.entry_bytes(), 0);
         self.write(&mut out[start..]);
@@ -197,6 +203,20 @@ fn string_bytes(head: &[u8]) -> usize {
     }
 }
 
+/// Appends the entry of a long string without clearing its place first.
+#[inline(never)]
+fn append_long_string(bytes: &[u8], out: &mut Vec<u8>) {
+    let (mut head, mut length) = ([0; 5], [0; 5]);
+    let body = head.len() + bytes.len();
+    let length = &mut length[..length_bytes(body)];
+    write_string_head(bytes.len(), &mut head);
+    write_length(body, length);
+    out.reserve(body + length.len());
+    out.extend_from_slice(&head);
+    out.extend_from_slice(bytes);
+    out.extend_from_slice(length);
+}
+
 fn write_string_head(len: usize, head: &mut [u8]) {
     match head {
         [first] => *first = 0x80 | len as u8,
@@ -260,6 +280,9 @@ mod tests {
         let mut bytes = vec![0xaa; element.entry_bytes() + 3];
         element.write(&mut bytes);
         bytes.truncate(element.entry_bytes());
+        let mut appended = Vec::new();
+        element.append_entry(&mut appended);
+        assert!(appended == bytes);
         bytes
     }
 

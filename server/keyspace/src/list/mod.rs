@@ -314,16 +314,15 @@ impl List {
     pub fn set(&mut self, index: usize, bytes: &[u8], limit: PackLimit) {
         match &mut self.form {
             ListEncoding::Packed(pack) => pack.replace(index, Element::of(bytes)),
-            ListEncoding::Chunked(chunked) => {
-                let (_, place) = chunked.locate(index);
-                chunked.set(place, bytes, limit);
-            }
+            ListEncoding::Chunked(chunked) => chunked.set(index, bytes, limit),
         }
     }
 
     /// Removes `count` elements from `start` on.
     pub fn remove(&mut self, start: usize, count: usize) {
         match &mut self.form {
+            // Shrinking would allocate a block for a list that is about to be dropped.
+            ListEncoding::Packed(pack) if count == pack.len() => *pack = Pack::default(),
             ListEncoding::Packed(pack) => pack.remove(start, count),
             ListEncoding::Chunked(chunked) => chunked.remove(start, count),
         }

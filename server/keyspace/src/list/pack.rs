@@ -22,7 +22,7 @@ use crate::defrag::Mover;
 const HEADER_BYTES: usize = 8;
 
 /// Size of Redis's overhead for the same entries: their total length and number, and an end mark.
-const ENVELOPE_BYTES: usize = 7;
+pub(super) const ENVELOPE_BYTES: usize = 7;
 
 /// Blocks up to this size are never shrunk.
 const SHRINK_MIN_BYTES: usize = 128;
@@ -80,19 +80,14 @@ impl Pack {
     pub(super) fn push(&mut self, end: End, element: Element<'_>) {
         let size = element.entry_bytes();
         self.make_room(end, size);
-        let at = match end {
+        match end {
             End::Front => {
                 let start = self.start() - size;
                 self.set_header(0, start);
-                start
+                element.write(&mut self.buf[start..]);
             }
-            End::Back => {
-                let at = self.buf.len();
-                self.buf.resize(at + size, 0);
-                at
-            }
-        };
-        element.write(&mut self.buf[at..]);
+            End::Back => element.append_entry(&mut self.buf),
+        }
         self.set_header(4, self.len() + 1);
     }
 

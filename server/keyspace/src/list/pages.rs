@@ -78,6 +78,13 @@ impl List {
         (self.paged_links()).is_none_or(|links| links.need_ranks(indexes, needs))
     }
 
+    /// Adds the pages that are read when these elements are replaced, trimmed, or become an end.
+    pub fn need_unless_bulky(&self, indexes: Range<usize>, needs: &mut PageNeeds) {
+        if let Some(links) = self.paged_links() {
+            links.need_unless_bulky(links.spanned_by(indexes), needs);
+        }
+    }
+
     /// Returns the elements that are in memory or on disk together with the one at `index`.
     #[must_use]
     pub fn stored_with(&self, index: usize) -> Range<usize> {
@@ -160,9 +167,11 @@ impl List {
         from: End,
         visit: &mut dyn FnMut(usize, Element<'_>) -> bool,
     ) {
-        for (_, part) in self.spans(indexes, from) {
+        for (span, part) in self.spans(indexes, from) {
             // The loan of the page ends with the clone.
-            if !self.clone().walk_lending(part, from, &mut *visit) {
+            let list = self.clone();
+            let is_readable = list.paged_links().is_some_and(|it| it.can_read(span.page));
+            if !is_readable || !list.walk_lending(part, from, &mut *visit) {
                 break;
             }
         }

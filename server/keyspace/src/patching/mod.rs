@@ -133,6 +133,12 @@ impl PatchSender {
         PatchType::of(entry) == Some(self.patch_type)
     }
 
+    /// The key that the value had when the last pass began; `None` during a pass.
+    #[must_use]
+    pub fn sent_key(&self) -> Option<&[u8]> {
+        self.pass.is_none().then(|| self.old.key())
+    }
+
     /// Whether it is sending all of a paged value.
     #[must_use]
     pub fn is_in_first_paged_pass(&self) -> bool {

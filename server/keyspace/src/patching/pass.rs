@@ -29,7 +29,8 @@ macro_rules! with_versions {
 pub(super) struct Pass {
     pub(super) new: Entry,
     pub(super) progress: DiffProgress,
-    /// It is kept until the next read, which overlaps it.
+    /// It is kept until the next read, which overlaps it. So the pages at the cursor stay in
+    /// memory: a repair could divide their elements into other leaves.
     ahead: Option<PageNeeds>,
     /// True if `ahead` begins at the present progress.
     is_prepared: bool,
@@ -52,8 +53,9 @@ impl Pass {
     pub(super) fn read_ahead(&mut self, old: &Entry) {
         if !self.is_prepared && self.has_pages(old) {
             // The patch that gets to a damaged page reports it.
-            self.ahead = self.hold_pages(old, AHEAD_BYTES).ok();
-            self.is_prepared = self.ahead.is_some();
+            let held = self.hold_pages(old, AHEAD_BYTES).ok();
+            self.is_prepared = held.is_some();
+            self.ahead = held.or(self.ahead.take());
         }
     }
 
@@ -68,12 +70,11 @@ impl Pass {
     /// Comparing costs little of the budget, so the patch also ends with half of the held pages.
     #[cold]
     fn write_paged(&mut self, old: &Entry, out: &mut PatchWriter) -> Result<bool, Unreadable> {
-        let (_held, held_bytes) = match std::mem::take(&mut self.is_prepared) {
-            true => (None, AHEAD_BYTES),
-            false => (
-                Some(self.hold_pages(old, UNPREPARED_BYTES)?),
-                UNPREPARED_BYTES,
-            ),
+        let held_bytes = if std::mem::take(&mut self.is_prepared) {
+            AHEAD_BYTES
+        } else {
+            self.ahead = Some(self.hold_pages(old, UNPREPARED_BYTES)?);
+            UNPREPARED_BYTES
         };
         let (old, new) = (old.detached(), self.new.detached());
         while !out.briefly(|out| diff(&old, &new, &mut self.progress, out)) {

@@ -21,12 +21,17 @@ const SHARED: &[u8] = b"s";
 const FENCED: &[u8] = b"f";
 
 /// Writes further steps between two strings; true after the last one, which is [`END`].
+/// A string that is compared with itself needs none.
 pub(super) fn diff(
     versions: [&Object; 2],
     patch_bytes: usize,
     progress: &mut DiffProgress,
     out: &mut PatchWriter,
 ) -> bool {
+    // Only the name or the expiry has changed. Any step would make the receiver edit the string.
+    if std::ptr::eq(versions[0], versions[1]) {
+        return true;
+    }
     let [old, new] = versions.map(|it| it.view().as_string().expect("the caller has checked"));
     let len = new.len() as u64;
     if progress.walk == 0 {

@@ -85,6 +85,11 @@ impl SortedSet {
         }
     }
 
+    /// Whether the set is large and in the hot form.
+    pub(crate) fn is_hot(&self) -> bool {
+        self.hot().is_some()
+    }
+
     /// Where a large set in the hot form would look for a member.
     pub(crate) fn locate(&self, member: &[u8]) -> Option<(&crate::Segment, crate::KeyHash)> {
         Some(self.hot()?.index().locate(member))

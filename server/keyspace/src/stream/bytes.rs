@@ -14,7 +14,17 @@ pub(super) fn put_number(out: &mut Vec<u8>, mut number: u64) {
 
 /// Appends a number that may be negative; small ones of either sign take few bytes.
 pub(super) fn put_signed(out: &mut Vec<u8>, number: i64) {
-    put_number(out, (number << 1 ^ number >> 63) as u64);
+    put_number(out, zigzag(number));
+}
+
+/// The number that stands for a signed one.
+pub(super) fn zigzag(number: i64) -> u64 {
+    (number << 1 ^ number >> 63) as u64
+}
+
+/// The encoded size of a number.
+pub(super) fn number_bytes(number: u64) -> usize {
+    (number | 1).ilog2() as usize / 7 + 1
 }
 
 /// Appends a string.

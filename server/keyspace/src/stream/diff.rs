@@ -3,12 +3,14 @@
 //! Their order keeps the stream valid: nodes go before others come that might overlap them, and a
 //! consumer exists as long as it has pending entries. The name of a step is that of its group.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
-use bailiwick_tree::{PageNeeds, Shared};
+use bailiwick_tree::{Item, PageNeeds, PagedTree, Shared};
 
 use super::bytes::{SliceReader, put_id, put_signed, put_string};
 use super::group::{Consumer, Group, NOBODY, Pending};
+use super::id_map::compare_records;
 use super::node::StreamNode;
 use super::{ProducerRecord, Producers, ProducersHead, Stream, StreamId};
 use crate::layout::Layout;
@@ -45,6 +47,9 @@ const OLD_CONSUMERS: u8 = 9;
 
 /// Cost of finding a consumer by its name.
 const LOOKUP_BYTES: usize = 8 * COMPARISON_BYTES;
+
+/// The most groups whose pages are read ahead for a patch.
+const GROUPS_AHEAD: usize = 1024;
 
 /// A decoded step.
 enum StreamChange<'a> {
@@ -123,6 +128,7 @@ impl Patchable for Stream {
     }
 
     fn need_diff(&self, old: &Self, at: &DiffProgress, bytes: usize, needs: &mut PageNeeds) {
+        self.need_diff_of_maps(old, at, bytes, needs);
         if at.walk > NEW_NODES {
             return;
         }
@@ -191,6 +197,71 @@ impl Patchable for Stream {
 }
 
 impl Stream {
+    /// Like [`Patchable::need_diff`], for the walks behind those of the nodes.
+    fn need_diff_of_maps(
+        &self,
+        old: &Self,
+        at: &DiffProgress,
+        bytes: usize,
+        needs: &mut PageNeeds,
+    ) {
+        let (start, no_producers) = (DiffProgress::default(), Producers::default());
+        let progress = |is_begun| if is_begun { at } else { &start };
+        let records = [old, self].map(|it| it.producers().unwrap_or(&no_producers).records.tree());
+        for walk in at.walk.max(OLD_RECORDS)..=NEW_RECORDS {
+            patch::need_gaps(
+                [&*records[0], &*records[1]],
+                progress(walk == at.walk),
+                bytes,
+                needs,
+            );
+        }
+        let (olds, news) = (old.group_map(), self.group_map());
+        let mut names = Vec::from_iter(at.groups.iter().rev().take(GROUPS_AHEAD));
+        if at.walk <= GROUPS {
+            patch::need_gaps(
+                [&olds.links, &news.links],
+                progress(at.walk == GROUPS),
+                bytes,
+                needs,
+            );
+            names.extend(news.pinned().map(Item::key).take(GROUPS_AHEAD));
+        }
+        let (end, none) = (
+            needs.bytes().saturating_add(bytes),
+            Group::new(StreamId::MIN, None),
+        );
+        for (number, name) in names.into_iter().enumerate() {
+            let [old, new] = [old, self].map(|it| it.need_group(name, needs).unwrap_or(&none));
+            // The owners of pending entries are looked up in any order.
+            for owners in [old, new].map(|it| &it.consumers.links) {
+                if owners.usage().disk_bytes <= bytes {
+                    owners.need_all(needs);
+                }
+            }
+            for walk in NEW_CONSUMERS..=OLD_CONSUMERS {
+                let from = progress(number == 0 && walk == at.walk);
+                match walk {
+                    PENDING => patch::need_gaps(
+                        [&*old.pending.tree(), &*new.pending.tree()],
+                        from,
+                        bytes,
+                        needs,
+                    ),
+                    _ => patch::need_gaps(
+                        [&old.consumers.links, &new.consumers.links],
+                        from,
+                        bytes,
+                        needs,
+                    ),
+                }
+            }
+            if needs.bytes() > end {
+                break;
+            }
+        }
+    }
+
     fn diff_nodes(&self, old: &Self, at: &mut DiffProgress, out: &mut PatchWriter) {
         let (walk, log, mut value) = (at.walk, &self.body.log, Vec::new());
         let is_done = log.compare(
@@ -232,16 +303,21 @@ impl Stream {
             return at.begin_walk(OLD_RECORDS);
         }
         let old = &old.producers().unwrap_or(&none).records;
-        let is_done = new.records.compare(old, at, out, |old, new, out| {
-            let (action, record) = match (walk, old, new) {
-                (OLD_RECORDS, Some((_, record)), None) => (REMOVE_RECORD, record),
-                (NEW_RECORDS, _, Some((_, record))) if old != new => (PUT_RECORD, record),
-                _ => return,
-            };
-            value.clear();
-            record.put(out.shift, &mut value);
-            out.step(action, 0, b"", &value);
-        });
+        let is_done = compare_records(
+            [&*old.tree(), &*new.records.tree()],
+            at,
+            out,
+            |old, new, out| {
+                let (action, record) = match (walk, old, new) {
+                    (OLD_RECORDS, Some((_, record)), None) => (REMOVE_RECORD, record),
+                    (NEW_RECORDS, _, Some((_, record))) if old != new => (PUT_RECORD, record),
+                    _ => return,
+                };
+                value.clear();
+                record.0.put(out.shift, &mut value);
+                out.step(action, 0, b"", &value);
+            },
+        );
         if is_done {
             at.begin_walk(walk + 1);
         }
@@ -249,12 +325,14 @@ impl Stream {
 
     /// Removes the groups that are gone, and collects the names of new and changed ones.
     fn diff_groups(&self, old: &Self, at: &mut DiffProgress, out: &mut PatchWriter) {
-        let (old, new, mut changed) = (&old.body.groups, &self.body.groups, Vec::new());
-        let is_done = new.compare(old, at, out, |old, new, out| match (old, new) {
-            (Some(old), Some(new)) if Shared::ptr_eq(&old.1, &new.1) => {}
-            (_, Some((name, _))) => changed.push(Arc::clone(name)),
-            (Some((name, _)), None) => out.step(REMOVE_GROUP, 0, name, b""),
-            (None, None) => {}
+        let (old, new, mut changed) = (old.group_map(), self.group_map(), Vec::new());
+        let is_done = compare_records([&old.links, &new.links], at, out, |old, new, out| {
+            match (old, new) {
+                (Some(old), Some(new)) if Shared::ptr_eq(&old.1.value, &new.1.value) => {}
+                (_, Some((name, _))) => changed.push(Arc::clone(name)),
+                (Some((name, _)), None) => out.step(REMOVE_GROUP, 0, name, b""),
+                (None, None) => {}
+            }
         });
         at.groups.append(&mut changed);
         if is_done {
@@ -294,21 +372,13 @@ fn diff_consumers(
     out: &mut PatchWriter,
 ) -> bool {
     let is_new = at.walk == NEW_CONSUMERS;
-    let gaps = || new.changed_slots(old);
-    patch::each_gap(at, gaps, |gap, old_at, new_at| {
-        let (walked, other, slot, end) = if is_new {
-            (new, old, &mut new_at.leaf, gap.new.end)
-        } else {
-            (old, new, &mut old_at.leaf, gap.old.end)
-        };
-        while *slot < end && !out.is_full() {
+    let versions = [&old.consumers.links, &new.consumers.links];
+    compare_records(versions, at, out, |before, after, out| {
+        let (walked, other) = if is_new { (after, old) } else { (before, new) };
+        if let Some((_, consumer)) = walked {
             out.charge(LOOKUP_BYTES);
-            if let Some(consumer) = walked.consumer_in(*slot) {
-                diff_consumer(name, consumer, other, is_new, out);
-            }
-            *slot += 1;
+            diff_consumer(name, &consumer.value, other, is_new, out);
         }
-        *slot >= end
     })
 }
 
@@ -322,7 +392,7 @@ fn diff_consumer(
 ) {
     let times = |consumer: &Consumer| (consumer.seen_ms, consumer.active_ms);
     let slot = other.slot(consumer.name());
-    if is_new && slot.map(|slot| times(other.consumer(slot))) != Some(times(consumer)) {
+    if is_new && slot.map(|slot| times(&other.consumer(slot))) != Some(times(consumer)) {
         let mut value = Vec::new();
         put_string(&mut value, consumer.name());
         put_signed(&mut value, out.shift.time(consumer.seen_ms));
@@ -342,27 +412,29 @@ fn diff_pending(
     out: &mut PatchWriter,
 ) -> bool {
     // Slots mean nothing outside one version of a group.
-    fn content(group: &Group, pending: Pending) -> (Option<&[u8]>, i64, u64) {
+    fn content(group: &Group, pending: Pending) -> (Option<Cow<'_, [u8]>>, i64, u64) {
         let consumer = group.owner(pending);
         (consumer, pending.delivered_ms, pending.deliveries)
     }
-    let (olds, news, mut value) = (old.pending_map(), new.pending_map(), Vec::new());
-    news.compare(olds, at, out, |before, after, out| match (before, after) {
-        (Some(before), Some(after)) if content(old, before.1) == content(new, after.1) => {}
-        (_, Some(&(id, pending))) => {
-            let (consumer, mut delivered_ms, deliveries) = content(new, pending);
-            value.clear();
-            put_id(&mut value, id);
-            if let Some(consumer) = consumer {
-                put_string(&mut value, consumer);
-                delivered_ms = out.shift.time(delivered_ms);
+    let (olds, news, mut value) = (old.pending.tree(), new.pending.tree(), Vec::new());
+    compare_records([&*olds, &*news], at, out, |before, after, out| {
+        match (before, after) {
+            (Some(before), Some(after)) if content(old, before.1) == content(new, after.1) => {}
+            (_, Some(&(id, pending))) => {
+                let (consumer, mut delivered_ms, deliveries) = content(new, pending);
+                value.clear();
+                put_id(&mut value, id);
+                if let Some(consumer) = &consumer {
+                    put_string(&mut value, consumer);
+                    delivered_ms = out.shift.time(delivered_ms);
+                }
+                put_signed(&mut value, delivered_ms);
+                let action = consumer.map_or(PUT_UNOWNED, |_| PUT_PENDING);
+                out.step(action, deliveries, name, &value);
             }
-            put_signed(&mut value, delivered_ms);
-            let action = consumer.map_or(PUT_UNOWNED, |_| PUT_PENDING);
-            out.step(action, deliveries, name, &value);
+            (Some((id, _)), None) => out.step(REMOVE_PENDING, 0, name, &id.to_bytes()),
+            (None, None) => {}
         }
-        (Some((id, _)), None) => out.step(REMOVE_PENDING, 0, name, &id.to_bytes()),
-        (None, None) => {}
     })
 }
 

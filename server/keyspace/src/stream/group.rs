@@ -2,29 +2,38 @@
 //! but not acknowledged.
 //!
 //! A pending entry is stored once for the group, with the consumer that owns it, and its ID once
-//! for that consumer. Pending entries refer to consumers by slot number, which has no meaning
-//! outside: consumers are ordered by name.
+//! for that consumer. Pending entries refer to consumers by *slot*: the hash of the name, or the next
+//! free number. So replicas have the same pages unless hashes collide. Slots have no meaning
+//! outside, where consumers are ordered by name.
 //!
 //! An entry that was given back with XNACK is *unowned*: it stays pending without a consumer.
 //!
 //! An index by the time of delivery finds idle entries without a walk over the others. It is not
 //! part of the content: replicas may differ in which deleted entries it still has.
 
-use std::mem::size_of;
-use std::sync::Arc;
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::ops::RangeInclusive;
+use std::sync::{Arc, OnceLock};
 
-use bailiwick_tree::{CountedTree, Gap, Item, Shared};
+use bailiwick_tree::{PageUsage, PagedTree, Shared};
+use siphasher::sip::SipHasher13;
 
 use super::Entries;
 use super::id::StreamId;
 use super::id_map::IdMap;
+use super::nested_map::{Nested, NestedMap};
+use super::part::{StreamPart, part_of_fields};
+use super::pieces::group_pieces;
 use crate::TimeShift;
 
-/// Memory for the counters of a group or consumer and of its name.
-const COUNTER_BYTES: usize = 3 * size_of::<usize>();
+/// A group or consumer that goes into a page has at most so many consumers and pending entries.
+const SMALL_MAX_PARTS: usize = 512;
+/// The most bytes in the names of such a group's consumers.
+const SMALL_MAX_NAME_BYTES: usize = 16 << 10;
 
 /// Number of a consumer within its group.
-pub type Slot = u32;
+pub type Slot = u64;
 
 /// Stands for the consumer of an unowned entry.
 pub(super) const NOBODY: Slot = Slot::MAX;
@@ -39,6 +48,8 @@ pub struct Pending {
     pub delivered_ms: i64,
     pub deliveries: u64,
 }
+
+part_of_fields!(Pending: consumer, delivered_ms, deliveries);
 
 impl Pending {
     /// Whether it has a consumer.
@@ -66,8 +77,10 @@ pub struct Consumer {
     pub seen_ms: i64,
     /// Time when it last received an entry; `None` if never.
     pub active_ms: Option<i64>,
-    pending: IdMap<()>,
+    pub(super) pending: IdMap<()>,
 }
+
+part_of_fields!(Consumer: name, seen_ms, active_ms, pending);
 
 impl Consumer {
     fn new(name: &[u8], now_ms: i64) -> Self {
@@ -95,39 +108,36 @@ impl Consumer {
     pub fn pending_ids(&self, start: StreamId) -> impl Iterator<Item = StreamId> {
         self.pending.range(start).map(|(id, ())| id)
     }
-
-    fn heap_bytes(&self) -> usize {
-        COUNTER_BYTES + size_of::<Self>() + self.name.len() + self.pending.heap_bytes()
-    }
 }
 
-/// The content of a slot.
-#[derive(Clone)]
-struct ConsumerLink(Option<Shared<Consumer>>);
+impl Nested for Consumer {
+    type Key = Slot;
 
-impl Item for ConsumerLink {
-    type Key = ();
-
-    const IS_ARRAY: bool = true;
-
-    fn key(&self) -> &() {
-        &()
+    fn is_large(&self) -> bool {
+        self.pending_len() > SMALL_MAX_PARTS
     }
 
-    fn content_bytes(&self) -> usize {
-        self.0.as_deref().map_or(0, |it| it.name.len())
+    fn weight(&self) -> usize {
+        self.name.len()
     }
 
-    fn heap_bytes(&self) -> usize {
-        self.0.as_deref().map_or(0, Consumer::heap_bytes)
+    fn frame(&self) -> Self {
+        Self {
+            pending: IdMap::default(),
+            ..self.clone()
+        }
     }
 
-    fn identity(&self) -> usize {
-        self.0.as_ref().map_or(0, |it| Shared::as_ptr(it).addr())
+    fn usage(&self) -> PageUsage {
+        self.pending.usage()
     }
 
-    fn prefetch(&self) {
-        std::hint::black_box(self.0.as_ref().map(Shared::count));
+    fn trees(&self, visit: &mut dyn FnMut(&dyn PagedTree)) {
+        visit(&*self.pending.tree());
+    }
+
+    fn trees_mut(&mut self, visit: &mut dyn FnMut(&mut dyn PagedTree)) {
+        self.pending.tree_mut(visit);
     }
 }
 
@@ -141,15 +151,61 @@ pub struct Group {
     pub last_id: StreamId,
     /// Number of entries ever added up to and including `last_id`; `None` if unknown.
     pub entries_read: Option<u64>,
-    pending: IdMap<Pending>,
-    by_time: IdMap<(), (i64, StreamId)>,
-    unowned: IdMap<(), (i64, StreamId)>,
+    pub(super) pending: IdMap<Pending>,
+    pub(super) by_time: IdMap<(), (i64, StreamId)>,
+    pub(super) unowned: IdMap<(), (i64, StreamId)>,
     /// Collects the entries that stop being pending, while the stream asks for them.
     pub(super) released: Option<Vec<StreamId>>,
-    slots: CountedTree<ConsumerLink>,
-    /// Empty slots.
-    free: IdMap<(), Slot>,
-    names: IdMap<Slot, Arc<[u8]>>,
+    pub(super) consumers: NestedMap<Consumer>,
+    /// No slot is further behind the hash of its name.
+    max_slot_offset: u64,
+    /// Keeps the result of [`Group::consumer_places`], if that had to read pages.
+    pub(super) places: OnceLock<Arc<HashMap<Slot, u64>>>,
+}
+
+part_of_fields!(Group: last_id, entries_read, pending, by_time, unowned, consumers, max_slot_offset; released, places);
+
+impl Nested for Group {
+    type Key = Arc<[u8]>;
+
+    fn is_large(&self) -> bool {
+        self.pending_len() + self.consumer_count() > SMALL_MAX_PARTS
+            || self.name_bytes() > SMALL_MAX_NAME_BYTES
+            || self.consumers.links.count() > 0
+    }
+
+    fn weight(&self) -> usize {
+        group_pieces(self)
+    }
+
+    fn frame(&self) -> Self {
+        Self {
+            max_slot_offset: self.max_slot_offset,
+            ..Self::new(self.last_id, self.entries_read)
+        }
+    }
+
+    fn usage(&self) -> PageUsage {
+        let mut usage = self.consumers.usage();
+        usage += self.pending.usage();
+        usage += self.by_time.usage();
+        usage += self.unowned.usage();
+        usage
+    }
+
+    fn trees(&self, visit: &mut dyn FnMut(&dyn PagedTree)) {
+        visit(&*self.pending.tree());
+        visit(&*self.by_time.tree());
+        visit(&*self.unowned.tree());
+        self.consumers.trees(visit);
+    }
+
+    fn trees_mut(&mut self, visit: &mut dyn FnMut(&mut dyn PagedTree)) {
+        self.pending.tree_mut(visit);
+        self.by_time.tree_mut(visit);
+        self.unowned.tree_mut(visit);
+        self.consumers.trees_mut(visit);
+    }
 }
 
 impl Group {
@@ -163,33 +219,74 @@ impl Group {
             by_time: IdMap::default(),
             unowned: IdMap::default(),
             released: None,
-            slots: CountedTree::default(),
-            free: IdMap::default(),
-            names: IdMap::default(),
+            consumers: NestedMap::default(),
+            max_slot_offset: 0,
+            places: OnceLock::new(),
         }
     }
 
     /// Number of consumers.
     #[must_use]
     pub fn consumer_count(&self) -> usize {
-        self.names.len()
+        self.consumers.links.len()
     }
 
     /// All consumers by name.
-    pub fn consumers(&self) -> impl Iterator<Item = &Consumer> {
-        self.names.iter().map(|&(_, slot)| self.consumer(slot))
+    pub fn consumers(&self) -> impl Iterator<Item = Shared<Consumer>> {
+        self.consumers_with(0)
+    }
+
+    /// The consumers that have at least so many pending entries, by name.
+    pub fn consumers_with(
+        &self,
+        pending: usize,
+    ) -> impl ExactSizeIterator<Item = Shared<Consumer>> {
+        let mut found = Vec::<Shared<Consumer>>::new();
+        self.consumers
+            .visit(|_, it| found.extend((it.pending_len() >= pending).then(|| it.clone())));
+        found.sort_unstable_by(|one, other| one.name().cmp(other.name()));
+        found.into_iter()
+    }
+
+    /// Returns the position of each consumer in the order of names.
+    pub(super) fn consumer_places(&self) -> Arc<HashMap<Slot, u64>> {
+        let find = || {
+            let mut all = Vec::new();
+            self.consumers
+                .visit(|slot, it| all.push((it.name.clone(), *slot)));
+            all.sort_unstable();
+            Arc::new(
+                all.iter()
+                    .map(|it| it.1)
+                    .chain([NOBODY])
+                    .zip(0..)
+                    .collect::<HashMap<_, u64>>(),
+            )
+        };
+        match self.consumers.links.is_paged() {
+            true => self.places.get_or_init(find).clone(),
+            false => find(),
+        }
     }
 
     /// Returns the slot of a consumer.
     #[must_use]
     pub fn slot(&self, name: &[u8]) -> Option<Slot> {
-        self.names.find(name).copied()
+        let has_name = |slot: &Slot| self.consumers.get(slot).is_some_and(|it| it.name() == name);
+        self.possible_slots(name).find(has_name)
+    }
+
+    pub(super) fn possible_slots(&self, name: &[u8]) -> RangeInclusive<Slot> {
+        // With XXH3, a client could make any number of names collide. The upper half leaves room for
+        // offsets, and for `NOBODY`.
+        let first = SipHasher13::new().hash(name) >> 1;
+        first..=first + self.max_slot_offset
     }
 
     /// Returns the consumer in a slot.
     #[must_use]
-    pub fn consumer(&self, slot: Slot) -> &Consumer {
-        let consumer = self.consumer_in(slot as usize);
+    pub fn consumer(&self, slot: Slot) -> Cow<'_, Consumer> {
+        let consumer = self.consumers.get(&slot);
         consumer.expect("slots are given out for consumers")
     }
 
@@ -220,33 +317,17 @@ impl Group {
         self.edit(slot, |consumer| consumer.active_ms = active_ms);
     }
 
-    /// Returns the consumer in a slot that may be empty.
-    pub(super) fn consumer_in(&self, slot: usize) -> Option<&Consumer> {
-        self.slots.get(slot)?.lend().0.as_deref()
-    }
-
-    /// Returns the slots that may differ from those of another version.
-    pub(super) fn changed_slots(&self, old: &Self) -> Vec<Gap> {
-        self.slots.gaps(&old.slots)
-    }
-
     /// Total length of the names of its consumers.
     pub(super) fn name_bytes(&self) -> usize {
-        self.slots.content_bytes()
-    }
-
-    /// All pending entries.
-    pub(super) fn pending_map(&self) -> &IdMap<Pending> {
-        &self.pending
+        self.consumers.links.content_bytes()
     }
 
     /// Removes a consumer with all its pending entries. Returns their number, or `None` if there is
     /// no such consumer.
     pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
-        let slot = self.names.take(name)?;
-        let consumer = self.slots.edit(slot as usize, |link| link.0.take());
-        let consumer = consumer.expect("slots are given out for consumers");
-        self.free.insert(slot, ());
+        let slot = self.slot(name)?;
+        let consumer = self.consumers.remove(&slot)?;
+        self.places.take();
         for (id, ()) in consumer.pending.range(StreamId::MIN) {
             self.take_pending(id);
         }
@@ -297,7 +378,8 @@ impl Group {
 
     /// Shifts the times of consumers and deliveries. Unowned entries have a position instead.
     pub(super) fn shift_times(&mut self, shift: TimeShift) {
-        let slots: Vec<_> = self.names.iter().map(|&(_, slot)| slot).collect();
+        let mut slots = Vec::new();
+        self.consumers.visit(|slot, _| slots.push(*slot));
         for slot in slots {
             self.edit(slot, |consumer| {
                 consumer.seen_ms = shift.time(consumer.seen_ms);
@@ -335,10 +417,12 @@ impl Group {
 
     /// Returns the name of a pending entry's consumer, if it has one.
     #[must_use]
-    pub fn owner(&self, pending: Pending) -> Option<&[u8]> {
-        pending
-            .is_owned()
-            .then(|| self.consumer(pending.consumer).name())
+    pub fn owner(&self, pending: Pending) -> Option<Cow<'_, [u8]>> {
+        let slot = pending.is_owned().then_some(pending.consumer)?;
+        Some(match self.consumers.get(&slot)? {
+            Cow::Borrowed(consumer) => Cow::Borrowed(consumer.name()),
+            Cow::Owned(consumer) => Cow::Owned(consumer.name().to_vec()),
+        })
     }
 
     /// Returns up to `count` pending entries that were delivered by `latest_ms` and still exist,
@@ -367,11 +451,6 @@ impl Group {
         found
     }
 
-    /// Returns the entries that [`Group::idle`] looks up, in its order.
-    pub fn longest_idle_ids(&self) -> impl Iterator<Item = StreamId> {
-        self.by_time.skip(0).map(|((_, id), ())| id)
-    }
-
     /// Indexes the pending entries from `start` on again, because their IDs may be reused.
     pub(super) fn reindex_from(&mut self, start: StreamId) {
         for (id, pending) in self.pending.range(start) {
@@ -380,7 +459,6 @@ impl Group {
     }
 
     /// Returns the number of entries in the index by time.
-    #[cfg(test)]
     pub(super) fn indexed_len(&self) -> usize {
         self.by_time.len()
     }
@@ -392,18 +470,6 @@ impl Group {
         };
         self.take_from_owner(id, removed);
         true
-    }
-
-    /// Returns the heap memory used in bytes, including the group itself. Constant time.
-    pub(super) fn heap_bytes(&self) -> usize {
-        COUNTER_BYTES
-            + size_of::<Self>()
-            + self.pending.heap_bytes()
-            + self.by_time.heap_bytes()
-            + self.unowned.heap_bytes()
-            + self.slots.heap_bytes()
-            + self.free.heap_bytes()
-            + self.names.heap_bytes()
     }
 
     /// Panics if an invariant of the type does not hold.
@@ -418,9 +484,8 @@ impl Group {
             );
         }
         let mut count = self.unowned_len();
-        for (name, slot) in self.names.skip(0) {
-            let consumer = self.consumer(slot);
-            assert_eq!(consumer.name, name);
+        for consumer in self.consumers() {
+            let slot = self.slot(consumer.name()).expect("a consumer has a slot");
             consumer.pending.check_invariants();
             for id in consumer.pending_ids(StreamId::MIN) {
                 assert_eq!(self.pending(id).map(|held| held.consumer), Some(slot));
@@ -428,13 +493,7 @@ impl Group {
             }
         }
         assert_eq!(count, self.pending_len());
-        self.slots.check_invariants();
-        self.names.check_invariants();
-        let held = (0..self.slots.len())
-            .filter_map(|slot| self.consumer_in(slot))
-            .count();
-        assert_eq!(held, self.names.len());
-        assert_eq!(self.slots.len() - held, self.free.len());
+        self.consumers.links.check_invariants();
     }
 
     /// Removes a pending entry from the group, but not from its consumer.
@@ -456,27 +515,20 @@ impl Group {
 
     /// Assigns a slot to a consumer with a new name.
     fn put_consumer(&mut self, consumer: Consumer) -> Slot {
-        let name = Arc::clone(&consumer.name);
-        let link = ConsumerLink(Some(Shared::new(consumer)));
-        let slot = if let Some((_, slot)) = self.free.ends() {
-            self.free.remove(slot);
-            self.slots.edit(slot as usize, |empty| *empty = link);
-            slot
-        } else {
-            self.slots.push(link);
-            let last = Slot::try_from(self.slots.len() - 1);
-            last.expect("so many consumers fit into no memory")
-        };
-        self.names.insert(name, slot);
+        let first = *self.possible_slots(&consumer.name).start();
+        let mut slot = first;
+        while !self.consumers.insert(slot, consumer.clone()) {
+            slot += 1;
+        }
+        self.max_slot_offset = self.max_slot_offset.max(slot - first);
+        self.places.take();
         slot
     }
 
     /// Changes a consumer, copying it if it is shared.
     fn edit<R>(&mut self, slot: Slot, change: impl FnOnce(&mut Consumer) -> R) -> R {
-        self.slots.edit(slot as usize, |link| {
-            let consumer = link.0.as_mut().expect("slots are given out for consumers");
-            change(Shared::make_mut(consumer))
-        })
+        let result = self.consumers.edit(&slot, change);
+        result.expect("slots are given out for consumers")
     }
 
     /// Adds a consumer from a checkpoint; `None` if the name exists already.

@@ -1,22 +1,26 @@
 //! The consumer groups of a stream by name, and sums that save walks over all of them.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
-use bailiwick_tree::Shared;
+use bailiwick_tree::Item;
 
-use super::pieces::group_pieces;
+use super::nested_map::NestedMap;
+use super::part::{StreamPart, part_of_fields};
 use super::{Entries, Group, Stream};
 
 /// Sums over groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct GroupTotals {
-    pub(super) heap_bytes: usize,
     /// Length of the names of groups and consumers.
     pub(super) name_bytes: usize,
-    pub(super) pieces: usize,
+    /// Number of pending entries that are not in the index by time.
+    pub(super) unindexed: usize,
     /// Number of groups, consumers and pending entries.
     pub(super) parts: usize,
 }
+
+part_of_fields!(GroupTotals: name_bytes, unindexed, parts);
 
 impl GroupTotals {
     pub(super) fn include(&mut self, name: &[u8], group: &Group) {
@@ -28,9 +32,11 @@ impl GroupTotals {
     }
 
     fn update(&mut self, name: &[u8], group: &Group, apply: impl Fn(&mut usize, usize)) {
-        apply(&mut self.heap_bytes, name.len() + group.heap_bytes());
         apply(&mut self.name_bytes, name.len() + group.name_bytes());
-        apply(&mut self.pieces, group_pieces(group));
+        apply(
+            &mut self.unindexed,
+            group.pending_len() - group.indexed_len(),
+        );
         apply(
             &mut self.parts,
             1 + group.consumer_count() + group.pending_len(),
@@ -39,19 +45,30 @@ impl GroupTotals {
 }
 
 impl Stream {
-    /// Returns all groups by name.
+    pub(super) fn group_map(&self) -> Cow<'_, NestedMap<Group>> {
+        self.body
+            .groups
+            .as_deref()
+            .map(Cow::Borrowed)
+            .unwrap_or_default()
+    }
+
+    /// Returns all groups by name. The pages that it passes stay in memory.
     pub fn groups(&self) -> impl ExactSizeIterator<Item = (&[u8], &Group)> {
-        let mut groups = self.body.groups.iter();
-        (0..self.body.groups.len()).map(move |_| {
-            let (name, group) = groups.next().expect("a map counts its records");
-            (&**name, &**group)
+        let links = self.body.groups.as_ref().map(|it| &it.links);
+        (0..links.map_or(0, |it| it.len())).map(move |at| {
+            let link = links
+                .and_then(|it| it.get(at))
+                .expect("the group exists")
+                .lend();
+            (&**link.key(), link.value())
         })
     }
 
     /// Returns the group with this name.
     #[must_use]
     pub fn group(&self, name: &[u8]) -> Option<&Group> {
-        self.body.groups.find(name).map(|group| &**group)
+        self.body.groups.as_ref()?.lend(name)
     }
 
     /// Adds a group; false if the name exists already.
@@ -60,16 +77,19 @@ impl Stream {
             return false;
         }
         self.body.totals.include(name, &group);
-        self.body.groups.insert(name.into(), Shared::new(group));
-        true
+        self.body
+            .groups
+            .get_or_insert_default()
+            .insert(name.into(), group)
     }
 
     /// Removes a group; false if the name does not exist.
     pub fn remove_group(&mut self, name: &[u8]) -> bool {
-        let Some(group) = self.body.groups.take(name) else {
+        let Some(group) = self.body.groups.as_mut().and_then(|it| it.remove(name)) else {
             return false;
         };
         self.body.totals.exclude(name, &group);
+        self.body.groups.take_if(|it| it.links.is_empty());
         self.body.log.unhold_all();
         true
     }
@@ -82,9 +102,8 @@ impl Stream {
         change: impl FnOnce(&mut Group, &Entries<'_>) -> R,
     ) -> Option<R> {
         let body = &mut *self.body;
-        body.groups.edit(name, |group| {
+        body.groups.as_mut()?.edit(name, |group| {
             body.totals.exclude(name, group);
-            let group = Shared::make_mut(group);
             let entries = Entries {
                 log: &body.log,
                 max_deleted_id: body.max_deleted_id,
@@ -107,8 +126,9 @@ impl Stream {
         is_meant: impl Fn(&Group) -> bool,
         change: impl Fn(&mut Group),
     ) {
-        let meant = self.body.groups.iter().filter(|(_, it)| is_meant(it));
-        let names: Vec<_> = meant.map(|(name, _)| Arc::clone(name)).collect();
+        let mut names = Vec::<Arc<[u8]>>::new();
+        self.group_map()
+            .visit(|name, group| names.extend(is_meant(group).then(|| name.clone())));
         for name in names {
             self.edit_group(&name, |group, _| change(group));
         }

@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use super::id::StreamId;
 use super::id_map::IdMap;
+use super::part::{StreamPart, part_of_fields};
 
 /// Disjoint ranges of IDs, by their exclusive ends.
 #[derive(Clone, Default)]
@@ -17,6 +18,8 @@ struct HeldRange {
     /// No node within it has more entries.
     max_live: u32,
 }
+
+part_of_fields!(HeldRange: start, max_live);
 
 impl HeldRanges {
     pub(super) fn is_empty(&self) -> bool {

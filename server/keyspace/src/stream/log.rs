@@ -9,15 +9,13 @@ use std::ops::Range;
 
 use bailiwick_tree::{CountedTree, Gap, Item, ItemRef, Shared, Span};
 
+use super::bulky::only_id;
 use super::held::HeldRanges;
 use super::id::StreamId;
 use super::node::{Pairs, StreamEntry, StreamNode};
 use crate::defrag::Mover;
 use crate::layout::Thresholds;
 use crate::patch::{self, DiffCursor, DiffProgress, PatchWriter};
-
-/// A change that looks into many pages holds about this much of them.
-const LENT_MAX_BYTES: usize = 1 << 20;
 
 /// A node with its first ID and its length, so that a search does not access the node's memory.
 #[derive(Clone)]
@@ -39,6 +37,7 @@ impl NodeLink {
 
 impl Item for NodeLink {
     type Key = StreamId;
+    const BULKY_BYTES: Option<usize> = Some(crate::paging::BULKY_BYTES);
 
     fn key(&self) -> &StreamId {
         &self.first
@@ -180,7 +179,8 @@ impl Log {
             // After XSETID, the ID may be lower than earlier ones.
             self.held.remove(id..StreamId::MAX);
         }
-        if let Some(link) = self.links.last() {
+        let in_memory = self.links.last_in_memory();
+        if let Some(link) = in_memory.or_else(|| self.cold_last_unless_full(thresholds)) {
             let last = self.links.len() - 1;
             if link.node.has_room(bytes, thresholds) {
                 return self.edit(last, |node| node.append(id, pairs));
@@ -198,11 +198,9 @@ impl Log {
     /// Keeps IDs ascending from node to node if entries with `id` or higher ones were deleted and
     /// XSETID then set the last ID back before them.
     fn forget_deleted(&mut self, id: StreamId) {
-        while let Some(link) = self.links.last()
-            && link.node.last >= id
-        {
+        while self.last_node_end().is_some_and(|end| end >= id) {
             let last = self.links.len() - 1;
-            match link.node.entries().last() {
+            match self.node(last).entries().last() {
                 None => self.drop_node(last),
                 Some(entry) => {
                     let top = entry.id;
@@ -307,8 +305,8 @@ impl Log {
     /// Removes entries from the front. Returns their number.
     pub(super) fn trim(&mut self, trim: Trim) -> u64 {
         let mut removed = 0;
-        while let Some(link) = self.links.first() {
-            let (len, live) = (self.len() as u64, u64::from(link.live));
+        while let Some((last, live)) = self.first_node_extent() {
+            let (len, live) = (self.len() as u64, u64::from(live));
             if matches!(trim.kept, Kept::Latest(kept) if len <= kept)
                 || (trim.limit > 0 && removed + live > trim.limit)
             {
@@ -316,7 +314,7 @@ impl Log {
             }
             let all = match trim.kept {
                 Kept::Latest(kept) => len - live >= kept,
-                Kept::From(id) => link.node.last < id,
+                Kept::From(id) => last < id,
             };
             if all {
                 let allowed = if trim.limit > 0 {
@@ -331,7 +329,7 @@ impl Log {
                 removed += len - self.len() as u64;
                 continue;
             }
-            if !trim.whole_nodes {
+            if !trim.whole_nodes && self.bulky_id(0).is_none() {
                 removed += self.trim_front(trim.kept);
             }
             break;
@@ -342,15 +340,20 @@ impl Log {
     /// Returns the number of nodes before the one in which a trim of at most `allowed` entries ends.
     fn surplus_nodes(&self, kept: Kept, allowed: u64) -> usize {
         let node_of = |rank: u64| {
-            let found = self.links.seek(usize::try_from(rank).unwrap_or(usize::MAX));
-            found.map_or(self.links.len(), |(link, _)| link.spot().index)
+            let found = self
+                .links
+                .place_of(usize::try_from(rank).unwrap_or(usize::MAX));
+            found.map_or(self.links.len(), |(at, ..)| at)
         };
         match kept {
             Kept::Latest(kept) => node_of(allowed.min(self.len() as u64 - kept - 1)),
             Kept::From(id) => {
                 // Only the nearer bound is looked up, since the other may be in another page.
                 let ranks = self.span_of(id).map_or(0..0, |it| it.ranks());
-                let by_id = || self.find(id).map_or(0, |(at, _)| at);
+                let by_id = || match self.nodes_near(id) {
+                    nodes if nodes.len() == 1 => nodes.start,
+                    _ => self.find(id).map_or(0, |(at, _)| at),
+                };
                 match () {
                     () if allowed >= ranks.end as u64 => by_id(),
                     () if allowed < ranks.start as u64 => node_of(allowed),
@@ -376,7 +379,7 @@ impl Log {
 
     /// Releases the memory of entries that were trimmed from the first node.
     pub(super) fn shrink_front(&mut self) {
-        if !self.links.is_empty() {
+        if self.links.first_in_memory().is_some() {
             self.close(0);
         }
     }
@@ -430,9 +433,7 @@ impl Log {
 
     /// Releases the pages that lookups have read, if they are many.
     pub(super) fn limit_loans(&mut self) {
-        if self.links.lent_bytes() > LENT_MAX_BYTES {
-            self.links.end_loans();
-        }
+        self.links.limit_loans();
     }
 
     /// Whether the entry exists. Takes no loan.
@@ -445,6 +446,11 @@ impl Log {
 
     /// Returns the number of entries up to an ID.
     pub(super) fn len_up_to(&self, id: StreamId, is_included: bool) -> usize {
+        if self.links.is_paged()
+            && let Some(len) = self.len_up_to_bulky(id, is_included)
+        {
+            return len;
+        }
         self.find(id).map_or(0, |(at, link)| {
             let entries = link.node.entries();
             let earlier = entries.take_while(|it| it.id < id || is_included && it.id == id);
@@ -454,13 +460,20 @@ impl Log {
 
     /// Returns the ID of the first entry.
     pub(super) fn first_id(&self) -> Option<StreamId> {
+        if let Some(id) = self.links.bulky_page_of_rank(0).and_then(only_id) {
+            return Some(id);
+        }
         let node = &self.links.seek(0)?.0.lend().node;
         node.entries().next().map(|entry| entry.id)
     }
 
     /// Returns the ID of the last entry.
     pub(super) fn last_id(&self) -> Option<StreamId> {
-        let node = &self.links.seek(self.len().checked_sub(1)?)?.0.lend().node;
+        let rank = self.len().checked_sub(1)?;
+        if let Some(id) = self.links.bulky_page_of_rank(rank).and_then(only_id) {
+            return Some(id);
+        }
+        let node = &self.links.seek(rank)?.0.lend().node;
         if node.deleted == 0 || node.has(node.last) {
             return Some(node.last);
         }
@@ -522,7 +535,9 @@ impl Log {
 
     /// Returns nodes that have all entries of a range. Reads no page.
     pub(super) fn nodes_with(&self, range: EntryRange) -> Range<usize> {
-        self.nodes_near(range.start).start..self.nodes_near(range.end).end
+        let start = self.nodes_near(range.start).start;
+        let is_passed = self.bulky_id(start).is_some_and(|id| id < range.start);
+        start + usize::from(is_passed)..self.nodes_near(range.end).end
     }
 
     /// Returns the span that an ID belongs to, or else the first.
@@ -580,7 +595,7 @@ impl Log {
     }
 
     fn drop_node(&mut self, at: usize) {
-        self.links.remove(at);
+        self.links.discard(at);
     }
 
     fn close(&mut self, at: usize) {

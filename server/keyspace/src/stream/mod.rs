@@ -9,17 +9,21 @@
 //! The module knows no commands and no clock. Times are passed as arguments, in milliseconds of log
 //! time.
 
+mod bulky;
 mod bytes;
 mod diff;
 mod group;
+mod group_needs;
 mod groups;
 mod held;
 mod id;
 mod id_map;
 mod log;
 mod needs;
+mod nested_map;
 mod node;
 mod pages;
+mod part;
 mod pieces;
 mod producers;
 mod radix;
@@ -28,17 +32,17 @@ mod references;
 mod tests;
 
 use std::mem::size_of;
-use std::sync::Arc;
 
-use bailiwick_tree::{Item, Shared};
+use bailiwick_tree::Item;
 
 use super::defrag::Mover;
 use super::elements::Elements;
 use super::layout::Thresholds;
 use super::shift::TimeShift;
 use groups::GroupTotals;
-use id_map::IdMap;
 use log::Log;
+use nested_map::NestedMap;
+use part::StreamPart;
 
 pub use group::{Consumer, Group, Pending, Slot};
 pub use id::StreamId;
@@ -65,7 +69,7 @@ struct Body {
     last_id: StreamId,
     max_deleted_id: StreamId,
     entries_added: u64,
-    groups: IdMap<Shared<Group>, Arc<[u8]>>,
+    groups: Option<Box<NestedMap<Group>>>,
     totals: GroupTotals,
     producers: Option<Box<Producers>>,
 }
@@ -169,7 +173,7 @@ impl Stream {
         max_deleted_id: Option<StreamId>,
     ) {
         assert!(id >= self.top_id(), "{id} before {}", self.top_id());
-        if id < self.body.last_id {
+        if id < self.body.last_id && self.body.totals.unindexed > 0 {
             self.edit_groups(
                 |group| group.pending_ends().is_some_and(|(_, last)| last >= id),
                 |group| group.reindex_from(id),
@@ -253,7 +257,8 @@ impl Stream {
     }
 
     /// Whether it has producers or unowned entries, which only the format of Redis 8.8 can hold.
-    pub(crate) fn needs_newest_format(&self) -> bool {
+    #[must_use]
+    pub fn needs_newest_format(&self) -> bool {
         self.producers().is_some() || self.groups().any(|(_, group)| group.unowned_len() > 0)
     }
 
@@ -273,7 +278,7 @@ impl Stream {
     pub(crate) fn check_invariants(&self) {
         self.body.log.check_invariants();
         assert!(self.top_id() <= self.last_id());
-        self.body.groups.check_invariants();
+        self.group_map().links.check_invariants();
         let mut totals = GroupTotals::default();
         for (name, group) in self.groups() {
             group.check_invariants();
@@ -396,7 +401,11 @@ impl Elements for Stream {
 
     fn heap_bytes(&self) -> usize {
         let producers = self.producers().map_or(0, Producers::heap_bytes);
-        let groups = self.body.groups.heap_bytes() + self.body.totals.heap_bytes;
+        let groups = self
+            .body
+            .groups
+            .as_deref()
+            .map_or(0, |it| size_of_val(it) + it.heap_bytes());
         size_of::<Body>() + self.body.log.heap_bytes() + groups + producers
     }
 

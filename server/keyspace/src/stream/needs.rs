@@ -2,18 +2,32 @@
 
 use std::ops::Range;
 
-use bailiwick_tree::{PageNeeds, Pageable};
+use bailiwick_tree::{PageNeeds, Pageable, PagedTree};
 
 use super::log::NodeLink;
 use super::{EntryRange, References, Stream, StreamId, Trim};
 
 impl Stream {
+    /// Returns the tree of its entries.
+    #[must_use]
+    pub fn entry_tree(&self) -> &dyn PagedTree {
+        &self.body.log.links
+    }
+
     /// Adds the page that an ID belongs to. Returns whether it can be looked up without the disk.
     pub fn need_entry(&self, id: StreamId, needs: &mut PageNeeds) -> bool {
         self.body.log.span_of(id).is_none_or(|it| it.need(needs))
     }
 
-    /// Adds the pages of the first and the last entry. They have some only beside an empty node.
+    /// Adds the pages that are read for the IDs of the first and the last entry.
+    pub fn need_end_ids(&self, needs: &mut PageNeeds) {
+        let links = &self.body.log.links;
+        for rank in [0, self.len().saturating_sub(1)] {
+            links.need_unless_bulky(links.spanned_by(rank..rank + 1), needs);
+        }
+    }
+
+    /// Adds the pages of the first and the last entry.
     pub fn need_ends(&self, needs: &mut PageNeeds) {
         for rank in [0, self.len().saturating_sub(1)] {
             self.body.log.links.need_ranks(rank..rank + 1, needs);
@@ -30,7 +44,8 @@ impl Stream {
         let may_be_last = self.len() - span.ranks().start <= deletions;
         let Range { start, end } = span.indexes();
         let nodes = start.saturating_sub(usize::from(may_be_last))..end + usize::from(may_be_first);
-        self.body.log.links.need_items(nodes, needs);
+        span.need(needs);
+        self.body.log.links.need_unless_bulky(nodes, needs);
     }
 
     /// Adds the pages for visiting `count` entries of a range, and expects `ahead_bytes` more.
@@ -87,7 +102,7 @@ impl Stream {
             removed = removed.min(self.need_rank(trim.first_kept(), false, needs));
         }
         let nodes = log.links.spanned_by(removed.saturating_sub(1)..removed + 1);
-        log.links.need_items(nodes.clone(), needs);
+        log.links.need_unless_bulky(nodes.clone(), needs);
         Some((removed, nodes.end))
     }
 
@@ -99,8 +114,11 @@ impl Stream {
         needs: &mut PageNeeds,
     ) -> Option<(usize, usize)> {
         let (log, room) = (&self.body.log, trim.room(self.len(), 0));
+        self.need_groups(needs).then_some(())?;
         let spares = references == References::Acknowledged;
         let bound = self.trim_bound(trim, references);
+        // The trim always looks at the first node.
+        log.links.need_items(0..1, needs);
         let (mut removed, mut at) = self.unreferenced_front(trim, bound)?;
         while let Some(mut id) = log.node_id(at).filter(|it| self.need_entry(*it, needs)) {
             if spares {
@@ -110,7 +128,7 @@ impl Stream {
                 break;
             }
             let (found, NodeLink { node, .. }) = log.find(id)?;
-            if node.first > bound {
+            if node.first > bound || !node.entries().all(|it| self.need_references(it.id, needs)) {
                 break;
             }
             let is_last = node.live as usize > room - removed;
@@ -127,6 +145,9 @@ impl Stream {
 
     /// Returns the number of entries up to an ID, which is exact if its page is held.
     fn need_rank(&self, id: StreamId, is_included: bool, needs: &mut PageNeeds) -> usize {
+        if let Some(len) = self.body.log.len_up_to_bulky(id, is_included) {
+            return len;
+        }
         match self.body.log.span_of(id).filter(|it| !it.need(needs)) {
             Some(span) if is_included => span.ranks().end,
             Some(span) => span.ranks().start,

@@ -15,7 +15,7 @@
 //! the bytes that Redis's format of the node would have, including entries deleted since, which
 //! Redis only marks. Here their memory is released.
 
-use super::bytes::{SliceReader, put_number, put_signed};
+use super::bytes::{SliceReader, number_bytes, put_number, zigzag};
 use super::id::StreamId;
 use crate::defrag::Mover;
 use crate::layout::{Threshold, Thresholds};
@@ -97,26 +97,35 @@ impl StreamNode {
         let same = self.has_names(pairs);
         let ms = id.ms.wrapping_sub(self.first.ms);
         let seq = id.seq.wrapping_sub(self.first.seq) as i64;
-        let mut entry = vec![if same { SAME_NAMES } else { 0 }];
-        put_number(&mut entry, ms);
-        put_signed(&mut entry, seq);
+        let mut head_bytes = 1 + number_bytes(ms) + number_bytes(zigzag(seq));
         let count = pairs.len() as i64;
         // The flags and the final number of elements; flags are small.
         self.listpack_bytes += int_bytes(0) + int_bytes(ms as i64) + int_bytes(seq);
         if same {
             self.listpack_bytes += int_bytes(count + 3);
         } else {
-            put_number(&mut entry, pairs.len() as u64);
+            head_bytes += number_bytes(count as u64);
             self.listpack_bytes += int_bytes(count) + int_bytes(2 * count + 4);
+        }
+        let size = |bytes: &[u8]| Element::of(bytes).entry_bytes();
+        let entry_bytes = pairs.iter().fold(head_bytes, |sum, (name, value)| {
+            sum + size(value) + if same { 0 } else { size(name) }
+        });
+        let out = &mut self.bytes;
+        put_number(out, entry_bytes as u64);
+        out.reserve(entry_bytes);
+        out.push(if same { SAME_NAMES } else { 0 });
+        put_number(out, ms);
+        put_number(out, zigzag(seq));
+        if !same {
+            put_number(out, count as u64);
         }
         for (name, value) in pairs {
             if !same {
-                self.listpack_bytes += put_element(&mut entry, name);
+                self.listpack_bytes += put_element(out, name);
             }
-            self.listpack_bytes += put_element(&mut entry, value);
+            self.listpack_bytes += put_element(out, value);
         }
-        put_number(&mut self.bytes, entry.len() as u64);
-        self.bytes.extend_from_slice(&entry);
         self.live += 1;
         self.last = id;
     }
@@ -393,11 +402,9 @@ fn skip_elements(rest: &mut &[u8], count: u64) -> Option<()> {
 
 /// Appends an element and returns its length.
 fn put_element(out: &mut Vec<u8>, bytes: &[u8]) -> usize {
-    let element = Element::of(bytes);
-    let (at, size) = (out.len(), element.entry_bytes());
-    out.resize(at + size, 0);
-    element.write(&mut out[at..]);
-    size
+    let start = out.len();
+    Element::of(bytes).append_entry(out);
+    out.len() - start
 }
 
 /// Returns the length of a number in Redis's format.

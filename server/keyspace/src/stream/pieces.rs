@@ -20,14 +20,16 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
-use bailiwick_tree::PageStore;
+use bailiwick_tree::{Item, PageNeeds, PageStore, PagedTree};
 
 use super::bytes::{SliceReader, put_id, put_number, put_signed, put_string};
 use super::group::{Group, NOBODY, Pending, Slot};
+use super::id_map::detached;
 use super::node::StreamNode;
-use super::{ProducerRecord, Producers, ProducersHead, REPRESENTATION, Stream, StreamId};
+use super::{ProducerRecord, ProducersHead, REPRESENTATION, Stream, StreamId};
 use crate::{Elements, Layout, Loader, Paged, Parts, Restore, Thresholds, TimeShift};
 
 /// Number of pending entries in a piece.
@@ -39,59 +41,120 @@ const RECORDS: usize = 256;
 impl Stream {
     /// Number of pieces.
     pub(super) fn piece_count(&self) -> usize {
-        let records = self.producers().map_or(0, |it| it.records.len());
-        1 + self.body.log.node_count() + self.body.totals.pieces + records.div_ceil(RECORDS)
+        self.piece_counts().iter().sum()
+    }
+
+    /// The numbers of pieces of the head, the nodes, the groups and the producers.
+    fn piece_counts(&self) -> [usize; 4] {
+        let groups = self
+            .body
+            .groups
+            .as_ref()
+            .map_or(0, |it| it.links.content_bytes());
+        [
+            1,
+            self.node_count(),
+            groups,
+            self.record_count().div_ceil(RECORDS),
+        ]
+    }
+
+    fn record_count(&self) -> usize {
+        self.producers().map_or(0, |it| it.records.len())
+    }
+
+    /// Divides pieces among those four sections, and counts from the start of each.
+    fn sections(&self, mut pieces: Range<usize>) -> [Range<usize>; 4] {
+        self.piece_counts().map(|count| {
+            let own = pieces.start.min(count)..pieces.end.min(count);
+            pieces = pieces.start - own.start..pieces.end - own.end;
+            own
+        })
+    }
+
+    /// Calls `visit` with the groups that have these pieces, and with the numbers within each.
+    fn visit_groups(
+        &self,
+        pieces: Range<usize>,
+        mut visit: impl FnMut(&[u8], &Group, Range<usize>),
+    ) {
+        let Some(groups) = self.body.groups.as_ref().filter(|_| !pieces.is_empty()) else {
+            return;
+        };
+        let (links, mut left) = (detached(&groups.links), pieces.len());
+        let (first, mut from) = links.seek_content(pieces.start).expect("the piece exists");
+        links.visit(first.spot().index..links.len(), false, &mut |_, link| {
+            let count = left.min(link.content_bytes() - from);
+            visit(link.key(), link.value(), from..from + count);
+            (from, left) = (0, left - count);
+            left > 0
+        });
+    }
+
+    /// Adds the pages for [`Stream::write_pieces`].
+    pub(super) fn need_written(&self, pieces: Range<usize>, needs: &mut PageNeeds) {
+        let ([_, nodes, groups, records], map) = (self.sections(pieces), self.group_map());
+        self.body.log.links.need_items(nodes, needs);
+        let indexes = |piece| {
+            map.links
+                .span_of_content(piece)
+                .map_or(0..0, |it| it.indexes())
+        };
+        if !groups.is_empty()
+            && map.links.need_items(
+                indexes(groups.start).start..indexes(groups.end - 1).end,
+                needs,
+            )
+        {
+            self.visit_groups(groups, |_, group, own| {
+                if own.start == 0 || group.places.get().is_none() {
+                    group.consumers.links.need_all(needs);
+                }
+                let ranks = own.start.saturating_sub(1) * DELIVERIES..(own.end - 1) * DELIVERIES;
+                group.pending.tree().need_ranks(ranks, needs);
+            });
+        }
+        if let Some(producers) = self.producers() {
+            let ranks = records.start * RECORDS..records.end * RECORDS;
+            producers.records.tree().need_ranks(ranks, needs);
+        }
     }
 
     /// Calls `visit` with up to `count` pieces, starting at number `from`.
     pub(super) fn write_pieces(&self, from: usize, count: usize, visit: &mut dyn FnMut(&[u8])) {
         let mut piece = Vec::new();
-        let mut numbers = from..from.saturating_add(count).min(self.piece_count());
-        let nodes = self.body.log.node_count();
+        let [head, nodes, groups, records] = self.sections(from..from.saturating_add(count));
         let mut write = |write: &mut dyn FnMut(&mut Vec<u8>)| {
             piece.clear();
             write(&mut piece);
             visit(&piece);
         };
-        if numbers.start == 0 && numbers.next().is_some() {
+        if !head.is_empty() {
             write(&mut |out| self.put_head(out));
         }
-        let indexes = numbers.start.saturating_sub(1)..numbers.end.saturating_sub(1);
-        self.body.log.links.visit(indexes, false, &mut |_, link| {
+        self.body.log.links.visit(nodes, false, &mut |_, link| {
             write(&mut |out| link.node.put(out));
             true
         });
-        let mut first = 1 + nodes;
-        numbers.start = numbers.start.max(first);
-        for (name, group) in self.groups() {
-            if numbers.is_empty() {
-                return;
-            }
-            let end = first + group_pieces(group);
+        self.visit_groups(groups, |name, group, own| {
             let mut places = None;
-            while (first..end).contains(&numbers.start)
-                && let Some(number) = numbers.next()
-            {
-                write(&mut |out| match number - first {
+            for number in own {
+                write(&mut |out| match number {
                     0 => put_group(out, name, group),
                     piece => {
-                        let places = places.get_or_insert_with(|| consumer_places(group));
+                        let places = places.get_or_insert_with(|| group.consumer_places());
                         put_deliveries(out, group, (piece - 1) * DELIVERIES, places);
                     }
                 });
             }
-            first = end;
-        }
+        });
         if let Some(producers) = self.producers() {
-            for number in numbers {
-                let mut records = producers
-                    .records
-                    .skip((number - first) * RECORDS)
-                    .take(RECORDS);
+            for number in records {
+                let mut records = producers.records.skip(number * RECORDS).take(RECORDS);
                 write(&mut |out| {
                     records
                         .by_ref()
-                        .for_each(|(_, record)| record.put(TimeShift::ZERO, out));
+                        .for_each(|(_, record)| record.0.put(TimeShift::ZERO, out));
                 });
             }
         }
@@ -102,7 +165,7 @@ impl Stream {
         put_id(out, self.body.max_deleted_id);
         put_number(out, self.body.entries_added);
         put_number(out, self.body.log.node_count() as u64);
-        put_number(out, self.body.groups.len() as u64);
+        put_number(out, self.groups().len() as u64);
         if let Some(producers) = self.producers() {
             producers.head.put(out);
             put_number(out, producers.records.len() as u64);
@@ -116,10 +179,19 @@ pub struct StreamLoader {
     thresholds: Thresholds,
     /// The number of nodes; `None` before the head.
     nodes: Option<usize>,
-    /// The part of the head about groups and producers.
-    head_rest: Vec<u8>,
-    /// The pieces behind the nodes. They are smaller than what they become, which stays in memory.
-    tail: Vec<u8>,
+    groups: usize,
+    records: usize,
+    missing_record_pieces: usize,
+    unfinished: Option<UnfinishedGroup>,
+}
+
+/// A group whose pending entries are being loaded.
+struct UnfinishedGroup {
+    name: Vec<u8>,
+    /// The consumers, in the order of its first piece.
+    slots: Vec<Slot>,
+    pending: usize,
+    missing_pieces: usize,
 }
 
 impl Loader for StreamLoader {
@@ -130,39 +202,44 @@ impl Loader for StreamLoader {
             stream: Stream::default(),
             thresholds: layout.thresholds,
             nodes: None,
-            head_rest: Vec::new(),
-            tail: Vec::new(),
+            groups: 0,
+            records: 0,
+            missing_record_pieces: 0,
+            unfinished: None,
         })
     }
 
     fn add(&mut self, parts: &mut Parts<'_>) -> Option<()> {
         for piece in parts.by_ref() {
-            match self.has_all_nodes() {
-                true => put_string(&mut self.tail, piece),
-                false => self.add_head_or_node(piece)?,
-            }
+            self.add_piece(piece)?;
         }
         parts.is_done().then_some(())
     }
 
     fn heap_bytes(&self) -> usize {
-        self.stream.heap_bytes() + self.tail.capacity()
+        self.stream.heap_bytes()
     }
 
     fn spill(&mut self, store: &Arc<dyn PageStore>) -> io::Result<()> {
         self.stream.spill_all(store)
     }
 
-    fn finish(mut self) -> Option<Stream> {
-        let tail = std::mem::take(&mut self.tail);
-        let mut pieces = Parts::new(&tail);
-        self.finish_with(&mut pieces).filter(|_| pieces.is_done())
+    fn finish(self) -> Option<Stream> {
+        let stream = &self.stream;
+        let is_sound = self.is_complete()
+            && stream.record_count() == self.records
+            && stream.top_id() <= stream.last_id();
+        is_sound.then_some(self.stream)
     }
 }
 
 impl Restore for Stream {
     fn restore(representation: u8, parts: &mut Parts<'_>, layout: &Layout) -> Option<Self> {
-        StreamLoader::new(representation, layout)?.finish_with(parts)
+        let mut loader = StreamLoader::new(representation, layout)?;
+        while !loader.is_complete() {
+            loader.add_piece(parts.next()?)?;
+        }
+        loader.finish()
     }
 }
 
@@ -175,7 +252,7 @@ impl StreamLoader {
         let body = &mut *self.stream.body;
         if self.nodes.is_some() {
             let node = StreamNode::take(piece, &self.thresholds)?;
-            let before = body.log.links.last().map(|link| link.node.last);
+            let before = body.log.last_node_end();
             return (before < Some(node.first)).then(|| body.log.push(node));
         }
         let mut head = SliceReader::new(piece);
@@ -183,27 +260,46 @@ impl StreamLoader {
         body.max_deleted_id = head.id()?;
         body.entries_added = head.number()?;
         self.nodes = Some(head.size()?);
-        self.head_rest = head.rest.to_vec();
-        Some(())
+        self.groups = head.size()?;
+        if !head.rest.is_empty() {
+            body.producers.get_or_insert_default().head = ProducersHead::take(&mut head)?;
+            self.records = head.size()?;
+            self.missing_record_pieces = self.records.div_ceil(RECORDS);
+        }
+        head.rest.is_empty().then_some(())
     }
 
-    /// Takes the missing pieces; `None` if they are invalid.
-    fn finish_with(mut self, pieces: &mut Parts<'_>) -> Option<Stream> {
-        while !self.has_all_nodes() {
-            self.add_head_or_node(pieces.next()?)?;
-        }
-        let (mut stream, mut head) = (self.stream, SliceReader::new(&self.head_rest));
-        for _ in 0..head.number()? {
-            let (name, group) = take_group(pieces)?;
-            if !stream.add_group(name, group) {
-                return None;
+    fn is_complete(&self) -> bool {
+        self.has_all_nodes()
+            && self.stream.groups().len() == self.groups
+            && self.unfinished.is_none()
+            && self.missing_record_pieces == 0
+    }
+
+    /// Adds the next piece; `None` if it is invalid.
+    fn add_piece(&mut self, piece: &[u8]) -> Option<()> {
+        if !self.has_all_nodes() {
+            self.add_head_or_node(piece)?;
+        } else if let Some(rest) = &mut self.unfinished {
+            rest.missing_pieces -= 1;
+            self.stream.edit_group(&rest.name, |group, _| {
+                take_deliveries(piece, &rest.slots, group)?;
+                (rest.missing_pieces > 0 || group.pending_len() == rest.pending).then_some(())
+            })??;
+        } else if self.stream.groups().len() < self.groups {
+            self.unfinished = Some(take_group(piece, &mut self.stream)?);
+        } else {
+            self.missing_record_pieces = self.missing_record_pieces.checked_sub(1)?;
+            let (producers, mut piece) = (
+                self.stream.body.producers.as_mut()?,
+                SliceReader::new(piece),
+            );
+            while !piece.rest.is_empty() {
+                producers.insert(ProducerRecord::take(&mut piece)?);
             }
         }
-        if !head.rest.is_empty() {
-            stream.body.producers = Some(take_producers(&mut head, pieces)?);
-        }
-        let is_sound = head.rest.is_empty() && stream.top_id() <= stream.last_id();
-        is_sound.then_some(stream)
+        self.unfinished.take_if(|it| it.missing_pieces == 0);
+        Some(())
     }
 }
 
@@ -230,16 +326,8 @@ fn put_group(out: &mut Vec<u8>, name: &[u8], group: &Group) {
     }
 }
 
-/// Returns the position of each consumer in the order of names.
-fn consumer_places(group: &Group) -> HashMap<Slot, u64> {
-    let slots = group
-        .consumers()
-        .map(|consumer| group.slot(consumer.name()));
-    slots.flatten().chain([NOBODY]).zip(0..).collect()
-}
-
 fn put_deliveries(out: &mut Vec<u8>, group: &Group, from: usize, places: &HashMap<Slot, u64>) {
-    for (id, pending) in group.pending_map().skip(from).take(DELIVERIES) {
+    for (id, pending) in group.pending.skip(from).take(DELIVERIES) {
         put_id(out, id);
         put_number(out, places[&pending.consumer]);
         put_signed(out, pending.delivered_ms);
@@ -247,8 +335,8 @@ fn put_deliveries(out: &mut Vec<u8>, group: &Group, from: usize, places: &HashMa
     }
 }
 
-fn take_group<'a>(pieces: &mut Parts<'a>) -> Option<(&'a [u8], Group)> {
-    let mut head = SliceReader::new(pieces.next()?);
+fn take_group(piece: &[u8], stream: &mut Stream) -> Option<UnfinishedGroup> {
+    let mut head = SliceReader::new(piece);
     let name = head.string()?;
     let last_id = head.id()?;
     let mut group = Group::new(last_id, head.number()?.checked_sub(1));
@@ -265,10 +353,12 @@ fn take_group<'a>(pieces: &mut Parts<'a>) -> Option<(&'a [u8], Group)> {
         slots.push(group.restore_consumer(consumer, seen_ms, active_ms)?);
     }
     slots.push(NOBODY);
-    for _ in 0..pending.div_ceil(DELIVERIES) {
-        take_deliveries(pieces.next()?, &slots, &mut group)?;
-    }
-    (head.rest.is_empty() && group.pending_len() == pending).then_some((name, group))
+    (head.rest.is_empty() && stream.add_group(name, group)).then(|| UnfinishedGroup {
+        name: name.to_vec(),
+        slots,
+        pending,
+        missing_pieces: pending.div_ceil(DELIVERIES),
+    })
 }
 
 fn take_deliveries(piece: &[u8], slots: &[Slot], group: &mut Group) -> Option<()> {
@@ -283,17 +373,4 @@ fn take_deliveries(piece: &[u8], slots: &[Slot], group: &mut Group) -> Option<()
         group.set_pending(id, pending);
     }
     Some(())
-}
-
-fn take_producers(head: &mut SliceReader<'_>, pieces: &mut Parts<'_>) -> Option<Box<Producers>> {
-    let mut producers = Box::<Producers>::default();
-    producers.head = ProducersHead::take(head)?;
-    let records = head.size()?;
-    for _ in 0..records.div_ceil(RECORDS) {
-        let mut piece = SliceReader::new(pieces.next()?);
-        while !piece.rest.is_empty() {
-            producers.insert(ProducerRecord::take(&mut piece)?);
-        }
-    }
-    (producers.records.len() == records).then_some(producers)
 }

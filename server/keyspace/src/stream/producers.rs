@@ -3,15 +3,18 @@
 //! A record expires in steady time. Invariant: expired records are removed only by writes,
 //! so replicas hold the same ones, and commands treat them as absent until then.
 
+use std::collections::BTreeMap;
 use std::mem::size_of;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use bailiwick_tree::{PageNeeds, PageUsage, PagedTree};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::bytes::{SliceReader, put_id, put_number, put_signed, put_string};
 use super::id::StreamId;
 use super::id_map::IdMap;
+use super::part::{StreamPart, part_of_fields};
 use crate::{ClockOffset, Threshold, Thresholds, TimeShift};
 
 /// Maximum number of expired records that one command removes.
@@ -136,6 +139,31 @@ impl ProducerRecord {
     }
 }
 
+/// A record with the length of its names, so that a leaf finds its size without following pointers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct SizedRecord(pub(super) Arc<ProducerRecord>, usize);
+
+impl SizedRecord {
+    fn new(record: ProducerRecord) -> Self {
+        let name_bytes = record.name_bytes();
+        Self(Arc::new(record), name_bytes)
+    }
+}
+
+impl StreamPart for SizedRecord {
+    fn put_part(&self, out: &mut Vec<u8>) {
+        self.0.put(TimeShift::ZERO, out);
+    }
+
+    fn take_part(reader: &mut SliceReader<'_>) -> Option<Self> {
+        ProducerRecord::take(reader).map(Self::new)
+    }
+
+    fn heap_bytes(&self) -> usize {
+        4 * size_of::<usize>() + size_of::<ProducerRecord>() + self.1
+    }
+}
+
 /// Orders records by their entries. Several may refer to the same one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ProducerKey {
@@ -143,13 +171,22 @@ pub(super) struct ProducerKey {
     digest: u128,
 }
 
+impl ProducerKey {
+    const MAX: Self = Self {
+        id: StreamId::MAX,
+        digest: u128::MAX,
+    };
+}
+
+part_of_fields!(ProducerKey: id, digest);
+
 /// The idempotent producers of a stream. The indexes have digests in place of names.
 ///
 /// Invariant: the indexes and `name_bytes` follow from `records`.
 #[derive(Clone, Debug, Default)]
 pub struct Producers {
     pub head: ProducersHead,
-    pub(super) records: IdMap<Arc<ProducerRecord>, ProducerKey>,
+    pub(super) records: IdMap<SizedRecord, ProducerKey>,
     by_message: IdMap<StreamId, u128>,
     by_producer: IdMap<(), (u128, ProducerKey)>,
     /// After a clock step, this order can differ from that of the IDs.
@@ -173,7 +210,7 @@ impl Producers {
     pub fn record(&self, producer: &[u8], message: &[u8]) -> Option<Arc<ProducerRecord>> {
         let digest = digest_of(producer, message);
         let id = self.by_message.get(digest)?;
-        self.records.get(ProducerKey { id, digest })
+        self.records.get(ProducerKey { id, digest }).map(|it| it.0)
     }
 
     /// Like [`Self::add`], for a [new](ProducerRecord::new) record in a group with this clock.
@@ -221,20 +258,21 @@ impl Producers {
             id: start,
             digest: 0,
         };
-        self.records.range(start).map(|(_, record)| record)
+        self.records.range(start).map(|(_, record)| record.0)
     }
 
     /// Returns the numbers of producers and of records, without expired ones.
     #[must_use]
     pub fn tracked(&self, now_ms: i64) -> (usize, usize) {
-        let (mut counts, mut records) = (self.counts.clone(), self.records.len());
+        let (mut counts, mut records) = (BTreeMap::<u128, u64>::new(), self.records.len());
         let ages = self.by_age.skip(0).map(|(age, ())| age);
         let expired = ages.take_while(|it| self.head.limits.has_expired(it.0, now_ms));
         for record in expired.filter_map(|(_, key)| self.records.get(key)) {
-            count_down(&mut counts, xxh3_128(&record.producer));
+            *counts.entry(xxh3_128(&record.0.producer)).or_default() += 1;
             records -= 1;
         }
-        (counts.len(), records)
+        counts.retain(|producer, expired| self.counts.get(*producer) == Some(*expired));
+        (self.counts.len() - counts.len(), records)
     }
 
     pub(super) fn remove_expired(&mut self, now_ms: i64) {
@@ -249,8 +287,7 @@ impl Producers {
     }
 
     pub(super) fn shift_times(&mut self, shift: TimeShift) {
-        let old = std::mem::take(self);
-        self.head = old.head;
+        let old = self.clone();
         for record in old.records_from(StreamId::MIN) {
             let mut record = Arc::unwrap_or_clone(record);
             record.since_ms = shift.time(record.since_ms);
@@ -270,19 +307,22 @@ impl Producers {
         self.counts
             .insert(producer, self.counts.get(producer).unwrap_or(0) + 1);
         self.name_bytes += record.name_bytes();
-        self.records.insert(key, Arc::new(record));
+        self.records.insert(key, SizedRecord::new(record));
     }
 
     /// Removes a record; false if there is none.
     pub(super) fn remove(&mut self, key: ProducerKey) -> bool {
-        let Some(record) = self.records.remove(key) else {
+        let Some(SizedRecord(record, _)) = self.records.remove(key) else {
             return false;
         };
         let producer = xxh3_128(&record.producer);
         self.by_message.remove(key.digest);
         self.by_producer.remove((producer, key));
         self.by_age.remove((record.since_ms, key));
-        count_down(&mut self.counts, producer);
+        match self.counts.get(producer) {
+            Some(count @ 2..) => self.counts.insert(producer, count - 1),
+            _ => _ = self.counts.remove(producer),
+        }
         self.name_bytes -= record.name_bytes();
         true
     }
@@ -294,15 +334,74 @@ impl Producers {
             + self.by_producer.heap_bytes()
             + self.by_age.heap_bytes()
             + self.counts.heap_bytes()
-            + self.records.len() * (4 * size_of::<usize>() + size_of::<ProducerRecord>())
-            + self.name_bytes
     }
-}
 
-fn count_down(counts: &mut IdMap<u64, u128>, producer: u128) {
-    match counts.get(producer) {
-        Some(count @ 2..) => counts.insert(producer, count - 1),
-        _ => _ = counts.remove(producer),
+    pub(super) fn usage(&self) -> PageUsage {
+        let mut usage = self.records.usage();
+        usage += self.by_message.usage();
+        usage += self.by_producer.usage();
+        usage += self.by_age.usage();
+        usage += self.counts.usage();
+        usage
+    }
+
+    pub(super) fn trees(&self, visit: &mut dyn FnMut(&dyn PagedTree)) {
+        visit(&*self.records.tree());
+        visit(&*self.by_message.tree());
+        visit(&*self.by_producer.tree());
+        visit(&*self.by_age.tree());
+        visit(&*self.counts.tree());
+    }
+
+    pub(super) fn trees_mut(&mut self, visit: &mut dyn FnMut(&mut dyn PagedTree)) {
+        self.records.tree_mut(visit);
+        self.by_message.tree_mut(visit);
+        self.by_producer.tree_mut(visit);
+        self.by_age.tree_mut(visit);
+        self.counts.tree_mut(visit);
+    }
+
+    /// Adds the pages for finding and adding a record.
+    pub fn need_record(&self, record: &ProducerRecord, needs: &mut PageNeeds) {
+        let (key, producer) = (record.key(), xxh3_128(&record.producer));
+        self.need_indexes(record, needs);
+        let known = self
+            .by_message
+            .need(key.digest, needs)
+            .map(|id| ProducerKey { id, ..key });
+        let is_full = self.counts.need(producer, needs) >= Some(self.head.limits.max_records);
+        let own = (producer, ProducerKey::default())..=(producer, ProducerKey::MAX);
+        let oldest = self.by_producer.need_range(own, is_full.into(), needs);
+        for key in oldest.iter().map(|it| it.1).chain(known).chain([key]) {
+            self.need_removal(key, needs);
+        }
+    }
+
+    /// Adds the pages for the expiry of the last of so many oldest records.
+    pub fn need_expiry(&self, count: usize, needs: &mut PageNeeds) {
+        let all = (i64::MIN, ProducerKey::default())..=(i64::MAX, ProducerKey::MAX);
+        if self.usage().pages > 0
+            && let Some((_, key)) = self
+                .by_age
+                .need_range(all, count.min(EXPIRED_AT_ONCE), needs)
+                .pop()
+        {
+            self.need_removal(key, needs);
+        }
+    }
+
+    fn need_removal(&self, key: ProducerKey, needs: &mut PageNeeds) {
+        if let Some(record) = self.records.need(key, needs) {
+            self.need_indexes(&record.0, needs);
+        }
+    }
+
+    fn need_indexes(&self, record: &ProducerRecord, needs: &mut PageNeeds) {
+        let (key, producer) = (record.key(), xxh3_128(&record.producer));
+        self.by_message.need(key.digest, needs);
+        self.by_producer.need((producer, key), needs);
+        self.by_age.need((record.since_ms, key), needs);
+        self.counts.need(producer, needs);
     }
 }
 

@@ -1,9 +1,10 @@
 //! Tests that compare streams with a simple model, and encode them as pieces.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use bailiwick_tree::{MemoryStore, PagedTree};
+use bailiwick_tree::{MemoryStore, PageName, Run, catch_damage};
 use proptest::prelude::*;
 
 use super::node::StreamNode;
@@ -101,33 +102,102 @@ fn a_stream_is_restored_from_its_pieces_in_any_steps() {
     );
 }
 
-#[test]
-fn a_stream_spills_while_it_is_loaded_and_is_restored_from_its_frame() {
-    let (stream, layout, store) = (rich(), Layout::new(7), MemoryStore::new(1));
+/// Loads a stream while it spills, and restores that from its frame and its runs.
+fn paged(stream: &Stream, store: &Arc<MemoryStore>) -> Stream {
+    let layout = Layout::new(7);
     let mut loader = StreamLoader::new(REPRESENTATION, &layout).unwrap();
-    for piece in pieces(&stream, 1) {
+    for piece in pieces(stream, 1) {
         let mut chunk = Vec::new();
         bytes::put_string(&mut chunk, &piece);
         loader.add(&mut Parts::new(&chunk)).unwrap();
         loader.spill(&store.handle()).unwrap();
     }
-    let (loaded, mut frame, mut done) = (loader.finish().unwrap(), Vec::new(), 0);
+    let (loaded, mut frame) = (loader.finish().unwrap(), Vec::new());
+    store.reads.store(0, Relaxed);
     loaded.visit_frame(&mut |part| bytes::put_string(&mut frame, part));
     let mut again = Stream::from_frame(&mut Parts::new(&frame), &layout).unwrap();
-    while let Some(run) = loaded.body.log.links.next_run(&mut done, &*store).unwrap() {
-        again
-            .body
-            .log
-            .links
-            .push_run(&run, &store.handle())
-            .unwrap();
-    }
+    let mut trees = runs(&loaded, store).into_iter();
+    again.trees_mut(&mut |tree| {
+        for run in trees.next().unwrap() {
+            tree.push_run(&run, &store.handle()).unwrap();
+        }
+    });
     assert_eq!(store.reads.load(Relaxed), 0);
-    assert_eq!(again, stream);
+    assert_eq!(again.page_usage().pages, store.pages.lock().len());
+    again
+}
+
+fn runs(stream: &Stream, store: &MemoryStore) -> Vec<Vec<Run>> {
+    let mut trees = Vec::new();
+    stream.trees(&mut |tree| {
+        let mut done = 0;
+        trees.push(Vec::from_iter(std::iter::from_fn(|| {
+            tree.next_run(&mut done, store).unwrap()
+        })));
+    });
+    trees
+}
+
+#[test]
+fn groups_and_producers_have_pages_that_another_replica_reproduces() {
+    let (mut hot, mut group, store) = (rich(), Group::new(id(0, 0), None), MemoryStore::new(9000));
+    for number in (0..3000u64).rev() {
+        let name = number.min(200).to_string().into_bytes();
+        hot.add_group(&name, Group::new(id(number, 0), None));
+        let pending = Pending {
+            consumer: group.see_consumer(&name, 0),
+            delivered_ms: 5,
+            deliveries: 1,
+        };
+        group.set_pending(id(number, 0), pending);
+        let record = ProducerRecord::new(id(number, 0), name.into(), number.to_be_bytes().into());
+        hot.producers_mut(&Thresholds::DEFAULT).insert(record);
+    }
+    hot.add_group(b"5g", group);
+    let cold = paged(&hot, &store);
+    assert!(cold.heap_bytes() < hot.heap_bytes() / 4);
+    assert_eq!(cold, hot);
+
+    let mut trees = runs(&cold, &store).into_iter();
+    hot.trees(&mut |tree| {
+        let mut from_front = 1;
+        for run in trees.next().unwrap() {
+            let Run::Cold(record) = run else { continue };
+            let name = PageName {
+                key: Vec::new(),
+                tree: 0,
+                from_front,
+                from_back: 0,
+                record,
+            };
+            assert!(tree.copy_page(&name).is_some(), "{name:?}");
+            from_front += name.record.items;
+        }
+    });
+
+    let mut changed = cold.clone();
+    changed.edit_group(b"5g", |group, _| group.remove_consumer(b"200"));
+    changed.remove_expired_records(i64::MAX);
+    assert!(changed.remove_group(b"77"));
+    patches_between(&cold, &changed);
+    patches_between(&changed, &cold);
+
+    let group = cold.group(b"5g").unwrap();
+    let all = Vec::from_iter(group.pending_from(StreamId::MIN));
+    store.pages.lock().clear();
+    assert!(catch_damage(|| group.pending(id(1500, 0))).is_err());
+    assert!(catch_damage(|| all.iter().all(|it| group.owner(it.1).is_some())).is_err());
+}
+
+#[test]
+fn a_stream_spills_while_it_is_loaded_and_is_restored_from_its_frame() {
+    let (stream, store) = (rich(), MemoryStore::new(1));
+    let again = paged(&stream, &store);
     again
         .entries()
         .visit(EntryRange::ALL, |entry| again.has(entry.id));
     assert!((1..5000).contains(&store.peak_loaded_bytes.load(Relaxed)));
+    assert_eq!(again, stream);
     patches_between(&Stream::default(), &again);
     patches_between(&again, &deep());
 }

@@ -95,6 +95,8 @@ impl Table {
                 change(object);
                 false
             });
+            // These may be its first pages.
+            entry.name_trees();
             self.heap_bytes = self.heap_bytes - before + entry.memory_bytes();
         }
     }

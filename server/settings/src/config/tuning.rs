@@ -1,12 +1,18 @@
 //! The settings that concern the groups.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use bailiwick_group::group::{Eviction, Fsync, Tuning};
 use bailiwick_keyspace::AccessPolicy;
 
 use super::{EvictionPolicy, Settings, Storage};
-use crate::open_files;
+use crate::{open_files, system};
+
+/// A value without pages can exceed `maxmemory` by about this much, so a paged one may, too.
+const VALUE_EXCESS_BYTES: u64 = 64 << 20;
+
+static MACHINE_BYTES: LazyLock<u64> = LazyLock::new(system::usable_memory_bytes);
 
 /// Returns the settings that concern the groups.
 #[must_use]
@@ -24,6 +30,12 @@ pub fn tuning(settings: &Settings) -> Tuning {
         max_memory_bytes: settings.maxmemory_bytes,
         is_tiered: settings.storage == Storage::Tiered,
         spill_above_bytes: settings.spill_above_bytes,
+        whole_value_bytes: VALUE_EXCESS_BYTES.saturating_add(match settings.maxmemory_bytes {
+            0 => *MACHINE_BYTES / 2,
+            limit => limit,
+        }),
+        followed_value_bytes: VALUE_EXCESS_BYTES
+            .saturating_add(settings.maxmemory_bytes.max(*MACHINE_BYTES / 2)),
         eviction: match policy {
             P::NoEviction => Eviction::None,
             P::AllkeysLru | P::VolatileLru => Eviction::LeastRecent { volatile },

@@ -1,8 +1,6 @@
 //! Waits for the values on disk that the next requests need, while the thread serves other clients.
 
 use std::collections::BTreeSet;
-use std::future::poll_fn;
-use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::routing::Route;
@@ -10,7 +8,7 @@ use bailiwick_frame::Args;
 use bailiwick_group::group::{Group, NodeTier, ROOT_GROUP};
 use bailiwick_group::proposal::Target;
 use bailiwick_keyspace::parse_canonical_int;
-use bailiwick_state_machine::commands::{CommandError, CommandRef, Handler, lookup};
+use bailiwick_state_machine::commands::{CommandError, CommandRef, Handler, lookup, popped_bytes};
 use bailiwick_state_machine::state::tier::NeededValues;
 use tokio::time::{sleep, timeout};
 
@@ -23,7 +21,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(1);
 /// The first request of a batch whose values have not been read.
 pub(in crate::connection) struct Unfetched {
     at: usize,
-    /// Set if they cannot be.
+    /// Set if they cannot be, or if it would pop more than a reply can hold.
     refusal: Option<CommandError>,
 }
 
@@ -81,6 +79,7 @@ impl Connection {
                     let steps = queued.steps.iter();
                     steps.map(move |it| (it.command, queued.arguments.get(it.request), true))
                 });
+            let mut is_oversized = false;
             for (command, args, is_queued) in steps.chain([(command, args, false)]) {
                 if command.name == "select" {
                     database = parse_canonical_int(args.arg(1)).map_or(database, |it| it as usize);
@@ -94,6 +93,13 @@ impl Connection {
                         && let (_, Some(state)) =
                             locked.get_or_insert_with(|| (id, group.state_unless_held()))
                     {
+                        let now_ms = || group.time_ms(state);
+                        is_oversized |= !is_queued
+                            && popped_bytes(&state.keyspace, database, &command, args, now_ms)
+                                .is_some_and(|it| !self.guard.client.memory.could_hold(it));
+                        if is_oversized {
+                            return;
+                        }
                         let add = if is_queued {
                             NeededValues::add_pages
                         } else {
@@ -122,6 +128,12 @@ impl Connection {
                     Some(_) => {}
                 }
             }
+            if is_oversized {
+                // An earlier request may shorten the value.
+                let refusal = (at == first).then_some(CommandError::REPLY_TOO_LONG);
+                self.unfetched = Some(Box::new(Unfetched { at, refusal }));
+                break;
+            }
         }
         core.group_replicas.tier().count_request(&fetched.values);
         core.group_replicas.tier().load_ahead(&fetched.values);
@@ -148,16 +160,7 @@ impl Connection {
             }
         }
         if unread.peek().is_some() {
-            let mut wait = None;
-            let reads = poll_fn(|context| {
-                let wait = wait.get_or_insert_with(|| tier.fetch(&mut unread, context.waker()));
-                if wait.is_over() {
-                    Poll::Ready(())
-                } else {
-                    Poll::Pending
-                }
-            });
-            let _seen_in_the_reads = timeout(patience, reads).await;
+            let _seen_in_the_reads = timeout(patience, tier.fetch_unread(&fetched.values)).await;
         }
         if let Some((read, error)) = fetched.values.first_missing() {
             // An earlier request may replace the value.

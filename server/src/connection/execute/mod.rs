@@ -64,7 +64,6 @@ use crate::commands::{Flow, Pending};
 use crate::session::ReplyMode;
 use crate::worker::Stream;
 use admission::Admission;
-use bailiwick_settings::clock;
 pub(super) use caching_hints::CachingHints;
 pub(super) use cold_values::Unfetched;
 pub(super) use node_steps::ExecProgress;
@@ -661,8 +660,9 @@ impl Connection {
         if self.may_ask(id, &command, args) {
             return Disposition::Limited;
         }
-        let is_blocking = command.timeout != Timeout::Never
-            && timeout_of(&command, args, clock::now_ms()).is_some();
+        // The time only matters for whether a timeout is valid.
+        let is_blocking =
+            command.timeout != Timeout::Never && timeout_of(&command, args, 0).is_some();
         if is_blocking {
             Disposition::Blocking(id, command)
         } else {

@@ -19,7 +19,7 @@ use bailiwick_keyspace::{AccessClock, LOOK_AHEAD};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{
     Command, CommandError, CommandRef, Counters, Flag, Handler, Noop, Outcome, QUICK_STEPS,
-    ReadContext, ReadHandler, ScriptInput, StepBudget, is_worth_trying, trial_of,
+    ReadContext, ReadHandler, ScriptInput, StepBudget, answer_read, is_worth_trying, trial_of,
 };
 use bailiwick_state_machine::state::State;
 use bailiwick_state_machine::upstream::FollowMode;
@@ -231,7 +231,7 @@ impl<'a> Reads<'a> {
             ..(view.state).read_context(database, view.now_ms, &view.clock, &view.counters)
         };
         let outcome = match command.runs_script() {
-            false => handler(&context, args, encoder),
+            false => answer_read(&context, &command, handler, args, encoder),
             true => {
                 let calls = &view.counters.calls;
                 calls.prepare(self.worker.node.core.group_replicas.wants_calls());
@@ -297,7 +297,7 @@ impl<'a> Reads<'a> {
             };
             view.timer.time(command, self.worker);
             let before = encoder.position();
-            let outcome = handler(&context, args, encoder);
+            let outcome = answer_read(&context, &command, handler, args, encoder);
             if encoder.is_cut() {
                 // The general way waits for room.
                 encoder.rewind(before);

@@ -8,4 +8,5 @@ mod lend;
 mod memory;
 pub(super) mod push;
 mod replica;
+mod sharing;
 mod tls_end;

@@ -14,6 +14,11 @@ const FIELD_COST: usize = 2;
 /// Cost of visiting a hash, in the same units.
 const HASH_COST: usize = 4;
 
+/// Returns the most hashes and fields that [`remove_fields`] gets to.
+pub(crate) fn reach(budget: usize) -> (usize, usize) {
+    (budget.div_ceil(HASH_COST), budget.div_ceil(FIELD_COST))
+}
+
 /// Removes expired fields for about as long as the removal of `budget` keys takes. The fields are
 /// the same on every replica.
 pub(crate) fn remove_fields(
@@ -94,7 +99,7 @@ impl WriteContext<'_> {
                 for name in &mut names {
                     let is_expired = hash
                         .view()
-                        .look_up(|hash| hash.field(name).is_some_and(|it| it.is_expired(now_ms)));
+                        .look_up(|hash| hash.head(name).is_some_and(|it| it.is_expired(now_ms)));
                     if is_expired {
                         hash.remove(name);
                         gone(name);

@@ -313,6 +313,8 @@ fn recreate(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
                 "ERR the value is too large to be copied to another group",
             ));
         }
+        // The probe verifies only the first pages.
+        entry.verify().map_err(|it| super::damage_refusal(&it))?;
         let own = ctx.keyspace.clock_offset;
         let offset = master_offset(args.get(3), own, ctx.now_ms, ctx.level);
         let entry = TimeShift(offset.0).entry(entry);

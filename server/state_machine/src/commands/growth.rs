@@ -49,6 +49,8 @@ pub struct MemoryBudget {
     pub growth_bytes: u64,
     /// For the Lua state of a script.
     pub script_bytes: u64,
+    /// True if the leader has `storage tiered`; never below level 8.
+    pub is_tiered: bool,
 }
 
 impl MemoryBudget {
@@ -56,6 +58,7 @@ impl MemoryBudget {
     pub const UNLIMITED: Self = Self {
         growth_bytes: u64::MAX,
         script_bytes: u64::MAX,
+        is_tiered: false,
     };
 }
 

@@ -232,15 +232,15 @@ fn hlen(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome
 
 fn hstrlen(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let hash = ctx.object::<Hash>(args.arg(1))?;
-    let value = live_value(hash, args.arg(2), ctx.now_ms);
-    out.integer(value.map_or(0, <[u8]>::len) as i64);
+    let head = hash.and_then(|it| it.live_head(args.arg(2), ctx.now_ms));
+    out.integer(head.map_or(0, |it| it.value_len) as i64);
     Ok(())
 }
 
 fn hexists(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let hash = ctx.object::<Hash>(args.arg(1))?;
-    let value = live_value(hash, args.arg(2), ctx.now_ms);
-    out.integer(value.is_some().into());
+    let head = hash.and_then(|it| it.live_head(args.arg(2), ctx.now_ms));
+    out.integer(head.is_some().into());
     Ok(())
 }
 

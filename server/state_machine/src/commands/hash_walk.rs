@@ -274,7 +274,8 @@ fn drawn_ranks(
     let mut seen = BTreeSet::new();
     std::iter::repeat_with(move || random::below(ctx.random(), hash.len()))
         .filter(move |&at| {
-            hash.look_up(|hash| hash.nth(at).is_some_and(|it| !it.is_expired(ctx.now_ms)))
+            // A field is missing only after damage, and the draws must end then, too.
+            hash.look_up(|hash| hash.nth(at).is_none_or(|it| !it.is_expired(ctx.now_ms)))
         })
         .filter(move |&at| matches!(wanted, SampleSize::Repeated(_)) || seen.insert(at))
         .take(wanted.of(hash.len()))

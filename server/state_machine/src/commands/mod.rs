@@ -82,6 +82,7 @@ mod open;
 pub(crate) mod pages;
 mod parse;
 mod placement;
+mod pop_size;
 mod prefix;
 mod pubsub;
 mod random;
@@ -152,7 +153,9 @@ pub(crate) use migrate::NO_MIGRATE;
 pub use modules::{MODULE_VERSION, MODULES, write_modules};
 pub use node_command::NodeCommand;
 pub(crate) use not_served::{misplaced_key, not_served_of};
+pub use pages::{answer_read, damage_refusal};
 pub use parse::{int32, is_option};
+pub use pop_size::popped_bytes;
 pub use registry::{
     CommandRef, all, by_id, check_arity, count, find, lookup, lookup_logged, lookup_simple,
 };

@@ -4,9 +4,12 @@
 //! stamped like any other write. All checks are made before the first change.
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
+use bailiwick_keyspace::{Elements, Entry};
 
 use super::flags::{DENYOOM, FAST, WRITE};
 use super::key_change::ChangeKind;
+use super::memory_usage::estimate;
 use super::parse;
 use super::{
     Category, Command, CommandError, DEFAULT, Handler, Keys, Outcome, WriteContext, is_option,
@@ -15,6 +18,10 @@ use crate::commands::key_uses;
 
 const SAME_OBJECT: CommandError =
     CommandError::text("ERR source and destination objects are the same");
+/// What a copy that exceeds the budget of its entry leaves to the other commands.
+const SPARED_BYTES: u64 = 1 << 20;
+/// A value that may have pages, and does not know its size, is judged by so many elements.
+const SAMPLES: usize = 1024;
 const KEYSPACE: u32 = Category::Keyspace as u32;
 const SOURCE_AND_TARGET: Keys = Keys::Range {
     first: 1,
@@ -123,13 +130,37 @@ fn copy(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
     let copied = entry.filter(|_| replace || !is_there(ctx, database, target));
     if let Some(entry) = &copied {
         if ctx.is_growth_limited() {
-            // The two share their memory, but only until one is changed.
-            ctx.claim(super::memory_usage::estimate(entry, usize::MAX))?;
+            ctx.claim(claim_of_copy(ctx, entry, target))?;
         }
         ctx.put(database, target, entry);
     }
     out.integer(i64::from(copied.is_some()));
     Ok(())
+}
+
+/// A copy shares the memory of its source only until one is changed, so it claims its size. If both
+/// can have pages, it may be larger than the budget. It uses that up, so that the leader sees what
+/// it really takes before there is another.
+fn claim_of_copy(ctx: &WriteContext<'_>, source: &Entry, target: &[u8]) -> usize {
+    let (policies, value) = (ctx.authority.policies(), source.value());
+    let may_page = |key: &[u8]| {
+        ctx.level >= Level::V8 && policies.stores_on_disk(key).unwrap_or(ctx.is_tiered)
+    };
+    let elements = value.elements().filter(|_| may_page(source.key()));
+    let bytes = match elements.map(Elements::least_bytes) {
+        None => return estimate(source, usize::MAX),
+        Some(0) => estimate(source, SAMPLES),
+        Some(bytes) => bytes,
+    };
+    let (size, left) = (bytes as u64, *ctx.growth_left);
+    let is_within_quotas = policies.memory_limits().of(target).all(|it| {
+        let claimed = ctx.keyspace.ledger.claimed.get(it.name);
+        size + claimed.copied().unwrap_or(0) <= it.rule
+    });
+    match may_page(target) && is_within_quotas && size > left && left > SPARED_BYTES {
+        true => (left - SPARED_BYTES) as usize,
+        false => bytes,
+    }
 }
 
 fn move_key(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
@@ -156,6 +187,7 @@ fn relocate(ctx: &mut WriteContext<'_>, key: &[u8], database: usize, new_key: &[
     if let Some(entry) = ctx.keyspace.take(ctx.database, key) {
         ctx.note(ctx.database, key, ChangeKind::Left);
         ctx.put(database, new_key, &entry);
+        (ctx.keyspace).note_rename(ctx.database, &entry, (database, new_key));
     }
 }
 

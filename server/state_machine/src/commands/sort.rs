@@ -162,7 +162,9 @@ fn output<'a>(
             .try_for_each(|it| show_all(&it));
     }
     let all = source.batches(0..source.len(), false, is_paged);
-    show_all(&options.sort(ctx, order, all, range.end)?[range.start..])
+    let sorted = options.sort(ctx, order, all, range.end)?;
+    // Damage ends the batches early.
+    show_all(sorted.get(range.start..).unwrap_or_default())
 }
 
 /// Sort order.

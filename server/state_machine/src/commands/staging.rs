@@ -25,8 +25,12 @@ use super::{
 const MAX_FENCE: u64 = 1 << 61;
 
 /// From level 8, the first byte of the values by which STAGEKEY takes a large collection in patches.
-/// No dump begins with it. Alone, it removes the staged key, and the reply is the group's clock offset.
-/// Otherwise that offset (i64) follows, and then a [`Patch`] with the group's steady times.
+/// No dump begins with it. Alone, it gets `OK` if the key is complete. If not, it removes the key, and
+/// gets the group's clock offset. Otherwise a [`Patch`] with the group's steady times follows:
+///
+/// ```text
+/// 0xff | 1 if it is the last, or 0 | attempt u16 | that offset i64 | patch
+/// ```
 pub const STAGE_PATCH: u8 = 0xff;
 /// The reply to a patch after which its key has to be sent again from the start.
 pub const STAGE_PATCH_MISFIT: &str = "ERR the patch does not fit the staged key";
@@ -229,16 +233,30 @@ fn stage_key(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) 
         return Err(stale(id, ctx.keyspace.stage_id()));
     }
     match payload {
-        _ if ctx.level < Level::V8 => return stage_dump(ctx, args, out),
-        [STAGE_PATCH, rest @ ..] => stage_patch(ctx, key, rest, out)?,
-        _ => stage_dump(ctx, args, out)?,
+        [STAGE_PATCH] if ctx.level >= Level::V8 => {
+            join_restore(ctx, id);
+            begin_patches(ctx, key, out);
+            Ok(())
+        }
+        [STAGE_PATCH, rest @ ..] if ctx.level >= Level::V8 => stage_patch(ctx, id, key, rest, out),
+        _ => stage_dump(ctx, id, args, out),
     }
-    // A group that has not seen the beginning would let an earlier run go on changing this key.
-    ctx.keyspace.raise_stage_id(id);
-    Ok(())
 }
 
-fn stage_dump(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+/// A group that has not seen the beginning would keep the keys of an earlier restore, and let that
+/// go on changing them.
+fn join_restore(ctx: &mut WriteContext<'_>, id: u64) {
+    if ctx.level >= Level::V8 && ctx.keyspace.stage_id() < id {
+        apply(ctx, &StageChange::Begin(id, 0));
+    }
+}
+
+fn stage_dump(
+    ctx: &mut WriteContext<'_>,
+    id: u64,
+    args: Args<'_>,
+    out: &mut Encoder<'_>,
+) -> Outcome {
     let (key, payload) = (args.arg(2), args.arg(4));
     let to_steady = TimeShift(ctx.keyspace.clock_offset.0).reversed();
     let expiry = match parse::integer(args.arg(3))? {
@@ -252,31 +270,43 @@ fn stage_dump(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>)
         other => to_steady.value(object_of(other, &ctx.keyspace.thresholds)?),
     };
     let access = ctx.fresh_access(key);
+    join_restore(ctx, id);
     (ctx.keyspace).set_shadow(ctx.database, key, value, expiry, access);
     out.ok();
     Ok(())
 }
 
+fn begin_patches(ctx: &mut WriteContext<'_>, key: &[u8], out: &mut Encoder<'_>) {
+    let staged = ctx.keyspace.shadow(ctx.database, key);
+    if staged.is_some_and(|it| it.expires_at_ms().is_none_or(|at_ms| at_ms >= ctx.now_ms)) {
+        out.ok();
+    } else {
+        ctx.keyspace.remove_shadow(ctx.database, key);
+        out.integer(ctx.keyspace.clock_offset.0);
+    }
+}
+
+/// *Invariant: a partial key has an expiry in the past, which names the attempt that may extend it.*
 fn stage_patch(
     ctx: &mut WriteContext<'_>,
+    id: u64,
     key: &[u8],
     payload: &[u8],
     out: &mut Encoder<'_>,
 ) -> Outcome {
-    let offset = ctx.keyspace.clock_offset.0;
-    if payload.is_empty() {
-        ctx.keyspace.remove_shadow(ctx.database, key);
-        out.integer(offset);
-        return Ok(());
-    }
-    let (assumed, patch) = payload.split_first_chunk().ok_or(BAD_PATCH)?;
+    let &[last @ (0 | 1), low, high, ref rest @ ..] = payload else {
+        return Err(BAD_PATCH);
+    };
+    let (assumed, patch) = rest.split_first_chunk().ok_or(BAD_PATCH)?;
     // A client may commit after any patch, and half a document or sketch would be invalid.
     let patch = Patch::decode(patch)
         .filter(Patch::is_of_collection)
         .ok_or(BAD_PATCH)?;
+    join_restore(ctx, id);
+    let partial_ms = (1 + i64::from(u16::from_le_bytes([low, high]))).min(ctx.now_ms - 1);
     let access = ctx.fresh_access(key);
-    if i64::from_le_bytes(*assumed) != offset
-        || !ctx.keyspace.patch_shadow(ctx.database, key, &patch, access)
+    if i64::from_le_bytes(*assumed) != ctx.keyspace.clock_offset.0
+        || !(ctx.keyspace).patch_shadow(ctx.database, key, &patch, last == 1, partial_ms, access)
     {
         return Err(CommandError::text(STAGE_PATCH_MISFIT));
     }

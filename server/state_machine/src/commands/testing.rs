@@ -253,6 +253,7 @@ pub(super) fn execute(
                 is_proxied: false,
                 lacks_memory: fixture.lacks_memory,
                 growth_left: &mut fixture.growth_left,
+                is_tiered: false,
             };
             let outcome =
                 super::WriteCaller::Wrapper.run(&mut context, command, handler, args, out);

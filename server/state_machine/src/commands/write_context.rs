@@ -60,6 +60,8 @@ pub struct WriteContext<'a> {
     pub lacks_memory: bool,
     /// What is left of the entry's [`MemoryBudget`](super::MemoryBudget) for new data.
     pub growth_left: &'a mut u64,
+    /// True if that budget says that values without a rule `STORE` can go to disk.
+    pub is_tiered: bool,
 }
 
 impl WriteContext<'_> {
@@ -266,39 +268,29 @@ impl WriteContext<'_> {
         change: impl FnOnce(&mut StringMut<'_>) -> (R, bool),
     ) -> Result<R, CommandError> {
         self.drop_if_expired(self.database, key);
-        let entry = self.peek(key);
-        let is_new = entry.is_none();
-        let other_form = match entry {
-            Some(entry) if matches!(entry.value(), ValueRef::Object(ObjectRef::String(_))) => None,
-            Some(entry) => {
-                let object = entry.to_edited_string().ok_or(CommandError::WrongType)?;
-                Some(NewValue::Object(object))
-            }
-            None => {
-                let value = NewValue::Object(Object::String(Vec::new()));
-                let access = self.fresh_access(key);
-                self.keyspace
-                    .set(self.database, key, value, Expiry::Keep, access);
-                None
-            }
-        };
-        let is_reencoded = other_form.is_some();
-        if let Some(value) = other_form {
-            self.keyspace.reencode(self.database, key, value);
-        }
-        let mut has_changed = false;
-        let change = |object: &mut Object| {
-            let Some(mut string) = StringMut::of(object) else {
-                return (None, false);
-            };
-            let (result, changed) = change(&mut string);
-            has_changed = changed;
-            (Some(result), changed)
-        };
+        let (mut change, mut is_new, mut is_reencoded) = (Some(change), false, false);
         let is_string = |object: ObjectRef<'_>| matches!(object, ObjectRef::String(_));
-        let edit = self.keyspace.overwriting(self.database, key, range, |it| {
-            it.edit(self.database, key, self.clock, is_string, change)
-        });
+        let (result, has_changed) = loop {
+            let edit = self
+                .keyspace
+                .overwriting(self.database, key, range.clone(), |it| {
+                    it.edit(self.database, key, self.clock, is_string, |object| {
+                        let mut string = StringMut::of(object).expect("it was accepted");
+                        let (result, has_changed) =
+                            change.take().expect("it is edited once")(&mut string);
+                        ((result, has_changed), has_changed)
+                    })
+                });
+            if let Edit::Done(outcome) = edit {
+                break outcome;
+            }
+            assert!(
+                !is_new && !is_reencoded,
+                "the key was just given a string object"
+            );
+            is_new = self.make_editable(key)?;
+            is_reencoded = !is_new;
+        };
         Counters::add(&self.counters.changes, u64::from(has_changed));
         if has_changed {
             let expires = false;
@@ -306,10 +298,22 @@ impl WriteContext<'_> {
         } else if is_reencoded {
             self.note_unwatched_edit(key);
         }
-        match edit {
-            Edit::Done(Some(result)) => Ok(result),
-            _ => unreachable!("the key was just found to hold, or given, a string object"),
+        Ok(result)
+    }
+
+    /// Converts the string at `key` to an object, or creates an empty one. Returns whether it is new.
+    fn make_editable(&mut self, key: &[u8]) -> Result<bool, CommandError> {
+        if let Some(entry) = self.peek(key) {
+            let object = entry.to_edited_string().ok_or(CommandError::WrongType)?;
+            self.keyspace
+                .reencode(self.database, key, NewValue::Object(object));
+            return Ok(false);
         }
+        let value = NewValue::Object(Object::String(Vec::new()));
+        let access = self.fresh_access(key);
+        self.keyspace
+            .set(self.database, key, value, Expiry::Keep, access);
+        Ok(true)
     }
 
     /// Edits the value of type `T` at `key` in place and keeps the expiry; `None` if the key is
@@ -355,6 +359,17 @@ impl WriteContext<'_> {
                 Ok(Some(result))
             }
         }
+    }
+
+    /// Whether to announce the next edit with [`Keyspace::note_members`]. If so, an expired `key` is
+    /// removed now, since no other change may come before the edit.
+    #[inline]
+    pub(super) fn prepare_member_undo(&mut self, key: &[u8]) -> bool {
+        let is_wanted = self.is_scripted && self.level >= Level::V8;
+        if is_wanted {
+            self.drop_if_expired(self.database, key);
+        }
+        is_wanted
     }
 
     /// Like [`WriteContext::edit`], but starts from an empty value if the key is absent. A value

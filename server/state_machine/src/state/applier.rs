@@ -228,6 +228,7 @@ impl<'a> Applier<'a> {
             script,
             is_proxied: self.is_proxied,
             lacks_memory: self.progress.shortage.is_some(),
+            is_tiered: self.progress.budget.is_tiered,
             growth_left: &mut self.progress.budget.growth_bytes,
         }
     }

@@ -20,8 +20,8 @@
 //! A value under the rule `STORE disk` counts by a byte that its key keeps when it is cold. A replica
 //! that would have to read any other value from disk takes no digest of that slice.
 //!
-//! From level 8, the bytes of collections under that rule change only the lower half of a digest. A
-//! replica on which one of them has pages sets that half to zero, and then it is not compared.
+//! From level 8, a collection under that rule changes only its *lane*: one of the four lower bytes of
+//! a digest. A replica on which it has pages sets that byte to zero, and then it is not compared.
 //!
 //! No digests are taken at level 5. Its builds can leave expired keys in memory, depending on the
 //! history of their tables. The first entry of level 6 removes these on all replicas.
@@ -65,7 +65,7 @@ const STRETCH_BYTES: usize = 8 * 1024;
 /// Maximum number of elements of a value that are digested at a time.
 const STRETCH_ELEMENTS: usize = 128;
 
-const LOWER_HALF: u64 = u32::MAX as u64;
+const LANES: [u64; 4] = [0xff, 0xff << 8, 0xff << 16, 0xff << 24];
 
 /// The latest digests of a state.
 ///
@@ -98,8 +98,9 @@ impl Digests {
 
 /// Whether two replicas with these digests may have the same state.
 pub(super) fn agree(ours: u64, theirs: u64) -> bool {
-    let is_partial = ours & LOWER_HALF == 0 || theirs & LOWER_HALF == 0;
-    ours == theirs || (is_partial && ours & !LOWER_HALF == theirs & !LOWER_HALF)
+    let is_blank = |lane: &u64| ours & lane == 0 || theirs & lane == 0;
+    let blank: u64 = LANES.into_iter().filter(is_blank).sum();
+    (ours ^ theirs) & !blank == 0
 }
 
 /// The part of a digest for collections that may have pages.
@@ -107,21 +108,24 @@ pub(super) fn agree(ours: u64, theirs: u64) -> bool {
 struct Collections {
     /// False if they count like other values.
     are_apart: bool,
+    /// Deals the lanes anew in each round, so that a paged value does not always hide the same others.
+    round: u64,
     sum: u64,
-    has_pages: bool,
+    paged_lanes: u64,
 }
 
 impl Collections {
     /// Adds a value under the rule `STORE disk`, and returns what stands for it beside its key.
-    fn add(&mut self, entry: &Entry) -> u64 {
+    fn add(&mut self, database: usize, entry: &Entry) -> u64 {
         if !self.are_apart || entry.type_name() == "string" {
             return fingerprint(entry).into();
         }
-        self.has_pages |= entry.is_paged();
-        if !self.has_pages {
-            self.sum = self
-                .sum
-                .wrapping_add(xxh3_64_with_seed(entry.key(), fingerprint(entry).into()));
+        let hash = xxh3_64_with_seed(entry.key(), self.round).wrapping_add(database as u64);
+        let lane = LANES[hash as usize % LANES.len()];
+        if entry.is_paged() {
+            self.paged_lanes |= lane;
+        } else if self.paged_lanes & lane == 0 {
+            self.sum ^= xxh3_64_with_seed(&[fingerprint(entry)], hash) & lane;
         }
         0
     }
@@ -134,6 +138,7 @@ pub(super) fn digest(state: &State) -> Option<u64> {
     let keyspace = &state.keyspace;
     let mut collections = Collections {
         are_apart: state.level >= Level::V8,
+        round,
         ..Collections::default()
     };
     let keys = if state.authority.has_many_children() {
@@ -156,12 +161,7 @@ pub(super) fn digest(state: &State) -> Option<u64> {
     };
     let mut frame = Vec::new();
     put_frame(&mut frame, state);
-    let digest = xxh3_64_with_seed(&frame, keys) ^ (collections.sum & LOWER_HALF);
-    Some(if collections.has_pages {
-        digest & !LOWER_HALF
-    } else {
-        digest
-    })
+    Some((xxh3_64_with_seed(&frame, keys) ^ collections.sum) & !collections.paged_lanes)
 }
 
 /// Sums the hashes of the keys whose turn it is, among tables with about so many `keys` in all.
@@ -179,7 +179,7 @@ fn digest_slice<'a>(
     for (prefix, database, table) in tables {
         let add = |entry: Cow<'_, Entry>| {
             let value = match policies.stores_on_disk(entry.key()) {
-                Some(true) => (u8::MAX, collections.add(&entry)),
+                Some(true) => (u8::MAX, collections.add(database, &entry)),
                 _ if entry.cold_value().is_some() || entry.is_paged() => return None,
                 _ => value_digest(&entry, round),
             };

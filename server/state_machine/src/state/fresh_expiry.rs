@@ -146,7 +146,7 @@ impl<'a> FreshExpiry<'a> {
     }
 
     fn has_field_among(self, entry: &Entry, names: Args<'_>) -> bool {
-        let mut fields = names.iter().filter_map(|name| entry.as_hash()?.field(name));
+        let mut fields = names.iter().filter_map(|name| entry.as_hash()?.head(name));
         fields.any(|it| it.is_expired(self.now_ms) && !it.is_expired(self.since_ms))
     }
 }

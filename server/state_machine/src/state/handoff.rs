@@ -13,6 +13,7 @@
 //!        | PATCH u8 | database | key | patch     a part of a large value, from level 7
 //!        | DISCARD u8 | database | key           like GONE, for a key that came in patches
 //!        | ACCESS u8 | database | key | access u32     follows its last patch, from level 8
+//!        | RENAME u8 | database | key | database | key     to a free name, from level 8
 //! ```
 //!
 //! **The digest** is a sum of record hashes. The source hashes what it sends, the destination what
@@ -30,7 +31,7 @@ use std::collections::HashMap;
 use bailiwick_authority::record::{DISCARD, GONE, put_key_item, put_transferred};
 use bailiwick_frame::RequestBuf;
 use bailiwick_ids::Level;
-use bailiwick_keyspace::{Entry, Table, TimeShift, Unreadable};
+use bailiwick_keyspace::{Entry, ObjectRef, Table, TimeShift, Unreadable, ValueRef};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::State;
@@ -43,7 +44,8 @@ const SCAN_KEYS: usize = 256;
 const FIRST_SCAN_KEYS: usize = 8;
 
 const DAMAGED: &str = "a value on disk is damaged; the status names its key";
-const TOO_LARGE: &str = "a value has more than 64 MB on disk, and cannot be sent in one piece";
+const TOO_NEW: &str = "a stream or JSON document needs a receiver of level 8";
+const TOO_LARGE: &str = "a value is larger than the memory, and cannot be sent in one piece";
 
 /// Position from which an export continues, in the scan through all databases of a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,7 +56,8 @@ pub struct ExportPosition {
 
 /// The ledger of an export: everything sent so far.
 ///
-/// Invariant: `digest` is the wrapping sum of the values of `sent` and the hashes of all patches.
+/// Invariant: `digest` is the wrapping sum of the values of `sent` and the hashes of all patches and
+/// renames.
 #[derive(Default)]
 pub struct Exported {
     /// Hash of the record sent last, by the hash of database and key; 0 for a large key.
@@ -63,6 +66,8 @@ pub struct Exported {
     large: LargeKeys,
     /// True if keys are taken from whichever partition has them.
     is_of_visible_keys: bool,
+    /// `None` until it is known. The level of the sender says nothing about it.
+    receiver_level: Option<Level>,
     failure: Option<&'static str>,
     shift: TimeShift,
 }
@@ -71,6 +76,22 @@ impl Exported {
     /// Converts all times to the destination's clock. Call it before the first key is exported.
     pub fn set_shift(&mut self, shift: TimeShift) {
         self.shift = shift;
+    }
+
+    /// Allows the items and steps that a receiver of this level knows.
+    pub fn set_receiver_level(&mut self, level: Level) {
+        self.receiver_level = Some(level);
+    }
+
+    fn has_receiver_of_level_8(&self) -> bool {
+        self.receiver_level >= Some(Level::V8)
+    }
+
+    /// Fails the export if an older build at the receiver would refuse or misread this value.
+    fn check_level(&mut self, entry: &Entry) {
+        if self.receiver_level.is_some_and(|it| it < Level::V8) && needs_level_8(entry) {
+            self.failure = Some(TOO_NEW);
+        }
     }
 
     /// Returns the number of keys that the destination must have.
@@ -85,7 +106,7 @@ impl Exported {
         self.digest
     }
 
-    /// Returns why a value on disk was left out. The export is useless then.
+    /// Returns why a value was left out. The export is useless then.
     #[must_use]
     pub fn failure(&self) -> Option<&'static str> {
         self.failure
@@ -151,7 +172,8 @@ impl State {
     }
 
     /// Prepares a chunk for another group, whose number of databases differs while that is being raised.
-    /// Keys of the first database mean the same everywhere.
+    /// Keys of the first database mean the same everywhere. A group below level 8 refuses the label.
+    /// It gets one anyway, since it cannot tell its number, and might take keys for shadow keys.
     #[must_use]
     pub fn label_chunk(&self, prefix: &[u8], mut chunk: Vec<u8>) -> Vec<u8> {
         if self.level >= Level::V8 && self.keyspace.partition_tables(prefix).len() > 1 {
@@ -258,6 +280,7 @@ fn put_gone(database: usize, key: &[u8], chunk: &mut Vec<u8>, exported: &mut Exp
 }
 
 fn put_whole(entry: &Entry, database: usize, chunk: &mut Vec<u8>, exported: &mut Exported) {
+    exported.check_level(entry);
     if !entry.fits_in_memory() {
         exported.failure = Some(TOO_LARGE);
     }
@@ -269,6 +292,14 @@ fn put_whole(entry: &Entry, database: usize, chunk: &mut Vec<u8>, exported: &mut
     }
     let hash = put_transferred(&exported.shift.entry(entry), database, chunk);
     exported.note(database, entry.key(), Some(hash));
+}
+
+fn needs_level_8(entry: &Entry) -> bool {
+    match entry.detached().value() {
+        ValueRef::Object(ObjectRef::Stream(stream)) => stream.needs_newest_format(),
+        ValueRef::Object(ObjectRef::Json(document)) => document.has_divided_strings(),
+        _ => false,
+    }
 }
 
 /// The database is mixed in after hashing: short keys whose bytes differ like two small seeds do

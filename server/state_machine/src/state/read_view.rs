@@ -67,7 +67,7 @@ impl ReadView<'_> {
                     copies: own.copies.filter(|_| self.entry_level.is_none()),
                     ..own
                 };
-                pages::run_read(&context, command, handler, args, out)
+                pages::answer_read(&context, command, handler, args, out)
             }
             (None, Handler::Node(NodeCommand::Migrate)) => Err(NO_MIGRATE),
             (None, _) => Err(CommandError::text(

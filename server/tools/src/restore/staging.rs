@@ -1,8 +1,7 @@
 //! [`Staging`]: sends keys to where clients do not see them, and has them swapped in at one instant.
 //!
 //! `docs/internals/staging.md` has the other side. The id of a restore is a number that rises, followed
-//! by a hash of what is restored. So a second run of the same restore finds the keys of the first,
-//! unless they are sent in patches.
+//! by a hash of what is restored. So a second run of the same restore finds the keys of the first.
 
 use std::borrow::Cow;
 use std::io::{self, Write as _};
@@ -29,15 +28,12 @@ const BATCH_BYTES: usize = 2 << 20;
 /// A larger collection is sent in patches.
 const WHOLE_MAX_BYTES: u64 = 4 << 20;
 const PATCH_BYTES: usize = 512 << 10;
-/// How often such a key is begun again, after a patch was applied twice or the node's clock has stepped.
+/// How often such a key is begun again, after a repeated patch, a clock step or a concurrent run.
 const PATCH_RESTARTS: usize = 3;
 /// The low bits of an id that are the hash. The lowest is set by the commit.
 const HASH_BITS: u32 = 29;
 /// The low bits of the hash that depend on the order of the keys, which may differ between runs.
 const ORDER_BITS: u32 = 9;
-/// One of those marks a run that may send patches. No other run continues it: either could commit
-/// while the other has sent half a key.
-const PATCHES_BIT: i64 = 2;
 /// Time for which a step is repeated while a group has no leader, or keys are moving.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Time after which the user is told why.
@@ -52,6 +48,8 @@ pub(super) struct Staging<'a> {
     id: i64,
     /// The number of keys that the node has.
     sent: usize,
+    /// So many are left from an earlier run.
+    kept: usize,
 }
 
 /// Drops the keys that are staged, and returns their number.
@@ -90,11 +88,7 @@ fn hash_of(image: &Image, is_new: bool, keys: &[(usize, Cow<'_, Entry>)]) -> i64
     let order = keys
         .iter()
         .fold(origin, |sum, it| xxh3_64_with_seed(it.1.key(), sum));
-    let hash = ((origin >> (64 - HASH_BITS)) ^ (order % (1 << ORDER_BITS))) as i64 & !1;
-    match keys.iter().any(|it| is_large_collection(&it.1)) {
-        true => hash | PATCHES_BIT,
-        false => hash & !PATCHES_BIT,
-    }
+    ((origin >> (64 - HASH_BITS)) ^ (order % (1 << ORDER_BITS))) as i64 & !1
 }
 
 /// Extends the hash of a set of keys.
@@ -112,13 +106,12 @@ impl<'a> Staging<'a> {
         progress: &mut Progress,
     ) -> Result<Self, NodeError> {
         let (prefix, hash) = (&image.prefix, hash_of(image, is_new, keys));
-        let (mut id, mut sent) = (ask(client, "STAGEID", prefix)?, 0);
-        if id % (1 << HASH_BITS) == hash && hash & PATCHES_BIT == 0 {
+        let (mut id, mut kept) = (ask(client, "STAGEID", prefix)?, 0);
+        if id % (1 << HASH_BITS) == hash {
+            let staged = (ask(client, "STAGECOUNT", prefix)? as usize).min(keys.len());
             // Any keys of the last pipeline may be missing.
-            sent = (ask(client, "STAGECOUNT", prefix)? as usize)
-                .min(keys.len())
-                .saturating_sub(BATCH_KEYS);
-            progress.say(&format!("continuing after {sent} keys of an earlier run"));
+            kept = staged.saturating_sub(BATCH_KEYS);
+            progress.say(&format!("continuing after {staged} keys of an earlier run"));
         } else {
             id = start_over(client, hash, image.fence(Moment(now_ms())), prefix)?;
         }
@@ -128,7 +121,8 @@ impl<'a> Staging<'a> {
             keys,
             shifts,
             id,
-            sent,
+            sent: 0,
+            kept,
         })
     }
 
@@ -145,6 +139,11 @@ impl<'a> Staging<'a> {
         progress.begin("sent");
         let mut bytes = 0;
         while self.sent < self.keys.len() {
+            // The count includes partial collections, so the node is asked about each large one.
+            if self.sent < self.kept && !is_large_collection(&self.keys[self.sent].1) {
+                self.sent += 1;
+                continue;
+            }
             let first = self.sent;
             match self.send_next() {
                 Ok(batch_bytes) => bytes += batch_bytes as u64,
@@ -209,8 +208,11 @@ impl<'a> Staging<'a> {
         if is_large_collection(entry) {
             loop {
                 match self.send_patches(entry) {
-                    Ok(Some(bytes)) => return Ok(bytes),
-                    Ok(None) => break,
+                    Ok(None) if self.sent >= self.kept => break,
+                    Ok(bytes) => {
+                        self.sent += 1;
+                        return Ok(bytes.unwrap_or(0));
+                    }
                     Err(NodeError::Refused { reply, .. })
                         if reply == STAGE_PATCH_MISFIT && restarts < PATCH_RESTARTS =>
                     {
@@ -237,22 +239,25 @@ impl<'a> Staging<'a> {
             Err(NodeError::Refused { reply, .. }) if reply.starts_with("ERR DUMP") => {
                 return Ok(None);
             }
-            other => return other.map(|_| None),
+            // The node has all of it.
+            other => return other.map(|_| Some(0)),
         };
-        let mut bytes = 0;
+        let (attempt, mut bytes) = (fastrand::u16(..), 0);
         loop {
             let mut out = PatchWriter::new(PATCH_BYTES);
             out.shift = TimeShift(self.shifts[self.sent].0.saturating_sub(offset));
             sender.read_ahead();
             let next = sender.next_patch(entry, &mut out, &mut Vec::new());
             let (patch, is_last) = next.map_err(|it| self.unreadable(&it))?;
-            self.stage(
-                entry.key(),
-                &[&[STAGE_PATCH][..], &offset.to_le_bytes(), &patch].concat(),
-            )?;
+            let parts: [&[u8]; 4] = [
+                &[STAGE_PATCH, u8::from(is_last)],
+                &attempt.to_le_bytes(),
+                &offset.to_le_bytes(),
+                &patch,
+            ];
+            self.stage(entry.key(), &parts.concat())?;
             bytes += patch.len();
             if is_last {
-                self.sent += 1;
                 return Ok(Some(bytes));
             }
         }
@@ -336,7 +341,9 @@ impl<'a> Staging<'a> {
     fn give_up(&mut self, error: &NodeError) -> anyhow::Error {
         let at = self.image.at;
         let advice = match error {
-            NodeError::Refused { reply, .. } if !is_passing(error) => {
+            NodeError::Refused { reply, .. }
+                if !is_passing(error) && reply != STAGE_PATCH_MISFIT =>
+            {
                 self.discard();
                 let hint = "; old and restored keys need memory side by side, so raise maxmemory, make room for a disk tier, or restore one --prefix at a time";
                 if ErrorCode::of(reply) == ErrorCode::OutOfMemory {

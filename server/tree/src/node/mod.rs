@@ -177,7 +177,7 @@ pub(crate) fn bottom_slot(path: u64) -> usize {
 }
 
 #[inline]
-fn inner_slot(path: u64, shift: u32) -> usize {
+pub(crate) fn inner_slot(path: u64, shift: u32) -> usize {
     (path >> shift) as usize % INNER_MAX
 }
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
-use super::{LoadedPage, Page};
+use super::{LoadedPage, Page, Unreadable};
 
 const BRANCHES: u32 = 4;
 
@@ -22,13 +22,17 @@ struct Loan {
 }
 
 impl Loans {
-    /// Returns the items of a page. Blocks unless they are in memory.
-    pub(crate) fn lend(&self, page: &Page) -> &LoadedPage {
+    /// Returns the items of a page. Calls `load` unless they are lent already.
+    pub(crate) fn lend(
+        &self,
+        page: &Page,
+        load: &dyn Fn() -> Result<Arc<LoadedPage>, Unreadable>,
+    ) -> Result<&LoadedPage, Unreadable> {
         let (mut place, mut digits) = (&self.root, page.locator().id);
         loop {
             let Some(loan) = place.get() else {
                 // `get_or_init` would make lookups of other pages wait for this read.
-                let loaded = page.load_or_give_up();
+                let loaded = load()?;
                 let bytes = loaded.memory_bytes();
                 let loan = Loan {
                     page: page.clone(),
@@ -41,7 +45,7 @@ impl Loans {
                 continue;
             };
             if loan.page.identity() == page.identity() {
-                return &loan.loaded;
+                return Ok(&loan.loaded);
             }
             place = &loan.below[(digits % BRANCHES) as usize];
             digits /= BRANCHES;

@@ -4,6 +4,7 @@
 //! takes a [loan](Loans) instead, and leaves the nodes as they are. So a snapshot that shares a
 //! page keeps nothing in memory that others have read.
 
+mod catch;
 mod loans;
 mod memory_store;
 mod needs;
@@ -15,6 +16,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
+pub use self::catch::catch_damage;
 pub(crate) use self::loans::Loans;
 pub use self::memory_store::MemoryStore;
 pub use self::needs::PageNeeds;
@@ -24,6 +26,7 @@ use crate::item::Item;
 use crate::tree::{CountedTree, Items, PageRecord};
 
 static PAGES_ARE_USED: AtomicBool = AtomicBool::new(false);
+static ANY_HAS_FAILED: AtomicBool = AtomicBool::new(false);
 
 /// Makes the [summary](Page::summary) of a page from its items.
 pub type Summarize<T> = fn(Items<'_, T>) -> Vec<u8>;
@@ -37,7 +40,8 @@ pub trait Pageable: Item {
     /// shape.
     const HAS_LOCAL_SHAPE: bool = false;
 
-    /// Only for items without keys, since a [`PageRecord`] has the summary in place of the key.
+    /// A [`PageRecord`] has a summary that is not empty in place of the key. So it must extend the
+    /// encoded key, and [`Pageable::decode_key`] must accept it.
     const SUMMARIZE: Option<Summarize<Self>> = None;
 
     /// Returns [`Item::heap_bytes`] without what that reserves for later edits.
@@ -50,12 +54,21 @@ pub trait Pageable: Item {
         self.content_bytes()
     }
 
+    /// Whether it must stay in memory. It then reports no memory, and a full page of
+    /// [`Pageable::stored_bytes`], which keeps it out of its neighbours' pages. It is never bulky.
+    fn is_pinned(&self) -> bool {
+        false
+    }
+
     /// Appends the item to a page.
     fn encode(&self, page: &mut PageBytes);
 
     /// Returns the items of a page, with the keys, counts and content sizes that they had; `None`
     /// if the bytes are invalid.
     fn decode(page: &PageBytes) -> Option<Vec<Self>>;
+
+    /// Applies a page's summary to its first item, for [`CountedTree::amend`]. Key and sizes must stay.
+    fn amend(&mut self, _summary: &[u8]) {}
 
     /// Encodes a key for the directory in a checkpoint.
     fn encode_key(key: &Self::Key) -> Vec<u8>;
@@ -94,6 +107,7 @@ struct StoredPage {
     items: u32,
     key_heap_bytes: u32,
     summary: Box<[u8]>,
+    has_failed: AtomicBool,
     decode: fn(&Page, &PageBytes) -> Option<LoadedPage>,
     /// Locked during a read, so that concurrent requests share it.
     loaded: Mutex<Weak<LoadedPage>>,
@@ -124,6 +138,7 @@ impl Page {
             items: items as u32,
             key_heap_bytes: T::key_heap_bytes(key) as u32,
             summary: summary.unwrap_or_default().into(),
+            has_failed: AtomicBool::new(false),
             decode: LoadedPage::decode::<T>,
             loaded: Mutex::default(),
         }))
@@ -189,12 +204,21 @@ impl Page {
     }
 
     pub(crate) fn read(&self) -> Result<PageBytes, Unreadable> {
-        self.0.store.read_page(self.locator())
+        let read = self.0.store.read_page(self.locator());
+        self.0.has_failed.store(read.is_err(), Relaxed);
+        read.inspect_err(|_| ANY_HAS_FAILED.store(true, Relaxed))
     }
 
-    pub(crate) fn load_or_give_up(&self) -> Arc<LoadedPage> {
-        self.load()
-            .unwrap_or_else(|error| self.0.store.give_up(&error))
+    /// Whether this process has ever failed to read a page.
+    #[must_use]
+    pub fn any_has_failed() -> bool {
+        ANY_HAS_FAILED.load(Relaxed)
+    }
+
+    /// Whether its last read has failed.
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        self.0.has_failed.load(Relaxed)
     }
 
     pub(crate) fn items(&self) -> usize {
@@ -224,7 +248,8 @@ impl Drop for StoredPage {
 
 impl LoadedPage {
     fn decode<T: Pageable>(page: &Page, bytes: &PageBytes) -> Option<Self> {
-        let items = T::decode(bytes).filter(|items| items.len() == page.items())?;
+        let mut items = T::decode(bytes).filter(|items| items.len() == page.items())?;
+        items.first_mut()?.amend(page.summary());
         let item_bytes: usize = items.iter().map(T::loaded_bytes).sum();
         let slots: Vec<Option<T>> = items.into_iter().map(Some).collect();
         let memory_bytes = size_of::<Self>() + size_of_val(&*slots) + item_bytes;

@@ -11,6 +11,18 @@ use crate::tree::DamagedPage;
 #[error("{0}")]
 pub struct Unreadable(pub Arc<str>);
 
+impl Unreadable {
+    /// Messages show this much of a key.
+    pub const SHOWN_KEY_BYTES: usize = 100;
+
+    /// Adds the key to the error of a page.
+    #[must_use]
+    pub fn with_key(&self, key: &[u8]) -> Self {
+        let key = key[..key.len().min(Self::SHOWN_KEY_BYTES)].escape_ascii();
+        Self(format!("{self}, in the value of key '{key}'").into())
+    }
+}
+
 /// Where a page is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageLocator {
@@ -78,6 +90,11 @@ pub trait PageStore: Send + Sync {
 
     /// An upper limit for [`Pageable::PAGE_BYTES`](crate::Pageable::PAGE_BYTES).
     fn page_bytes_max(&self) -> usize;
+
+    /// Returns the size of the largest value that may be read into memory as a whole.
+    fn whole_value_bytes(&self) -> u64 {
+        u64::MAX
+    }
 
     /// Ends the process, since a page is needed where no error can be returned.
     fn give_up(&self, error: &Unreadable) -> !;

@@ -157,6 +157,28 @@ fn only_pages_that_change_in_part_are_read() {
 }
 
 #[test]
+fn a_bulky_item_is_written_once_and_never_read_wherever_it_moves() {
+    let (random, store) = (&mut Rng::with_seed(1), MemoryStore::new(1));
+    let mut pair = Pair::<false>::default();
+    for written in 1..=500 {
+        let (tree, bulky) = (&mut pair.tree, Piece(105 * written as u64 + 4));
+        while !tree.is_empty() && random.bool() {
+            tree.discard(position(random, tree.len() - 1));
+        }
+        let at = position(random, tree.len());
+        tree.insert(at, bulky);
+        tree.spill(usize::MAX, &store.handle()).unwrap();
+        tree.amend(at, Vec::new()).unwrap();
+        tree.check_invariants();
+        assert_eq!(tree.place_of(at), Some((at, 0, 1)));
+        assert_eq!(store.pages.lock().len(), tree.len());
+        pair.reload(random, &store);
+        assert_eq!(store.writes.load(Relaxed), written);
+    }
+    assert_eq!(store.reads.load(Relaxed), 0);
+}
+
+#[test]
 fn visiting_and_editing_all_items_takes_the_memory_of_one_page() {
     let (Pair { mut tree, .. }, store) = cold_pair();
     store.lacks_memory.store(true, Relaxed);

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::CountedTree;
+use super::{CountedTree, End};
 use crate::item::{Item, Shared, Spot, Sums};
 use crate::node::{Subtree, bottom_slot, filled};
 
@@ -24,9 +24,9 @@ impl<T: Item> CountedTree<T> {
     pub fn edit_at<R>(&mut self, mut spot: Spot, change: impl FnOnce(&mut T) -> R) -> R {
         let is_end = self.is_end(spot.index);
         let slot = match spot.index {
-            0 => &mut self.front,
-            _ if is_end => &mut self.back,
-            _ => self.middle_slot(&mut spot),
+            0 if self.front.is_some() => &mut self.front,
+            1.. if is_end && self.back.is_some() => &mut self.back,
+            _ => self.thawed_slot(&mut spot),
         };
         let item = slot.as_mut().expect("the item exists");
         let before = Sums::of(item);
@@ -61,11 +61,15 @@ impl<T: Item> CountedTree<T> {
     }
 
     #[inline(never)]
-    fn middle_slot(&mut self, spot: &mut Spot) -> &mut Option<T> {
+    fn thawed_slot(&mut self, spot: &mut Spot) -> &mut Option<T> {
         assert!(spot.index < self.len());
         if self.paging.is_some() {
             self.prepare_edit(spot.index);
-            spot.path = self.path_of(spot.index);
+            match spot.index {
+                0 => return &mut self.front,
+                index if self.is_end(index) => return &mut self.back,
+                index => spot.path = self.path_of(index),
+            }
         }
         debug_assert_eq!(spot.path, self.path_of(spot.index), "the spot is stale");
         self.root_mut().node.slot_mut(spot.path)
@@ -114,7 +118,9 @@ impl<T: Item> CountedTree<T> {
             _ if index == len => (len.saturating_sub(2), self.back.replace(item)),
             _ => (index - 1, Some(item)),
         };
-        if self.back.is_none() {
+        if inner.is_none() {
+            self.displace_cold_end(End::at(index));
+        } else if len == 1 {
             self.back = inner;
         } else if len == 2 {
             self.middle = Some(Shared::new(Subtree::bottom(1, &mut |_| inner.take())));
@@ -128,16 +134,16 @@ impl<T: Item> CountedTree<T> {
     pub fn remove(&mut self, index: usize) -> T {
         let len = self.len();
         assert!(index < len && (index == len - 1 || !T::IS_ARRAY));
-        let item = if self.is_end(index) {
-            let next = (len > 2).then(|| self.take_from_middle(index.saturating_sub(2)));
-            let old = match index {
-                0 => std::mem::replace(&mut self.front, next.or_else(|| self.back.take())),
-                _ => std::mem::replace(&mut self.back, next),
-            };
-            old.expect("the item exists")
-        } else {
-            self.take_from_middle(index - 1)
-        };
+        if self.is_end(index) {
+            // A page can only be repaired while it is in the tree.
+            let page = self.locate_unread(index).0.err();
+            let _held = page.map(|page| page.or_give_up(self.load_or_repair(page)));
+            let old = self.remove_end(index);
+            return old.unwrap_or_else(|page| {
+                filled(&page.or_give_up(page.load()).slots::<T>()[0]).clone()
+            });
+        }
+        let item = self.take_from_middle(index - 1);
         self.totals.subtract(Sums::of(&item));
         item
     }
@@ -161,10 +167,10 @@ impl<T: Item> CountedTree<T> {
             self.totals.add(self.middle_sums());
         }
         if end == len && len > 1 {
-            self.remove(self.len() - 1);
+            _ = self.remove_end(self.len() - 1);
         }
         if start == 0 {
-            self.remove(0);
+            _ = self.remove_end(0);
         }
     }
 
@@ -174,7 +180,7 @@ impl<T: Item> CountedTree<T> {
 
     /// Counts from the start of the middle, and leaves the totals to the caller.
     #[inline(never)]
-    fn remove_from_middle(&mut self, indexes: Range<usize>) {
+    pub(super) fn remove_from_middle(&mut self, indexes: Range<usize>) {
         if indexes.len() == self.middle_sums().items {
             self.middle = None;
         } else {
@@ -184,7 +190,7 @@ impl<T: Item> CountedTree<T> {
 
     /// Like [`Self::remove_from_middle`], for one item.
     #[inline(never)]
-    fn take_from_middle(&mut self, index: usize) -> T {
+    pub(super) fn take_from_middle(&mut self, index: usize) -> T {
         if self.paging.is_some() {
             self.prepare_edit(index + 1);
         }

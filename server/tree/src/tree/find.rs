@@ -1,12 +1,34 @@
 //! Finding an item by index, rank or key.
 
-use std::slice;
-
-use super::CountedTree;
-use crate::item::{Item, ItemRef, Sums};
-use crate::node::{BOTTOM_BITS, Node, Slots, bottom_slot, filled, items_before, slot_of};
+use super::{CountedTree, End};
+use crate::item::{Item, ItemRef, Spot, Sums};
+use crate::node::{
+    BOTTOM_BITS, Node, Slots, bottom_slot, filled, inner_slot, items_before, slot_of,
+};
 
 impl<T: Item> CountedTree<T> {
+    /// Returns the item that is now at a spot, which may be stale or of another tree. Finds only items
+    /// in memory between the two ends.
+    #[inline]
+    pub fn revisit(&self, spot: Spot) -> Option<ItemRef<'_, T>> {
+        let (mut node, mut index, mut path) = (&self.middle()?.node, 1, 0);
+        loop {
+            match node {
+                Node::Inner(shift, children) => {
+                    let slot = inner_slot(spot.path, *shift);
+                    node = &children.get(slot)?.node;
+                    index += items_before(children, slot);
+                    path |= (slot as u64) << shift;
+                }
+                Node::Bottom(items) => {
+                    let slot = bottom_slot(spot.path);
+                    return (slot < items.len()).then(|| found(items, slot, index, path));
+                }
+                Node::Cold(_) => return None,
+            }
+        }
+    }
+
     /// Returns the item at `index`.
     #[inline]
     pub fn get(&self, index: usize) -> Option<ItemRef<'_, T>> {
@@ -29,11 +51,11 @@ impl<T: Item> CountedTree<T> {
     #[inline]
     pub(super) fn locate_unread(&self, index: usize) -> (Slots<'_, T>, u64) {
         match &self.middle {
-            _ if index == 0 => (Ok(slice::from_ref(&self.front)), 0),
+            _ if index == 0 => (self.end_slots(End::Front), 0),
             Some(root) if index < self.len() - 1 => {
                 root.node.locate(index - 1, self.has_full_nodes())
             }
-            _ => (Ok(slice::from_ref(&self.back)), 0),
+            _ => (self.end_slots(End::Back), 0),
         }
     }
 
@@ -64,15 +86,15 @@ impl<T: Item> CountedTree<T> {
         size: impl Fn(&T) -> usize,
         sum: impl Fn(&Sums) -> usize,
     ) -> Option<(ItemRef<'_, T>, usize)> {
-        let front = self.front.as_ref()?;
-        match offset.checked_sub(size(front)) {
-            None => Some((ItemRef::new(front, 0, 0), offset)),
+        let size_at = |end| self.map_end(end, &size, |cold| sum(&cold.sums));
+        match offset.checked_sub(size_at(End::Front)?) {
+            None => Some((self.end_item(End::Front)?, offset)),
             Some(rest) => {
-                let back = self.back.as_ref()?;
-                match offset.checked_sub(sum(&self.totals) - size(back)) {
+                let back = size_at(End::Back)?;
+                match offset.checked_sub(sum(&self.totals) - back) {
                     None => self.seek_in_middle(rest, size, sum),
-                    Some(rest) if rest >= size(back) => None,
-                    Some(rest) => Some((ItemRef::new(back, self.len() - 1, 0), rest)),
+                    Some(rest) if rest >= back => None,
+                    Some(rest) => Some((self.end_item(End::Back)?, rest)),
                 }
             }
         }
@@ -107,13 +129,14 @@ impl<T: Item> CountedTree<T> {
     /// Returns the number of elements in the items before `index`.
     pub fn count_before(&self, index: usize) -> usize {
         debug_assert!(index <= self.len());
+        let count_at = |end| self.map_end(end, T::count, |it| it.sums.count).unwrap_or(0);
         let mut node = match &self.middle {
             _ if index == 0 => return 0,
             _ if index >= self.len() => return self.count(),
             Some(root) if index < self.len() - 1 => &root.node,
-            _ => return self.count() - filled(&self.back).count(),
+            _ => return self.count() - count_at(End::Back),
         };
-        let (mut index, mut count) = (index - 1, filled(&self.front).count());
+        let (mut index, mut count) = (index - 1, count_at(End::Front));
         loop {
             match node {
                 Node::Inner(_, children) => {
@@ -140,14 +163,12 @@ impl<T: Item> CountedTree<T> {
     /// before all others.
     #[inline]
     pub fn search(&self, passes: impl Fn(&T::Key) -> bool) -> Option<ItemRef<'_, T>> {
-        if let Some(back) = &self.back
-            && passes(back.key())
-        {
-            return Some(ItemRef::new(back, self.len() - 1, 0));
+        if self.end_key(End::Back).is_some_and(&passes) {
+            return self.end_item(End::Back);
         }
         let mut node = match &self.middle {
             Some(root) if passes(&root.key) => &root.node,
-            _ => return Some(ItemRef::new(self.front.as_ref()?, 0, 0)),
+            _ => return self.end_item(End::Front),
         };
         let (mut index, mut path) = (1, 0);
         loop {
@@ -173,18 +194,16 @@ impl<T: Item<Key = u64>> CountedTree<T> {
     /// the key of the next item, or `u64::MAX`.
     #[inline]
     pub fn search_hash(&self, hash: u64) -> Option<(ItemRef<'_, T>, u64)> {
-        let mut high = match &self.back {
-            Some(back) if *back.key() <= hash => {
-                return Some((ItemRef::new(back, self.len() - 1, 0), u64::MAX));
-            }
-            Some(back) => *back.key(),
+        let mut high = match self.end_key(End::Back) {
+            Some(low) if *low <= hash => return Some((self.end_item(End::Back)?, u64::MAX)),
+            Some(low) => *low,
             None => u64::MAX,
         };
         let mut subtree = match self.middle() {
             Some(root) if root.key <= hash => root,
             root => {
                 let next = root.map_or(high, |root| root.key);
-                return Some((ItemRef::new(self.front.as_ref()?, 0, 0), next));
+                return Some((self.end_item(End::Front)?, next));
             }
         };
         let (mut index, mut path) = (1, 0);

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::CountedTree;
+use super::{CountedTree, End};
 use crate::item::{Item, ItemRef};
 use crate::node::bottom_slot;
 
@@ -24,7 +24,7 @@ impl<T: Item> CountedTree<T> {
         Items {
             tree: self,
             indexes: indexes.start..indexes.end.min(self.len()),
-            slots: std::slice::from_ref(&self.front),
+            slots: self.end_slots(End::Front).unwrap_or_default(),
             first: 0,
             path: 0,
         }

@@ -1,6 +1,8 @@
 //! The tree as a whole: two ends, and the nodes between them.
 
+mod bulky;
 mod change;
+mod ends;
 mod find;
 mod items;
 mod paged_tree;
@@ -11,6 +13,7 @@ mod spill;
 
 use std::fmt;
 
+pub(crate) use self::ends::End;
 pub use self::items::Items;
 pub use self::paged_tree::{PageRecord, PagedTree, Run};
 pub use self::paging::PageUsage;
@@ -24,9 +27,9 @@ use crate::node::{Node, Subtree};
 /// A sequence of items. A clone copies no node, and a change copies only the shared nodes above
 /// its item. Reading or editing the first or the last item touches no node.
 ///
-/// Invariants: `front` is set from one item on, `back` from two and `middle` from three; all bottom
-/// nodes have the same depth; in an array that never had pages, only the last node of each level is
-/// not full.
+/// Invariants: there is a front from one item on, a back from two and a `middle` from three; an end
+/// that is on disk is in `paging`; all bottom nodes have the same depth; in an array that never had
+/// pages, only the last node of each level is not full.
 #[derive(Clone)]
 pub struct CountedTree<T: Item> {
     front: Option<T>,
@@ -73,19 +76,7 @@ impl<T: Item> CountedTree<T> {
         };
         // Pages leave the inner nodes half full.
         let each_page = size_of::<Subtree<T>>() * 8 / 7;
-        bytes - totals.items * each + totals.pages * each_page + totals.heap_bytes
-    }
-
-    /// Returns the first item.
-    #[inline]
-    pub fn first(&self) -> Option<&T> {
-        self.front.as_ref()
-    }
-
-    /// Returns the last item.
-    #[inline]
-    pub fn last(&self) -> Option<&T> {
-        self.back.as_ref().or(self.front.as_ref())
+        bytes + totals.pages * each_page + totals.heap_bytes - totals.items * each
     }
 
     pub(crate) fn middle(&self) -> Option<&Subtree<T>> {
@@ -94,16 +85,17 @@ impl<T: Item> CountedTree<T> {
 
     /// Panics if the shape or a sum is wrong. For tests.
     pub fn check_invariants(&self) {
-        assert_eq!(self.front.is_some(), !self.is_empty());
-        assert_eq!(self.back.is_some(), self.len() > 1);
+        let ends = [End::Front, End::Back].map(|end| self.end_sums(end));
+        assert_eq!(
+            ends.map(|it| it.is_some()),
+            [!self.is_empty(), self.len() > 1]
+        );
         let mut sums = Sums::default();
         if let Some(root) = self.middle() {
             assert!(!matches!(&root.node, Node::Inner(_, children) if children.len() < 2));
             sums = root.check(0, self.has_full_nodes());
         }
-        for end in self.front.iter().chain(&self.back) {
-            sums.add(Sums::of(end));
-        }
+        ends.into_iter().flatten().for_each(|end| sums.add(end));
         assert_eq!(self.totals, sums);
         let mut pages = PageTotals::default();
         for page in self.spans(0..self.len()).filter_map(|span| span.page) {

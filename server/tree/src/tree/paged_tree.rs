@@ -5,10 +5,11 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::ends::{ColdItems, End};
 use super::spill::page_len;
 use super::{CountedTree, PageName, PageUsage, Span, TreeSpill};
-use crate::item::{Shared, Sums};
-use crate::node::{BOTTOM_MAX, Cut, Node, Subtree};
+use crate::item::Sums;
+use crate::node::BOTTOM_MAX;
 use crate::page::{Page, PageBytes, PageLocator, PageNeeds, PageStore, Pageable, Unreadable};
 
 /// Consecutive items, as a node's own checkpoint has them.
@@ -38,9 +39,9 @@ impl PageRecord {
     pub(super) fn of<T: Pageable>(span: &Span<'_, T>, page: &Page) -> Self {
         Self {
             locator: page.locator(),
-            key: match T::SUMMARIZE {
-                Some(_) => page.summary().to_vec(),
-                None => T::encode_key(span.key),
+            key: match page.summary() {
+                [] => T::encode_key(span.key),
+                summary => summary.to_vec(),
             },
             items: span.sums.items,
             count: span.sums.count,
@@ -53,6 +54,12 @@ impl PageRecord {
 pub trait PagedTree: Any + Send + Sync {
     /// Returns its sizes. Constant time.
     fn usage(&self) -> PageUsage;
+
+    /// Returns [`PageStore::whole_value_bytes`] of its store; no limit without one.
+    fn whole_value_bytes(&self) -> u64;
+
+    /// Returns the content size of these elements, without the spans at their two ends. Reads no page.
+    fn content_within(&self, ranks: Range<usize>) -> usize;
 
     /// See [`CountedTree::end_loans`].
     fn end_loans(&mut self);
@@ -92,6 +99,12 @@ pub trait PagedTree: Any + Send + Sync {
     /// the number of the tree in it. Returns whether the page was repaired. Blocks.
     fn repair(&self, page: &Page, place: (&[u8], usize), error: &Unreadable) -> bool;
 
+    /// Sets the place with which its own lookups and edits call [`PagedTree::repair`].
+    fn set_place(&self, key: &[u8], number: usize);
+
+    /// Adds the pages that could not be repaired. Constant time if there are none.
+    fn need_damaged(&self, needs: &mut PageNeeds);
+
     /// Returns the content of another replica's page, if it has those elements. Blocks.
     fn copy_page(&self, name: &PageName) -> Option<Vec<u8>>;
 
@@ -111,12 +124,26 @@ pub trait PagedTree: Any + Send + Sync {
 impl<T: Pageable> PagedTree for CountedTree<T> {
     fn usage(&self) -> PageUsage {
         let totals = self.page_totals();
+        let end_bytes: usize = self.spillable_ends().map(|(_, bytes)| bytes).sum();
         PageUsage {
             pages: totals.pages,
             disk_bytes: totals.disk_bytes,
-            hot_bytes: self.middle_sums().heap_bytes,
+            hot_bytes: self.middle_sums().heap_bytes + end_bytes,
             lent_bytes: self.lent_bytes(),
         }
+    }
+
+    fn whole_value_bytes(&self) -> u64 {
+        (self.paging.as_ref()).map_or(u64::MAX, |it| it.store.whole_value_bytes())
+    }
+
+    fn content_within(&self, ranks: Range<usize>) -> usize {
+        let [first, last] =
+            [ranks.start, ranks.end.saturating_sub(1)].map(|it| self.span_of_rank(it));
+        first.zip(last).map_or(0, |(first, last)| {
+            let start = first.before.content_bytes + first.sums.content_bytes;
+            last.before.content_bytes.saturating_sub(start)
+        })
     }
 
     fn end_loans(&mut self) {
@@ -159,6 +186,14 @@ impl<T: Pageable> PagedTree for CountedTree<T> {
         self.find_content(name)
     }
 
+    fn set_place(&self, key: &[u8], number: usize) {
+        self.hint_place(key, number);
+    }
+
+    fn need_damaged(&self, needs: &mut PageNeeds) {
+        self.need_failed_pages(needs);
+    }
+
     fn recall(&mut self, needs: &mut PageNeeds) {
         let mut index = 0;
         while self.is_paged()
@@ -185,7 +220,11 @@ impl<T: Pageable> PagedTree for CountedTree<T> {
         let run = if page.is_in(store) {
             Run::Cold(PageRecord::of(&span, page))
         } else {
-            Run::Hot(page.read()?)
+            // The bytes on disk lack amendments.
+            let mut needs = PageNeeds::reading(usize::MAX);
+            needs.add(page);
+            let _held = needs.into_result()?;
+            Run::Hot(self.encode_items(span.indexes()))
         };
         *done += span.sums.items;
         Ok(Some(run))
@@ -196,35 +235,38 @@ impl<T: Pageable> PagedTree for CountedTree<T> {
             Run::Cold(record) => record,
             Run::Hot(bytes) => {
                 for item in T::decode(bytes)? {
-                    // An array takes items only at its back.
-                    let back = self.len().checked_sub(1).filter(|at| *at > 0);
-                    let last = match back {
-                        Some(at) => self.edit(at, |back| std::mem::replace(back, item)),
-                        None => item,
-                    };
-                    self.push(last);
+                    match self.len() {
+                        0 | 1 => self.push(item),
+                        // An array takes items only at its back.
+                        len if T::IS_ARRAY => {
+                            let last = self.edit(len - 1, |back| std::mem::replace(back, item));
+                            self.push(last);
+                        }
+                        len => self.insert(len - 1, item),
+                    }
                 }
                 return Some(());
             }
         };
         let key = T::decode_key(&record.key)?;
-        let is_valid = self.len() >= 2 && (1..=BOTTOM_MAX).contains(&record.items);
-        (is_valid && store.retain_page(record.locator)).then_some(())?;
-        let summary = T::SUMMARIZE.map(|_| record.key.clone());
-        let page = Page::new::<T>(store, record.locator, record.items, &key, summary);
-        self.paging_for(store).totals.add(&page);
         let sums = Sums {
             items: record.items,
             count: record.count,
             content_bytes: record.content_bytes,
             heap_bytes: 0,
         };
-        let node = Node::Cold(page);
-        let mut cold = Some(Subtree { key, sums, node });
-        if self.middle.is_some() {
-            self.change_bottom(self.len() - 2, Cut::Back, &mut |_, _| cold.take());
+        let is_end = self.len() < 2;
+        let is_valid = (1..=BOTTOM_MAX).contains(&sums.items) && (!is_end || sums.is_bulky::<T>());
+        (is_valid && store.retain_page(record.locator)).then_some(())?;
+        let has_summary = T::SUMMARIZE.is_some() && record.key != T::encode_key(&key);
+        let summary = has_summary.then(|| record.key.clone());
+        let page = Page::new::<T>(store, record.locator, record.items, &key, summary);
+        self.paging_for(store).totals.add(&page);
+        let cold = ColdItems { key, sums, page };
+        if is_end {
+            self.set_end(End::at(self.len()), Err(cold));
         } else {
-            self.middle = cold.map(Shared::new);
+            self.extend_middle(End::Back, cold);
             self.totals.add(sums);
         }
         Some(())

@@ -6,9 +6,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::CountedTree;
+use super::ends::{ColdItems, End};
+use super::repair::Repairer;
 use crate::item::{Item, Sums};
-use crate::node::{BottomChange, Cut, Subtree, sums_of};
+use crate::node::{BottomChange, Cut, Subtree, filled, sums_of};
 use crate::page::{Loans, Page, PageStore};
+
+/// Lookups keep about this much, since one command may read more pages than fit into memory.
+const LENT_MAX_BYTES: usize = 256 << 10;
 
 /// What a tree has on disk, or could move there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,8 +45,11 @@ pub(super) struct Paging<T: Item> {
     pub(super) write_back: fn(&mut CountedTree<T>, &Arc<dyn PageStore>) -> usize,
     /// The index at which the next spill begins.
     pub(super) hand: usize,
+    /// The front and the back, while they are on disk.
+    pub(super) ends: [Option<ColdItems<T>>; 2],
     pub(super) totals: PageTotals,
     pub(super) loans: Loans,
+    pub(super) repairer: Repairer<T>,
 }
 
 /// Sums over pages. Nodes do not have them, since each edit of any tree would pay for that.
@@ -61,7 +69,7 @@ impl PageTotals {
         self.heap_bytes += page.heap_bytes();
     }
 
-    fn subtract(&mut self, page: &Page) {
+    pub(super) fn subtract(&mut self, page: &Page) {
         self.pages -= 1;
         self.items -= page.items();
         self.disk_bytes -= page.locator().bytes as usize;
@@ -81,6 +89,20 @@ impl<T: Item> CountedTree<T> {
     #[inline]
     pub fn lent_bytes(&self) -> usize {
         self.paging.as_ref().map_or(0, |it| it.loans.bytes())
+    }
+
+    /// Whether further lookups should use a clone, which releases its pages when it is dropped.
+    #[inline]
+    pub fn has_lent_enough(&self) -> bool {
+        self.lent_bytes() > LENT_MAX_BYTES
+    }
+
+    /// Releases the pages that lookups have read, if they are many.
+    #[inline]
+    pub fn limit_loans(&mut self) {
+        if self.has_lent_enough() {
+            self.end_loans();
+        }
     }
 
     /// Releases the pages that lookups have read.
@@ -104,8 +126,7 @@ impl<T: Item> CountedTree<T> {
     #[cold]
     #[inline(never)]
     pub(super) fn lend(&self, page: &Page) -> &[Option<T>] {
-        let paging = self.paging.as_ref().expect("the tree has pages");
-        paging.loans.lend(page).slots()
+        page.or_give_up(self.try_lend(page)).slots()
     }
 
     /// Brings the item at `index` into memory. Others may go to disk for it, because a single
@@ -164,12 +185,16 @@ impl<T: Item> CountedTree<T> {
         let (Err(page), Some(paging)) = (self.locate_unread(index).0, &self.paging) else {
             return;
         };
-        let (loaded, mut totals) = (page.load_or_give_up(), paging.totals);
+        let (loaded, mut totals) = (page.or_give_up(self.load_or_repair(page)), paging.totals);
         paging
             .store
             .count_thawed(sums_of(loaded.slots::<T>()).heap_bytes as isize);
         totals.subtract(page);
         let slots = loaded.slots::<T>();
+        if self.is_end(index) {
+            self.set_end(End::at(index), Ok(filled(&slots[0]).clone()));
+            return self.note_fewer_pages(totals);
+        }
         self.change_bottom(index, Cut::Half, &mut |cold, _| {
             let hot = Subtree::bottom(slots.len(), &mut |at| slots[at].clone());
             assert_eq!(
@@ -185,7 +210,7 @@ impl<T: Item> CountedTree<T> {
         self.note_fewer_pages(totals);
     }
 
-    fn note_fewer_pages(&mut self, totals: PageTotals) {
+    pub(super) fn note_fewer_pages(&mut self, totals: PageTotals) {
         match &mut self.paging {
             Some(paging) if totals.pages > 0 || T::IS_ARRAY => {
                 (paging.totals, paging.loans) = (totals, Loans::default());

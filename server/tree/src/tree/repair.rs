@@ -2,8 +2,13 @@
 //!
 //! *Invariant: a copy has the fingerprint of the page.* So the rest of the two values may differ.
 
-use super::{CountedTree, PageRecord};
-use crate::page::{Page, PageBytes, PageNeeds, Pageable, Unreadable};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::{CountedTree, PageRecord, PagedTree, Paging};
+use crate::item::Item;
+use crate::page::{LoadedPage, Page, PageBytes, PageNeeds, Pageable, Unreadable};
 
 /// How many items an end of a tree may have gained or lost on the replica that is ahead.
 const MAX_SHIFT: isize = 64;
@@ -32,6 +37,33 @@ pub struct DamagedPage {
     with_shape: fn(Vec<u8>, usize) -> Option<PageBytes>,
 }
 
+/// [`PagedTree::repair`], which only trees of pageable items have.
+type TreeRepair<T> = fn(&CountedTree<T>, &Page, (&[u8], usize), &Unreadable) -> bool;
+
+/// What lookups and edits need to have a page repaired.
+#[derive(Clone)]
+pub(super) struct Repairer<T: Item> {
+    repair: TreeRepair<T>,
+    hints: Arc<Mutex<RepairHints>>,
+}
+
+/// The clones of a tree share them. An outdated hint can only make a repair fail.
+#[derive(Default)]
+struct RepairHints {
+    /// The key of the value, and the number of the tree in it.
+    place: Option<(Vec<u8>, usize)>,
+    may_have_damage: bool,
+}
+
+impl<T: Pageable> Default for Repairer<T> {
+    fn default() -> Self {
+        Self {
+            repair: <CountedTree<T> as PagedTree>::repair,
+            hints: Arc::default(),
+        }
+    }
+}
+
 impl PageName {
     fn verified(&self, content: Vec<u8>) -> Option<Vec<u8>> {
         let bytes = PageBytes {
@@ -56,7 +88,65 @@ fn with_shape<T: Pageable>(content: Vec<u8>, items: usize) -> Option<PageBytes> 
     (T::decode(&page)?.len() == items).then_some(page)
 }
 
+impl<T: Item> CountedTree<T> {
+    /// Takes the loan of a span's page, if any, so that lookups in the span cannot fail. False only
+    /// within [`catch_damage`](crate::catch_damage). Blocks.
+    #[cold]
+    pub fn can_read(&self, page: Option<&Page>) -> bool {
+        page.is_none_or(|page| page.unless_damaged(|| self.try_lend(page)).is_some())
+    }
+
+    pub(super) fn try_lend(&self, page: &Page) -> Result<&LoadedPage, Unreadable> {
+        self.expect_paging()
+            .loans
+            .lend(page, &|| self.load_or_repair(page))
+    }
+
+    /// Returns the items of one of its pages. Blocks.
+    pub(super) fn load_or_repair(&self, page: &Page) -> Result<Arc<LoadedPage>, Unreadable> {
+        page.load().or_else(|cause| {
+            let Repairer { repair, hints } = &self.expect_paging().repairer;
+            let Some((key, number)) = hints.lock().place.clone() else {
+                return Err(cause);
+            };
+            let error = cause.with_key(&key);
+            match repair(self, page, (&key[..], number), &error) {
+                true => page.load().map_err(|_| error),
+                false => Err(error),
+            }
+        })
+    }
+
+    fn expect_paging(&self) -> &Paging<T> {
+        self.paging.as_ref().expect("the tree has pages")
+    }
+}
+
 impl<T: Pageable> CountedTree<T> {
+    pub(super) fn hint_place(&self, key: &[u8], number: usize) {
+        if let Some(paging) = &self.paging {
+            let place = &mut paging.repairer.hints.lock().place;
+            if place
+                .as_ref()
+                .is_none_or(|it| it.0 != key || it.1 != number)
+            {
+                *place = Some((key.to_vec(), number));
+            }
+        }
+    }
+
+    pub(super) fn need_failed_pages(&self, needs: &mut PageNeeds) {
+        let hints = self.paging.as_ref().map(|it| &it.repairer.hints);
+        if let Some(hints) = hints.filter(|it| it.lock().may_have_damage) {
+            let pages = self.spans(0..self.len()).filter_map(|it| it.page);
+            let failed = Vec::from_iter(pages.filter(|it| it.has_failed()));
+            hints.lock().may_have_damage = !failed.is_empty();
+            for page in failed {
+                needs.add(page);
+            }
+        }
+    }
+
     pub(super) fn describe_damage(
         &self,
         page: &Page,
@@ -65,6 +155,7 @@ impl<T: Pageable> CountedTree<T> {
     ) -> Option<DamagedPage> {
         let mut spans = self.spans(0..self.len());
         let span = spans.find(|it| it.page.map(Page::identity) == Some(page.identity()))?;
+        self.expect_paging().repairer.hints.lock().may_have_damage = true;
         Some(DamagedPage {
             name: PageName {
                 key: key.to_vec(),

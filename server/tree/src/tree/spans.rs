@@ -1,12 +1,15 @@
 //! What can be known of a tree without reading its pages.
 
 use std::ops::Range;
-use std::slice;
 
 use super::CountedTree;
+use super::ends::{ColdItems, End};
 use crate::item::{Item, Sums};
 use crate::node::{Node, bottom_slot, filled, items_before};
 use crate::page::{Page, PageNeeds};
+
+/// A larger page is not read on speculation.
+const EXPECTED_MAX_BYTES: u32 = 1 << 20;
 
 /// The items of a bottom node, or an end of the tree. They are in memory or on disk together.
 pub struct Span<'a, T: Item> {
@@ -29,6 +32,18 @@ impl<T: Item> Span<'_, T> {
     /// Returns the ranks of its elements.
     pub fn ranks(&self) -> Range<usize> {
         self.before.count..self.before.count + self.sums.count
+    }
+
+    /// Returns the sum of [`Item::content_bytes`].
+    pub fn content_bytes(&self) -> usize {
+        self.sums.content_bytes
+    }
+
+    /// Describes its items once they are in this page.
+    pub(super) fn in_page(&self, page: Page) -> ColdItems<T> {
+        let (key, mut sums) = (self.key.clone(), self.sums);
+        sums.heap_bytes = 0;
+        ColdItems { key, sums, page }
     }
 
     /// Adds its page, if any. Returns whether its items can be read without the disk.
@@ -105,11 +120,13 @@ impl<T: Item> CountedTree<T> {
     /// Adds the pages of these items to [`PageNeeds::ahead`].
     pub fn expect_items(&self, indexes: Range<usize>, needs: &mut PageNeeds) {
         let pages = self.spans(indexes).filter_map(|span| span.page);
+        let pages = pages.filter(|page| page.locator().bytes <= EXPECTED_MAX_BYTES);
         (needs.ahead).extend(pages.filter(|page| page.loaded().is_none()).cloned());
     }
 
     /// Calls `visit` with each index and item until it returns false; returns whether it never has.
-    /// Unlike lookups and iterators, this holds one page at a time.
+    /// Unlike lookups and iterators, this holds one page at a time, and can end at
+    /// [damage](crate::catch_damage).
     pub fn visit(
         &self,
         mut indexes: Range<usize>,
@@ -127,8 +144,12 @@ impl<T: Item> CountedTree<T> {
         let mut next = take();
         while let Some(first) = next {
             let (slots, path) = self.locate_unread(first);
-            let loaded = slots.map_err(Page::load_or_give_up);
-            let slots = loaded.as_ref().map_or_else(|it| it.slots(), |it| *it);
+            let loaded = slots.map_err(|page| page.unless_damaged(|| self.load_or_repair(page)));
+            let slots = match &loaded {
+                Ok(slots) => *slots,
+                Err(Some(loaded)) => loaded.slots(),
+                Err(None) => return false,
+            };
             let start = first - bottom_slot(path);
             while let Some(index) = next
                 && let Some(slot) = slots.get(index.wrapping_sub(start))
@@ -146,16 +167,16 @@ impl<T: Item> CountedTree<T> {
     /// earlier items, and the first key.
     #[inline(never)]
     pub(super) fn last_span(&self, passes: &dyn Fn(&Sums, &T::Key) -> bool) -> Option<Span<'_, T>> {
-        let mut before = Sums::of(self.front.as_ref()?);
-        if let Some(back) = &self.back {
+        let mut before = self.end_sums(End::Front)?;
+        if let Some(key) = self.end_key(End::Back) {
             let mut before = before;
             before.add(self.middle_sums());
-            if passes(&before, back.key()) {
-                return Some(end_span(&self.back, before));
+            if passes(&before, key) {
+                return self.end_span(End::Back, before);
             }
         }
         let Some(mut subtree) = self.middle().filter(|root| passes(&before, &root.key)) else {
-            return Some(end_span(&self.front, Sums::default()));
+            return self.end_span(End::Front, Sums::default());
         };
         let mut sums = subtree.sums;
         let (slots, page) = loop {
@@ -183,14 +204,15 @@ impl<T: Item> CountedTree<T> {
             sums,
         })
     }
-}
 
-fn end_span<T: Item>(end: &Option<T>, before: Sums) -> Span<'_, T> {
-    Span {
-        key: filled(end).key(),
-        page: None,
-        slots: slice::from_ref(end),
-        before,
-        sums: Sums::of(filled(end)),
+    fn end_span(&self, end: End, before: Sums) -> Option<Span<'_, T>> {
+        let slots = self.end_slots(end);
+        Some(Span {
+            key: self.end_key(end)?,
+            page: slots.err(),
+            slots: slots.unwrap_or_default(),
+            before,
+            sums: self.end_sums(end)?,
+        })
     }
 }

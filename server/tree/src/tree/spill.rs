@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use super::paged_tree::PagedTree;
 use super::paging::{PageTotals, Paging};
-use super::{CountedTree, Span};
+use super::repair::Repairer;
+use super::{CountedTree, End, Span};
 use crate::item::Sums;
 use crate::node::{Cut, Node, filled, sums_of};
 use crate::page::{Loans, Page, PageBytes, PageStore, Pageable};
@@ -46,30 +47,13 @@ impl TreeSpill {
 }
 
 impl<T: Pageable> CountedTree<T> {
-    /// Goes on from the last spill, so the items that have been in memory longest tend to go first.
-    /// The two outer nodes go last, because queues work there.
     pub(super) fn choose_pages(
         &self,
         bytes: usize,
         store: &Arc<dyn PageStore>,
     ) -> Option<TreeSpill> {
-        self.middle()?;
-        let (first, last) = (
-            self.span_at(1)?.indexes(),
-            self.span_at(self.len() - 2)?.indexes(),
-        );
-        let inner = first.end..last.start.max(first.end);
-        let hand = self.paging.as_ref().and_then(|it| self.span_at(it.hand));
-        let hand = hand
-            .map_or(0, |it| it.indexes().start)
-            .clamp(inner.start, inner.end);
         let (mut runs, mut heap_bytes) = (Vec::new(), 0);
-        for mut indexes in [
-            hand..inner.end,
-            inner.start..hand,
-            first,
-            inner.end..last.end,
-        ] {
+        for mut indexes in self.spill_order().into_iter().flatten() {
             while heap_bytes < bytes
                 && let Some(span) = self.first_hot_span(indexes.clone())
             {
@@ -77,12 +61,19 @@ impl<T: Pageable> CountedTree<T> {
                 let mut rest = span.slots;
                 while !rest.is_empty() && heap_bytes < bytes {
                     let (run, behind) = rest.split_at(page_len(rest, &**store));
-                    if filled(&run[0]).stored_bytes() <= ITEM_MAX_BYTES {
+                    let first = filled(&run[0]);
+                    if first.stored_bytes() <= ITEM_MAX_BYTES && !first.is_pinned() {
                         runs.push(indexes.start..indexes.start + run.len());
                         heap_bytes += sums_of(run).heap_bytes;
                     }
                     (rest, indexes.start) = (behind, indexes.start + run.len());
                 }
+            }
+        }
+        for (index, end_bytes) in self.spillable_ends() {
+            if heap_bytes < bytes && self.get(index)?.stored_bytes() <= ITEM_MAX_BYTES {
+                runs.push(index..index + 1);
+                heap_bytes += end_bytes;
             }
         }
         (!runs.is_empty()).then(|| TreeSpill {
@@ -92,6 +83,25 @@ impl<T: Pageable> CountedTree<T> {
             pages: Vec::new(),
             heap_bytes,
         })
+    }
+
+    /// Goes on from the last spill, so the items that have been in memory longest tend to go first.
+    /// The two outer nodes go last, because queues work there.
+    fn spill_order(&self) -> Option<[Range<usize>; 4]> {
+        self.middle()?;
+        let first = self.span_at(1)?.indexes();
+        let last = self.span_at(self.len() - 2)?.indexes();
+        let inner = first.end..last.start.max(first.end);
+        let hand = self.paging.as_ref().and_then(|it| self.span_at(it.hand));
+        let hand = hand
+            .map_or(0, |it| it.indexes().start)
+            .clamp(inner.start, inner.end);
+        Some([
+            hand..inner.end,
+            inner.start..hand,
+            first,
+            inner.end..last.end,
+        ])
     }
 
     /// Pages count as no memory, so a search by memory passes them.
@@ -139,8 +149,8 @@ impl<T: Pageable> CountedTree<T> {
     fn has_in_one_node(&self, indexes: Range<usize>, old: &Self, run: Range<usize>) -> bool {
         let span = self.span_at(indexes.start);
         let mut pairs = self.range(indexes.clone()).zip(old.range(run));
-        !self.is_end(indexes.start)
-            && span.is_some_and(|it| it.page.is_none() && indexes.end <= it.indexes().end)
+        span.filter(|it| !self.is_end(indexes.start) || it.sums.is_bulky::<T>())
+            .is_some_and(|it| it.page.is_none() && indexes.end <= it.indexes().end)
             && pairs.all(|(new, old)| {
                 new.identity() == old.identity()
                     && Sums::of(&*new) == Sums::of(&*old)
@@ -152,13 +162,25 @@ impl<T: Pageable> CountedTree<T> {
         let paging = self.paging_for(store);
         paging.totals.add(page);
         paging.hand = indexes.end;
-        self.change_bottom(indexes.start, Cut::Half, &mut |node, slot| {
-            node.split_off(slot)
-        });
+        self.set_page(indexes, page);
+    }
+
+    /// Puts a page in the place of items of one span. Leaves the totals of pages to the caller.
+    pub(super) fn set_page(&mut self, indexes: Range<usize>, page: &Page) {
+        let span = self.span_at(indexes.start).expect("the item exists");
+        let all = span.indexes();
+        if self.is_end(all.start) {
+            return self.set_end(End::at(all.start), Err(span.in_page(page.clone())));
+        }
+        if all.start < indexes.start {
+            self.change_bottom(indexes.start, Cut::Half, &mut |node, slot| {
+                node.split_off(slot)
+            });
+        }
         self.change_bottom(indexes.start, Cut::Half, &mut |node, _| {
-            let rest = node.split_off(indexes.len());
+            let rest = (indexes.end < all.end).then(|| node.split_off(indexes.len()));
             (node.node, node.sums.heap_bytes) = (Node::Cold(page.clone()), 0);
-            rest
+            rest.flatten()
         });
     }
 
@@ -169,8 +191,10 @@ impl<T: Pageable> CountedTree<T> {
                 // The store reports its failures, and the items stay in memory.
                 write_back: |tree, store| tree.spill(WRITE_BACK_BYTES, store).unwrap_or(0),
                 hand: 0,
+                ends: [None, None],
                 totals: PageTotals::default(),
                 loans: Loans::default(),
+                repairer: Repairer::default(),
             })
         })
     }

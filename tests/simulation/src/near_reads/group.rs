@@ -325,6 +325,10 @@ impl Regions for LeaderView<'_> {
         let is_meant = |node: &NodeId| region_of(*node) == region && !self.1.is_cut(self.0, *node);
         READERS.into_iter().filter(is_meant).collect()
     }
+
+    fn level(&self, _: NodeId) -> Option<Level> {
+        Some(Level::CURRENT)
+    }
 }
 
 /// Each proposal has an origin of its own, so that they may be logged in any order.

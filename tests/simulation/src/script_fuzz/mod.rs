@@ -142,6 +142,7 @@ impl<'a> FuzzSubject<'a> {
                 entry.budget(MemoryBudget {
                     growth_bytes: 1 << 20,
                     script_bytes: 128 << 20,
+                    is_tiered: false,
                 });
             }
             entry.command(0, request.get(0));

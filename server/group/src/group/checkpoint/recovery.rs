@@ -307,6 +307,7 @@ pub(crate) fn open_tier(
         .tier
         .open(group, data.group_checkpoint_path(group), tuning.is_tiered)?;
     tier.limit_loading(hooks.loading_bytes(tuning));
+    tier.limit_whole_values(tuning.whole_value_bytes);
     Ok(Some(tier))
 }
 

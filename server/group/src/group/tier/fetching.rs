@@ -1,14 +1,15 @@
 //! Reads cold values and pages before they are needed, many at once, and without a lock of the state.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::task::Waker;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bailiwick_keyspace::{Page, Unreadable};
 use bailiwick_runtime::rare;
-use bailiwick_state_machine::commands::CommandError;
+use bailiwick_state_machine::commands::{CommandError, damage_refusal};
 use bailiwick_state_machine::state::State;
 use bailiwick_state_machine::state::tier::{DiskRead, NeededValues};
 use parking_lot::MutexGuard;
@@ -56,6 +57,20 @@ impl NodeTier {
         queue.waiting.extend(reads.map(|it| (it, wait.add_job())));
         self.call_reader(queue);
         wait
+    }
+
+    /// Makes the reads that have not ended, while the thread does other work.
+    pub async fn fetch_unread(self: &Arc<Self>, needed: &NeededValues) {
+        let mut wait = None;
+        poll_fn(|context| {
+            let wait = wait.get_or_insert_with(|| self.fetch(needed.unread(), context.waker()));
+            if wait.is_over() {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        })
+        .await;
     }
 
     /// Like [`NodeTier::fetch`], and blocks until then.
@@ -114,13 +129,7 @@ impl NodeTier {
     /// The reply to a request that needs a value which cannot be read, or not in time.
     #[must_use]
     pub fn refusal(error: Option<&Unreadable>) -> CommandError {
-        let Some(error) = error else {
-            return CommandError::text(Self::TIMEOUT);
-        };
-        CommandError::composed(format!(
-            "IOERR Nothing was done, because {error}. If no other member has it, delete, overwrite or \
-             restore the key"
-        ))
+        error.map_or_else(|| CommandError::text(Self::TIMEOUT), damage_refusal)
     }
 
     /// Threads are called one by one, each by the one before. Waking one takes longer than several reads
@@ -169,6 +178,21 @@ impl Shared {
 }
 
 impl Group {
+    /// Reads the pages that an expiry with this limit needs; `None` while a script holds the state.
+    pub async fn fetch_expiring(&self, limit: u64) -> Option<NeededValues> {
+        let mut needed = NeededValues::default();
+        if self.has_cold_values() {
+            let state = self.state_unless_held()?;
+            if !state.upstream.is_following() {
+                needed.add_expiry(&state.keyspace, self.time_ms(&state), limit);
+            }
+        }
+        if !needed.is_empty() {
+            self.node_tier().fetch_unread(&needed).await;
+        }
+        Some(needed)
+    }
+
     /// Reads the values that `find` names, for a thread that serves no clients. Blocks.
     pub fn read_ahead(&self, find: impl FnOnce(&State) -> NeededValues) -> NeededValues {
         if !self.has_cold_values() {

@@ -6,10 +6,11 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bailiwick_keyspace::{Entry, PageName, Unreadable};
 use bailiwick_replication::{GroupId, LogIndex};
+use bailiwick_runtime::Wait;
 use bailiwick_state_machine::state::tier::{CheckpointPin, Damage, ValueFiles};
 use bailiwick_value_store::ValueStore;
 use parking_lot::{Mutex, RwLock};
@@ -26,6 +27,10 @@ const OLD_VALUES: &str = "values.old";
 const REFETCH: &str = "REFETCH";
 /// Number of damaged values that are remembered.
 const DAMAGE_MAX: usize = 100;
+/// Time that the others get to pass a member that cannot go on, and the interval for looking. They
+/// may have to elect a leader first, or to link to a node that has just started.
+const REFETCH_PATIENCE: Duration = Duration::from_secs(10);
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
 pub(in crate::group) struct TierFiles {
     group: GroupId,
@@ -251,7 +256,10 @@ impl ValueFiles for TierFiles {
     }
 
     fn give_up(&self, error: &Unreadable) -> ! {
-        self.refetch();
+        let wait = Wait::at_most(REFETCH_PATIENCE).every(LOOK_AGAIN);
+        while self.node.others.get().is_some() && wait.again() {
+            self.refetch();
+        }
         tracing::error!(
             %error,
             "stopping, because a command cannot go on without this value. Check the disk. If other \

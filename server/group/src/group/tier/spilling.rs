@@ -183,6 +183,11 @@ impl Shared {
             .state
             .try_read_for(BUSY_PAUSE)
             .filter(|_| !self.lacks_keys())?;
+        tier.values
+            .limit_whole_values(match state.upstream.is_following() {
+                true => tuning.followed_value_bytes,
+                false => tuning.whole_value_bytes,
+            });
         let now_ms = self.time_ms(&state, boot_ns());
         let stored = self.hooks.memory.used_bytes();
         let goal = SpillGoal {

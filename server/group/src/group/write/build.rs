@@ -50,6 +50,8 @@ pub(crate) struct Draft<'a> {
     pub(crate) housekeeping: Housekeeping<'a>,
     /// Size of the requests that wait; `None` if there are none, or none that may need memory.
     pub(crate) request_bytes: Option<usize>,
+    /// The part of them that stays in its buffers.
+    pub(crate) spliced_bytes: usize,
     /// Number of earlier entries that the state lacks, and that may have changed the keys.
     pub(crate) entries_in_flight: u64,
 }
@@ -153,8 +155,8 @@ impl EntryBuilder {
         if draft.entries_in_flight > 0 {
             room.victims.clear();
         }
-        let request_bytes = draft.request_bytes.unwrap_or(0).min(ENTRY_TARGET_BYTES);
-        let mut entry = Vec::with_capacity(request_bytes + HEADS_BYTES);
+        let copied_bytes = draft.request_bytes.map_or(0, |it| it - draft.spliced_bytes);
+        let mut entry = Vec::with_capacity(copied_bytes.min(ENTRY_TARGET_BYTES) + HEADS_BYTES);
         let mut splices = Splices::new();
         let mut writer = EntryWriter::new(&mut entry, head);
         if self.splices {

@@ -17,9 +17,7 @@ pub(super) use self::score_tree::ScoreTree;
 use super::{Scored, order};
 use crate::defrag::Mover;
 use crate::hash_tree::{HashTree, Record};
-
-/// Beyond this, lookups leave no further loans, since one command may make any number of them.
-const LENT_MAX_BYTES: usize = 256 << 10;
+use crate::paging::BULKY_BYTES;
 
 /// A sweep passes this many members in the time of one removal from a page.
 const SWEPT_PER_REMOVAL: usize = 256;
@@ -54,7 +52,7 @@ impl PagedSet {
 
     #[cold]
     pub(super) fn score(&self, member: &[u8]) -> Option<f64> {
-        let members = lender(&self.members, self.members.lent_bytes());
+        let members = lender(&self.members, self.members.has_lent_enough());
         members.record(member).map(|record| scored(record).1)
     }
 
@@ -112,8 +110,13 @@ impl PagedSet {
         }
         // A neighbour takes the place of an end of the tree.
         let leaves = &self.scores.leaves;
-        leaves.need_ranks(ranks.start.saturating_sub(1)..ranks.start + 1, needs);
-        leaves.need_ranks(ranks.end - 1..ranks.end + 1, needs);
+        for (rank, neighbour) in [
+            (ranks.start, ranks.start.saturating_sub(1)),
+            (ranks.end - 1, ranks.end),
+        ] {
+            leaves.need_ranks(rank..rank + 1, needs);
+            leaves.need_unless_bulky(leaves.spanned_by(neighbour..neighbour + 1), needs);
+        }
         if self.should_sweep(ranks.len()) {
             self.members.tree().need_all(needs);
         } else if leaves.need_ranks(ranks.clone(), needs) {
@@ -125,7 +128,9 @@ impl PagedSet {
 
     /// Whether removing so many members in score order would edit the same pages again and again.
     fn should_sweep(&self, count: usize) -> bool {
-        count > self.members.len() / SWEPT_PER_REMOVAL && count > self.members.tree().usage().pages
+        let usage = self.members.tree().usage();
+        let reads = usage.pages.max(usage.disk_bytes / BULKY_BYTES);
+        count > self.members.len() / SWEPT_PER_REMOVAL && count > reads
     }
 
     /// Removes these ranks from the tree of members, in one pass over it.
@@ -160,8 +165,8 @@ pub(super) fn scored(record: Record<'_>) -> Scored<'_> {
 }
 
 /// Returns the tree for a lookup: a clone, whose loans end with it, if the tree has lent enough.
-fn lender<T: Clone>(tree: &T, lent_bytes: usize) -> Cow<'_, T> {
-    match lent_bytes > LENT_MAX_BYTES {
+fn lender<T: Clone>(tree: &T, has_lent_enough: bool) -> Cow<'_, T> {
+    match has_lent_enough {
         true => Cow::Owned(tree.clone()),
         false => Cow::Borrowed(tree),
     }

@@ -49,6 +49,7 @@ impl ScoreLeaf {
 
 impl Item for ScoreLeaf {
     type Key = ScoreKey;
+    const BULKY_BYTES: Option<usize> = Some(crate::paging::BULKY_BYTES);
 
     fn key(&self) -> &ScoreKey {
         &self.key

@@ -3,7 +3,7 @@
 //! A search with [`PageNeeds`] adds the pages that it reads, and returns `None` at the first one
 //! that is not held. Without them it waits for the disk, and always has a result.
 
-use bailiwick_tree::{Item, PageNeeds};
+use bailiwick_tree::PageNeeds;
 
 use super::{Before, ScoreTree, Scored, lender, order};
 use crate::sorted_set::bisect;
@@ -26,7 +26,7 @@ impl ScoreTree {
         before: Before<'_>,
         mut needs: Option<&mut PageNeeds>,
     ) -> Option<usize> {
-        let lender = lender(&self.leaves, self.leaves.lent_bytes());
+        let lender = lender(&self.leaves, self.leaves.has_lent_enough());
         let leaves = &*lender;
         let span = |if_unknown| leaves.span_of_key(|key| key.passes(before).unwrap_or(if_unknown));
         let (Some(first), Some(last)) = (span(false), span(true)) else {
@@ -39,7 +39,11 @@ impl ScoreTree {
         };
         let unknown = first.indexes().start + 1..last.indexes().end;
         let index = bisect(unknown, |index| read(index)?.next().map(before))? - 1;
-        let passed = read(index)?.take_while(|it| before(*it)).count();
+        let bulky = leaves.bulky_page_at(index);
+        let passed = match bulky.and_then(|it| it.key.passes(before)) {
+            Some(passes) => usize::from(passes),
+            None => read(index)?.take_while(|it| before(*it)).count(),
+        };
         Some(leaves.count_before(index) + passed)
     }
 
@@ -50,10 +54,14 @@ impl ScoreTree {
         before: Before<'_>,
         mut needs: Option<&mut PageNeeds>,
     ) -> Option<usize> {
-        if self.leaves.first().map(|it| it.key().score) == self.last().map(|it| it.1) {
+        let highest = match self.leaves.bulky_page_at(self.leaves.len().wrapping_sub(1)) {
+            Some(span) => Some(span.key.score),
+            None => self.last().map(|it| it.1),
+        };
+        if self.leaves.span_at(0).map(|it| it.key.score) == highest {
             return self.search(before, needs);
         }
-        let lender = lender(self, self.leaves.lent_bytes());
+        let lender = lender(self, self.leaves.has_lent_enough());
         bisect(0..self.leaves.count(), |rank| {
             self.passes_by_keys(rank, before).or_else(|| {
                 self.may_read(rank, needs.as_deref_mut())?;
@@ -65,6 +73,9 @@ impl ScoreTree {
     /// Whether a member passes a test of its bytes, if the keys around its page tell.
     fn passes_by_keys(&self, rank: usize, before: Before<'_>) -> Option<bool> {
         let span = self.leaves.span_of_rank(rank)?;
+        if span.is_bulky_page() {
+            return span.key.passes(before);
+        }
         let next = self.leaves.span_at(span.indexes().end)?.key;
         let passes = span.key.passes(before)?;
         (span.key.score == next.score && passes == next.passes(before)?).then_some(passes)

@@ -92,17 +92,19 @@ impl ScoreTree {
     pub(super) fn insert(&mut self, member: Scored<'_>) {
         let (rank, mut bytes) = (self.rank(member), Vec::new());
         put_scored(&mut bytes, member);
-        // The search has read the leaf of the previous member.
-        let Some((leaf, offset)) = self.leaves.seek(rank.saturating_sub(1)) else {
+        // The search has read the leaf of the previous member, unless that is bulky.
+        let previous = rank.saturating_sub(1);
+        let Some((index, offset, count)) = self.leaves.place_of(previous) else {
             return self.append(&bytes);
         };
-        let (index, at) = (leaf.spot().index, offset + usize::from(rank > 0));
-        if leaf.count() == 1 && leaf.bytes.len() > LEAF_BYTES {
+        let at = offset + usize::from(rank > 0);
+        let old = || &self.seek(previous).0.lend().bytes[..];
+        if count == 1 && (self.leaves.bulky_page_at(index).is_some() || old().len() > LEAF_BYTES) {
             // A long member is not copied for its neighbours.
             self.replace(index + at..index + at, &bytes);
             self.join_with_previous(index + at + 1);
         } else {
-            let (lower, upper) = split_scored(&leaf.bytes, at);
+            let (lower, upper) = split_scored(old(), at);
             let bytes = [lower, &bytes, upper].concat();
             self.replace(index..index + 1, &bytes);
         }

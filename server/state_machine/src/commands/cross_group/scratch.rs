@@ -161,6 +161,7 @@ impl<'a> Scratch<'a> {
             nodes: ctx.nodes,
             waiters: ctx.waiters,
             growth_left: ctx.growth_left,
+            is_tiered: false,
             script: &script,
             may_wait: false,
             lacks_memory: ctx.lacks_memory || part.head.lacks_memory,

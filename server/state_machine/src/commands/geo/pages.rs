@@ -35,13 +35,18 @@ pub(in crate::commands) fn need_search(
         }
     }
     let search = GeoRequest::parse(args, form, Some(set), Level::CURRENT).ok()?;
+    // All bounds come first, since they can only be found in pages that are held.
+    let mut ranges = Vec::new();
     for cell in search.shape()?.cells() {
         let (low, high) = cell.scores();
         let scores = ScoreRange::below(low, high);
         // With ANY, it is not known where the search ends.
         if scores.need(pages, needs) && !search.any {
-            pages.need_ranks(scores.ranks(set), needs);
+            ranges.push(scores.ranks(set));
         }
+    }
+    for ranks in ranges {
+        pages.need_ranks(ranks, needs);
     }
     Some(())
 }

@@ -4,7 +4,7 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{Expiry, Hash, HashField};
 
 use super::options::{FieldOptions, only_fields};
-use super::update::update_fields;
+use super::update::{FieldChoice, update_fields};
 use crate::commands::flags::{DENYOOM, FAST, LEVEL_6, WRITE};
 use crate::commands::hash::{self, write_value};
 use crate::commands::key_change::class;
@@ -81,14 +81,21 @@ fn get_fields(
     out: &mut Encoder<'_>,
 ) -> Outcome {
     out.array(names.len());
-    update_fields(ctx, key, names, expiry.resolve(None), &mut |field| {
+    let decide = &mut |field: Option<HashField<'_>>| {
         write_value(field.map(|field| field.value), out);
         match expiry {
             Expiry::At(_) => true,
             Expiry::None => field.is_some_and(|field| field.expires_at_ms.is_some()),
             Expiry::Keep => false,
         }
-    })
+    };
+    update_fields(
+        ctx,
+        key,
+        names,
+        expiry.resolve(None),
+        FieldChoice::ByValue(decide),
+    )
 }
 
 fn hsetex(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

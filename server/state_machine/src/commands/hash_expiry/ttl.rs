@@ -1,10 +1,10 @@
 //! HEXPIRE, HTTL, HPERSIST and their variants. Each replies with one number for each field.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::Hash;
+use bailiwick_keyspace::{FieldHead, Hash};
 
 use super::options::{FieldCondition, only_fields, time_ms};
-use super::update::update_fields;
+use super::update::{FieldChoice, update_fields};
 use crate::commands::flags::{FAST, LEVEL_6, READONLY, WRITE};
 use crate::commands::parse::{Base, TimeUnit};
 use crate::commands::{Command, Handler, Outcome, ReadContext, WriteContext, hash, key_uses};
@@ -121,7 +121,7 @@ fn expire(
         CHANGED
     };
     out.array(names.len());
-    update_fields(ctx, args.arg(1), names, Some(at_ms), &mut |field| {
+    let decide = &mut |field: Option<FieldHead>| {
         let reply = match field {
             None => NO_FIELD,
             Some(field) if condition.allows(field.expires_at_ms, at_ms) => done,
@@ -129,20 +129,28 @@ fn expire(
         };
         out.integer(reply);
         reply == done
-    })
+    };
+    update_fields(
+        ctx,
+        args.arg(1),
+        names,
+        Some(at_ms),
+        FieldChoice::ByHead(decide),
+    )
 }
 
 fn hpersist(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     ctx.peek_object::<Hash>(args.arg(1))?;
     let names = only_fields(args)?;
     out.array(names.len());
-    update_fields(ctx, args.arg(1), names, None, &mut |field| {
+    let decide = &mut |field: Option<FieldHead>| {
         let reply = field.map_or(NO_FIELD, |field| {
             field.expires_at_ms.map_or(NO_EXPIRY, |_| CHANGED)
         });
         out.integer(reply);
         reply == CHANGED
-    })
+    };
+    update_fields(ctx, args.arg(1), names, None, FieldChoice::ByHead(decide))
 }
 
 /// The Unix epoch in steady time.
@@ -163,7 +171,7 @@ fn write_times(
     out.array(names.len());
     for name in names.iter() {
         let expiry = hash.and_then(|hash| {
-            hash.look_up(|hash| Some(hash.live_field(name, ctx.now_ms)?.expires_at_ms))
+            hash.look_up(|hash| Some(hash.live_head(name, ctx.now_ms)?.expires_at_ms))
         });
         out.integer(match expiry {
             None => NO_FIELD,

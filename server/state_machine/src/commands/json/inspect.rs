@@ -174,7 +174,7 @@ fn strlen(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outco
         ..MISSES
     };
     inspect(ctx, args, out, misses, &|it, out| {
-        count(it.string().len(), out)
+        count(it.string_len(), out)
     })
 }
 

@@ -153,6 +153,7 @@ fn document_of(entry: Option<&Entry>) -> Result<Option<DocumentRef<'_>>, Command
 fn metered<R>(counters: &Counters, level: Level, bytes: usize, run: impl FnOnce(&Work) -> R) -> R {
     let mut work = Work::for_bytes(bytes);
     work.matches_bare_names = level < Level::V8;
+    work.divides_strings = level >= Level::V8;
     let result = run(&work);
     counters.work.set(work.spent());
     result

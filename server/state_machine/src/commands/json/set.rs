@@ -144,7 +144,7 @@ fn set_root(
     if !Path::is_root(args.arg(2)) {
         return Err(NOT_AT_ROOT);
     }
-    let document = Document::from(value);
+    let document = Document::new(value, ctx.level >= Level::V8);
     GrowthRoom::of(ctx, args).claim(ctx, document.view().text_len())?;
     store(ctx, args.arg(1), document)?;
     confirm(true, out)
@@ -189,7 +189,7 @@ fn set_all(ctx: &mut WriteContext<'_>, args: Args<'_>, work: &Work) -> Outcome {
         let [key, path, json] = [at, at + 1, at + 2].map(|it| args.arg(it));
         let stored = document_of(ctx.peek(key))?;
         if Path::is_root(path) {
-            let document = Document::from(Text::parse(json)?);
+            let document = Document::new(Text::parse(json)?, work.divides_strings);
             added += document.view().text_len();
             changed.insert(key, document);
             continue;

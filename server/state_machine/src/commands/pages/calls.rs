@@ -1,30 +1,45 @@
-//! The pages of one call among many that run under the same lock: in a script, a transaction or a
-//! log entry. Nobody else can end loans meanwhile, so each call leaves none behind.
+//! The pages of one call, while the state is locked. Nobody else can end loans meanwhile, so each
+//! call leaves none behind.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::{Keyspace, Page, PageNeeds, Unreadable};
+use bailiwick_keyspace::{Entry, Page, PageNeeds, Unreadable, catch_damage};
 
-use super::{Consumed, HELD_BYTES, paged_entries, visit_requests};
-use crate::commands::{Command, Outcome, ReadContext, ReadHandler, WriteContext};
+use super::{Consumed, HELD_BYTES, PageRequest, paged_entries};
+use crate::commands::{
+    Command, CommandError, Group, Outcome, ReadContext, ReadHandler, WriteContext,
+};
 
-/// Reads the pages of a call for which nothing was read ahead. Unlike its own lookups, this repairs
-/// damage, and can fail. Blocks.
-pub(crate) fn hold_for_call(
-    keyspace: &Keyspace,
-    database: usize,
+/// These reads only walk their value, which ends at a damaged page. So they need no probe for that.
+const WALKS: [&str; 8] = [
+    "hgetall",
+    "hkeys",
+    "hvals",
+    "lpos",
+    "lrange",
+    "smembers",
+    "xrange",
+    "xrevrange",
+];
+
+/// Runs a read whose result is only a reply.
+///
+/// # Errors
+/// That of the handler, or `IOERR` if a page can be neither read nor repaired.
+#[inline]
+pub fn answer_read(
+    ctx: &ReadContext<'_>,
     command: &Command,
+    handler: ReadHandler,
     args: Args<'_>,
-) -> Result<Vec<PageNeeds>, Unreadable> {
-    let (mut held, mut max_bytes) = (Vec::new(), HELD_BYTES);
-    visit_requests(keyspace, database, command, args, &mut |entry, request| {
-        let pages = request.hold(&entry.detached(), Consumed::default(), max_bytes);
-        max_bytes = max_bytes.saturating_sub(pages.as_ref().map_or(0, PageNeeds::bytes));
-        held.push(pages);
-    });
-    held.into_iter().collect()
+    out: &mut Encoder<'_>,
+) -> Outcome {
+    match may_read_pages(command) {
+        true => run_detached(ctx, (command, handler), args, true, out),
+        false => handler(ctx, args, out),
+    }
 }
 
-/// Runs a read. It cannot end the loans of a value, so it takes them from a clone.
+/// Runs a read on which writes may depend. Damage is an error only if no other replica runs it.
 #[inline]
 pub(crate) fn run_read(
     ctx: &ReadContext<'_>,
@@ -33,28 +48,72 @@ pub(crate) fn run_read(
     args: Args<'_>,
     out: &mut Encoder<'_>,
 ) -> Outcome {
-    if Page::are_used() && !command.runs_script() {
-        return run_detached(ctx, command, handler, args, out);
+    match may_read_pages(command) {
+        true => run_detached(ctx, (command, handler), args, ctx.copies.is_some(), out),
+        false => handler(ctx, args, out),
     }
-    handler(ctx, args, out)
 }
 
+#[inline]
+fn may_read_pages(command: &Command) -> bool {
+    Page::are_used() && command.group != Group::String && !command.runs_script()
+}
+
+/// Holds or verifies all pages that the probes find. An earlier probe is not enough, since it has a
+/// limit, and the values may have changed. Blocks.
+fn hold_for_read<'e>(
+    entries: impl Iterator<Item = (usize, &'e Entry)>,
+    name: &'static str,
+    args: Args<'_>,
+) -> Result<Vec<PageNeeds>, Unreadable> {
+    let (mut held, mut max_bytes) = (Vec::new(), HELD_BYTES);
+    for (key_at, entry) in entries.filter(|_| !WALKS.contains(&name)) {
+        let (request, entry) = (PageRequest { name, args, key_at }, entry.detached());
+        let pages = entry.hold_pages(max_bytes, &mut |needs| {
+            request.need(&entry, &mut Consumed::default(), needs);
+        })?;
+        max_bytes = max_bytes.saturating_sub(pages.bytes());
+        held.push(pages);
+    }
+    Ok(held)
+}
+
+/// A read cannot end the loans of a value, so it takes them from a clone.
 #[cold]
 fn run_detached(
     ctx: &ReadContext<'_>,
-    command: &Command,
-    handler: ReadHandler,
+    (command, handler): (&Command, ReadHandler),
     args: Args<'_>,
+    may_fail: bool,
     out: &mut Encoder<'_>,
 ) -> Outcome {
-    let entries = paged_entries(ctx.keyspace, ctx.database, command, args);
-    let detached = &Vec::from_iter(entries.map(|(_, it)| (it, it.detached().into_owned())));
-    let outcome = handler(&ReadContext { detached, ..*ctx }, args, out);
+    let entries = Vec::from_iter(paged_entries(ctx.keyspace, ctx.database, command, args));
+    let detached = &Vec::from_iter(
+        entries
+            .iter()
+            .map(|&(_, it)| (it, it.detached().into_owned())),
+    );
+    let mut run = || handler(&ReadContext { detached, ..*ctx }, args, out);
+    let outcome = match may_fail {
+        true => hold_for_read(entries.into_iter(), command.name, args)
+            .and_then(|_held| catch_damage(run))
+            .map_err(|error| damage_refusal(&error))?,
+        false => run(),
+    };
     // Of a key that is named twice, the first clone is used.
     for (entry, clone) in detached.iter().rev() {
         entry.set_access(clone.access());
     }
     outcome
+}
+
+/// Returns the reply to a request that needs a value or a page which cannot be read.
+#[must_use]
+pub fn damage_refusal(error: &Unreadable) -> CommandError {
+    CommandError::composed(format!(
+        "IOERR Nothing was done, because {error}. If no other member has it, delete, overwrite or \
+         restore the key"
+    ))
 }
 
 /// Ends the loans that a write has taken.

@@ -13,15 +13,16 @@ pub(super) fn need(hash: &Hash, request: PageRequest<'_>, needs: &mut PageNeeds)
         return;
     };
     let args = request.args;
+    let names = args.iter().skip(2);
     match request.name {
-        "hget" | "hexists" | "hstrlen" | "hsetnx" | "hincrby" | "hincrbyfloat" => {
-            tree.need_key(args.arg(2), needs);
-        }
-        "hmget" | "hdel" => need_keys(tree, args.iter().skip(2), needs),
-        "hset" | "hmset" => need_keys(tree, args.iter().skip(2).step_by(2), needs),
+        "hget" | "hsetnx" | "hincrby" | "hincrbyfloat" => need_keys(tree, names.take(1), needs),
+        "hmget" => need_keys(tree, names, needs),
+        "hexists" | "hstrlen" | "hdel" => need_heads(tree, names, needs),
+        "hset" | "hmset" => need_heads(tree, names.step_by(2), needs),
         "hexpire" | "hpexpire" | "hexpireat" | "hpexpireat" | "httl" | "hpttl" | "hexpiretime"
-        | "hpexpiretime" | "hpersist" | "hgetex" | "hgetdel" => need_fields(tree, args, 1, needs),
-        "hsetex" => need_fields(tree, args, 2, needs),
+        | "hpexpiretime" | "hpersist" => need_heads(tree, fields(args, 1), needs),
+        "hgetex" | "hgetdel" => need_keys(tree, fields(args, 1), needs),
+        "hsetex" => need_keys(tree, fields(args, 2), needs),
         "hgetall" | "hkeys" | "hvals" => hash.need_all(needs),
         "hscan" => need_scan(tree, args, Walk::Fields, needs),
         "hrandfield" => need_sample(hash, args, needs),
@@ -30,13 +31,16 @@ pub(super) fn need(hash: &Hash, request: PageRequest<'_>, needs: &mut PageNeeds)
 }
 
 /// For `FIELDS count`, followed by `step` arguments for each field.
-fn need_fields(tree: &HashTree, args: Args<'_>, step: usize, needs: &mut PageNeeds) {
-    if let Some(at) = (2..args.len()).find(|&at| is_option(args, at, "fields"))
-        && let Some(Ok(count @ 1..)) = args.get(at + 1).map(parse::integer)
-    {
-        let names = args.iter().skip(at + 2).step_by(step);
-        need_keys(tree, names.take(count as usize), needs);
-    }
+fn fields(args: Args<'_>, step: usize) -> impl Iterator<Item = &[u8]> {
+    let at = (2..args.len()).find(|&at| is_option(args, at, "fields"));
+    let count = at.and_then(|at| usize::try_from(parse::integer(args.get(at + 1)?).ok()?).ok());
+    let names = args.iter().skip(at.unwrap_or(0) + 2).step_by(step);
+    names.take(count.unwrap_or(0))
+}
+
+/// For commands that do not read the values.
+fn need_heads<'k>(tree: &HashTree, keys: impl Iterator<Item = &'k [u8]>, needs: &mut PageNeeds) {
+    need_keys(tree, keys.filter(|key| !tree.has_summary(key)), needs);
 }
 
 pub(super) fn need_keys<'k>(

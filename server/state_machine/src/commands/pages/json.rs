@@ -27,12 +27,12 @@ pub(super) fn need(document: &Document, request: PageRequest<'_>, needs: &mut Pa
         "mget" => need(args.arg(args.len() - 1), Reach::Text),
         "resp" | "arrindex" => need(path, Reach::Text),
         "objkeys" => need(path, Reach::Names),
-        "type" | "strlen" | "strappend" | "toggle" | "numincrby" | "nummultby" | "numpowby" => {
+        "type" | "strlen" | "toggle" | "numincrby" | "nummultby" | "numpowby" => {
             need(path, Reach::Start)
         }
         "set" | "mset" | "del" | "forget" if Path::is_root(path) => {}
         "set" | "mset" | "del" | "forget" | "clear" | "debug" | "arrappend" | "arrlen"
-        | "objlen" => need(path, Reach::Ends),
+        | "objlen" | "strappend" => need(path, Reach::Ends),
         "arrinsert" => need(path, Reach::Elements([index(3); 2])),
         "arrtrim" => need(path, Reach::Elements([index(3), index(4)])),
         "arrpop" => {
@@ -41,7 +41,7 @@ pub(super) fn need(document: &Document, request: PageRequest<'_>, needs: &mut Pa
             } else {
                 2
             };
-            need(path_at(args, at), Reach::Elements([index(at + 1); 2]));
+            need(path_at(args, at), Reach::ElementText(index(at + 1)));
         }
         "merge" => match args
             .get(3)

@@ -60,7 +60,10 @@ impl ListProbe<'_> {
             "lindex" | "lset" => {
                 if let Some(offset) = resolve(number(2)?, self.rest.len()) {
                     let index = self.rest.start + offset;
-                    self.list.need_range(index..index + 1, self.needs);
+                    match request.name {
+                        "lset" => self.list.need_unless_bulky(index..index + 1, self.needs),
+                        _ => _ = self.list.need_range(index..index + 1, self.needs),
+                    }
                 }
             }
             "lpos" => {
@@ -78,7 +81,7 @@ impl ListProbe<'_> {
     }
 
     fn pop(&mut self, from: End, count: u64) {
-        // The element behind the popped ones becomes an end of the list, and those are in memory.
+        // The element behind the popped ones becomes an end, which is in memory unless it is bulky.
         let read = outermost(self.rest.clone(), from, count + 1);
         let taken = outermost(self.rest.clone(), from, count);
         let len = self.list.len();
@@ -93,13 +96,14 @@ impl ListProbe<'_> {
             }
         };
         // Within a batch, it is enough to look once for each page.
-        if depth > *probed {
+        if depth > *probed || self.rest.is_empty() {
             let together = self.list.stored_with(next);
             *probed = match from {
                 End::Front => together.end,
                 End::Back => len - together.start,
             };
-            self.list.need_range(read, self.needs);
+            self.list.need_range(taken, self.needs);
+            self.list.need_unless_bulky(next..next + 1, self.needs);
             self.expect_behind(next, from);
         }
     }
@@ -112,11 +116,11 @@ impl ListProbe<'_> {
         };
         if start != 0 {
             let first = self.rest.start;
-            self.list.need_range(first..first + 1, self.needs);
+            self.list.need_unless_bulky(first..first + 1, self.needs);
             self.expect_behind(first, End::Front);
         }
         if stop != -1 {
-            self.list.need_range(last..last + 2, self.needs);
+            self.list.need_unless_bulky(last..last + 2, self.needs);
             self.expect_behind(last, End::Back);
         }
     }

@@ -6,15 +6,18 @@ mod calls;
 mod hash;
 mod json;
 mod list;
+mod operands;
 mod set;
 mod sketch;
 mod sorted_set;
 mod stream;
 
 use bailiwick_frame::Args;
-use bailiwick_keyspace::{Entry, Keyspace, Object, PageNeeds, Unreadable};
+use bailiwick_keyspace::{Entry, Keyspace, Object, Page, PageNeeds};
 
-pub(crate) use self::calls::{end_loans, hold_for_call, run_read};
+pub use self::calls::{answer_read, damage_refusal};
+pub(crate) use self::calls::{end_loans, run_read};
+pub(crate) use self::operands::SetOperands;
 use super::{Command, Keys, cross_group, lookup_logged};
 
 /// The size of the pages that are held for the commands of one batch.
@@ -22,7 +25,7 @@ pub(crate) const HELD_BYTES: usize = 16 << 20;
 
 /// Beyond those, this much of a value is verified for a command. The rest is left to the command,
 /// which would otherwise always time out, even if it stops early.
-const VERIFIED_BYTES: usize = 64 << 20;
+pub(crate) const VERIFIED_BYTES: usize = 64 << 20;
 
 /// A reader that goes through a value in order has about this much loaded ahead of it.
 const AHEAD_BYTES: usize = 512 << 10;
@@ -68,17 +71,22 @@ impl PageRequest<'_> {
         }
     }
 
-    /// Reads those pages of a [detached](Entry::detached) entry, and holds them up to a size. Blocks.
-    pub(crate) fn hold(
-        self,
-        entry: &Entry,
-        mut consumed: Consumed,
-        max_bytes: usize,
-    ) -> Result<PageNeeds, Unreadable> {
-        entry.hold_pages(max_bytes, &mut |needs| {
-            needs.verifiable_bytes = VERIFIED_BYTES;
-            self.need(entry, &mut consumed, needs);
-        })
+    /// Like [`PageRequest::need`], for a write that can still be refused. Adds the pages that are known
+    /// to be damaged, and that it might get to: by chance, or because other writes come first.
+    pub(crate) fn need_warily(self, entry: &Entry, consumed: &mut Consumed, needs: &mut PageNeeds) {
+        let first = needs.ahead.len();
+        self.need(entry, consumed, needs);
+        if !Page::any_has_failed() {
+            return;
+        }
+        let failed = needs.ahead[first..].iter().find(|it| it.has_failed());
+        if let Some(page) = failed.cloned() {
+            needs.add(&page);
+        }
+        let is_unforeseen = matches!(self.name, "spop" | "eval" | "evalsha" | "fcall" | "sort");
+        if is_unforeseen && let Some(value) = entry.resident_object().and_then(Object::paged) {
+            value.trees(&mut |tree| tree.need_damaged(needs));
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! The pages that commands on sets read.
 //!
 //! What is read of a set that is intersected or subtracted depends on the other sets. It may be a
-//! single page, so none is loaded beforehand.
+//! single page, so none is loaded beforehand; `operands` verifies those of a write.
 
 use bailiwick_keyspace::{PageNeeds, Paged, Set};
 

@@ -16,7 +16,6 @@
 use bailiwick_authority::authority::{Authority, NotServed, Place};
 use bailiwick_frame::{Args, Encoder, KnownError};
 use bailiwick_ids::Level;
-use bailiwick_keyspace::{Page, PageNeeds};
 
 use super::context::{Access, Ended, ScriptContext};
 use super::node_calls::{answer_to, belongs_into_log, end_by_question, is_debug, run_node_command};
@@ -360,10 +359,6 @@ fn run_bounded(
     args: Args<'_>,
     reply: &mut Vec<u8>,
 ) -> Result<(), CommandError> {
-    let _pages = match Page::are_used() {
-        true => hold_pages(running, command, args)?,
-        false => None,
-    };
     let is_logged = matches!(running.access, Access::Write(_));
     let (first_bytes, max_bytes) = match command.is_write() {
         _ if is_logged && running.level < Level::V7 => (usize::MAX, usize::MAX),
@@ -393,26 +388,6 @@ fn run_bounded(
     *reply = Vec::with_capacity(bytes + MEASURED_SLACK_BYTES);
     let out = &mut Encoder::new(reply, running.protocol);
     run_keyspace_command(running, command, args, out)
-}
-
-/// Reads the pages of a call. Damage is an error only if no other replica runs the script.
-#[cold]
-fn hold_pages(
-    running: &ScriptContext<'_, '_>,
-    command: &Command,
-    args: Args<'_>,
-) -> Result<Option<Vec<PageNeeds>>, CommandError> {
-    let (keyspace, may_fail) = match &running.access {
-        Access::Write(context) => (&*context.keyspace, false),
-        Access::Read(context) => (context.keyspace, context.copies.is_some()),
-        Access::Nothing => return Ok(None),
-    };
-    match pages::hold_for_call(keyspace, running.database, command, args) {
-        Err(error) if may_fail => Err(CommandError::composed(format!(
-            "IOERR Nothing was done, because {error}"
-        ))),
-        held => Ok(held.ok()),
-    }
 }
 
 fn run_keyspace_command(

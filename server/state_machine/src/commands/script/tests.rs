@@ -219,6 +219,40 @@ fn a_script_without_end_is_ended_and_undone() {
 }
 
 #[test]
+fn edits_of_a_large_sorted_set_are_undone_in_any_order() {
+    let edits = [
+        "redis.call('zadd', 'z', 500, 7, 1, 'new', 2, 'new', 0, 7)",
+        "redis.call('zrem', 'z', 7, 'new', 7)",
+        "redis.call('zpopmax', 'z', 3) redis.call('zpopmin', 'z', 0)",
+        "redis.call('zremrangebyscore', 'z', 5, 9)",
+        "for i = 1, 20 do redis.call('zincrby', 'z', 1, i) end",
+        "redis.call('zpopmin', 'z', 200)",
+        "redis.pcall('rename', 'z', 'other')",
+    ];
+    let mut fixture = Fixture::default();
+    eval(
+        &mut fixture,
+        "for i = 1, 130 do redis.call('zadd', 'z', i, i) end",
+    );
+    let seen = |it: &mut Fixture| {
+        let watched = it.keyspace.watch_state(0, b"z", 0);
+        (
+            watched,
+            run(it, "ZRANGE z 0 -1 WITHSCORES"),
+            run(it, "ZSCAN z 0"),
+        )
+    };
+    let before = seen(&mut fixture);
+    for first in edits {
+        for second in edits {
+            let script = format!("{first} {second} {first} while true do end");
+            assert_eq!(fixture.within(100_000, |it| eval(it, &script)), None);
+            assert_eq!(seen(&mut fixture), before, "{script}");
+        }
+    }
+}
+
+#[test]
 fn a_script_with_too_much_memory_is_ended_and_undone() {
     let mut fixture = Fixture::default();
     let script = "redis.call('set', 'a', 1) local t = {}

@@ -214,6 +214,10 @@ pub(in crate::commands) fn add_members(
             .map_or(0, |tally| tally.added + tally.updated);
         (tally, changes)
     };
+    if ctx.prepare_member_undo(key) {
+        ctx.keyspace
+            .note_members(ctx.database, key, pairs.iter().map(|pair| pair.1));
+    }
     if options.only_present {
         ctx.edit(key, change)?
             .unwrap_or_else(|| Ok(Tally::default()))

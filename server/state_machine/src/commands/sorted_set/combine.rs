@@ -223,7 +223,7 @@ fn store(
 
 /// An input set.
 #[derive(Clone, Copy)]
-enum InputSet<'a> {
+pub(in crate::commands) enum InputSet<'a> {
     Absent,
     Unscored(&'a Set),
     Sorted(SortedSetRef<'a>),
@@ -240,14 +240,16 @@ impl<'a> InputSet<'a> {
         accepted: Accepted,
     ) -> Result<(Vec<Self>, CombineOptions), CommandError> {
         let keys = keys(args, count, command)?;
-        let sources = keys.clone().map(|at| Self::find(ctx, args.arg(at)));
+        let sources = keys.clone().map(|at| Self::of(ctx.get(args.arg(at))));
         let sources: Vec<Self> = sources.collect::<Result<_, _>>()?;
         let options = CombineOptions::parse(args, keys.end, keys.len(), accepted, ctx.level)?;
         Ok((sources, options))
     }
 
-    fn find(ctx: &ReadContext<'a>, key: &[u8]) -> Result<Self, CommandError> {
-        match ctx.get(key).map(|entry| entry.value()) {
+    pub(in crate::commands) fn of(
+        entry: Option<&'a bailiwick_keyspace::Entry>,
+    ) -> Result<Self, CommandError> {
+        match entry.map(|entry| entry.value()) {
             None => Ok(Self::Absent),
             Some(ValueRef::Object(ObjectRef::SortedSet(set))) => Ok(Self::Sorted(set)),
             Some(ValueRef::Object(ObjectRef::Set(set))) => Ok(Self::Unscored(set)),
@@ -255,7 +257,7 @@ impl<'a> InputSet<'a> {
         }
     }
 
-    fn len(self) -> usize {
+    pub(in crate::commands) fn len(self) -> usize {
         match self {
             Self::Absent => 0,
             Self::Unscored(set) => set.len(),
@@ -263,7 +265,7 @@ impl<'a> InputSet<'a> {
         }
     }
 
-    fn score(self, member: &[u8]) -> Option<f64> {
+    pub(in crate::commands) fn score(self, member: &[u8]) -> Option<f64> {
         match self {
             Self::Absent => None,
             Self::Unscored(set) => set.contains(Member::Bytes(member)).then_some(1.0),
@@ -272,7 +274,7 @@ impl<'a> InputSet<'a> {
     }
 
     /// Calls `visit` with the members in any order, until it returns false. Those in pages are copied.
-    fn visit(self, mut visit: impl FnMut(Cow<'a, [u8]>, f64) -> bool) {
+    pub(in crate::commands) fn visit(self, mut visit: impl FnMut(Cow<'a, [u8]>, f64) -> bool) {
         fn bytes(member: Member<'_>) -> Cow<'_, [u8]> {
             match member {
                 Member::Bytes(bytes) => Cow::Borrowed(bytes),

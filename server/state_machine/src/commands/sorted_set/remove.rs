@@ -114,6 +114,10 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
 ];
 
 fn zrem(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    if ctx.prepare_member_undo(args.arg(1)) {
+        ctx.keyspace
+            .note_members(ctx.database, args.arg(1), args.iter().skip(2));
+    }
     let removed = ctx.edit(args.arg(1), |set: &mut SortedSet| {
         let members = args.iter().skip(2);
         let removed = members
@@ -156,6 +160,10 @@ fn remove_range(
         ctx.remove(key);
         ctx.note_changes(removed as u64 - 1);
     } else if removed > 0 {
+        if ctx.prepare_member_undo(key) {
+            ctx.keyspace
+                .note_ranks(ctx.database, key, |_| ranks.clone());
+        }
         ctx.edit(key, |set: &mut SortedSet| {
             set.remove_ranks(ranks);
             ((), removed as u64)
@@ -207,6 +215,11 @@ fn pop(ctx: &mut WriteContext<'_>, args: Args<'_>, end: End, out: &mut Encoder<'
         .get(2)
         .map(|arg| number(arg, 0, NEGATIVE))
         .transpose()?;
+    if ctx.prepare_member_undo(args.arg(1)) {
+        ctx.keyspace.note_ranks(ctx.database, args.arg(1), |set| {
+            end.ranks(set, count.unwrap_or(1))
+        });
+    }
     let popped = ctx.edit(args.arg(1), |set: &mut SortedSet| {
         let ranks = end.ranks(set.view(), count.unwrap_or(1));
         let (len, reverse) = (ranks.len(), end == End::Highest);

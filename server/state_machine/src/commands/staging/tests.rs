@@ -104,7 +104,7 @@ fn prepared_changes_are_decoded_as_they_were_encoded() {
 }
 
 #[test]
-fn a_list_is_staged_in_patches_and_a_repeated_one_is_noticed() {
+fn a_list_is_complete_only_after_each_patch_of_one_attempt() {
     let fixture = &mut Fixture::default();
     for number in 0..40 {
         run(fixture, &format!("RPUSH a {number:x>1000}"));
@@ -112,44 +112,52 @@ fn a_list_is_staged_in_patches_and_a_repeated_one_is_noticed() {
     let (expected, mut patches) = (run(fixture, "LRANGE a 0 -1"), Vec::new());
     let entry = fixture.keyspace.entry(0, b"a").unwrap().clone();
     let mut sender = PatchSender::new(&entry, 0, 1).unwrap();
-    let last = loop {
+    let (last, foreign) = loop {
         let (patch, is_last) = sender
             .next_patch(&entry, &mut PatchWriter::new(1), &mut Vec::new())
             .unwrap();
-        let line = request("2 b 0", &[&[STAGE_PATCH][..], &[0; 8], &patch].concat());
+        let line = |attempt: u8| {
+            let head = [STAGE_PATCH, u8::from(is_last), attempt, 0];
+            request("2 b 0", &[&head[..], &[0; 8], &patch].concat())
+        };
         if is_last {
-            break line;
+            break (line(1), line(2));
         }
-        patches.push(line);
+        patches.push(line(1));
     };
-    let restart = request("2 b 0", &[STAGE_PATCH]);
-    check(
-        fixture,
-        &[("STAGEBEGIN 2 0", "+OK"), (&staging("2 b 0"), "+OK")],
+    let (begin, misfit) = (
+        request("2 b 0", &[STAGE_PATCH]),
+        "-ERR the patch does not fit",
     );
+    check(fixture, &[("STAGEBEGIN 2 0", "+OK")]);
     refuses(
         fixture,
-        &[&patches[0], &request("2 b 0", &[STAGE_PATCH, 0])],
-        "-ERR the patch",
+        &[&request("2 b 0", &[STAGE_PATCH, 0])],
+        "-ERR the patch is",
     );
-    for (rounds, reply) in [(2, "-ERR the patch does not fit"), (1, "+OK")] {
-        check(fixture, &[(&restart, "0")]);
+    for (rounds, end, reply) in [(2, &last, misfit), (1, &foreign, misfit), (1, &last, "+OK")] {
+        check(fixture, &[(&begin, "0")]);
         for line in (0..rounds).flat_map(|_| &patches) {
             check(fixture, &[(line, "+OK")]);
         }
-        assert!(run(fixture, &last).starts_with(reply));
+        assert!(run(fixture, end).starts_with(reply));
     }
-    check(
-        fixture,
-        &[("STAGECOMMIT 2 b", "+OK"), ("LRANGE b 0 -1", &expected)],
-    );
+    refuses(fixture, &[&patches[0], &last], misfit);
+    let steps = [
+        ("EXISTS b", "0"),
+        (&begin, "+OK"),
+        ("STAGECOMMIT 2 b", "+OK"),
+        ("LRANGE b 0 -1", &expected),
+        ("TTL b", "-1"),
+    ];
+    check(fixture, &steps);
 }
 
 #[test]
 fn a_staged_key_makes_earlier_runs_stale_in_a_group_that_has_seen_no_beginning() {
     let fixture = &mut Fixture::default();
     let restart = |id: u64| request(&format!("{id} a 0"), &[STAGE_PATCH]);
-    check(fixture, &[(&restart(2), "0"), (&restart(4), "0")]);
+    check(fixture, &[(&staging("2 a 0"), "+OK"), (&restart(4), "0")]);
     refuses(fixture, &[&restart(2), &staging("2 a 0")], "-STALE");
     check(fixture, &[(&staging("6 a 0"), "+OK")]);
     refuses(fixture, &[&restart(4), "STAGECOMMIT 4 a"], "-STALE");

@@ -213,6 +213,21 @@ pub(in crate::commands) fn trim_of(args: Args<'_>, is_add: bool) -> Option<(Trim
     Some((options.trim?, options.references.unwrap_or_default()))
 }
 
+/// Returns the record that an XADD looks for and adds, as that of the last entry.
+pub(in crate::commands) fn record_of(args: Args<'_>) -> Option<ProducerRecord> {
+    let options =
+        AddOptions::parse_for(args, true, Level::CURRENT, &Thresholds::DEFAULT, true).ok()?;
+    let (producer, names) = (options.producer?, (options.end..args.len() - 1).step_by(2));
+    let record = producer.record(&Vec::from_iter(
+        names.map(|at| (args.arg(at), args.arg(at + 1))),
+    ));
+    Some(ProducerRecord::new(
+        StreamId::MAX,
+        record.producer,
+        record.message,
+    ))
+}
+
 fn xadd(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let options = AddOptions::parse(args, true, ctx)?;
     let fields = args.len().saturating_sub(options.end);

@@ -3,7 +3,7 @@
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Level;
 use bailiwick_keyspace::stream::{Consumer, EntryRange, Group, ProducerLimits, Stream};
-use bailiwick_keyspace::{ClockOffset, Paged, StreamId, Threshold};
+use bailiwick_keyspace::{ClockOffset, StreamId, Threshold};
 
 use super::super::parse::integer;
 use super::super::{
@@ -170,7 +170,7 @@ fn stream(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outco
 
 /// Whether counting the nodes of the radix tree, which reads all pages, is cheap.
 pub(in crate::commands) fn has_few_pages(stream: &Stream) -> bool {
-    stream.page_usage().disk_bytes <= COUNTED_MAX_BYTES
+    stream.entry_tree().usage().disk_bytes <= COUNTED_MAX_BYTES
 }
 
 /// Older clients fail on fields that they do not know, so by default a stream has those of Redis 8.6
@@ -246,14 +246,14 @@ fn write_full(ctx: &ReadContext<'_>, stream: &Stream, count: u64, out: &mut Enco
         for (id, pending) in group.pending_from(StreamId::MIN).take(at_most(count)) {
             out.array(4);
             write_id(id, out);
-            out.bulk(group.owner(pending).unwrap_or_default());
+            out.bulk(&group.owner(pending).unwrap_or_default());
             out.integer(delivery_time(pending, offset));
             out.integer(pending.deliveries as i64);
         }
         out.bulk(b"consumers");
         out.array(group.consumer_count());
         for consumer in group.consumers() {
-            write_consumer(group, consumer, count, offset, out);
+            write_consumer(group, &consumer, count, offset, out);
         }
     }
 }
@@ -274,9 +274,8 @@ fn write_consumer(
     number("pel-count", consumer.pending_len() as i64, out);
     out.bulk(b"pending");
     out.array(consumer.pending_len().min(at_most(count)));
-    for id in consumer.pending_ids(StreamId::MIN).take(at_most(count)) {
-        let pending = group.pending(id);
-        let pending = pending.expect("what a consumer has is pending in its group");
+    let ids = consumer.pending_ids(StreamId::MIN).take(at_most(count));
+    for (id, pending) in ids.filter_map(|id| Some((id, group.pending(id)?))) {
         out.array(3);
         write_id(id, out);
         out.integer(delivery_time(pending, offset));

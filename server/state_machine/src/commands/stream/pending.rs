@@ -26,17 +26,17 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
 }];
 
 /// Selection of pending entries.
-struct PendingQuery<'a> {
+pub(in crate::commands) struct PendingQuery<'a> {
     min_idle_ms: i64,
-    start: StreamId,
-    end: StreamId,
-    count: u64,
-    consumer: Option<&'a [u8]>,
+    pub(in crate::commands) start: StreamId,
+    pub(in crate::commands) end: StreamId,
+    pub(in crate::commands) count: u64,
+    pub(in crate::commands) consumer: Option<&'a [u8]>,
 }
 
 impl<'a> PendingQuery<'a> {
     /// Parses a selection; `None` if only a summary is requested.
-    fn parse(args: Args<'a>) -> Result<Option<Self>, CommandError> {
+    pub(in crate::commands) fn parse(args: Args<'a>) -> Result<Option<Self>, CommandError> {
         match args.len() {
             3 => return Ok(None),
             6..=9 => {}
@@ -85,9 +85,9 @@ fn write_sum(group: &Group, out: &mut Encoder<'_>) {
     };
     write_id(first, out);
     write_id(last, out);
-    let busy = || group.consumers().filter(|held| held.pending_len() > 0);
-    out.array(busy().count());
-    for consumer in busy() {
+    let busy = group.consumers_with(1);
+    out.array(busy.len());
+    for consumer in busy {
         out.array(2);
         out.bulk(consumer.name());
         out.bulk_display(consumer.pending_len());
@@ -102,7 +102,8 @@ fn write_list(group: &Group, query: &PendingQuery<'_>, now_ms: i64, out: &mut En
         out.array(0);
         return;
     };
-    let ids = group.consumer(slot).pending_ids(query.start);
+    let consumer = group.consumer(slot);
+    let ids = consumer.pending_ids(query.start);
     let found = ids.filter_map(|id| Some((id, group.pending(id)?)));
     write_pending(group, found, query, now_ms, out);
 }
@@ -124,7 +125,7 @@ fn write_pending(
     for (id, pending) in found.take(usize::try_from(query.count).unwrap_or(usize::MAX)) {
         out.array(4);
         write_id(id, out);
-        out.bulk(group.owner(pending).unwrap_or_default());
+        out.bulk(&group.owner(pending).unwrap_or_default());
         out.integer(match pending.is_owned() {
             true => idle_ms(&pending).max(0),
             false => -1,

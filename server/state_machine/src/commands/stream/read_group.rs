@@ -225,9 +225,12 @@ impl Delivery<'_> {
 
     /// Repeats the consumer's pending entries from `start` on.
     fn repeat(&mut self, start: StreamId, count: u64, out: &mut Encoder<'_>) {
-        let consumer = self.group.consumer(self.slot);
-        let ids = consumer.pending_ids(start).take(at_most(count));
-        let ids: Vec<StreamId> = ids.collect();
+        let ids = Vec::from_iter(
+            self.group
+                .consumer(self.slot)
+                .pending_ids(start)
+                .take(at_most(count)),
+        );
         out.array(ids.len());
         for id in ids {
             if !self.entries.visit_one(id, |entry| write_entry(entry, out)) {

@@ -22,6 +22,7 @@
 //!           | TIER_FULL                             like REFUSE_GROWTH, because values cannot go to disk
 //!           | REPORTER node                         it sends the entry's events to cluster clients
 //!           | OFFSET milliseconds i64               visible time minus log time, from here on
+//!           | TIERED_BUDGET growth script           like BUDGET, if keys without a rule can go to disk
 //! ```
 //!
 //! Fixed-size numbers are little-endian, the others LEB128; byte strings are preceded by their
@@ -55,7 +56,7 @@
 //! as it was first run. A leader writes entries that all members can read
 //! ([`State::next_level`](super::State::next_level)).
 //!
-//! **Version 7** had no TIER_FULL, REPORTER or OFFSET, and no overdrawn prefixes.
+//! **Version 7** had no TIER_FULL, REPORTER, OFFSET or TIERED_BUDGET, and no overdrawn prefixes.
 //! **Versions 5 and 6** had no BUDGET, MOMENT or FULL. **Version 4** had no AUTHOR. **Version 3** had no
 //! REFUSE_GROWTH. **Version 2** had no group in its GENESIS, as there was only group 0, and left
 //! reads out of transactions; it had no fencing. **Version 1**, which single nodes wrote, had
@@ -110,6 +111,7 @@ const FULL: u8 = 14;
 const TIER_FULL: u8 = 15;
 const REPORTER: u8 = 16;
 const OFFSET: u8 = 17;
+const TIERED_BUDGET: u8 = 18;
 
 /// The bit of an author that makes it the head of a pipeline.
 const PIPELINE: u64 = 1 << 63;

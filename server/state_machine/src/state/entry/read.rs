@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bailiwick_authority::configuration::take_members;
-use bailiwick_frame::{ArgRange, Args, LARGE_BYTES, Protocol, Splices};
+use bailiwick_frame::{ArgRange, Args, Protocol, SHARED_MIN_BYTES, Splices};
 use bailiwick_ids::{ConfigurationId, GroupId, LogIndex, NodeId};
 use bailiwick_keyspace::ClockOffset;
 use bailiwick_keyspace::codec::{DecodeError, Reader};
@@ -15,7 +15,7 @@ use super::{
     AUTHOR, BUDGET, COMMAND, DIGEST, ENTRY_VERSION, EVICT, EXPIRE, EntryBytes, EntryHead, FULL,
     GENESIS, MOMENT, NO_SPLICES, OFFSET, PIPELINE, PROXIED_COMMAND, PROXIED_TRANSACTION,
     PipelineHead, REFUSE_GROWTH, REPORTER, SEAL, STEP_ANSWERED, STEP_COMMAND, TIER_FULL,
-    TRANSACTION, Watched,
+    TIERED_BUDGET, TRANSACTION, Watched,
 };
 use crate::commands::{MemoryBudget, Shortage};
 
@@ -264,8 +264,8 @@ impl<'a> ItemReader<'a> {
                 for _ in 0..items.length().ok()? {
                     let database = items.length().ok()?;
                     for index in 0..items.length().ok()? {
-                        // Large arguments may be spliced.
-                        let bytes = items.length().ok().filter(|it| *it < LARGE_BYTES)?;
+                        // Long arguments may be spliced.
+                        let bytes = items.length().ok().filter(|it| *it < SHARED_MIN_BYTES)?;
                         let key = (database, &items.bytes()[items.range(bytes).ok()?]);
                         if index == 1 && len < LOOK_AHEAD && keys[..len].last() != Some(&key) {
                             (keys[len], len) = (key, len + 1);
@@ -346,9 +346,10 @@ impl<'a> ItemReader<'a> {
                     _ => Some(Fullness::Overdrawn),
                 },
             ),
-            BUDGET => LoggedItem::Budget(MemoryBudget {
+            BUDGET | TIERED_BUDGET => LoggedItem::Budget(MemoryBudget {
                 growth_bytes: reader.varint()?,
                 script_bytes: reader.varint()?,
+                is_tiered: tag == TIERED_BUDGET,
             }),
             MOMENT => reader.varint().map(|_| LoggedItem::Moment)?,
             OFFSET => LoggedItem::Offset(ClockOffset(i64::from_le_bytes(reader.array()?))),
@@ -416,16 +417,17 @@ impl<'a> ItemReader<'a> {
     }
 }
 
-/// Finds arguments of less than 16 KiB from `at` on, and returns their end.
+/// Finds arguments that are too short to be spliced from `at` on, and returns their end.
 #[inline(always)]
 fn arguments(bytes: &[u8], mut at: usize, ranges: &mut [ArgRange]) -> Option<usize> {
     for range in ranges {
         let (start, len) = match usize::from(*bytes.get(at)?) {
             len @ ..0x80 => (at + 1, len),
-            low => (
-                at + 2,
-                low & 0x7f | usize::from(*bytes.get(at + 1).filter(|it| **it < 0x80)?) << 7,
-            ),
+            low => {
+                const { assert!(SHARED_MIN_BYTES <= 1 << 14, "a length has two bytes") };
+                let len = low & 0x7f | usize::from(*bytes.get(at + 1)?) << 7;
+                (len < SHARED_MIN_BYTES).then_some((at + 2, len))?
+            }
         };
         at = start + len;
         (range.start, range.end) = (start as u32, at as u32);
@@ -436,7 +438,7 @@ fn arguments(bytes: &[u8], mut at: usize, ranges: &mut [ArgRange]) -> Option<usi
 #[inline(always)]
 fn argument(reader: &mut Reader<'_>, splices: &Splices) -> Result<ArgRange, DecodeError> {
     let len = reader.length()?;
-    if len >= LARGE_BYTES
+    if len >= SHARED_MIN_BYTES
         && let Some(index) = splices.index_at(reader.at())
     {
         return Ok(ArgRange::shared(index));

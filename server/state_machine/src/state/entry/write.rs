@@ -16,7 +16,7 @@ use super::{
     AUTHOR, BUDGET, COMMAND, DIGEST, EVICT, EXPIRE, EntryHead, FULL, GENESIS,
     MAX_PENDING_PROPOSALS, MOMENT, OFFSET, Origin, PROPOSAL_HEAD_BYTES, PROXIED_COMMAND,
     PROXIED_TRANSACTION, PipelineHead, ProxiedStep, REFUSE_GROWTH, REPORTER, SEAL, STEP_ANSWERED,
-    STEP_COMMAND, TIER_FULL, TRANSACTION, Watched,
+    STEP_COMMAND, TIER_FULL, TIERED_BUDGET, TRANSACTION, Watched,
 };
 use crate::commands::{Answers, Keys, MemoryBudget, lookup_logged};
 
@@ -42,7 +42,7 @@ impl<'a> EntryWriter<'a> {
         Self { out, splices: None }
     }
 
-    /// Puts arguments that have buffers of their own into `splices`, instead of copying them.
+    /// Puts shared arguments into `splices`, instead of copying them.
     pub fn splice_into(&mut self, splices: &'a mut Splices) {
         self.splices = Some(splices);
     }
@@ -242,7 +242,10 @@ impl<'a> ProposalWriter<'a> {
 
     /// Adds the memory that the later commands of the entry may take; from level 7 on.
     pub fn budget(&mut self, budget: MemoryBudget) {
-        self.item(BUDGET);
+        self.item(match budget.is_tiered {
+            true => TIERED_BUDGET,
+            false => BUDGET,
+        });
         put_varint(self.out, budget.growth_bytes);
         put_varint(self.out, budget.script_bytes);
     }

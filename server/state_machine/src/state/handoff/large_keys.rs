@@ -1,11 +1,16 @@
 //! The keys of an export that travel in patches.
+//!
+//! Invariant: the receiver has under each name what the [`PatchSender`] of that name has sent, and
+//! a name whose value may differ from that is still to be exported. A rename moves both the sender
+//! and the receiver's value, and both names count as changed. So it only chooses the version from
+//! which the next pass starts: one that is late or left out costs bytes, but changes no result.
 
 use std::collections::{HashMap, VecDeque};
 
-use bailiwick_authority::record::{ACCESS, PATCH, put_key_item};
+use bailiwick_authority::record::{ACCESS, PATCH, RENAME, put_key_item};
 use bailiwick_ids::Level;
-use bailiwick_keyspace::codec::put_bytes;
-use bailiwick_keyspace::{Entry, Keyspace, PatchSender, PatchWriter};
+use bailiwick_keyspace::codec::{put_bytes, put_varint};
+use bailiwick_keyspace::{Entry, KeyRename, Keyspace, PatchSender, PatchWriter};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Exported, key_hash, put_gone, put_whole};
@@ -117,6 +122,45 @@ impl Exported {
         self.note_hashed(key, None);
     }
 
+    /// Appends the items that repeat these renames at the receiver. They must just have been taken
+    /// from the keyspace, and save bytes only if their keys have not been exported since.
+    pub fn put_renames(&mut self, renames: Vec<KeyRename>, chunk: &mut Vec<u8>) {
+        if !self.has_receiver_of_level_8() {
+            return;
+        }
+        for KeyRename { from, to } in renames {
+            let Some(mut sent) = self.large.sent.remove(&key_hash(from.0, &from.1)) else {
+                continue;
+            };
+            self.note(from.0, &from.1, None);
+            put_gone(to.0, &to.1, chunk, self);
+            self.note(to.0, &to.1, Some(0));
+            sent.database = to.0;
+            self.large.sent.insert(key_hash(to.0, &to.1), sent);
+            let start = chunk.len();
+            put_key_item(RENAME, from.0, &from.1, chunk);
+            put_varint(chunk, to.0 as u64);
+            put_bytes(chunk, &to.1);
+            self.digest = self.digest.wrapping_add(xxh3_64(&chunk[start..]));
+            // A pass that has begun ends at an older version, so it must not use up the turn that
+            // the new name gets as a changed key.
+            if let Some(first) = self.large.waiting.front_mut().filter(|it| **it == from) {
+                *first = to;
+            }
+        }
+    }
+
+    /// Checks an export that has sent all changes.
+    ///
+    /// # Panics
+    /// A large key has not had a whole pass under its present name.
+    pub fn assert_complete(&self) {
+        for (hash, sent) in &self.large.sent {
+            let passed = sent.sender.sent_key().map(|it| key_hash(sent.database, it));
+            assert_eq!(passed, Some(*hash), "a large key lacks a pass");
+        }
+    }
+
     /// Whether [`State::export_patches`] has something to send. That comes before further keys.
     #[must_use]
     pub fn has_patches(&self) -> bool {
@@ -169,6 +213,7 @@ impl State {
     ) -> Vec<u8> {
         let (mut chunk, mut out) = (Vec::new(), PatchWriter::new(max_bytes));
         out.shift = exported.shift;
+        out.may_omit_values = exported.has_receiver_of_level_8();
         while !out.is_full()
             && exported.failure.is_none()
             && let Some((database, key)) = exported.large.waiting.pop_front()
@@ -224,6 +269,9 @@ impl State {
         chunk: &mut Vec<u8>,
         exported: &mut Exported,
     ) -> bool {
+        if self.level >= Level::V8 {
+            exported.check_level(entry);
+        }
         let hash = key_hash(database, entry.key());
         if exported.large.base_of(hash, entry).is_none() {
             put_gone(database, entry.key(), chunk, exported);
@@ -249,8 +297,8 @@ impl State {
         put_bytes(chunk, &patch);
         *exported.large.round_bytes.entry(hash).or_default() += chunk.len() - start;
         exported.digest = exported.digest.wrapping_add(xxh3_64(&chunk[start..]));
-        // A reader needs no access clocks, and may run an older build than the group.
-        if is_last && self.level >= Level::V8 && !exported.is_of_visible_keys {
+        // A reader needs no access clocks.
+        if is_last && exported.has_receiver_of_level_8() && !exported.is_of_visible_keys {
             put_key_item(ACCESS, database, entry.key(), chunk);
             chunk.extend_from_slice(&exported.shift.access(entry.access()).to_le_bytes());
         }

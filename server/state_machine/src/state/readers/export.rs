@@ -12,6 +12,7 @@
 use std::sync::Arc;
 
 use bailiwick_authority::authority::{Coverage, KeySet};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::KeyTap;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 
@@ -124,6 +125,11 @@ impl CopyExport {
         &self.coverage
     }
 
+    /// See [`Exported::set_receiver_level`].
+    pub fn set_receiver_level(&mut self, level: Level) {
+        self.ledger.set_receiver_level(level);
+    }
+
     /// Starts a comparison. Call it before anything is exported.
     pub fn begin_comparison(&mut self) {
         assert_eq!(
@@ -201,6 +207,9 @@ impl CopyExport {
         }
         assert!(!self.is_comparing(), "keys are sent during the comparison");
         let (mut chunk, mut is_complete) = (Vec::new(), false);
+        let mut renames = self.tap.take_renames();
+        renames.retain(|it| self.coverage.covers(&it.to.1));
+        self.ledger.put_renames(renames, &mut chunk);
         for _ in 0..MAX_STEPS {
             let room = max_bytes.saturating_sub(chunk.len());
             if self.taken.is_empty() {
@@ -229,6 +238,7 @@ impl CopyExport {
         }
         if is_complete && self.checked_ms.abs_diff(now_ms) >= SPILL_CHECK_MS {
             self.checked_ms = now_ms;
+            self.ledger.assert_complete();
             self.ledger.share_spills(&state.keyspace);
         }
         self.ledger.begin_round();

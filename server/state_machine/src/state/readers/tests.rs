@@ -60,7 +60,8 @@ fn proposal(words: &str) -> Vec<u8> {
 }
 
 fn begin(state: &State) -> (CopyExport, ReaderCopy) {
-    let (export, head) = CopyExport::begin(state, Arc::new(state.authority.coverage("us")));
+    let (mut export, head) = CopyExport::begin(state, Arc::new(state.authority.coverage("us")));
+    export.set_receiver_level(Level::CURRENT);
     (export, ReaderCopy::new(head))
 }
 

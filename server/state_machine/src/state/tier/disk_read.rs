@@ -2,11 +2,12 @@
 
 use std::sync::{Arc, OnceLock};
 
-use bailiwick_frame::RequestBuf;
 use bailiwick_keyspace::{Entry, PageNeeds, Unreadable};
 use parking_lot::Mutex;
 
-use crate::commands::pages::{Consumed, PageRequest};
+/// The pages that stay held, if any.
+type PageOutcome = Result<Option<PageNeeds>, Unreadable>;
+type PageJob = Box<dyn FnOnce() -> PageOutcome + Send>;
 
 /// A read and its outcome, which its clones share. What was read stays in memory while it is held.
 #[derive(Clone)]
@@ -16,26 +17,29 @@ pub enum DiskRead {
     Pages(Arc<PageRead>),
 }
 
-/// The pages of one value for one command. Some are only known once others are read.
+/// Pages for one command. Some are only known once others are read.
 pub struct PageRead {
-    /// Detached, and dropped by the read, since a write would have to copy what it shares.
-    pub(super) entry: Mutex<Option<Entry>>,
-    pub(super) name: &'static str,
-    pub(super) args: Arc<RequestBuf>,
-    pub(super) key_at: usize,
-    pub(super) consumed: Consumed,
-    /// The size of the pages that it may hold. The others are only verified.
-    pub(super) max_bytes: usize,
-    pub(super) outcome: OnceLock<Result<Option<PageNeeds>, Unreadable>>,
+    /// Its entries are dropped by the read, since a write would have to copy what they share.
+    job: Mutex<Option<PageJob>>,
+    outcome: OnceLock<PageOutcome>,
 }
 
 impl DiskRead {
+    pub(super) fn of_pages(job: impl FnOnce() -> PageOutcome + Send + 'static) -> Self {
+        let job: PageJob = Box::new(job);
+        Self::Pages(Arc::new(PageRead {
+            job: Mutex::new(Some(job)),
+            outcome: OnceLock::new(),
+        }))
+    }
+
     /// Reads, unless that has been done. Blocks.
     pub fn run(&self) {
         match self {
             Self::Value(stub) => drop(stub.load()),
             Self::Pages(read) => {
-                read.outcome.get_or_init(|| read.hold());
+                read.outcome
+                    .get_or_init(|| read.job.lock().take().expect("it runs once")());
             }
         }
     }
@@ -53,18 +57,5 @@ impl DiskRead {
 impl From<&Entry> for DiskRead {
     fn from(stub: &Entry) -> Self {
         Self::Value(stub.clone())
-    }
-}
-
-impl PageRead {
-    fn hold(&self) -> Result<Option<PageNeeds>, Unreadable> {
-        let entry = self.entry.lock().take().expect("it runs once");
-        let request = PageRequest {
-            name: self.name,
-            args: self.args.get(0),
-            key_at: self.key_at,
-        };
-        let pages = request.hold(&entry, self.consumed, self.max_bytes)?;
-        Ok((self.max_bytes > 0).then_some(pages))
     }
 }

@@ -30,7 +30,8 @@ use std::sync::atomic::{
 };
 
 use bailiwick_keyspace::{
-    ColdStore, ColdValue, Entry, Layout, Locator, NewValue, PageName, Stamp, Unreadable,
+    ColdStore, ColdValue, Entry, Layout, Locator, NewValue, PageBytes, PageLocator, PageName,
+    Stamp, Unreadable,
 };
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -94,6 +95,8 @@ pub struct Tier {
     /// Whoever writes pages shares it.
     page_writes: RwLock<()>,
     page_cache: Mutex<PageCache>,
+    /// Copies of damaged pages that the disk has not taken, the oldest first.
+    unwritten_copies: Mutex<Vec<(PageLocator, PageBytes)>>,
     page_bytes_max: AtomicUsize,
     /// The memory of the pages that were thawed since the walk's last step.
     thawed_bytes: AtomicI64,
@@ -113,6 +116,7 @@ pub struct Tier {
     takes_all_keys: bool,
     /// The memory of a state that is being loaded, above which it spills.
     loading_bytes: AtomicU64,
+    whole_value_bytes: AtomicU64,
 }
 
 impl Tier {
@@ -138,6 +142,7 @@ impl Tier {
             walk: Mutex::default(),
             page_writes: RwLock::default(),
             page_cache: Mutex::default(),
+            unwritten_copies: Mutex::default(),
             page_bytes_max: PAGE_BYTES_MAX.into(),
             thawed_bytes: AtomicI64::new(0),
             saving_end: Mutex::default(),
@@ -148,6 +153,7 @@ impl Tier {
             keeps_access_clocks: AtomicBool::new(false),
             takes_all_keys,
             loading_bytes: u64::MAX.into(),
+            whole_value_bytes: u64::MAX.into(),
         }))
     }
 
@@ -185,6 +191,11 @@ impl Tier {
     #[must_use]
     pub fn loading_limit(&self) -> u64 {
         self.loading_bytes.load(Relaxed)
+    }
+
+    /// Sets the size up to which a paged value [fits in memory](Entry::fits_in_memory).
+    pub fn limit_whole_values(&self, bytes: u64) {
+        self.whole_value_bytes.store(bytes, Relaxed);
     }
 
     /// No other thread writes values or pages while the result is held.

@@ -1,18 +1,21 @@
 //! [`NeededValues`]: the cold values and pages that some commands will look at, so that they can be
 //! read first.
 //!
-//! This only saves waiting. A value that is missed here is read when its command runs.
+//! This saves waiting, and finds damage while a write can still be refused. A value that is missed
+//! here is read when its command runs.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use bailiwick_frame::{Args, RequestBuf};
 use bailiwick_keyspace::{Entry, Keyspace, Page, PageNeeds, Unreadable};
 use smallvec::SmallVec;
 
-use super::disk_read::{DiskRead, PageRead};
-use crate::commands::pages::{Consumed, HELD_BYTES, PageRequest, visit_requests};
-use crate::commands::{self, Command};
-use crate::state::entry::ItemReader;
+use super::disk_read::DiskRead;
+use crate::commands::pages::{
+    Consumed, HELD_BYTES, PageRequest, SetOperands, VERIFIED_BYTES, visit_requests,
+};
+use crate::commands::{self, Command, Handler, expired};
+use crate::state::entry::{ItemReader, LoggedItem};
 
 /// So much is read ahead at a time, and beyond that only the rest of one command's keys.
 const MAX_VALUES: usize = 512;
@@ -23,6 +26,11 @@ const COMMAND_MAX_BYTES: usize = 64 << 20;
 /// Room for the pages that a command turns out to need once it has its first ones.
 const FURTHER_BYTES: usize = 128 << 10;
 
+/// An entry gets its time at most about this long after its pages were looked for.
+const LOGGING_DELAY_MS: i64 = 100;
+
+type Probe = fn(PageRequest<'_>, &Entry, &mut Consumed, &mut PageNeeds);
+
 /// What some commands need. It stays in memory while this is held.
 #[derive(Default)]
 pub struct NeededValues {
@@ -30,11 +38,14 @@ pub struct NeededValues {
     pub reads: Vec<DiskRead>,
     /// The number of values that were in memory.
     pub hits: u64,
-    stub_bytes: usize,
+    /// The size of the whole values, and the most that is held for expiry.
+    read_bytes: usize,
     /// Holds the pages that were in memory. `None` before the first paged value.
     pages: Option<PageNeeds>,
     /// By the address of the entry.
     consumed: SmallVec<[(usize, Consumed); 4]>,
+    /// The time of their entry, if the commands are logged, and can no longer be refused.
+    logged_at_ms: Option<i64>,
 }
 
 impl NeededValues {
@@ -47,13 +58,13 @@ impl NeededValues {
     /// Whether there is nothing to read or to hold.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.bytes() == 0
+        self.reads.is_empty() && self.bytes() == 0
     }
 
     /// The size of the values and pages.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.stub_bytes + self.pages.as_ref().map_or(0, PageNeeds::bytes)
+        self.read_bytes + self.pages.as_ref().map_or(0, PageNeeds::bytes)
     }
 
     /// The pages that later commands will probably need, with repetitions.
@@ -86,10 +97,22 @@ impl NeededValues {
         if !Page::are_used() {
             return;
         }
+        let is_refusable_write =
+            self.logged_at_ms.is_none() && matches!(command.handler, Handler::Write(_));
+        let probe: Probe = match is_refusable_write {
+            true => |request, entry, consumed, needs| request.need_warily(entry, consumed, needs),
+            false => |request, entry, consumed, needs| request.need(entry, consumed, needs),
+        };
+        if is_refusable_write
+            && let Some(operands) = SetOperands::of(keyspace, database, command, args)
+        {
+            self.reads
+                .push(DiskRead::of_pages(move || operands.verify().map(|()| None)));
+        }
         // The keys of a command share one copy of its arguments.
         let mut copy: Option<(*const u8, Arc<RequestBuf>)> = None;
         visit_requests(keyspace, database, command, args, &mut |entry, request| {
-            let Some((consumed, max_bytes)) = self.look(entry, request) else {
+            let Some((mut consumed, max_bytes)) = self.look(entry, request, probe) else {
                 return;
             };
             let address = request.args.arg(0).as_ptr();
@@ -97,21 +120,69 @@ impl NeededValues {
             let (_, args) = copy
                 .get_or_insert_with(|| (address, Arc::new(RequestBuf::of(request.args.iter()))));
             self.hits = self.hits.saturating_sub(1);
-            self.reads.push(DiskRead::Pages(Arc::new(PageRead {
-                entry: Some(entry.detached().into_owned()).into(),
-                name: request.name,
-                args: args.clone(),
-                key_at: request.key_at,
-                consumed,
-                max_bytes,
-                outcome: OnceLock::new(),
-            })));
+            let (words, name, key_at) = (args.clone(), request.name, request.key_at);
+            self.read_pages(entry, max_bytes, move |entry, needs| {
+                let args = words.get(0);
+                probe(
+                    PageRequest { name, args, key_at },
+                    entry,
+                    &mut consumed,
+                    needs,
+                );
+            });
         });
+    }
+
+    /// Adds the pages of the hash fields that an expiry with this limit removes.
+    pub fn add_expiry(&mut self, keyspace: &Keyspace, now_ms: i64, limit: u64) {
+        if !Page::are_used() {
+            return;
+        }
+        let due_ms = self.logged_at_ms.unwrap_or(now_ms + LOGGING_DELAY_MS);
+        let (hashes, fields) = expired::reach(limit as usize);
+        let mut max_bytes = HELD_BYTES;
+        for (database, key) in keyspace.with_expired_fields(due_ms, hashes) {
+            // A hash that has expired as a whole is dropped unread.
+            if let Some(entry) = keyspace
+                .get(database, &key, now_ms)
+                .filter(|it| it.is_paged())
+            {
+                max_bytes /= 2;
+                self.read_bytes += max_bytes;
+                self.read_pages(entry, max_bytes, move |entry, needs| {
+                    if let Some(hash) = entry.as_hash() {
+                        hash.need_expired(due_ms, fields, needs);
+                    }
+                });
+            }
+        }
+    }
+
+    /// Adds a read that holds the pages which `find` adds up to a size, and verifies further ones.
+    fn read_pages(
+        &mut self,
+        entry: &Entry,
+        max_bytes: usize,
+        mut find: impl FnMut(&Entry, &mut PageNeeds) + Send + 'static,
+    ) {
+        let entry = entry.detached().into_owned();
+        self.reads.push(DiskRead::of_pages(move || {
+            let pages = entry.hold_pages(max_bytes, &mut |needs| {
+                needs.verifiable_bytes = VERIFIED_BYTES;
+                find(&entry, needs);
+            })?;
+            Ok((max_bytes > 0).then_some(pages))
+        }));
     }
 
     /// Holds the pages of a request that are in memory. If it needs others, returns what earlier
     /// commands consume, and the size that its read may hold.
-    fn look(&mut self, entry: &Entry, request: PageRequest<'_>) -> Option<(Consumed, usize)> {
+    fn look(
+        &mut self,
+        entry: &Entry,
+        request: PageRequest<'_>,
+        probe: Probe,
+    ) -> Option<(Consumed, usize)> {
         let pages = self
             .pages
             .get_or_insert_with(|| PageNeeds::looking(HELD_BYTES));
@@ -119,7 +190,7 @@ impl NeededValues {
         let known = self.consumed.iter().position(|it| it.0 == address);
         let before = known.map_or_else(Consumed::default, |at| self.consumed.swap_remove(at).1);
         let (mut consumed, misses, bytes) = (before, pages.misses, pages.bytes());
-        request.need(entry, &mut consumed, pages);
+        probe(request, entry, &mut consumed, pages);
         if consumed != Consumed::default() {
             self.consumed.push((address, consumed));
         }
@@ -132,7 +203,7 @@ impl NeededValues {
     pub(crate) fn add_value(&mut self, entry: &Entry) {
         let Some(value) = entry
             .cold_value()
-            .filter(|_| self.stub_bytes < COMMAND_MAX_BYTES)
+            .filter(|_| self.read_bytes < COMMAND_MAX_BYTES)
         else {
             return;
         };
@@ -142,14 +213,15 @@ impl NeededValues {
         let is_same =
             |read: &DiskRead| matches!(read, DiskRead::Value(it) if it.cold_value() == Some(value));
         if bytes <= MAX_BYTES / MAX_VALUES || !recent.any(is_same) {
-            self.stub_bytes += bytes;
+            self.read_bytes += bytes;
             self.reads.push(entry.into());
         }
     }
 
     /// Adds what a log entry needs. Applying it reports if it is malformed.
     pub fn add_entry(&mut self, keyspace: &Keyspace, entry: &[u8]) {
-        if let Ok((_, mut reader)) = ItemReader::of_entry(entry) {
+        if let Ok((head, mut reader)) = ItemReader::of_entry(entry) {
+            self.logged_at_ms = Some(head.time_ms);
             while let Ok(Some(_)) = reader.next_proposal() {
                 self.add_items(keyspace, &mut reader);
             }
@@ -165,6 +237,9 @@ impl NeededValues {
 
     fn add_items(&mut self, keyspace: &Keyspace, reader: &mut ItemReader<'_>) {
         while let Ok(Some(item)) = reader.next_item() {
+            if let (LoggedItem::Expire(limit), Some(now_ms)) = (&item, self.logged_at_ms) {
+                self.add_expiry(keyspace, now_ms, *limit);
+            }
             for call in item.calls() {
                 let args = reader.args(call);
                 if !args.is_empty()

@@ -80,6 +80,7 @@ impl PageStore for Tier {
             let stored = stored.ok_or_else(|| damage("it is missing"))?;
             split_page(stored, page).ok_or_else(|| damage("its checksum is wrong"))
         });
+        let read = read.or_else(|cause| self.unwritten_copy(page).ok_or(cause));
         read.map_err(|cause| {
             if cause.kind() != ErrorKind::InvalidData {
                 return Unreadable(
@@ -113,6 +114,7 @@ impl PageStore for Tier {
 
     fn release_page(&self, page: PageLocator, identity: usize) {
         self.page_cache.lock().remove(identity);
+        self.forget_copy(page);
         self.holders.lock().release(page.into());
         self.has_new_work.store(true, Relaxed);
     }
@@ -128,6 +130,10 @@ impl PageStore for Tier {
 
     fn count_thawed(&self, bytes: isize) -> bool {
         self.thawed_bytes.fetch_add(bytes as i64, Relaxed) + bytes as i64 <= THAWED_MAX_BYTES
+    }
+
+    fn whole_value_bytes(&self) -> u64 {
+        self.whole_value_bytes.load(Relaxed)
     }
 
     fn page_bytes_max(&self) -> usize {

@@ -10,11 +10,15 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use bailiwick_keyspace::{
-    DamagedPage, Entry, Locator, Object, PageName, PageStore, SortedSetConversion, Unreadable,
+    DamagedPage, Entry, Locator, Object, PageBytes, PageLocator, PageName, PageStore,
+    SortedSetConversion, Unreadable,
 };
 
 use super::{Tier, encode, sealed};
 use crate::state::State;
+
+/// So many copies of pages stay in memory if the disk does not take them. Others are fetched again.
+const UNWRITTEN_MAX: usize = 64;
 
 /// What all members of a group know a value by.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,10 +70,38 @@ impl Tier {
             .files
             .fetch_page(&page.name)
             .and_then(|it| page.restore(it));
-        let is_repaired = copy.is_some_and(|it| self.rewrite_page(locator, it).is_ok());
+        let is_repaired = copy.is_some();
+        if let Some(copy) = copy
+            && self.rewrite_page(locator, copy.clone()).is_err()
+        {
+            let mut copies = self.unwritten_copies.lock();
+            if copies.len() == UNWRITTEN_MAX {
+                copies.remove(0);
+            }
+            copies.push((locator, copy));
+        }
         self.files
             .note_page_repair(locator.id, &page.error, is_repaired);
         is_repaired
+    }
+
+    /// Returns the copy of a page if it is only in memory, and offers it to the disk again.
+    pub(super) fn unwritten_copy(&self, page: PageLocator) -> Option<PageBytes> {
+        let copy = self
+            .unwritten_copies
+            .lock()
+            .iter()
+            .find(|it| it.0 == page)?
+            .1
+            .clone();
+        if self.rewrite_page(page, copy.clone()).is_ok() {
+            self.forget_copy(page);
+        }
+        Some(copy)
+    }
+
+    pub(super) fn forget_copy(&self, page: PageLocator) {
+        self.unwritten_copies.lock().retain(|it| it.0 != page);
     }
 
     /// The copy keeps the id, so the checkpoints that name it are mended, too.
@@ -110,7 +142,7 @@ impl State {
     }
 
     /// Finds one for another member. The result encodes it, for which it may read the disk but needs no
-    /// lock. It asks nobody in turn.
+    /// lock. It asks for no whole value in turn.
     #[must_use]
     pub fn copy_of(&self, name: &ValueName) -> Option<impl FnOnce() -> Option<Vec<u8>> + use<>> {
         let (entry, tier) = (self.entry_named(name)?.clone(), self.tier.clone());
@@ -118,7 +150,7 @@ impl State {
             let mut copy = Vec::new();
             match entry.cold_value() {
                 Some(it) => encode(&tier?.read(entry.key(), it.locator()).ok()?, &mut copy),
-                None => encode(&entry, &mut copy),
+                None => entry.verify().map(|()| encode(&entry, &mut copy)).ok()?,
             }
             Some(copy)
         })
@@ -137,17 +169,30 @@ impl State {
                     None => entry,
                 };
                 let value = with_trees(entry.resident_object()?.clone(), &tier.page_store())?;
-                let (mut number, mut copy) = (0, None);
-                value.paged()?.trees(&mut |tree| {
-                    if number == name.tree {
-                        copy = tree.copy_page(&name);
-                    }
-                    number += 1;
-                });
-                copy
+                // Behind that of its entries, members may number the trees of a stream differently.
+                let may_differ = matches!(value, Object::Stream(_)) && name.tree > 0;
+                copy_from_trees(&value, &name, |it| it == name.tree).or_else(|| {
+                    copy_from_trees(&value, &name, |it| may_differ && it > 0 && it != name.tree)
+                })
             })
         })
     }
+}
+
+/// Looks for the content of a page in the trees whose numbers pass.
+fn copy_from_trees(
+    value: &Object,
+    name: &PageName,
+    passes: impl Fn(usize) -> bool,
+) -> Option<Vec<u8>> {
+    let (mut number, mut copy) = (0, None);
+    value.paged()?.trees(&mut |tree| {
+        if copy.is_none() && passes(number) {
+            copy = tree.copy_page(name);
+        }
+        number += 1;
+    });
+    copy
 }
 
 /// Gives a value the form in which it can have pages.

@@ -11,6 +11,8 @@ use crate::commands::{ScriptInput, lookup};
 use crate::state::testing::restored;
 use crate::state::{EntryHead, FrozenState, Restorer, State, execute_single};
 
+mod damage;
+
 /// `K` and `J` stand for keys, and `N` for a number.
 const COMMANDS: &[&str] = &[
     "SET K vN",
@@ -391,10 +393,27 @@ fn cold_keys_keep_their_access_clocks_from_level_8() {
 }
 
 #[test]
-fn digests_compare_all_but_the_collections_of_a_slice_with_pages() {
+fn pages_hide_only_the_collections_in_their_lane_of_a_digest() {
     use crate::state::digest::agree;
-    assert!(agree(7 << 32, 7 << 32 | 5) && agree(7 << 32 | 5, 7 << 32));
-    assert!(!agree(7 << 32, 8 << 32 | 5) && !agree(7 << 32 | 4, 7 << 32 | 5));
+    assert!(agree(0x7_0100_0304, 0x7_0102_0300));
+    assert!(!agree(0x7_0100_0304, 0x7_0102_0400) && !agree(7 << 32, 8 << 32));
+}
+
+#[test]
+fn a_paged_value_is_sent_whole_up_to_the_limit_of_its_node() {
+    let mut replica = TieredReplica::new();
+    for number in 0..400 {
+        replica.run(&format!("RPUSH l {number:x<1000}"));
+        replica.run(&format!("ZADD z {number} {number:x<1000}"));
+    }
+    replica.spill_all();
+    for (limit, fits) in [(500_000, true), (300_000, false)] {
+        replica.tier().limit_whole_values(limit);
+        for key in [b"l", b"z"] {
+            let entry = replica.state.keyspace.entry(0, key).unwrap();
+            assert_eq!(entry.fits_in_memory(), fits);
+        }
+    }
 }
 
 #[test]

@@ -209,7 +209,9 @@ impl LocalOrder {
         proposals: &[Box<Proposal>],
         refusals: &mut Refusals,
     ) -> Option<BuiltEntry> {
-        let request_bytes = proposals.iter().map(|it| it.request.buffer.len()).sum();
+        let asked = proposals.iter().map(|it| &it.request);
+        let spliced_bytes: usize = asked.clone().map(|it| it.requests.shared_bytes()).sum();
+        let request_bytes = spliced_bytes + asked.map(|it| it.buffer.len()).sum::<usize>();
         let (origin, floor) = (self.origin, self.sequence);
         let draft = Draft {
             entries_in_flight: 0,
@@ -222,6 +224,7 @@ impl LocalOrder {
                 ..Housekeeping::default()
             },
             request_bytes: refusals.writes.is_none().then_some(request_bytes),
+            spliced_bytes,
         };
         let mut is_added = false;
         let entry = self.builder.build(shared, &draft, |entry, is_short| {

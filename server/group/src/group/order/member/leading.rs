@@ -238,6 +238,7 @@ impl Member {
                 seal: None,
             },
             request_bytes: has_requests.then(|| self.waiting_bytes() as usize),
+            spliced_bytes: 0,
             entries_in_flight: self.leading.in_flight.len() as u64,
         };
         let (batches, mut count, mut taken) = (&mut self.proposal_batches, 0, 0);
@@ -356,6 +357,7 @@ impl Member {
                 ..Housekeeping::default()
             },
             request_bytes: None,
+            spliced_bytes: 0,
             entries_in_flight: self.leading.in_flight.len() as u64,
         };
         if let Some(built) = (self.leading.builder).build(&self.shared, &draft, |_, _| false) {

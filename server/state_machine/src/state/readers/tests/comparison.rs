@@ -119,3 +119,30 @@ fn any_change_before_or_during_a_comparison_reaches_the_copy() {
     catch_up(&state, &mut stream);
     assert_eq!(content(stream.1.keyspace()), content(&state.keyspace));
 }
+
+#[test]
+fn a_renamed_value_of_any_type_is_not_sent_again_and_stays_within_the_coverage() {
+    let mut state = filled();
+    let previous = copy_of(&state);
+    // The export learns of these renames only after it has compared their results.
+    let mut swap = ["r:set r:new", "r:hash r:set", "r:new r:hash"].into_iter();
+    let mut stream = compare(&mut state, &previous, |state| {
+        for keys in swap.by_ref() {
+            run_step(state, &format!("RENAME {keys}"));
+        }
+    });
+    catch_up(&state, &mut stream);
+    for (number, line) in GROWTH.iter().enumerate() {
+        let key = line.split(' ').nth(1).unwrap();
+        run_step(&mut state, &format!("RENAME {key} r:{number}"));
+        assert!(catch_up(&state, &mut stream) < 1000, "{key}");
+    }
+    stream.0.set_receiver_level(Level::V7);
+    run_step(&mut state, "RENAME r:0 r:1");
+    assert!(catch_up(&state, &mut stream) > 100_000);
+    assert_eq!(content(stream.1.keyspace()), content(&state.keyspace));
+    stream.0.set_receiver_level(Level::V8);
+    run_step(&mut state, "RENAME r:1 r:ap:1");
+    catch_up(&state, &mut stream);
+    assert_eq!(stream.1.keyspace().len(), state.keyspace.len() - 1);
+}

@@ -1,0 +1,185 @@
+//! Commands that meet damaged pages.
+
+use std::io;
+use std::sync::Arc;
+
+use bailiwick_frame::RequestBuf;
+use bailiwick_keyspace::{Entry, PageName, Unreadable};
+use parking_lot::Mutex;
+
+use super::{PAGE_BYTES, TieredReplica, run};
+use crate::commands::lookup;
+use crate::state::State;
+use crate::state::tier::{Damage, MemoryFiles, NeededValues, Tier, ValueFiles};
+
+fn fill(replica: &mut TieredReplica) {
+    for number in 0..400 {
+        let member = format!("{number:x<1000}");
+        replica.run(&format!("RPUSH l {member}"));
+        replica.run(&format!("SADD s {member}"));
+        replica.run(&format!("HSET h {number} {member}"));
+        replica.run(&format!("GEOADD z 1.{number} 1 {member}"));
+    }
+}
+
+/// Returns a replica that has lost all its pages, and has not noticed.
+fn damaged() -> TieredReplica {
+    let mut replica = TieredReplica::new();
+    fill(&mut replica);
+    replica.spill_all();
+    for field in 0..20 {
+        replica.run(&format!("HPEXPIRE h 1 FIELDS 1 {field}"));
+    }
+    replica.spill_all();
+    // This empties the cache.
+    replica.save();
+    replica.crash();
+    replica.files.0.lock().clear();
+    replica.run("SADD few 101 102 103 104 105 106");
+    replica
+}
+
+fn fails(needed: &NeededValues) -> bool {
+    needed.unread().for_each(|it| it.run());
+    needed.ahead().iter().for_each(|it| drop(it.load()));
+    needed.first_missing().is_some()
+}
+
+fn is_refused(replica: &TieredReplica, line: &str) -> bool {
+    let request = RequestBuf::of(line.split(' ').map(str::as_bytes));
+    let (args, mut needed) = (request.get(0), NeededValues::default());
+    needed.add(&replica.state.keyspace, 0, &lookup(args).unwrap(), args);
+    fails(&needed)
+}
+
+#[test]
+fn reads_fail_and_name_the_key() {
+    let mut replica = damaged();
+    for (key, lines) in [
+        ("l", "LINDEX l 200, LRANGE l 0 -1, LPOS l x, DUMP l"),
+        ("l", "SORT_RO l BY x LIMIT 200 1"),
+        (
+            "s",
+            "SRANDMEMBER s 9, SMEMBERS s, SUNION s few, SDIFF few s",
+        ),
+        ("s", "SINTER s few, SINTERCARD 2 s s LIMIT 99"),
+        ("h", "HRANDFIELD h 9, HRANDFIELD h -9, HGETALL h"),
+        ("z", "ZRANDMEMBER z 9, ZINTER 2 z few, ZINTERCARD 2 z z"),
+        (
+            "z",
+            "GEOSEARCH z FROMLONLAT 1 1 BYRADIUS 999 km COUNT 99 ANY",
+        ),
+    ] {
+        for line in lines.split(", ") {
+            let reply = String::from_utf8_lossy(&replica.run(line)).into_owned();
+            let names_key = reply.contains(&format!("key '{key}'"));
+            assert!(
+                reply.starts_with("-IOERR") && names_key,
+                "{line}: {reply:.99}"
+            );
+        }
+    }
+    assert_eq!(replica.run("SCARD s"), b":400\r\n");
+}
+
+#[test]
+fn writes_are_refused_once_they_are_known_to_risk_damage() {
+    let replica = damaged();
+    for (line, expected) in [
+        ("SPOP s", false),
+        ("SINTERSTORE to s absent", false),
+        ("SINTERSTORE to s few", true),
+        ("ZDIFFSTORE to 2 few z", true),
+        ("SPOP s", true),
+        ("EVAL return 1 s", true),
+        ("DEL s", false),
+        // The first pop has the next pages loaded ahead.
+        ("LPOP l", false),
+        ("LPOP l", true),
+        ("RPUSH l x", false),
+    ] {
+        assert_eq!(is_refused(&replica, line), expected, "{line}");
+    }
+    let mut needed = NeededValues::default();
+    needed.add_expiry(&replica.state.keyspace, replica.state.time_ms, 100);
+    assert!(fails(&needed));
+}
+
+#[test]
+#[should_panic(expected = "key 'renamed'")]
+fn a_logged_write_without_a_copy_stops_and_names_the_key() {
+    let mut replica = damaged();
+    replica.run("RENAME s renamed");
+    replica.run("SPOP renamed 9");
+}
+
+/// Files that can be neither read nor written once they have a peer.
+#[derive(Default)]
+struct FailingFiles {
+    files: MemoryFiles,
+    peer: Mutex<Option<State>>,
+}
+
+impl FailingFiles {
+    fn working(&self) -> io::Result<&MemoryFiles> {
+        let files = self.peer.lock().is_none().then_some(&self.files);
+        files.ok_or_else(|| io::ErrorKind::InvalidData.into())
+    }
+}
+
+impl ValueFiles for FailingFiles {
+    fn put(&self, id: u32, value: &[u8]) -> io::Result<()> {
+        self.working()?.put(id, value)
+    }
+
+    fn get(&self, id: u32) -> io::Result<Option<Vec<u8>>> {
+        self.working()?.get(id)
+    }
+
+    fn remove(&self, id: u32) -> io::Result<()> {
+        self.working()?.remove(id)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.working()?.sync()
+    }
+
+    fn fetch_copy(&self, _: &Entry) -> Option<Vec<u8>> {
+        None
+    }
+
+    fn fetch_page(&self, name: &PageName) -> Option<Vec<u8>> {
+        self.peer.lock().as_ref()?.copy_of_page(name.clone())?()
+    }
+
+    fn note_damage(&self, _: &Damage) {}
+
+    fn note_page_repair(&self, _: u32, _: &Unreadable, _: bool) {}
+
+    fn give_up(&self, error: &Unreadable) -> ! {
+        panic!("{error}")
+    }
+}
+
+#[test]
+fn logged_writes_repair_their_pages_also_on_a_disk_that_takes_no_writes() {
+    let files = Arc::<FailingFiles>::default();
+    let (mut replica, mut peer) = (TieredReplica::new(), TieredReplica::new());
+    replica.state = State::with_tier(Tier::open(files.clone(), true, Arc::default()).ok());
+    replica.tier().limit_pages(PAGE_BYTES);
+    replica.run("");
+    fill(&mut replica);
+    fill(&mut peer);
+    replica.spill_all();
+    *files.peer.lock() = Some(peer.state);
+    for line in [
+        "SPOP s 9",
+        "SINTERSTORE to s s",
+        "HPEXPIRE h 1 FIELDS 3 1 2 3",
+        "EVAL return(redis.call('lpop','l',50)) 0",
+    ] {
+        let reply = replica.run(line);
+        let expected = run(files.peer.lock().as_mut().unwrap(), line);
+        assert!(reply == expected, "{line}");
+    }
+}
