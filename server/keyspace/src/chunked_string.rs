@@ -136,7 +136,7 @@ impl ChunkedString {
 
     #[inline]
     fn chunk(&self, index: usize) -> Option<&[u8; CHUNK_BYTES]> {
-        self.chunks.get(index)?.lend().0.as_deref()
+        self.chunks.item(index)?.0.as_deref()
     }
 
     /// Returns at least one byte from `at` on. Zeros may follow the end of the string.

@@ -13,8 +13,8 @@ use super::{Entry, Keyspace, Object, Segment, Table};
 const KEY_MAX_BYTES: usize = 256;
 /// A keyspace of this size stays in the cache anyway.
 const CACHED_BYTES: usize = 256 << 10;
-/// In a smaller value, searching for an element twice costs more than waiting for it.
-const CACHED_VALUE_BYTES: usize = 4 << 20;
+/// In a smaller value, prefetching an element costs more than waiting for it.
+const CACHED_VALUE_BYTES: usize = 2 << 20;
 
 impl Keyspace {
     /// Prefetches the entries of up to [`LOOK_AHEAD`] keys, each given with its database.

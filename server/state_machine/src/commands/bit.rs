@@ -84,12 +84,16 @@ pub(super) fn offset(arg: &[u8], field_bits: Option<u32>) -> Result<usize, Comma
         ([b'#', number @ ..], Some(bits)) => (number, i64::from(bits)),
         _ => (arg, 1),
     };
-    let offset = integer(number).map_err(|_| BAD_OFFSET)?;
-    offset
+    match integer(number)
+        .map_err(|_| BAD_OFFSET)?
         .checked_mul(bits)
-        .and_then(|offset| usize::try_from(offset).ok())
-        .filter(|offset| offset / 8 < usize::MAX && check_string_len(offset / 8 + 1).is_ok())
-        .ok_or(BAD_OFFSET)
+        .map(usize::try_from)
+    {
+        Some(Ok(offset)) => check_string_len(offset / 8 + 1)
+            .map(|()| offset)
+            .map_err(|_| BAD_OFFSET),
+        _ => Err(BAD_OFFSET),
+    }
 }
 
 fn setbit(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

@@ -159,6 +159,7 @@ impl<'a> ReadContext<'a> {
 
     /// Returns the entry of `key` without recording anything.
     #[must_use]
+    #[inline]
     pub fn peek(&self, key: &[u8]) -> Option<&'a Entry> {
         let entry = self.keyspace.get(self.database, key, self.now_ms)?;
         let detached = self.detached.iter().find(|it| std::ptr::eq(it.0, entry));
@@ -166,6 +167,7 @@ impl<'a> ReadContext<'a> {
     }
 
     /// Returns the string at `key`; `WRONGTYPE` if it has another type.
+    #[inline]
     pub fn string(&self, key: &[u8]) -> Result<Option<StringRef<'a>>, CommandError> {
         self.get(key).map(StringRef::of).transpose()
     }

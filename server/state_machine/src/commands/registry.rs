@@ -241,7 +241,21 @@ fn find_slot(name: &[u8]) -> Option<&'static Slot> {
 
 #[inline(never)]
 fn has_name(command: &Command, name: &[u8]) -> bool {
-    command.name.as_bytes().eq_ignore_ascii_case(name)
+    let known = command.name.as_bytes();
+    let ends = |it: &[u8]| {
+        Some(
+            u128::from(u64::from_ne_bytes(*it.first_chunk()?)) << 64
+                | u128::from(u64::from_ne_bytes(*it.last_chunk()?)),
+        )
+    };
+    match (ends(known), ends(name)) {
+        (Some(wanted), Some(given)) if known.len() <= 16 => {
+            // Of the characters in known names, only letters have both of these bits.
+            let case_bits = wanted & wanted >> 1 & u128::from_ne_bytes([0x20; 16]);
+            known.len() == name.len() && given | case_bits == wanted
+        }
+        _ => known.eq_ignore_ascii_case(name),
+    }
 }
 
 /// Like [`lookup`], but only finds *simple* commands: those that read or write the keys of one group
@@ -373,6 +387,23 @@ fn unknown_subcommand(command: &Command, name: &[u8]) -> CommandError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_match_in_any_letter_case_and_in_no_other_spelling() {
+        for command in rows() {
+            for (at, bit) in (0..command.name.len()).flat_map(|at| (0..8).map(move |bit| (at, bit)))
+            {
+                let mut name = command.name.as_bytes().to_vec();
+                name[at] ^= 1 << bit;
+                assert_eq!(
+                    has_name(command, &name),
+                    name.eq_ignore_ascii_case(command.name.as_bytes()),
+                    "{}",
+                    command.name
+                );
+            }
+        }
+    }
 
     #[test]
     fn names_are_found_in_any_case_and_no_others() {

@@ -40,6 +40,21 @@ impl<T: Item> CountedTree<T> {
         Some(ItemRef::new(item, index, path))
     }
 
+    /// Like [`Self::get`], without the spot. Small enough to be inlined for an array in memory.
+    #[inline(always)]
+    pub fn item(&self, index: usize) -> Option<&T> {
+        if let Some(root) = self.middle()
+            && self.has_full_nodes()
+            && (1..self.len() - 1).contains(&index)
+            && let (Ok(slots), path) = root.node.locate(index - 1, true)
+        {
+            return slots.get(bottom_slot(path))?.as_ref();
+        }
+        (index < self.len())
+            .then(|| self.get(index))?
+            .map(ItemRef::lend)
+    }
+
     /// Returns the bottom node and the path of an existing item. An end is like a node of its own.
     #[inline]
     pub(super) fn locate(&self, index: usize) -> (&[Option<T>], u64) {
