@@ -14,7 +14,7 @@ const KEY_MAX_BYTES: usize = 256;
 /// A keyspace of this size stays in the cache anyway.
 const CACHED_BYTES: usize = 256 << 10;
 /// In a smaller value, prefetching an element costs more than waiting for it.
-const CACHED_VALUE_BYTES: usize = 2 << 20;
+const CACHED_VALUE_BYTES: usize = 512 << 10;
 
 impl Keyspace {
     /// Prefetches the entries of up to [`LOOK_AHEAD`] keys, each given with its database.

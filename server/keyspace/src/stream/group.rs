@@ -161,9 +161,11 @@ pub struct Group {
     max_slot_offset: u64,
     /// Keeps the result of [`Group::consumer_places`], if that had to read pages.
     pub(super) places: OnceLock<Arc<HashMap<Slot, u64>>>,
+    /// Keeps the indexes of the consumers in the order of names, once that was needed in memory.
+    name_order: OnceLock<Arc<[usize]>>,
 }
 
-part_of_fields!(Group: last_id, entries_read, pending, by_time, unowned, consumers, max_slot_offset; released, places);
+part_of_fields!(Group: last_id, entries_read, pending, by_time, unowned, consumers, max_slot_offset; released, places, name_order);
 
 impl Nested for Group {
     type Key = Arc<[u8]>;
@@ -222,6 +224,7 @@ impl Group {
             consumers: NestedMap::default(),
             max_slot_offset: 0,
             places: OnceLock::new(),
+            name_order: OnceLock::new(),
         }
     }
 
@@ -232,7 +235,7 @@ impl Group {
     }
 
     /// All consumers by name.
-    pub fn consumers(&self) -> impl Iterator<Item = Shared<Consumer>> {
+    pub fn consumers(&self) -> impl Iterator<Item = Cow<'_, Shared<Consumer>>> {
         self.consumers_with(0)
     }
 
@@ -240,11 +243,32 @@ impl Group {
     pub fn consumers_with(
         &self,
         pending: usize,
-    ) -> impl ExactSizeIterator<Item = Shared<Consumer>> {
-        let mut found = Vec::<Shared<Consumer>>::new();
-        self.consumers
-            .visit(|_, it| found.extend((it.pending_len() >= pending).then(|| it.clone())));
-        found.sort_unstable_by(|one, other| one.name().cmp(other.name()));
+    ) -> impl ExactSizeIterator<Item = Cow<'_, Shared<Consumer>>> {
+        let (links, mut found) = (
+            &self.consumers.links,
+            Vec::<Cow<'_, Shared<Consumer>>>::new(),
+        );
+        if links.is_paged() {
+            self.consumers.visit(|_, it| {
+                found.extend((it.pending_len() >= pending).then(|| Cow::Owned(it.clone())))
+            });
+            found.sort_unstable_by(|one, other| one.name().cmp(other.name()));
+            return found.into_iter();
+        }
+        let all = Vec::from_iter(links.range(0..links.len()).map(|it| it.lend().shared()));
+        let order = self.name_order.get_or_init(|| {
+            let mut order = Vec::from_iter(0..all.len());
+            order.sort_unstable_by_key(|at| all[*at].name());
+            order.into()
+        });
+        found.reserve(all.len());
+        found.extend(
+            order
+                .iter()
+                .map(|at| all[*at])
+                .filter(|it| it.pending_len() >= pending)
+                .map(Cow::Borrowed),
+        );
         found.into_iter()
     }
 
@@ -327,7 +351,7 @@ impl Group {
     pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let slot = self.slot(name)?;
         let consumer = self.consumers.remove(&slot)?;
-        self.places.take();
+        (self.places, self.name_order) = Default::default();
         for (id, ()) in consumer.pending.range(StreamId::MIN) {
             self.take_pending(id);
         }
@@ -374,6 +398,27 @@ impl Group {
         }
         self.by_time.insert((pending.delivered_ms, id), ());
         self.pending.insert(id, pending);
+    }
+
+    /// Records the first delivery of entries with rising IDs, like [`Group::set_pending`] for each
+    /// and [`Group::note_active`], but finds the consumer only once.
+    pub fn deliver(&mut self, ids: &[StreamId], slot: Slot, now_ms: i64) {
+        let pending = Pending {
+            consumer: slot,
+            delivered_ms: now_ms,
+            deliveries: 1,
+        };
+        let last = self.pending_ends().map(|(_, last)| last);
+        let (earlier, new) = ids.split_at(ids.partition_point(|id| Some(*id) <= last));
+        earlier.iter().for_each(|id| self.set_pending(*id, pending));
+        for &id in new {
+            self.by_time.insert((now_ms, id), ());
+            self.pending.insert(id, pending);
+        }
+        self.edit(slot, |consumer| {
+            new.iter().for_each(|id| consumer.pending.insert(*id, ()));
+            consumer.active_ms = Some(now_ms);
+        });
     }
 
     /// Shifts the times of consumers and deliveries. Unowned entries have a position instead.
@@ -521,7 +566,7 @@ impl Group {
             slot += 1;
         }
         self.max_slot_offset = self.max_slot_offset.max(slot - first);
-        self.places.take();
+        (self.places, self.name_order) = Default::default();
         slot
     }
 

@@ -81,6 +81,10 @@ impl<V: Nested> NestedLink<V> {
     pub(super) fn value(&self) -> &V {
         &self.0.1.value
     }
+
+    pub(super) fn shared(&self) -> &Shared<V> {
+        &self.0.1.value
+    }
 }
 
 impl<V: Nested> Item for NestedLink<V> {
@@ -267,7 +271,11 @@ impl<V: Nested> NestedMap<V> {
         Some(self.links.edit_at(spot, |link| {
             self.pinned.update(link, |sum, share| *sum -= share);
             let result = change(Shared::make_mut(&mut link.0.1.value));
-            link.0.1.is_pinned = needs_pin(link.value());
+            // Only a pinned value can have pages.
+            link.0.1.is_pinned = match link.is_pinned() {
+                true => needs_pin(link.value()),
+                false => link.value().is_large(),
+            };
             self.pinned.update(link, |sum, share| *sum += share);
             result
         }))
@@ -361,7 +369,7 @@ fn order<K: Borrow<Q>, Q: Ord + ?Sized>(held: &K, key: &Q) -> Ordering {
 }
 
 /// Returns the item of a key, or the index at which it belongs.
-#[inline]
+#[inline(always)]
 fn find<'a, V: Nested, Q: Ord + ?Sized>(
     links: &'a CountedTree<NestedLink<V>>,
     key: &Q,

@@ -329,6 +329,7 @@ pub(super) struct NodeEntries<'a> {
 impl<'a> Iterator for NodeEntries<'a> {
     type Item = StreamEntry<'a>;
 
+    #[inline(always)]
     fn next(&mut self) -> Option<StreamEntry<'a>> {
         if self.rest.rest.is_empty() {
             return None;

@@ -222,9 +222,19 @@ impl<V: StreamPart, K: StreamPart + Ord> IdMap<V, K> {
         {
             return None;
         }
-        let link = leaves.search(|it| it <= key)?;
+        // Entries are mostly acknowledged in the order of their delivery.
+        let is_first = leaves.first()?.first == *key;
+        let link = if is_first {
+            leaves.get(0)?
+        } else {
+            leaves.search(|it| it <= key)?
+        };
         let (spot, leaf) = (link.spot(), link.lend().leaf.as_slice());
-        let at = leaf.binary_search_by(|record| record.0.cmp(key));
+        let at = if is_first {
+            Ok(0)
+        } else {
+            leaf.binary_search_by(|record| record.0.cmp(key))
+        };
         read(IdPlace { spot, leaf, at })
     }
 

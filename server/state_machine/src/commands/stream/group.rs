@@ -1,6 +1,7 @@
 //! XGROUP and XACK: consumer groups, their consumers, and acknowledgements.
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::stream::{Group, Stream};
 use bailiwick_keyspace::{Aggregate, Expiry, NewValue, StreamId};
 
@@ -279,13 +280,17 @@ fn edit<R>(
 
 fn xack(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let (key, name) = (args.arg(1), args.arg(2));
-    let stream = ctx.peek_object::<Stream>(key)?;
-    if stream.and_then(|stream| stream.group(name)).is_none() {
-        out.integer(0);
-        return Ok(());
-    }
     let ids = args.iter().skip(3).map(|arg| id::strict(arg, 0));
-    let ids = ids.collect::<Result<Vec<_>, _>>()?;
+    let ids = ids.collect::<Result<smallvec::SmallVec<[_; 4]>, _>>();
+    // Without the group, a bad ID is no error, and below level 8 the key is not accessed.
+    if ids.is_err() || ctx.level < Level::V8 {
+        let stream = ctx.peek_object::<Stream>(key)?;
+        if stream.and_then(|stream| stream.group(name)).is_none() {
+            out.integer(0);
+            return Ok(());
+        }
+    }
+    let ids = ids?;
     let done = ctx.edit(key, |stream: &mut Stream| {
         let done = stream.edit_group(name, |group, _| {
             let done = ids.iter().filter(|&&id| group.remove_pending(id));

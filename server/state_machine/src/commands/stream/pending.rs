@@ -90,7 +90,11 @@ fn write_sum(group: &Group, out: &mut Encoder<'_>) {
     for consumer in busy {
         out.array(2);
         out.bulk(consumer.name());
-        out.bulk_display(consumer.pending_len());
+        out.bulk(
+            itoa::Buffer::new()
+                .format(consumer.pending_len())
+                .as_bytes(),
+        );
     }
 }
 
@@ -122,10 +126,14 @@ fn write_pending(
             query.min_idle_ms == 0 || !held.is_owned() || idle_ms(held) >= query.min_idle_ms
         });
     let (list, mut count) = (out.deferred_array(), 0);
+    let (mut slot, mut owner) = (None, None);
     for (id, pending) in found.take(usize::try_from(query.count).unwrap_or(usize::MAX)) {
         out.array(4);
         write_id(id, out);
-        out.bulk(&group.owner(pending).unwrap_or_default());
+        if slot.replace(pending.consumer) != Some(pending.consumer) {
+            owner = group.owner(pending);
+        }
+        out.bulk(owner.as_deref().unwrap_or_default());
         out.integer(match pending.is_owned() {
             true => idle_ms(&pending).max(0),
             false => -1,

@@ -11,6 +11,7 @@ use bailiwick_frame::{Args, Encoder, Protocol};
 use bailiwick_ids::Level;
 use bailiwick_keyspace::stream::{Entries, EntryRange, Group, Pending, Slot, Stream};
 use bailiwick_keyspace::{ClockOffset, StreamId};
+use smallvec::SmallVec;
 
 use super::super::{CommandError, Outcome, ReadContext, WriteContext, feeds};
 use super::claim::redelivered;
@@ -47,8 +48,9 @@ pub(super) fn xreadgroup(
     for ((key, _), &behind) in request.streams().zip(&ids) {
         let mut is_new = false;
         let serve = |group: &mut Group, entries: &Entries<'_>| {
-            is_new = group.slot(consumer).is_none();
+            let known = group.consumer_count();
             let slot = group.see_consumer(consumer, now_ms);
+            is_new = group.consumer_count() > known;
             let start = start_of(behind, group, entries);
             let min_idle_ms = request.min_idle_ms.filter(|_| behind == StreamId::MAX);
             let idle = min_idle_ms.map_or_else(Vec::new, |ms| {
@@ -184,24 +186,20 @@ impl Delivery<'_> {
             &[]
         };
         let (entries, limit) = (self.entries, at_most(request.count));
-        let pending = Pending {
-            consumer: self.slot,
-            delivered_ms: self.now_ms,
-            deliveries: 1,
-        };
+        let mut delivered = SmallVec::<[StreamId; 16]>::new();
         if let Some(start) = start.filter(|_| count < limit) {
             entries.visit(EntryRange::starting_at(start), |entry| {
                 lag::advance(self.group, entries, entry.id, self.level);
                 write_entry_with(entry, history, out);
                 if !request.no_ack {
-                    self.group.set_pending(entry.id, pending);
+                    delivered.push(entry.id);
                 }
                 count += 1;
                 count < limit
             });
         }
         if count > 0 && !request.no_ack || !idle.is_empty() {
-            self.group.note_active(self.slot, self.now_ms);
+            self.group.deliver(&delivered, self.slot, self.now_ms);
         }
         out.finish_array(array, count);
     }

@@ -7,16 +7,17 @@ use bailiwick_keyspace::stream::{EntryRange, Stream, StreamEntry};
 
 /// Writes an ID as a bulk string.
 pub(super) fn write_id(id: StreamId, out: &mut Encoder<'_>) {
-    let mut text = [0u8; 41];
-    let mut number = itoa::Buffer::new();
-    let mut len = 0;
-    for (separator, part) in [("", id.ms), ("-", id.seq)] {
-        for bytes in [separator.as_bytes(), number.format(part).as_bytes()] {
-            text[len..len + bytes.len()].copy_from_slice(bytes);
-            len += bytes.len();
-        }
+    let (mut text, mut number) = ([b'-'; 41], itoa::Buffer::new());
+    let ms = number.format(id.ms).as_bytes();
+    text[..ms.len()].copy_from_slice(ms);
+    let start = ms.len() + 1;
+    if id.seq < 10 {
+        text[start] = b'0' + id.seq as u8;
+        return out.bulk(&text[..=start]);
     }
-    out.bulk(&text[..len]);
+    let seq = number.format(id.seq).as_bytes();
+    text[start..][..seq.len()].copy_from_slice(seq);
+    out.bulk(&text[..start + seq.len()]);
 }
 
 /// Writes an entry: its ID, and an array of names and values.
