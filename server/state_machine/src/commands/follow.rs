@@ -310,7 +310,8 @@ fn recreate(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
     if let Some(entry) = ctx.keyspace.entry(database, args.arg(1)) {
         if !entry.fits_in_memory() {
             return Err(CommandError::text(
-                "ERR the value is too large to be copied to another group",
+                "ERR the value is too large to be copied to another group; raise maxmemory above \
+                 its size, or keep the keys of the command in one group",
             ));
         }
         // The probe verifies only the first pages.

@@ -136,8 +136,8 @@ pub use command::{
 };
 pub use context::{Counters, Published, ReadContext};
 pub(crate) use counters_mark::CountersMark;
-pub(crate) use cross_group::finds_keys_to_read;
 pub use cross_group::{PartCommand, finds_keys, needs_whole_groups};
+pub(crate) use cross_group::{finds_keys_to_read, needs_level_8};
 pub use dump::restored_entry;
 pub use error::CommandError;
 pub use flush::check_flush_options;

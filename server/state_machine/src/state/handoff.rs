@@ -31,12 +31,13 @@ use std::collections::HashMap;
 use bailiwick_authority::record::{DISCARD, GONE, put_key_item, put_transferred};
 use bailiwick_frame::RequestBuf;
 use bailiwick_ids::Level;
-use bailiwick_keyspace::{Entry, ObjectRef, Table, TimeShift, Unreadable, ValueRef};
+use bailiwick_keyspace::{Entry, Table, TimeShift, Unreadable};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::State;
 use super::tier::NeededValues;
 use crate::commands::lookup_logged;
+use crate::commands::needs_level_8;
 use large_keys::LargeKeys;
 
 /// Maximum number of keys scanned at once, and the number scanned at first, as keys can be large.
@@ -45,7 +46,8 @@ const FIRST_SCAN_KEYS: usize = 8;
 
 const DAMAGED: &str = "a value on disk is damaged; the status names its key";
 const TOO_NEW: &str = "a stream or JSON document needs a receiver of level 8";
-const TOO_LARGE: &str = "a value is larger than the memory, and cannot be sent in one piece";
+const TOO_LARGE: &str = "a value exceeds maxmemory by more than 64 MB, and cannot be sent in one \
+    piece; raise maxmemory, or shorten or delete the value (redis-cli --bigkeys finds it)";
 
 /// Position from which an export continues, in the scan through all databases of a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -292,14 +294,6 @@ fn put_whole(entry: &Entry, database: usize, chunk: &mut Vec<u8>, exported: &mut
     }
     let hash = put_transferred(&exported.shift.entry(entry), database, chunk);
     exported.note(database, entry.key(), Some(hash));
-}
-
-fn needs_level_8(entry: &Entry) -> bool {
-    match entry.detached().value() {
-        ValueRef::Object(ObjectRef::Stream(stream)) => stream.needs_newest_format(),
-        ValueRef::Object(ObjectRef::Json(document)) => document.has_divided_strings(),
-        _ => false,
-    }
 }
 
 /// The database is mixed in after hashing: short keys whose bytes differ like two small seeds do

@@ -14,6 +14,7 @@
 
 mod discovery;
 mod install;
+mod levels;
 pub(super) mod lost;
 pub(super) mod pages;
 mod part;
@@ -29,6 +30,7 @@ use bailiwick_ids::{GroupId, Level};
 use bailiwick_keyspace::{Entry, Keyspace};
 use bytes::Bytes;
 
+pub(crate) use levels::needs_level_8;
 pub(crate) use scope::finds_keys_to_read;
 pub use scope::{KeyScope, finds_keys};
 pub use whole_group::needs_whole_groups;
@@ -361,6 +363,7 @@ fn commit(
     else {
         return report_only(&PartReport::TooLarge, start, out).map(|()| false);
     };
+    levels::check_changes(&lent, &head.loans, ctx.level)?;
     out.bulk(&PartReport::Committed(verdicts.iter().map(Vec::as_slice).collect()).encode());
     let groups = head.loans.iter().map(|it| it.group);
     let record = CommitRecord {

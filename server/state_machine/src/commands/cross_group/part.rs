@@ -166,7 +166,9 @@ impl<'a> ParsedPart<'a> {
             writes: writes.collect(),
             ..WriteSet::default()
         };
-        values.encode(self.head.loan_bytes.min(MAX_LOAN_BYTES))
+        let mut encoded = values.encode(self.head.loan_bytes.min(MAX_LOAN_BYTES))?;
+        super::levels::mark_loan(&values, ctx.level, &mut encoded);
+        Some(encoded)
     }
 
     /// What this group adds to the times in a loan; `None` if that takes another attempt.

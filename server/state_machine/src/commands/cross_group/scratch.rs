@@ -9,10 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use bailiwick_authority::authority::Authority;
 use bailiwick_authority::transactions::{KeyWrite, WriteSet};
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::GroupId;
+use bailiwick_ids::{GroupId, Level};
 use bailiwick_keyspace::{Entry, Expiry, Keyspace, NewValue, Stamp, TimeShift};
 
 use super::install::put_event;
+use super::levels::TOO_NEW;
 use super::part::{ParsedPart, PartStep, usable_databases};
 use super::whole_group::{WholeGroup, take_written};
 use super::{KeyScope, add_databases, needs_whole_groups};
@@ -78,11 +79,12 @@ impl<'a> Scratch<'a> {
             }
             for write in &values.writes {
                 let access = from.clock_for(&write.key, ctx.clock).fresh();
-                scratch.add(
-                    write.database,
-                    write.entry.as_ref().ok_or(MALFORMED)?,
-                    access,
-                );
+                match &write.entry {
+                    Some(entry) => scratch.add(write.database, entry, access),
+                    // See `levels::mark_loan`.
+                    None if ctx.level < Level::V8 => return Err(TOO_NEW),
+                    None => {}
+                }
             }
         }
         scratch.keyspace.track_changes(b"");

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use bailiwick_authority::authority::{Authority, Share};
 use bailiwick_authority::transactions::{
-    PartReport, Priority, TransactionId, TransactionPart, Transactions, Verdict, WriteSet,
+    Loan, PartReport, Priority, TransactionId, TransactionPart, Transactions, Verdict, WriteSet,
 };
 use bailiwick_frame::{Encoder, Protocol, ReplyRef, RequestBuf, reply};
-use bailiwick_ids::GroupId;
+use bailiwick_ids::{GroupId, Level};
 use bailiwick_keyspace::codec::Reader;
 use proptest::prelude::*;
 
@@ -350,5 +350,49 @@ proptest! {
             prop_assert_eq!(unordered(&reply), unordered(&run_raw(plain, line)), "{}", line);
         }
         prop_assert_eq!(contents(locked), contents(plain));
+    }
+}
+
+/// Runs `COPY from to` between a lender of `a` and a decider with `b`, and returns the reply.
+fn copy_across(lender: &mut Fixture, decider: &mut Fixture, from: &[u8], to: &[u8]) -> String {
+    let mut part = TransactionPart {
+        id: priority(1).first,
+        lent: 1,
+        loan_bytes: 1 << 20,
+        ..TransactionPart::default()
+    };
+    let reply = call(lender, &[b"_PEEK", &part.encode(), b"1", b"a"]);
+    let report = PartReport::decode(ReplyRef::bulk(elements(&reply)[0]).unwrap());
+    let Some(PartReport::Ready { values, .. }) = report else {
+        panic!("{report:?}");
+    };
+    (part.lent, part.steps) = (0, vec![(0, 3)]);
+    part.loans.push(Loan {
+        group: GroupId(1),
+        keys: vec![b"a"],
+        values,
+    });
+    let head = part.encode();
+    let decided = call(decider, &[b"_DECIDE", &head, b"1", b"b", b"COPY", from, to]);
+    String::from_utf8_lossy(&decided).into_owned()
+}
+
+#[test]
+fn a_value_of_level_8_does_not_reach_an_older_group() {
+    let document = format!(r#"JSON.SET KEY $ "\"{:020000}\"""#, 0);
+    for line in ["XADD KEY IDMP p 1 * f v", document.as_str()] {
+        for (level, expected) in [(Level::V7, "-TRYAGAIN"), (Level::V8, "*2\r\n:1")] {
+            let source = &mut Fixture::default();
+            let target = || Fixture {
+                level,
+                ..Fixture::default()
+            };
+            run(source, &line.replace("KEY", "a"));
+            run(source, &line.replace("KEY", "b"));
+            let lent = copy_across(source, &mut target(), b"a", b"b");
+            assert!(lent.starts_with(expected), "{lent:.200}");
+            let returned = copy_across(&mut target(), source, b"b", b"a");
+            assert!(returned.starts_with(expected), "{returned:.200}");
+        }
     }
 }
