@@ -29,7 +29,7 @@ const MAX_FENCE: u64 = 1 << 61;
 /// gets the group's clock offset. Otherwise a [`Patch`] with the group's steady times follows:
 ///
 /// ```text
-/// 0xff | 1 if it is the last, or 0 | attempt u16 | that offset i64 | patch
+/// 0xff | 1 if it is the last, or 0 | attempt u32 | that offset i64 | patch
 /// ```
 pub const STAGE_PATCH: u8 = 0xff;
 /// The reply to a patch after which its key has to be sent again from the start.
@@ -294,16 +294,17 @@ fn stage_patch(
     payload: &[u8],
     out: &mut Encoder<'_>,
 ) -> Outcome {
-    let &[last @ (0 | 1), low, high, ref rest @ ..] = payload else {
+    let &[last @ (0 | 1), ref rest @ ..] = payload else {
         return Err(BAD_PATCH);
     };
+    let (attempt, rest) = rest.split_first_chunk().ok_or(BAD_PATCH)?;
     let (assumed, patch) = rest.split_first_chunk().ok_or(BAD_PATCH)?;
     // A client may commit after any patch, and half a document or sketch would be invalid.
     let patch = Patch::decode(patch)
         .filter(Patch::is_of_collection)
         .ok_or(BAD_PATCH)?;
     join_restore(ctx, id);
-    let partial_ms = (1 + i64::from(u16::from_le_bytes([low, high]))).min(ctx.now_ms - 1);
+    let partial_ms = (1 + i64::from(u32::from_le_bytes(*attempt))).min(ctx.now_ms - 1);
     let access = ctx.fresh_access(key);
     if i64::from_le_bytes(*assumed) != ctx.keyspace.clock_offset.0
         || !(ctx.keyspace).patch_shadow(ctx.database, key, &patch, last == 1, partial_ms, access)

@@ -242,7 +242,7 @@ impl<'a> Staging<'a> {
             // The node has all of it.
             other => return other.map(|_| Some(0)),
         };
-        let (attempt, mut bytes) = (fastrand::u16(..), 0);
+        let (attempt, mut bytes) = (fastrand::u32(..), 0);
         loop {
             let mut out = PatchWriter::new(PATCH_BYTES);
             out.shift = TimeShift(self.shifts[self.sent].0.saturating_sub(offset));

@@ -117,7 +117,7 @@ fn a_list_is_complete_only_after_each_patch_of_one_attempt() {
             .next_patch(&entry, &mut PatchWriter::new(1), &mut Vec::new())
             .unwrap();
         let line = |attempt: u8| {
-            let head = [STAGE_PATCH, u8::from(is_last), attempt, 0];
+            let head = [STAGE_PATCH, u8::from(is_last), 0, 0, attempt, 0];
             request("2 b 0", &[&head[..], &[0; 8], &patch].concat())
         };
         if is_last {
