@@ -400,7 +400,15 @@ impl<'a> Encoder<'a> {
     fn insert_header(&mut self, at: usize, kind: u8, value: u64) {
         let end = self.out.len();
         self.header(kind, value);
-        if !self.is_cut() {
+        if self.is_cut() {
+            return;
+        }
+        if value < 10 {
+            // One call of `memmove`, where a rotation has three.
+            let header = [kind, b'0' + value as u8, b'\r', b'\n'];
+            self.out.copy_within(at..end, at + header.len());
+            self.out[at..][..header.len()].copy_from_slice(&header);
+        } else {
             let header = self.out.len() - end;
             self.out[at..].rotate_right(header);
         }

@@ -51,8 +51,12 @@ impl Default for Hash {
 impl Hash {
     /// Sets the value of `field` and removes its expiry; true if the field is new. `layout` is the
     /// keyspace's.
+    #[inline]
     pub fn set(&mut self, field: &[u8], value: &[u8], layout: &Layout) -> bool {
-        self.put(HashField::new(field, value, None), layout)
+        match &mut self.0 {
+            Fields::Large(large) if large.expiries.len() == 0 => large.tree.insert(field, value),
+            _ => self.put(HashField::new(field, value, None), layout),
+        }
     }
 
     /// Sets the value and the expiry of a field; true if the field is new.
@@ -99,7 +103,11 @@ impl Hash {
 
     /// Makes the hash large if `more_fields` additional fields with values of up to `longest_bytes`
     /// would require it. Redis checks a whole command before it sets the first field.
+    #[inline]
     pub fn prepare(&mut self, more_fields: usize, longest_bytes: usize, layout: &Layout) {
+        if matches!(self.0, Fields::Large(_)) {
+            return;
+        }
         if more_fields > max_fields(layout) || longest_bytes > layout.most(Threshold::HashValue) {
             self.enlarge(layout.seed);
         }

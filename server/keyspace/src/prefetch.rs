@@ -15,6 +15,8 @@ const KEY_MAX_BYTES: usize = 256;
 const CACHED_BYTES: usize = 256 << 10;
 /// In a smaller value, prefetching an element costs more than waiting for it.
 const CACHED_VALUE_BYTES: usize = 512 << 10;
+/// The same for writes to a set, which move more records than a prefetch loads.
+const CACHED_WRITTEN_SET_BYTES: usize = 4 << 20;
 
 impl Keyspace {
     /// Prefetches the entries of up to [`LOOK_AHEAD`] keys, each given with its database.
@@ -44,6 +46,7 @@ impl Keyspace {
         &self,
         database: usize,
         key: &[u8],
+        is_write: bool,
         names: &mut dyn Iterator<Item = &[u8]>,
     ) {
         let Some(table) = self.table_of(database, key) else {
@@ -54,8 +57,10 @@ impl Keyspace {
         let entry = segment.find(hash, |it| it.memory_bytes() > CACHED_VALUE_BYTES);
         let entry = entry.filter(|it| it.cold_value().is_none());
         let names = names.filter(|it| it.len() <= KEY_MAX_BYTES);
+        let is_cached = |it: &Entry| it.memory_bytes() <= CACHED_WRITTEN_SET_BYTES;
         match entry.and_then(Entry::separate_object) {
             Some(Object::Hash(hash)) => hash.prefetch(names),
+            Some(Object::Set(_)) if is_write && entry.is_some_and(is_cached) => {}
             Some(Object::Set(set)) => set.prefetch(names),
             Some(Object::SortedSet(set)) => prefetch(names.filter_map(|it| set.locate(it))),
             _ => {}

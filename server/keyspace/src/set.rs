@@ -121,6 +121,7 @@ impl Set {
 
     /// Chooses a representation for a set that will get `more` members, the first of which is
     /// `first`. Like Redis, this ignores the others.
+    #[inline]
     pub fn prepare(&mut self, first: &[u8], more: usize, layout: &Layout) {
         let (max_ints, max_packed) = (max_ints(layout), max_packed(layout));
         match &self.0 {

@@ -104,8 +104,12 @@ impl HashTree {
             return;
         }
         let mut places = [None; LOOK_AHEAD];
+        let mut previous = None;
         for (place, key) in places.iter_mut().zip(keys) {
             let hash = self.hash(key);
+            if previous.replace(hash) == Some(hash) {
+                continue;
+            }
             *place = self.leaves.search_hash(hash).map(|(link, high)| {
                 let spot = link.spot();
                 let LeafRef { low, leaf, .. } = link.lend();

@@ -201,6 +201,13 @@ impl PackedLeaf {
 
     /// Replaces a record with one that has the same key.
     pub(super) fn replace(&mut self, at: usize, record: Record<'_>, with_values: bool) {
+        let old = self.record(at, with_values);
+        if old.value.len() == record.value.len()
+            && old.expires_at_ms.or(record.expires_at_ms).is_none()
+        {
+            let end = self.start(at + 1);
+            return self.bytes[end - record.value.len()..end].copy_from_slice(record.value);
+        }
         let old = self.slice(at).len();
         self.resize_record(at, old, record_bytes(record, with_values));
         self.write(self.start(at), record, with_values);

@@ -283,3 +283,31 @@ fn long_records_of_equal_hash_share_a_leaf() {
     assert!(tree.leaves_from(0).map(Leaf::len).eq([1, 3, 1]));
     assert!(tree.iter_from(0).map(|record| record.key[0]).eq(*b"abcde"));
 }
+
+#[test]
+fn a_wrong_recent_place_changes_no_result() {
+    let tree_of = |len: u32| {
+        let mut tree = HashTree::new(SEED, false);
+        for number in 0..len {
+            tree.insert(&number.to_le_bytes(), b"");
+        }
+        tree
+    };
+    let (tree, deeper) = (tree_of(300), tree_of(2500));
+    // Half of these keys exist.
+    for key in (290..310_u32).map(u32::to_le_bytes) {
+        let hash = tree.hash(&key);
+        let find = || {
+            tree.find(hash, &key)
+                .map(|(link, at)| (link.spot().index, at))
+        };
+        let expected = find();
+        for link in deeper.leaves.range(0..usize::MAX) {
+            for at in 0..=65 {
+                let spot = link.spot();
+                RecentPlace { hash, spot, at }.remember();
+                assert_eq!(find(), expected);
+            }
+        }
+    }
+}

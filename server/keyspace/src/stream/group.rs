@@ -26,6 +26,7 @@ use super::nested_map::{Nested, NestedMap};
 use super::part::{StreamPart, part_of_fields};
 use super::pieces::group_pieces;
 use crate::TimeShift;
+use crate::same_bytes::same_bytes;
 
 /// A group or consumer that goes into a page has at most so many consumers and pending entries.
 const SMALL_MAX_PARTS: usize = 512;
@@ -94,12 +95,14 @@ impl Consumer {
 
     /// Its name.
     #[must_use]
+    #[inline]
     pub fn name(&self) -> &[u8] {
         &self.name
     }
 
     /// Returns the number of its pending entries.
     #[must_use]
+    #[inline]
     pub fn pending_len(&self) -> usize {
         self.pending.len()
     }
@@ -230,6 +233,7 @@ impl Group {
 
     /// Number of consumers.
     #[must_use]
+    #[inline]
     pub fn consumer_count(&self) -> usize {
         self.consumers.links.len()
     }
@@ -296,8 +300,14 @@ impl Group {
     /// Returns the slot of a consumer.
     #[must_use]
     pub fn slot(&self, name: &[u8]) -> Option<Slot> {
-        let has_name = |slot: &Slot| self.consumers.get(slot).is_some_and(|it| it.name() == name);
-        self.possible_slots(name).find(has_name)
+        self.slot_and_seen_ms(name).map(|(slot, _)| slot)
+    }
+
+    fn slot_and_seen_ms(&self, name: &[u8]) -> Option<(Slot, i64)> {
+        self.possible_slots(name).find_map(|slot| {
+            let consumer = self.consumers.get(&slot)?;
+            same_bytes(consumer.name(), name).then_some((slot, consumer.seen_ms))
+        })
     }
 
     pub(super) fn possible_slots(&self, name: &[u8]) -> RangeInclusive<Slot> {
@@ -326,9 +336,12 @@ impl Group {
     /// Returns the slot of a consumer, adding it if needed, and updates the time of its last
     /// command.
     pub fn see_consumer(&mut self, name: &[u8], now_ms: i64) -> Slot {
-        let found = self.slot(name);
-        let slot = found.unwrap_or_else(|| self.put_consumer(Consumer::new(name, now_ms)));
-        self.edit(slot, |consumer| consumer.seen_ms = now_ms);
+        let Some((slot, seen_ms)) = self.slot_and_seen_ms(name) else {
+            return self.put_consumer(Consumer::new(name, now_ms));
+        };
+        if seen_ms != now_ms {
+            self.edit(slot, |consumer| consumer.seen_ms = now_ms);
+        }
         slot
     }
 
@@ -360,6 +373,7 @@ impl Group {
 
     /// Number of pending entries.
     #[must_use]
+    #[inline]
     pub fn pending_len(&self) -> usize {
         self.pending.len()
     }
@@ -462,11 +476,12 @@ impl Group {
 
     /// Returns the name of a pending entry's consumer, if it has one.
     #[must_use]
+    #[inline]
     pub fn owner(&self, pending: Pending) -> Option<Cow<'_, [u8]>> {
         let slot = pending.is_owned().then_some(pending.consumer)?;
-        Some(match self.consumers.get(&slot)? {
-            Cow::Borrowed(consumer) => Cow::Borrowed(consumer.name()),
-            Cow::Owned(consumer) => Cow::Owned(consumer.name().to_vec()),
+        Some(match self.consumers.links.is_paged() {
+            true => Cow::Owned(self.consumers.get(&slot)?.name().to_vec()),
+            false => Cow::Borrowed(self.consumers.lend(&slot)?.name()),
         })
     }
 

@@ -27,6 +27,7 @@ mod part;
 mod pieces;
 mod producers;
 mod radix;
+mod recent;
 mod references;
 #[cfg(test)]
 mod tests;

@@ -95,6 +95,21 @@ impl Stream {
         removed
     }
 
+    /// For [`Stream::trim_to_bytes`] without a minimum length.
+    pub fn need_trim_to_bytes(&self, bytes: u64, needs: &mut PageNeeds) {
+        let (links, excess) = (
+            &self.body.log.links,
+            self.entry_bytes().saturating_sub(bytes),
+        );
+        if let Some(nodes) = links
+            .span_of_content(excess as usize)
+            .map(|it| it.indexes())
+        {
+            // The trim may end at either edge of the span.
+            links.need_items(nodes.start.saturating_sub(1)..nodes.end + 1, needs);
+        }
+    }
+
     /// Returns the number of removed entries, and a node near the end of the trim.
     fn need_trim_boundary(&self, trim: Trim, needs: &mut PageNeeds) -> Option<(usize, usize)> {
         let (log, mut removed) = (&self.body.log, trim.room(self.len(), 0));

@@ -15,11 +15,12 @@ use bailiwick_tree::{
 use super::bytes::SliceReader;
 use super::id_map::{RecordItem, detached};
 use super::part::StreamPart;
+use super::recent::SearchKey;
 use crate::paging::BULKY_BYTES;
 
 /// A value with maps.
 pub(super) trait Nested: StreamPart {
-    type Key: StreamPart + Ord;
+    type Key: StreamPart + SearchKey;
 
     /// Whether its maps are too large for one page. It depends on the content, so that other
     /// replicas have its trees too.
@@ -203,7 +204,8 @@ pub(super) struct NestedMap<V: Nested> {
 
 impl<V: Nested> NestedMap<V> {
     /// Returns the value of a key. The map takes a loan of its page.
-    pub(super) fn lend<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    #[inline]
+    pub(super) fn lend<Q: SearchKey + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         V::Key: Borrow<Q>,
     {
@@ -211,6 +213,7 @@ impl<V: Nested> NestedMap<V> {
     }
 
     /// Like [`Self::lend`], for a map that clones of the stream share.
+    #[inline(always)]
     pub(super) fn get(&self, key: &V::Key) -> Option<Cow<'_, V>> {
         match self.links.is_paged() {
             true => self.get_paged(key).map(Cow::Owned),
@@ -248,7 +251,7 @@ impl<V: Nested> NestedMap<V> {
         true
     }
 
-    pub(super) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<Shared<V>>
+    pub(super) fn remove<Q: SearchKey + ?Sized>(&mut self, key: &Q) -> Option<Shared<V>>
     where
         V::Key: Borrow<Q>,
     {
@@ -259,7 +262,7 @@ impl<V: Nested> NestedMap<V> {
     }
 
     /// Changes the value of a key, copying it if it is shared; `None` if there is none.
-    pub(super) fn edit<Q: Ord + ?Sized, R>(
+    pub(super) fn edit<Q: SearchKey + ?Sized, R>(
         &mut self,
         key: &Q,
         change: impl FnOnce(&mut V) -> R,
@@ -370,19 +373,26 @@ fn order<K: Borrow<Q>, Q: Ord + ?Sized>(held: &K, key: &Q) -> Ordering {
 
 /// Returns the item of a key, or the index at which it belongs.
 #[inline(always)]
-fn find<'a, V: Nested, Q: Ord + ?Sized>(
+fn find<'a, V: Nested, Q: SearchKey + ?Sized>(
     links: &'a CountedTree<NestedLink<V>>,
     key: &Q,
 ) -> Result<ItemRef<'a, NestedLink<V>>, usize>
 where
     V::Key: Borrow<Q>,
 {
+    if let Some(spot) = key.recent_spot()
+        && let Some(link) = links.revisit(spot)
+        && order(link.key(), key).is_eq()
+    {
+        return Ok(link);
+    }
     if links.is_paged()
         && let Some(index) = vacancy(links, key)
     {
         return Err(index);
     }
     let link = links.search(|it| order(it, key).is_le()).ok_or(0_usize)?;
+    key.remember(link.spot());
     match order(link.key(), key) {
         Ordering::Equal => Ok(link),
         side => Err(link.spot().index + usize::from(side.is_lt())),

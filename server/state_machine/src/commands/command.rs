@@ -359,9 +359,10 @@ impl Command {
         {
             // Members follow their scores.
             let is_last = self.group == Group::SortedSet;
-            let same = requests.filter(|args| args.len() > 2 && args.arg(1) == key);
+            let same = requests
+                .filter(|args| args.len() > 2 && bailiwick_keyspace::same_bytes(args.arg(1), key));
             let mut names = same.map(|args| args.arg(if is_last { args.len() - 1 } else { 2 }));
-            keyspace.prefetch_elements(database, key, &mut names);
+            keyspace.prefetch_elements(database, key, self.is_write(), &mut names);
         }
     }
 

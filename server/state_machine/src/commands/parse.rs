@@ -126,6 +126,7 @@ fn scale(time: i64, unit: TimeUnit) -> Option<i64> {
 
 /// Whether argument `index` is this option, ignoring case.
 #[must_use]
+#[inline]
 pub fn is_option(args: Args<'_>, index: usize, option: &str) -> bool {
     args.get(index)
         .is_some_and(|arg| arg.eq_ignore_ascii_case(option.as_bytes()))

@@ -140,15 +140,18 @@ impl<V: StreamPart, K: StreamPart + Ord> IdMap<V, K> {
 
     /// Removes an ID and returns its value.
     pub(super) fn remove(&mut self, id: K) -> Option<V> {
+        // A consumer that keeps up has one pending entry at most.
+        if self.len() == 1 {
+            let only = &self.leaves.as_deref()?.first()?.leaf[0];
+            let removed = (only.0 == id).then(|| only.1.clone())?;
+            self.leaves = None;
+            return Some(removed);
+        }
         let (spot, at, left) =
             self.look_up(&id, |it| Some((it.spot, it.at.ok()?, it.leaf.len() - 1)))?;
         if left == 0 {
             let removed = self.leaf(spot.index)?[at].1.clone();
-            if self.len() == 1 {
-                self.leaves = None;
-            } else {
-                self.leaves_mut().remove(spot.index);
-            }
+            self.leaves_mut().remove(spot.index);
             return Some(removed);
         }
         let take = |leaf: &mut IdLeaf<V, K>| {
@@ -238,6 +241,7 @@ impl<V: StreamPart, K: StreamPart + Ord> IdMap<V, K> {
         read(IdPlace { spot, leaf, at })
     }
 
+    #[inline(never)]
     fn leaf(&self, number: usize) -> Option<Cow<'_, Shared<IdLeaf<V, K>>>> {
         Some(match detached(self.leaves.as_deref()?) {
             Cow::Borrowed(leaves) => Cow::Borrowed(&leaves.get(number)?.lend().leaf),
@@ -247,10 +251,19 @@ impl<V: StreamPart, K: StreamPart + Ord> IdMap<V, K> {
     }
 
     /// Returns the records from a position in a leaf on.
-    fn records_from(&self, (number, mut from): (usize, usize)) -> impl Iterator<Item = (K, V)> {
-        let leaves = (number..).map_while(move |number| self.leaf(number));
-        leaves.flat_map(move |leaf| {
-            (std::mem::take(&mut from)..leaf.len()).map(move |at| leaf[at].clone())
+    fn records_from(&self, (mut number, mut at): (usize, usize)) -> impl Iterator<Item = (K, V)> {
+        let mut leaf = None::<Cow<'_, Shared<IdLeaf<V, K>>>>;
+        std::iter::from_fn(move || {
+            loop {
+                if let Some(records) = &leaf {
+                    if let Some(record) = records.get(at) {
+                        at += 1;
+                        return Some(record.clone());
+                    }
+                    (leaf, number, at) = (None, number + 1, 0);
+                }
+                leaf = Some(self.leaf(number)?);
+            }
         })
     }
 

@@ -98,7 +98,6 @@ impl Claim {
             deliveries: self.deliveries.unwrap_or(counted),
         };
         group.set_pending(id, pending);
-        group.note_active(slot, self.now_ms);
         true
     }
 
@@ -216,8 +215,9 @@ fn xclaim(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     let mut is_new = false;
     let run = |group: &mut Group, entries: &Entries<'_>| {
         group.last_id = group.last_id.max(options.last_id);
-        is_new = group.slot(consumer).is_none();
+        let known = group.consumer_count();
         let slot = group.see_consumer(consumer, claim.now_ms);
+        is_new = group.consumer_count() > known;
         let (list, mut claimed, mut changes) = (out.deferred_array(), 0, 0);
         for &id in &options.ids {
             if !entries.has(id) {
@@ -226,6 +226,9 @@ fn xclaim(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
                 claim.write(entries, id, out);
                 claimed += 1;
             }
+        }
+        if claimed > 0 {
+            group.note_active(slot, claim.now_ms);
         }
         out.finish_array(list, claimed);
         changes + claimed as u64
@@ -267,8 +270,9 @@ fn xautoclaim(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>)
     check_group(ctx, key, name)?;
     let mut is_new = false;
     let run = |group: &mut Group, entries: &Entries<'_>| {
-        is_new = group.slot(consumer).is_none();
+        let known = group.consumer_count();
         let slot = group.see_consumer(consumer, claim.now_ms);
+        is_new = group.consumer_count() > known;
         sweep(&claim, group, entries, slot, (start, count), out)
     };
     // As in Redis, WATCH does not notice changes within a group.
@@ -330,6 +334,9 @@ fn sweep(
             count -= 1;
         }
     };
+    if !claimed.is_empty() {
+        group.note_active(slot, claim.now_ms);
+    }
     out.array(3);
     write_id(cursor, out);
     out.array(claimed.len());

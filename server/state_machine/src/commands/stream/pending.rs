@@ -114,28 +114,29 @@ fn write_list(group: &Group, query: &PendingQuery<'_>, now_ms: i64, out: &mut En
 
 fn write_pending(
     group: &Group,
-    found: impl Iterator<Item = (StreamId, Pending)>,
+    mut found: impl Iterator<Item = (StreamId, Pending)>,
     query: &PendingQuery<'_>,
     now_ms: i64,
     out: &mut Encoder<'_>,
 ) {
-    let idle_ms = |pending: &Pending| now_ms.wrapping_sub(pending.delivered_ms);
-    let found = found
-        .take_while(|&(id, _)| id <= query.end)
-        .filter(|(_, held)| {
-            query.min_idle_ms == 0 || !held.is_owned() || idle_ms(held) >= query.min_idle_ms
-        });
-    let (list, mut count) = (out.deferred_array(), 0);
+    let (list, mut count) = (out.deferred_array(), 0_usize);
     let (mut slot, mut owner) = (None, None);
-    for (id, pending) in found.take(usize::try_from(query.count).unwrap_or(usize::MAX)) {
-        out.array(4);
-        write_id(id, out);
+    while (count as u64) < query.count
+        && let Some((id, pending)) = found.next()
+        && id <= query.end
+    {
+        let idle_ms = now_ms.wrapping_sub(pending.delivered_ms);
+        if query.min_idle_ms != 0 && pending.is_owned() && idle_ms < query.min_idle_ms {
+            continue;
+        }
         if slot.replace(pending.consumer) != Some(pending.consumer) {
             owner = group.owner(pending);
         }
+        out.array(4);
+        write_id(id, out);
         out.bulk(owner.as_deref().unwrap_or_default());
         out.integer(match pending.is_owned() {
-            true => idle_ms(&pending).max(0),
+            true => idle_ms.max(0),
             false => -1,
         });
         out.integer(pending.deliveries as i64);

@@ -132,20 +132,23 @@ fn check(
     ctx: &WriteContext<'_>,
     request: &ReadRequest<'_>,
     group: &[u8],
-) -> Result<Vec<StreamId>, CommandError> {
-    let ids = request.streams().map(|(key, word)| {
+) -> Result<SmallVec<[StreamId; 4]>, CommandError> {
+    let mut ids = SmallVec::new();
+    for (key, word) in request.streams() {
         let stream = ctx.object::<Stream>(key)?;
         let Some((stream, group)) = stream.and_then(|it| Some((it, it.group(group)?))) else {
             return Err(no_group_to_read(key, group));
         };
-        match word {
-            b"$" => Err(NO_DOLLAR),
-            b">" => feeds::check_position(&ctx.reader(), key, stream, group.last_id)
-                .map(|()| StreamId::MAX),
-            _ => id::strict(word, 0),
-        }
-    });
-    ids.collect()
+        ids.push(match word {
+            b"$" => return Err(NO_DOLLAR),
+            b">" => {
+                feeds::check_position(&ctx.reader(), key, stream, group.last_id)?;
+                StreamId::MAX
+            }
+            _ => id::strict(word, 0)?,
+        });
+    }
+    Ok(ids)
 }
 
 /// Returns the first ID to read; `None` if there is nothing new.

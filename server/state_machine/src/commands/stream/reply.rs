@@ -7,17 +7,20 @@ use bailiwick_keyspace::stream::{EntryRange, Stream, StreamEntry};
 
 /// Writes an ID as a bulk string.
 pub(super) fn write_id(id: StreamId, out: &mut Encoder<'_>) {
-    let (mut text, mut number) = ([b'-'; 41], itoa::Buffer::new());
-    let ms = number.format(id.ms).as_bytes();
-    text[..ms.len()].copy_from_slice(ms);
-    let start = ms.len() + 1;
+    let [mut ms, mut seq] = [itoa::Buffer::new(); 2];
+    let ms = ms.format(id.ms).as_bytes();
     if id.seq < 10 {
-        text[start] = b'0' + id.seq as u8;
-        return out.bulk(&text[..=start]);
+        return out.bulk_of_len(ms.len() + 2, |out| {
+            out.raw(ms);
+            out.raw(&[b'-', b'0' + id.seq as u8]);
+        });
     }
-    let seq = number.format(id.seq).as_bytes();
-    text[start..][..seq.len()].copy_from_slice(seq);
-    out.bulk(&text[..start + seq.len()]);
+    let seq = seq.format(id.seq).as_bytes();
+    out.bulk_of_len(ms.len() + 1 + seq.len(), |out| {
+        out.raw(ms);
+        out.raw(b"-");
+        out.raw(seq);
+    });
 }
 
 /// Writes an entry: its ID, and an array of names and values.
