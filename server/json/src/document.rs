@@ -179,7 +179,7 @@ impl<'a> DocumentRef<'a> {
         rest.unwrap_or_default()
     }
 
-    /// Like [`DocumentRef::rest`], but empty if `work` is that of a probe which may not read it.
+    /// Like [`DocumentRef::rest`], but empty if `work` may not read it.
     #[inline]
     pub(crate) fn rest_for(self, at: usize, work: &Work) -> &'a [u8] {
         match self {

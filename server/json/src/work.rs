@@ -61,12 +61,23 @@ impl Work {
         has_finished || (work.budget.get() == 0 && !needs.is_full())
     }
 
-    /// True, unless this is a probe that cannot have the pages of these bytes.
+    /// True, unless this is a probe that cannot have the pages of these bytes, or a read that has met
+    /// [damage](bailiwick_tree::catch_damage).
     #[inline]
     pub(crate) fn may_read(&self, tree: &CountedTree<impl Item>, bytes: Range<usize>) -> bool {
-        self.needs
-            .as_ref()
-            .is_none_or(|needs| self.need(tree, bytes, needs))
+        match &self.needs {
+            Some(needs) => self.need(tree, bytes, needs),
+            None => !tree.is_paged() || self.is_intact(tree, bytes.start),
+        }
+    }
+
+    /// Damage ends a read in the way that a missing page ends a probe.
+    #[cold]
+    fn is_intact(&self, tree: &CountedTree<impl Item>, at: usize) -> bool {
+        if !tree.can_read(tree.span_of_rank(at).and_then(|it| it.page)) {
+            self.budget.set(0);
+        }
+        self.budget.get() > 0
     }
 
     #[cold]

@@ -26,14 +26,17 @@ use super::Worker;
 const EXPIRE_EVERY: Duration = Duration::from_millis(100);
 /// Maximum number of keys removed by one log entry.
 const EXPIRE_LIMIT: u64 = 2000;
-/// Pause of expiry in a group, if it needs a page that can be neither read nor repaired.
+/// Pause of expiry in a group, once only hashes with damaged pages are left.
 const DAMAGE_PAUSE: Duration = Duration::from_secs(1);
+/// Time to delete a damaged key after a start with `skip-entries`. Expiry and eviction append to feeds,
+/// so they could meet the same damage as the skipped entry.
+const RECOVERY_PAUSE: Duration = Duration::from_secs(300);
 /// A key that expires within this time keeps the node from being idle, so that its event is punctual.
 const EXPIRY_HORIZON_MS: i64 = 2 * ticks::IDLE_FACTOR as i64 * EXPIRE_EVERY.as_millis() as i64;
 
 /// Runs the loop until the thread ends.
 pub(super) async fn run(worker: Rc<Worker>) {
-    let core = &worker.node.core;
+    let (core, started) = (&worker.node.core, Instant::now());
     let mut tasks = BTreeMap::<GroupId, JoinHandle<()>>::new();
     loop {
         ticks::next(EXPIRE_EVERY).await;
@@ -45,6 +48,12 @@ pub(super) async fn run(worker: Rc<Worker>) {
             .rank_for_eviction(&|group| core.seems_lost(group));
         tasks.retain(|_, task| !task.is_finished());
         for (id, group) in core.group_replicas.all().iter() {
+            if group.has_cold_values()
+                && started.elapsed() < RECOVERY_PAUSE
+                && !group.tuning().skipped_entries.is_empty()
+            {
+                continue;
+            }
             if injected_bug::is_on(InjectedBug::UpkeepWaitsForGroup) && has_work(group) {
                 tend(worker.clone(), group.clone()).await;
             } else if !tasks.contains_key(id) && has_work(group) {
@@ -89,21 +98,26 @@ fn should_evict(group: &Group) -> bool {
 /// Proposes entries for a group that has work. Each of them expires keys, evicts and enforces limits.
 async fn tend(worker: Rc<Worker>, group: Arc<Group>) {
     let (ticket, started) = (worker.ticket(), Instant::now());
-    let mut proposal = ticket.proposal();
+    let (mut proposal, mut limit) = (ticket.proposal(), EXPIRE_LIMIT);
+    let expired = || {
+        let totals = group.totals();
+        [&totals.expired, &totals.expired_fields].map(|it| it.load(Ordering::Relaxed))
+    };
     while is_enabled(&worker) {
-        let Some(pages) = group.fetch_expiring(EXPIRE_LIMIT).await else {
+        let Some(_pages) = group.fetch_expiring(&mut limit).await else {
             break;
         };
-        // Applying such an expiry would stop the node. Without it, the entry still evicts.
-        let is_damaged = pages.first_missing().is_some();
-        let limit = if is_damaged { 0 } else { EXPIRE_LIMIT };
-        let bytes_before = group.memory_bytes();
+        let (bytes_before, expired_before) = (group.memory_bytes(), expired());
         proposal.request.target = group.id().into();
         proposal.request.items.push(Item::Expire(limit));
         proposal = ticket.submit(proposal).await;
         proposal.request.items.clear();
-        if is_damaged {
+        if limit != EXPIRE_LIMIT
+            && expired() == expired_before
+            && group.memory_bytes() >= bytes_before
+        {
             sleep(DAMAGE_PAUSE).await;
+            break;
         }
         // Connections get their turn between two entries.
         yield_now().await;

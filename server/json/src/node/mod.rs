@@ -9,7 +9,7 @@ use std::ops::Range;
 
 pub use self::cursor::{Children, Cursor};
 use crate::document::{DocumentRef, first_token, is_one_token};
-use crate::error::Result;
+use crate::error::{JsonError, Result};
 use crate::number::Number;
 use crate::token;
 use crate::work::{STEP, Work};
@@ -209,7 +209,10 @@ impl<'a> Node<'a> {
         let (mut span, mut cursor) = (self.span(), self.cursor());
         while !span.is_empty() {
             let rest = cursor.origin().rest_at(span.start);
-            assert!(!rest.is_empty(), "a value is within its document");
+            if rest.is_empty() {
+                // Its page is damaged, which has ended the budget.
+                return Err(JsonError::TooMuchWork);
+            }
             visit(&rest[..rest.len().min(span.len())])?;
             span.start += rest.len();
         }

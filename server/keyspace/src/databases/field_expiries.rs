@@ -17,7 +17,12 @@ impl Keyspace {
     /// Returns database and key of up to `limit` hashes with fields that expired before `now_ms`,
     /// in the same order on every replica. Frozen and arriving partitions are left out.
     #[must_use]
-    pub fn with_expired_fields(&self, now_ms: i64, limit: usize) -> Vec<(usize, Box<[u8]>)> {
+    pub fn with_expired_fields(
+        &self,
+        now_ms: i64,
+        limit: usize,
+        is_spared: &dyn Fn(&[u8]) -> bool,
+    ) -> Vec<(usize, Box<[u8]>)> {
         let tables = self.due_slots(now_ms).into_iter().flat_map(|slot| {
             self.partitions[slot]
                 .tables
@@ -28,6 +33,7 @@ impl Keyspace {
         let keys = tables.flat_map(|(database, table)| {
             table
                 .with_expired_fields(now_ms)
+                .filter(move |entry| !is_spared(entry.key()))
                 .map(move |entry| (database, entry.key().into()))
         });
         keys.take(limit).collect()

@@ -12,7 +12,9 @@ pub(super) fn problems(status: &ClusterStatus) -> impl Iterator<Item = Problem> 
         });
         let damage = it.damage.as_ref().map(|what| {
             format!(
-                "On node {id}, {what}. Check its disk, and delete, overwrite or restore the key."
+                "On node {id}, {what}. Check its disk. If another member has the key, restart the node \
+                 with a REFETCH file (see the disk tier guide); otherwise delete, overwrite or restore \
+                 the key."
             )
         });
         failure.into_iter().chain(damage)

@@ -5,6 +5,7 @@
 //! expired key, and goes in one step whatever its size.
 
 use bailiwick_keyspace::{AccessClock, Aggregate, Entry, Hash, Keyspace};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::key_change::{ChangeKind, class};
 use super::{Counters, WriteContext};
@@ -14,24 +15,38 @@ const FIELD_COST: usize = 2;
 /// Cost of visiting a hash, in the same units.
 const HASH_COST: usize = 4;
 
-/// Returns the most hashes and fields that [`remove_fields`] gets to.
-pub(crate) fn reach(budget: usize) -> (usize, usize) {
-    (budget.div_ceil(HASH_COST), budget.div_ceil(FIELD_COST))
+/// Returns the number of keys that an `expire` item may remove, which is the lower half of its limit.
+pub(crate) fn budget_of(limit: u64) -> usize {
+    limit as u32 as usize
 }
 
-/// Removes expired fields for about as long as the removal of `budget` keys takes. The fields are
+/// Returns the bits of a limit that spare the fields of a hash. The upper half is a Bloom filter of the
+/// hashes whose pages the leader cannot read. So it is empty below level 8.
+pub(crate) fn sparing_bits(key: &[u8]) -> u64 {
+    let bytes = (xxh3_64(key) as u32).to_le_bytes().into_iter();
+    bytes.fold(0, |bits, byte| bits | (1_u64 << (32 + byte % 32)))
+}
+
+/// Returns the hashes that [`remove_fields`] may get to, with their databases.
+pub(crate) fn due_hashes(keyspace: &Keyspace, now_ms: i64, limit: u64) -> Vec<(usize, Box<[u8]>)> {
+    let count = budget_of(limit).div_ceil(HASH_COST);
+    keyspace.with_expired_fields(now_ms, count, &|key| sparing_bits(key) & !limit == 0)
+}
+
+/// Returns the most fields that it gets to.
+pub(crate) fn max_fields(limit: u64) -> usize {
+    budget_of(limit).div_ceil(FIELD_COST)
+}
+
+/// Removes expired fields for about as long as the removal of `limit` keys takes. The fields are
 /// the same on every replica.
-pub(crate) fn remove_fields(
-    keyspace: &mut Keyspace,
-    counters: &Counters,
-    now_ms: i64,
-    mut budget: usize,
-) {
+pub(crate) fn remove_fields(keyspace: &mut Keyspace, counters: &Counters, now_ms: i64, limit: u64) {
+    let mut budget = budget_of(limit);
     let (fields, by_writes) = (
         counters.expired_fields.get(),
         counters.expired_by_writes.get(),
     );
-    for (database, key) in keyspace.with_expired_fields(now_ms, budget.div_ceil(HASH_COST)) {
+    for (database, key) in due_hashes(keyspace, now_ms, limit) {
         let mut visited = 0;
         if let Some(entry) = keyspace.remove_if_expired(database, &key, now_ms) {
             note_key(counters, database, &entry, now_ms);

@@ -229,6 +229,7 @@ impl<'a> Applier<'a> {
             is_proxied: self.is_proxied,
             lacks_memory: self.progress.shortage.is_some(),
             is_tiered: self.progress.budget.is_tiered,
+
             growth_left: &mut self.progress.budget.growth_bytes,
         }
     }
@@ -239,8 +240,8 @@ impl<'a> Applier<'a> {
         if self.state.upstream.is_following() {
             return;
         }
-        let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-        self.expire_keys(self.head.time_ms, limit);
+        let budget = crate::commands::expired::budget_of(limit);
+        self.expire_keys(self.head.time_ms, budget);
         let keyspace = &mut self.state.keyspace;
         crate::commands::expired::remove_fields(keyspace, self.counters, self.head.time_ms, limit);
     }

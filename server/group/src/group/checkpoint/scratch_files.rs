@@ -60,7 +60,7 @@ impl ValueFiles for ScratchFiles {
         self.node.files().note_damage(damage);
     }
 
-    fn note_page_repair(&self, _: u32, _: &Unreadable, _: bool) {}
+    fn note_page_repair(&self, _: u32, _: Option<&Unreadable>) {}
 
     fn give_up(&self, error: &Unreadable) -> ! {
         self.node.files().give_up(error)

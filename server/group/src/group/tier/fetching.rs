@@ -179,18 +179,24 @@ impl Shared {
 
 impl Group {
     /// Reads the pages that an expiry with this limit needs; `None` while a script holds the state.
-    pub async fn fetch_expiring(&self, limit: u64) -> Option<NeededValues> {
-        let mut needed = NeededValues::default();
-        if self.has_cold_values() {
-            let state = self.state_unless_held()?;
-            if !state.upstream.is_following() {
-                needed.add_expiry(&state.keyspace, self.time_ms(&state), limit);
+    /// Makes the limit spare the hashes with damaged pages, at which the expiry would stop the node.
+    pub async fn fetch_expiring(&self, limit: &mut u64) -> Option<NeededValues> {
+        loop {
+            let (mut needed, mut sparing_bits) = (NeededValues::default(), Vec::new());
+            if self.has_cold_values() {
+                let state = self.state_unless_held()?;
+                if !state.upstream.is_following() {
+                    sparing_bits = needed.add_expiry(&state.keyspace, self.time_ms(&state), *limit);
+                }
+            }
+            if !needed.is_empty() {
+                self.node_tier().fetch_unread(&needed).await;
+            }
+            match needed.first_missing() {
+                Some((at, _)) => *limit |= sparing_bits[at],
+                None => return Some(needed),
             }
         }
-        if !needed.is_empty() {
-            self.node_tier().fetch_unread(&needed).await;
-        }
-        Some(needed)
     }
 
     /// Reads the values that `find` names, for a thread that serves no clients. Blocks.

@@ -241,16 +241,23 @@ impl ValueFiles for TierFiles {
         }
     }
 
-    fn note_page_repair(&self, id: u32, error: &Unreadable, is_repaired: bool) {
+    fn note_page_repair(&self, id: u32, failure: Option<&Unreadable>) {
         let mut known = self.damage.lock();
-        if is_repaired {
+        let Some(error) = failure else {
             let was_damaged = known.remove(&id).is_some();
             self.node
                 .counters
                 .repaired
                 .fetch_add(was_damaged.into(), Relaxed);
-        } else if let Some(unnamed) = known.get_mut(&id).filter(|it| **it != *error) {
-            tracing::error!(%error, "a damaged page cannot be repaired");
+            return;
+        };
+        if let Some(unnamed) = known.get_mut(&id).filter(|it| **it != *error) {
+            tracing::error!(
+                %error,
+                "a damaged page cannot be repaired. Check the disk. If other members have the group, \
+                 create the file {} and restart; otherwise delete or restore the key",
+                self.directory.join(REFETCH).display()
+            );
             *unnamed = error.clone();
         }
     }
@@ -263,8 +270,9 @@ impl ValueFiles for TierFiles {
         tracing::error!(
             %error,
             "stopping, because a command cannot go on without this value. Check the disk. If other \
-             members have the group, create the file {} and start again; otherwise start again, skip \
-             the log entry if the node names one, and delete or restore the key",
+             members have the group, create the file {} and start again; otherwise keep clients away, \
+             start again until the node runs or names an entry for --skip-entries, and delete or \
+             restore the key",
             self.directory.join(REFETCH).display()
         );
         std::process::exit(1)

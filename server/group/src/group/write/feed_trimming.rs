@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bailiwick_authority::policy::FEED_DATABASE;
 use bailiwick_frame::RequestBuf;
 use bailiwick_keyspace::stream::Stream;
-use bailiwick_keyspace::{Aggregate, Entry, ValueRef};
+use bailiwick_keyspace::{Aggregate, Entry, Object, ValueRef};
 use bailiwick_replication::Level;
 use bailiwick_state_machine::state::State;
 use parking_lot::Mutex;
@@ -21,6 +21,8 @@ use super::eviction::MAX_VICTIMS;
 const RESERVE: u64 = 32;
 /// After a search in vain, the next one waits a millisecond for every so many streams.
 const STREAMS_PER_PAUSE_MS: usize = 16;
+/// A stream whose trim has met damage is left alone for this long.
+const DAMAGE_PAUSE_MS: i64 = 10_000;
 
 /// A limit that is exceeded.
 #[derive(Clone, Copy)]
@@ -45,6 +47,8 @@ pub struct FeedTrim {
 pub(in crate::group) struct FeedTrimmer {
     /// By the scope of an [`Excess`].
     pauses: Mutex<BTreeMap<Option<Vec<u8>>, SearchPause>>,
+    /// By stream, the end of its pause.
+    damaged: Mutex<BTreeMap<Vec<u8>, i64>>,
 }
 
 /// Follows a search in vain. It ends early if the feeds may have grown by enough to trim them.
@@ -111,6 +115,19 @@ impl FeedTrim {
         })
     }
 
+    /// Whether applying it would stop the node. Blocks if the stream is on disk.
+    fn meets_damage(&self, state: &State) -> bool {
+        let entry = state.keyspace.entry(FEED_DATABASE, &self.stream);
+        entry.map(Entry::detached).is_some_and(|entry| {
+            let pages = entry.hold_pages(usize::MAX, &mut |needs| {
+                if let Some(Object::Stream(stream)) = entry.resident_object() {
+                    stream.need_trim_to_bytes(self.kept_bytes, needs);
+                }
+            });
+            pages.is_err() || entry.load().is_err()
+        })
+    }
+
     pub(super) fn command(&self) -> RequestBuf {
         RequestBuf::of([
             &b"_TRIMFEED"[..],
@@ -158,7 +175,7 @@ impl FeedTrimmer {
                 stream,
             })
         });
-        let trims = trim_largest(streams.collect(), excess);
+        let mut trims = trim_largest(streams.collect(), excess);
         if trims.is_empty() && pause_ms > 0 {
             let pause = SearchPause {
                 until_ms: now_ms + pause_ms,
@@ -166,6 +183,16 @@ impl FeedTrimmer {
             };
             pauses.insert(scope, pause);
         }
+        drop(pauses);
+        self.damaged.lock().retain(|_, until_ms| now_ms < *until_ms);
+        for trim in &trims {
+            let is_known = self.damaged.lock().contains_key(&trim.stream);
+            if !is_known && trim.meets_damage(state) {
+                let until_ms = now_ms + DAMAGE_PAUSE_MS;
+                self.damaged.lock().insert(trim.stream.clone(), until_ms);
+            }
+        }
+        trims.retain(|it| !self.damaged.lock().contains_key(&it.stream));
         trims
     }
 }

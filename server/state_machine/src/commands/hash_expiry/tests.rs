@@ -19,7 +19,7 @@ fn with_expired(count: usize) -> Fixture {
 }
 
 /// Runs one step of the removal, and returns the number of fields removed.
-fn step(fixture: &mut Fixture, budget: usize) -> u64 {
+fn step(fixture: &mut Fixture, budget: u64) -> u64 {
     remove_fields(
         &mut fixture.keyspace,
         &fixture.counters,

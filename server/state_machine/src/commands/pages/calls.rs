@@ -111,8 +111,8 @@ fn run_detached(
 #[must_use]
 pub fn damage_refusal(error: &Unreadable) -> CommandError {
     CommandError::composed(format!(
-        "IOERR Nothing was done, because {error}. If no other member has it, delete, overwrite or \
-         restore the key"
+        "IOERR Nothing was done, because {error}. If another member has it, restart this node with a \
+         REFETCH file (see the disk tier guide); otherwise delete, overwrite or restore the key"
     ))
 }
 

@@ -41,7 +41,7 @@ impl ValueFiles for MemoryFiles {
 
     fn note_damage(&self, _: &Damage) {}
 
-    fn note_page_repair(&self, _: u32, _: &Unreadable, _: bool) {}
+    fn note_page_repair(&self, _: u32, _: Option<&Unreadable>) {}
 
     fn give_up(&self, error: &Unreadable) -> ! {
         panic!("{error}")

@@ -79,8 +79,8 @@ pub trait ValueFiles: std::any::Any + Send + Sync {
     /// Is told of each read that finds damage.
     fn note_damage(&self, damage: &Damage);
 
-    /// Is told what has become of a damaged page. Unlike that of its read, this error names the key.
-    fn note_page_repair(&self, id: u32, error: &Unreadable, is_repaired: bool);
+    /// Is told whether a damaged page was rewritten. Unlike that of its read, this error names the key.
+    fn note_page_repair(&self, id: u32, failure: Option<&Unreadable>);
 
     /// See [`ColdStore::give_up`].
     fn give_up(&self, error: &Unreadable) -> !;

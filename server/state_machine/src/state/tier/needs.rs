@@ -133,20 +133,23 @@ impl NeededValues {
         });
     }
 
-    /// Adds the pages of the hash fields that an expiry with this limit removes.
-    pub fn add_expiry(&mut self, keyspace: &Keyspace, now_ms: i64, limit: u64) {
+    /// Adds the pages of the hash fields that an expiry with this limit removes. Returns, for each
+    /// read that it adds, the bits of a limit that does without it.
+    pub fn add_expiry(&mut self, keyspace: &Keyspace, now_ms: i64, limit: u64) -> Vec<u64> {
+        let mut sparing_bits = Vec::new();
         if !Page::are_used() {
-            return;
+            return sparing_bits;
         }
         let due_ms = self.logged_at_ms.unwrap_or(now_ms + LOGGING_DELAY_MS);
-        let (hashes, fields) = expired::reach(limit as usize);
+        let fields = expired::max_fields(limit);
         let mut max_bytes = HELD_BYTES;
-        for (database, key) in keyspace.with_expired_fields(due_ms, hashes) {
+        for (database, key) in expired::due_hashes(keyspace, due_ms, limit) {
             // A hash that has expired as a whole is dropped unread.
             if let Some(entry) = keyspace
                 .get(database, &key, now_ms)
                 .filter(|it| it.is_paged())
             {
+                sparing_bits.push(expired::sparing_bits(&key));
                 max_bytes /= 2;
                 self.read_bytes += max_bytes;
                 self.read_pages(entry, max_bytes, move |entry, needs| {
@@ -156,6 +159,7 @@ impl NeededValues {
                 });
             }
         }
+        sparing_bits
     }
 
     /// Adds a read that holds the pages which `find` adds up to a size, and verifies further ones.

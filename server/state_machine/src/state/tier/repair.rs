@@ -33,6 +33,7 @@ pub struct Damage {
     /// For clients: it names the key, and no file.
     pub error: Unreadable,
     pub cause: io::Error,
+    /// Whether the disk has taken a copy.
     pub is_repaired: bool,
 }
 
@@ -44,7 +45,7 @@ impl Tier {
         value: Locator,
         cause: io::Error,
     ) -> Result<Entry, Unreadable> {
-        let outcome = self.replace_by_copy(stub, value);
+        let (outcome, written) = self.replace_by_copy(stub, value).unzip();
         let key = stub.shown_key();
         if cause.kind() != ErrorKind::InvalidData {
             let text = format!(
@@ -57,7 +58,7 @@ impl Tier {
             id: value.id,
             error: Unreadable(format!("the value of key {key} is damaged on disk").into()),
             cause,
-            is_repaired: outcome.is_some(),
+            is_repaired: written.is_some_and(|it| it.is_ok()),
         };
         self.files.note_damage(&damage);
         outcome.ok_or(damage.error)
@@ -70,19 +71,19 @@ impl Tier {
             .files
             .fetch_page(&page.name)
             .and_then(|it| page.restore(it));
-        let is_repaired = copy.is_some();
-        if let Some(copy) = copy
-            && self.rewrite_page(locator, copy.clone()).is_err()
-        {
+        let has_copy = copy.is_some();
+        let unwritten = copy.filter(|it| self.rewrite_page(locator, it.clone()).is_err());
+        let is_repaired = has_copy && unwritten.is_none();
+        if let Some(copy) = unwritten {
             let mut copies = self.unwritten_copies.lock();
             if copies.len() == UNWRITTEN_MAX {
                 copies.remove(0);
             }
             copies.push((locator, copy));
         }
-        self.files
-            .note_page_repair(locator.id, &page.error, is_repaired);
-        is_repaired
+        let failure = (!is_repaired).then_some(&page.error);
+        self.files.note_page_repair(locator.id, failure);
+        has_copy
     }
 
     /// Returns the copy of a page if it is only in memory, and offers it to the disk again.
@@ -96,6 +97,7 @@ impl Tier {
             .clone();
         if self.rewrite_page(page, copy.clone()).is_ok() {
             self.forget_copy(page);
+            self.files.note_page_repair(page.id, None);
         }
         Some(copy)
     }
@@ -105,13 +107,12 @@ impl Tier {
     }
 
     /// The copy keeps the id, so the checkpoints that name it are mended, too.
-    fn replace_by_copy(&self, stub: &Entry, value: Locator) -> Option<Entry> {
+    fn replace_by_copy(&self, stub: &Entry, value: Locator) -> Option<(Entry, io::Result<()>)> {
         let mut copy = self.files.fetch_copy(stub)?;
         let stored = sealed(&mut copy, stub.key(), seed_of_copy(value));
         let entry = self.decode(stored, stub.key(), value).ok()?;
         // If the disk does not take it, the next read asks again.
-        let _ = self.files.put(value.id, stored);
-        Some(entry)
+        Some((entry, self.files.put(value.id, stored)))
     }
 }
 

@@ -98,7 +98,7 @@ struct TieredReplica {
     log: Vec<String>,
 }
 
-/// An empty line removes expired keys.
+/// An empty line removes expired keys, and a number does so with that limit.
 fn run(state: &mut State, line: &str) -> Vec<u8> {
     let (is_new, seed) = (state.applied.0 == 0, state.applied.0);
     let head = EntryHead {
@@ -115,6 +115,7 @@ fn run(state: &mut State, line: &str) -> Vec<u8> {
         |it| match line {
             _ if is_new => it.genesis(2, 7, GroupId(0)),
             "" => it.expire(100),
+            _ if line.starts_with(char::is_numeric) => it.expire(line.parse().unwrap()),
             _ => it.command(0, request.get(0)),
         },
     );
@@ -412,6 +413,10 @@ fn a_paged_value_is_sent_whole_up_to_the_limit_of_its_node() {
         for key in [b"l", b"z"] {
             let entry = replica.state.keyspace.entry(0, key).unwrap();
             assert_eq!(entry.fits_in_memory(), fits);
+            let reply = replica.run(&format!("_RECREATE {} 0", key.escape_ascii()));
+            let reply = String::from_utf8_lossy(&reply);
+            assert_eq!(reply.contains("RESTORE"), fits, "{reply:.200}");
+            assert_eq!(reply.contains("raise maxmemory"), !fits);
         }
     }
 }

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use bailiwick_frame::RequestBuf;
+
 use bailiwick_keyspace::{Entry, PageName, Unreadable};
 use parking_lot::Mutex;
 
@@ -13,10 +14,13 @@ use crate::state::State;
 use crate::state::tier::{Damage, MemoryFiles, NeededValues, Tier, ValueFiles};
 
 fn fill(replica: &mut TieredReplica) {
+    replica.run("JSON.SET j $ []");
     for number in 0..400 {
         let member = format!("{number:x<1000}");
         replica.run(&format!("RPUSH l {member}"));
         replica.run(&format!("SADD s {member}"));
+        replica.run(&format!("XADD x * a {member}"));
+        replica.run(&format!("JSON.ARRAPPEND j $ \"{member}\""));
         replica.run(&format!("HSET h {number} {member}"));
         replica.run(&format!("GEOADD z 1.{number} 1 {member}"));
     }
@@ -55,7 +59,12 @@ fn is_refused(replica: &TieredReplica, line: &str) -> bool {
 #[test]
 fn reads_fail_and_name_the_key() {
     let mut replica = damaged();
+    // The probe takes only the first paths.
+    let unprobed = ["$", "$[200]", "$..a", "$[?(@==$[200])]"]
+        .map(|path| format!("JSON.GET j {}{path}", "$.a ".repeat(16)))
+        .join(", ");
     for (key, lines) in [
+        ("j", unprobed.as_str()),
         ("l", "LINDEX l 200, LRANGE l 0 -1, LPOS l x, DUMP l"),
         ("l", "SORT_RO l BY x LIMIT 200 1"),
         (
@@ -100,9 +109,38 @@ fn writes_are_refused_once_they_are_known_to_risk_damage() {
     ] {
         assert_eq!(is_refused(&replica, line), expected, "{line}");
     }
-    let mut needed = NeededValues::default();
-    needed.add_expiry(&replica.state.keyspace, replica.state.time_ms, 100);
-    assert!(fails(&needed));
+}
+
+#[test]
+fn expiry_passes_a_damaged_hash() {
+    let mut replica = damaged();
+    for line in ["HSET i a 1 b 2", "HPEXPIRE i 1 FIELDS 1 a", "SET k v PX 1"] {
+        replica.run(line);
+    }
+    replica.state.time_ms += 10;
+    let probe = |limit| {
+        let mut needed = NeededValues::default();
+        let bits = needed.add_expiry(&replica.state.keyspace, replica.state.time_ms, limit);
+        fails(&needed).then(|| limit | bits[0])
+    };
+    let limit = probe(100).unwrap();
+    assert_eq!(probe(limit), None);
+    replica.run(&limit.to_string());
+    let keyspace = &replica.state.keyspace;
+    assert!(keyspace.entry(0, b"k").is_none());
+    let due = keyspace.with_expired_fields(replica.state.time_ms, 9, &|_| false);
+    assert_eq!(Vec::from_iter(due.iter().map(|it| &*it.1)), [b"h"]);
+}
+
+#[test]
+fn the_probe_of_a_feed_trim_finds_damage() {
+    let replica = damaged();
+    let entry = replica.state.keyspace.entry(0, b"x").unwrap();
+    let Some(bailiwick_keyspace::Object::Stream(stream)) = entry.resident_object() else {
+        panic!("no stream")
+    };
+    let held = entry.hold_pages(usize::MAX, &mut |it| stream.need_trim_to_bytes(200_000, it));
+    assert!(held.is_err_and(|it| it.0.contains("key 'x'")));
 }
 
 #[test]
@@ -154,7 +192,9 @@ impl ValueFiles for FailingFiles {
 
     fn note_damage(&self, _: &Damage) {}
 
-    fn note_page_repair(&self, _: u32, _: &Unreadable, _: bool) {}
+    fn note_page_repair(&self, _: u32, failure: Option<&Unreadable>) {
+        assert!(failure.is_some(), "an unwritten copy is no repair");
+    }
 
     fn give_up(&self, error: &Unreadable) -> ! {
         panic!("{error}")
