@@ -65,7 +65,10 @@ pub(super) fn count_before<T>(
     if !rest.first().is_some_and(is_tied) {
         return lower;
     }
-    let tied = &rest[..count_leading(rest, is_tied)];
+    let tied = match rest.get(1).is_some_and(is_tied) {
+        true => &rest[..count_leading(rest, is_tied)],
+        false => &rest[..1],
+    };
     lower + tied.partition_point(|item| element(item).block.key() < member)
 }
 

@@ -48,7 +48,7 @@ impl HotSet {
     pub(super) fn rescore(&mut self, member: &[u8], old: f64, new: f64) {
         // The element is removed from the tree first: a block that only the index holds is written
         // in place.
-        drop(self.tree.remove(self.tree.rank((member, old))));
+        drop(self.tree.remove_scored((member, old)));
         self.tree.insert(self.index.rescore(member, new));
     }
 

@@ -27,6 +27,7 @@ use super::Scored;
 use super::element::{ScoredMember, count_before};
 #[cfg(test)]
 use super::order;
+use crate::cache::{LINE_BYTES, prefetch_line};
 use crate::defrag::Mover;
 
 /// Maximum number of elements in a leaf, which then has 1 KiB.
@@ -72,6 +73,36 @@ struct Child {
     node: Shared<Node>,
 }
 
+/// The element to be removed below a node.
+#[derive(Clone, Copy)]
+enum Removal<'a> {
+    Rank(usize),
+    Place(Scored<'a>),
+}
+
+impl Removal<'_> {
+    /// Returns the child that has the element, and the removal there. That of a child's first element
+    /// is always by rank.
+    #[inline]
+    fn descend(self, children: &[Child]) -> (usize, Self) {
+        match self {
+            Self::Rank(rank) => {
+                let (at, before) = child_with(children, rank);
+                (at, Self::Rank(rank - before))
+            }
+            Self::Place(place) => {
+                let next = count_before(children, |child| &child.first, place);
+                match children.get(next).map(|child| &child.first) {
+                    Some(first) if first.score() == place.1 && first.block().key() == place.0 => {
+                        (next, Self::Rank(0))
+                    }
+                    _ => (next - 1, self),
+                }
+            }
+        }
+    }
+}
+
 impl Default for Tree {
     fn default() -> Self {
         Self {
@@ -114,7 +145,16 @@ impl Tree {
     /// Removes and returns the element with this rank, counted from 0.
     pub(super) fn remove(&mut self, rank: usize) -> ScoredMember {
         assert!(rank < self.len, "rank {rank} of {}", self.len);
-        let removed = Shared::make_mut(&mut self.root).remove(rank, &mut self.nodes);
+        self.take(Removal::Rank(rank))
+    }
+
+    /// Removes and returns an element that exists.
+    pub(super) fn remove_scored(&mut self, place: Scored<'_>) -> ScoredMember {
+        self.take(Removal::Place(place))
+    }
+
+    fn take(&mut self, removal: Removal<'_>) -> ScoredMember {
+        let removed = Shared::make_mut(&mut self.root).remove(removal, &mut self.nodes);
         self.len -= 1;
         while let Node::Inner(children) = &*self.root
             && let [only] = &children[..]
@@ -285,7 +325,7 @@ impl Node {
     fn insert(&mut self, element: ScoredMember, is_last: bool, nodes: &mut Nodes) -> Option<Self> {
         match self {
             Self::Leaf(elements) => {
-                let at = count_before(elements, |present| present, element.scored());
+                let at = place_of_change(elements, element.scored());
                 let right = insert_at(elements, at, element, LEAF_MAX, is_last)?;
                 nodes.leaves += 1;
                 Some(Self::Leaf(right))
@@ -310,22 +350,25 @@ impl Node {
         }
     }
 
-    /// Removes the element with this rank below this node, which may be empty afterwards.
-    fn remove(&mut self, rank: usize, nodes: &mut Nodes) -> ScoredMember {
-        let children = match self {
-            Self::Leaf(elements) => return elements.remove(rank),
-            Self::Inner(children) => children,
+    /// Removes an element below this node, which may be empty afterwards.
+    fn remove(&mut self, removal: Removal<'_>, nodes: &mut Nodes) -> ScoredMember {
+        let children = match (self, removal) {
+            (Self::Leaf(elements), Removal::Rank(rank)) => return elements.remove(rank),
+            (Self::Leaf(elements), Removal::Place(place)) => {
+                return elements.remove(place_of_change(elements, place));
+            }
+            (Self::Inner(children), _) => children,
         };
-        let (at, before) = child_with(children, rank);
+        let (at, removal) = removal.descend(children);
         let child = &mut children[at];
-        let removed = Shared::make_mut(&mut child.node).remove(rank - before, nodes);
+        let removed = Shared::make_mut(&mut child.node).remove(removal, nodes);
         child.len -= 1;
         if child.len == 0 {
             nodes.forget(&child.node);
             children.remove(at);
             return removed;
         }
-        if rank == before {
+        if matches!(removal, Removal::Rank(0)) {
             child.first = child.node.first().clone();
         }
         if child.node.is_sparse() && children.len() > 1 {
@@ -413,6 +456,16 @@ fn defragment_below(
         }
         Some(Node::Leaf(_)) | None => {}
     }
+}
+
+/// Searches a leaf that is about to change. The search and the shift read most of it, so all its cache
+/// misses are made to overlap.
+#[inline]
+fn place_of_change(elements: &[ScoredMember], place: Scored<'_>) -> usize {
+    for line in elements.chunks(LINE_BYTES / size_of::<ScoredMember>()) {
+        prefetch_line(line.as_ptr());
+    }
+    count_before(elements, |element| element, place)
 }
 
 /// Creates a vector that never grows beyond `max`.

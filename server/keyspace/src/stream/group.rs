@@ -23,6 +23,7 @@ use super::Entries;
 use super::id::StreamId;
 use super::id_map::IdMap;
 use super::nested_map::{Nested, NestedMap};
+use super::owner_names::OwnerNames;
 use super::part::{StreamPart, part_of_fields};
 use super::pieces::group_pieces;
 use crate::TimeShift;
@@ -166,9 +167,10 @@ pub struct Group {
     pub(super) places: OnceLock<Arc<HashMap<Slot, u64>>>,
     /// Keeps the indexes of the consumers in the order of names, once that was needed in memory.
     name_order: OnceLock<Arc<[usize]>>,
+    owner_names: OwnerNames,
 }
 
-part_of_fields!(Group: last_id, entries_read, pending, by_time, unowned, consumers, max_slot_offset; released, places, name_order);
+part_of_fields!(Group: last_id, entries_read, pending, by_time, unowned, consumers, max_slot_offset; released, places, name_order, owner_names);
 
 impl Nested for Group {
     type Key = Arc<[u8]>;
@@ -228,6 +230,7 @@ impl Group {
             max_slot_offset: 0,
             places: OnceLock::new(),
             name_order: OnceLock::new(),
+            owner_names: OwnerNames::default(),
         }
     }
 
@@ -364,7 +367,7 @@ impl Group {
     pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let slot = self.slot(name)?;
         let consumer = self.consumers.remove(&slot)?;
-        (self.places, self.name_order) = Default::default();
+        (self.places, self.name_order, self.owner_names) = Default::default();
         for (id, ()) in consumer.pending.range(StreamId::MIN) {
             self.take_pending(id);
         }
@@ -479,10 +482,20 @@ impl Group {
     #[inline]
     pub fn owner(&self, pending: Pending) -> Option<Cow<'_, [u8]>> {
         let slot = pending.is_owned().then_some(pending.consumer)?;
-        Some(match self.consumers.links.is_paged() {
-            true => Cow::Owned(self.consumers.get(&slot)?.name().to_vec()),
-            false => Cow::Borrowed(self.consumers.lend(&slot)?.name()),
-        })
+        match self.owner_names.get(slot) {
+            Some(name) => Some(Cow::Borrowed(name)),
+            None => self.find_name(slot),
+        }
+    }
+
+    #[inline(never)]
+    fn find_name(&self, slot: Slot) -> Option<Cow<'_, [u8]>> {
+        if self.consumers.links.is_paged() {
+            return Some(Cow::Owned(self.consumers.get(&slot)?.name().to_vec()));
+        }
+        let name = &self.consumers.lend(&slot)?.name;
+        self.owner_names.remember(slot, name, self.consumer_count());
+        Some(Cow::Borrowed(name))
     }
 
     /// Returns up to `count` pending entries that were delivered by `latest_ms` and still exist,
@@ -581,7 +594,7 @@ impl Group {
             slot += 1;
         }
         self.max_slot_offset = self.max_slot_offset.max(slot - first);
-        (self.places, self.name_order) = Default::default();
+        (self.places, self.name_order, self.owner_names) = Default::default();
         slot
     }
 

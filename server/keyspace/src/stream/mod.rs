@@ -22,6 +22,7 @@ mod log;
 mod needs;
 mod nested_map;
 mod node;
+mod owner_names;
 mod pages;
 mod part;
 mod pieces;
