@@ -11,7 +11,6 @@
 //! a comparison with failed requests in it would compare nothing.
 
 mod round;
-pub(crate) mod shapes;
 mod tables;
 mod workloads;
 

@@ -13,7 +13,6 @@ mod error_counts;
 mod following;
 pub mod key_sizes;
 mod key_turns;
-pub(crate) mod lanes;
 pub(crate) mod limit_figures;
 mod monitor;
 mod new_masters;
@@ -141,8 +140,6 @@ pub struct Node {
     pub pause: Pause,
     /// The order of this node's transactions across groups.
     pub key_turns: Arc<KeyTurns>,
-    /// The proposals that wait to share such a transaction.
-    pub(crate) lanes: lanes::Lanes,
     /// The requests that wait for keys of several groups.
     pub wait_lines: Arc<wait_lines::WaitLines>,
     /// Following Redis servers.
@@ -355,7 +352,6 @@ impl Node {
             pubsub,
             pause: Pause::default(),
             key_turns: Arc::default(),
-            lanes: lanes::Lanes::default(),
             wait_lines: Arc::default(),
             following: Following::default(),
             status_reports: Mutex::default(),

@@ -119,9 +119,7 @@ fn is_tiered(node: &Node, name: &[u8]) -> bool {
 
 /// Refuses `STORE disk` on a node that runs alone without one.
 pub(super) fn check_disk(node: &Node) -> Outcome {
-    let settings = node.settings.load();
-    let is_alone = node.core.host().is_none() || settings.has_memory_shards();
-    match settings.storage == Storage::Memory && is_alone {
+    match node.settings.load().storage == Storage::Memory && node.core.host().is_none() {
         true => Err(CommandError::text(
             "ERR STORE disk needs a disk, and this node has storage memory",
         )),

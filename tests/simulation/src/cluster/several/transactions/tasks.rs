@@ -71,8 +71,7 @@ impl World {
             deadline: Cell::default(),
             has_replied: Cell::default(),
             sent: RefCell::default(),
-            wakes_at: RefCell::default(),
-            counts: RefCell::default(),
+            wakes_at: Cell::default(),
             efforts: RefCell::default(),
         });
         let task = Task {
@@ -150,10 +149,9 @@ impl World {
             Poll::Ready(Ok(())) => {}
             Poll::Ready(Err(text)) => self.fail(text),
         }
-        for at in gateway.wakes_at.take() {
+        if let Some(at) = gateway.wakes_at.take() {
             self.plan_transacting(at, TransactionEvent::Poll(number));
         }
-        self.counts.add(&gateway.counts.take());
         for effort in gateway.efforts.take() {
             self.count_effort(effort);
         }
