@@ -11,6 +11,7 @@
 //! a comparison with failed requests in it would compare nothing.
 
 mod round;
+pub(crate) mod shapes;
 mod tables;
 mod workloads;
 

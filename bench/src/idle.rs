@@ -82,7 +82,7 @@ fn measure(args: &IdleArgs, cluster: &mut Cluster) -> Result<Vec<Row>> {
     if args.workers > 0 {
         let spec = LoadSpec::at_random(address, args.workers, Mix::Get, (1, 1));
         let workers = Generator::connect(spec)?;
-        let mut workers = workers.with_workers(args.workers, POPPING, &Names::new())?;
+        let mut workers = workers.with_workers(args.workers, POPPING, &Names::new(), false)?;
         let situation = format!("{} workers", args.workers);
         rows.push(watch(cluster, situation, length, |time| {
             workers.idle(time)

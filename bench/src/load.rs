@@ -215,7 +215,7 @@ impl Generator {
     }
 
     /// Makes so many of the connections workers. Each operation of the others then adds a job, and
-    /// lasts until that is finished.
+    /// lasts until that is finished. A backlog keeps its length, and needs a pipeline of 1.
     ///
     /// # Errors
     /// As [`Template::parse`], and see the module.
@@ -224,9 +224,10 @@ impl Generator {
         count: usize,
         steps: &'static [Step],
         names: &Names,
+        has_backlog: bool,
     ) -> Result<Self> {
         let connections = &mut self.connections[..count];
-        self.workers = Workers::start(steps, names, connections, &mut self.content)?;
+        self.workers = Workers::start(steps, names, has_backlog, connections, &mut self.content)?;
         Ok(self)
     }
 
@@ -364,7 +365,10 @@ impl Generator {
         } else {
             run.in_flight -= 1;
             run.idle.push(index);
-            (self.workers.len() == 0).then_some(connection.intended)
+            let intended = connection.intended;
+            self.workers
+                .resume_one(&mut self.connections, &mut self.content)?;
+            (self.workers.len() == 0).then_some(intended)
         };
         if let Some(from) = timed_from {
             let waited = now.saturating_duration_since(from).as_nanos() as u64;

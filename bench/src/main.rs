@@ -150,6 +150,8 @@ enum Command {
     /// Spread prefixes: nodes that come and go, more groups, more shards
     #[command(subcommand)]
     Scale(scale::ScaleCommand),
+    /// The same work on one node, two shards, one group of three, and keys spread over three
+    Shapes(compare::shapes::ShapesArgs),
     /// What clients of one region notice when other regions are far, cut off or down
     Regions(regions::RegionsArgs),
     /// MB/s of a move, a new member and a read replica over a given round trip
@@ -238,6 +240,7 @@ fn run(command: &Command) -> anyhow::Result<()> {
         Command::Move(args) => moving::run(args),
         Command::Open(command) => open::run(command),
         Command::Scale(command) => scale::run(command),
+        Command::Shapes(args) => compare::shapes::run(args),
         Command::Regions(args) => regions::run(args),
         Command::Transfers(args) => transfers::run(args),
         Command::RoundTrips(args) => round_trips::run(args),

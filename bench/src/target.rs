@@ -18,7 +18,9 @@ pub(crate) trait Target {
     fn pids(&self) -> Vec<u32>;
 
     /// Opens the connections of a load.
-    fn connect(&self, spec: LoadSpec) -> Result<Generator>;
+    fn connect(&self, spec: LoadSpec) -> Result<Generator> {
+        Generator::connect(spec)
+    }
 
     /// Adds what the processes wrote to an error.
     fn explain(&self, error: anyhow::Error) -> anyhow::Error;
@@ -65,10 +67,6 @@ impl Target for Leader {
 
     fn pids(&self) -> Vec<u32> {
         self.cluster.pids()
-    }
-
-    fn connect(&self, spec: LoadSpec) -> Result<Generator> {
-        Generator::connect(spec)
     }
 
     fn explain(&self, error: anyhow::Error) -> anyhow::Error {

@@ -23,7 +23,8 @@ const PLACES: [&[&str]; 4] = [
     &["us:a", "ap:a"],
     &["eu:a", "us:a", "ap:a"],
 ];
-const KINDS: [&str; 4] = ["MGET", "MSET", "MULTI", "EVAL"];
+const KINDS: [&str; 5] = ["MGET", "MSET", "MULTI", "EVAL", "pipeline"];
+const PIPELINE_WRITES: usize = 100;
 
 /// The arguments of `transactions`.
 #[derive(Debug, clap::Args)]
@@ -90,6 +91,10 @@ fn requests(kind: &str, keys: &[&str]) -> Vec<Vec<u8>> {
                 .chain(keys.iter().flat_map(|key| [key, "1"])),
         )],
         "EVAL" => vec![request([kind, SCRIPT, &count].iter().chain(keys))],
+        "pipeline" => {
+            let alternating = keys.iter().cycle().take(PIPELINE_WRITES);
+            alternating.map(|key| request(["INCR", key])).collect()
+        }
         _ => {
             let steps = keys.iter().map(|key| request(["INCR", key]));
             [request([kind])]

@@ -31,7 +31,7 @@ pub(crate) fn greet(node: &Node, settings: &Settings) {
         "Bailiwick starts"
     );
     let is_member = node.settings.cluster().is_some() || settings.joining.is_on();
-    if settings.storage == Storage::Memory && is_member {
+    if settings.storage == Storage::Memory && is_member && !settings.has_memory_shards() {
         tracing::warn!(
             memory_dir = %settings.memory_dir.display(),
             "storage memory: this node begins empty, as one that has lost its data directory; a \

@@ -33,7 +33,7 @@ use bailiwick_group::group::{
 use bailiwick_group::service::Service;
 use bailiwick_replication::consensus::Timing;
 use bailiwick_replication::{DataDir, NodeId};
-use bailiwick_runtime::{NodeScope, threads};
+use bailiwick_runtime::{NodeScope, threads, wait};
 use bailiwick_services::acl::{self, ClusterUsers};
 use bailiwick_services::cluster_table::TableThread;
 use bailiwick_services::follow::FollowError;
@@ -63,6 +63,8 @@ const MEMORY_DIR_MIN_BYTES: u64 = 16 << 20;
 /// Maximum wait until peers have a stopping node's last messages, such as a read replica's
 /// resignation. Closing a link discards what it has not delivered.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+/// Interval between two checks whether the node lets clients in.
+const OPEN_POLL: Duration = Duration::from_millis(5);
 
 /// Reason why the node did not start.
 #[derive(Debug, thiserror::Error)]
@@ -73,7 +75,7 @@ pub enum StartError {
     /// The data directory of a node that runs alone may not be written.
     #[error("{0}; name a directory that can be written, or keep no data with --storage memory")]
     ReadOnly(bailiwick_replication::Error),
-    /// A node of a cluster with `storage memory` has no place for its log.
+    /// With `storage memory`, a node of a cluster or with shards has no place for its log.
     #[error(
         "storage memory: {0}; name another tmpfs with --memory-dir, or enlarge it (docker run --shm-size)"
     )]
@@ -258,8 +260,8 @@ impl Running {
     ) -> Result<(), StartError> {
         let is_member = membership.is_some() || now.joining.is_on();
         let takeover = match &data {
-            Some(data) => Takeover::prepare(data, now)?,
-            None => Takeover::without_log(now)?,
+            Some(data) if !now.has_memory_shards() => Takeover::prepare(data, now)?,
+            _ => Takeover::without_log(now)?,
         };
         let entrance = Arc::<Entrance>::default();
         self.node.entrance.get_or_init(|| entrance.clone());
@@ -274,6 +276,13 @@ impl Running {
         }
         if now.joining.is_on() && !now.joining.has_joined {
             entrance.follow_flags(&self.node)?;
+        }
+        if now.has_memory_shards() {
+            // Otherwise `Node::open` could end the `-LOADING` of a master's snapshot.
+            let attention = &self.node.attention;
+            while attention.has(Condition::Loading) && !attention.has(Condition::Closing) {
+                wait::pause(OPEN_POLL);
+            }
         }
         if is_member {
             self.node.start_following()?;
@@ -313,7 +322,7 @@ impl Running {
     }
 }
 
-/// Opens the directory of the log; a node that runs alone with `storage memory` has none.
+/// Opens the directory of the log; a node alone with `storage memory` and one shard has none.
 fn open_data(now: &Settings, host: Option<&HostConfig>) -> Result<Option<DataDir>, StartError> {
     if now
         .data
@@ -609,12 +618,18 @@ fn spawn_workers(
 }
 
 fn finish(node: &Node) {
-    let socket = &node.settings.load().unixsocket;
+    let settings = node.settings.load_full();
+    let socket = &settings.unixsocket;
     if !socket.is_empty() {
         // A socket that stays is removed at the next start, unless it is another process's by then.
         let _ = listener::remove_socket(Path::new(socket));
     }
     node.backups.close();
+    let saves = || *node.shutdown_orders().borrow() == Shutdown::Save;
+    if saves() && settings.has_memory_shards() {
+        // The snapshot may have to wait for the end of a move or a transaction.
+        node.saves.write_last(&node.core, &settings);
+    }
     // From here on, background work does not wait for nodes that may be unreachable.
     node.attention.set(Condition::Ended, true);
     NodeScope::current().shut_down();
@@ -628,14 +643,13 @@ fn finish(node: &Node) {
         .filter_map(|group| group.group_replica())
         .collect();
     GroupReplica::hand_over_all(&of_cluster);
-    if *node.shutdown_orders().borrow() == Shutdown::Save {
+    if saves() && !settings.has_memory_shards() {
         let begin = |group: &Arc<Group>| (group.clone(), group.checkpoints().request().0);
         // No start would read a checkpoint in memory.
-        let is_on_disk = node.settings.load().storage != Storage::Memory;
+        let is_on_disk = settings.storage != Storage::Memory;
         let lasting = group_replicas.values().filter(|_| is_on_disk);
         let begun: Vec<_> = lasting.map(begin).collect();
-        node.saves
-            .write_last(&node.core, &node.settings.load_full());
+        node.saves.write_last(&node.core, &settings);
         for (group, ticket) in begun {
             // A failure has been logged; the log has everything regardless.
             let _ = group.checkpoints().wait(ticket);

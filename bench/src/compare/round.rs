@@ -29,7 +29,9 @@ const CHECKPOINT_POLL: Duration = Duration::from_millis(200);
 /// One who takes part in a round.
 pub(super) struct Entrant {
     pub(super) who: Contender,
-    target: Box<dyn Target>,
+    pub(super) target: Box<dyn Target>,
+    /// The words with `@` that depend on the target.
+    pub(super) names: Names,
     /// In place of the number of keys that a workload has.
     keys: Option<u64>,
     filled: BTreeSet<&'static str>,
@@ -47,6 +49,7 @@ impl Entrant {
         Self {
             who,
             target,
+            names: Names::new(),
             keys,
             filled: BTreeSet::new(),
         }
@@ -54,6 +57,7 @@ impl Entrant {
 
     /// Sets the keys that a workload needs, unless an earlier one has.
     pub(super) fn fill(&mut self, workload: &Workload) -> Result<()> {
+        workload.load_history(self.target.address())?;
         let Some(commands) = workload.fill.filter(|it| self.filled.insert(it)) else {
             return Ok(());
         };
@@ -62,7 +66,7 @@ impl Entrant {
         spec.pipeline =
             (FILL_BATCH_BYTES / workload.value_bytes.max(1)).clamp(1, FILL_PIPELINE) as u64;
         spec.shape.order = KeyOrder::Sequential;
-        let mut generator = Generator::connect(spec)?.sending(commands, &Names::new())?;
+        let mut generator = Generator::connect(spec)?.sending(commands, &self.names)?;
         let filled = generator.run(&Stop::Requests(spec.shape.keys));
         filled.map(drop).map_err(|error| self.target.explain(error))
     }
@@ -109,13 +113,16 @@ impl Entrant {
     }
 
     fn connect(&self, workload: &Workload, seed: u64) -> Result<Generator> {
-        let names = workload.load_scripts(self.target.address())?;
+        let mut names = workload.load_scripts(self.target.address())?;
+        names.extend_from_slice(&self.names);
         let mut spec = self.spec(workload).seeded(seed);
         spec.clients += workload.workers.map_or(0, |(count, _)| count);
         let generator = self.target.connect(spec)?;
         let generator = generator.sending(workload.commands, &names)?;
         match workload.workers {
-            Some((count, steps)) => generator.with_workers(count, steps, &names),
+            Some((count, steps)) => {
+                generator.with_workers(count, steps, &names, workload.history.is_some())
+            }
             None => Ok(generator),
         }
     }
@@ -154,7 +161,7 @@ pub(super) fn measure(
 
 #[cfg(test)]
 mod tests {
-    use super::super::workloads::WORKLOADS;
+    use super::super::workloads::{SHAPE_WORKLOADS, WORKLOADS};
     use super::*;
     use crate::node_program::NodeProgram;
     use crate::servers::{Binaries, Class, Kind, Server};
@@ -165,6 +172,7 @@ mod tests {
         let server = Server::start(&binaries, Kind::Redis, Class::Memory).unwrap();
         let admin = Admin::connect(server.address()).unwrap();
         let mut entrant = Entrant::new(Contender::Redis, Box::new(server), Some(3));
+        entrant.names.push(("@apart".to_owned(), "due".to_owned()));
         let turns = Turns {
             warm_up: Duration::ZERO,
             slices: 2,
@@ -188,6 +196,25 @@ mod tests {
         for workload in WORKLOADS {
             run_on_redis(&[workload]);
         }
+    }
+
+    #[test]
+    fn the_workloads_of_shapes_run_and_aged_queues_keep_their_length() {
+        let mut workloads = SHAPE_WORKLOADS
+            .map(|it| Workload { keys: 100, ..it })
+            .to_vec();
+        workloads.retain(|it| it.workers.is_none() || it.history.is_some());
+        let (_redis, mut admin) = run_on_redis(&workloads);
+        let mut number = |command: &str, key: &str| -> u64 {
+            admin.ask(&[command, key]).unwrap().parse().unwrap()
+        };
+        assert_eq!(number("LLEN", "queue:default"), 100);
+        assert_eq!(number("GET", "jobs:id"), 260);
+        assert_eq!(
+            number("LLEN", "jobs:wait") + number("LLEN", "jobs:active"),
+            100
+        );
+        assert_eq!(number("ZCARD", "jobs:finished"), 100);
     }
 
     #[test]

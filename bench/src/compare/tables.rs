@@ -46,7 +46,7 @@ impl Row {
 }
 
 /// Judges a figure that is worse than its target by `factor`.
-fn verdict(factor: f64, noise: f64) -> &'static str {
+pub(super) fn verdict(factor: f64, noise: f64) -> &'static str {
     if factor <= 1.0 {
         "met"
     } else if factor <= 1.0 + noise {

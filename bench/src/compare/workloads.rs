@@ -1,4 +1,4 @@
-//! The workloads of `compare`: what applications ask of a server.
+//! The workloads of `compare` and `shapes`: what applications ask of a server.
 //!
 //! Commands are written as `template` describes. An operation is one pass through the commands of
 //! a workload, or one job from its producer to its end.
@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use anyhow::Result;
 
 use crate::admin::Admin;
+use crate::interrupt;
 use crate::load::{Step, Then};
 use crate::servers::Class;
 use crate::template::Names;
@@ -20,6 +21,11 @@ const LARGE_DATA_BYTES: usize = 64 * KIB * KIB;
 
 /// Rows of the table in the large library of functions.
 const LIBRARY_ROWS: usize = 5000;
+
+/// The finished jobs that a queue keeps, unless it is aged.
+const KEPT_JOBS: u64 = 1000;
+
+const HISTORY_PIPELINE: usize = 1000;
 
 /// One kind of work.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +41,9 @@ pub(super) struct Workload {
     pub(super) value_bytes: usize,
     /// How many further connections take the jobs that the clients add, and how.
     pub(super) workers: Option<(usize, &'static [Step])>,
+    /// For an aged queue, commands that store one job as `{waiting}` and one as `{finished}`. They
+    /// are sent `keys` times.
+    pub(super) history: Option<&'static str>,
 }
 
 const GET: &str = "GET {key}";
@@ -62,15 +71,58 @@ const MOVING: &[Step] = &[
         after_null: Then::Go(1),
     },
     Step {
-        command: "EVALSHA @next_job_sha 1 jobs: {client}",
+        command: "EVALSHA @next_job_sha 1 jobs: {client} @kept_jobs",
         after_reply: Then::Go(2),
         after_null: Then::Go(0),
     },
     Step {
-        command: "EVALSHA @next_job_sha 1 jobs: {client}",
+        command: "EVALSHA @next_job_sha 1 jobs: {client} @kept_jobs",
         after_reply: Then::FinishAndGo(2),
         after_null: Then::FinishAndGo(0),
     },
+];
+
+const SIDEKIQ: Workload = Workload::queue(
+    "sidekiq",
+    "SADD queues default; LPUSH queue:default {value}",
+    POPPING,
+);
+const BULLMQ: Workload = Workload::queue("bullmq", "EVALSHA @add_job_sha 1 jobs: {value}", MOVING);
+
+/// Of the jobs that have ended, Sidekiq keeps only the dead ones.
+const SIDEKIQ_HISTORY: &str = "LPUSH queue:default {value}; ZADD dead {finished} {finished}{value}";
+const BULLMQ_HISTORY: &str = "INCRBY jobs:id 2; \
+    HSET jobs:{waiting} name mail data {value}; LPUSH jobs:wait {waiting}; \
+    HSET jobs:{finished} name mail data {value}; ZADD jobs:finished {finished} {finished}; \
+    XADD jobs:events MAXLEN ~ 10000 * event finished job {finished}";
+
+const MGET: &str = "MGET {key} {key} {key} {key} {key} {key} {key} {key} {key} {key}";
+const MSET: &str = "MSET {key} {value} {key} {value} {key} {value} {key} {value} {key} {value} \
+                    {key} {value} {key} {value} {key} {value} {key} {value} {key} {value}";
+
+/// The workloads of `shapes`, which defines `@apart`: a key of another group than `orders`.
+pub(super) const SHAPE_WORKLOADS: [Workload; 15] = [
+    Workload::new("get", GET).after(SET),
+    Workload::new("set", SET).after(SET),
+    Workload::new("get-p16", GET).after(SET).pipeline(16),
+    Workload::new("set-p16", SET).after(SET).pipeline(16),
+    Workload::new("mixed-p16", MIXED).after(SET).pipeline(16),
+    Workload::new("bulk-load", SET).clients(1).pipeline(500),
+    Workload::new("mget-10", MGET).after(SET),
+    Workload::new("mset-10", MSET).after(SET),
+    Workload::new("limiter", LIMITER),
+    Workload::new("multi-hot", "MULTI; INCR writes; SET {key} {value}; EXEC").pipeline(4),
+    Workload::new(
+        "script-large",
+        "EVAL @schedule 2 orders @apart {key} {number}",
+    )
+    .after("HSET orders {key} {number}; ZADD @apart {number} {same}")
+    .keys(50_000)
+    .clients(8),
+    SIDEKIQ,
+    SIDEKIQ.aged("sidekiq-aged", SIDEKIQ_HISTORY),
+    BULLMQ,
+    BULLMQ.aged("bullmq-aged", BULLMQ_HISTORY),
 ];
 
 /// In the order in which they run. `setex-p16` comes after all that read the keys it lets expire.
@@ -104,12 +156,8 @@ pub(super) const WORKLOADS: [Workload; 34] = [
     .keys(100)
     .value_bytes(50)
     .pipeline(8),
-    Workload::queue(
-        "sidekiq",
-        "SADD queues default; LPUSH queue:default {value}",
-        POPPING,
-    ),
-    Workload::queue("bullmq", "EVALSHA @add_job_sha 1 jobs: {value}", MOVING),
+    SIDEKIQ,
+    BULLMQ,
     Workload::large("set-1k", "SET 1k:{key} {value}", KIB),
     Workload::large("get-1k", "GET 1k:{key}", KIB).after("SET 1k:{key} {value}"),
     Workload::large("set-4k-p4", "SET 4k:{key} {value}", 4 * KIB).pipeline(4),
@@ -149,6 +197,7 @@ impl Workload {
             keys: 100_000,
             value_bytes: 100,
             workers: None,
+            history: None,
         }
     }
 
@@ -166,6 +215,14 @@ impl Workload {
         Self {
             workers: Some((40, steps)),
             ..Self::new(name, commands).clients(10).value_bytes(300)
+        }
+    }
+
+    const fn aged(self, name: &'static str, history: &'static str) -> Self {
+        Self {
+            name,
+            history: Some(history),
+            ..self.keys(200_000)
         }
     }
 
@@ -214,11 +271,42 @@ impl Workload {
         self.commands.split(';').all(is_plain)
     }
 
+    /// Stores the jobs of an aged queue.
+    pub(super) fn load_history(&self, server: SocketAddr) -> Result<()> {
+        let Some(history) = self.history else {
+            return Ok(());
+        };
+        let mut admin = Admin::connect(server)?;
+        let value: String = (0..self.value_bytes)
+            .map(|_| fastrand::lowercase())
+            .collect();
+        let ids = Vec::from_iter(1..=self.keys);
+        for command in history.split("; ") {
+            let line = |id: &u64| {
+                command
+                    .replace("{finished}", &id.to_string())
+                    .replace("{waiting}", &(self.keys + id).to_string())
+                    .replace("{value}", &value)
+            };
+            for ids in ids.chunks(HISTORY_PIPELINE) {
+                interrupt::check()?;
+                admin.pipeline(&Vec::from_iter(ids.iter().map(line)))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Loads the scripts and functions that it calls, and returns their names.
     pub(super) fn load_scripts(&self, server: SocketAddr) -> Result<Names> {
         let mut admin = Admin::connect(server)?;
         let limit = include_str!("scripts/limit.lua");
-        let mut names = vec![("@limit".to_owned(), limit.to_owned())];
+        let schedule = include_str!("scripts/schedule.lua");
+        let kept_jobs = self.history.map_or(KEPT_JOBS, |_| self.keys);
+        let mut names = vec![
+            ("@limit".to_owned(), limit.to_owned()),
+            ("@schedule".to_owned(), schedule.to_owned()),
+            ("@kept_jobs".to_owned(), kept_jobs.to_string()),
+        ];
         if self.commands.starts_with("EVALSHA") {
             for (name, script) in [
                 ("@add_job_sha", include_str!("scripts/add_job.lua")),

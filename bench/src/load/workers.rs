@@ -37,25 +37,32 @@ pub(super) struct Workers {
     places: Vec<(usize, u64)>,
     /// When each unfinished job was added.
     jobs: VecDeque<Instant>,
+    /// On a queue with a backlog, the workers that send nothing until a job is added. They would
+    /// otherwise drain it.
+    paused: Option<Vec<usize>>,
 }
 
 impl Workers {
-    /// Sends the first step on each of the connections.
+    /// Sends the first step on each of the connections, unless the queue has a backlog.
     pub(super) fn start(
         steps: &'static [Step],
         names: &Names,
+        has_backlog: bool,
         connections: &mut [Connection],
         content: &mut Content,
     ) -> Result<Self> {
         let parse = |step: &'static Step| Ok((step, content.template(step.command, names)?));
         let steps = steps.iter().map(parse).collect::<Result<Vec<_>>>()?;
-        for connection in &mut *connections {
-            connection.start(1, content, |_| &steps[0].1)?;
+        if !has_backlog {
+            for connection in &mut *connections {
+                connection.start(1, content, |_| &steps[0].1)?;
+            }
         }
         Ok(Self {
             steps,
             places: vec![(0, 0); connections.len()],
             jobs: VecDeque::new(),
+            paused: has_backlog.then(|| (0..connections.len()).collect()),
         })
     }
 
@@ -77,6 +84,19 @@ impl Workers {
         self.jobs.extend((0..count).map(|_| at));
     }
 
+    /// Lets a paused worker, if there is one, finish one job.
+    pub(super) fn resume_one(
+        &mut self,
+        connections: &mut [Connection],
+        content: &mut Content,
+    ) -> Result<()> {
+        let Some(worker) = self.paused.as_mut().and_then(Vec::pop) else {
+            return Ok(());
+        };
+        let (place, _) = self.places[worker];
+        connections[worker].start(1, content, |_| &self.steps[place].1)
+    }
+
     /// Sends the next step of a worker that has its reply. If that finished a job, returns when
     /// the job was added.
     pub(super) fn go_on(
@@ -93,7 +113,10 @@ impl Workers {
         };
         let (Then::Go(next) | Then::FinishAndGo(next)) = then;
         self.places[worker] = (next, connection.misses());
-        connection.start(1, content, |_| &self.steps[next].1)?;
+        match (then, &mut self.paused) {
+            (Then::FinishAndGo(_), Some(paused)) => paused.push(worker),
+            _ => connection.start(1, content, |_| &self.steps[next].1)?,
+        }
         match then {
             Then::Go(_) => Ok(None),
             Then::FinishAndGo(_) => {

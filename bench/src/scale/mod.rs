@@ -12,6 +12,9 @@ mod shards;
 use anyhow::{Result, ensure};
 use bailiwick_harness::client::{Client, Value};
 
+pub(crate) use self::nodes::{JoinedNodes, connect};
+pub(crate) use self::shards::start_sharded;
+
 /// Length of each value.
 const VALUE_BYTES: usize = 64;
 

@@ -16,6 +16,7 @@ use crate::admin::Admin;
 use crate::cpu::ProcessClock;
 use crate::interrupt;
 use crate::node_program::NodeProgram;
+use crate::target::Target;
 
 pub(super) const REGION: &str = "local";
 
@@ -33,7 +34,7 @@ pub(super) struct JoinedNode {
     pub(super) clock: ProcessClock,
 }
 
-pub(super) struct JoinedNodes {
+pub(crate) struct JoinedNodes {
     cluster: Cluster,
     pub(super) all: Vec<JoinedNode>,
 }
@@ -58,6 +59,15 @@ impl JoinedNodes {
         };
         nodes.enlist(1)?;
         (1..count).try_for_each(|_| nodes.add())?;
+        Ok(nodes)
+    }
+
+    /// Starts nodes with all keys spread over as many groups.
+    pub(crate) fn start_spread(program: &NodeProgram, count: usize) -> Result<Self> {
+        let mut nodes = Self::start(program, count)?;
+        let ordered = nodes.order(&format!("PREFIX SET  SPREAD REGION {REGION}"));
+        let settled = ordered.and_then(|()| nodes.settle(count, drop));
+        settled.map_err(|error| nodes.explain(error))?;
         Ok(nodes)
     }
 
@@ -165,6 +175,21 @@ impl JoinedNodes {
     }
 }
 
+impl Target for JoinedNodes {
+    fn address(&self) -> SocketAddr {
+        self.all[0].plain
+    }
+
+    fn pids(&self) -> Vec<u32> {
+        let ids = self.cluster.nodes();
+        ids.filter_map(|id| self.cluster.pid(id)).collect()
+    }
+
+    fn explain(&self, error: anyhow::Error) -> anyhow::Error {
+        self.explain(error)
+    }
+}
+
 impl Placement {
     fn ask(client: &mut Client) -> Result<Self> {
         let reply = client.run("GROUP LIST")?;
@@ -181,6 +206,6 @@ impl Placement {
     }
 }
 
-pub(super) fn connect(address: SocketAddr) -> Result<Client> {
+pub(crate) fn connect(address: SocketAddr) -> Result<Client> {
     Client::connect(&Address::Tcp(address))
 }

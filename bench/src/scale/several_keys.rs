@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use bailiwick_harness::client::{Client, request};
 
-use super::nodes::{JoinedNodes, REGION, connect};
+use super::nodes::{JoinedNodes, connect};
 use super::{key, read_success, value};
 use crate::interrupt;
 use crate::node_program::NodeProgram;
@@ -42,7 +42,7 @@ pub(crate) struct SeveralKeysArgs {
 }
 
 pub(super) fn run(args: &SeveralKeysArgs) -> Result<()> {
-    let mut nodes = JoinedNodes::start(&args.node, NODES)?;
+    let mut nodes = JoinedNodes::start_spread(&args.node, NODES)?;
     let rounds = measure(args, &mut nodes).map_err(|it| nodes.explain(it))?;
     let mut table = Table::new(
         2,
@@ -71,8 +71,6 @@ pub(super) fn run(args: &SeveralKeysArgs) -> Result<()> {
 
 /// For each kind and round: requests per second, and microseconds of all nodes for a request.
 fn measure(args: &SeveralKeysArgs, nodes: &mut JoinedNodes) -> Result<Vec<Vec<[f64; 2]>>> {
-    nodes.order(&format!("PREFIX SET  SPREAD REGION {REGION}"))?;
-    nodes.settle(NODES, drop)?;
     nodes.fill(KEYS)?;
     nodes.settle(NODES, drop)?;
     let clients = (0..args.clients).map(|at| connect(nodes.all[at % NODES].plain));

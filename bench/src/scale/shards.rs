@@ -52,7 +52,10 @@ pub(crate) struct ShardsArgs {
 }
 
 pub(super) fn run(args: &ShardsArgs) -> Result<()> {
-    let servers = args.shards.iter().map(|shards| start(args, *shards));
+    let servers = args
+        .shards
+        .iter()
+        .map(|shards| start_sharded(&args.node, args.class, *shards));
     let servers = servers.collect::<Result<Vec<_>>>()?;
     let mut rates = vec![Vec::new(); servers.len()];
     for _ in 0..args.rounds {
@@ -73,9 +76,10 @@ pub(super) fn run(args: &ShardsArgs) -> Result<()> {
     report::publish(&table, &data, args.json.as_deref())
 }
 
-fn start(args: &ShardsArgs, shards: usize) -> Result<Server> {
-    let program = args.node.with("--shards", &shards.to_string());
-    let server = Server::start(&Binaries::of_node(&program), Kind::Bailiwick, args.class)?;
+/// Starts a node, and waits until each shard has its slots.
+pub(crate) fn start_sharded(program: &NodeProgram, class: Class, shards: usize) -> Result<Server> {
+    let program = program.with("--shards", &shards.to_string());
+    let server = Server::start(&Binaries::of_node(&program), Kind::Bailiwick, class)?;
     let mut client = connect(server.address())?;
     let mut is_divided = || {
         held_slots(&mut client, "").is_ok_and(|ranges| {

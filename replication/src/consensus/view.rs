@@ -79,6 +79,11 @@ impl Replica {
         self.sealing.is_some()
     }
 
+    /// Whether it is the only member.
+    pub fn is_solo(&self) -> bool {
+        matches!(self.engine, Engine::Solo)
+    }
+
     /// Whether it takes no part in consensus at present.
     pub fn is_idle(&self) -> bool {
         matches!(self.engine, Engine::Idle)

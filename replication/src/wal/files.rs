@@ -138,9 +138,10 @@ pub(crate) struct LogFile {
     /// Size of the last sync, from which the next ones are predicted.
     last_sync_bytes: AtomicU64,
     /// Held during a sync. The kernel reports a lost write once, so of two syncs at the same time
-    /// one could succeed before the other has recorded the failure.
+    /// one could succeed before the other has recorded the failure. Also held during a truncation,
+    /// so that a sync does not vouch for bytes that were cut meanwhile.
     syncing: Mutex<()>,
-    /// Number of truncations, so that a sync does not vouch for bytes that were cut meanwhile.
+    /// Number of truncations, so that a check does not take one for damage.
     cuts: AtomicU64,
     /// What [`LogFile::has_kept_content`] has last seen.
     sample: Mutex<Option<ContentSample>>,
@@ -246,11 +247,9 @@ impl LogFile {
         self.name.is_some_and(|name| insert(name).is_none())
     }
 
-    /// Syncs, unless everything is durable already.
+    /// Makes all written bytes durable, unless another thread's sync does.
     fn sync_rest(&self) -> io::Result<()> {
-        if self.durable() < self.written() {
-            self.sync_data();
-        }
+        self.sync_up_to(self.written());
         self.health.check()
     }
 
@@ -269,19 +268,25 @@ impl LogFile {
 
     /// Makes all written bytes durable. After a failure it does nothing and promises nothing.
     pub(crate) fn sync_data(&self) {
-        let _alone = self.syncing.lock();
-        if self.health.failure().is_some() {
+        self.sync_up_to(u64::MAX);
+    }
+
+    /// Like [`LogFile::sync_data`], but skips the sync if another one has reached the offset `end`.
+    pub(crate) fn sync_up_to(&self, end: u64) {
+        if self.durable() >= end {
             return;
         }
-        let cuts = self.cuts.load(Ordering::Acquire);
-        let written = self.written.load(Ordering::Acquire);
+        let _alone = self.syncing.lock();
+        if self.durable() >= end || self.health.failure().is_some() {
+            return;
+        }
+        let written = self.written();
         match self.try_sync() {
-            Ok(()) if cuts == self.cuts.load(Ordering::Acquire) => {
+            Ok(()) => {
                 let before = self.durable.fetch_max(written, Ordering::AcqRel);
                 let bytes = written.saturating_sub(before);
                 self.last_sync_bytes.store(bytes, Ordering::Relaxed);
             }
-            Ok(()) => {}
             Err(error) => self.fail("sync", &error),
         }
     }
@@ -330,6 +335,7 @@ impl LogFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
+        let _no_sync = self.syncing.lock();
         self.health.check()?;
         #[cfg(test)]
         if self.health.faults.truncate.load(Ordering::Relaxed) {
@@ -510,7 +516,11 @@ impl LogFiles {
     }
 
     #[inline]
-    fn before_write(&self, file: &LogFile, offset: u64) -> io::Result<()> {
+    fn before_write(&self, file: &Arc<LogFile>, offset: u64) -> io::Result<()> {
+        if file.is(FileQueue::Append) {
+            // The engine stays with its file if the next one has no room for a header.
+            *self.current.lock() = Some(file.clone());
+        }
         if file.is(FileQueue::Rewrite) {
             self.sync_appends()?;
             // The rewrite file has no sync marks, so at most its last record may be in flight: a bad

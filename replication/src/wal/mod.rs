@@ -271,12 +271,24 @@ impl Wal {
 
     /// Makes durable everything that was appended before this call.
     pub fn sync(&self) -> Result<(), WalError> {
+        self.sync_current(LogFile::sync_data)
+    }
+
+    /// Like [`Wal::sync`], but threads that wait for the disk together share one sync.
+    ///
+    /// # Errors
+    /// The log has failed.
+    pub fn sync_shared(&self) -> Result<(), WalError> {
+        self.sync_current(|file| file.sync_up_to(file.written()))
+    }
+
+    fn sync_current(&self, sync: fn(&LogFile)) -> Result<(), WalError> {
         self.check_failure()?;
         // A file is synced before the next one is begun, so only the current one can be behind.
         // Appends need the lock too, so it is released before the disk is waited for.
         let current = self.current.lock().clone();
         if let Some(file) = current {
-            file.sync_data();
+            sync(&file);
         }
         self.check_failure()
     }

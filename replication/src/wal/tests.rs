@@ -587,6 +587,30 @@ fn an_append_does_not_wait_for_the_sync_of_another_thread() {
 }
 
 #[test]
+fn waiters_share_a_sync_and_its_failure_but_not_one_that_began_before_their_append() {
+    let temp = tempfile::tempdir().unwrap();
+    let wal = Arc::new(open(temp.path()));
+    let syncs = || wal.sync_times().buckets.iter().sum::<u64>();
+    let sync_together = || {
+        std::thread::scope(|scope| {
+            let waiters = [(); 4].map(|()| scope.spawn(|| wal.sync_shared()));
+            waiters.map(|it| it.join().unwrap())
+        })
+    };
+    append(&wal, 1, b"before", false).unwrap();
+    let (shared, before) = (wal.clone(), syncs());
+    let append_meanwhile = move || append(&shared, 2, b"meanwhile", false).unwrap();
+    *wal.health.faults.during_sync.lock() = Some(files::Hook(Box::new(append_meanwhile)));
+    wal.sync_shared().unwrap();
+    assert!(sync_together().iter().all(Result::is_ok));
+    assert_eq!(syncs(), before + 2);
+
+    append(&wal, 3, b"lost", false).unwrap();
+    wal.health.faults.sync.store(true, Ordering::Relaxed);
+    assert!(sync_together().into_iter().all(is_fatal));
+}
+
+#[test]
 fn a_failed_sync_ends_the_log() {
     for explicit in [false, true] {
         let temp = tempfile::tempdir().unwrap();

@@ -158,7 +158,7 @@ pub(super) fn partial_sync(context: &mut NodeContext<'_>) -> NodeOutcome {
 /// Rewrites the log, which here means a checkpoint, behind which the log is trimmed.
 pub(super) fn rewrite_log(context: &mut NodeContext<'_>) -> NodeOutcome {
     let group = context.group()?;
-    if !group.has_files() {
+    if !group.has_files() || context.node.settings.load().has_memory_shards() {
         return Err(CommandError::text(
             "ERR with storage memory there is no log to rewrite; BGSAVE writes the RDB file",
         ));

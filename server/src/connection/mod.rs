@@ -24,6 +24,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use bailiwick_cluster::transaction::BatchFit;
 use bailiwick_directory::cluster_file::Port;
 use bailiwick_frame::{Encoder, Limits, Parser, SHARED_MIN_BYTES, Splices};
 use bailiwick_group::attention::Condition;
@@ -156,6 +157,7 @@ fn start(worker: &Rc<Worker>, stream: Stream, session: Session, is_relayed: bool
         carried_bytes: 0,
         splices: Splices::new(),
         resumption: Resumption::new(),
+        batch_fit: None,
         redirected_writes: RefCell::default(),
         cache_checks: RefCell::default(),
         caching_hints: None,
@@ -232,6 +234,8 @@ pub(crate) struct Connection {
     /// else is done with them.
     splices: Splices,
     resumption: Resumption,
+    /// Describes the gathered items if they are to join a batch across groups.
+    batch_fit: Option<Box<BatchFit>>,
     /// The slots of the writes of this batch that were redirected, and where to.
     redirected_writes: RefCell<BTreeMap<u16, NodeId>>,
     cache_checks: RefCell<execute::CacheChecks>,

@@ -35,6 +35,24 @@ pub(crate) static OF_NODE: &[Counter<TransactionCounts>] = &[
         "bailiwick_transaction_reruns_total",
         "Attempts that met keys which were not declared.",
     ),
+    Counter::new("transaction_batches", |it: &TransactionCounts| it.batches).metric(
+        "bailiwick_transaction_batches_total",
+        "Batches in which several requests shared their commits across groups.",
+    ),
+    Counter::new("transaction_batch_items", |it: &TransactionCounts| {
+        it.batch_items
+    })
+    .metric(
+        "bailiwick_transaction_batch_items_total",
+        "Commands and transactions that batches answered.",
+    ),
+    Counter::new("transaction_batch_returns", |it: &TransactionCounts| {
+        it.batch_returns
+    })
+    .metric(
+        "bailiwick_transaction_batch_returns_total",
+        "Times that a batch returned requests to a connection, to be run separately.",
+    ),
     Counter::new("lock_waits", |it: &TransactionCounts| it.lock_waits).metric(
         "bailiwick_lock_waits_total",
         "Requests for one group that waited for a locked key.",

@@ -13,6 +13,7 @@ mod error_counts;
 mod following;
 pub mod key_sizes;
 mod key_turns;
+pub(crate) mod lanes;
 pub(crate) mod limit_figures;
 mod monitor;
 mod new_masters;
@@ -140,6 +141,8 @@ pub struct Node {
     pub pause: Pause,
     /// The order of this node's transactions across groups.
     pub key_turns: Arc<KeyTurns>,
+    /// The proposals that wait to share such a transaction.
+    pub(crate) lanes: lanes::Lanes,
     /// The requests that wait for keys of several groups.
     pub wait_lines: Arc<wait_lines::WaitLines>,
     /// Following Redis servers.
@@ -352,6 +355,7 @@ impl Node {
             pubsub,
             pause: Pause::default(),
             key_turns: Arc::default(),
+            lanes: lanes::Lanes::default(),
             wait_lines: Arc::default(),
             following: Following::default(),
             status_reports: Mutex::default(),

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use bailiwick_authority::transactions::LockCounts;
 use bailiwick_cluster::transaction::Effort;
+use bailiwick_group::proposal::Proposal;
 use bailiwick_replication::GroupId;
 use parking_lot::Mutex;
 
@@ -34,6 +35,11 @@ pub struct TransactionCounts {
     pub reruns: u64,
     /// Requests of one group that have found a key locked.
     pub lock_waits: u64,
+    pub batches: u64,
+    /// Items that batches have answered.
+    pub batch_items: u64,
+    /// Proposals of which a batch has left items unanswered.
+    pub batch_returns: u64,
     /// Uses of pairs for which there was no room.
     pub unlisted_pairs: u64,
 }
@@ -62,6 +68,18 @@ impl TransactionStats {
         counts.conflicts += u64::from(effort.conflicts);
         counts.reruns += u64::from(effort.discoveries);
         pairs.iter().for_each(|pair| table.add_pair(*pair));
+    }
+
+    /// Counts a batch that has ended.
+    pub fn add_batch(&self, effort: Effort, proposals: &[Box<Proposal>]) {
+        let counts = &mut self.0.lock().counts;
+        counts.batches += 1;
+        counts.conflicts += u64::from(effort.conflicts);
+        counts.reruns += u64::from(effort.discoveries);
+        for proposal in proposals {
+            counts.batch_items += proposal.outcome.answered as u64;
+            counts.batch_returns += u64::from(!proposal.is_answered());
+        }
     }
 
     /// Counts a request that has found a key locked.
@@ -119,6 +137,9 @@ impl Node {
             sum.conflicts += counts.conflicts;
             sum.reruns += counts.reruns;
             sum.lock_waits += counts.lock_waits;
+            sum.batches += counts.batches;
+            sum.batch_items += counts.batch_items;
+            sum.batch_returns += counts.batch_returns;
             sum.unlisted_pairs += counts.unlisted_pairs;
         }
         sum

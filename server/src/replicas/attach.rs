@@ -11,7 +11,9 @@ use bailiwick_authority::policy::{Policies, Within};
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::routing::listing::ListingVerdict;
 use bailiwick_group::group::ROOT_GROUP;
-use bailiwick_services::backup::{Snapshot, at_one_instant, catch_up, check_open_keys, own_groups};
+use bailiwick_services::backup::{
+    Snapshot, UnreleasedWrites, at_one_instant, catch_up, check_open_keys, own_groups,
+};
 use bailiwick_settings::config::Settings;
 use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::State;
@@ -112,7 +114,11 @@ impl Replicas {
         let groups = own_groups(core);
         catch_up(core, &groups)?;
         let version = options.field_version.unwrap_or(settings.rdb_field_version);
-        let started = at_one_instant(&groups, |states| {
+        let unreleased = match options.snapshot_only {
+            true => UnreleasedWrites::Included,
+            false => UnreleasedWrites::Streamed,
+        };
+        let started = at_one_instant(&groups, unreleased, |states| {
             let shares = states.iter().map(|state| Share::of(&state.authority, b""));
             let shares: Shares = groups.iter().map(|group| group.id()).zip(shares).collect();
             match verdict(&shares) {
@@ -141,7 +147,7 @@ impl Replicas {
                 reader = Some(feed.reader(None, progress).ok_or(None)?);
             }
             Ok(SyncStart {
-                snapshot: Snapshot::of(states, version)
+                snapshot: Snapshot::of(states, unreleased, version)
                     .without(options.without_keys, options.without_functions),
                 supplement: Supplement::default(),
                 reader,

@@ -101,7 +101,8 @@ impl Entrance {
         applicant: Applicant,
         name: Option<&str>,
     ) -> Result<(), JoinError> {
-        if node.settings.load().storage == Storage::Memory {
+        let settings = node.settings.load_full();
+        if settings.storage == Storage::Memory && !settings.has_memory_shards() {
             return Err(JoinError::refused(IN_MEMORY));
         }
         let key = applicant.key.public();
@@ -175,6 +176,9 @@ impl ClusterEntrance for Entrance {
     }
 
     fn meet(&self, node: &Arc<Node>, address: &Address) -> Result<(), JoinError> {
+        if node.settings.load().has_memory_shards() {
+            return Err(JoinError::refused(IN_MEMORY));
+        }
         let (turn, password) = (self.take_turn()?, node.settings.load().requirepass.clone());
         if let Some(roster) = node.roster.get() {
             drop(turn);

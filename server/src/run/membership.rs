@@ -182,6 +182,7 @@ impl Membership {
             given: self.given.clone(),
             seeds: settings.joining.seeds(),
             password: settings.requirepass.clone(),
+            has_memory_shards: settings.has_memory_shards(),
             on_change: Box::new(on_change),
         };
         let start = || RosterService::start(&node.core, host, self.roster.clone(), config);

@@ -6,6 +6,7 @@ use bailiwick_harness::client::Value;
 use bailiwick_harness::server::{Launch, Server, directory, wait_until};
 
 use super::run;
+use crate::backup::{restored_node, run_all};
 
 const KEYS: usize = 100;
 
@@ -23,12 +24,26 @@ pub(crate) fn groups(server: &Server) -> (Vec<String>, Vec<String>) {
     (names(&status["groups"], "name"), names(ranges, "group"))
 }
 
-fn assert_has_all_keys(server: &Server) {
+pub(super) fn fill(server: &Server) {
+    let mut client = server.connect().unwrap();
+    for key in (0..KEYS).map(|it| it.to_string()) {
+        client.call(["SET", &key, &key]).unwrap();
+    }
+    let code = "#!lua name=app\nredis.register_function('one', function() return 1 end)";
+    client.call(["FUNCTION", "LOAD", code]).unwrap();
+    run_all(&mut server.lines(), &["SELECT 1", "SET k v EX 3600"]);
+}
+
+pub(super) fn assert_has_all_keys(server: &Server) {
     let mut client = server.connect().unwrap();
     for key in (0..KEYS).map(|it| it.to_string()) {
         assert_eq!(client.call(["GET", &key]).unwrap().text(), key);
     }
     assert_eq!(client.run("DBSIZE").unwrap(), Value::Integer(KEYS as i64));
+    assert_eq!(client.run("FCALL one 1 k").unwrap(), Value::Integer(1));
+    client.run("SELECT 1").unwrap();
+    let ttl = client.run("TTL k").unwrap();
+    assert!(matches!(ttl, Value::Integer(1..)), "{ttl:?}");
 }
 
 #[test]
@@ -37,10 +52,7 @@ fn the_keys_follow_the_number_of_shards_from_start_to_start() {
     let launch =
         |shards: &str| Launch::bailiwick_in(&holder).args(["--fsync", "never", "--shards", shards]);
     let mut server = launch("1").start().unwrap();
-    let mut client = server.connect().unwrap();
-    for key in (0..KEYS).map(|it| it.to_string()) {
-        client.call(["SET", &key, &key]).unwrap();
-    }
+    fill(&server);
     server.kill().unwrap();
     // This one ends while its slots move.
     server = launch("3").start().unwrap();
@@ -58,6 +70,15 @@ fn the_keys_follow_the_number_of_shards_from_start_to_start() {
         assert!(run(&server, "INFO server").contains("redis_mode:standalone"));
         server.kill().unwrap();
     }
+    // A restore leaves the cluster of the shards behind.
+    let reduced = launch("1");
+    server = reduced.start().unwrap();
+    server.signal(libc::SIGTERM).unwrap();
+    assert_eq!(server.wait_for_end().unwrap(), 0);
+    let data = reduced.data_path().to_str().unwrap();
+    let plain = restored_node(&["--from-data", data, "--at", "latest"], 0);
+    assert_has_all_keys(&plain);
+    assert_eq!(run(&plain, "CLUSTER FOUND"), "OK");
 }
 
 #[test]
@@ -93,7 +114,6 @@ fn shards_are_refused_where_they_cannot_work() {
         assert_eq!(server.wait_for_end().unwrap(), 2);
         server.output()
     };
-    assert!(refusal(&["--storage", "memory"]).contains("shards need a data directory"));
     assert!(refusal(&["--found", "shop"]).contains("for a node that runs alone"));
     let founder = Launch::bailiwick_in(&holder).args(["--found", "shop"]);
     founder.start().unwrap().kill().unwrap();

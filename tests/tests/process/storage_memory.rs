@@ -5,12 +5,18 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
 use bailiwick_harness::ports::free_address;
-use bailiwick_harness::server::{Directory, Launch, directory};
+use bailiwick_harness::server::{Directory, Launch, directory, wait_until};
 
+use super::shards::{assert_has_all_keys, fill, groups};
 use super::{run, setting};
 
 fn in_memory(holder: &Directory) -> Launch {
     Launch::bailiwick_in(holder).args(["--storage", "memory"])
+}
+
+fn with_shards(holder: &Directory, shards: &str) -> Launch {
+    let memory = holder.path().to_str().unwrap();
+    in_memory(holder).args(["--shards", shards, "--memory-dir", memory])
 }
 
 /// Returns the output of a start that has to fail.
@@ -62,6 +68,42 @@ fn save_points_write_the_file_at_the_shutdown() {
     server.signal(libc::SIGTERM).unwrap();
     assert_eq!(server.wait_for_end().unwrap(), 0);
     assert_eq!(run(&launch.start().unwrap(), "GET k"), "v");
+}
+
+#[test]
+fn any_number_of_shards_loads_the_file_and_saves_it_while_slots_move() {
+    let holder = directory().unwrap();
+    let launch = |shards| with_shards(&holder, shards).args(["--save", "3600", "1"]);
+    let mut server = launch("2").start().unwrap();
+    fill(&server);
+    for next in ["3", "1"] {
+        wait_until("slots move", || !groups(&server).1.is_empty()).unwrap();
+        server.signal(libc::SIGTERM).unwrap();
+        assert_eq!(server.wait_for_end().unwrap(), 0);
+        server = launch(next).start().unwrap();
+        assert_has_all_keys(&server);
+    }
+    server.kill().unwrap();
+
+    let launch = launch("2");
+    assert_eq!(fs::read_dir(launch.data_path()).unwrap().count(), 1);
+    let file = launch.data_path().join("dump.rdb");
+    let mut damaged = fs::read(&file).unwrap();
+    damaged.truncate(damaged.len() / 2);
+    fs::write(&file, &damaged).unwrap();
+    assert!(refusal(&launch).contains("dump.rdb"));
+    assert_eq!(fs::read(&file).unwrap(), damaged);
+}
+
+#[test]
+fn shards_in_memory_offer_neither_a_log_nor_a_cluster() {
+    let server = with_shards(&directory().unwrap(), "2").start().unwrap();
+    let other = Launch::unsynced().unwrap().start().unwrap();
+    assert!(run(&server, "BGREWRITEAOF").contains("storage memory"));
+    for (from, to) in [(&server, &other), (&other, &server)] {
+        let reply = run(from, &format!("CLUSTER MEET 127.0.0.1 {}", to.port()));
+        assert!(reply.contains("storage memory"), "{reply}");
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 //! `commands` has what clients can do, `conflicts` many of them at once, and `failures` nodes and
 //! links that break in the middle.
 
+mod batches;
 mod blocking;
 mod commands;
 mod conflicts;
@@ -12,6 +13,7 @@ mod observers;
 mod operating;
 mod order;
 mod power_cuts;
+mod shards;
 mod staging;
 
 use bailiwick_harness::lines::Lines;

@@ -13,7 +13,7 @@ const SCATTERS: &str = "\"redis.call('incr', 'us:n') return redis.call('incr', K
 
 /// Reads as many replies as are expected.
 #[track_caller]
-fn expect_replies(client: &mut Lines, replies: &[&str]) {
+pub(super) fn expect_replies(client: &mut Lines, replies: &[&str]) {
     let read: Vec<_> = replies.iter().map(|_| client.read()).collect();
     assert_eq!(read, replies);
 }

@@ -8,6 +8,7 @@ use bailiwick_harness::regions::World;
 use bailiwick_harness::server::{Launch, wait_until};
 use bailiwick_harness::unsynced_log::UnsyncedLog;
 
+use super::shards::key_of_each_shard;
 use super::{exec, expect_all, layout};
 
 /// Three regions whose nodes can lose power.
@@ -127,15 +128,7 @@ fn shards_lose_only_whole_transactions_wherever_their_log_ends() {
         .through(log.through());
     let keys = Vec::from_iter((0..16).map(|key| key.to_string()));
     let mut server = launch.start().unwrap();
-    let mut lines = server.lines();
-    wait_until("the keys are in both shards", || {
-        let owners = keys
-            .iter()
-            .map(|key| lines.call(&format!("PREFIX OWNER {key}")));
-        let owners: String = owners.collect();
-        owners.contains("shard-1") && owners.contains("shard-2") && !owners.contains("root")
-    })
-    .unwrap();
+    key_of_each_shard(&mut server.lines());
     for percent in [10, 27, 44, 61, 78, 95] {
         let mut lines = server.lines();
         for round in 0..3 {

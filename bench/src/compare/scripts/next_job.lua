@@ -1,6 +1,6 @@
 -- Finishes the job that a worker holds, if any, and returns the next one under a lock, or null.
 -- The server keeps which job that is, because the load generator reads no replies.
-local jobs, worker = KEYS[1], ARGV[1]
+local jobs, worker, kept = KEYS[1], ARGV[1], tonumber(ARGV[2])
 local function announce(event, id)
   redis.call('XADD', jobs .. 'events', 'MAXLEN', '~', 10000, '*', 'event', event, 'job', id)
 end
@@ -15,7 +15,7 @@ if held then
   redis.call('LREM', jobs .. 'active', -1, held)
   redis.call('HSET', jobs .. held, 'result', 'sent')
   redis.call('ZADD', jobs .. 'finished', held, held)
-  if redis.call('ZCARD', jobs .. 'finished') > 1000 then
+  if redis.call('ZCARD', jobs .. 'finished') > kept then
     redis.call('DEL', jobs .. redis.call('ZPOPMIN', jobs .. 'finished')[1])
   end
   announce('finished', held)

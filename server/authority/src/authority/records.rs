@@ -199,6 +199,11 @@ impl Authority {
         });
     }
 
+    /// Takes the policies of another authority, for one that is no part of a replicated state.
+    pub fn share_policies(&mut self, from: &Self) {
+        self.policies = from.policies.clone();
+    }
+
     /// Replaces the policies.
     pub fn set_policies(&mut self, policies: Policies) {
         let version = |it: &Policies| Some(it.version()).filter(|it| *it > 0);

@@ -133,7 +133,7 @@ impl Transactions {
                 decider: take_group(reader)?,
                 since_ms: take_time(reader)?,
                 due_ms: take_time(reader)?,
-                keys: take_list(reader, take_key)?,
+                keys: take_list(reader, |it| it.string().map(Bytes::copy_from_slice))?,
                 is_whole_group: reader.array()? == [1],
                 is_disowned: reader.array()? == [1],
                 memory_bytes: 0,

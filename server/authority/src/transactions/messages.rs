@@ -14,6 +14,8 @@ pub const MAX_LOAN_BYTES: usize = 16 << 20;
 const MAX_SHARED_BYTES: usize = 256 << 10;
 /// First byte of a commit whose keys have a rule `WITHIN`.
 const PRIVATE_COMMIT: u8 = 3;
+/// Takes the place of `is_one_command` in the part of a batch, and is followed by its marks.
+const BATCH: u8 = 2;
 
 /// The encoded verdicts for the other participants.
 type SharedVerdicts<'a> = Vec<(GroupId, &'a [u8])>;
@@ -49,6 +51,26 @@ pub struct TransactionPart<'a> {
     pub policies: u64,
     /// For a decider that has reported [`PartReport::UnknownDelay`]: the time in that report.
     pub before_loans_ms: Option<i64>,
+    /// From level 8: set if the steps belong to independent requests, the items of a batch.
+    pub batch: Option<BatchMarks<'a>>,
+}
+
+/// What the coordinator knows about a batch: a byte of flags for each step and each key of a part.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BatchMarks<'a> {
+    pub steps: &'a [u8],
+    pub keys: &'a [u8],
+}
+
+impl BatchMarks<'_> {
+    /// The step is the last of its item in this group.
+    pub const ENDS_ITEM: u8 = 1;
+    /// The step only reads, and the batch never writes its keys.
+    pub const IN_PLACE: u8 = 2;
+    /// The key is needed in the scratch keyspace.
+    pub const COPIED: u8 = 1;
+    /// One item may write the key, and a later one names it.
+    pub const REUSED: u8 = 2;
 }
 
 /// A participant, and the keys that it has lent.
@@ -87,6 +109,8 @@ pub enum PartReport<'a> {
     /// From level 8: a loan is late, or its lender's time is behind. Has the decider's steady time,
     /// which bounds the delay of the next attempt's loans.
     UnknownDelay(i64),
+    /// The items that use these keys have to run outside their batch.
+    Excluded(Vec<&'a [u8]>),
 }
 
 /// How an attempt ends for a participant.
@@ -158,7 +182,14 @@ impl<'a> TransactionPart<'a> {
             put_bytes(out, loan.values);
         }
         out.push(self.lacks_memory.into());
-        out.push(self.is_one_command.into());
+        match self.batch {
+            Some(marks) => {
+                out.push(BATCH);
+                put_bytes(out, marks.steps);
+                put_bytes(out, marks.keys);
+            }
+            None => out.push(self.is_one_command.into()),
+        }
         put_bytes(out, self.whole_group.unwrap_or_default());
         put_varint(out, self.policies);
         if let Some(time_ms) = self.before_loans_ms {
@@ -170,7 +201,7 @@ impl<'a> TransactionPart<'a> {
     /// Returns `None` if the bytes are malformed.
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
         decode(bytes, |reader| {
-            Ok(Self {
+            let mut part = Self {
                 id: TransactionId::take(reader)?,
                 priority: Priority::take(reader)?,
                 decider: take_group(reader)?.0,
@@ -190,14 +221,21 @@ impl<'a> TransactionPart<'a> {
                     })
                 })?,
                 lacks_memory: reader.array()? == [1],
-                is_one_command: reader.array()? == [1],
-                whole_group: Some(reader.string()?).filter(|it| !it.is_empty()),
-                policies: reader.varint()?,
-                before_loans_ms: match reader.is_done() {
-                    true => None,
-                    false => Some(reader.varint()?.cast_signed()),
-                },
-            })
+                ..Self::default()
+            };
+            match reader.array()? {
+                [BATCH] => {
+                    let (steps, keys) = (reader.string()?, reader.string()?);
+                    part.batch = Some(BatchMarks { steps, keys });
+                }
+                [flag] => part.is_one_command = flag == 1,
+            }
+            part.whole_group = Some(reader.string()?).filter(|it| !it.is_empty());
+            part.policies = reader.varint()?;
+            if !reader.is_done() {
+                part.before_loans_ms = Some(reader.varint()?.cast_signed());
+            }
+            Ok(part)
         })
     }
 }
@@ -238,6 +276,10 @@ impl<'a> PartReport<'a> {
                 out.push(8);
                 put_varint(out, time_ms.cast_unsigned());
             }
+            Self::Excluded(keys) => {
+                out.push(9);
+                put_all(out, keys);
+            }
         }
         bytes
     }
@@ -259,6 +301,7 @@ impl<'a> PartReport<'a> {
             [6] => Ok(Self::Aborted),
             [7] => Ok(Self::Outdated),
             [8] => Ok(Self::UnknownDelay(reader.varint()?.cast_signed())),
+            [9] => take_list(reader, Reader::string).map(Self::Excluded),
             _ => Err(DecodeError::Malformed(0)),
         })
     }

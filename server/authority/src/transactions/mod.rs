@@ -20,7 +20,7 @@ mod messages;
 mod summary;
 mod write_set;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use bailiwick_ids::GroupId;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
@@ -30,9 +30,11 @@ use bytes::Bytes;
 pub use ids::{Priority, TransactionId};
 pub use loan_clock::LoanClock;
 pub use lost::Remnant;
-pub use messages::{Loan, MAX_LOAN_BYTES, PartReport, TransactionPart, Verdict, delivery};
+pub use messages::{
+    BatchMarks, Loan, MAX_LOAN_BYTES, PartReport, TransactionPart, Verdict, delivery,
+};
 pub use summary::{AttemptList, AttemptState, AttemptSummary, LockCounts, MAX_LISTED_ATTEMPTS};
-pub use write_set::{DatabaseChange, KeyWrite, StageChange, WriteSet};
+pub use write_set::{DatabaseChange, KeyWrite, PreparedEffects, StageChange, WriteSet};
 
 /// Time for which a reservation outlasts the attempt that made it. It exceeds two round trips
 /// between any regions, within which the next attempt comes.
@@ -41,13 +43,17 @@ const RESERVED_MS: i64 = 1000;
 /// An attempt is *in doubt* when it is this late although leaders try to settle it.
 const IN_DOUBT_MS: i64 = 2000;
 
+/// The table of locks keeps room for this many, so that a batch need not grow it.
+const KEPT_LOCKS: usize = 4096;
+
 /// The transactions across groups that are under way in a group.
 ///
 /// Invariants: `locks` has exactly the keys of `prepared`; `firm` counts the firm reservations; no
 /// record in `committed` is without participants; a part of the whole group is alone in `prepared`.
 #[derive(Clone, Debug, Default)]
 pub struct Transactions {
-    locks: BTreeMap<Box<[u8]>, TransactionId>,
+    /// Never iterated, since its order differs between replicas.
+    locks: HashMap<Bytes, TransactionId>,
     prepared: BTreeMap<TransactionId, PreparedPart>,
     /// The oldest transaction that waits for each key.
     reservations: BTreeMap<Box<[u8]>, KeyReservation>,
@@ -62,7 +68,8 @@ pub struct Transactions {
     /// Of `prepared` and `committed`. Replicas may differ in it.
     memory_bytes: usize,
     /// Keys that the running command has made available. Empty between commands.
-    unlocked: Vec<Box<[u8]>>,
+    unlocked: Vec<Bytes>,
+    lock_changes: u64,
 }
 
 /// An attempt whose keys are locked until its decider's verdict arrives.
@@ -74,7 +81,7 @@ pub struct PreparedPart {
     pub since_ms: i64,
     /// Log time from which the leader asks the decider.
     pub due_ms: i64,
-    pub keys: Vec<Box<[u8]>>,
+    pub keys: Vec<Bytes>,
     /// True if all other keys of the group are locked, too.
     pub is_whole_group: bool,
     /// True if its decider was declared lost, so that only the operator's order may commit it.
@@ -166,6 +173,23 @@ impl Transactions {
         self.locks.contains_key(key) || self.firm > 0 && is_firm() || self.is_whole_group_locked()
     }
 
+    /// Whether the key is locked by an attempt that its coordinator should have ended by now.
+    #[must_use]
+    pub fn is_overdue(&self, key: &[u8], now_ms: i64) -> bool {
+        let holder = match self.is_whole_group_locked() {
+            true => self.prepared.values().next(),
+            false => self.locks.get(key).and_then(|id| self.prepared.get(id)),
+        };
+        holder.is_some_and(|it| it.due_ms <= now_ms)
+    }
+
+    /// A count that rises whenever a key is locked or becomes available. Replicas may differ in it.
+    #[must_use]
+    #[inline]
+    pub fn lock_changes(&self) -> u64 {
+        self.lock_changes
+    }
+
     /// The attempts that hold locks.
     pub fn prepared(&self) -> impl Iterator<Item = (TransactionId, &PreparedPart)> {
         self.prepared.iter().map(|(id, part)| (*id, part))
@@ -218,7 +242,8 @@ impl Transactions {
         self.reservations.retain(|key, it| {
             if it.is_firm && is_meant(it) {
                 self.firm -= 1;
-                self.unlocked.push(key.clone());
+                self.lock_changes += 1;
+                self.unlocked.push(Bytes::copy_from_slice(key));
             }
             !is_meant(it)
         });
@@ -284,9 +309,12 @@ impl Transactions {
             };
             let replaced = self.reservations.insert(key.into(), reservation);
             self.firm += usize::from(is_firm);
+            self.lock_changes += u64::from(is_firm);
             if replaced.is_some_and(|it| it.is_firm) {
                 self.firm -= 1;
-                self.unlocked.extend((!is_firm).then(|| key.into()));
+                self.lock_changes += 1;
+                self.unlocked
+                    .extend((!is_firm).then(|| Bytes::copy_from_slice(key)));
             }
         }
     }
@@ -309,6 +337,7 @@ impl Transactions {
         }
         self.memory_bytes += part.memory_bytes;
         self.prepared.insert(id, part);
+        self.lock_changes += 1;
     }
 
     /// Ends the locks of an attempt, if it has any.
@@ -319,11 +348,15 @@ impl Transactions {
             self.unlocked
                 .extend(self.locks.remove_entry(key).map(|it| it.0));
         }
+        if self.locks.is_empty() {
+            self.locks.shrink_to(KEPT_LOCKS);
+        }
+        self.lock_changes += 1;
         Some(part)
     }
 
     /// Returns the keys that have become available, whose waiters have to look at them again.
-    pub fn take_unlocked(&mut self) -> Vec<Box<[u8]>> {
+    pub fn take_unlocked(&mut self) -> Vec<Bytes> {
         std::mem::take(&mut self.unlocked)
     }
 

@@ -5,10 +5,10 @@
 //! change    = 0 | 1 database | 2 database database | 3 id fence | 4 id prefix
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bailiwick_keyspace::codec::{put_bytes, put_varint};
-use bailiwick_keyspace::{Entry, Expiry, Fullness, Layout, Stamp};
+use bailiwick_keyspace::{ClockOffset, Entry, Expiry, Fullness, Layout, Stamp};
 
 use crate::record::{
     GONE, full_mark, put_key_item, put_record_within, take, take_bytes, take_record, take_varint,
@@ -101,6 +101,24 @@ pub struct WriteSet {
     pub writes: Vec<KeyWrite>,
     /// In a loan: the prefixes of its keys that are over their `MAXMEMORY`.
     pub full: BTreeMap<Box<[u8]>, Fullness>,
+    /// Only on a node with Redis replicas, so neither encoded nor digested.
+    pub effects: Option<Box<PreparedEffects>>,
+}
+
+/// The requests with which a Redis replica makes the changes of a [`WriteSet`].
+#[derive(Clone, Debug)]
+pub struct PreparedEffects {
+    /// In Redis's protocol.
+    pub bytes: Vec<u8>,
+    pub requests: usize,
+    /// The database that they begin in, and the one that they end in.
+    pub databases: Option<(usize, usize)>,
+    /// The keys whose changes they leave out.
+    pub sent_as_values: BTreeSet<Box<[u8]>>,
+    /// Afterwards, a key or field that they rely on may be gone: expiry ignores locks.
+    pub valid_until_ms: i64,
+    /// The offset with which their times were converted.
+    pub clock_offset: ClockOffset,
 }
 
 impl WriteSet {
@@ -146,6 +164,7 @@ impl WriteSet {
                 .collect::<Option<_>>()?,
             writes: Vec::new(),
             full: BTreeMap::new(),
+            effects: None,
         };
         while let Some((prefix, mark)) = full_mark::take(rest).ok()? {
             set.full.insert(prefix.into(), mark);

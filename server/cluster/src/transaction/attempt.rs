@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use bailiwick_authority::authority::NotServed;
 use bailiwick_authority::transactions::{
-    Loan, PartReport, Priority, TransactionId, TransactionPart, Verdict,
+    BatchMarks, Loan, PartReport, Priority, TransactionId, TransactionPart, Verdict,
 };
 use bailiwick_frame::RequestBuf;
 use bailiwick_group::proposal::ProposalOutcome;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::{CommandError, Keys, PartCommand};
+use bailiwick_state_machine::commands::{CommandError, Keys, PartCommand, reply_extent};
 
 use super::GroupAccess;
 use super::plan::{Assignment, TransactionPlan};
@@ -50,8 +50,14 @@ pub(super) enum Setback {
     Outdated,
     /// This decider, at this steady time, could not tell a late loan from a difference of clocks.
     UnknownDelay(GroupId, i64),
-    /// The client's error.
-    Failed(CommandError),
+    /// A batch may not use these keys.
+    Excluded(BTreeSet<Box<[u8]>>),
+    /// This group has kept a batch waiting before the decision.
+    Silent(GroupId),
+    /// The client's error, and the group that has reported it.
+    Failed(GroupId, CommandError),
+    /// The client's error if the decider may have committed.
+    Uncertain(CommandError),
 }
 
 /// The answers of the decider and of the participants, in that order.
@@ -87,13 +93,13 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
         for planned in &to.steps {
             let before = words.len();
             let step = self.request.steps[planned.step];
-            if let Some(given) = &self.request.given
+            if let Some(given) = &self.request.given[self.request.items[planned.item].proposal]
                 && step.command.runs_script()
                 && step.command.keys != Keys::None
             {
                 words.extend([&b"_GIVEN"[..], given]);
             }
-            planned.put_words(self.request, popped, &mut words);
+            planned.put_words(self.request, &self.plan.table, popped, &mut words);
             if words.len() > before {
                 part.steps.push((step.database, words.len() - before));
             }
@@ -102,6 +108,10 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
         let own_time = self.decider_time.filter(|it| it.0 == to.group);
         part.before_loans_ms = own_time.map(|it| it.1);
         part.is_one_command = self.plan.is_one_command;
+        part.batch = self.request.is_batch.then_some(BatchMarks {
+            steps: &to.step_marks,
+            keys: &to.key_marks,
+        });
         self.groups
             .send(to.group, &part_command(command, &part, to.keys(), &words))
     }
@@ -110,6 +120,28 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
     pub(super) fn send_probe(&self, to: &Assignment<'a>) -> G::Sent {
         let words = part_command(PartCommand::Peek, &self.head_for(to), to.keys(), &[]);
         self.groups.send(to.group, &words)
+    }
+
+    /// Asks the decider whether it answers, knows batches, and expects replies of moderate size.
+    pub(super) fn send_batch_probe(&self) -> G::Sent {
+        let steps = self.plan.decider.steps.chunk_by(|a, b| a.step == b.step);
+        let reads = Vec::from_iter(steps.filter_map(|pieces| {
+            let step = self.request.steps[pieces[0].step];
+            let extent = reply_extent(&step.command, step.args)?;
+            Some((step, step.database.to_string(), extent))
+        }));
+        let mut words: Vec<&[u8]> = Vec::new();
+        for (step, database, extent) in &reads {
+            for key in step.keys() {
+                words.extend([key, database.as_bytes(), *extent]);
+            }
+        }
+        let part = TransactionPart {
+            batch: Some(BatchMarks::default()),
+            ..self.head.clone()
+        };
+        let words = part_command(PartCommand::Peek, &part, std::iter::empty(), &words);
+        self.groups.send(self.plan.decider.group, &words)
     }
 
     fn head_for(&self, to: &Assignment<'a>) -> TransactionPart<'a> {
@@ -138,16 +170,23 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
             None => {}
         }
         if let Some(error) = error_of(&outcome.replies) {
-            return Err(Setback::Failed(error));
+            return Err(Setback::Failed(from.group, error));
         }
         let answer = PartAnswer::parse(outcome, self.request.protocol);
-        let answer = answer.ok_or(Setback::Failed(UNEXPECTED_REPLY))?;
+        let answer = answer.ok_or(Setback::Failed(from.group, UNEXPECTED_REPLY))?;
         Err(match answer.report() {
+            // Alone, each item has the quota of its own client.
+            PartReport::Ready { .. } if self.request.is_batch && answer.is_too_long_for_batch() => {
+                Setback::Failed(from.group, CommandError::REPLY_TOO_LONG)
+            }
             PartReport::Ready { .. } | PartReport::Committed(_) => return Ok(answer),
             PartReport::Conflict(key) => Setback::Conflict(key.into()),
             PartReport::Changed => Setback::Changed,
             PartReport::Missing(keys) => {
                 Setback::Missing(keys.into_iter().map(Box::from).collect())
+            }
+            PartReport::Excluded(keys) => {
+                Setback::Excluded(keys.into_iter().map(Box::from).collect())
             }
             PartReport::TooLarge => Setback::TooLarge(from.group),
             PartReport::Aborted => Setback::Overtaken,
@@ -160,13 +199,13 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
     pub(super) async fn gather(
         &self,
         from: &[Assignment<'_>],
-        sent: Vec<G::Sent>,
+        sent: Vec<impl Future<Output = ProposalOutcome>>,
     ) -> AttemptResult {
         let (mut answers, mut setbacks) = (Vec::with_capacity(sent.len()), Vec::new());
         for (from, sent) in from.iter().zip(sent) {
             match self.judge(from, sent.await) {
                 Ok(answer) => answers.push(answer),
-                Err(setback) => setbacks.push(self.name_shortage(setback, from.group, &[])),
+                Err(setback) => setbacks.push(self.name_shortage(setback, &[])),
             }
         }
         let loans = from

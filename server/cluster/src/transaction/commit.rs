@@ -4,17 +4,21 @@
 //! *Invariant: a participant is told to abort only if the decider was never asked, or has said that
 //! it has not committed.*
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use bailiwick_authority::transactions::{PartReport, TransactionId, Verdict, delivery};
-use bailiwick_frame::{ErrorCode, ErrorEffect, RequestBuf};
+use bailiwick_frame::{ErrorCode, ErrorEffect, KnownError, RequestBuf};
 use bailiwick_group::proposal::{ProposalOutcome, WITHDRAWN};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::GroupId;
 use bailiwick_runtime::rare;
 use bailiwick_state_machine::commands::{CommandError, PartCommand};
 
-use super::GroupAccess;
-use super::attempt::{Setback, TransactionAttempt, release};
+use super::attempt::{AttemptResult, Setback, TransactionAttempt, release};
 use super::reply::PartAnswer;
+use super::silence::{NEAR_SILENCE, finish_within};
+use super::{Distance, GroupAccess};
 
 const UNPREPARED: CommandError = CommandError::text(
     "CLUSTERDOWN A group of the keys has not answered in time; see CLUSTER STATUS. Nothing was done",
@@ -47,7 +51,7 @@ impl<S: Future<Output = ProposalOutcome>> Releases<S> {
         let words = RequestBuf::of(words.iter().map(String::as_bytes));
         let keepers = applied.iter().filter(|_| participants > 1);
         for group in keepers.chain([&self.decider]) {
-            drop(groups.send(*group, &words));
+            groups.send_later(*group, &words);
         }
         is_complete
     }
@@ -61,16 +65,18 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
         is_firm: bool,
     ) -> Result<(Vec<PartAnswer>, Releases<G::Sent>), Vec<Setback>> {
         let (decider, participants) = (&self.plan.decider, &self.plan.participants);
-        for name in self.request.steps.iter().filter_map(|it| it.script_name()) {
-            self.groups.supply_script(decider.group, name).await;
-        }
+        self.supply_scripts().await?;
         let (prepare, decide) = match (self.request.runs_script(), self.request.only_removes()) {
             (true, _) => (PartCommand::Prepare, PartCommand::DecideScript),
             (false, true) => (PartCommand::PrepareRemoval, PartCommand::DecideRemoval),
             (false, false) => (PartCommand::Prepare, PartCommand::Decide),
         };
         let sent = participants.iter().map(|it| self.send(prepare, it, &[]));
-        let mut answers = match self.gather(participants, sent.collect()).await {
+        let prepared = match self.request.is_batch {
+            true => self.gather_unless_silent(sent.collect()).await,
+            false => self.gather(participants, Vec::from_iter(sent)).await,
+        };
+        let mut answers = match prepared {
             Ok(answers) => answers,
             Err(setbacks) => {
                 self.abort(&setbacks, is_firm);
@@ -80,8 +86,13 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
         rare::delay_async("transaction-prepared").await;
         let decided = self.judge(decider, self.send(decide, decider, &answers).await);
         let decided = decided.map_err(|setback| {
-            let setbacks = vec![self.name_shortage(setback, decider.group, &answers)];
-            if !may_have_committed(&setbacks[0])
+            let setbacks = vec![match self.name_shortage(setback, &answers) {
+                Setback::Failed(_, error) if may_have_committed(&error) => {
+                    Setback::Uncertain(error)
+                }
+                other => other,
+            }];
+            if !matches!(setbacks[0], Setback::Uncertain(_))
                 || injected_bug::is_on(InjectedBug::AbortedWhenUncertain)
             {
                 self.abort(&setbacks, is_firm);
@@ -113,13 +124,68 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
         ))
     }
 
+    /// Gives the decider the scripts that the steps call by name.
+    async fn supply_scripts(&self) -> Result<(), Vec<Setback>> {
+        let decider = self.plan.decider.group;
+        let names = self.request.steps.iter().filter_map(|it| it.script_name());
+        for name in BTreeSet::from_iter(names) {
+            let supplied = self.groups.supply_script(decider, name);
+            if !self.request.is_batch {
+                supplied.await;
+            } else if finish_within(self.groups, self.silence_limit(), [supplied]).await[0]
+                .is_none()
+            {
+                return Err(vec![Setback::Silent(decider)]);
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits a limited time for the participants of a batch, and for a sign of life from its decider:
+    /// one that already hangs would leave keys in doubt whose items have nothing to do with it.
+    async fn gather_unless_silent(&self, mut sent: Vec<G::Sent>) -> AttemptResult {
+        sent.insert(0, self.send_batch_probe());
+        let outcomes = finish_within(self.groups, self.silence_limit(), sent).await;
+        let silent = self
+            .plan
+            .assignments()
+            .zip(&outcomes)
+            .filter(|it| it.1.is_none());
+        let silent = Vec::from_iter(silent.map(|it| Setback::Silent(it.0.group)));
+        if !silent.is_empty() {
+            return Err(silent);
+        }
+        let mut outcomes = outcomes.into_iter().flatten();
+        let of_decider = outcomes.next().expect("the decider was asked");
+        self.judge(&self.plan.decider, of_decider)
+            .map_err(|it| vec![it])?;
+        self.gather(
+            &self.plan.participants,
+            Vec::from_iter(outcomes.map(std::future::ready)),
+        )
+        .await
+    }
+
+    fn silence_limit(&self) -> Duration {
+        let is_far = |group| self.groups.distance(group) == Distance::Far;
+        match self.plan.assignments().any(|it| is_far(it.group)) {
+            true => Duration::from_millis(self.head.patience_ms),
+            false => NEAR_SILENCE,
+        }
+    }
+
     /// Ends the locks. If another attempt follows, the keys are reserved for it.
     fn abort(&self, setbacks: &[Setback], is_firm: bool) {
         // A new census may have to wait for a move, which others need not do.
         let is_last = |it: &Setback| {
             matches!(
                 it,
-                Setback::Changed | Setback::Outdated | Setback::Failed(_)
+                Setback::Changed
+                    | Setback::Outdated
+                    | Setback::Excluded(_)
+                    | Setback::Silent(_)
+                    | Setback::Failed(..)
+                    | Setback::Uncertain(_)
             )
         };
         let verdict = match setbacks.iter().any(is_last) {
@@ -135,19 +201,24 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
     }
 }
 
-fn may_have_committed(setback: &Setback) -> bool {
-    matches!(setback, Setback::Failed(error)
-        if error.code().effect() != ErrorEffect::None && error.to_string() != WITHDRAWN.to_string())
+/// The errors of steps are inside a decider's reply, so these codes can only be refusals of its part.
+fn may_have_committed(error: &CommandError) -> bool {
+    let is_refusal = error.code().effect() == ErrorEffect::None
+        || matches!(error.code(), ErrorCode::TryAgain | ErrorCode::Io)
+        || error.is(KnownError::MalformedInternal)
+        || error.is(KnownError::LeaderTooOld)
+        || error.to_string() == WITHDRAWN.to_string();
+    !is_refusal
 }
 
 /// Whatever a participant has done, the transaction has not happened if the decider was not asked.
 fn undecided(setback: Setback) -> Setback {
     match setback {
-        Setback::Failed(error) if error.code() == ErrorCode::ReplyDropped => {
-            Setback::Failed(CommandError::REPLY_TOO_LONG)
+        Setback::Failed(group, error) if error.code() == ErrorCode::ReplyDropped => {
+            Setback::Failed(group, CommandError::REPLY_TOO_LONG)
         }
-        Setback::Failed(error) if error.code() == ErrorCode::Uncertain => {
-            Setback::Failed(UNPREPARED)
+        Setback::Failed(group, error) if error.code() == ErrorCode::Uncertain => {
+            Setback::Failed(group, UNPREPARED)
         }
         other => other,
     }

@@ -10,7 +10,7 @@ use bailiwick_authority::authority::NotServed;
 use bailiwick_authority::transactions::{MAX_LOAN_BYTES, Priority, TransactionPart};
 use bailiwick_frame::Encoder;
 use bailiwick_frame::RequestBuf;
-use bailiwick_group::proposal::{Item, Proposal, ProposalOutcome, Unserved};
+use bailiwick_group::proposal::{Proposal, ProposalOutcome, Unserved};
 use bailiwick_replication::GroupId;
 use bailiwick_runtime::{Backoff, rare};
 use bailiwick_state_machine::commands::CommandError;
@@ -18,9 +18,10 @@ use bailiwick_state_machine::commands::CommandError;
 use super::attempt::{Setback, TransactionAttempt, withdrawal};
 use super::commit::Releases;
 use super::plan::{Census, Findings, TransactionPlan};
-use super::reply::write_reply;
+use super::reply::write_replies;
 use super::request::TransactionRequest;
 use super::{Distance, GroupAccess};
+use crate::routing::fan_out::UNEXPECTED_REPLY;
 use crate::routing::{internal_request, locator::Locator};
 
 /// Maximum size of the arguments and watched keys.
@@ -87,21 +88,41 @@ pub struct Conclusion<S> {
 }
 
 /// The end of a transaction that has no effect, unless the error says otherwise.
-enum Ending {
+pub(super) enum Ending {
     Changed,
     /// Its script has a question for this node, and is run again with the answer.
     Asks(NotServed),
     Failed(CommandError),
 }
 
-struct Coordinator<'a, G> {
-    groups: &'a G,
-    request: TransactionRequest<'a>,
+/// What an attempt has come to.
+pub(super) enum AttemptEnd<S> {
+    Answered {
+        releases: Option<Releases<S>>,
+        decider_nanos: u64,
+    },
+    SetBack(Vec<Setback>, PlanOutline),
+}
+
+/// What is still needed of the plan of a failed attempt.
+pub(super) struct PlanOutline {
+    /// The decider comes first.
+    pub(super) involved: Vec<GroupId>,
+    lenders: Vec<GroupId>,
+    /// Of a batch: see [`TransactionPlan::item_groups`].
+    pub(super) item_groups: Vec<(usize, GroupId)>,
+}
+
+pub(super) struct Coordinator<'a, G> {
+    pub(super) groups: &'a G,
+    pub(super) request: TransactionRequest<'a>,
+    /// The size of the request at first.
+    bytes: usize,
     /// `None` until it has lined up.
-    priority: Option<Priority>,
-    findings: Findings,
+    pub(super) priority: Option<Priority>,
+    pub(super) findings: Findings,
     needs_census: bool,
-    effort: Effort,
+    pub(super) effort: Effort,
     loan_bytes: usize,
     /// Groups that were made the decider because of their large values.
     tried: BTreeSet<GroupId>,
@@ -135,43 +156,13 @@ pub async fn run_on_all_keys<G: GroupAccess>(
 ) -> Conclusion<G::Sent> {
     proposal.outcome.begin_script_reads(&proposal.request);
     let request = TransactionRequest::of(&proposal.request);
-    let mut coordinator = Coordinator {
-        groups,
-        snapshots_left: if request.only_reads() {
-            MAX_SNAPSHOTS
-        } else {
-            0
-        },
-        needs_census: request.concerns_all_keys(),
-        request,
-        priority: None,
-        findings: Findings {
-            keys: met.into_iter().map(Box::from).collect(),
-            ..Findings::default()
-        },
-        effort: Effort::default(),
-        loan_bytes: SMALL_LOAN_BYTES,
-        tried: BTreeSet::new(),
-        reserved: BTreeSet::new(),
-        doublings: 0,
-        decider_time: None,
-        backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
-    };
-    let ended = coordinator
-        .run(
-            &proposal.request.items[0],
-            &mut proposal.outcome,
-            take_census,
-        )
-        .await;
-    for group in coordinator.reserved {
-        drop(groups.send(group, &withdrawal(coordinator.priority.unwrap_or_default())));
-    }
-    let mut conclusion = Conclusion {
-        effort: coordinator.effort,
-        releases: None,
-        found: coordinator.findings.keys,
-    };
+    let mut coordinator = Coordinator::new(groups, request);
+    coordinator
+        .findings
+        .keys
+        .extend(met.map(Vec::into_boxed_slice));
+    let ended = coordinator.run(&mut proposal.outcome, take_census).await;
+    let mut conclusion = coordinator.conclude();
     match ended {
         Ok(releases) => conclusion.releases = releases,
         Err(Ending::Changed) => {
@@ -197,15 +188,54 @@ pub async fn run_on_all_keys<G: GroupAccess>(
     conclusion
 }
 
-impl<G: GroupAccess> Coordinator<'_, G> {
+impl<'a, G: GroupAccess> Coordinator<'a, G> {
+    pub(super) fn new(groups: &'a G, request: TransactionRequest<'a>) -> Self {
+        Self {
+            groups,
+            snapshots_left: if request.only_reads() {
+                MAX_SNAPSHOTS
+            } else {
+                0
+            },
+            needs_census: request.concerns_all_keys(),
+            bytes: request.bytes(),
+            request,
+            priority: None,
+            findings: Findings::default(),
+            effort: Effort::default(),
+            loan_bytes: SMALL_LOAN_BYTES,
+            tried: BTreeSet::new(),
+            reserved: BTreeSet::new(),
+            doublings: 0,
+            decider_time: None,
+            backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
+        }
+    }
+
+    /// Ends its reservations.
+    pub(super) fn withdraw(&mut self) {
+        for group in std::mem::take(&mut self.reserved) {
+            let words = withdrawal(self.priority.unwrap_or_default());
+            drop(self.groups.send(group, &words));
+        }
+    }
+
+    /// Ends the transaction; the caller adds the releases.
+    pub(super) fn conclude(mut self) -> Conclusion<G::Sent> {
+        self.withdraw();
+        Conclusion {
+            effort: self.effort,
+            releases: None,
+            found: self.findings.keys,
+        }
+    }
+
     async fn run(
         &mut self,
-        item: &Item,
         outcome: &mut ProposalOutcome,
         take_census: impl AsyncFn() -> Result<Census, CommandError>,
     ) -> Result<Option<Releases<G::Sent>>, Ending> {
-        let bytes = self.request.bytes();
-        if bytes > MAX_TRANSACTION_BYTES {
+        if self.bytes > MAX_TRANSACTION_BYTES {
             return Err(Ending::Failed(TOO_LONG));
         }
         if self.request.has_changed() {
@@ -215,70 +245,95 @@ impl<G: GroupAccess> Coordinator<'_, G> {
             if std::mem::take(&mut self.needs_census) {
                 self.findings.census = take_census().await.map_err(Ending::Failed)?;
             }
-            let (groups, request) = (self.groups, &self.request);
             if self.snapshots_left == 0 && self.priority.is_none() {
-                self.priority = Some(groups.line_up(&request.keys()).await);
+                self.priority = Some(self.groups.line_up(&self.request.keys()).await);
             }
-            let plan =
-                TransactionPlan::new(groups, request, &self.findings, self.snapshots_left == 0);
-            let plan = plan.map_err(Ending::Failed)?;
-            // A rule may keep a group with large values from deciding.
-            self.tried.extend(
-                self.findings
-                    .decider
-                    .filter(|it| *it != plan.decider.group && plan.policies > 0),
-            );
-            outcome.involved = plan.groups();
-            self.effort.attempts += 1;
-            self.effort.is_snapshot = self.snapshots_left > 0;
-            let head = TransactionPart {
-                id: groups.next_id(),
-                priority: self.priority.unwrap_or_default(),
-                decider: plan.decider.group.0,
-                patience_ms: (PATIENCE_MS << self.doublings) + (bytes / BYTES_PER_MS) as u64,
-                database: request.database(),
-                loan_bytes: self.loan_bytes,
-                policies: plan.policies,
-                ..TransactionPart::default()
-            };
-            let attempt = TransactionAttempt {
-                groups,
-                request,
-                plan: &plan,
-                head,
-                decider_time: self.decider_time.take(),
-            };
-            let tried = match self.effort.is_snapshot {
-                true => attempt.snapshot().await.map(|it| (it, None)),
-                false => {
-                    let committed = attempt.commit(!self.findings.keys.is_empty()).await;
-                    committed.map(|(answers, releases)| (answers, Some(releases)))
-                }
-            };
-            let setbacks = match tried {
-                Ok((answers, releases)) => {
-                    write_reply((item, request), &plan, answers, outcome);
-                    self.reserved.retain(|it| !outcome.involved.contains(it));
-                    return Ok(releases);
-                }
-                Err(setbacks) => setbacks,
-            };
-            let lenders = plan.participants.iter().filter(|it| !it.lent.is_empty());
-            let lenders: Vec<_> = lenders.map(|it| it.group).collect();
-            self.learn(setbacks, &outcome.involved, &lenders).await?;
+            let end = self.attempt(&mut [&mut *outcome]).await;
+            match end.map_err(Ending::Failed)? {
+                AttemptEnd::Answered { releases, .. } => return Ok(releases),
+                AttemptEnd::SetBack(setbacks, outline) => self.learn(setbacks, &outline).await?,
+            }
         }
     }
 
+    /// Makes one attempt, and answers the items if it succeeds. Fails if there is no plan.
+    pub(super) async fn attempt(
+        &mut self,
+        outcomes: &mut [&mut ProposalOutcome],
+    ) -> Result<AttemptEnd<G::Sent>, CommandError> {
+        let (groups, request) = (self.groups, &self.request);
+        let plan = TransactionPlan::new(groups, request, &self.findings, self.snapshots_left == 0)?;
+        // A rule may keep a group with large values from deciding.
+        self.tried.extend(
+            self.findings
+                .decider
+                .filter(|it| *it != plan.decider.group && plan.policies > 0),
+        );
+        let lenders = plan.participants.iter().filter(|it| !it.lent.is_empty());
+        let outline = PlanOutline {
+            involved: plan.groups(),
+            lenders: lenders.map(|it| it.group).collect(),
+            item_groups: if request.is_batch {
+                plan.item_groups()
+            } else {
+                Vec::new()
+            },
+        };
+        outline.note_involved(request, outcomes);
+        self.effort.attempts += 1;
+        self.effort.is_snapshot = self.snapshots_left > 0;
+        let head = TransactionPart {
+            id: groups.next_id(),
+            priority: self.priority.unwrap_or_default(),
+            decider: plan.decider.group.0,
+            patience_ms: (PATIENCE_MS << self.doublings) + (self.bytes / BYTES_PER_MS) as u64,
+            database: request.database(),
+            loan_bytes: self.loan_bytes,
+            policies: plan.policies,
+            ..TransactionPart::default()
+        };
+        let attempt = TransactionAttempt {
+            groups,
+            request,
+            plan: &plan,
+            head,
+            decider_time: self.decider_time.take(),
+        };
+        let tried = match self.effort.is_snapshot {
+            true => attempt.snapshot().await.map(|it| (it, None)),
+            false => {
+                let committed = attempt.commit(!self.findings.keys.is_empty()).await;
+                committed.map(|(answers, releases)| (answers, Some(releases)))
+            }
+        };
+        Ok(match tried {
+            Ok((answers, releases)) => {
+                let decider_nanos = answers[0].nanos();
+                write_replies(request, &plan, answers, outcomes);
+                self.reserved.retain(|it| !outline.involved.contains(it));
+                AttemptEnd::Answered {
+                    releases,
+                    decider_nanos,
+                }
+            }
+            Err(setbacks) => AttemptEnd::SetBack(setbacks, outline),
+        })
+    }
+
     /// Prepares the next attempt, and waits if that is of use.
-    async fn learn(
+    pub(super) async fn learn(
         &mut self,
         setbacks: Vec<Setback>,
-        involved: &[GroupId],
-        lenders: &[GroupId],
+        outline: &PlanOutline,
     ) -> Result<(), Ending> {
+        let involved = &outline.involved;
         let ending = setbacks.iter().find_map(|setback| match setback {
             Setback::Changed => Some(Ending::Changed),
-            Setback::Failed(error) => Some(Ending::Failed(error.clone())),
+            Setback::Failed(_, error) | Setback::Uncertain(error) => {
+                Some(Ending::Failed(error.clone()))
+            }
+            // Only batches get these, and cut items instead.
+            Setback::Excluded(_) | Setback::Silent(_) => Some(Ending::Failed(UNEXPECTED_REPLY)),
             _ => None,
         });
         // After the last attempt, the participants are told so; the decider reserves only for another.
@@ -323,11 +378,15 @@ impl<G: GroupAccess> Coordinator<'_, G> {
                 }
                 Setback::TooLarge(group) => large.push(group),
                 Setback::UnknownDelay(group, time_ms) => self.decider_time = Some((group, time_ms)),
-                Setback::Changed | Setback::Failed(_) => unreachable!("these end the transaction"),
+                Setback::Changed
+                | Setback::Excluded(_)
+                | Setback::Silent(_)
+                | Setback::Failed(..)
+                | Setback::Uncertain(_) => unreachable!("these end the transaction"),
             }
         }
         if !large.is_empty() {
-            self.make_room(&large, involved[0], lenders)?;
+            self.make_room(&large, outline)?;
         }
         if before.is_snapshot && self.effort.conflicts > before.conflicts {
             // Keys that change within one round trip between regions will do so again.
@@ -349,7 +408,7 @@ impl<G: GroupAccess> Coordinator<'_, G> {
     }
 
     /// Looks for keys elsewhere. False if it is better to wait first.
-    async fn relocate(
+    pub(super) async fn relocate(
         &mut self,
         keys: BTreeSet<Box<[u8]>>,
         not_served: &NotServed,
@@ -385,7 +444,7 @@ impl<G: GroupAccess> Coordinator<'_, G> {
             .find_map(child_of)?;
         let keys = self
             .request
-            .keys()
+            .keys_to_locate()
             .into_iter()
             .chain(self.findings.keys.iter().map(|it| &**it));
         let children = keys
@@ -433,12 +492,12 @@ impl<G: GroupAccess> Coordinator<'_, G> {
     }
 
     /// Lets a group with large values decide, or else lend them.
-    fn make_room(
+    pub(super) fn make_room(
         &mut self,
         large: &[GroupId],
-        decider: GroupId,
-        lenders: &[GroupId],
+        outline: &PlanOutline,
     ) -> Result<(), Ending> {
+        let (decider, lenders) = (outline.involved[0], &outline.lenders[..]);
         let is_first = self.findings.decider.is_none() && large.len() == 1;
         if !is_first && self.loan_bytes < MAX_LOAN_BYTES {
             self.loan_bytes = MAX_LOAN_BYTES;
@@ -451,5 +510,27 @@ impl<G: GroupAccess> Coordinator<'_, G> {
         let next = candidates.iter().find(|it| !self.tried.contains(it));
         self.findings.decider = Some(*next.ok_or(Ending::Failed(TOO_LARGE))?);
         Ok(())
+    }
+}
+
+impl PlanOutline {
+    /// Tells each proposal the groups that it may use.
+    fn note_involved(
+        &self,
+        request: &TransactionRequest<'_>,
+        outcomes: &mut [&mut ProposalOutcome],
+    ) {
+        outcomes.iter_mut().for_each(|it| it.involved.clear());
+        for span in &request.items {
+            if !request.is_batch || request.steps_in(span).iter().any(|it| it.finds_keys()) {
+                outcomes[span.proposal].involved.clone_from(&self.involved);
+            }
+        }
+        for &(item, group) in &self.item_groups {
+            let involved = &mut outcomes[request.items[item].proposal].involved;
+            if !involved.contains(&group) {
+                involved.push(group);
+            }
+        }
     }
 }

@@ -3,8 +3,8 @@
 //! A request is divided among the groups of its keys (`plan`). One of them is the *decider*, the
 //! others are *participants*. An attempt that writes locks its keys in the participants, and is
 //! committed by one entry of the decider's log (`commit`). One that only reads takes no locks
-//! (`snapshot`). `coordinator` makes attempts until one succeeds. `docs/internals/transactions.md`
-//! has the protocol.
+//! (`snapshot`). `coordinator` makes attempts until one succeeds. The requests of many clients can
+//! share them (`fit`, `batch`). `docs/internals/transactions.md` has the protocol.
 //!
 //! *Invariant: the coordinator has no essential state.* It may stop at any point; the leaders of the
 //! groups settle what it leaves (`handoff::settling`).
@@ -12,13 +12,17 @@
 //! There are no threads, clocks or links here, only [`GroupAccess`], so the simulator runs this code, too.
 
 mod attempt;
+mod batch;
 mod commit;
 mod coordinator;
+mod fit;
+mod key_table;
 mod plan;
 mod reply;
 mod request;
 mod residency;
 mod shortage;
+mod silence;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -32,10 +36,12 @@ use bailiwick_frame::RequestBuf;
 use bailiwick_replication::GroupId;
 
 pub use attempt::{reservation, withdrawal};
+pub use batch::{BatchConclusion, run_batch};
 pub use commit::Releases;
 pub use coordinator::{
     Conclusion, Effort, MAX_DISCOVERIES, MAX_TRANSACTION_BYTES, run, run_on_all_keys,
 };
+pub use fit::{BatchClass, BatchFit, fit};
 pub use plan::Census;
 pub use request::{locks_whole_groups, named_keys};
 
@@ -60,6 +66,11 @@ pub trait GroupAccess {
     /// Sends an internal command at once. It is executed at most once, and answered in the protocol
     /// of the transaction's client. Commands for one group usually arrive in order.
     fn send(&self, group: GroupId, words: &RequestBuf) -> Self::Sent;
+
+    /// Sends a command whose reply is not needed. It may wait, to share a log entry with the next one.
+    fn send_later(&self, group: GroupId, words: &RequestBuf) {
+        drop(self.send(group, words));
+    }
 
     /// A snapshot of the directory; `None` if the root group seems to have all keys.
     fn routes(&self) -> Option<Routes>;

@@ -15,20 +15,20 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bailiwick_authority::authority::NotServed;
+use bailiwick_authority::transactions::BatchMarks;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_keyspace::list::End;
 use bailiwick_keyspace::slot_range::covers;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::{
-    CommandError, FanOut, SourceUse, Sources, finds_keys, needs_whole_groups,
-};
+use bailiwick_state_machine::commands::{CommandError, SourceUse, Sources, needs_whole_groups};
 
+use super::key_table::{KeyMention, KeyTable, PlannedKey};
 use super::request::{RequestStep, TransactionRequest};
 use super::residency;
 use super::{Distance, GroupAccess};
-use crate::routing::fan_out::divide;
 use crate::routing::retry_policy::{SCRIPT_IN_OPEN, knows_better};
 
 /// The groups that have all keys between them, each with its encoded share. The shares fit together
@@ -52,10 +52,13 @@ pub(super) struct Findings {
 pub(super) struct PlannedStep<'a> {
     /// Index into the request's steps.
     pub(super) step: usize,
-    /// Indexes of the arguments that are its keys, if the step is split.
-    pub(super) keys: Option<Vec<usize>>,
+    /// Index into the request's items.
+    pub(super) item: usize,
+    /// Its keys, in the [`KeyTable`].
+    mentions: Range<usize>,
+    is_split: bool,
     /// Those of the whole step, if it is split and has any.
-    sources: Option<Sources<'a>>,
+    sources: Option<Box<Sources<'a>>>,
     /// `None` if it is central.
     home: Option<GroupId>,
 }
@@ -70,6 +73,9 @@ pub(super) struct Assignment<'a> {
     pub(super) steps: Vec<PlannedStep<'a>>,
     /// Its share, if the whole group takes part.
     pub(super) share: Option<&'a [u8]>,
+    /// In a batch, the [`BatchMarks`] of its steps and of its [keys](Self::keys).
+    pub(super) step_marks: Vec<u8>,
+    pub(super) key_marks: Vec<u8>,
 }
 
 /// Who does what in one attempt.
@@ -80,9 +86,8 @@ pub(super) struct TransactionPlan<'a> {
     pub(super) is_one_command: bool,
     /// The version of the policies, if they have limited the choice of the decider; otherwise 0.
     pub(super) policies: u64,
+    pub(super) table: KeyTable<'a>,
 }
-
-type Homes<'a> = BTreeMap<&'a [u8], GroupId>;
 
 impl Findings {
     /// Notes where keys are that a group has not served. False if it does not know.
@@ -109,11 +114,11 @@ impl Findings {
 }
 
 impl<'a> PlannedStep<'a> {
-    fn key_names(&self, request: &TransactionRequest<'a>) -> Vec<&'a [u8]> {
-        let step = request.steps[self.step];
-        match &self.keys {
-            Some(keys) => keys.iter().map(|at| step.args.arg(*at)).collect(),
-            None => step.keys().collect(),
+    /// Its keys if the step is split, and otherwise none.
+    pub(super) fn split_keys<'t>(&self, table: &'t KeyTable<'_>) -> &'t [KeyMention] {
+        match self.is_split {
+            true => &table.mentions[self.mentions.clone()],
+            false => &[],
         }
     }
 
@@ -122,17 +127,19 @@ impl<'a> PlannedStep<'a> {
     pub(super) fn put_words<'w>(
         &self,
         request: &TransactionRequest<'a>,
+        table: &KeyTable<'_>,
         popped: Option<&'w [u8]>,
         words: &mut Vec<&'w [u8]>,
     ) where
         'a: 'w,
     {
         let step = request.steps[self.step];
-        let Some(keys) = &self.keys else {
+        let keys = self.split_keys(table);
+        let Some(first) = keys.first().map(|it| it.argument) else {
             return step.args.iter().for_each(|word| words.push(word));
         };
         if let Some(sources) = &self.sources {
-            let (key, number) = (step.args.arg(keys[0]), sources.number_at(keys[0]));
+            let (key, number) = (step.args.arg(first), sources.number_at(first));
             return match (sources.usage, number, popped) {
                 (SourceUse::Move { from, .. }, 0, _) => {
                     words.extend([if from == End::Front { b"LPOP" } else { b"RPOP" }, key])
@@ -146,9 +153,10 @@ impl<'a> PlannedStep<'a> {
                 _ => (sources.words_for_stream(number)).for_each(|word| words.push(word)),
             };
         }
-        let width = 1 + usize::from(is_mset(step));
+        let width = 1 + usize::from(step.is_mset());
         words.push(step.args.arg(0));
-        words.extend((keys.iter().flat_map(|at| *at..at + width)).map(|at| step.args.arg(at)));
+        let arguments = keys.iter().flat_map(|it| it.argument..it.argument + width);
+        words.extend(arguments.map(|at| step.args.arg(at)));
         (step.command.keys.trailing(step.args).iter()).for_each(|word| words.push(word));
     }
 }
@@ -161,6 +169,32 @@ impl<'a> Assignment<'a> {
             kept: Vec::new(),
             lent: Vec::new(),
             steps: Vec::new(),
+            step_marks: Vec::new(),
+            key_marks: Vec::new(),
+        }
+    }
+
+    /// Marks the steps of a batch, and notes which keys they need in the scratch keyspace. With
+    /// `finds_keys`, any of the group's keys may be written.
+    fn mark_steps(&mut self, table: &mut KeyTable<'_>, finds_keys: bool) {
+        for (at, step) in self.steps.iter().enumerate() {
+            let mut marks = 0;
+            if self
+                .steps
+                .get(at + 1)
+                .is_none_or(|next| next.item != step.item)
+            {
+                marks |= BatchMarks::ENDS_ITEM;
+            }
+            if finds_keys
+                || step.home.is_none()
+                || table.keys_at(&step.mentions).any(|it| it.is_written)
+            {
+                table.update(&step.mentions, |key| key.is_copied = true);
+            } else {
+                marks |= BatchMarks::IN_PLACE;
+            }
+            self.step_marks.push(marks);
         }
     }
 
@@ -190,23 +224,25 @@ impl<'a> TransactionPlan<'a> {
         findings: &'a Findings,
         is_logged: bool,
     ) -> Result<Self, CommandError> {
-        let homes = locate(groups, request, findings)?;
+        let (mut table, mut steps) = split(groups, request, findings)?;
         let census = &findings.census;
-        let mut steps = split(request, &homes, census);
-        let central = steps.iter().filter(|it| it.home.is_none());
-        let mut central: BTreeSet<&[u8]> = central.flat_map(|it| it.key_names(request)).collect();
-        central.extend(findings.keys.iter().map(|key| &**key));
         let mut all: BTreeMap<GroupId, usize> = census.keys().map(|it| (*it, 0)).collect();
-        for (key, group) in &homes {
-            *all.entry(*group).or_default() += usize::from(central.contains(key));
+        for key in &table.keys {
+            *all.entry(key.group).or_default() += usize::from(key.is_central);
         }
-        if !central.is_empty() {
-            widen(request, &mut steps, &mut central);
+        if all.values().any(|central| *central > 0) {
+            widen(&mut steps, &mut table);
+        }
+        if request.is_batch {
+            for step in &steps {
+                let is_write = step.home.is_none() || request.steps[step.step].command.is_write();
+                table.update(&step.mentions, |key| key.note_use(step.item, is_write));
+            }
         }
         let policies = groups.policies().filter(|_| is_logged);
         let allowed = policies
             .as_ref()
-            .map(|it| residency::deciders(it, &homes, &central));
+            .map(|it| residency::deciders(it, &table.keys));
         let allowed = allowed.transpose()?.flatten();
         let may_decide = |group: &GroupId| allowed.as_ref().is_none_or(|it| it.contains(group));
         // Only the groups of a census have just answered. A silent decider would leave them all locked.
@@ -220,25 +256,45 @@ impl<'a> TransactionPlan<'a> {
             && request.is_command
             && steps.iter().any(|it| it.sources.is_some());
         let forced = forced
-            .or_else(|| Some(homes[last_list_key(request)?]))
+            .or_else(|| {
+                let last = last_list_key(request)?;
+                Some(table.keys.iter().find(|it| it.name == last)?.group)
+            })
             .filter(may_decide);
-        let decider =
-            forced.unwrap_or_else(|| choose_decider(groups, candidates, request.only_reads()));
+        let decider = forced.unwrap_or_else(|| {
+            let hot = table.hot_group(request.items.len());
+            choose_decider(groups, candidates, hot, request.only_reads())
+        });
         let mut all: BTreeMap<_, _> = (all.into_keys().chain([decider]))
             .map(|it| (it, Assignment::new(it, census)))
             .collect();
-        for (key, group) in homes {
-            let assignment = all.get_mut(&group).expect("each group was counted");
-            match group != decider && central.contains(key) {
-                true => assignment.lent.push(key),
-                false => assignment.kept.push(key),
-            }
-        }
         for step in steps {
             let assignment = all.get_mut(&step.home.unwrap_or(decider));
             assignment.expect("each group was counted").steps.push(step);
         }
+        let finds_keys = request.steps.iter().any(|it| it.finds_keys());
+        for assignment in all.values_mut().filter(|_| request.is_batch) {
+            let is_decider = assignment.group == decider;
+            assignment.mark_steps(&mut table, finds_keys && is_decider);
+        }
+        let is_lent = |key: &PlannedKey<'_>| key.group != decider && key.is_central;
+        let kept = table.keys.iter().filter(|it| !is_lent(it));
+        for key in kept.chain(table.keys.iter().filter(|it| is_lent(it))) {
+            let assignment = all.get_mut(&key.group).expect("each group was counted");
+            match is_lent(key) {
+                true => assignment.lent.push(key.name),
+                false => assignment.kept.push(key.name),
+            }
+            if request.is_batch {
+                // A script can use any key that the decider has, without naming it.
+                let is_exposed = finds_keys && (key.group == decider || key.is_central);
+                let copied = BatchMarks::COPIED * u8::from(key.is_copied || is_exposed);
+                let reused = BatchMarks::REUSED * u8::from(key.is_reused || is_exposed);
+                assignment.key_marks.push(copied | reused);
+            }
+        }
         Ok(Self {
+            table,
             decider: all.remove(&decider).expect("it was added"),
             participants: all.into_values().collect(),
             policies: allowed.and(policies).map_or(0, |it| it.version()),
@@ -246,15 +302,28 @@ impl<'a> TransactionPlan<'a> {
         })
     }
 
+    /// The decider, and then the participants.
+    pub(super) fn assignments(&self) -> impl Iterator<Item = &Assignment<'a>> {
+        std::iter::once(&self.decider).chain(&self.participants)
+    }
+
     /// All its groups, the decider first.
     pub(super) fn groups(&self) -> Vec<GroupId> {
-        let all = std::iter::once(&self.decider).chain(&self.participants);
-        all.map(|it| it.group).collect()
+        self.assignments().map(|it| it.group).collect()
     }
-}
 
-fn is_mset(step: RequestStep<'_>) -> bool {
-    step.command.name == "mset" && step.args.len() % 2 == 1
+    /// For each mention of a key, the index of its item and the key's group.
+    pub(super) fn item_groups(&self) -> Vec<(usize, GroupId)> {
+        let mut pairs = Vec::with_capacity(self.table.mentions.len());
+        for step in self.assignments().flat_map(|it| &it.steps) {
+            pairs.extend(
+                self.table
+                    .keys_at(&step.mentions)
+                    .map(|key| (step.item, key.group)),
+            );
+        }
+        pairs
+    }
 }
 
 /// The last key of a pop or a move outside of MULTI.
@@ -280,88 +349,106 @@ fn split_sources<'a>(
     })
 }
 
-/// The group of each key. A watched key stays with the group that has reported its state.
-fn locate<'a>(
+/// Finds the group of each key, and divides the steps accordingly. A watched key stays with the group
+/// that has reported its state.
+fn split<'a>(
     groups: &impl GroupAccess,
     request: &TransactionRequest<'a>,
     findings: &'a Findings,
-) -> Result<Homes<'a>, CommandError> {
+) -> Result<(KeyTable<'a>, Vec<PlannedStep<'a>>), CommandError> {
     let routes = groups.routes();
     let group_of = |key: &[u8]| {
         let known = (routes.as_ref()).map_or(Some(ROOT_GROUP), |it| it.target_of(key).group())?;
         Some(findings.hints.get(key).copied().unwrap_or(known))
     };
-    let mut homes: Homes<'a> =
-        (request.watched.iter().map(|(group, it)| (&*it.key, *group))).collect();
-    let named = request.steps.iter().flat_map(|it| it.keys());
-    for key in named.chain(findings.keys.iter().map(|key| &**key)) {
-        let Some(group) = homes.get(key).copied().or_else(|| group_of(key)) else {
-            let is_of_script = request.runs_script() && findings.keys.contains(key);
-            return Err(if is_of_script {
-                SCRIPT_IN_OPEN
-            } else {
-                CommandError::CROSSSLOT
-            });
-        };
-        homes.insert(key, group);
+    let add = |table: &mut KeyTable<'a>, key: &'a [u8]| {
+        table.add(key, || group_of(key)).ok_or_else(|| {
+            match request.runs_script() && findings.keys.contains(key) {
+                true => SCRIPT_IN_OPEN,
+                false => CommandError::CROSSSLOT,
+            }
+        })
+    };
+    let named = request.steps.iter().map(|it| it.keys().size_hint().0);
+    let mut table = KeyTable::with_capacity(named.sum());
+    for &(group, watched) in &request.watched {
+        table.add(&watched.key, || Some(group));
     }
-    Ok(homes)
+    let mut planned = Vec::with_capacity(request.steps.len());
+    for (item, span) in request.items.iter().enumerate() {
+        for at in span.steps.clone() {
+            let (step, first) = (request.steps[at], table.mentions.len());
+            for argument in step.command.keys.indexes(step.args) {
+                let key = add(&mut table, step.args.arg(argument))?;
+                table.mentions.push(KeyMention { argument, key });
+            }
+            let whole = PlannedStep {
+                step: at,
+                item,
+                mentions: first..table.mentions.len(),
+                is_split: false,
+                sources: None,
+                home: None,
+            };
+            split_step(request, whole, &findings.census, &mut table, &mut planned);
+        }
+    }
+    for key in &findings.keys {
+        let at = add(&mut table, key)?;
+        table.keys[at].is_central = true;
+    }
+    Ok((table, planned))
 }
 
-fn split<'a>(
+/// Appends a step or its pieces, each with its home.
+fn split_step<'a>(
     request: &TransactionRequest<'a>,
-    homes: &Homes<'_>,
+    whole: PlannedStep<'a>,
     census: &Census,
-) -> Vec<PlannedStep<'a>> {
-    let mut planned = Vec::with_capacity(request.steps.len());
-    for (at, &step) in request.steps.iter().enumerate() {
-        let (command, args) = (step.command, step.args);
-        if needs_whole_groups(&command) {
-            planned.extend(census.keys().map(|group| PlannedStep {
-                step: at,
-                keys: None,
-                sources: None,
-                home: Some(*group),
-            }));
-            continue;
+    table: &mut KeyTable<'a>,
+    planned: &mut Vec<PlannedStep<'a>>,
+) {
+    let step = request.steps[whole.step];
+    let piece = |mentions: Range<usize>, group, sources| PlannedStep {
+        step: whole.step,
+        item: whole.item,
+        is_split: !mentions.is_empty(),
+        mentions,
+        sources,
+        home: Some(group),
+    };
+    let home = table.keys_at(&whole.mentions).next().map(|it| it.group);
+    let is_spread = table
+        .keys_at(&whole.mentions)
+        .any(|it| Some(it.group) != home);
+    if needs_whole_groups(&step.command) {
+        planned.extend(census.keys().map(|group| piece(0..0, *group, None)));
+    } else if is_spread && step.is_divisible() {
+        let (keys, mentions) = (&table.keys, &mut table.mentions[whole.mentions.clone()]);
+        mentions.sort_by_key(|it| keys[it.key].group);
+        let mut start = whole.mentions.start;
+        for run in mentions.chunk_by(|one, next| keys[one.key].group == keys[next.key].group) {
+            planned.push(piece(
+                start..start + run.len(),
+                keys[run[0].key].group,
+                None,
+            ));
+            start += run.len();
         }
-        let parts = divide(command.keys.indexes(args), |key| {
-            homes[args.arg(key)].into()
-        });
-        let is_divisible = matches!(command.fan_out, FanOut::Sum | FanOut::Each) || is_mset(step);
-        if parts.len() > 1 && is_divisible {
-            planned.extend(parts.into_iter().map(|part| PlannedStep {
-                step: at,
-                keys: Some(part.keys),
-                sources: None,
-                home: part.target.group(),
-            }));
-            continue;
+    } else if is_spread && let Some(sources) = split_sources(request, step) {
+        for (at, key) in whole.mentions.clone().zip(table.keys_at(&whole.mentions)) {
+            planned.push(piece(
+                at..at + 1,
+                key.group,
+                Some(Box::new(sources.clone())),
+            ));
         }
-        if parts.len() > 1
-            && let Some(sources) = split_sources(request, step)
-        {
-            planned.extend(command.keys.indexes(args).map(|key| PlannedStep {
-                step: at,
-                keys: Some(vec![key]),
-                sources: Some(sources.clone()),
-                home: Some(homes[args.arg(key)]),
-            }));
-            continue;
-        }
-        let is_local = parts.len() == 1 && !command.runs_script() && !finds_keys(&command, args);
-        let home = parts
-            .first()
-            .filter(|_| is_local)
-            .and_then(|it| it.target.group());
-        planned.push(PlannedStep {
-            step: at,
-            keys: None,
-            sources: None,
-            home,
-        });
+    } else if is_spread || step.command.runs_script() || step.finds_keys() {
+        table.update(&whole.mentions, |key| key.is_central = true);
+        planned.push(whole);
+    } else {
+        planned.push(PlannedStep { home, ..whole });
     }
-    planned
 }
 
 /// Chooses among the groups, which come with their numbers of central keys.
@@ -371,6 +458,7 @@ fn split<'a>(
 fn choose_decider(
     groups: &impl GroupAccess,
     all: impl Iterator<Item = (GroupId, usize)>,
+    hot: Option<GroupId>,
     only_reads: bool,
 ) -> GroupId {
     let all = all.map(|(group, central)| (group, central, groups.distance(group)));
@@ -382,6 +470,8 @@ fn choose_decider(
             // Locks wait for a lost decider, but not for a lost participant.
             !only_reads && groups.seems_lost(group),
             is_costly,
+            // A decider takes no locks, so a hot key stays available to other requests.
+            hot != Some(group),
             Reverse(central),
             (distance == Distance::Here) == only_reads,
         )
@@ -390,23 +480,28 @@ fn choose_decider(
 }
 
 /// Makes the steps central that share a key with a central one.
-fn widen<'a>(
-    request: &TransactionRequest<'a>,
-    steps: &mut [PlannedStep<'a>],
-    central: &mut BTreeSet<&'a [u8]>,
-) {
-    let mut users = BTreeMap::<&[u8], Vec<usize>>::new();
+fn widen(steps: &mut [PlannedStep<'_>], table: &mut KeyTable<'_>) {
+    // A linked list of steps for each key: `heads` and the second field point into `links`.
+    let mut heads = vec![None; table.keys.len()];
+    let mut links: Vec<(usize, Option<usize>)> = Vec::new();
     for (at, step) in steps.iter().enumerate().filter(|it| it.1.home.is_some()) {
-        for key in step.key_names(request) {
-            users.entry(key).or_default().push(at);
+        for mention in &table.mentions[step.mentions.clone()] {
+            let next = heads[mention.key].replace(links.len());
+            links.push((at, next));
         }
     }
-    let mut unvisited: Vec<&[u8]> = central.iter().copied().collect();
+    let mut unvisited = Vec::from_iter((0..heads.len()).filter(|key| table.keys[*key].is_central));
     while let Some(key) = unvisited.pop() {
-        for at in users.remove(key).unwrap_or_default() {
+        table.keys[key].is_central = true;
+        while let Some(link) = heads[key] {
+            let (at, next) = links[link];
+            heads[key] = next;
             if steps[at].home.take().is_some() {
-                let keys = steps[at].key_names(request).into_iter();
-                unvisited.extend(keys.filter(|key| central.insert(key)));
+                unvisited.extend(
+                    table.mentions[steps[at].mentions.clone()]
+                        .iter()
+                        .map(|it| it.key),
+                );
             }
         }
     }

@@ -8,9 +8,12 @@ use bailiwick_group::proposal::{Item, ProposalOutcome, TransactionStep};
 use bailiwick_state_machine::commands::{CommandError, CommandRef, FanOut, Keys};
 use bailiwick_state_machine::state::replace_reply;
 
-use super::plan::TransactionPlan;
-use super::request::{RequestStep, TransactionRequest};
+use super::plan::{PlannedStep, TransactionPlan};
+use super::request::{ItemSpan, RequestStep, TransactionRequest};
 use crate::routing::fan_out::{PartReply, UNEXPECTED_REPLY, error_of, merge};
+
+/// Maximum size of the replies that a batch accepts from a group before the decision.
+const MAX_BATCH_REPLY_BYTES: usize = 16 << 20;
 
 /// A group's answer to its part: the replies of its steps, and a report that can be decoded.
 pub(super) struct PartAnswer {
@@ -45,9 +48,24 @@ impl PartAnswer {
             .expect("it was decoded before")
     }
 
+    /// Whether the replies of the steps are too long together, or one has exceeded their quota.
+    pub(super) fn is_too_long_for_batch(&self) -> bool {
+        let replacements = [CommandError::REPLY_TOO_LONG, CommandError::REPLY_DROPPED];
+        let replies = &self.outcome.replies;
+        let mut errors = (self.steps.iter()).filter_map(|it| error_of(&replies[it.clone()]));
+        self.report_at > MAX_BATCH_REPLY_BYTES
+            || errors
+                .any(|error| (replacements.iter()).any(|it| it.to_string() == error.to_string()))
+    }
+
     /// The string with which its first step has replied.
     pub(super) fn element(&self) -> Option<&[u8]> {
         ReplyRef::bulk(&self.outcome.replies[self.steps.first()?.clone()])
+    }
+
+    /// The time that the part has taken; 0 if it ran on another node.
+    pub(super) fn nanos(&self) -> u64 {
+        self.outcome.timings.iter().map(|it| it.nanos).sum()
     }
 
     /// The size of the values that the group has lent.
@@ -67,42 +85,78 @@ impl PartAnswer {
     }
 }
 
-/// Writes the reply to an item from the answers of the decider and the participants.
-pub(super) fn write_reply(
-    (item, request): (&Item, &TransactionRequest<'_>),
+/// The steps of one group whose replies are yet to be used.
+struct AnswerCursor<'a> {
+    steps: &'a [PlannedStep<'a>],
+    ranges: std::slice::Iter<'a, Range<usize>>,
+    replies: &'a [u8],
+}
+
+/// Appends the reply to each item to the outcome of its proposal, from the answers of the decider and
+/// the participants.
+pub(super) fn write_replies(
+    request: &TransactionRequest<'_>,
     plan: &TransactionPlan<'_>,
     mut answers: Vec<PartAnswer>,
-    outcome: &mut ProposalOutcome,
+    outcomes: &mut [&mut ProposalOutcome],
 ) {
-    outcome.denied = std::mem::take(&mut answers[0].outcome.denied);
-    if request.runs_script() {
-        outcome.script_reads = answers[0].outcome.script_reads.take();
-    }
-    let mut by_step = vec![Vec::<PartReply<&[u8]>>::new(); request.steps.len()];
-    for (assignment, answer) in std::iter::once(&plan.decider)
-        .chain(&plan.participants)
-        .zip(&answers)
-    {
-        for (planned, range) in assignment.steps.iter().zip(&answer.steps) {
-            by_step[planned.step].push(PartReply {
-                keys: planned.keys.clone().unwrap_or_default(),
-                reply: &answer.outcome.replies[range.clone()],
-            });
+    if !request.is_batch {
+        outcomes[0].denied = std::mem::take(&mut answers[0].outcome.denied);
+        if request.runs_script() {
+            outcomes[0].script_reads = answers[0].outcome.script_reads.take();
         }
     }
-    for parts in &mut by_step {
-        parts.sort_by_key(|part| part.keys.first().copied());
+    let cursors = plan
+        .assignments()
+        .zip(&answers)
+        .map(|(assignment, answer)| AnswerCursor {
+            steps: &assignment.steps,
+            ranges: answer.steps.iter(),
+            replies: &answer.outcome.replies,
+        });
+    let (mut cursors, mut parts) = (Vec::from_iter(cursors), Vec::<PartReply<&[u8]>>::new());
+    for span in &request.items {
+        write_item(request, span, outcomes[span.proposal], |step, out| {
+            parts.clear();
+            for cursor in &mut cursors {
+                while let [planned, rest @ ..] = cursor.steps
+                    && planned.step == step
+                {
+                    cursor.steps = rest;
+                    if let Some(range) = cursor.ranges.next() {
+                        let keys = planned.split_keys(&plan.table).iter();
+                        parts.push(PartReply {
+                            keys: keys.map(|it| it.argument).collect(),
+                            reply: &cursor.replies[range.clone()],
+                        });
+                    }
+                }
+            }
+            parts.sort_by_key(|part| part.keys.first().copied());
+            write_step(request.steps[step], &parts, out)
+        });
+    }
+}
+
+/// Appends the reply to an item, within the quota of its own client. `answer_step` gets the index of each
+/// of its steps.
+fn write_item(
+    request: &TransactionRequest<'_>,
+    span: &ItemSpan<'_>,
+    outcome: &mut ProposalOutcome,
+    mut answer_step: impl FnMut(usize, &mut Encoder<'_>) -> Option<(CommandRef, CommandError)>,
+) {
+    if request.is_batch {
+        span.item.confirm(&mut outcome.replies);
     }
     let (start, quota) = (outcome.replies.len(), outcome.room.quota(false));
     let out = &mut Encoder::limited(&mut outcome.replies, request.protocol, &quota);
-    let mut steps = request.steps.iter().zip(&by_step);
+    let mut steps = span.steps.clone();
     let mut write_next = |out: &mut Encoder<'_>| {
-        let failure = steps
-            .next()
-            .and_then(|(step, parts)| write_step(*step, parts, out));
+        let failure = steps.next().and_then(|step| answer_step(step, out));
         outcome.failures.extend(failure);
     };
-    match item {
+    match span.item {
         Item::Transaction(transaction) => {
             out.array(transaction.steps.len());
             for step in &transaction.steps {
@@ -115,7 +169,7 @@ pub(super) fn write_reply(
         _ => write_next(out),
     }
     if out.is_cut() {
-        let error = match request.only_reads() {
+        let error = match request.steps_in(span).iter().all(|it| it.only_reads()) {
             true => CommandError::REPLY_TOO_LONG,
             false => CommandError::REPLY_DROPPED,
         };

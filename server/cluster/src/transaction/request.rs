@@ -1,12 +1,15 @@
-//! [`TransactionRequest`]: a single command or an EXEC, in one form.
+//! [`TransactionRequest`]: a single command, an EXEC or a batch of these, in one form.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bailiwick_frame::{Args, Protocol};
 use bailiwick_group::proposal::{Item, ProposalRequest};
 use bailiwick_keyspace::WatchState;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::{CommandRef, FanOut, Keys, Sources, needs_whole_groups};
+use bailiwick_state_machine::commands::{
+    CommandRef, FanOut, Keys, Sources, finds_keys, needs_whole_groups,
+};
 use bailiwick_state_machine::state::{Watched, is_removal};
 
 /// One command of a transaction.
@@ -17,22 +20,57 @@ pub(super) struct RequestStep<'a> {
     pub(super) args: Args<'a>,
 }
 
+/// An item, and its place in a transaction.
+pub(super) struct ItemSpan<'a> {
+    pub(super) item: &'a Item,
+    /// Index of its proposal among those of the transaction.
+    pub(super) proposal: usize,
+    /// Index into that proposal's items.
+    pub(super) position: usize,
+    pub(super) steps: Range<usize>,
+}
+
 /// What is to happen atomically.
 pub(super) struct TransactionRequest<'a> {
     pub(super) steps: Vec<RequestStep<'a>>,
+    /// In their serial order.
+    pub(super) items: Vec<ItemSpan<'a>>,
     /// Each with the group that has reported its state.
     pub(super) watched: Vec<(GroupId, &'a Watched)>,
     pub(super) protocol: Protocol,
-    /// What the client's node tells the scripts, as the argument of `_GIVEN`.
-    pub(super) given: Option<Vec<u8>>,
-    /// True for a command outside of MULTI.
+    /// What this node tells the scripts of each proposal, as the argument of `_GIVEN`.
+    pub(super) given: Vec<Option<Vec<u8>>>,
+    /// True for a command outside of MULTI and of a batch.
     pub(super) is_command: bool,
+    pub(super) is_batch: bool,
 }
 
-/// The keys that the only item of a proposal names or watches; some of them several times.
+/// The keys that the items of a proposal name or watch; some of them several times.
 #[must_use]
 pub fn named_keys(proposal: &ProposalRequest) -> Vec<&[u8]> {
-    TransactionRequest::of(proposal).keys()
+    TransactionRequest::of_batch(&[proposal], &[proposal.items.len()]).keys()
+}
+
+/// The commands of one of a proposal's items.
+pub(super) fn steps_of<'a>(
+    proposal: &'a ProposalRequest,
+    item: &'a Item,
+) -> impl Iterator<Item = RequestStep<'a>> {
+    let (single, queued) = match item {
+        Item::Command {
+            request,
+            database,
+            command,
+        } => (Some((*command, *database, proposal.args(*request))), None),
+        Item::Transaction(transaction) => (None, Some(transaction.commands())),
+        Item::Expire(_) => (None, None),
+    };
+    let all = single.into_iter().chain(queued.into_iter().flatten());
+    all.map(|(command, database, args)| RequestStep {
+        command,
+        database,
+        args,
+    })
 }
 
 /// Whether these commands make a transaction about all keys: one of them needs all groups as a whole,
@@ -52,6 +90,27 @@ impl<'a> RequestStep<'a> {
         indexes.map(move |at| self.args.arg(at))
     }
 
+    /// Whether it may use keys that it does not name.
+    pub(super) fn finds_keys(self) -> bool {
+        finds_keys(&self.command, self.args)
+    }
+
+    /// Whether it can do without the log.
+    pub(super) fn only_reads(self) -> bool {
+        !self.command.is_write()
+            && !self.command.runs_script()
+            && !needs_whole_groups(&self.command)
+    }
+
+    pub(super) fn is_mset(self) -> bool {
+        self.command.name == "mset" && self.args.len() % 2 == 1
+    }
+
+    /// Whether each group can run it for its own keys.
+    pub(super) fn is_divisible(self) -> bool {
+        matches!(self.command.fan_out, FanOut::Sum | FanOut::Each) || self.is_mset()
+    }
+
     /// The keys from which it takes or reads elements.
     pub(super) fn sources(self) -> Option<Sources<'a>> {
         Sources::of(&self.command, self.args, 0)
@@ -66,40 +125,64 @@ impl<'a> RequestStep<'a> {
 impl<'a> TransactionRequest<'a> {
     /// The only item of a proposal.
     pub(super) fn of(proposal: &'a ProposalRequest) -> Self {
-        let step = |(command, database, args)| RequestStep {
-            command,
-            database,
-            args,
-        };
-        let (mut steps, mut watched) = (Vec::new(), Vec::new());
-        match &proposal.items[0] {
-            Item::Command {
-                request,
-                database,
-                command,
-            } => {
-                steps.push(step((*command, *database, proposal.args(*request))));
-            }
-            Item::Transaction(transaction) => {
-                steps.extend(transaction.commands().map(step));
-                let known = transaction.across.iter().flatten().copied();
-                let groups = known.chain(proposal.target.group().into_iter().cycle());
-                watched.extend(groups.zip(&transaction.watched));
-            }
-            Item::Expire(_) => {}
+        Self {
+            is_command: matches!(proposal.items[0], Item::Command { .. }),
+            is_batch: false,
+            ..Self::of_batch(&[proposal], &[1])
         }
-        let given = proposal.given.as_ref().map(|(answers, may_ask)| {
+    }
+
+    /// The items of each proposal, up to its limit.
+    pub(super) fn of_batch(proposals: &[&'a ProposalRequest], limits: &[usize]) -> Self {
+        let count = limits.iter().sum();
+        let (mut steps, mut items) = (Vec::with_capacity(count), Vec::with_capacity(count));
+        let mut watched = Vec::new();
+        for (at, &proposal) in proposals.iter().enumerate() {
+            for (position, item) in proposal.items[..limits[at]].iter().enumerate() {
+                let first = steps.len();
+                steps.extend(steps_of(proposal, item));
+                items.push(ItemSpan {
+                    item,
+                    proposal: at,
+                    position,
+                    steps: first..steps.len(),
+                });
+                if let Item::Transaction(transaction) = item {
+                    let known = transaction.across.iter().flatten().copied();
+                    let groups = known.chain(proposal.target.group().into_iter().cycle());
+                    watched.extend(groups.zip(&transaction.watched));
+                }
+            }
+        }
+        let given = proposals.iter().map(|proposal| {
+            let (answers, may_ask) = proposal.given.as_ref()?;
             let mut bytes = Vec::new();
             answers.put(*may_ask, &mut bytes);
-            bytes
+            Some(bytes)
         });
         Self {
-            given,
+            given: given.collect(),
             steps,
+            items,
             watched,
-            protocol: proposal.protocol,
-            is_command: matches!(proposal.items[0], Item::Command { .. }),
+            protocol: proposals[0].protocol,
+            is_command: false,
+            is_batch: true,
         }
+    }
+
+    pub(super) fn steps_in(&self, span: &ItemSpan<'_>) -> &[RequestStep<'a>] {
+        &self.steps[span.steps.clone()]
+    }
+
+    /// The keys whose children need homes. An item that only reads gives them none by joining a batch.
+    pub(super) fn keys_to_locate(&self) -> Vec<&'a [u8]> {
+        if !self.is_batch {
+            return self.keys();
+        }
+        let writes = self.items.iter().filter(|it| it.item.is_write());
+        let steps = writes.flat_map(|it| self.steps_in(it));
+        steps.flat_map(|it| it.keys()).collect()
     }
 
     /// Whether a watched key is known to have changed. One that was watched in two groups has moved.
@@ -127,9 +210,7 @@ impl<'a> TransactionRequest<'a> {
 
     /// Whether it can do without the log.
     pub(super) fn only_reads(&self) -> bool {
-        !self.runs_script()
-            && !self.concerns_all_keys()
-            && !self.steps.iter().any(|it| it.command.is_write())
+        !self.is_batch && self.steps.iter().all(|it| it.only_reads())
     }
 
     pub(super) fn concerns_all_keys(&self) -> bool {

@@ -10,25 +10,27 @@ use bailiwick_authority::policy::{Policies, Within};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::CommandError;
 
+use super::key_table::PlannedKey;
+
 /// Returns the groups that may decide; `None` if any may.
 ///
 /// # Errors
 /// None may.
 pub(super) fn deciders(
     policies: &Policies,
-    homes: &BTreeMap<&[u8], GroupId>,
-    central: &BTreeSet<&[u8]>,
+    keys: &[PlannedKey<'_>],
 ) -> Result<Option<BTreeSet<GroupId>>, CommandError> {
-    let rules = central.iter().filter_map(|key| Within::of(policies, key));
+    let central = keys.iter().filter(|it| it.is_central);
+    let rules = central.filter_map(|key| Within::of(policies, key.name));
     let rules = BTreeMap::from_iter(rules.map(|rule| (rule.regions, rule)));
     if rules.is_empty() {
         return Ok(None);
     }
     let is_strict = |own: Within<'_>| rules.values().all(|rule| own.implies(*rule));
-    let fit = homes
+    let fit = keys
         .iter()
-        .filter(|(key, _)| Within::of(policies, key).is_some_and(is_strict));
-    let fit = BTreeSet::from_iter(fit.map(|(_, group)| *group));
+        .filter(|key| Within::of(policies, key.name).is_some_and(is_strict));
+    let fit = BTreeSet::from_iter(fit.map(|key| key.group));
     if !fit.is_empty() {
         return Ok(Some(fit));
     }

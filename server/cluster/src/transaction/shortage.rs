@@ -5,7 +5,6 @@
 
 use bailiwick_authority::transactions::PartReport;
 use bailiwick_frame::{ErrorCode, KnownError};
-use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::CommandError;
 
 use super::GroupAccess;
@@ -15,13 +14,8 @@ use super::reply::PartAnswer;
 impl<G: GroupAccess> TransactionAttempt<'_, G> {
     /// Adds the group to an error about a shortage. A decider also refuses for the participants that
     /// have lent it keys; `answers` are theirs.
-    pub(super) fn name_shortage(
-        &self,
-        setback: Setback,
-        from: GroupId,
-        answers: &[PartAnswer],
-    ) -> Setback {
-        let Setback::Failed(error) = &setback else {
+    pub(super) fn name_shortage(&self, setback: Setback, answers: &[PartAnswer]) -> Setback {
+        let Setback::Failed(from, ref error) = setback else {
             return setback;
         };
         let text = error.to_string();
@@ -44,7 +38,10 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
             return setback;
         };
         self.groups.name_in_errors(group).map_or(setback, |name| {
-            Setback::Failed(CommandError::composed(format!("{text} (group '{name}')")))
+            Setback::Failed(
+                group,
+                CommandError::composed(format!("{text} (group '{name}')")),
+            )
         })
     }
 }

@@ -20,7 +20,7 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
         let sent = participants
             .iter()
             .map(|it| self.send(PartCommand::Peek, it, &[]));
-        let sent = sent.collect();
+        let sent = Vec::from_iter(sent);
         // Three rounds to far groups become two if the decider takes part in the first and the last.
         // Then all keys were unchanged at the moment between them.
         let overlaps = is_far(decider.group) && participants.iter().any(|it| is_far(it.group));
@@ -32,7 +32,7 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
         };
         rare::delay_async("snapshot-first-round").await;
         let read = self.send(PartCommand::Peek, decider, &answers);
-        let probe_all = || participants.iter().map(|it| self.send_probe(it)).collect();
+        let probe_all = || Vec::from_iter(participants.iter().map(|it| self.send_probe(it)));
         let probes = overlaps.then(probe_all);
         let read = judge(read.await)?;
         rare::delay_async("snapshot-second-round").await;

@@ -1,5 +1,6 @@
 //! Counts what transactions cost without faults: round trips between regions, and log entries.
 
+mod batches;
 mod loan_times;
 
 use std::cell::{Cell, RefCell};

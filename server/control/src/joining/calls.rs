@@ -32,6 +32,8 @@ const REFUSED: u8 = 5;
 
 const CLOSED: &str = "the cluster's file admits nodes by their keys or certificates; add this node \
                       to it, or give the cluster a secret";
+const MEMORY_SHARDS: &str = "a node with shards and storage memory admits no others, because it \
+                             would forget its cluster at a restart";
 const STRANGER: &str = "the cluster has a password, and one of the nodes has not proved it; start \
                         that with --requirepass and an administrator's password, or give all nodes \
                         a cluster secret";
@@ -128,6 +130,9 @@ impl RosterService {
         call: &CallMessage,
     ) -> Result<(), JoinError> {
         let key = PublicKey::new(call.key);
+        if self.config.has_memory_shards {
+            return Err(JoinError::refused(MEMORY_SHARDS));
+        }
         if self.is_closed() {
             return Err(JoinError::refused(CLOSED));
         }

@@ -40,6 +40,8 @@ pub struct RosterConfig {
     /// Addresses at which to look for the cluster, and the password for those of clients.
     pub seeds: Vec<Address>,
     pub password: Vec<u8>,
+    /// True if no node may join, because this one founds another cluster at its next start.
+    pub has_memory_shards: bool,
     /// Called when the nodes have changed; with `None` if this one was forgotten.
     pub on_change: Box<dyn Fn(Option<Arc<Cluster>>) + Send + Sync>,
 }
@@ -49,7 +51,7 @@ pub struct RosterService {
     pub(super) host: Arc<Host>,
     pub(super) core: Arc<NodeCore>,
     pub(super) given_rows: Vec<RosterRow>,
-    config: RosterConfig,
+    pub(super) config: RosterConfig,
     state: Mutex<RosterState>,
     /// A copy for threads that must not wait while the roster is written.
     forgotten: Mutex<BTreeSet<NodeId>>,

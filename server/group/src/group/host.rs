@@ -35,7 +35,7 @@ use super::checkpoint::recovery::repair_identity;
 use super::clock::boot_ns;
 use super::order::replica::inbox::{Event, Inbox};
 use super::order::replica::scheduler::Scheduler;
-use super::{Group, RecoverError};
+use super::{Group, RecoverError, stop_process};
 use crate::group::proxy_message::Roll;
 use crate::service::{NODE_SERVICES, Service};
 use bailiwick_directory::cluster_file::Cluster;
@@ -112,6 +112,8 @@ pub struct Host {
     pub(super) router: Arc<FrameRouter>,
     pub(super) scheduler: Arc<Scheduler>,
     is_closed: AtomicBool,
+    /// True once a group has deferred the sync of an entry.
+    pub(super) has_deferred: AtomicBool,
     cluster: ArcSwap<Cluster>,
     me: MemberId,
     incarnation: u64,
@@ -183,6 +185,7 @@ impl Host {
         let host = Arc::new(Self {
             scheduler: Arc::default(),
             is_closed: AtomicBool::new(false),
+            has_deferred: AtomicBool::new(false),
             had_groups,
             cluster: ArcSwap::from_pointee(config.cluster.clone()),
             config,
@@ -211,10 +214,22 @@ impl Host {
         self.cluster.load_full()
     }
 
+    /// Whether this is the only node, so that all groups of the cluster share one log.
+    pub(super) fn is_lone(&self) -> bool {
+        self.cluster.load().nodes.len() == 1
+    }
+
     /// Replaces the nodes of the cluster, with their keys and addresses.
     pub fn set_cluster(&self, cluster: Arc<Cluster>) {
         self.router.keys.give(&cluster);
-        self.cluster.store(cluster.clone());
+        let previous = self.cluster.swap(cluster.clone());
+        // Another node must not act on the steps that a lone one has left unsynced.
+        if previous.nodes.len() == 1
+            && cluster.nodes.len() > 1
+            && let Err(error) = self.wal.sync()
+        {
+            stop_process(&error.to_string());
+        }
         self.links.set_peers(peers(&cluster, self.me.node));
     }
 

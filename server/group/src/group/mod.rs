@@ -43,6 +43,7 @@ mod state_lock;
 mod tapping;
 mod tier;
 mod tuning;
+mod unlocks;
 pub mod wakeups;
 mod write;
 
@@ -562,6 +563,8 @@ impl Group {
             let _watched = self.disk_space().background.watch();
             self.save_clocks();
             self.shared.hooks.threads.checkpoints.retry();
+            // A release that is lost keeps its keys locked for a while after the restart.
+            self.sync_deferred();
             if self.tuning().fsync != Fsync::Interval {
                 continue;
             }

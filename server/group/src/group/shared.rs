@@ -24,6 +24,7 @@ use super::script::monitor::ScriptMonitor;
 use super::script::reader::ReadScriptWorker;
 use super::standby::Standby;
 use super::state_lock::{StateGuard, StateLock};
+use super::unlocks::LockWatch;
 use super::{GroupHooks, Totals, Tuning};
 use crate::proposal::{Proposal, deliver};
 use crate::trace::Tracer;
@@ -70,6 +71,7 @@ pub struct Shared {
     has_policies: AtomicBool,
     pub(super) hooks: GroupHooks,
     pub(super) standby: Arc<Standby>,
+    pub(super) locks: LockWatch,
     pub(super) readers: ReaderPort,
     /// They get each entry after it is executed, under the lock of the state.
     pub(super) taps: LogTaps,
@@ -109,6 +111,7 @@ impl Shared {
             retired: RwLock::default(),
             hooks,
             standby: Arc::default(),
+            locks: LockWatch::default(),
             taps: LogTaps::default(),
             moment_ms: AtomicI64::new(0),
         }
@@ -196,6 +199,7 @@ impl Shared {
         self.memory.note(state.memory_bytes());
         self.readers.note_applied(state.applied);
         self.standby.summon_all();
+        self.locks.note_applied(state);
         if let Some(wakeups) = &self.hooks.wakeups {
             wakeups.note_replaced(group, |id| state.waiters.get(id).is_some());
         }

@@ -237,6 +237,30 @@ impl ProposalRequest {
         !self.items.is_empty() && self.items.iter().all(is_clients)
     }
 
+    /// Whether it is a step of a transaction across groups whose loss, together with all that the
+    /// node has logged since, changes the outcome of no acknowledged request.
+    pub(crate) fn is_deferrable(&self) -> bool {
+        matches!(
+            self.internal_command(),
+            Some("_prepare" | "_prepareremoval" | "_release" | "_forget" | "_reserve")
+        )
+    }
+
+    /// Whether it is a step of a transaction across groups whose delay keeps keys locked.
+    pub(crate) fn is_urgent(&self) -> bool {
+        self.internal_command().is_some_and(|name| {
+            name.starts_with("_prepare") || name.starts_with("_decide") || name == "_release"
+        })
+    }
+
+    /// The name of its only item, if that is an internal command.
+    fn internal_command(&self) -> Option<&str> {
+        match &self.items[..] {
+            [Item::Command { command, .. }] if command.has(Flag::Internal) => Some(command.name),
+            _ => None,
+        }
+    }
+
     /// The first key named by the items.
     #[must_use]
     pub fn first_key(&self) -> Option<&[u8]> {

@@ -40,6 +40,7 @@ impl SnapshotContent {
         let frozen = FrozenState::of(&state);
         let moment = Moment(CausalClock::of_process().moment_at(group.time_ms(&state)));
         drop(state);
+        group.sync_deferred();
         Ok(Self {
             position: (frozen.applied.0, frozen.content_version()),
             moment,

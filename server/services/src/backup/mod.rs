@@ -16,6 +16,7 @@ mod key_file;
 mod saves;
 mod snapshot;
 mod streams;
+mod unreleased;
 
 pub use continuous::{BackupReport, Backups, StreamReport};
 pub use file::is_foreign;
@@ -23,6 +24,7 @@ pub use key_file::read_key;
 pub use saves::{Saves, Saving, check_open_keys};
 pub use snapshot::{Snapshot, at_one_instant, catch_up, own_groups};
 pub use streams::undo_moment;
+pub use unreleased::UnreleasedWrites;
 
 /// The folder in a data directory that shows that a restore into it is not complete.
 pub const RESTORE_FOLDER: &str = "RESTORING";

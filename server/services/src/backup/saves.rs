@@ -15,7 +15,7 @@ use bailiwick_settings::config::{Settings, Storage};
 use bailiwick_state_machine::commands::CommandError;
 use parking_lot::Mutex;
 
-use super::{Snapshot, at_one_instant, catch_up, file, own_groups};
+use super::{Snapshot, UnreleasedWrites, at_one_instant, catch_up, file, own_groups};
 
 /// Pause before a save point is tried again after a failure.
 const RETRY_MS: i64 = 5000;
@@ -218,16 +218,35 @@ fn write_file(core: &NodeCore, settings: &Settings, asks: bool) -> Result<(), Co
     let old_bytes = path.metadata().map_or(0, |old| old.len());
     // Before the snapshot, which takes more memory the longer it is held.
     let space = groups.first().map(|group| group.disk_space());
+    // The file takes no room in `memory-dir`.
+    let space = space.filter(|_| !settings.has_memory_shards());
     let mut claim = space.and_then(|space| space.claim_for_snapshot(old_bytes));
-    let (snapshot, verdict) = at_one_instant(&groups, |states| {
+    let unreleased = UnreleasedWrites::Included;
+    let (snapshot, verdict) = at_one_instant(&groups, unreleased, |states| {
         let shares: Vec<_> = states
             .iter()
             .map(|it| Share::of(&it.authority, b""))
             .collect();
         let verdict = judge(groups.iter().map(|group| group.id()).zip(&shares));
-        (Snapshot::of(states, settings.rdb_field_version), verdict)
+        (
+            Snapshot::of(states, unreleased, settings.rdb_field_version),
+            verdict,
+        )
     })?;
-    let has_groups = settings.repl_local_keys || matches!(verdict, ListingVerdict::Complete);
+    if settings.has_memory_shards() {
+        // The old file is the only copy. While the snapshot waited, a master may have begun to
+        // replace the keys, or some may have moved to a new shard.
+        if core.attention.has(Condition::Loading) {
+            return Err(CommandError::Loading);
+        }
+        if own_groups(core).len() > groups.len() {
+            drop(snapshot);
+            return write_file(core, settings, asks);
+        }
+    }
+    let has_groups = settings.repl_local_keys
+        || settings.has_memory_shards()
+        || matches!(verdict, ListingVerdict::Complete);
     if !has_groups || check_open_keys(core, settings).is_err() {
         tracing::warn!(
             "the RDB file is no full backup: it lacks open prefixes or other groups; bailiwick export --from takes all keys"

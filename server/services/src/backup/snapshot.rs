@@ -3,6 +3,7 @@
 //! Like a checkpoint, a snapshot shares its segments with the live tables, so commands go on while
 //! it is written.
 
+use std::collections::{BTreeMap, HashSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,17 +15,19 @@ use bailiwick_group::group::Group;
 use bailiwick_keyspace::rdb::file::put;
 use bailiwick_keyspace::rdb::portable::{Recipient, STREAM_LOSS};
 use bailiwick_keyspace::rdb::{self, Crc, ListpackForm};
-use bailiwick_keyspace::{Frozen, SharedSegment, SlotRange, TimeShift};
+use bailiwick_keyspace::{Frozen, Keyspace, SharedSegment, SlotRange, TimeShift};
 use bailiwick_replication::Level;
 use bailiwick_runtime::Wait;
 use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{CommandError, dump_libraries};
 use bailiwick_state_machine::state::State;
 
+use super::unreleased::{UnreleasedWrites, write_sets};
+
 /// The auxiliary field that only files of this program have.
 pub(super) const WRITER_FIELD: &str = "bailiwick-ver";
 
-/// How long, and how often, a snapshot is tried while scripts or moves prevent it.
+/// How long, and how often, a snapshot is tried while scripts, transactions or moves prevent it.
 const PATIENCE: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(5);
 
@@ -62,9 +65,10 @@ pub fn catch_up(core: &NodeCore, groups: &[Arc<Group>]) -> Result<(), CommandErr
 /// Calls `look` while none of the groups can change. Blocks.
 ///
 /// # Errors
-/// A script or the end of a move takes too long.
+/// A script, a transaction or the end of a move takes too long.
 pub fn at_one_instant<R>(
     groups: &[Arc<Group>],
+    unreleased: UnreleasedWrites,
     look: impl FnOnce(&[&State]) -> R,
 ) -> Result<R, CommandError> {
     let wait = Wait::at_most(PATIENCE).every(RETRY).despite_shutdown();
@@ -79,7 +83,7 @@ pub fn at_one_instant<R>(
             if groups.iter().any(|group| group.lacks_keys()) {
                 return Err(BEHIND);
             }
-            if !overlap(&states) {
+            if !overlap(&states) && !unreleased.must_wait(&states) {
                 return Ok(look(&states));
             }
         }
@@ -88,7 +92,7 @@ pub fn at_one_instant<R>(
         }
     }
     Err(CommandError::text(
-        "TRYAGAIN No snapshot can be taken while a script runs or a prefix is changing hands",
+        "TRYAGAIN No snapshot can be taken while a script or transaction runs or a prefix is changing hands",
     ))
 }
 
@@ -105,13 +109,51 @@ fn overlap(states: &[&State]) -> bool {
     })
 }
 
+#[derive(Clone)]
+struct SnapshotTable {
+    database: usize,
+    keys: Frozen,
+    /// To the visible time of its group.
+    shift: TimeShift,
+    /// The keys that unreleased writes replace or remove.
+    superseded: Option<Arc<HashSet<Box<[u8]>>>>,
+}
+
+impl SnapshotTable {
+    /// The tables of a group, with the writes that one of `deciders` has committed for it.
+    fn all_of(state: &State, deciders: &[&State]) -> Vec<Self> {
+        let mut written = Keyspace::new(1, state.keyspace.seed());
+        let mut superseded = BTreeMap::<usize, Arc<HashSet<Box<[u8]>>>>::new();
+        let writes = write_sets(state, deciders)
+            .into_iter()
+            .flat_map(|it| it.writes);
+        for write in writes.filter(|it| state.authority.place(&it.key) == Place::Here) {
+            if let Some(entry) = &write.entry {
+                written.raise_databases(write.database + 1);
+                written.put(write.database, &write.key, entry, entry.access());
+            }
+            Arc::make_mut(superseded.entry(write.database).or_default()).insert(write.key);
+        }
+        let mut tables = Vec::new();
+        for (keyspace, superseded) in [(&state.keyspace, superseded), (&written, BTreeMap::new())] {
+            let frozen = keyspace.freeze().visible.into_iter();
+            tables.extend(frozen.map(|(database, keys)| Self {
+                database,
+                keys,
+                shift: TimeShift(state.keyspace.clock_offset.0),
+                superseded: superseded.get(&database).cloned(),
+            }));
+        }
+        tables
+    }
+}
+
 /// The keys and functions of some groups.
 #[derive(Clone)]
 pub struct Snapshot {
     /// Libraries of functions, encoded as in an RDB file.
     functions: Vec<u8>,
-    /// Each with its database, and the shift to the visible time of its group.
-    tables: Vec<(usize, Frozen, TimeShift)>,
+    tables: Vec<SnapshotTable>,
     /// Seconds since 1970.
     taken_s: i64,
     /// Version of the file if there are hash fields that expire.
@@ -123,18 +165,20 @@ pub struct Snapshot {
 impl Snapshot {
     /// Takes a snapshot. All groups have the same functions, so those of the first are taken.
     #[must_use]
-    pub fn of(states: &[&State], field_version: u16) -> Self {
+    pub fn of(states: &[&State], unreleased: UnreleasedWrites, field_version: u16) -> Self {
         let dump = states.first().map(|state| dump_libraries(&state.scripts));
         let dump = dump.unwrap_or_default();
         let functions = rdb::without_footer(&dump).unwrap_or_default().to_vec();
-        let tables = states.iter().flat_map(|state| {
-            let shift = TimeShift(state.keyspace.clock_offset.0);
-            let tables = state.keyspace.freeze().visible.into_iter();
-            tables.map(move |(database, table)| (database, table, shift))
-        });
+        let deciders: &[&State] = match unreleased {
+            UnreleasedWrites::Included => states,
+            UnreleasedWrites::Streamed | UnreleasedWrites::Awaited => &[],
+        };
+        let tables = states
+            .iter()
+            .flat_map(|state| SnapshotTable::all_of(state, deciders));
         let mut tables: Vec<_> = tables.collect();
         // One database after the other, as readers expect it.
-        tables.sort_by_key(|(database, ..)| *database);
+        tables.sort_by_key(|it| it.database);
         let form = states
             .first()
             .map(|state| ListpackForm::of(&state.keyspace.thresholds));
@@ -164,13 +208,14 @@ impl Snapshot {
         self.form = None;
     }
 
-    /// Returns the segments with their databases.
+    /// Returns the segments with their databases, including keys that unreleased writes supersede.
     pub fn segments(&self) -> impl Iterator<Item = (usize, SharedSegment)> {
-        self.tables.iter().flat_map(|(database, table, _)| {
+        self.tables.iter().flat_map(|table| {
             table
+                .keys
                 .clone()
                 .into_segments()
-                .map(|segment| (*database, segment))
+                .map(|segment| (table.database, segment))
         })
     }
 
@@ -186,10 +231,7 @@ impl Snapshot {
             out.clear();
             written
         };
-        let expires = self
-            .tables
-            .iter()
-            .any(|(_, it, _)| it.has_expiring_fields());
+        let expires = self.tables.iter().any(|it| it.keys.has_expiring_fields());
         let version = if expires {
             self.field_version
         } else {
@@ -206,18 +248,26 @@ impl Snapshot {
         put::aux(WRITER_FIELD, env!("CARGO_PKG_VERSION"), &mut out);
         out.extend_from_slice(&self.functions);
         let (mut selected, mut reduced_streams) = (None, 0);
-        for (database, table, shift) in self
-            .tables
-            .into_iter()
-            .filter(|(_, table, _)| !table.is_empty())
+        for SnapshotTable {
+            database,
+            keys,
+            shift,
+            superseded,
+        } in self.tables.into_iter().filter(|it| !it.keys.is_empty())
         {
             if selected.replace(database) != Some(database) {
                 put::select(database as u64, &mut out);
             }
-            for segment in table.into_segments() {
+            for segment in keys.into_segments() {
                 segment.prefetch_all();
                 for entry in segment.iter() {
                     entry.verify().map_err(io::Error::other)?;
+                    if superseded
+                        .as_ref()
+                        .is_some_and(|it| it.contains(entry.key()))
+                    {
+                        continue;
+                    }
                     let entry = shift.entry(&entry);
                     reduced_streams += u64::from(recipient.has_stream_loss(&entry));
                     let mut written = Ok(());
@@ -241,7 +291,7 @@ impl Snapshot {
 
 #[cfg(test)]
 mod tests {
-    use bailiwick_keyspace::{ClockOffset, Expiry, Keyspace, NewValue};
+    use bailiwick_keyspace::{ClockOffset, Expiry, NewValue};
 
     use super::*;
 
@@ -256,7 +306,11 @@ mod tests {
         };
         let (ahead, behind) = (group(b"a", 2000), group(b"b", -2000));
         let mut file = Vec::new();
-        let snapshot = Snapshot::of(&[&ahead, &behind], rdb::WRITE_VERSION);
+        let snapshot = Snapshot::of(
+            &[&ahead, &behind],
+            UnreleasedWrites::Included,
+            rdb::WRITE_VERSION,
+        );
         let written = snapshot.write(&mut |piece| io::Write::write_all(&mut file, piece));
         written.unwrap();
         let mut expected = Vec::new();

@@ -214,6 +214,13 @@ impl LocalStream {
 }
 
 impl TappedStream {
+    /// Precedes handing out entries or their index: losing one would fork the backup's generation.
+    fn sync_deferred(&self) {
+        if let LocalStream::Group(group) = &self.stream {
+            group.sync_deferred();
+        }
+    }
+
     fn seal_group(&self, group: &Arc<Group>, at_least: Moment) -> Result<Head, Error> {
         let (core, clock) = (&*self.core, CausalClock::of_process());
         check_level(core)?;
@@ -305,6 +312,7 @@ impl StreamSource for TappedStream {
                 }
             }
         };
+        self.sync_deferred();
         self.sealed_index = head.index;
         Ok(Head {
             title: self.stream.title(&self.core),
@@ -318,6 +326,7 @@ impl StreamSource for TappedStream {
             let has_more =
                 matches!(&self.stream, LocalStream::Group(it) if it.last_applied() >= index);
             if self.held.indexes().end <= index && !has_more {
+                self.sync_deferred();
                 return Some(&self.held);
             }
         }
@@ -332,6 +341,7 @@ impl StreamSource for TappedStream {
                 None => return None,
             }
         }
+        self.sync_deferred();
         Some(&self.held)
     }
 

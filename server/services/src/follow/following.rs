@@ -167,9 +167,14 @@ impl Following {
         drop(self.log_gate.write());
     }
 
-    /// Hides half-loaded data. In a cluster, other nodes would show it all the same.
-    pub(super) fn refuse_clients<'a>(&'a self, core: &'a NodeCore) -> Option<LoadingGuard<'a>> {
-        core.host().is_none().then(|| {
+    /// Hides half-loaded data from clients and from the RDB file. In a cluster, other nodes would
+    /// show it all the same.
+    pub(super) fn refuse_clients<'a>(
+        &'a self,
+        host: &'a dyn FollowHost,
+    ) -> Option<LoadingGuard<'a>> {
+        let core = host.core();
+        (core.host().is_none() || host.settings().has_memory_shards()).then(|| {
             let mut loads = self.loads.lock();
             *loads += 1;
             core.attention.set(Condition::Loading, true);

@@ -230,7 +230,7 @@ impl MasterSession<'_> {
 
     /// Replaces the data by a snapshot. Returns the database in which the stream begins.
     fn replace_data(&self, link: &mut MasterLink<'_>, path: &Path) -> Result<usize> {
-        let _loading = self.host.following().refuse_clients(self.host.core());
+        let _loading = self.host.following().refuse_clients(self.host);
         let (shard, mut flush) = (self.shard(), Vec::new());
         shard.put_flush(&mut flush);
         if !shard.skips_functions {

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant, SystemTime};
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::DataDir;
 use bailiwick_runtime::threads;
-use bailiwick_settings::config::{Settings, replace_file};
+use bailiwick_settings::config::{Settings, Storage, replace_file};
 
 use super::decoder::Shard;
 use super::dialect::Dialect;
@@ -94,7 +94,7 @@ impl Takeover {
         })?;
         let group = host.core().group().expect("the group has taken batches");
         let keys = group.state().keyspace.len();
-        if !group.has_files() {
+        if host.settings().storage == Storage::Memory {
             tracing::info!(keys, skipped, files = ?self.found.files, "loaded");
             return Ok(());
         }

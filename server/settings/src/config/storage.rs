@@ -11,6 +11,15 @@ use bailiwick_replication::DataDir;
 
 use super::{ConfigError, Settings, Storage};
 
+impl Settings {
+    /// Whether the node runs alone with `storage memory` and several shards. It has a cluster and a
+    /// log in `memory-dir`, but as with one shard, only the RDB file outlasts the process.
+    #[must_use]
+    pub fn has_memory_shards(&self) -> bool {
+        self.storage == Storage::Memory && self.joining.shards > 1
+    }
+}
+
 /// Chooses `storage memory` for a redis.conf that keeps nothing and has nowhere to write, and
 /// refuses it where it cannot work. `entry` is the node in a cluster's file.
 pub(super) fn settle(
@@ -18,6 +27,8 @@ pub(super) fn settle(
     is_member: bool,
     entry: Option<&NodeEntry>,
 ) -> Result<(), ConfigError> {
+    // The cluster of a node's own shards has no other node that depends on its log.
+    let is_member = is_member && settings.joining.shards == 1;
     let (directives, has_log) = (&mut settings.directives, DataDir::exists(&settings.data));
     let keeps_nothing = directives.is_redis_conf
         && directives.appendonly == Some(false)
@@ -34,8 +45,6 @@ pub(super) fn settle(
         "with --found, each restart would begin a second cluster of the same name; found it on a \
          node with a disk, or use a cluster file"
             .to_owned()
-    } else if settings.joining.shards > 1 {
-        "shards need a data directory; leave one of the two out".to_owned()
     } else if entry.is_some_and(|entry| entry.key.is_some()) {
         "the node has a new key at each start; remove its key from the cluster's file, and give the \
          cluster a secret or certificates"

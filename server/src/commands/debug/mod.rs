@@ -20,7 +20,7 @@ use bailiwick_keyspace::{
     parse_canonical_int,
 };
 use bailiwick_runtime::wait;
-use bailiwick_services::backup::{at_one_instant, own_groups};
+use bailiwick_services::backup::{UnreleasedWrites, at_one_instant, own_groups};
 use bailiwick_settings::config::DebugAccess;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 use bailiwick_state_machine::state::State;
@@ -298,7 +298,7 @@ fn digest(context: &mut NodeContext<'_>) -> NodeOutcome {
             (group.time_ms(states[0]), tables)
         };
         let (now_ms, tables) = match shards {
-            Some(groups) => at_one_instant(&groups, freeze)?,
+            Some(groups) => at_one_instant(&groups, UnreleasedWrites::Awaited, freeze)?,
             None => freeze(&[&group.state()]),
         };
         let mut digest = Digest::default();

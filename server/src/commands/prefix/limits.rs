@@ -119,7 +119,9 @@ fn is_tiered(node: &Node, name: &[u8]) -> bool {
 
 /// Refuses `STORE disk` on a node that runs alone without one.
 pub(super) fn check_disk(node: &Node) -> Outcome {
-    match node.settings.load().storage == Storage::Memory && node.core.host().is_none() {
+    let settings = node.settings.load();
+    let is_alone = node.core.host().is_none() || settings.has_memory_shards();
+    match settings.storage == Storage::Memory && is_alone {
         true => Err(CommandError::text(
             "ERR STORE disk needs a disk, and this node has storage memory",
         )),

@@ -40,7 +40,7 @@ mod taking;
 mod timer;
 mod waiting;
 
-pub(super) use standby::{await_summoned, summon};
+pub(super) use standby::{await_summoned, summon, summon_in_other_groups};
 pub(super) use timer::WaitTimer;
 pub use waiting::run_abandoned_waiters;
 

@@ -94,6 +94,19 @@ pub(in crate::connection) fn summon(
     summoned.filter(|summoned| !summoned.is_empty())
 }
 
+/// Like [`summon`], for the groups besides the target in which a batched proposal may write.
+pub(in crate::connection) fn summon_in_other_groups(
+    worker: &Worker,
+    request: &ProposalRequest,
+) -> Vec<Summoned> {
+    let groups = worker.node.core.group_replicas.all();
+    (groups.values())
+        .filter(|it| it.standby().is_in_use() && request.target.group() != Some(it.id()))
+        .map(|it| it.standby().summon_for(request))
+        .filter(|summoned| !summoned.is_empty())
+        .collect()
+}
+
 /// Waits until summoned requests are in the log.
 pub(in crate::connection) async fn await_summoned(summoned: Summoned) {
     // A request that is late is served after the write, if something is left.

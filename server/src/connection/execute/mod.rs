@@ -8,10 +8,11 @@
 //! that arrives whole counts as one such request (`whole_transaction`).
 //!
 //! A proposal is for one group. Where prefixes have other owners (`routing`), a request for another
-//! group begins the next proposal once this one is answered, so nothing is overtaken. Only
-//! consecutive reads go to their groups at the same time (`scatter`). Requests that concern several
-//! groups run separately (`across`, `fan_out`). Behind a request that its group does not serve,
-//! the pipeline begins again (`resumption`).
+//! group begins the next proposal once this one is answered, so nothing is overtaken. But
+//! consecutive reads go to their groups at the same time (`scatter`), and writes that keep changing
+//! groups share one transaction across them (`batching`). Other requests that concern several groups
+//! run separately (`across`, `fan_out`). Behind a request that its group does not serve, the
+//! pipeline begins again (`resumption`).
 //!
 //! In a group of several nodes, reads run at once while the leader's lease holds, or if the client
 //! asked for it with READONLY. Otherwise they take the path of writes, without an entry in the log.
@@ -23,6 +24,7 @@
 //! `fast_path` is a short cut for the requests behind the first of a pipeline.
 
 mod admission;
+mod batching;
 mod busy;
 mod caching_hints;
 mod cold_values;
@@ -105,6 +107,8 @@ enum Step {
     Before(Stop),
     /// Stop; this request has been dealt with.
     Behind(Stop),
+    /// Stop; the requests before this index have been gathered for several groups.
+    Batched(usize),
 }
 
 /// Decision about a request.
@@ -273,7 +277,9 @@ impl Connection {
         }
         proposal.request.is_atomic = self.session.is_atomic;
         if self.guard.worker.node.core.host().is_some() {
-            self.resumption.prepare(&mut proposal.request);
+            let expects_locks = self.expects_locks(&proposal.request);
+            self.resumption
+                .prepare(&mut proposal.request, expects_locks);
         }
         match self.session.reply_mode {
             ReplyMode::On | ReplyMode::Off => proposal.request.allow_hand_back(),
@@ -288,8 +294,8 @@ impl Connection {
         let before = proposal.outcome.replies.len();
         let (has_items, began_ns) = (!proposal.request.items.is_empty(), worker.batch_began_ns());
         let mut ended_ns;
-        if matches!(&proposal.request.items[..], [Item::Transaction(it)] if it.across.is_some()) {
-            Box::pin(self.exec_across(&mut proposal)).await;
+        if self.is_across(&proposal.request) {
+            Box::pin(self.propose_across(&mut proposal)).await;
             ended_ns = boot_ns();
         } else {
             if super::scripts::has_queued_scripts(&proposal.request) {
@@ -321,6 +327,7 @@ impl Connection {
             self.answer_caching_hints(&mut proposal, before);
         }
         self.note_answered(&mut proposal, ended_ns - began_ns);
+        self.batch_fit = None;
         (proposal.request.reader, proposal.outcome.ran_here) = (0, false);
         self.clear_items(&mut proposal.request);
         proposal.request.runs_script = false;
@@ -337,6 +344,15 @@ impl Connection {
             self.carry_pushes(&mut proposal.outcome.replies);
         }
         self.proposal = Some(proposal);
+    }
+
+    /// Whether a pipeline with writes is likely to be postponed unless its reads are logged.
+    #[inline]
+    fn expects_locks(&self, request: &ProposalRequest) -> bool {
+        let core = &self.guard.worker.node.core;
+        request.items.len() > 1
+            && core.routes().is_some()
+            && (core.group_replicas.get(request.target)).is_some_and(|it| it.had_locks_lately())
     }
 
     /// Whether this node's copy of a group may answer the client, even if others are ahead.
@@ -398,7 +414,18 @@ impl Connection {
             match self.step(&mut run, &mut proposal, next, &mut out) {
                 Step::On => next += 1,
                 Step::SkipTo(behind) => next = behind,
+                Step::Batched(behind) => {
+                    next = behind;
+                    break Stop::Propose;
+                }
                 Step::Before(Stop::Propose) => {
+                    if !proposal.request.items.is_empty()
+                        && let Some(behind) =
+                            self.gather_batch(&mut run, &mut proposal.request, next)
+                    {
+                        next = behind;
+                        break Stop::Propose;
+                    }
                     let scatter =
                         self.gather_scattered(&mut run, &mut proposal.request, &mut next, window);
                     break scatter.map_or(Stop::Propose, |it| Stop::Scatter(Box::new(it)));
@@ -544,7 +571,10 @@ impl Connection {
                 }
             }
             Disposition::Limited => return Step::Behind(Stop::Pending(Pending::Limited)),
-            Disposition::FanOut => return Step::Behind(Stop::Pending(Pending::FanOut)),
+            Disposition::FanOut => {
+                let behind = self.gather_batch(run, &mut proposal.request, at);
+                return behind.map_or(Step::Behind(Stop::Pending(Pending::FanOut)), Step::Batched);
+            }
             Disposition::Refused(error) => self.refuse(&error, args, out),
             Disposition::Done => {}
             Disposition::Held(pending) => return Step::Before(Stop::Pending(pending)),
@@ -759,6 +789,9 @@ impl Connection {
         }
         if !request.items.is_empty() {
             return Step::Before(Stop::Propose);
+        }
+        if let Some(behind) = self.gather_batch(run, request, at) {
+            return Step::Batched(behind);
         }
         let args = request.requests.args(at, &request.buffer);
         self.run_own(multi, args, (&mut request.target, &mut request.items), out)

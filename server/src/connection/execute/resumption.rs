@@ -6,10 +6,16 @@
 use bailiwick_authority::authority::NotServed;
 use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Target};
 
+use crate::node::lanes::MAX_BATCH_STEPS;
+
 /// Number of proposals whose reads are logged after one has met a lock.
 const WARY_PROPOSALS: u16 = 256;
 /// From the second time on that items are handed back, the next proposal is this many times shorter.
 const NARROWING: usize = 4;
+/// Scripts that run longer are better left to their own groups, which work in parallel.
+const SLOW_SCRIPT_NS: u64 = 100_000;
+/// Number of proposals for which they are.
+const SLOW_SCRIPT_PROPOSALS: u16 = 256;
 
 /// What a connection has learned from requests that were not served.
 pub(crate) struct Resumption {
@@ -18,6 +24,14 @@ pub(crate) struct Resumption {
     /// The groups for which a request of this batch has waited in vain.
     stalled: Vec<Target>,
     wary_proposals: u16,
+    /// The requests before this index are not gathered for a batch across groups.
+    pub(super) unbatched_until: usize,
+    /// Number of requests that are kept out when such a batch next returns one.
+    unbatched_stretch: usize,
+    /// Number of requests that are looked at for the next such batch.
+    pub(super) look_ahead: usize,
+    /// Number of proposals for which scripts of one group are still kept out.
+    pub(super) slow_script_proposals: u16,
 }
 
 impl Resumption {
@@ -26,6 +40,10 @@ impl Resumption {
             max_items: usize::MAX,
             stalled: Vec::new(),
             wary_proposals: 0,
+            unbatched_until: 0,
+            unbatched_stretch: 1,
+            look_ahead: MAX_BATCH_STEPS,
+            slow_script_proposals: 0,
         }
     }
 
@@ -33,18 +51,37 @@ impl Resumption {
     pub(super) fn begin_batch(&mut self) {
         self.max_items = usize::MAX;
         self.stalled.clear();
+        (self.unbatched_until, self.unbatched_stretch) = (0, 1);
+        self.look_ahead = MAX_BATCH_STEPS;
     }
 
     /// Decides how a proposal in a cluster keeps its order.
     #[inline]
-    pub(super) fn prepare(&mut self, request: &mut ProposalRequest) {
+    pub(super) fn prepare(&mut self, request: &mut ProposalRequest, expects_locks: bool) {
+        self.slow_script_proposals = self.slow_script_proposals.saturating_sub(1);
         self.max_items = self.max_items.saturating_mul(2);
         // What is not repeated cannot be overtaken.
         request.keeps_order = !self.is_stalled(request.target) || request.finds_keys();
         request.logs_reads_before = 0;
-        if self.wary_proposals > 0 && request.keeps_order {
-            self.wary_proposals -= 1;
+        if (expects_locks || self.wary_proposals > 0) && request.keeps_order {
+            self.wary_proposals = self.wary_proposals.saturating_sub(1);
             request.logs_reads_before = request.items.iter().rposition(Item::is_write).unwrap_or(0);
+        }
+    }
+
+    /// Whether the requests from this index on may be gathered for a batch across groups.
+    pub(super) fn may_batch(&self, first: usize) -> bool {
+        first >= self.unbatched_until && self.stalled.is_empty()
+    }
+
+    /// Learns from a proposal that has been in such a batch.
+    pub(crate) fn note_batch(&mut self, proposal: &Proposal, script_nanos: u64) {
+        if let Some(returned) = proposal.outcome.handed_back {
+            self.unbatched_until = returned + self.unbatched_stretch;
+            self.unbatched_stretch *= NARROWING;
+        }
+        if proposal.request.runs_script && script_nanos > SLOW_SCRIPT_NS {
+            self.slow_script_proposals = SLOW_SCRIPT_PROPOSALS;
         }
     }
 
@@ -104,7 +141,7 @@ mod tests {
                 command: find(b"set").expect("known"),
             });
             proposal.request.items.extend(items);
-            resumption.prepare(&mut proposal.request);
+            resumption.prepare(&mut proposal.request, false);
             let size = proposal.request.items.len();
             let halted = (0..size).skip_while(|item| is_served(next + item));
             proposal

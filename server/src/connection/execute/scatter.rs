@@ -278,9 +278,9 @@ impl ScatterPart {
     }
 }
 
-/// The indexes of the requests of a read.
-fn requests_of(item: &Item) -> Range<usize> {
-    let first = item.first_request().expect("a read can be repeated");
+/// The indexes of the requests of a gathered item.
+pub(super) fn requests_of(item: &Item) -> Range<usize> {
+    let first = item.first_request().expect("it was not queued");
     match item {
         Item::Transaction(it) => first..first + it.steps.len() + 2,
         _ => first..first + 1,

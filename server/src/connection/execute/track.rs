@@ -155,11 +155,9 @@ impl Connection {
             .expect("nothing is under way")
             .request;
         let notifications = &self.guard.worker.node.notifications;
-        let is_across =
-            matches!(&request.items[..], [Item::Transaction(it)] if it.across.is_some());
         // A local replica divides the push queue where the request begins.
         let is_local = separate.is_none()
-            && !is_across
+            && !self.is_across(request)
             && request
                 .target
                 .group()

@@ -82,23 +82,39 @@ impl Connection {
         request: &ProposalRequest,
         at: usize,
     ) -> Option<(Box<Transaction>, CommandRef, Target)> {
+        match self.read_routed_transaction(run, request, at)? {
+            (transaction, exec, Route::To(target)) => Some((transaction, exec, target)),
+            (transaction, ..) => {
+                keep_spare(transaction);
+                None
+            }
+        }
+    }
+
+    /// Like [`Connection::read_transaction`], but its keys may belong to several groups.
+    #[inline]
+    pub(super) fn read_routed_transaction(
+        &self,
+        run: &mut Run<'_>,
+        request: &ProposalRequest,
+        at: usize,
+    ) -> Option<(Box<Transaction>, CommandRef, Route)> {
         if self.is_observed(run) || !self.session.watched.is_empty() {
             return None;
         }
         let mut transaction = SPARES.with_borrow_mut(Vec::pop).unwrap_or_default();
         let found = self.read_steps(run, request, at, &mut transaction);
-        let Some((exec, target)) =
-            found.and_then(|exec| Some((exec, group_of(run, &transaction)?)))
+        let Some((exec, route)) = found.and_then(|exec| Some((exec, route_of(run, &transaction)?)))
         else {
             keep_spare(transaction);
             return None;
         };
         transaction.multi = Some(at);
-        Some((transaction, exec, target))
+        Some((transaction, exec, route))
     }
 
     /// Whether something has to happen for each request of a transaction.
-    fn is_observed(&self, run: &Run<'_>) -> bool {
+    pub(super) fn is_observed(&self, run: &Run<'_>) -> bool {
         self.guard.worker.node.attention.any()
             || self.session.needs_attention()
             || self.is_held_back()
@@ -169,16 +185,16 @@ impl Connection {
     }
 }
 
-/// Returns the group that has all keys of a transaction. An open prefix takes a transaction
+/// Returns where the keys of a transaction are. An open prefix takes a transaction
 /// only by itself.
-fn group_of(run: &Run<'_>, transaction: &Transaction) -> Option<Target> {
+fn route_of(run: &Run<'_>, transaction: &Transaction) -> Option<Route> {
     let Some(routes) = &run.routes else {
-        return Some(ROOT_GROUP.into());
+        return Some(Route::To(ROOT_GROUP.into()));
     };
     let commands = transaction.commands();
     let commands = commands.map(|(command, _, args)| (command, args));
     match routes.of_transaction(&[], commands) {
-        Ok(Route::To(target @ Target::Group(_))) => Some(target),
+        Ok(route @ (Route::To(Target::Group(_)) | Route::Several)) => Some(route),
         _ => None,
     }
 }
@@ -188,6 +204,7 @@ fn keep_spare(mut transaction: Box<Transaction>) {
     if arguments.args_len() > SPARE_ARGS || arguments.bytes_len() > SPARE_BYTES {
         return;
     }
+    transaction.across = None;
     transaction.steps.clear();
     transaction.arguments.clear();
     SPARES.with_borrow_mut(|spares| {

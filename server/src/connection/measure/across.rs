@@ -1,11 +1,13 @@
 //! Counts a transaction across groups, and records its span.
 
+use bailiwick_cluster::routing::retry_policy::keys_of;
 use bailiwick_cluster::transaction::{Effort, named_keys};
 use bailiwick_group::group::clock::boot_ns;
-use bailiwick_group::proposal::Proposal;
+use bailiwick_group::proposal::{Item, Proposal};
 use bailiwick_group::trace::Span;
 use bailiwick_keyspace::slot_range::quoted;
 use bailiwick_replication::GroupId;
+use bailiwick_state_machine::commands::Keys;
 
 use crate::node::transaction_stats::PrefixPair;
 use crate::worker::Worker;
@@ -21,18 +23,46 @@ pub(crate) fn note_transaction<'k>(
     effort: Effort,
     span: Option<Box<Span>>,
 ) {
-    let mut places = Vec::with_capacity(MAX_PREFIXES);
-    if let Some(cluster_node) = worker.node.core.cluster_node() {
-        let view = cluster_node.directory.view();
-        for key in named_keys(&proposal.request).into_iter().chain(found) {
-            let (prefix, owner) = view.owner(key);
-            add_place(&mut places, (prefix, owner.group));
-        }
-    }
+    let keys = named_keys(&proposal.request).into_iter().chain(found);
+    let places = places_of(worker, keys);
     worker.stats.transactions.add(effort, &pairs_of(&places));
     if let Some(span) = span {
         finish_span(worker, *span, (proposal, &places), effort);
     }
+}
+
+/// Records those items of a batched proposal that have keys of several groups.
+pub(crate) fn note_batched(worker: &Worker, proposal: &Proposal) {
+    let effort = Effort {
+        has_failed: proposal.outcome.is_uncertain,
+        ..Effort::default()
+    };
+    for item in &proposal.request.items {
+        if matches!(item, Item::Command { command, .. } if command.keys == Keys::FIRST) {
+            continue;
+        }
+        let keys = keys_of(&proposal.request, item).into_iter();
+        let pairs = pairs_of(&places_of(worker, keys));
+        if !pairs.is_empty() {
+            worker.stats.transactions.add(effort, &pairs);
+        }
+    }
+}
+
+/// The first prefixes of these keys, with their groups.
+fn places_of<'k>(
+    worker: &Worker,
+    keys: impl Iterator<Item = &'k [u8]>,
+) -> Vec<(&'k [u8], GroupId)> {
+    let mut places = Vec::with_capacity(MAX_PREFIXES);
+    if let Some(cluster_node) = worker.node.core.cluster_node() {
+        let view = cluster_node.directory.view();
+        for key in keys {
+            let (prefix, owner) = view.owner(key);
+            add_place(&mut places, (prefix, owner.group));
+        }
+    }
+    places
 }
 
 fn add_place<'k>(places: &mut Vec<(&'k [u8], GroupId)>, place: (&'k [u8], GroupId)) {

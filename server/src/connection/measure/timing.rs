@@ -53,9 +53,9 @@ impl Connection {
             worker.stats.ran(timing.command.id(), timing.calls, nanos);
         }
         let across = std::mem::take(&mut proposal.outcome.involved);
-        let is_across =
-            matches!(&proposal.request.items[..], [Item::Transaction(it)] if it.across.is_some());
-        if is_across || !proposal.outcome.ran_here && self.cause(proposal) == latency::OTHER_GROUP {
+        if self.is_across(&proposal.request)
+            || !proposal.outcome.ran_here && self.cause(proposal) == latency::OTHER_GROUP
+        {
             self.note_run_elsewhere(&proposal.request.items, waited);
         }
         let settings = worker.node.settings.load();

@@ -3,22 +3,25 @@
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 
-use bailiwick_cluster::transaction::{self, Conclusion, Effort, locks_whole_groups, named_keys};
+use bailiwick_cluster::transaction::{
+    self, BatchFit, Conclusion, Effort, locks_whole_groups, named_keys,
+};
 use bailiwick_frame::Args;
 use bailiwick_group::proposal::{Item, Proposal, ProposalRequest};
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{
     CommandRef, FanOut, Keys, changes_stage, check_flush_options, needs_whole_groups,
 };
+use tokio::sync::watch;
 
 use super::ask::prepared;
-use super::census;
 use super::node_groups::NodeGroups;
+use super::{census, lane};
 use crate::connection::Connection;
-use crate::connection::measure::across::note_transaction;
+use crate::connection::measure::across::{note_batched, note_transaction};
 use crate::connection::scripts::listeners_of;
+use crate::node::lanes::LaneResult;
 use crate::worker::Worker;
 
 /// Whether these keys can be used in one transaction: all nodes know how, and no key is open.
@@ -92,13 +95,31 @@ pub(super) async fn run(
     proposal: &mut Proposal,
     met: Option<Vec<u8>>,
 ) -> Effort {
-    let groups = NodeGroups::new(worker, &proposal.request);
-    proposal.outcome.answered = 0;
-    proposal.request.note_scripts();
-    if proposal.request.runs_script && proposal.request.given.is_none() {
-        proposal.request.given = listeners_of(worker, proposal).map(|told| (told, false));
+    prepare(worker, proposal);
+    let (span, request) = (worker.begin_span("transaction"), &proposal.request);
+    let may_ask = matches!(request.given, Some((_, true)));
+    let may_share = !request.is_read_only()
+        && met.is_none()
+        && request.reader == 0
+        && !may_ask
+        && span.is_none();
+    let turn = match may_share.then(|| lane::fit(worker, request)).flatten() {
+        Some(fit) => Some(lane::join(worker, proposal, fit).await),
+        None => None,
+    };
+    if let Some(LaneResult::Batched(report)) = &turn
+        && proposal.is_answered()
+    {
+        let effort = Effort {
+            detours: report.detours,
+            has_failed: proposal.outcome.is_uncertain,
+            ..Effort::default()
+        };
+        note_transaction(worker, (proposal, std::iter::empty()), effort, None);
+        conclude(worker, proposal, &report.found, report.released.clone()).await;
+        return effort;
     }
-    let span = worker.begin_span("transaction");
+    let groups = NodeGroups::new(worker, &proposal.request);
     let Conclusion {
         effort,
         releases,
@@ -108,39 +129,44 @@ pub(super) async fn run(
         false => transaction::run(&groups, proposal, met).await,
     };
     groups.end_turn();
+    drop(turn);
     note_transaction(
         worker,
         (proposal, found.iter().map(|key| &**key)),
         effort,
         span,
     );
-    if let Some(releases) = releases {
-        let client = worker.client(proposal.request.client);
-        if let Some(client) = &client {
-            client.unreleased.fetch_add(1, Ordering::Relaxed);
-        }
-        let delay = worker.delay_shutdown();
-        let released = tokio::task::spawn_local(async move {
-            let is_complete = releases.finish(&groups).await;
-            if let Some(client) = client {
-                client.unreleased.fetch_sub(1, Ordering::Relaxed);
-            }
-            drop(delay);
-            is_complete
-        });
-        if changes_cached_keys(worker, &proposal.request, &found)
-            && !released.await.unwrap_or(false)
-        {
-            // The report will come late, and the client must not read its old copy until then.
-            worker
-                .node
-                .notifications
-                .tracking
-                .invalidate_all_of(proposal.request.client);
-        }
-    }
-    proposal.outcome.is_uncertain = false;
+    let clients = Vec::from_iter(worker.client(proposal.request.client));
+    let released = releases.map(|it| groups.release(it, clients));
+    conclude(worker, proposal, &found, released).await;
     effort
+}
+
+/// Readies a proposal for its coordinator.
+fn prepare(worker: &Worker, proposal: &mut Proposal) {
+    proposal.outcome.answered = 0;
+    proposal.request.note_scripts();
+    if proposal.request.runs_script && proposal.request.given.is_none() {
+        proposal.request.given = listeners_of(worker, proposal).map(|told| (told, false));
+    }
+}
+
+/// Waits until the client of an answered proposal may have its replies.
+async fn conclude(
+    worker: &Worker,
+    proposal: &mut Proposal,
+    found: &BTreeSet<Box<[u8]>>,
+    released: Option<watch::Receiver<bool>>,
+) {
+    proposal.outcome.is_uncertain = false;
+    if let Some(mut released) = released
+        && changes_cached_keys(worker, &proposal.request, found)
+        && released.wait_for(|it| *it).await.is_err()
+    {
+        // The report will come late, and the client must not read its old copy until then.
+        let tracking = &worker.node.notifications.tracking;
+        tracking.invalidate_all_of(proposal.request.client);
+    }
 }
 
 /// Whether the client of a transaction still has to get invalidations for it. A participant reports
@@ -199,11 +225,40 @@ impl Connection {
 
     /// Runs a proposal of an EXEC whose keys belong to several groups.
     pub(crate) async fn exec_across(&mut self, proposal: &mut Proposal) {
+        // A transaction that runs alone expects its steps to be confirmed already.
+        proposal.request.items[0].confirm(&mut proposal.outcome.replies);
+        let replace_multi =
+            |proposal: &mut Proposal, multi: Option<usize>| match &mut proposal.request.items[0] {
+                Item::Transaction(it) => std::mem::replace(&mut it.multi, multi),
+                _ => None,
+            };
+        let multi = replace_multi(proposal, None);
         let effort = run(&self.guard.worker, proposal, None).await;
+        replace_multi(proposal, multi);
         if effort.detours > 0 {
             self.note_moved_keys();
         }
         self.note_involved(&proposal.outcome.involved, !proposal.request.is_read_only());
+    }
+
+    /// Runs a proposal of several items in a batch, and hands back those that it leaves unanswered.
+    pub(crate) async fn propose_batch(&mut self, proposal: &mut Proposal, fit: BatchFit) {
+        let worker = self.guard.worker.clone();
+        prepare(&worker, proposal);
+        let LaneResult::Batched(report) = lane::join(&worker, proposal, fit).await else {
+            unreachable!("several items make a batch");
+        };
+        proposal.hand_back(proposal.outcome.answered);
+        self.resumption.note_batch(proposal, report.script_nanos);
+        if proposal.request.items.is_empty() {
+            return;
+        }
+        if report.detours > 0 {
+            self.note_moved_keys();
+        }
+        note_batched(&worker, proposal);
+        self.note_involved(&proposal.outcome.involved, !proposal.request.is_read_only());
+        conclude(&worker, proposal, &report.found, report.released.clone()).await;
     }
 
     /// Notes that the client may have written in these groups, or seen more than this node's copies have.

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bailiwick_authority::transactions::Priority;
 use bailiwick_cluster::transaction::{GroupAccess, named_keys, reservation, withdrawal};
-use bailiwick_group::proposal::ProposalRequest;
+use bailiwick_group::proposal::{ProposalRequest, Target};
 use bailiwick_replication::GroupId;
 
 use super::node_groups::NodeGroups;
@@ -17,6 +18,9 @@ use crate::worker::Worker;
 /// The keys are reserved at the second try, and then at every so many. Most locks are over by the
 /// second, and a reservation is an entry in the log.
 const TRIES_PER_RESERVATION: u32 = 4;
+/// Number of pauses that end with the lock. It is limited because the group may refuse a key that
+/// looks free here, and the request would then fill the log.
+const WAKEFUL_TRIES: u32 = 8;
 
 /// A request that has found a key locked.
 pub(super) struct LockWait {
@@ -53,6 +57,17 @@ impl LockWait {
                 .chain(self.met.iter().map(Vec::as_slice));
             drop(self.groups.send(group, &reservation(self.priority, keys)));
             self.reserved_in.insert(group);
+        }
+    }
+
+    /// Waits before the next try, but only until this node sees that the key is free.
+    pub(super) async fn pause(&self, worker: &Worker, target: Target, key: &[u8], pause: Duration) {
+        let group = worker.node.core.group_replicas.get(target);
+        match group.filter(|it| it.standing().serves() && self.tries <= WAKEFUL_TRIES) {
+            Some(group) => {
+                let _ = tokio::time::timeout(pause, group.unlocked(key)).await;
+            }
+            None => tokio::time::sleep(pause).await,
         }
     }
 }

@@ -9,6 +9,7 @@ mod child_listing;
 mod companions;
 pub(super) mod fan_out;
 pub(super) mod join;
+pub(super) mod lane;
 mod listing;
 mod lock_wait;
 mod node_groups;

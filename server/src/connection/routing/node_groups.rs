@@ -1,6 +1,7 @@
 //! [`NodeGroups`]: the groups, as this thread reaches them for a transaction across groups.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::future::ready;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -12,16 +13,18 @@ use std::time::{Duration, Instant};
 use bailiwick_authority::policy::Policies;
 use bailiwick_authority::transactions::{Priority, TransactionId};
 use bailiwick_cluster::routing::Routes;
-use bailiwick_cluster::transaction::{Distance, GroupAccess};
+use bailiwick_cluster::transaction::{Distance, GroupAccess, Releases};
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_group::client_memory::{MemoryAccount, Reservation};
 use bailiwick_group::proposal::{ProposalOutcome, ProposalRequest, Recipient};
 use bailiwick_replication::{CausalClock, GroupId, Level};
 use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{ANONYMOUS_READER, Handler, PartCommand, lookup_logged};
+use tokio::sync::watch;
 
 use super::ask::prepared;
 use super::reroute::deadline;
+use crate::clients::Client;
 use crate::connection::execute::Reads;
 use crate::connection::scripts::supply_script;
 use crate::node::KeyTurn;
@@ -29,6 +32,13 @@ use crate::worker::Worker;
 
 /// Numbers the attempts of this process, from 1 on.
 static ATTEMPTS: AtomicU64 = AtomicU64::new(1);
+/// Maximum time for which a command waits for another one with which it can share a log entry.
+const LONGEST_DEFERRAL: Duration = Duration::from_millis(20);
+
+thread_local! {
+    /// The commands that wait so. A group is listed as long as its timer runs.
+    static DEFERRED: RefCell<BTreeMap<GroupId, Vec<RequestBuf>>> = RefCell::default();
+}
 
 pub(super) struct NodeGroups {
     worker: Rc<Worker>,
@@ -62,6 +72,35 @@ impl NodeGroups {
     /// Lets the next transactions with the same keys begin.
     pub(super) fn end_turn(&self) {
         self.turn.take();
+    }
+
+    /// Finishes a commit in the background; WAIT of these clients waits for that. The result becomes
+    /// true when all participants have applied the commit, or else is closed.
+    pub(super) fn release(
+        self,
+        releases: Releases<<Self as GroupAccess>::Sent>,
+        clients: Vec<Arc<Client>>,
+    ) -> watch::Receiver<bool> {
+        for client in &clients {
+            client.unreleased.fetch_add(1, Ordering::Relaxed);
+        }
+        let (delay, (sender, released)) = (self.worker.delay_shutdown(), watch::channel(false));
+        tokio::task::spawn_local(async move {
+            let is_complete = releases.finish(&self).await;
+            for client in clients {
+                client.unreleased.fetch_sub(1, Ordering::Relaxed);
+            }
+            sender.send_replace(is_complete);
+            drop(delay);
+        });
+        released
+    }
+
+    fn send_deferred(&self, group: GroupId) {
+        let deferred = DEFERRED.with_borrow_mut(|it| it.get_mut(&group).map(std::mem::take));
+        for words in deferred.unwrap_or_default() {
+            drop(self.send(group, &words));
+        }
     }
 
     /// The priority of a request that arrives now.
@@ -107,7 +146,11 @@ impl GroupAccess for NodeGroups {
         if let Some(outcome) = self.read_here(group, words.get(0)) {
             return Box::pin(ready(outcome));
         }
-        let (ticket, mut proposal, _) = prepared(&self.worker, words.get(0), 0, self.protocol);
+        let (ticket, mut proposal, command) =
+            prepared(&self.worker, words.get(0), 0, self.protocol);
+        if command.is_write() {
+            self.send_deferred(group);
+        }
         proposal.request.target = group.into();
         (proposal.request.author, proposal.request.client) = (self.author, self.client);
         proposal.request.note_scripts();
@@ -130,6 +173,21 @@ impl GroupAccess for NodeGroups {
             Poll::Ready(outcome) => Box::pin(ready(outcome)),
             Poll::Pending => sent,
         }
+    }
+
+    fn send_later(&self, group: GroupId, words: &RequestBuf) {
+        if !DEFERRED.with_borrow(|it| it.contains_key(&group)) {
+            let groups = Self::new(&self.worker, &ProposalRequest::default());
+            let delay = self.worker.delay_shutdown();
+            tokio::task::spawn_local(async move {
+                tokio::time::sleep(LONGEST_DEFERRAL).await;
+                groups.send_deferred(group);
+                DEFERRED.with_borrow_mut(|it| it.remove(&group));
+                drop(delay);
+            });
+        }
+        let words = RequestBuf::of(words.get(0).iter());
+        DEFERRED.with_borrow_mut(|it| it.entry(group).or_default().push(words));
     }
 
     fn routes(&self) -> Option<Routes> {
@@ -160,7 +218,8 @@ impl GroupAccess for NodeGroups {
     }
 
     fn seems_lost(&self, group: GroupId) -> bool {
-        self.worker.node.core.seems_lost(group)
+        let node = &self.worker.node;
+        node.core.seems_lost(group) || node.lanes.silent.read().contains(&group)
     }
 
     fn next_id(&self) -> TransactionId {

@@ -329,9 +329,9 @@ async fn pursue(
         }
         if let NotServed::Locked { key } = not_served {
             let waiting = waiting.get_or_insert_with(|| LockWait::new(worker, &proposal.request));
-            waiting.note_locked(&proposal.request, key);
-        }
-        if !pause.is_zero() {
+            waiting.note_locked(&proposal.request, key.clone());
+            Box::pin(waiting.pause(worker, target, &key, pause)).await;
+        } else if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
         if std::mem::replace(&mut proposal.request.target, target) != target {

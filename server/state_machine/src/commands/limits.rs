@@ -120,6 +120,8 @@ pub(super) fn run_bounded(
         .indexes(args)
         .any(|at| limits.covers(args.arg(at)))
         || is_exempt(ctx.keyspace, command)
+        // Each step has the bounds of its own keys.
+        || super::cross_group::carries_batch(command, args)
     {
         return run(ctx);
     }

@@ -91,6 +91,7 @@ mod range;
 mod recorded;
 mod registry;
 mod rename;
+pub(crate) mod reply_end;
 mod residency;
 mod scan;
 mod script;
@@ -136,8 +137,8 @@ pub use command::{
 };
 pub use context::{Counters, Published, ReadContext};
 pub(crate) use counters_mark::CountersMark;
-pub use cross_group::{PartCommand, finds_keys, needs_whole_groups};
-pub(crate) use cross_group::{finds_keys_to_read, needs_level_8};
+pub use cross_group::{PartCommand, finds_keys, needs_whole_groups, reply_extent};
+pub(crate) use cross_group::{finds_keys_to_read, needs_level_8, visit_batch_steps};
 pub use dump::restored_entry;
 pub use error::CommandError;
 pub use flush::check_flush_options;

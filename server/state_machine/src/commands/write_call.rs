@@ -13,7 +13,7 @@ use super::{
 /// Who runs a writing command.
 #[derive(Clone, Copy)]
 pub(crate) enum WriteCaller {
-    /// An item of a log entry, or a step of its transaction.
+    /// An item of a log entry, or a step of its transaction or of a batch across groups.
     Entry,
     /// A blocking command, when it arrives or is served.
     Waiter,
@@ -74,10 +74,10 @@ impl WriteCaller {
                 bounds_growth: false,
                 ..all
             },
-            // It runs on copies of the keys. Full prefixes are checked before the first step, and
-            // effects are recorded when the result is installed.
+            // Full prefixes are checked before the first step, and the bound covers the whole part.
             Self::CrossGroup => WriteChecks {
                 refuses_on_replica: true,
+                records_effects: true,
                 ..none
             },
             // A move must be able to end in a full prefix and on a replica.

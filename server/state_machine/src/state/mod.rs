@@ -38,7 +38,7 @@ pub mod tier;
 
 use std::sync::Arc;
 
-use bailiwick_frame::{Args, Encoder};
+use bailiwick_frame::Args;
 use bailiwick_ids::Mark;
 use bailiwick_ids::{GroupId, Level, LogIndex};
 use bailiwick_keyspace::{AccessClock, Keyspace};
@@ -71,9 +71,8 @@ pub use read_view::{ReadView, TransactionRefusal, as_step};
 pub use removals::{is_removal, removes};
 pub use restoring::{commits_in, put_restored_head};
 
-use crate::commands::{
-    Command, CommandError, Counters, Outcome, ReadContext, ScriptInput, Scripts, not_served_of,
-};
+pub use crate::commands::reply_end::{end_reply, refuse, replace_reply};
+use crate::commands::{Command, Counters, ReadContext, ScriptInput, Scripts, not_served_of};
 use crate::copies::Copies;
 use crate::node_numbers::NodeNumbers;
 use crate::upstream::Upstream;
@@ -142,39 +141,6 @@ fn empty_keyspace(databases: usize, seed: u64, authority: &Authority) -> Keyspac
         }
     }
     keyspace
-}
-
-/// Writes an error in place of the reply that begins at `start`, whatever the encoder's quota.
-#[cold]
-pub fn replace_reply(out: &mut Encoder<'_>, start: usize, error: &CommandError) {
-    out.rewind(start);
-    let protocol = out.protocol();
-    Encoder::new(out.buffer(), protocol).error(&error.to_string());
-}
-
-/// Answers a command with an error, without running it.
-pub fn refuse(error: CommandError, out: &mut Encoder<'_>) -> Outcome {
-    replace_reply(out, out.position(), &error);
-    Err(error)
-}
-
-/// Ends the reply that begins at `start`: an error takes its place if the command has failed, or
-/// if the reply did not fit.
-#[inline(always)]
-pub fn end_reply(
-    command: &Command,
-    outcome: Outcome,
-    out: &mut Encoder<'_>,
-    start: usize,
-) -> Outcome {
-    let error = match outcome {
-        Ok(()) if !out.is_cut() => return Ok(()),
-        Ok(()) if command.is_write() => CommandError::REPLY_DROPPED,
-        Ok(()) => CommandError::REPLY_TOO_LONG,
-        Err(error) => error,
-    };
-    replace_reply(out, start, &error);
-    Err(error)
 }
 
 /// Like [`State::not_served`], by the rules of this level. Below [`Level::V6`] a command

@@ -102,6 +102,19 @@ impl Waiters {
             .filter_map(|(_, id)| self.get(*id))
     }
 
+    /// Whether a key has a waiter, in any database.
+    pub(crate) fn is_awaited(&self, key: &[u8]) -> bool {
+        self.queues.values().any(|it| it.contains_key(key))
+    }
+
+    /// Whether a waiter of this key moves its element on, or also waits for a key that is meant.
+    pub(crate) fn ties_to_others(&self, key: &[u8], is_meant: impl Fn(&[u8]) -> bool) -> bool {
+        let mut waiters = self.queues.keys().flat_map(|it| self.of_key(*it, key));
+        waiters.any(|waiter| {
+            waiter.moves().is_some() || waiter.keys.iter().any(|it| **it != *key && is_meant(it))
+        })
+    }
+
     /// Returns the number of waiters.
     #[must_use]
     pub fn len(&self) -> usize {

@@ -47,6 +47,9 @@ struct Arguments {
     /// With --transactions: run without fsync always, and cut the power of random sets of nodes
     #[arg(long, requires = "transactions", conflicts_with = "children")]
     power_cuts: bool,
+    /// With --transactions: commit pipelines in batches; some seeds have children or power cuts
+    #[arg(long, requires = "transactions", conflicts_with_all = ["children", "power_cuts"])]
+    batches: bool,
     /// Simulate a node without a cluster
     #[arg(long, conflicts_with_all = ["groups", "joined", "mixed_levels"])]
     alone: bool,
@@ -86,6 +89,7 @@ impl Arguments {
     fn scenario(&self) -> Scenario {
         match self {
             Self { alone: true, .. } => Scenario::Alone,
+            Self { batches: true, .. } => Scenario::Batches(self.groups.max(3)),
             Self {
                 power_cuts: true, ..
             } => Scenario::PowerCuts(self.groups.max(3)),

@@ -119,6 +119,8 @@ pub enum Scenario {
     ChildTransactions(u32),
     /// Transactions, moves, ranges and children without `fsync always`, while machines lose power.
     PowerCuts(u32),
+    /// Any of the last three, with pipelines that share batches.
+    Batches(u32),
 }
 
 /// Runs a seed, with or without a bug.
@@ -153,6 +155,9 @@ pub fn run(seed: u64, scenario: Scenario, bug: Option<InjectedBug>) -> Result<Su
         Scenario::PowerCuts(groups) => Simulation::<Several>::run(seed, |rng| {
             several::plan::draw_power_cuts(rng, seed, groups, bug.is_some())
         }),
+        Scenario::Batches(groups) => {
+            Simulation::<Several>::run(seed, |rng| several::plan::draw_batches(rng, seed, groups))
+        }
         Scenario::Spread(groups) => {
             Simulation::<Several>::run(seed, |rng| draw_spread(rng, groups))
         }

@@ -34,6 +34,8 @@ pub(super) struct Plan {
     pub(super) transacting_clients: u64,
     /// One in about this many decisions of such transactions has a mishap; 0 for none.
     pub(super) mishap_one_in: u32,
+    /// True if some of these transactions run in batches, which needs level 8 on all nodes.
+    pub(super) has_batches: bool,
     /// Duration of faults and operators' orders, in nanoseconds.
     pub(super) duration_ns: u64,
     /// Maximum pause of a client between two requests, in nanoseconds.

@@ -79,6 +79,9 @@ fan_outs: "spread requests",
     detours: "detours",
     /// Their commands that were hit by a fault of their own.
     mishaps: "mishaps",
+    /// Batches that are known to have committed, and items that batches left to run alone.
+    batches: "batches",
+    returned_items: "items returned",
     /// Requests of leaders about transactions whose coordinator was silent.
     settlements: "settlements",
     /// Checkpoints that were begun while keys were locked.

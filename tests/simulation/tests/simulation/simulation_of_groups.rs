@@ -146,6 +146,13 @@ fn transactions_across_children_are_strictly_serializable_under_faults() {
 }
 
 #[test]
+fn batches_are_strictly_serializable_under_faults() {
+    let total = run(Scenario::Batches(GROUPS), seeds(5, 1000));
+    let counts = [total.batches, total.returned_items, total.list_transactions];
+    assert!(!counts.contains(&0), "{total}");
+}
+
+#[test]
 fn the_checkers_find_bugs_of_transactions() {
     find(
         Scenario::Transactions(GROUPS),

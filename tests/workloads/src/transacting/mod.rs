@@ -10,6 +10,7 @@
 //! A [`Job`] that is never concluded has an unknown outcome.
 
 mod bank;
+mod counters;
 mod flags;
 mod lists;
 #[cfg(test)]
@@ -20,6 +21,7 @@ use fastrand::Rng;
 
 use crate::serializability::Fate;
 use bank::{Bank, Transfer};
+use counters::CounterPairs;
 use flags::Flags;
 use lists::{ListJob, Lists};
 
@@ -55,6 +57,7 @@ enum Purpose {
     /// An audit while no transfer is under way.
     LastAudit,
     Lists(ListJob),
+    Counters,
     Flags,
     Flush,
 }
@@ -82,6 +85,7 @@ pub struct Workload {
     bank: Bank,
     lists: Lists,
     flags: Flags,
+    counters: CounterPairs,
     /// Relative frequencies of transfers, audits, jobs on lists or flushes, and jobs on flags.
     weights: [u32; 4],
     has_flushes: bool,
@@ -97,6 +101,7 @@ impl Workload {
             bank: Bank::new(homes),
             lists: Lists::new(homes, rng.usize(1..=3)),
             flags: Flags::new(homes),
+            counters: CounterPairs::new(homes),
             weights: [16, 6, [24, 24, 200][rng.usize(..3)], 4].map(|most| rng.u32(1..=most)),
             has_flushes: false,
             has_losses: false,
@@ -130,6 +135,18 @@ impl Workload {
             _ if self.has_flushes => self.flush(rng),
             _ => self.lists.transact(client, rng, now),
         }
+    }
+
+    /// Begins jobs that must take effect in their order. None may be sent once an earlier one has
+    /// been answered with an error.
+    pub fn begin_pipeline(&mut self, client: usize, rng: &mut Rng, now: u64) -> Vec<Job> {
+        if self.has_flushes || self.has_losses || rng.u32(..4) > 0 {
+            let count = rng.usize(1..=3);
+            return (0..count).map(|_| self.begin(client, rng, now)).collect();
+        }
+        let jobs = self.counters.pipeline();
+        self.tally.begun += jobs.len() as u64;
+        jobs
     }
 
     fn flush(&self, rng: &mut Rng) -> Job {
@@ -204,6 +221,7 @@ impl Workload {
                 self.bank.check_audit(reply, is_last)?;
             }
             Purpose::Flags => self.flags.check(reply)?,
+            Purpose::Counters => counters::check(reply)?,
             Purpose::Flush if reply.list().iter().all(|it| *it == Value::ok()) => {
                 self.tally.flushes += 1;
             }

@@ -24,7 +24,7 @@ use super::trimming::CheckpointSizes;
 use crate::group::clock::{boot_ns, clock_ms};
 use crate::group::disk::space::has_shrunk;
 use crate::group::shared::Shared;
-use crate::group::{Engine, Fsync, Group, Rests, SpaceClaim, stop_process};
+use crate::group::{Group, Rests, SpaceClaim, stop_process};
 
 /// Delay after a failed checkpoint before another one is started automatically.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
@@ -444,10 +444,7 @@ impl Group {
         // hold entries that were decided without this node, and then these are on the disks of a
         // majority; but the log must not fall far behind the checkpoint, since members are compared
         // by their logs.
-        let is_synced = self.tuning().fsync == Fsync::Always;
-        if (matches!(self.engine(), Engine::Alone(_)) || !is_synced)
-            && let Err(error) = self.wal().sync()
-        {
+        if let Err(error) = self.wal().sync() {
             stop_process(&error.to_string());
         }
         rare::delay("checkpoint-written");

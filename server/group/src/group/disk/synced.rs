@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::group::{Fsync, Group};
+use crate::group::{Fsync, Group, stop_process};
 
 impl Group {
     /// Number of bytes written to the log so far, as a mark for [`Group::is_synced`].
@@ -15,6 +15,18 @@ impl Group {
     /// during a sync share the next one.
     pub fn request_sync(&self) {
         self.disk_space().sync_requests.notify();
+    }
+
+    /// Under `fsync always`, makes the entries durable whose sync was deferred. Blocks, so the caller
+    /// must not hold a group's state.
+    pub fn sync_deferred(&self) {
+        if let Some(replica) = self.group_replica()
+            && replica.host.has_deferred.load(Ordering::Acquire)
+            && self.tuning().fsync == Fsync::Always
+            && let Err(error) = self.wal().sync_shared()
+        {
+            stop_process(&error.to_string());
+        }
     }
 
     /// Whether the log up to a mark is on disk, and not only in the system's cache; `None` if that

@@ -57,6 +57,7 @@ impl Shared {
             }
         }
         self.standby.note_applied(state);
+        self.locks.note_applied(state);
         self.readers.note_applied(state.applied);
         let garbage = state.keyspace.take_garbage();
         Applied { garbage, served }

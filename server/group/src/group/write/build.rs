@@ -87,6 +87,8 @@ pub(crate) struct BuiltEntry {
     pub(crate) splices: Splices,
     /// True if it uses the sequence of [`Draft::own`].
     pub(crate) has_housekeeping: bool,
+    /// True if the housekeeping alone would need an entry, as an eviction does.
+    pub(crate) has_work: bool,
 }
 
 impl BuiltEntry {
@@ -226,6 +228,7 @@ impl EntryBuilder {
             bytes: entry.into(),
             splices,
             has_housekeeping,
+            has_work,
         })
     }
 

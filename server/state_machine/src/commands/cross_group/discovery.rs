@@ -6,24 +6,27 @@ use std::collections::BTreeSet;
 use std::iter::once;
 
 use bailiwick_authority::authority::Place;
-use bailiwick_authority::transactions::WriteSet;
+use bailiwick_authority::transactions::{PartReport, WriteSet};
 use bailiwick_frame::{Encoder, RequestBuf};
 
 use super::part::ParsedPart;
-use super::report_missing;
 use super::scratch::Scratch;
+use super::{batch, report_missing};
 use crate::commands::{CommandError, CountersMark, WriteContext};
 
 /// Maximum number of runs in one entry. Each may take as long as a script can.
 const MAX_RUNS: usize = 8;
 
-/// Returns the changes of the group's own keys, and those for each loan. `None` if keys are missing,
-/// which has been reported then.
+/// Returns the changes of the group's own keys, and those for each loan. `None` if keys are missing
+/// or excluded, which has been reported then.
 pub(super) fn run_decisive(
     ctx: &mut WriteContext<'_>,
     part: &ParsedPart<'_>,
     out: &mut Encoder<'_>,
 ) -> Result<Option<(WriteSet, Vec<WriteSet>)>, CommandError> {
+    if part.is_self_contained_batch() {
+        return batch::run_direct(ctx, part, out).map(Some);
+    }
     let (priority, start, growth_left) = (part.head.priority, out.position(), *ctx.growth_left);
     let (mut found, mut runs) = (BTreeSet::<Box<[u8]>>::new(), 0);
     loop {
@@ -36,11 +39,24 @@ pub(super) fn run_decisive(
         let mut missing = scratch.take_missing();
         if missing.is_empty() || ran == Err(CommandError::StepBudget) {
             mark.keep();
-            return ran.and_then(|()| scratch.into_writes(part)).map(Some);
+            return ran
+                .and_then(|()| scratch.into_writes(part, ctx.keyspace))
+                .map(Some);
         }
         mark.roll_back();
         out.rewind(start);
         (*ctx.growth_left, runs) = (growth_left, runs + 1);
+        if part.head.batch.is_some() {
+            let is_observed = |key: &&[u8]| {
+                ctx.authority.policies().concerns_feed(key) || ctx.waiters.is_awaited(key)
+            };
+            let excluded = Vec::from_iter(missing.iter().map(|key| &**key).filter(is_observed));
+            if !excluded.is_empty() {
+                return part
+                    .report_only(&PartReport::Excluded(excluded), start, out)
+                    .map(|()| None);
+            }
+        }
         let (authority, known) = (&mut *ctx.authority, found.len());
         let is_free = |key: &[u8]| {
             // Readers have to be told of a FRESH key before the entry that changes it.
@@ -54,7 +70,7 @@ pub(super) fn run_decisive(
             // The names of the missing keys may follow from these, so they must not change meanwhile.
             (authority.transactions).reserve(keys.iter(), priority, true, ctx.now_ms);
             missing.append(&mut found);
-            return report_missing(&missing, start, out).map(|()| None);
+            return report_missing(part, &missing, start, out).map(|()| None);
         }
     }
 }

@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 
 use bailiwick_authority::authority::Place;
-use bailiwick_authority::transactions::{DatabaseChange, KeyWrite, WriteSet};
+use bailiwick_authority::transactions::{DatabaseChange, KeyWrite, PreparedEffects, WriteSet};
 use bailiwick_keyspace::codec::{Reader, put_bytes, put_varint};
-use bailiwick_keyspace::{Entry, Expiry, NewValue};
+use bailiwick_keyspace::{Entry, Expiry, LOOK_AHEAD, NewValue};
 
 use crate::author::Author;
 use crate::commands::key_change::{ChangeKind, KeyChange};
@@ -67,6 +67,17 @@ fn take_event(reader: &mut Reader<'_>) -> Option<KeyChange> {
     })
 }
 
+/// Skips an event, and returns its database.
+fn skip_event(reader: &mut Reader<'_>) -> Option<usize> {
+    let (_kind, database) = (reader.varint().ok()?, reader.length().ok()?);
+    let (_key, _class, _name) = (
+        reader.string().ok()?,
+        reader.varint().ok()?,
+        reader.string().ok()?,
+    );
+    Some(database)
+}
+
 /// Applies a write set.
 pub(super) fn install(ctx: &mut WriteContext<'_>, set: &WriteSet) {
     let selected = ctx.database;
@@ -77,11 +88,22 @@ pub(super) fn install(ctx: &mut WriteContext<'_>, set: &WriteSet) {
             effects::swapped(ctx, first, second);
         }
     }
-    for write in &set.writes {
-        // Locked keys stay, unless their prefix was reclaimed from this group.
-        if ctx.authority.place(&write.key) == Place::Here {
-            ctx.database = write.database;
-            write_key(ctx, write);
+    let repeated = set.effects.as_deref().filter(|it| {
+        ctx.now_ms <= it.valid_until_ms
+            && it.clock_offset == ctx.keyspace.clock_offset
+            && set.writes.iter().all(|write| is_served(ctx, write))
+    });
+    if let Some(prepared) = repeated {
+        ctx.counters.effects.repeat(prepared);
+    }
+    for writes in set.writes.chunks(LOOK_AHEAD) {
+        ctx.keyspace
+            .prefetch(writes.iter().map(|it| (it.database, &*it.key)));
+        for write in writes {
+            if is_served(ctx, write) {
+                ctx.database = write.database;
+                write_key(ctx, write, repeated);
+            }
         }
     }
     ctx.database = selected;
@@ -95,7 +117,7 @@ pub(super) fn install(ctx: &mut WriteContext<'_>, set: &WriteSet) {
 /// The highest database that a write set changes, or has an event for.
 pub(super) fn highest_database(set: &WriteSet) -> Option<usize> {
     let reader = &mut Reader::new(&set.events);
-    let of_events = std::iter::from_fn(|| take_event(reader)).map(|it| it.database);
+    let of_events = std::iter::from_fn(|| skip_event(reader));
     let whole = set.databases.iter().filter_map(|change| match *change {
         DatabaseChange::Clear(database) => Some(database),
         DatabaseChange::Swap(first, second) => Some(first.max(second)),
@@ -105,7 +127,13 @@ pub(super) fn highest_database(set: &WriteSet) -> Option<usize> {
     of_keys.chain(whole).chain(of_events).max()
 }
 
-fn write_key(ctx: &mut WriteContext<'_>, write: &KeyWrite) {
+/// Locked keys stay, unless their prefix was reclaimed from this group.
+fn is_served(ctx: &WriteContext<'_>, write: &KeyWrite) -> bool {
+    ctx.authority.place(&write.key) == Place::Here
+}
+
+/// `repeated` is what Redis replicas have got of the write set already.
+fn write_key(ctx: &mut WriteContext<'_>, write: &KeyWrite, repeated: Option<&PreparedEffects>) {
     let (database, key) = (write.database, &*write.key);
     if let Some(entry) = ctx.keyspace.remove_if_expired(database, key, ctx.now_ms) {
         expired::note_key(ctx.counters, database, &entry, ctx.now_ms);
@@ -139,5 +167,8 @@ fn write_key(ctx: &mut WriteContext<'_>, write: &KeyWrite) {
         (None, _) => drop(ctx.keyspace.remove(database, key)),
     }
     ctx.note_changes(1);
-    effects::replaced(ctx, key);
+    match caught_up.is_some() || repeated.is_none_or(|it| it.sent_as_values.contains(key)) {
+        true => effects::replaced(ctx, key),
+        false => ctx.counters.effects.account_for(1),
+    }
 }

@@ -12,12 +12,14 @@
 //! The first three reply with an array: the replies of the steps, if they count, and a
 //! [`PartReport`]. After an error, nothing was done.
 
+mod batch;
 mod discovery;
 mod install;
 mod levels;
 pub(super) mod lost;
 pub(super) mod pages;
 mod part;
+mod reply_estimate;
 mod residency;
 mod scope;
 mod scratch;
@@ -30,7 +32,10 @@ use bailiwick_ids::{GroupId, Level};
 use bailiwick_keyspace::{Entry, Keyspace};
 use bytes::Bytes;
 
+pub(super) use batch::carries_batch;
+pub(crate) use batch::visit_batch_steps;
 pub(crate) use levels::needs_level_8;
+pub use reply_estimate::reply_extent;
 pub(crate) use scope::finds_keys_to_read;
 pub use scope::{KeyScope, finds_keys};
 pub use whole_group::needs_whole_groups;
@@ -48,7 +53,7 @@ use bailiwick_authority::transactions::{
 };
 use discovery::run_decisive;
 use install::{highest_database, install};
-use part::{ParsedPart, PartStep, report_only, usable_databases};
+use part::{ParsedPart, usable_databases};
 use scratch::{Scratch, read_step};
 
 const DISOWNED: CommandError =
@@ -165,27 +170,33 @@ fn peek(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome
         ParsedPart::parse(args, ctx.keyspace, ctx.level)?,
         out.position(),
     );
+    if part.head.batch.is_some() && part.keys.is_empty() && part.steps.is_empty() {
+        let large = reply_estimate::keys_with_long_replies(ctx, args.from(part::KEYS_AT))?;
+        if !large.is_empty() {
+            return part.report_only(&PartReport::Excluded(large), start, out);
+        }
+    }
     if let Some(database) = part.head.database.filter(|_| part.keys.len() > 1) {
         ctx.keyspace
             .prefetch(part.keys.iter().map(|key| (database, key)));
     }
     if part.has_changed(ctx.keyspace, ctx.now_ms) {
-        return report_only(&PartReport::Changed, start, out);
+        return part.report_only(&PartReport::Changed, start, out);
     }
     if part.lacks_shift(ctx) {
-        return report_only(&PartReport::UnknownDelay(ctx.now_ms), start, out);
+        return part.report_only(&PartReport::UnknownDelay(ctx.now_ms), start, out);
     }
     let Some(values) = part.loan(ctx) else {
-        return report_only(&PartReport::TooLarge, start, out);
+        return part.report_only(&PartReport::TooLarge, start, out);
     };
-    let needs_scratch = part.head.loans.iter().any(|it| !it.keys.is_empty())
+    let needs_scratch = part.borrowed().next().is_some()
         || part.steps.iter().any(|it| finds_keys(&it.command, it.args));
     if needs_scratch {
         let scratch = Scratch::new(&part, part.keys, ctx)?;
         scratch.read(&part, ctx, out)?;
         let missing = scratch.take_missing();
         if !missing.is_empty() {
-            return report_missing(&missing, start, out);
+            return report_missing(&part, &missing, start, out);
         }
     } else {
         part.answer_steps(out, |step, out| read_step(ctx, step, out))?;
@@ -195,13 +206,18 @@ fn peek(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome
         versions: part.versions(ctx.keyspace, ctx.now_ms),
         lacks_memory: false,
     };
-    out.bulk(&report.encode());
+    part.report(&report, out);
     Ok(())
 }
 
-fn report_missing(keys: &BTreeSet<Box<[u8]>>, start: usize, out: &mut Encoder<'_>) -> Outcome {
+fn report_missing(
+    part: &ParsedPart<'_>,
+    keys: &BTreeSet<Box<[u8]>>,
+    start: usize,
+    out: &mut Encoder<'_>,
+) -> Outcome {
     let keys = keys.iter().map(|key| &**key);
-    report_only(&PartReport::Missing(keys.collect()), start, out)
+    part.report_only(&PartReport::Missing(keys.collect()), start, out)
 }
 
 /// Runs a change of the locks, and then the waiters of the keys that it has made available.
@@ -211,8 +227,11 @@ fn with_locks(
 ) -> Outcome {
     ctx.authority.transactions.lapse(ctx.now_ms);
     let outcome = change(ctx);
-    for key in ctx.authority.transactions.take_unlocked() {
-        ctx.waiters.recheck(&key, &mut ctx.keyspace.awaited);
+    let unlocked = ctx.authority.transactions.take_unlocked();
+    if !ctx.waiters.is_empty() {
+        for key in unlocked {
+            ctx.waiters.recheck(&key, &mut ctx.keyspace.awaited);
+        }
     }
     outcome
 }
@@ -223,6 +242,10 @@ fn obstacle<'a>(
     part: &ParsedPart<'a>,
     takes_locks: bool,
 ) -> Result<Option<PartReport<'a>>, CommandError> {
+    let excluded = batch::excluded(ctx, part);
+    if !excluded.is_empty() {
+        return Ok(Some(PartReport::Excluded(excluded)));
+    }
     let share = part.head.whole_group;
     if share.is_some_and(|it| it != Share::of(ctx.authority, part.census_head()).encode()) {
         return Ok(Some(PartReport::Outdated));
@@ -242,11 +265,8 @@ fn obstacle<'a>(
     if part.lacks_shift(&ctx.reader()) {
         return Ok(Some(PartReport::UnknownDelay(ctx.now_ms)));
     }
-    let lacks_memory = ctx.lacks_memory || part.head.lacks_memory;
-    let grows = |step: &PartStep<'_>| {
-        step.command.may_grow() || part.fills_full_group(step, ctx.lacks_memory)
-    };
-    match lacks_memory && part.steps.iter().any(grows) {
+    let mut steps = part.steps.iter();
+    match steps.any(|it| part.lacks_memory_for(it, ctx.lacks_memory)) {
         true => Err(CommandError::OUT_OF_MEMORY),
         false => Ok(None),
     }
@@ -269,27 +289,27 @@ fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     }
     residency::check_loan(ctx.authority, &part)?;
     if !ctx.authority.transactions.may_commit(part.head.id) {
-        return report_only(&PartReport::Aborted, start, out);
+        return part.report_only(&PartReport::Aborted, start, out);
     }
     with_locks(ctx, |ctx| {
         if let Some(report) = obstacle(ctx, &part, true)? {
-            return report_only(&report, start, out);
+            return part.report_only(&report, start, out);
         }
         let Some(values) = part.loan(&ctx.reader()) else {
-            return report_only(&PartReport::TooLarge, start, out);
+            return part.report_only(&PartReport::TooLarge, start, out);
         };
         let mut scratch = Scratch::new(&part, part.kept(), &ctx.reader())?;
         scratch.run(&part, ctx, out)?;
         if !scratch.take_missing().is_empty() {
             return Err(MALFORMED);
         }
-        let writes = scratch.into_writes(&part)?.0;
+        let writes = scratch.into_writes(&part, ctx.keyspace)?.0;
         let prepared = PreparedPart {
             priority: part.head.priority,
             decider: GroupId(part.head.decider),
             since_ms: ctx.now_ms,
             due_ms: due_ms(ctx, &part),
-            keys: part.keys.iter().map(Box::from).collect(),
+            keys: copy_keys(part.keys),
             is_whole_group: part.head.whole_group.is_some(),
             is_disowned: false,
             memory_bytes: unshared_bytes(&writes, ctx.keyspace, args),
@@ -301,9 +321,15 @@ fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
             versions: 0,
             lacks_memory: ctx.lacks_memory,
         };
-        out.bulk(&report.encode());
+        part.report(&report, out);
         Ok(())
     })
+}
+
+/// Copies keys into one buffer, which they share.
+fn copy_keys(keys: Args<'_>) -> Vec<Bytes> {
+    let mut buffer = Bytes::from(Vec::from_iter(keys.iter()).concat());
+    keys.iter().map(|key| buffer.split_to(key.len())).collect()
 }
 
 /// Estimates what prepared writes add to the keyspace's memory: a small change of a large value shares
@@ -314,7 +340,8 @@ fn unshared_bytes(set: &WriteSet, keyspace: &Keyspace, args: Args<'_>) -> usize 
     let shared = present.map(Entry::memory_bytes).sum::<usize>();
     let brought = args.iter().map(<[u8]>::len).sum::<usize>();
     let all = set.memory_bytes();
-    all.saturating_sub(shared).max(brought.min(all))
+    let effects = set.effects.as_ref().map_or(0, |it| it.bytes.len());
+    all.saturating_sub(shared).max(brought.min(all)) + effects
 }
 
 fn decide(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
@@ -325,14 +352,19 @@ fn decide(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     ctx.keyspace.raise_databases(part.database_count);
     residency::note_loans(ctx.authority, &part, ctx.now_ms);
     if !part.head.loans.is_empty() && !ctx.authority.transactions.may_commit(part.head.id) {
-        return report_only(&PartReport::Aborted, start, out);
+        return part.report_only(&PartReport::Aborted, start, out);
     }
     with_locks(ctx, |ctx| {
         if let Some(report) = obstacle(ctx, &part, false)? {
-            return report_only(&report, start, out);
+            return part.report_only(&report, start, out);
         }
         let mark = CountersMark::new(ctx.counters);
+        // Only some replicas suspend and repeat a part, so its finished scripts must leave no trace.
+        let scripts = ctx.script.step_budget.map(|_| ctx.scripts.clone());
         let committed = commit(ctx, &part, out);
+        if let (Err(CommandError::StepBudget), Some(scripts)) = (&committed, scripts) {
+            *ctx.scripts = scripts;
+        }
         match committed {
             Ok(true) => mark.keep(),
             _ => mark.roll_back(),
@@ -361,10 +393,15 @@ fn commit(
         .map(verdict)
         .collect::<Option<Vec<_>>>()
     else {
-        return report_only(&PartReport::TooLarge, start, out).map(|()| false);
+        return part
+            .report_only(&PartReport::TooLarge, start, out)
+            .map(|()| false);
     };
     levels::check_changes(&lent, &head.loans, ctx.level)?;
-    out.bulk(&PartReport::Committed(verdicts.iter().map(Vec::as_slice).collect()).encode());
+    part.report(
+        &PartReport::Committed(verdicts.iter().map(Vec::as_slice).collect()),
+        out,
+    );
     let groups = head.loans.iter().map(|it| it.group);
     let record = CommitRecord {
         decider: ctx.authority.group(),

@@ -30,7 +30,7 @@ pub(in crate::commands) fn visit_part(
     }
     for key_at in part.kept().len()..part.keys.len() {
         let args = part.keys.from(key_at).before(1);
-        for (_, entry) in part.entries(args, keyspace, i64::MIN) {
+        for (_, entry) in part.entries(args.iter(), keyspace, i64::MIN) {
             if (1..=MAX_LOAN_BYTES).contains(&entry.page_usage().disk_bytes) {
                 visit(
                     entry,

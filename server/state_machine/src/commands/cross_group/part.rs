@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bailiwick_authority::transactions::{
-    KeyWrite, Loan, LoanClock, MAX_LOAN_BYTES, PartReport, TransactionPart, WriteSet,
+    BatchMarks, KeyWrite, Loan, LoanClock, MAX_LOAN_BYTES, PartReport, TransactionPart, WriteSet,
 };
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Level;
@@ -11,21 +11,29 @@ use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::{Entry, Keyspace, TimeShift};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{handles_locks, needs_whole_groups};
+use super::{finds_keys, handles_locks, needs_whole_groups};
 use crate::commands::authority::{MALFORMED, number};
+use crate::commands::reply_end::end_reply;
 use crate::commands::{
     CommandError, CommandRef, Flag, Handler, Outcome, ReadContext, StageRequest, changes_stage,
     lookup_logged,
 };
 
 /// Index of the first key.
-const KEYS_AT: usize = 3;
+pub(super) const KEYS_AT: usize = 3;
+
+/// In a batch, replies up to this size pass the quota, which other clients' items may have used up.
+const SHORT_REPLY_BYTES: usize = 256;
+/// The buffer grows by this much for them. Doubling it would also let long replies pass.
+const SHORT_REPLIES_BYTES: usize = 4096;
 
 /// One command of a transaction.
 pub(super) struct PartStep<'a> {
     pub(super) command: CommandRef,
     pub(super) database: usize,
     pub(super) args: Args<'a>,
+    /// Its flags of [`BatchMarks`]; none outside a batch.
+    pub(super) marks: u8,
 }
 
 /// What this group is to do.
@@ -36,7 +44,7 @@ pub(super) struct ParsedPart<'a> {
     pub(super) steps: Vec<PartStep<'a>>,
     /// The number of databases with those that it names, which a group that is behind still lacks.
     pub(super) database_count: usize,
-    databases: Range<usize>,
+    pub(super) databases: Range<usize>,
 }
 
 impl<'a> ParsedPart<'a> {
@@ -53,12 +61,22 @@ impl<'a> ParsedPart<'a> {
             taken.ok_or(MALFORMED)
         };
         let (keys, mut steps) = (take(count)?, Vec::with_capacity(head.steps.len()));
+        if let Some(marks) = head.batch
+            && (level < Level::V8
+                || head.whole_group.is_some()
+                || marks.steps.len() != head.steps.len()
+                || marks.keys.len() != keys.len())
+        {
+            return Err(MALFORMED);
+        }
         for &(database, words) in &head.steps {
+            let marks = head.batch.map_or(0, |it| it.steps[steps.len()]);
             let args = take(words.max(1))?;
             let command = lookup_logged(args)?;
             let is_step = matches!(command.handler, Handler::Read(_) | Handler::Write(_))
                 && (!command.has(Flag::Internal) || command.runs_script())
                 && !handles_locks(&command)
+                && (marks & BatchMarks::IN_PLACE == 0 || !command.is_write())
                 && (!command.concerns_all_keys()
                     || head.whole_group.is_some() && needs_whole_groups(&command));
             steps.push(
@@ -67,6 +85,7 @@ impl<'a> ParsedPart<'a> {
                         command,
                         database,
                         args,
+                        marks,
                     })
                     .ok_or(MALFORMED)?,
             );
@@ -105,9 +124,32 @@ impl<'a> ParsedPart<'a> {
         self.keys.before(self.keys.len() - self.head.lent)
     }
 
+    /// The keys that other groups have lent.
+    pub(super) fn borrowed(&self) -> impl Iterator<Item = &'a [u8]> {
+        self.head
+            .loans
+            .iter()
+            .flat_map(|it| it.keys.iter().copied())
+    }
+
+    /// Whether it is part of a batch, and its steps use only keys that they name and this group has.
+    pub(super) fn is_self_contained_batch(&self) -> bool {
+        let may_find =
+            |it: &PartStep<'_>| it.command.runs_script() || finds_keys(&it.command, it.args);
+        self.head.batch.is_some()
+            && self.borrowed().next().is_none()
+            && !self.steps.iter().any(may_find)
+    }
+
+    /// Whether a step is refused for lack of memory. `is_full` is about this group.
+    pub(super) fn lacks_memory_for(&self, step: &PartStep<'_>, is_full: bool) -> bool {
+        (is_full || self.head.lacks_memory)
+            && (step.command.may_grow() || self.fills_full_group(step, is_full))
+    }
+
     /// Whether a step that needs no memory within one group moves data into a full one. `is_full` is
     /// about this group.
-    pub(super) fn fills_full_group(&self, step: &PartStep<'_>, is_full: bool) -> bool {
+    fn fills_full_group(&self, step: &PartStep<'_>, is_full: bool) -> bool {
         let lender =
             |at| (self.head.loans.iter()).position(|it| it.keys.contains(&step.args.arg(at)));
         matches!(step.command.name, "rename" | "renamenx" | "smove")
@@ -122,16 +164,17 @@ impl<'a> ParsedPart<'a> {
     }
 
     /// The entries of these keys in the databases that the transaction may use.
-    pub(super) fn entries<'k>(
+    pub(super) fn entries<'k, 'n, K: Iterator<Item = &'n [u8]> + Clone>(
         &self,
-        keys: Args<'k>,
+        keys: K,
         keyspace: &'k Keyspace,
         now_ms: i64,
-    ) -> impl Iterator<Item = (usize, &'k Entry)> + use<'k> {
+    ) -> impl Iterator<Item = (usize, &'k Entry)> + use<'k, 'n, K> {
         let used = self.databases.clone().filter(|it| keyspace.len_of(*it) > 0);
         used.flat_map(move |database| {
-            let found =
-                (0..keys.len()).filter_map(move |at| keyspace.get(database, keys.arg(at), now_ms));
+            let found = keys
+                .clone()
+                .filter_map(move |key| keyspace.get(database, key, now_ms));
             found.map(move |entry| (database, entry))
         })
     }
@@ -144,13 +187,13 @@ impl<'a> ParsedPart<'a> {
         }
         let lent = self.keys.from(self.keys.len() - self.head.lent);
         let keyspace = ctx.keyspace;
-        let writes = self
-            .entries(lent, keyspace, ctx.now_ms)
-            .inspect(|&(database, entry)| {
-                if ctx.touch {
-                    ReadContext { database, ..*ctx }.count_access(entry);
-                }
-            });
+        let writes =
+            self.entries(lent.iter(), keyspace, ctx.now_ms)
+                .inspect(|&(database, entry)| {
+                    if ctx.touch {
+                        ReadContext { database, ..*ctx }.count_access(entry);
+                    }
+                });
         let writes = writes.map(|(database, entry)| KeyWrite {
             database,
             key: entry.key().into(),
@@ -208,11 +251,12 @@ impl<'a> ParsedPart<'a> {
         out: &mut Encoder<'_>,
         mut run: impl FnMut(&PartStep<'_>, &mut Encoder<'_>) -> Outcome,
     ) -> Outcome {
+        self.make_reply_room(out);
         out.array(self.steps.len() + 1);
         for step in &self.steps {
+            self.make_reply_room(out);
             let start = out.position();
             match run(step, out) {
-                Ok(()) => {}
                 // It starts again on another thread.
                 Err(CommandError::StepBudget) => return Err(CommandError::StepBudget),
                 Err(error) if self.head.is_one_command => return Err(error),
@@ -220,12 +264,48 @@ impl<'a> ParsedPart<'a> {
                 Err(error) if changes_stage(&step.command) => return Err(error),
                 // A script has a question, and runs again with the answer.
                 Err(asks @ CommandError::NotServed(_)) => return Err(asks),
+                outcome if self.head.batch.is_some() => {
+                    // An error is the step's reply.
+                    let _ = end_reply(&step.command, outcome, out, start);
+                }
+                Ok(()) => {}
                 Err(error) => {
                     out.rewind(start);
                     out.error(&error.to_string());
                 }
             }
         }
+        Ok(())
+    }
+
+    fn make_reply_room(&self, out: &mut Encoder<'_>) {
+        let buffer = out.buffer();
+        if self.head.batch.is_some() && buffer.capacity() - buffer.len() < SHORT_REPLY_BYTES {
+            buffer.reserve_exact(SHORT_REPLIES_BYTES);
+        }
+    }
+
+    /// Writes the report behind the replies. That of a batch passes the quota, or one long reply would
+    /// hide the commit from all its clients.
+    pub(super) fn report(&self, report: &PartReport<'_>, out: &mut Encoder<'_>) {
+        let (encoded, protocol) = (report.encode(), out.protocol());
+        match self.head.batch {
+            Some(_) => Encoder::new(out.buffer(), protocol).bulk(&encoded),
+            None => out.bulk(&encoded),
+        }
+    }
+
+    /// Replaces what was written from `start` on by a report without replies.
+    pub(super) fn report_only(
+        &self,
+        report: &PartReport<'_>,
+        start: usize,
+        out: &mut Encoder<'_>,
+    ) -> Outcome {
+        out.rewind(start);
+        self.make_reply_room(out);
+        out.array(1);
+        self.report(report, out);
         Ok(())
     }
 }
@@ -244,12 +324,4 @@ pub(super) fn usable_databases(keyspace: &Keyspace, level: Level) -> usize {
         true => Keyspace::MAX_DATABASES,
         false => keyspace.databases(),
     }
-}
-
-/// Replaces what was written from `start` on by a report without replies.
-pub(super) fn report_only(report: &PartReport<'_>, start: usize, out: &mut Encoder<'_>) -> Outcome {
-    out.rewind(start);
-    out.array(1);
-    out.bulk(&report.encode());
-    Ok(())
 }

@@ -1,7 +1,7 @@
 //! [`KeyScope`]: notices the keys that a transaction's steps use without having named them.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use bailiwick_frame::Args;
 
@@ -17,7 +17,7 @@ const MAX_MISSING_BYTES: usize = 4 << 20;
 /// A step that uses another key finds it absent and goes on, so that one attempt learns of many keys.
 /// Nothing of such an attempt counts.
 pub struct KeyScope<'a> {
-    known: BTreeSet<&'a [u8]>,
+    known: HashSet<&'a [u8]>,
     missing: RefCell<BTreeSet<Box<[u8]>>>,
     guesses: Cell<usize>,
     missing_bytes: Cell<usize>,

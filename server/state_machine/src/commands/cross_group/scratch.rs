@@ -7,10 +7,10 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bailiwick_authority::authority::Authority;
-use bailiwick_authority::transactions::{KeyWrite, WriteSet};
+use bailiwick_authority::transactions::{BatchMarks, KeyWrite, PreparedEffects, WriteSet};
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::{GroupId, Level};
-use bailiwick_keyspace::{Entry, Expiry, Keyspace, NewValue, Stamp, TimeShift};
+use bailiwick_keyspace::{Entry, Expiry, Keyspace, LOOK_AHEAD, NewValue, Stamp, TimeShift};
 
 use super::install::put_event;
 use super::levels::TOO_NEW;
@@ -18,6 +18,7 @@ use super::part::{ParsedPart, PartStep, usable_databases};
 use super::whole_group::{WholeGroup, take_written};
 use super::{KeyScope, add_databases, needs_whole_groups};
 use crate::commands::authority::MALFORMED;
+use crate::commands::effects::EffectsBasis;
 use crate::commands::key_change::KeyChange;
 use crate::commands::{
     CommandError, Handler, Outcome, ReadContext, ScriptInput, WriteCaller, WriteContext, events,
@@ -30,9 +31,11 @@ const TOO_MANY: CommandError =
 pub(super) struct Scratch<'a> {
     keyspace: Keyspace,
     /// The keys that were taken from the group's keyspace.
-    own: Args<'a>,
-    scope: KeyScope<'a>,
+    own: Vec<&'a [u8]>,
+    /// `None` if no key can be missing.
+    scope: Option<KeyScope<'a>>,
     events: Vec<KeyChange>,
+    effects: Option<Box<PreparedEffects>>,
     whole_group: Option<WholeGroup<'a>>,
     /// The index of each loan whose times were shifted, and the shift.
     shifts: Vec<(usize, TimeShift)>,
@@ -46,12 +49,16 @@ impl<'a> Scratch<'a> {
         ctx: &ReadContext<'_>,
     ) -> Result<Self, CommandError> {
         let (from, loans) = (ctx.keyspace, &part.head.loans);
-        let borrowed = loans.iter().flat_map(|it| it.keys.iter().copied());
+        let marks = part.head.batch.unwrap_or_default().keys;
+        let is_copied = |at: &usize| marks.get(*at).is_none_or(|it| it & BatchMarks::COPIED != 0);
+        let copied = Vec::from_iter((0..own.len()).filter(is_copied).map(|at| own.arg(at)));
+        let at_hand = || copied.iter().copied().chain(part.borrowed());
         let mut scratch = Self {
             keyspace: Keyspace::new(part.database_count, from.seed()),
-            own,
-            scope: KeyScope::new(own.iter().chain(borrowed.clone())),
+            own: Vec::new(),
+            scope: (!part.is_self_contained_batch()).then(|| KeyScope::new(at_hand())),
             events: Vec::new(),
+            effects: None,
             whole_group: (part.head.whole_group).map(|_| WholeGroup::new(part.keys, from)),
             shifts: Vec::new(),
         };
@@ -59,10 +66,14 @@ impl<'a> Scratch<'a> {
         scratch.keyspace.clock_offset = from.clock_offset;
         scratch.keyspace.raise_fence(from.fence());
         scratch.keyspace.ledger.copy_marks(&from.ledger);
-        (scratch.keyspace.ledger).copy_clocks(&from.ledger, own.iter().chain(borrowed));
-        for (database, entry) in part.entries(own, from, ctx.now_ms) {
-            scratch.add(database, entry, entry.access());
+        scratch.keyspace.ledger.copy_clocks(&from.ledger, at_hand());
+        for keys in copied.chunks(LOOK_AHEAD) {
+            from.prefetch(keys.iter().map(|key| (part.databases.start, *key)));
+            for (database, entry) in part.entries(keys.iter().copied(), from, ctx.now_ms) {
+                scratch.add(database, entry, entry.access());
+            }
         }
+        scratch.own = copied;
         for (at, loan) in loans.iter().enumerate().filter(|it| !it.1.keys.is_empty()) {
             let values =
                 WriteSet::decode(loan.values, from.seed(), usable_databases(from, ctx.level));
@@ -108,7 +119,7 @@ impl<'a> Scratch<'a> {
         out: &mut Encoder<'_>,
     ) -> Outcome {
         let script = ScriptInput {
-            scope: Some(&self.scope),
+            scope: self.scope.as_ref(),
             ..*ctx.script
         };
         let inner = ReadContext {
@@ -116,14 +127,17 @@ impl<'a> Scratch<'a> {
             script: &script,
             ..*ctx
         };
-        let outcome = part.answer_steps(out, |step, out| read_step(&inner, step, out));
+        let outcome = part.answer_steps(out, |step, out| match step.marks & BatchMarks::IN_PLACE {
+            0 => read_step(&inner, step, out),
+            _ => read_step(ctx, step, out),
+        });
         self.count_accesses(part, ctx);
         outcome
     }
 
     /// Counts the accesses of the steps in the group's keyspace, where eviction looks at them.
     fn count_accesses(&self, part: &ParsedPart<'_>, ctx: &ReadContext<'_>) {
-        for (database, entry) in part.entries(self.own, ctx.keyspace, ctx.now_ms) {
+        for (database, entry) in part.entries(self.own.iter().copied(), ctx.keyspace, ctx.now_ms) {
             let access = self
                 .keyspace
                 .entry(database, entry.key())
@@ -134,6 +148,37 @@ impl<'a> Scratch<'a> {
                 ctx.keyspace.read_log.note(database, entry);
             }
         }
+    }
+
+    /// `None` if no Redis replica is going to get the commands of the steps.
+    fn effects_basis(&self, part: &ParsedPart<'_>, ctx: &WriteContext<'_>) -> Option<EffectsBasis> {
+        if !ctx.counters.effects.is_on() || self.whole_group.is_some() {
+            return None;
+        }
+        let (own, policies) = (self.own.iter().copied(), ctx.authority.policies());
+        // A feed writes its stream even while that is locked.
+        let streams = own.clone().filter(|key| policies.is_like_feed_stream(key));
+        let mut basis = EffectsBasis {
+            sent_as_values: part.borrowed().map(Box::from).collect(),
+            expired: Vec::new(),
+            valid_until_ms: i64::MAX,
+            clock_offset: ctx.keyspace.clock_offset,
+        };
+        basis.sent_as_values.extend(streams.map(Box::<[u8]>::from));
+        for (database, entry) in part.entries(own, ctx.keyspace, i64::MIN) {
+            if self.keyspace.entry(database, entry.key()).is_none() {
+                basis.expired.push((database, entry.key().into()));
+                continue;
+            }
+            for at_ms in entry
+                .expires_at_ms()
+                .into_iter()
+                .chain(entry.next_field_expiry_ms())
+            {
+                basis.valid_until_ms = basis.valid_until_ms.min(at_ms.max(ctx.now_ms));
+            }
+        }
+        Some(basis)
     }
 
     /// Runs the steps. Nobody learns of their changes.
@@ -147,15 +192,22 @@ impl<'a> Scratch<'a> {
             limits::check_room(&self.keyspace, ctx.authority, &step.command, step.args)?;
         }
         let script = ScriptInput {
-            scope: Some(&self.scope),
+            scope: self.scope.as_ref(),
             may_be_killed: false,
             is_step: true,
             ..*ctx.script
         };
         let (counters, changes) = (ctx.counters, ctx.counters.changes.get());
+        let (basis, is_batch) = (self.effects_basis(part, ctx), part.head.batch.is_some());
+        let mut authority = Authority::new(GroupId(0));
+        if is_batch {
+            // Its items claim memory as they would alone.
+            authority.share_policies(ctx.authority);
+            (self.keyspace.ledger.claimed).clone_from(&ctx.keyspace.ledger.claimed);
+        }
         let inner = &mut WriteContext {
             keyspace: &mut self.keyspace,
-            authority: &mut Authority::new(GroupId(0)),
+            authority: &mut authority,
             upstream: ctx.upstream,
             scripts: ctx.scripts,
             users: ctx.users,
@@ -163,38 +215,55 @@ impl<'a> Scratch<'a> {
             nodes: ctx.nodes,
             waiters: ctx.waiters,
             growth_left: ctx.growth_left,
-            is_tiered: false,
+            is_tiered: is_batch && ctx.is_tiered,
             script: &script,
             may_wait: false,
             lacks_memory: ctx.lacks_memory || part.head.lacks_memory,
             ..*ctx
         };
-        let (scope, whole_group, group) = (&self.scope, &mut self.whole_group, &*ctx.keyspace);
+        let (whole_group, group) = (&mut self.whole_group, &*ctx.keyspace);
         let run = || {
             part.answer_steps(out, |step, out| match whole_group.as_mut() {
                 Some(whole) if needs_whole_groups(&step.command) => {
                     whole.run(inner, group, step, out)
                 }
-                _ => write_step(inner, scope, step, out),
+                _ if step.marks & BatchMarks::IN_PLACE != 0 => {
+                    logged_read_step(inner, Some(group), step, out)
+                }
+                _ => write_step(inner, part, step, out),
             })
         };
-        let (outcome, events) = counters.effects.paused(|| counters.key_changes.apart(run));
+        let ((outcome, events), effects) = counters
+            .effects
+            .apart(basis, || counters.key_changes.apart(run));
         counters.changes.set(changes);
-        self.events = events;
+        (self.events, self.effects) = (events, effects);
         self.count_accesses(part, &ctx.reader());
         outcome
     }
 
     /// The keys that the steps have used without having them.
     pub(super) fn take_missing(&self) -> BTreeSet<Box<[u8]>> {
-        self.scope.take_missing()
+        self.scope
+            .as_ref()
+            .map(KeyScope::take_missing)
+            .unwrap_or_default()
     }
 
     /// Returns the changes of the group's own keys, and those for each loan in its lender's time.
     pub(super) fn into_writes(
         self,
         part: &ParsedPart<'_>,
+        group: &mut Keyspace,
     ) -> Result<(WriteSet, Vec<WriteSet>), CommandError> {
+        if part.head.batch.is_some() {
+            // Other commands run before the verdict, and must not get the same room or tokens.
+            group
+                .ledger
+                .claimed
+                .clone_from(&self.keyspace.ledger.claimed);
+            group.raise_fence(self.keyspace.fence());
+        }
         let loans = part.head.loans.iter().enumerate();
         let lenders: BTreeMap<&[u8], usize> = loans
             .flat_map(|(at, loan)| loan.keys.iter().map(move |key| (*key, at)))
@@ -204,6 +273,7 @@ impl<'a> Scratch<'a> {
             ..WriteSet::default()
         };
         let mut lent = vec![own.clone(); part.head.loans.len()];
+        own.effects = self.effects;
         let mut written = take_written(&self.keyspace).ok_or(TOO_MANY)?;
         if let Some(whole_group) = self.whole_group {
             (own.databases, written) = whole_group.finish(written).ok_or(TOO_MANY)?;
@@ -258,15 +328,36 @@ pub(super) fn read_step(
     }
 }
 
-fn write_step(
+/// Runs such a step within an entry, on `keyspace` if that is not the one of `ctx`.
+fn logged_read_step(
     ctx: &mut WriteContext<'_>,
-    scope: &KeyScope<'_>,
+    keyspace: Option<&Keyspace>,
+    step: &PartStep<'_>,
+    out: &mut Encoder<'_>,
+) -> Outcome {
+    let chance = Cell::new(ctx.next_random());
+    let reader = ReadContext {
+        keyspace: keyspace.unwrap_or(&*ctx.keyspace),
+        chance: Some(&chance),
+        ..ctx.reader()
+    };
+    read_step(&reader, step, out)
+}
+
+/// Runs any step on the keyspace of `ctx`, and leaves its database selected.
+pub(super) fn write_step(
+    ctx: &mut WriteContext<'_>,
+    part: &ParsedPart<'_>,
     step: &PartStep<'_>,
     out: &mut Encoder<'_>,
 ) -> Outcome {
     let (command, args, key_changes) = (&*step.command, step.args, &ctx.counters.key_changes);
-    let mut keys = command.keys.indexes(args);
-    if !keys.all(|at| scope.admits(args.arg(at))) {
+    if let Some(scope) = ctx.script.scope
+        && !command
+            .keys
+            .indexes(args)
+            .all(|at| scope.admits(args.arg(at)))
+    {
         return Err(CommandError::CROSSSLOT);
     }
     let first_change = key_changes.len();
@@ -274,22 +365,14 @@ fn write_step(
     let logged = ctx.script.logged_form(command);
     let outcome = match logged.map_or(command.handler, |it| it.0.handler) {
         Handler::Write(handler) => {
+            let caller = match part.head.batch {
+                Some(_) => WriteCaller::Entry,
+                None => WriteCaller::CrossGroup,
+            };
             let script = logged.map_or(*ctx.script, |it| it.1);
-            ctx.with_script(&script, |ctx| {
-                WriteCaller::CrossGroup.run(ctx, command, handler, args, out)
-            })
+            ctx.with_script(&script, |ctx| caller.run(ctx, command, handler, args, out))
         }
-        _ => {
-            let chance = Cell::new(ctx.next_random());
-            read_step(
-                &ReadContext {
-                    chance: Some(&chance),
-                    ..ctx.reader()
-                },
-                step,
-                out,
-            )
-        }
+        _ => logged_read_step(ctx, None, step, out),
     };
     events::name(command, args, key_changes, first_change);
     outcome

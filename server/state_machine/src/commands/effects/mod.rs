@@ -21,8 +21,8 @@ mod tests;
 
 use bailiwick_frame::{Args, Encoder};
 
-pub(crate) use recording::EffectsMark;
 pub use recording::{Effects, EntryEffects};
+pub(crate) use recording::{EffectsBasis, EffectsMark};
 
 use super::{Command, Group, Outcome, WriteContext, WriteHandler};
 use rules::Executed;
@@ -41,8 +41,23 @@ pub(super) fn run_recorded(
 ) -> Outcome {
     let (counters, start) = (ctx.counters, out.position());
     let unaccounted = || (counters.changes.get()).wrapping_sub(counters.effects.accounted());
-    for index in command.keys.indexes(args) {
-        delete_expired(ctx, args.arg(index));
+    let keys = || command.keys.indexes(args).map(|index| args.arg(index));
+    let mut is_repeatable = true;
+    for key in keys() {
+        match counters.effects.is_sent_as_value(key) {
+            // The commands of a script are judged in turn.
+            true => is_repeatable = command.runs_script(),
+            false => delete_expired(ctx, key),
+        }
+    }
+    if !is_repeatable {
+        keys().for_each(|key| counters.effects.send_as_value(key));
+        let before = unaccounted();
+        let (outcome, _) = counters.effects.apart(None, || handler(ctx, args, out));
+        counters
+            .effects
+            .account_for(unaccounted().wrapping_sub(before));
+        return outcome;
     }
     let adds_consumer = stream::adds_consumer(ctx, command, args);
     let before = unaccounted();

@@ -1,8 +1,11 @@
 //! The buffer for the effects of one log entry.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 
+use bailiwick_authority::transactions::PreparedEffects;
 use bailiwick_frame::put_request;
+use bailiwick_keyspace::ClockOffset;
 use bailiwick_keyspace::stream::Trimmed;
 
 /// Size above which the effects of an entry are given up: a script can produce any amount.
@@ -43,6 +46,18 @@ struct Recording {
     trimmed: Trimmed,
     /// True if the running command has created a sketch.
     has_new_sketch: bool,
+    /// See [`EffectsBasis::sent_as_values`].
+    sent_as_values: BTreeSet<Box<[u8]>>,
+}
+
+/// How the keys of a scratch keyspace relate to those that a replica has when they are committed.
+pub(crate) struct EffectsBasis {
+    /// The replica may have other values in these, so it cannot repeat a command that names one.
+    pub(crate) sent_as_values: BTreeSet<Box<[u8]>>,
+    /// Keys that only the replica may still have, with their databases.
+    pub(crate) expired: Vec<(usize, Box<[u8]>)>,
+    pub(crate) valid_until_ms: i64,
+    pub(crate) clock_offset: ClockOffset,
 }
 
 /// A position within an item, to which a script that is undone returns.
@@ -75,12 +90,52 @@ impl Effects {
         self.is_on.get()
     }
 
-    /// Records nothing of `work`, which changes no key of the group.
-    pub(crate) fn paused<R>(&self, work: impl FnOnce() -> R) -> R {
-        let was_on = self.is_on.replace(false);
+    /// Keeps the effects of `work`, which runs in a scratch keyspace, out of the entry's. Returns them if
+    /// there is a basis, and they are complete.
+    pub(crate) fn apart<R>(
+        &self,
+        basis: Option<EffectsBasis>,
+        work: impl FnOnce() -> R,
+    ) -> (R, Option<Box<PreparedEffects>>) {
+        let (was_on, of_entry) = (self.is_on.replace(false), self.recording.take());
+        if let Some(basis) = &basis {
+            self.switch_on(false);
+            self.with(|it| it.sent_as_values.clone_from(&basis.sent_as_values));
+            for (database, key) in &basis.expired {
+                self.delete(*database, key);
+            }
+        }
         let result = work();
         self.is_on.set(was_on);
-        result
+        let recording = self.recording.replace(of_entry);
+        let complete = recording.filter(|it| !it.entry.is_lost);
+        let prepared = complete
+            .zip(basis)
+            .map(|(recording, basis)| PreparedEffects {
+                requests: recording.item_requests,
+                databases: recording.entry.databases,
+                bytes: recording.entry.bytes,
+                sent_as_values: recording.sent_as_values,
+                valid_until_ms: basis.valid_until_ms,
+                clock_offset: basis.clock_offset,
+            });
+        (result, prepared.map(Box::new))
+    }
+
+    /// Adds requests that were recorded [apart](Effects::apart) to the current item.
+    pub(crate) fn repeat(&self, prepared: &PreparedEffects) {
+        if let Some(databases) = prepared.databases {
+            let put = |out: &mut Vec<u8>| out.extend_from_slice(&prepared.bytes);
+            self.with(|recording| recording.append(databases, prepared.requests, put));
+        }
+    }
+
+    pub(super) fn is_sent_as_value(&self, key: &[u8]) -> bool {
+        self.with(|recording| recording.sent_as_values.contains(key))
+    }
+
+    pub(super) fn send_as_value(&self, key: &[u8]) {
+        self.with(|recording| recording.sent_as_values.insert(key.into()));
     }
 
     /// Records that a key was removed.
@@ -108,7 +163,10 @@ impl Effects {
 
     /// Records a request.
     pub(crate) fn push(&self, database: usize, words: &[&[u8]]) {
-        self.with(|recording| recording.push(database, words));
+        let put = |out: &mut Vec<u8>| {
+            put_request(out, words.iter().copied());
+        };
+        self.with(|recording| recording.append((database, database), 1, put));
     }
 
     /// Ends a command, transaction or script. Readers of a replica see all its effects or none.
@@ -161,20 +219,26 @@ impl Effects {
 }
 
 impl Recording {
-    fn push(&mut self, database: usize, words: &[&[u8]]) {
+    /// Has `put` add requests that begin in the database `first`, and end in `last`.
+    fn append(
+        &mut self,
+        (first, last): (usize, usize),
+        requests: usize,
+        put: impl FnOnce(&mut Vec<u8>),
+    ) {
         let entry = &mut self.entry;
         entry.is_lost |= entry.bytes.len() > MAX_BYTES;
         if entry.is_lost {
             return;
         }
-        let (_, selected) = entry.databases.get_or_insert((database, database));
-        if std::mem::replace(selected, database) != database {
-            let number = database.to_string();
+        let (_, selected) = entry.databases.get_or_insert((first, first));
+        if std::mem::replace(selected, last) != first {
+            let number = first.to_string();
             let select = [b"SELECT", number.as_bytes()];
             put_request(&mut entry.bytes, select.into_iter());
         }
-        put_request(&mut entry.bytes, words.iter().copied());
-        self.item_requests += 1;
+        put(&mut entry.bytes);
+        self.item_requests += requests;
     }
 
     #[cold]

@@ -171,7 +171,7 @@ fn a_paged_value_of_a_prepared_attempt_is_streamed_like_a_key() {
         decider: GroupId(1),
         since_ms: 1,
         due_ms: 2,
-        keys: vec![write.key.clone()],
+        keys: vec![write.key.clone().into()],
         is_whole_group: false,
         is_disowned: false,
         writes: WriteSet {

@@ -80,6 +80,8 @@ const _: fn(State, Record<'_>, WriteSet) = |state, record, write_set| {
         events: _,
         // `KeyProperty::QuotaAccount`.
         full: _,
+        // Stays on its node.
+        effects: _,
     } = write_set;
 };
 

@@ -14,7 +14,7 @@ use super::disk_read::DiskRead;
 use crate::commands::pages::{
     Consumed, HELD_BYTES, PageRequest, SetOperands, VERIFIED_BYTES, visit_requests,
 };
-use crate::commands::{self, Command, Handler, expired};
+use crate::commands::{self, Command, Flag, Handler, expired};
 use crate::state::entry::{ItemReader, LoggedItem};
 
 /// So much is read ahead at a time, and beyond that only the rest of one command's keys.
@@ -75,6 +75,14 @@ impl NeededValues {
 
     /// Adds what a command needs.
     pub fn add(&mut self, keyspace: &Keyspace, database: usize, command: &Command, args: Args<'_>) {
+        let mut add_step = |database: usize, step: &Command, args: Args<'_>| {
+            self.add(keyspace, database, step, args)
+        };
+        if command.has(Flag::Internal)
+            && commands::visit_batch_steps(keyspace, command, args, &mut add_step)
+        {
+            return;
+        }
         if looks_at_values(command, args) {
             let keys = command.keys.indexes(args).filter_map(|at| args.get(at));
             for entry in keys.filter_map(|key| keyspace.entry(database, key)) {

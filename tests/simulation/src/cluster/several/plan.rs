@@ -130,6 +130,20 @@ pub(in crate::cluster) fn draw_power_cuts(
     }
 }
 
+/// Draws a plan with batches. The kinds of plans with transactions take turns by the seed.
+pub(in crate::cluster) fn draw_batches(rng: &mut Rng, seed: u64, groups: u32) -> Plan {
+    let plan = match seed % 5 {
+        1 => focus(draw_transacting(rng, seed, groups), seed),
+        2 => draw_transacting_children(rng, seed, groups),
+        3 => draw_power_cuts(rng, seed, groups, false),
+        _ => draw_transacting(rng, seed, groups),
+    };
+    Plan {
+        has_batches: true,
+        ..plan
+    }
+}
+
 /// Changes a plan with transactions so that it has only mishaps, and a quick network. Its transactions
 /// are many, and show a bug in their protocol within a few seeds.
 pub(in crate::cluster) fn focus(plan: Plan, seed: u64) -> Plan {

@@ -8,7 +8,7 @@ pub(super) mod announcing;
 mod unserved;
 
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
-use bailiwick_replication::consensus::Member as MemberId;
+use bailiwick_replication::consensus::{LogWrite, Member as MemberId};
 use bailiwick_replication::link::Class;
 use bailiwick_replication::{ConfigurationId, Level, LogIndex, NodeId};
 use bailiwick_state_machine::commands::{CommandError, may_claim};
@@ -51,6 +51,8 @@ pub(super) struct Leading {
     linger: Option<Linger>,
     /// Number of active proposals, waiting or in the last entry.
     population: usize,
+    /// The last proposed entry, if it is [deferrable](Member::is_deferrable).
+    deferrable: Option<LogIndex>,
 }
 
 /// A wait for more proposals.
@@ -78,6 +80,7 @@ impl Leading {
             overlapping_entries: 0,
             linger: None,
             population: 0,
+            deferrable: None,
         }
     }
 
@@ -174,6 +177,12 @@ impl Member {
             self.leading.linger_on(waiting, now);
             let decided = self.replica.decided();
             self.leading.note_decided(decided, waiting, now);
+            if self.leading.linger.is_some()
+                && self.replica.is_solo()
+                && self.waiting.iter().any(|(_, it)| it.request.is_urgent())
+            {
+                self.leading.linger = None;
+            }
         }
         // This comes first: an entry that cannot be decided because a disk is full blocks all
         // others.
@@ -288,13 +297,16 @@ impl Member {
         debug_assert!(proposed.is_some(), "there was room");
         if let Some(index) = proposed {
             self.leading.level = level;
+            let included = &admitted.own[..admitted.own.len() - due.len()];
+            let is_deferrable = taken == 0 && !built.has_work && self.may_defer(included, index);
+            self.leading.deferrable = is_deferrable.then_some(index);
             if draft.housekeeping.clock_offset.is_some() {
                 self.time.note_offset_proposed();
             }
             if !commands.is_empty() {
                 self.contacts.wait_for(index);
             }
-            self.note_logged(&admitted, admitted.own.len() - due.len() + taken, index);
+            self.note_logged(&admitted, included.len() + taken, index);
             self.leading.overlapping_entries += u64::from(overlaps);
             self.leading.in_flight.push(Proposed {
                 index,
@@ -304,6 +316,29 @@ impl Member {
                 is_barrier,
             });
         }
+    }
+
+    /// Whether these proposal batches, in the entry at `index`, show clients only what the settling
+    /// of transactions would restore after a power cut.
+    fn may_defer(&self, sequences: &[u64], index: LogIndex) -> bool {
+        let mut batches = sequences.iter().map(|it| self.proposal_batches.get(*it));
+        if !self.replica.is_solo()
+            || !batches.all(|it| it.is_some_and(ProposalBatch::is_deferrable))
+        {
+            return false;
+        }
+        // A repeated release would neither serve the same waiter, nor add the same records to a feed.
+        let state = self.shared.state.read();
+        state.applied.next() == index && state.waiters.is_empty() && !self.shared.has_policies()
+    }
+
+    /// Whether a write may wait for a later sync even under `fsync always`, provided that all groups
+    /// of the cluster share this node's log.
+    pub(crate) fn is_deferrable(&self, write: &LogWrite) -> bool {
+        self.leading.deferrable == Some(write.first)
+            && write.entries.len() == 1
+            && write.compact.is_none()
+            && !write.is_binding
     }
 
     /// Whether the entries in flight allow another one now.

@@ -44,6 +44,11 @@ impl ProposalBatch {
         self.proposals.len()
     }
 
+    /// Whether it has proposals, and only deferrable ones.
+    pub(super) fn is_deferrable(&self) -> bool {
+        !self.proposals.is_empty() && self.proposals.iter().all(|it| it.request.is_deferrable())
+    }
+
     /// The configuration in which it was last sent, unless it may not have arrived.
     pub(super) fn sent_in(&self) -> Option<ConfigurationId> {
         self.sent.map(|sent| sent.to.configuration)

@@ -82,10 +82,18 @@ impl std::task::Wake for Inbox {
 
 impl Inbox {
     pub(crate) fn submit(&self, proposals: &mut Vec<Box<Proposal>>) {
+        let is_urgent = proposals.iter().any(|it| it.request.is_urgent());
         let mut inner = self.inner.lock();
         inner.proposals.append(proposals);
         let count = inner.proposals.len();
-        if inner.resume.is_some() || inner.sleeps_for.is_some_and(|enough| count >= enough) {
+        if is_urgent {
+            // An event also keeps a reader that is awake from waiting for more proposals.
+            inner.events.push(Event::Look);
+        }
+        if is_urgent
+            || inner.resume.is_some()
+            || inner.sleeps_for.is_some_and(|enough| count >= enough)
+        {
             self.wake(inner);
         }
     }

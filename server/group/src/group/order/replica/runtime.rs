@@ -400,7 +400,7 @@ impl Runtime {
     }
 
     /// Whether a write is synced. What other members or groups rely on is, whatever `fsync` says.
-    fn must_sync(&self, write: &LogWrite) -> bool {
+    fn must_sync(&self, write: &LogWrite, is_lone: bool) -> bool {
         self.shared.tuning.load().fsync == Fsync::Always
             || write.is_binding
             || write
@@ -408,7 +408,7 @@ impl Runtime {
                 .iter()
                 .any(|entry| match Durability::of(entry) {
                     Durability::Configured => false,
-                    Durability::Ordered => self.host.cluster().nodes.len() > 1,
+                    Durability::Ordered => !is_lone,
                     Durability::Synced => true,
                 })
     }
@@ -416,7 +416,15 @@ impl Runtime {
     /// Writes to the log, without the lock; false if there was no room.
     fn write(this: &mut MutexGuard<'_, Self>, shared: &Shared, wal: &Wal, write: LogWrite) -> bool {
         let bytes: usize = write.entries.iter().map(|entry| entry.len()).sum();
-        let sync = this.must_sync(&write);
+        let host = this.host.clone();
+        let is_lone = host.is_lone();
+        let is_deferred = is_lone && this.member.is_deferrable(&write);
+        if is_deferred {
+            host.has_deferred.store(true, Ordering::Release);
+        }
+        let sync = !is_deferred && this.must_sync(&write, is_lone);
+        // Other writes may change the manifest, which `write_log_with` does after its own sync.
+        let shares_sync = is_lone && !write.is_binding && !write.entries.is_empty();
         // Trimming frees space, and is written with or behind these entries.
         let frees_room = this.member.replica().trimmed() > this.trimmed;
         let uses_reserve = frees_room || this.member.may_use_reserve();
@@ -426,8 +434,14 @@ impl Runtime {
                 // Holds up a step of an election, a handover or a change of members.
                 rare::delay("election-record-unwritten");
             }
-            let write = || wal.write_log_with(id, &write, sync, uses_reserve);
-            shared.stall.during(bytes, write)
+            shared.stall.during(bytes, || {
+                wal.write_log_with(id, &write, sync && !shares_sync, uses_reserve)?;
+                // If a node has joined meanwhile, `Host::set_cluster` may have synced too early.
+                match shares_sync && (sync || !host.is_lone()) {
+                    true => wal.sync_shared(),
+                    false => Ok(()),
+                }
+            })
         });
         match written {
             Ok(()) => this.traces.note_written(start_ns, sync),

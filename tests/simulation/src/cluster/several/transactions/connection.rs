@@ -10,7 +10,8 @@ use bailiwick_cluster::routing::Route;
 use bailiwick_cluster::routing::internal_request;
 use bailiwick_cluster::routing::retry_policy::{Next, RetryPolicy};
 use bailiwick_cluster::transaction::{
-    GroupAccess, Releases, locks_whole_groups, named_keys, reservation, run_on_all_keys, withdrawal,
+    Conclusion, GroupAccess, Releases, locks_whole_groups, named_keys, reservation,
+    run_on_all_keys, withdrawal,
 };
 use bailiwick_directory::directory::ROOT_GROUP;
 use bailiwick_frame::Protocol;
@@ -28,11 +29,13 @@ use crate::cluster::requests::{self, Words};
 /// A request reserves its keys the second time that it finds one locked, and then at every so many.
 const TRIES_PER_RESERVATION: u32 = 4;
 
-struct Connection<'a> {
+type Sent = <Gateway as GroupAccess>::Sent;
+
+pub(super) struct Connection<'a> {
     gateway: &'a Gateway,
     /// Each key with the group that has reported its state.
     watched: Vec<(GroupId, Watched)>,
-    releases: Vec<Releases<<Gateway as GroupAccess>::Sent>>,
+    releases: Vec<Releases<Sent>>,
 }
 
 /// Does jobs one after the other.
@@ -41,27 +44,15 @@ pub(super) async fn work(
     workload: Rc<RefCell<Workload>>,
     jobs: Vec<Job>,
 ) -> Result<(), String> {
-    let mut connection = Connection {
-        gateway: &gateway,
-        watched: Vec::new(),
-        releases: Vec::new(),
-    };
+    let mut connection = Connection::new(&gateway);
     for job in jobs {
-        let mut next = Some(job);
-        while let Some(job) = next {
-            let reply = connection.request(&job.request).await;
-            let now = gateway.now.get();
-            next = workload.borrow_mut().conclude(job, &reply, now)?;
-        }
+        connection.run_job(job, &workload).await?;
     }
-    gateway.has_replied.set(true);
-    for releases in connection.releases {
-        releases.finish(&*gateway).await;
-    }
+    connection.finish().await;
     Ok(())
 }
 
-fn words(line: &[String]) -> Words {
+pub(super) fn words(line: &[String]) -> Words {
     line.iter().map(|it| it.clone().into_bytes()).collect()
 }
 
@@ -70,7 +61,44 @@ fn reply(answered: &Proposal) -> Value {
     decoded.unwrap_or_else(|error| Value::Error(error.to_string()))
 }
 
-impl Connection<'_> {
+impl<'a> Connection<'a> {
+    pub(super) fn new(gateway: &'a Gateway) -> Self {
+        Self {
+            gateway,
+            watched: Vec::new(),
+            releases: Vec::new(),
+        }
+    }
+
+    /// Makes all requests of a job, and returns the last reply.
+    pub(super) async fn run_job(
+        &mut self,
+        mut job: Job,
+        workload: &RefCell<Workload>,
+    ) -> Result<Value, String> {
+        loop {
+            let reply = self.request(&job.request).await;
+            let now = self.gateway.now.get();
+            match workload.borrow_mut().conclude(job, &reply, now)? {
+                Some(next) => job = next,
+                None => return Ok(reply),
+            }
+        }
+    }
+
+    pub(super) fn note_conclusion(&mut self, conclusion: Conclusion<Sent>) {
+        self.gateway.efforts.borrow_mut().push(conclusion.effort);
+        self.releases.extend(conclusion.releases);
+    }
+
+    /// Lets the client go on, and waits for the releases.
+    pub(super) async fn finish(self) {
+        self.gateway.has_replied.set(true);
+        for releases in self.releases {
+            releases.finish(self.gateway).await;
+        }
+    }
+
     async fn request(&mut self, request: &Request) -> Value {
         match request {
             Request::Command(line) => reply(&*self.command(line).await),
@@ -161,8 +189,7 @@ impl Connection<'_> {
         gateway.start_clock();
         let take_census = async || census(gateway).await;
         let conclusion = run_on_all_keys(gateway, &mut proposal, met, take_census).await;
-        gateway.efforts.borrow_mut().push(conclusion.effort);
-        self.releases.extend(conclusion.releases);
+        self.note_conclusion(conclusion);
         proposal
     }
 

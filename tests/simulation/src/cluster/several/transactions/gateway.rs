@@ -16,6 +16,7 @@ use bailiwick_frame::RequestBuf;
 use bailiwick_group::proposal::{Proposal, ProposalOutcome};
 use bailiwick_replication::GroupId;
 
+use crate::cluster::Summary;
 use crate::cluster::replica::REQUEST_TIMEOUT_NS;
 
 /// The place for a proposal that has been answered.
@@ -36,8 +37,10 @@ pub(super) struct Gateway {
     /// True once the task's client may go on.
     pub(super) has_replied: Cell<bool>,
     pub(super) sent: RefCell<Vec<(Box<Proposal>, Slot)>>,
-    /// The end of a pause that the task has begun.
-    pub(super) wakes_at: Cell<Option<u64>>,
+    /// The ends of the pauses that the task has begun. One that has lost a race against answers only
+    /// causes a needless poll.
+    pub(super) wakes_at: RefCell<Vec<u64>>,
+    pub(super) counts: RefCell<Summary>,
     pub(super) efforts: RefCell<Vec<Effort>>,
 }
 
@@ -117,7 +120,9 @@ impl GroupAccess for Gateway {
 
     async fn pause(&self, pause: Duration) {
         let until = self.now.get() + pause.as_nanos() as u64;
-        self.wakes_at.set(Some(until));
+        // An earlier pause of no length is over already.
+        self.wakes_at.borrow_mut().retain(|at| *at > self.now.get());
+        self.wakes_at.borrow_mut().push(until);
         let is_over = || match self.now.get() >= until {
             true => Poll::Ready(()),
             false => Poll::Pending,

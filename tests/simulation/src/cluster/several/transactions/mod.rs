@@ -3,10 +3,12 @@
 //! The clients are those of [`transacting`](bailiwick_workloads::transacting). Each of their jobs is a task on some
 //! node (`tasks`), which does what a connection does (`connection`, `census`), and reaches the groups through a
 //! `gateway`. Beside all other faults, single commands have `mishaps`. `end` has the last checks.
+//! In some runs, a task may also have the pipelines of several connections (`batches`).
 //!
 //! Out of scope: the line in which the transactions of one node wait for each other, and reads that a
 //! connection answers from its node's state.
 
+mod batches;
 mod census;
 mod connection;
 mod end;
@@ -97,6 +99,14 @@ impl World {
             return;
         }
         let workload = self.case.transacting.workload.clone();
+        if self.plan.has_batches && self.rng.u32(..3) == 0 {
+            let (rng, now) = (&mut self.rng, self.now);
+            let pipelines: Vec<_> = (0..rng.usize(1..=4))
+                .map(|_| workload.borrow_mut().begin_pipeline(client, rng, now))
+                .collect();
+            self.tell(|| format!("client {client} begins {pipelines:?}"));
+            return self.spawn(node, employer, |it| batches::work(it, workload, pipelines));
+        }
         let job = workload.borrow_mut().begin(client, &mut self.rng, self.now);
         self.tell(|| format!("client {client} begins {job:?}"));
         self.spawn(node, employer, |it| {

@@ -71,7 +71,8 @@ impl World {
             deadline: Cell::default(),
             has_replied: Cell::default(),
             sent: RefCell::default(),
-            wakes_at: Cell::default(),
+            wakes_at: RefCell::default(),
+            counts: RefCell::default(),
             efforts: RefCell::default(),
         });
         let task = Task {
@@ -149,9 +150,10 @@ impl World {
             Poll::Ready(Ok(())) => {}
             Poll::Ready(Err(text)) => self.fail(text),
         }
-        if let Some(at) = gateway.wakes_at.take() {
+        for at in gateway.wakes_at.take() {
             self.plan_transacting(at, TransactionEvent::Poll(number));
         }
+        self.counts.add(&gateway.counts.take());
         for effort in gateway.efforts.take() {
             self.count_effort(effort);
         }

@@ -1,0 +1,158 @@
+//! `shapes`: what it costs to divide keys between groups.
+//!
+//! Each workload gets new servers of all shapes, which make their runs in turns.
+//!
+//! How it fails: an error fails one workload on one shape. The others go on, and the command fails
+//! after its report.
+
+mod table;
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use bailiwick_harness::slots::{held_slots, holder_of, slot_of};
+use clap::builder::PossibleValuesParser;
+
+use self::table::{ClusterShape, ShapeRow};
+use super::round::{self, Entrant, Turns};
+use super::workloads::{SHAPE_WORKLOADS, Workload};
+use crate::interrupt;
+use crate::node_program::NodeProgram;
+use crate::report::{self, Machine};
+use crate::rounds::{Contender, in_turn};
+use crate::scale::{JoinedNodes, connect, start_sharded};
+use crate::schedule::Stop;
+use crate::servers::Class;
+use crate::stats::Figures;
+use crate::target::{Leader, Target};
+use crate::template::Names;
+
+const WARM_UP: Duration = Duration::from_millis(100);
+
+/// The arguments of `shapes`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ShapesArgs {
+    #[command(flatten)]
+    node: NodeProgram,
+    /// Workloads [default: all]
+    #[arg(
+        long,
+        value_name = "NAME",
+        value_delimiter = ',',
+        value_parser = PossibleValuesParser::new(SHAPE_WORKLOADS.map(|workload| workload.name))
+    )]
+    workloads: Vec<String>,
+    /// What must be on disk before a reply
+    #[arg(long, default_value = "always")]
+    class: Class,
+    /// Length of each run in seconds
+    #[arg(long, default_value_t = 2.0)]
+    seconds: f64,
+    /// Runs of each workload on each shape
+    #[arg(long, default_value_t = 5)]
+    rounds: usize,
+    /// Write the JSON here instead of after the table
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
+}
+
+/// Measures, prints and writes the medians.
+///
+/// # Errors
+/// See the module.
+pub(crate) fn run(args: &ShapesArgs) -> Result<()> {
+    ensure!(args.rounds > 0, "at least one round is needed");
+    let turns = Turns {
+        warm_up: WARM_UP,
+        slices: 1,
+        slice: Stop::After(Duration::try_from_secs_f64(args.seconds)?),
+    };
+    let mut rows = Vec::new();
+    for workload in &SHAPE_WORKLOADS {
+        if args.workloads.is_empty() || args.workloads.iter().any(|it| it == workload.name) {
+            rows.extend(measure(args, workload, &turns)?);
+        }
+    }
+    let data = serde_json::json!({ "machine": Machine::this(), "class": args.class, "rows": rows });
+    report::publish(&table::overview(&rows), &data, args.json.as_deref())?;
+    let failed = rows.iter().filter(|row| row.error.is_some()).count();
+    ensure!(failed == 0, "{failed} of {} rows failed", rows.len());
+    Ok(())
+}
+
+/// Returns a row for each shape. Fails only on an interrupt.
+fn measure(args: &ShapesArgs, workload: &Workload, turns: &Turns) -> Result<[ShapeRow; 4]> {
+    let mut entrants = ClusterShape::ALL.map(|shape| start(args, shape, workload));
+    let mut rows = ClusterShape::ALL.map(|shape| ShapeRow::new(workload, shape));
+    for round in 1..=args.rounds {
+        eprintln!("{round}/{} {}", args.rounds, workload.name);
+        for (entrant, row) in in_turn(entrants.iter_mut().zip(&mut rows), round) {
+            let Ok(running) = entrant else { continue };
+            match run_once(running, row.shape, workload, turns, round as u64) {
+                Ok(figures) => row.runs.push(figures),
+                // This stops its servers, whose unfinished work would slow down the others.
+                Err(error) => *entrant = Err(error),
+            }
+        }
+        interrupt::check()?;
+    }
+    for (entrant, row) in entrants.iter().zip(&mut rows) {
+        if let Err(error) = entrant {
+            eprintln!("{} failed on {}: {error:#}", row.workload, row.shape.name());
+            row.runs.clear();
+            row.error = Some(format!("{error:#}"));
+        }
+    }
+    Ok(rows)
+}
+
+/// Starts the servers of a shape, and fills them.
+fn start(args: &ShapesArgs, shape: ClusterShape, workload: &Workload) -> Result<Entrant> {
+    interrupt::check()?;
+    let target: Box<dyn Target> = match shape {
+        ClusterShape::Node => Box::new(start_sharded(&args.node, args.class, 1)?),
+        ClusterShape::Shards => Box::new(start_sharded(&args.node, args.class, 2)?),
+        ClusterShape::Group => Box::new(Leader::start(&args.node, args.class)?),
+        ClusterShape::Spread => {
+            let [flag, value] = args.class.node_arguments();
+            Box::new(JoinedNodes::start_spread(&args.node.with(flag, value), 3)?)
+        }
+    };
+    let mut entrant = Entrant::new(Contender::Bailiwick, target, None);
+    entrant.names = name_key_apart(shape, entrant.target.address())?;
+    entrant.fill(workload)?;
+    Ok(entrant)
+}
+
+fn run_once(
+    entrant: &Entrant,
+    shape: ClusterShape,
+    workload: &Workload,
+    turns: &Turns,
+    seed: u64,
+) -> Result<Figures> {
+    let figures = round::measure(&[entrant], workload, turns, seed)?[0];
+    // A run on keys that have come together would flatter the shape.
+    let names = name_key_apart(shape, entrant.target.address())?;
+    ensure!(
+        names == entrant.names || !workload.commands.contains("@apart"),
+        "slots have moved, so the keys may be in one group"
+    );
+    Ok(figures)
+}
+
+/// Defines `@apart`: a key of another group than `orders`, if the shape has several.
+fn name_key_apart(shape: ClusterShape, address: SocketAddr) -> Result<Names> {
+    let mut keys = (0..100).map(|number| format!("due:{number}"));
+    let key = if shape.baseline().is_some() {
+        let ranges = held_slots(&mut connect(address)?, "")?;
+        let taken = holder_of(&ranges, slot_of("orders"));
+        keys.find(|key| holder_of(&ranges, slot_of(key)) != taken)
+    } else {
+        keys.next()
+    };
+    let key = key.context("all keys are in one group")?;
+    Ok(vec![("@apart".to_owned(), key)])
+}

@@ -1,0 +1,174 @@
+//! Which items of a proposal may join a batch, and which batches those are.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
+
+use bailiwick_authority::policy::Policies;
+use bailiwick_group::group::ROOT_GROUP;
+use bailiwick_group::proposal::{Item, ProposalRequest};
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::commands::{FanOut, Flag, Keys};
+
+use super::request::steps_of;
+use super::{Distance, GroupAccess};
+use crate::routing::Routes;
+
+/// Maximum size of an item's arguments.
+const MAX_ITEM_BYTES: usize = 1 << 20;
+/// Maximum number of scripts of one proposal.
+const MAX_SCRIPTS: usize = 128;
+
+/// What the proposals of a batch have in common, so that none waits for a region that it does not
+/// need, or is logged in one that its rules forbid.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BatchClass {
+    /// The far groups of the keys, in order.
+    pub far: Vec<GroupId>,
+    /// True if a step has to run in the decider.
+    pub is_central: bool,
+    /// With central steps, a hash of the regions to which all keys are confined; otherwise 0.
+    pub within: u64,
+}
+
+/// The first items of a proposal, as far as they may join a batch.
+#[derive(Clone, Debug, Default)]
+pub struct BatchFit {
+    /// Their number. The other fields describe only them.
+    pub items: usize,
+    pub class: BatchClass,
+    pub steps: usize,
+    pub scripts: usize,
+    /// The size of their arguments.
+    pub bytes: usize,
+}
+
+/// Where a key is that a batch may use.
+struct KeyPlace {
+    group: GroupId,
+    is_far: bool,
+    /// A hash of the regions of its rule `WITHIN`; 0 without one.
+    within: u64,
+}
+
+/// Examines the items of one proposal, until one does not fit.
+struct Fitter<'a, G> {
+    groups: &'a G,
+    routes: Option<Routes>,
+    policies: Option<Arc<Policies>>,
+    /// `None` for a group that seems lost.
+    distances: BTreeMap<GroupId, Option<Distance>>,
+    /// That of the first key.
+    within: Option<u64>,
+    has_mixed_rules: bool,
+}
+
+/// Returns the longest prefix of a proposal's items that may join a batch.
+#[must_use]
+pub fn fit(groups: &impl GroupAccess, request: &ProposalRequest) -> BatchFit {
+    let (mut fitter, mut fit) = (Fitter::new(groups), BatchFit::default());
+    for item in &request.items {
+        if fitter.add(request, item, &mut fit).is_none() {
+            break;
+        }
+    }
+    fit.class.far.sort_unstable();
+    fit
+}
+
+impl BatchClass {
+    /// Whether the central steps of such a batch may also use these keys.
+    pub(super) fn admits(&self, groups: &impl GroupAccess, keys: &[Box<[u8]>]) -> bool {
+        let mut fitter = Fitter::new(groups);
+        keys.iter().all(|key| {
+            fitter.place(key).is_some_and(|it| {
+                it.within == self.within && (!it.is_far || self.far.contains(&it.group))
+            })
+        })
+    }
+}
+
+impl<'a, G: GroupAccess> Fitter<'a, G> {
+    fn new(groups: &'a G) -> Self {
+        Self {
+            groups,
+            routes: groups.routes(),
+            policies: groups.policies(),
+            distances: BTreeMap::new(),
+            within: None,
+            has_mixed_rules: false,
+        }
+    }
+
+    /// `None` if no batch may use the key.
+    fn place(&mut self, key: &[u8]) -> Option<KeyPlace> {
+        let (groups, policies) = (self.groups, self.policies.as_deref());
+        if policies.is_some_and(|it| it.concerns_feed(key)) {
+            return None;
+        }
+        let group =
+            (self.routes.as_ref()).map_or(Some(ROOT_GROUP), |it| it.target_of(key).group())?;
+        let ask = || (!groups.seems_lost(group)).then(|| groups.distance(group));
+        let distance = (*self.distances.entry(group).or_insert_with(ask))?;
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        let rule = policies.and_then(|it| it.within(key));
+        Some(KeyPlace {
+            group,
+            is_far: distance == Distance::Far,
+            within: rule.map_or(0, |(_, regions)| hasher.hash_one(regions)),
+        })
+    }
+
+    /// Adds the next item to `fit`, or leaves that unchanged and returns `None`.
+    fn add(&mut self, request: &ProposalRequest, item: &Item, fit: &mut BatchFit) -> Option<()> {
+        if request.recipient.is_some()
+            || matches!(item, Item::Transaction(it) if !it.watched.is_empty())
+        {
+            return None;
+        }
+        let (mut steps, mut scripts, mut bytes) = (0, 0, 0);
+        let (mut has_key, mut is_central, mut new_far) = (false, fit.class.is_central, Vec::new());
+        for step in steps_of(request, item) {
+            let command = step.command;
+            let needs_certain_group =
+                command.keys == Keys::None && command.fan_out != FanOut::Anywhere;
+            if needs_certain_group || command.concerns_all_keys() || command.has(Flag::Internal) {
+                return None;
+            }
+            let (mut home, mut is_spread) = (None, false);
+            for key in step.keys() {
+                let KeyPlace {
+                    group,
+                    is_far,
+                    within,
+                } = self.place(key)?;
+                is_spread |= *home.get_or_insert(group) != group;
+                self.has_mixed_rules |= *self.within.get_or_insert(within) != within;
+                if is_far && !fit.class.far.contains(&group) && !new_far.contains(&group) {
+                    new_far.push(group);
+                }
+            }
+            // Alone, it is split into pieces that fail together, and so avoids a loan of its queues.
+            if is_spread && matches!(item, Item::Command { .. }) && step.sources().is_some() {
+                return None;
+            }
+            has_key |= home.is_some();
+            is_central |= home.is_none() || step.finds_keys() || is_spread && !step.is_divisible();
+            steps += 1;
+            scripts += usize::from(command.runs_script());
+            bytes += step.args.iter().map(<[u8]>::len).sum::<usize>();
+        }
+        let is_too_large = bytes > MAX_ITEM_BYTES || fit.scripts + scripts > MAX_SCRIPTS;
+        if !has_key || is_too_large || is_central && self.has_mixed_rules {
+            return None;
+        }
+        fit.items += 1;
+        fit.steps += steps;
+        fit.scripts += scripts;
+        fit.bytes += bytes;
+        fit.class.far.append(&mut new_far);
+        fit.class.is_central = is_central;
+        fit.class.within = self.within.filter(|_| is_central).unwrap_or(0);
+        Some(())
+    }
+}

@@ -1,0 +1,37 @@
+//! Limits the waits of a batch, so that a hung group does not hold up the items of other groups.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use super::GroupAccess;
+
+/// Time after which a batch goes on without a group of its region.
+pub(super) const NEAR_SILENCE: Duration = Duration::from_millis(500);
+
+/// Polls all futures until they are done or the time is over, and returns what each has yielded.
+pub(super) async fn finish_within<F: Future>(
+    groups: &impl GroupAccess,
+    limit: Duration,
+    futures: impl IntoIterator<Item = F>,
+) -> Vec<Option<F::Output>> {
+    let mut futures = Vec::from_iter(futures.into_iter().map(Box::pin));
+    let mut outputs: Vec<Option<F::Output>> = futures.iter().map(|_| None).collect();
+    let mut timer = pin!(groups.pause(limit));
+    poll_fn(|context| {
+        for (future, output) in futures.iter_mut().zip(&mut outputs) {
+            if output.is_none()
+                && let Poll::Ready(done) = future.as_mut().poll(context)
+            {
+                *output = Some(done);
+            }
+        }
+        match outputs.iter().all(Option::is_some) {
+            true => Poll::Ready(()),
+            false => timer.as_mut().poll(context),
+        }
+    })
+    .await;
+    outputs
+}

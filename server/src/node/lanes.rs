@@ -1,0 +1,94 @@
+//! The queues in which the proposals of all connections wait to share a transaction across groups.
+//!
+//! This only saves work: the groups' locks keep batches apart.
+//!
+//! Invariant: a lane exists exactly as long as one task drives it (`connection::routing::lane`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bailiwick_cluster::transaction::{BatchClass, BatchFit};
+use bailiwick_group::proposal::Proposal;
+use bailiwick_replication::GroupId;
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::{oneshot, watch};
+
+use crate::clients::Client;
+
+/// Limits of a batch, unless its first proposal exceeds them.
+pub(crate) const MAX_BATCH_STEPS: usize = 4096;
+const MAX_BATCH_SCRIPTS: usize = 128;
+const MAX_BATCH_BYTES: usize = 4 << 20;
+
+#[derive(Default)]
+pub(crate) struct Lanes {
+    queues: Mutex<BTreeMap<LaneKey, Vec<LaneEntry>>>,
+    /// The groups that have left a batch unanswered, and have not answered since.
+    pub(crate) silent: RwLock<BTreeSet<GroupId>>,
+}
+
+/// What the proposals of a batch have in common.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct LaneKey {
+    pub(crate) class: BatchClass,
+    pub(crate) is_resp3: bool,
+    pub(crate) author: u64,
+}
+
+/// A proposal that waits for its batch.
+pub(crate) struct LaneEntry {
+    pub(crate) proposal: Box<Proposal>,
+    pub(crate) fit: BatchFit,
+    pub(crate) client: Option<Arc<Client>>,
+    pub(crate) sender: oneshot::Sender<(Box<Proposal>, LaneResult)>,
+}
+
+/// What a connection gets back with its proposal.
+pub(crate) enum LaneResult {
+    /// Its only item has found no company, and is to run as a transaction of its own. The lane waits
+    /// until `_turn` is dropped.
+    Alone { _turn: oneshot::Sender<()> },
+    /// A batch has answered its first items, possibly none. The others have had no effect.
+    Batched(Arc<BatchReport>),
+}
+
+pub(crate) struct BatchReport {
+    /// Attempts that have not found keys where they were expected.
+    pub(crate) detours: u32,
+    /// The mean run time of its scripts; 0 if that is unknown.
+    pub(crate) script_nanos: u64,
+    /// The keys that it has used without naming them.
+    pub(crate) found: BTreeSet<Box<[u8]>>,
+    /// If it has committed: becomes true when all participants have applied that, or else is closed.
+    pub(crate) released: Option<watch::Receiver<bool>>,
+}
+
+impl Lanes {
+    /// Queues a proposal. True if the lane is new, so that the caller has to start its driver.
+    pub(crate) fn push(&self, key: &LaneKey, entry: LaneEntry) -> bool {
+        let mut queues = self.queues.lock();
+        let is_new = !queues.contains_key(key);
+        queues.entry(key.clone()).or_default().push(entry);
+        is_new
+    }
+
+    /// Takes the proposals of the next batch, or removes the lane if nobody waits in it.
+    pub(crate) fn take(&self, key: &LaneKey) -> Option<Vec<LaneEntry>> {
+        let mut queues = self.queues.lock();
+        let queue = queues.get_mut(key)?;
+        queue.retain(|it| !it.sender.is_closed());
+        if queue.is_empty() {
+            queues.remove(key);
+            return None;
+        }
+        let (mut steps, mut scripts, mut bytes) = (0, 0, 0);
+        let fitting = queue.iter().take_while(|it| {
+            steps += it.fit.steps;
+            scripts += it.fit.scripts;
+            bytes += it.fit.bytes;
+            steps <= MAX_BATCH_STEPS && scripts <= MAX_BATCH_SCRIPTS && bytes <= MAX_BATCH_BYTES
+        });
+        let count = fitting.count().max(1);
+        Some(queue.drain(..count).collect())
+    }
+}

@@ -1,0 +1,126 @@
+//! Parts whose steps belong to independent requests, the *items* of a batch.
+//!
+//! *Invariant: whether a key is excluded follows from the replicated state and the entry alone.*
+
+use std::cell::LazyCell;
+use std::collections::HashSet;
+
+use bailiwick_authority::transactions::{BatchMarks, TransactionPart, WriteSet};
+use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
+use bailiwick_keyspace::{Keyspace, LOOK_AHEAD};
+
+use super::pages::has_steps;
+use super::part::ParsedPart;
+use super::scratch::write_step;
+use crate::commands::{Command, CommandError, Flag, WriteContext, limits};
+
+/// Whether a request is the part of a batch.
+pub(in crate::commands) fn carries_batch(command: &Command, args: Args<'_>) -> bool {
+    command.has(Flag::Internal)
+        && has_steps(command)
+        && TransactionPart::decode(args.arg(1)).is_some_and(|it| it.batch.is_some())
+}
+
+/// If a request [runs its steps directly](run_direct), visits them with their databases, and returns
+/// true. Other parts copy their keys, and so look at all values.
+pub(crate) fn visit_batch_steps(
+    keyspace: &Keyspace,
+    command: &Command,
+    args: Args<'_>,
+    visit: &mut dyn FnMut(usize, &Command, Args<'_>),
+) -> bool {
+    if command.name.starts_with("_decide")
+        && let Ok(part) = ParsedPart::parse(args, keyspace, Level::CURRENT)
+        && part.is_self_contained_batch()
+    {
+        for step in &part.steps {
+            visit(step.database, &step.command, step.args);
+        }
+        return true;
+    }
+    false
+}
+
+/// The keys whose items would hold up the others, or behave differently in a batch.
+pub(super) fn excluded<'a>(ctx: &WriteContext<'_>, part: &ParsedPart<'a>) -> Vec<&'a [u8]> {
+    let mut excluded = Vec::new();
+    let Some(marks) = part.head.batch else {
+        return excluded;
+    };
+    let (transactions, policies) = (&ctx.authority.transactions, ctx.authority.policies());
+    if transactions.prepared().any(|it| it.1.due_ms <= ctx.now_ms) {
+        excluded.extend(
+            part.keys
+                .iter()
+                .filter(|key| transactions.is_overdue(key, ctx.now_ms)),
+        );
+    }
+    // A feed needs the values after each item.
+    if policies.has_feeds() {
+        excluded.extend(part.keys.iter().filter(|key| policies.concerns_feed(key)));
+    }
+    // Waiters are served after the last item, so no item may depend on what they do.
+    if !ctx.waiters.is_empty() {
+        let named = LazyCell::new(|| part.keys.iter().collect::<HashSet<_>>());
+        for (key, mark) in part.keys.iter().zip(marks.keys) {
+            if mark & BatchMarks::REUSED != 0 && ctx.waiters.is_awaited(key)
+                || ctx
+                    .waiters
+                    .ties_to_others(key, |other| named.contains(other))
+            {
+                excluded.push(key);
+            }
+        }
+    }
+    for step in &part.steps {
+        if part.lacks_memory_for(step, ctx.lacks_memory)
+            // The full lender may be that of another item.
+            || part.head.lacks_memory && step.command.runs_script()
+            || limits::check_room(ctx.keyspace, ctx.authority, &step.command, step.args).is_err()
+        {
+            excluded.extend(
+                step.command
+                    .keys
+                    .indexes(step.args)
+                    .map(|at| step.args.arg(at)),
+            );
+        }
+    }
+    excluded.sort_unstable();
+    excluded.dedup();
+    excluded
+}
+
+/// Runs the decider's steps on the group's keyspace. Without scripts and borrowed keys, nothing can
+/// refuse the commit any more. Returns what is left to write here and in each participant: the fence.
+pub(super) fn run_direct(
+    ctx: &mut WriteContext<'_>,
+    part: &ParsedPart<'_>,
+    out: &mut Encoder<'_>,
+) -> Result<(WriteSet, Vec<WriteSet>), CommandError> {
+    let (selected, mut done) = (ctx.database, 0_usize);
+    part.answer_steps(out, |step, out| {
+        if done.is_multiple_of(LOOK_AHEAD) {
+            let next = part.steps[done..].iter().take(LOOK_AHEAD);
+            let keys = next
+                .filter_map(|it| Some((it.database, it.args.get(it.command.likely_key_index())?)));
+            ctx.keyspace.prefetch(keys);
+        }
+        done += 1;
+        let outcome = write_step(ctx, part, step, out);
+        ctx.database = selected;
+        if step.marks & BatchMarks::ENDS_ITEM != 0 {
+            ctx.counters.effects.end_item();
+        }
+        outcome
+    })?;
+    let set = WriteSet {
+        fence: ctx.keyspace.fence(),
+        ..WriteSet::default()
+    };
+    Ok((set.clone(), vec![set; part.head.loans.len()]))
+}
+
+#[cfg(test)]
+mod tests;

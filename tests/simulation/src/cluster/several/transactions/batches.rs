@@ -1,0 +1,130 @@
+//! Pipelines of several connections that reach a node together, and share batches.
+//!
+//! What does not fit into a batch, or is returned by it, runs alone afterwards. So a returned item
+//! that has had an effect is executed twice, which the workload notices.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+
+use bailiwick_cluster::transaction::{BatchClass, fit, run_batch};
+use bailiwick_frame::Protocol;
+use bailiwick_frame::reply::decode_resp2;
+use bailiwick_group::proposal::{Proposal, ProposalOutcome};
+use bailiwick_harness::client::{Value, decode};
+use bailiwick_workloads::transacting::{Job, Request, Workload};
+
+use super::connection::{Connection, words};
+use super::gateway::Gateway;
+use crate::cluster::requests;
+
+struct PendingJobs {
+    jobs: VecDeque<Job>,
+    /// True once a job of this pipeline was answered with an error. The rest is then given up.
+    has_failed: bool,
+}
+
+/// Runs one batch for each class among the pipelines, and then the jobs that are left.
+pub(super) async fn work(
+    gateway: Rc<Gateway>,
+    workload: Rc<RefCell<Workload>>,
+    pipelines: Vec<Vec<Job>>,
+) -> Result<(), String> {
+    let mut pipelines = Vec::from_iter(pipelines.into_iter().map(|jobs| PendingJobs {
+        jobs: jobs.into(),
+        has_failed: false,
+    }));
+    let mut lanes = BTreeMap::<BatchClass, Vec<_>>::new();
+    for pipeline in &mut pipelines {
+        let mut proposal = pipeline.proposal();
+        let fit = fit(&*gateway, &proposal.request);
+        if fit.items > 0 {
+            proposal.request.items.truncate(fit.items);
+            proposal.request.note_scripts();
+            let lane = lanes.entry(fit.class).or_default();
+            lane.push((pipeline, proposal));
+        }
+    }
+    let mut connection = Connection::new(&gateway);
+    for lane in lanes.into_values() {
+        let (senders, mut proposals): (Vec<_>, Vec<_>) = lane.into_iter().unzip();
+        let items: usize = proposals.iter().map(|it| it.request.items.len()).sum();
+        if items < 2 {
+            continue;
+        }
+        gateway.start_clock();
+        let conclusion = run_batch(&*gateway, &mut proposals).await.conclusion;
+        let answered: usize = proposals.iter().map(|it| it.outcome.answered).sum();
+        let is_committed = conclusion.releases.is_some();
+        connection.note_conclusion(conclusion);
+        let mut counts = gateway.counts.borrow_mut();
+        counts.batches += u64::from(is_committed);
+        counts.returned_items += (items - answered) as u64;
+        for (pipeline, proposal) in senders.into_iter().zip(proposals) {
+            let now = gateway.now.get();
+            pipeline.take_replies(&proposal.outcome, &mut workload.borrow_mut(), now)?;
+        }
+    }
+    let given_up = Value::Error("TRYAGAIN An earlier request has failed".to_owned());
+    for mut pipeline in pipelines {
+        for job in pipeline.jobs {
+            if pipeline.has_failed {
+                let now = gateway.now.get();
+                workload.borrow_mut().conclude(job, &given_up, now)?;
+            } else {
+                let reply = connection.run_job(job, &workload).await?;
+                pipeline.has_failed = matches!(reply, Value::Error(_));
+            }
+        }
+    }
+    connection.finish().await;
+    Ok(())
+}
+
+impl PendingJobs {
+    /// A proposal with one item for each job before the first WATCH.
+    fn proposal(&self) -> Box<Proposal> {
+        let commands = self.jobs.iter().filter_map(|job| match &job.request {
+            Request::Command(line) => Some(words(line)),
+            _ => None,
+        });
+        let mut proposal = requests::pipeline(&Vec::from_iter(commands), 0);
+        let request = &mut proposal.request;
+        let mut commands = std::mem::take(&mut request.items).into_iter();
+        let items = self.jobs.iter().map_while(|job| match &job.request {
+            Request::Command(_) => commands.next(),
+            Request::Exec(lines) => {
+                let lines = Vec::from_iter(lines.iter().map(|line| words(line)));
+                let mut alone = requests::transaction(&lines, Vec::new(), 0);
+                alone.request.items.pop()
+            }
+            Request::Watch(..) => None,
+        });
+        request.items = items.collect();
+        (request.is_atomic, request.keeps_order) = (true, true);
+        proposal
+    }
+
+    /// Concludes the jobs that a batch has answered.
+    fn take_replies(
+        &mut self,
+        outcome: &ProposalOutcome,
+        workload: &mut Workload,
+        now: u64,
+    ) -> Result<(), String> {
+        let mut rest = &outcome.replies[..];
+        for job in self.jobs.drain(..outcome.answered) {
+            let Ok(Some((_, length))) = decode_resp2(rest) else {
+                return Err(format!("a batch has no reply to {job:?}"));
+            };
+            let reply = decode(rest, Protocol::Resp2).map_err(|it| it.to_string())?;
+            rest = &rest[length..];
+            self.has_failed |= matches!(reply, Value::Error(_));
+            workload.conclude(job, &reply, now)?;
+        }
+        match rest {
+            [] => Ok(()),
+            _ => Err(format!("a batch also replies {}", rest.escape_ascii())),
+        }
+    }
+}
