@@ -88,7 +88,7 @@ pub use meta::{GroupShape, Meta, MetaError};
 pub use options::{Options, Timing};
 pub use round_trips::MAX_WINDOW_BYTES;
 
-use crate::link::Class;
+use crate::link::{Class, SplitPayload};
 use crate::{ConfigurationId, Level, LogIndex, NodeId};
 use catch_up::CatchUp;
 use distance::Distance;
@@ -133,7 +133,7 @@ pub struct Outgoing {
     pub class: Class,
     /// The configuration it is tagged with.
     pub configuration: ConfigurationId,
-    pub payload: Bytes,
+    pub payload: SplitPayload,
 }
 
 /// The next actions: first send the messages, then do the write.

@@ -104,7 +104,7 @@ impl Replica {
             to,
             class,
             configuration: self.log.lock().meta.configuration.id,
-            payload: message.encode(),
+            payload: message.payload(),
         }
     }
 

@@ -27,6 +27,7 @@ use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 
+use super::payload::SplitPayload;
 use super::types::{Class, Frame};
 use crate::{ConfigurationId, GroupId};
 
@@ -81,24 +82,24 @@ pub(super) enum CodecError {
 
 /// Appends the header for a frame, or for its part from `offset` on as one fragment. Returns that
 /// part of the payload, which has to follow.
-pub(super) fn encode_header(out: &mut Vec<u8>, frame: &Frame, offset: usize) -> Range<usize> {
+pub(super) fn encode_header(
+    out: &mut Vec<u8>,
+    frame: &Frame<SplitPayload>,
+    offset: usize,
+) -> Range<usize> {
     let end = frame.payload.len().min(offset + FRAGMENT_BYTES);
     let flags = if end < frame.payload.len() { MORE } else { 0 };
     let tag = (frame.group, frame.configuration);
-    put_header(
-        out,
-        frame.class as u8,
-        flags,
-        tag,
-        &frame.payload[offset..end],
-    );
+    let parts = frame.payload.parts(offset..end);
+    let parts = parts.map(|(buffer, range)| &buffer[range]);
+    put_header(out, frame.class as u8, flags, tag, &parts);
     offset..end
 }
 
 /// Appends header and part, and returns the offset behind the part.
 #[cfg(test)]
 pub(super) fn encode(out: &mut Vec<u8>, frame: &Frame, offset: usize) -> usize {
-    let part = encode_header(out, frame, offset);
+    let part = encode_header(out, &frame.clone().into(), offset);
     out.extend_from_slice(&frame.payload[part.clone()]);
     part.end
 }
@@ -185,7 +186,7 @@ impl Decoder {
                 .buffer
                 .split_to(HEADER_BYTES + header.payload_bytes)
                 .freeze();
-            if header.crc != crc(&frame[..CRC_AT], &frame[HEADER_BYTES..]) {
+            if header.crc != crc(&frame[..CRC_AT], &[&frame[HEADER_BYTES..]]) {
                 return Err(CodecError::Malformed("a frame's checksum does not match"));
             }
             let payload = frame.split_off(HEADER_BYTES);
@@ -333,7 +334,7 @@ fn check_message(bytes: usize, most: usize) -> Result<(), CodecError> {
 }
 
 fn put(out: &mut Vec<u8>, kind: u8, flags: u8, tag: (GroupId, ConfigurationId), payload: &[u8]) {
-    put_header(out, kind, flags, tag, payload);
+    put_header(out, kind, flags, tag, &[payload]);
     out.extend_from_slice(payload);
 }
 
@@ -342,23 +343,26 @@ fn put_header(
     kind: u8,
     flags: u8,
     tag: (GroupId, ConfigurationId),
-    payload: &[u8],
+    parts: &[&[u8]],
 ) {
+    let payload_bytes: usize = parts.iter().map(|part| part.len()).sum();
     let mut header = [0; HEADER_BYTES];
-    header[..4].copy_from_slice(&(payload.len() as u32).to_le_bytes());
+    header[..4].copy_from_slice(&(payload_bytes as u32).to_le_bytes());
     header[4] = kind;
     header[5] = flags;
     header[6..10].copy_from_slice(&tag.0.0.to_le_bytes());
     header[10..CRC_AT].copy_from_slice(&tag.1.0.to_le_bytes());
-    let crc = crc(&header[..CRC_AT], payload);
+    let crc = crc(&header[..CRC_AT], parts);
     header[CRC_AT..].copy_from_slice(&crc.to_le_bytes());
     out.extend_from_slice(&header);
 }
 
-fn crc(header: &[u8], payload: &[u8]) -> u32 {
+fn crc(header: &[u8], parts: &[&[u8]]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(header);
-    hasher.update(payload);
+    for part in parts {
+        hasher.update(part);
+    }
     hasher.finalize()
 }
 
@@ -463,7 +467,7 @@ mod tests {
             && let Some((frame, rest)) =
                 bytes.split_at_mut_checked(HEADER_BYTES + header.payload_bytes)
         {
-            let crc = crc(&frame[..CRC_AT], &frame[HEADER_BYTES..]);
+            let crc = crc(&frame[..CRC_AT], &[&frame[HEADER_BYTES..]]);
             frame[CRC_AT..HEADER_BYTES].copy_from_slice(&crc.to_le_bytes());
             bytes = rest;
         }

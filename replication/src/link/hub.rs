@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use super::connection::Connection;
 use super::dial;
 use super::handshake::{StampedNode, Verdict};
+use super::payload::SplitPayload;
 use super::peer::PeerLink;
 use super::policy::{Policy, Protection};
 use super::queue::Pushed;
@@ -125,7 +126,12 @@ impl Hub {
     }
 
     /// Sends a frame. Callable from any thread.
-    pub(super) fn send(&self, to: NodeId, session: Option<u64>, frame: Frame) -> bool {
+    pub(super) fn send(
+        &self,
+        to: NodeId,
+        session: Option<u64>,
+        frame: Frame<SplitPayload>,
+    ) -> bool {
         let is_bulk = frame.class == Class::Bulk;
         self.queue(to, session, frame, |peer| {
             // On an idle node, no other frames would share the wake-up of the links thread.
@@ -136,9 +142,13 @@ impl Hub {
     }
 
     /// Sends frames, and writes them on this thread where possible. Callable from any thread.
-    pub(super) fn send_directly(&self, frames: impl IntoIterator<Item = (u64, NodeId, Frame)>) {
+    pub(super) fn send_directly<F: Into<Frame<SplitPayload>>>(
+        &self,
+        frames: impl IntoIterator<Item = (u64, NodeId, F)>,
+    ) {
         let mut due = Vec::new();
         for (session, to, frame) in frames {
+            let frame: Frame<SplitPayload> = frame.into();
             match frame.class {
                 Class::Bulk => self.send(to, Some(session), frame),
                 _ => self.queue(to, Some(session), frame, |peer| due.push(peer)),
@@ -162,7 +172,7 @@ impl Hub {
         &self,
         to: NodeId,
         session: Option<u64>,
-        frame: Frame,
+        frame: Frame<SplitPayload>,
         on_first: impl FnOnce(Arc<PeerLink>),
     ) -> bool {
         let peers = self.peers.read();

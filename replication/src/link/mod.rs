@@ -17,7 +17,7 @@
 //!
 //! **Modules.** `codec` encodes frames and `handshake` its messages, `session` decides which
 //! connections belong together, `queue` holds waiting frames, `peer` the state and events of one
-//! peer, `connection` and `sender` handle traffic,
+//! peer, `connection` and `sender` handle traffic, `payload` lets frames share a buffer,
 //! `dial` and `accept` open connections, with `destination` and `socket`, and `hub` runs the
 //! thread. `policy` says how a connection is to be protected, and `secure` does it, with `tls`,
 //! `key`, `gate` and `certificates`. `call` serves nodes that cannot have a link yet.
@@ -41,6 +41,7 @@ mod gate;
 mod handshake;
 mod hub;
 mod key;
+mod payload;
 mod peer;
 mod policy;
 mod queue;
@@ -74,6 +75,7 @@ pub use duplicates::is_refused_as_copy;
 pub use gate::{Gate, GateRules, PasswordDigest, ProofDemand};
 use hub::Hub;
 pub use key::KEY_BYTES;
+pub use payload::SplitPayload;
 pub use policy::{PeerEncryption, Protection};
 pub use status::{Cuts, LinkState, LinkStatus, Traffic};
 pub use types::{Class, Frame, Hello, LinkConfig, LinkEvents, LinkLimits, LinkSecurity, Peer};
@@ -141,7 +143,7 @@ impl Links {
     /// Sends a frame in the current session. `false` if there is none, or if the queue is full: the
     /// link is then cut, and [`LinkEvents::down`] follows.
     pub fn send(&self, to: NodeId, frame: Frame) -> bool {
-        self.inner.hub.send(to, None, frame)
+        self.inner.hub.send(to, None, frame.into())
     }
 
     /// Sends a frame, but only in the session that [`LinkEvents::up`] announced with this number in
@@ -149,12 +151,15 @@ impl Links {
     /// handled the end of a session, the frames it sends belong to that session and not to the
     /// next.
     pub fn send_in(&self, session: u64, to: NodeId, frame: Frame) -> bool {
-        self.inner.hub.send(to, Some(session), frame)
+        self.inner.hub.send(to, Some(session), frame.into())
     }
 
     /// Like [`send_in`](Self::send_in) for each frame, but writes them on this thread where that is
     /// possible at once. It saves a wake-up, and suits a thread that has gathered its frames.
-    pub fn send_directly(&self, frames: impl IntoIterator<Item = (u64, NodeId, Frame)>) {
+    pub fn send_directly<F: Into<Frame<SplitPayload>>>(
+        &self,
+        frames: impl IntoIterator<Item = (u64, NodeId, F)>,
+    ) {
         self.inner.hub.send_directly(frames);
     }
 

@@ -14,6 +14,7 @@ use bytes::{Buf as _, Bytes};
 use parking_lot::Mutex;
 
 use super::codec::{self, HEADER_BYTES};
+use super::payload::SplitPayload;
 use super::session::{Signal, Slot};
 use super::types::{Class, Frame, LinkLimits};
 use crate::CausalClock;
@@ -45,7 +46,7 @@ pub(super) enum Pushed {
 pub(super) struct Queue {
     /// The session that frames are accepted for.
     session: Option<u64>,
-    waiting: [VecDeque<Frame>; 3],
+    waiting: [VecDeque<Frame<SplitPayload>>; 3],
     bytes: [usize; 3],
     frames: [usize; 3],
     /// Whether the consensus and the bulk connection have been told that frames wait.
@@ -79,7 +80,7 @@ impl Queue {
     /// Adds a frame; with `session`, only if that is the current one.
     pub(super) fn push(
         &mut self,
-        frame: Frame,
+        frame: Frame<SplitPayload>,
         session: Option<u64>,
         limits: &LinkLimits,
     ) -> Pushed {
@@ -125,7 +126,7 @@ impl Queue {
 /// The writing side of one outgoing connection.
 pub(super) struct Outbox {
     classes: &'static [Class],
-    taken: [VecDeque<Frame>; 3],
+    taken: [VecDeque<Frame<SplitPayload>>; 3],
     /// Encoded bytes of the first frame taken, for each class.
     offset: [usize; 3],
     /// Frames and bytes encoded since the queue was last locked.
@@ -242,13 +243,18 @@ impl Outbox {
             };
             let part = codec::encode_header(&mut self.out, frame, self.offset[class]);
             self.offset[class] = part.end;
-            if part.len() < SHARED_BYTES {
-                self.out.extend_from_slice(&frame.payload[part]);
-            } else {
-                shared_bytes += self.out.len() + part.len();
-                let before = Bytes::copy_from_slice(&self.out);
-                self.pieces.extend([before, frame.payload.slice(part)]);
-                self.out.clear();
+            for (buffer, range) in frame.payload.parts(part) {
+                if range.len() < SHARED_BYTES {
+                    self.out.extend_from_slice(&buffer[range]);
+                    continue;
+                }
+                shared_bytes += self.out.len() + range.len();
+                // An empty piece would look like the end of the pending bytes.
+                if !self.out.is_empty() {
+                    self.pieces.push_back(Bytes::copy_from_slice(&self.out));
+                    self.out.clear();
+                }
+                self.pieces.push_back(buffer.slice(range));
             }
             if self.offset[class] == frame.payload.len() {
                 self.offset[class] = 0;
@@ -265,12 +271,15 @@ mod tests {
     use super::*;
     use crate::{ConfigurationId, GroupId};
 
-    fn frame(class: Class, len: usize) -> Frame {
+    fn frame(class: Class, len: usize) -> Frame<SplitPayload> {
         Frame {
             class,
             group: GroupId(1),
             configuration: ConfigurationId(1),
-            payload: vec![0; len].into(),
+            payload: SplitPayload {
+                head: vec![0; len].into(),
+                body: Bytes::new(),
+            },
         }
     }
 
@@ -323,6 +332,40 @@ mod tests {
         assert_eq!(queue.len(), (0, 0));
         let pushed = queue.push(frame(Class::Ordered, 1), None, &limits);
         assert_eq!(pushed, Pushed::Closed);
+    }
+
+    #[test]
+    fn a_split_payload_is_written_like_a_whole_one_and_its_body_is_not_copied() {
+        let whole: Bytes = (0..2 * FLUSH_BYTES).map(|at| (at % 251) as u8).collect();
+        let written = |seam: usize| {
+            let mut frame = frame(Class::Ordered, 0);
+            frame.payload = SplitPayload {
+                head: whole.slice(..seam),
+                body: whole.slice(seam..),
+            };
+            let (queue, mut outbox) = (Mutex::new(open()), Outbox::new(Slot::Out));
+            queue.lock().push(frame, None, &LinkLimits::default());
+            let (mut wire, mut shared_bytes) = (Vec::new(), 0);
+            loop {
+                outbox.refill(&queue, &Signal::default());
+                let pending = outbox.pending();
+                if pending.is_empty() {
+                    break;
+                }
+                if whole.as_ptr_range().contains(&pending.as_ptr()) {
+                    shared_bytes += pending.len();
+                }
+                wire.extend_from_slice(pending);
+                let bytes = pending.len();
+                outbox.advance(bytes);
+            }
+            assert!(shared_bytes >= whole.len() - seam, "seam at {seam}");
+            wire
+        };
+        let expected = written(whole.len());
+        for seam in [0, 62, SHARED_BYTES, FLUSH_BYTES, FLUSH_BYTES + 1] {
+            assert!(written(seam) == expected, "seam at {seam}");
+        }
     }
 
     #[test]

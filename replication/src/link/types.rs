@@ -112,7 +112,7 @@ impl Class {
 
 /// A message of one configuration of one group to the same configuration on another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Frame {
+pub struct Frame<P = Bytes> {
     /// Its class.
     pub class: Class,
     /// The group.
@@ -121,7 +121,7 @@ pub struct Frame {
     pub configuration: ConfigurationId,
     /// The content, opaque to the links. In a received frame it may be a slice of a read buffer, so
     /// copy it if it is kept for long.
-    pub payload: Bytes,
+    pub payload: P,
 }
 
 /// Limits of the links. The defaults suit one machine as well as distant regions.

@@ -10,12 +10,20 @@ use omnipaxos::util::{LogSync, SequenceNumber};
 
 use super::*;
 use crate::consensus::entry::LogSlot;
+use crate::link::SplitPayload;
 
 impl Message {
-    /// The bytes to send.
+    /// The bytes that the receiver gets.
+    #[cfg(test)]
     pub(crate) fn encode(&self) -> Bytes {
-        // Enough for the frequent messages without entries.
+        self.payload().joined()
+    }
+
+    /// The bytes to send. They share the newest entry, or the message of the layer above.
+    pub(crate) fn payload(&self) -> SplitPayload {
+        // Enough for the heads of the frequent messages.
         let mut out = BytesMut::with_capacity(96);
+        let mut body = None;
         match self {
             Message::Hello { session, echo } => {
                 out.put_u8(HELLO);
@@ -33,7 +41,7 @@ impl Message {
                     put_indexes(&mut out, MARKED, &[own, marks.index, theirs]);
                     put_ballot(&mut out, &marks.lineage);
                 }
-                encode_consensus(&mut out, [*from_session, *to_session], message);
+                body = encode_consensus(&mut out, [*from_session, *to_session], message);
             }
             Message::LeaseRequest(terms) => {
                 put_numbered(&mut out, LEASE_REQUEST, &terms.ballot, terms.sent_at);
@@ -111,16 +119,23 @@ impl Message {
                 put_entries(&mut out, &tail.entries);
             }
             Message::Application(payload) => {
-                out.reserve(1 + payload.len());
                 out.put_u8(APPLICATION);
-                out.extend_from_slice(payload);
+                body = Some(payload.clone());
             }
         }
-        out.freeze()
+        SplitPayload {
+            head: out.freeze(),
+            body: body.unwrap_or_default(),
+        }
     }
 }
 
-fn encode_consensus(out: &mut BytesMut, sessions: [u64; 2], message: &Crate<LogSlot>) {
+/// Returns the entry that has to follow `out`, if any.
+fn encode_consensus(
+    out: &mut BytesMut,
+    sessions: [u64; 2],
+    message: &Crate<LogSlot>,
+) -> Option<Bytes> {
     let kind = match message {
         Crate::BLE(message) => match message.msg {
             HeartbeatMsg::Request(_) => HEARTBEAT_REQUEST,
@@ -139,8 +154,9 @@ fn encode_consensus(out: &mut BytesMut, sessions: [u64; 2], message: &Crate<LogS
                 out.put_u8(u8::from(reply.happy));
             }
         },
-        Crate::SequencePaxos(message) => encode_paxos(out, &message.msg),
+        Crate::SequencePaxos(message) => return encode_paxos(out, &message.msg),
     }
+    None
 }
 
 fn kind(message: &PaxosMsg<LogSlot>) -> u8 {
@@ -162,7 +178,8 @@ fn kind(message: &PaxosMsg<LogSlot>) -> u8 {
     }
 }
 
-fn encode_paxos(out: &mut BytesMut, message: &PaxosMsg<LogSlot>) {
+/// Returns the entry that has to follow `out`, if any.
+fn encode_paxos(out: &mut BytesMut, message: &PaxosMsg<LogSlot>) -> Option<Bytes> {
     match message {
         PaxosMsg::PrepareReq(message) => put_ballot(out, &message.n),
         PaxosMsg::Prepare(message) => {
@@ -188,12 +205,17 @@ fn encode_paxos(out: &mut BytesMut, message: &PaxosMsg<LogSlot>) {
             put_log_sync(out, &message.log_sync);
         }
         PaxosMsg::AcceptDecide(message) => {
-            let bytes: usize = message.entries.iter().map(|entry| entry.0.len() + 4).sum();
-            out.reserve(bytes + 64);
             put_ballot(out, &message.n);
             put_sequence(out, message.seq_num);
             out.put_u64_le(message.decided_idx as u64);
-            put_slots(out, &message.entries);
+            out.put_u32_le(message.entries.len() as u32);
+            let (LogSlot(newest), earlier) = message.entries.split_last()?;
+            out.reserve(earlier.iter().map(|entry| entry.0.len() + 4).sum::<usize>() + 4);
+            for entry in earlier {
+                put_entry(out, &entry.0);
+            }
+            out.put_u32_le(newest.len() as u32);
+            return Some(newest.clone());
         }
         PaxosMsg::Accepted(message) => {
             put_ballot(out, &message.n);
@@ -210,6 +232,7 @@ fn encode_paxos(out: &mut BytesMut, message: &PaxosMsg<LogSlot>) {
         | PaxosMsg::AcceptStopSign(_)
         | PaxosMsg::ForwardStopSign(_) => {}
     }
+    None
 }
 
 fn put_numbered(out: &mut BytesMut, kind: u8, ballot: &Ballot, number: u64) {

@@ -95,7 +95,7 @@ impl Sim {
     /// Checks that a node of level 7 could read a message.
     pub(super) fn check_level(&self, sent: &Outgoing) {
         if self.level_of(sent.to.0) < Level::V8 {
-            match Message::decode(&sent.payload, [0, 0]).unwrap() {
+            match Message::decode(&sent.payload.joined(), [0, 0]).unwrap() {
                 Message::LeaseRequest(terms)
                 | Message::LeaseGrant(terms)
                 | Message::Quiet { terms, .. } => assert_eq!(terms.length_ns, None),

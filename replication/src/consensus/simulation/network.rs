@@ -185,7 +185,7 @@ impl Sim {
         if let Some(node) = self.nodes.get_mut(&to).unwrap() {
             let tag = message.configuration;
             node.replica
-                .receive(NodeId(from), tag, &message.payload, now)
+                .receive(NodeId(from), tag, &message.payload.joined(), now)
                 .expect("replicas understand each other");
         }
     }

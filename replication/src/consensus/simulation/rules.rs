@@ -99,8 +99,13 @@ fn decided_while_the_round_is_being_written() -> u64 {
 pub(super) fn deliver(from: u64, messages: Vec<Outgoing>, to: &mut Replica, now: u64) {
     let own = to.member().node;
     for message in messages.iter().filter(|message| message.to == own) {
-        to.receive(NodeId(from), message.configuration, &message.payload, now)
-            .unwrap();
+        to.receive(
+            NodeId(from),
+            message.configuration,
+            &message.payload.joined(),
+            now,
+        )
+        .unwrap();
     }
 }
 

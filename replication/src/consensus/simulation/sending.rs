@@ -231,3 +231,14 @@ fn a_large_answer_is_not_repeated_while_it_may_be_on_its_way() {
     source.link_up(asker, Level::CURRENT);
     assert!(sends_it(source));
 }
+
+#[test]
+fn the_messages_to_all_members_share_the_buffer_of_an_entry() {
+    let mut trio = Trio::new();
+    let (leader, entry) = (&mut trio.replicas[0], Bytes::from(vec![1; 100]));
+    leader.set_thrifty(false);
+    leader.propose(entry.clone()).expect("it leads");
+    let mut messages = leader.ready(trio.now).messages;
+    messages.retain(|it| it.payload.body.as_ptr() == entry.as_ptr());
+    assert_eq!(messages.len(), 2);
+}

@@ -112,7 +112,7 @@ impl<C: Case> Simulation<C> {
                 class: message.class,
                 group,
                 configuration: message.configuration,
-                payload: message.payload,
+                payload: message.payload.joined(),
             };
             self.send_frame(id, message.to.0, frame);
         }

@@ -13,7 +13,6 @@ use super::Member;
 use super::cold_values::ValueFetch;
 use super::in_flight::GAPS;
 use super::leading::announcing::concerns_readers;
-use super::message::Message;
 use super::proposal_batches::{LeaderTerm, ProposalBatch};
 use crate::group::batch_clients::{BatchName, NotedBatch};
 use crate::group::write::encode::logged_requests;
@@ -113,8 +112,8 @@ impl Member {
         let post = self.post(leader, self.replica.ballot());
         self.proposal_batches.note_withdrawals(now);
         for sequence in self.proposal_batches.due(post, now) {
-            let proposal = self.proposal_batches.encoded(sequence);
-            self.send(leader, Class::Ordered, &Message::Forward { proposal });
+            let message = self.proposal_batches.forward_message(sequence);
+            self.replica.send(leader, Class::Ordered, message);
             self.proposal_batches.note_sent(sequence, post, now);
             if injected_bug::is_on(InjectedBug::AnsweredBeforeApplied) {
                 self.answer_early(sequence);

@@ -138,7 +138,7 @@ impl Report {
 }
 
 const INTRODUCTION: u8 = 1;
-const FORWARD: u8 = 2;
+pub(super) const FORWARD: u8 = 2;
 const REFUSED: u8 = 3;
 const PROGRESS: u8 = 4;
 const PIECE_WANTED: u8 = 5;

@@ -16,6 +16,7 @@ use bailiwick_state_machine::state::{Origin, ProposalWriter};
 use bytes::Bytes;
 
 use super::heavy_writes::NS_PER_BYTE;
+use super::message::FORWARD;
 use crate::group::batch_clients::NotedBatch;
 use crate::group::write::encode::encode_items;
 use crate::group::write::refusal::Refusals;
@@ -234,7 +235,17 @@ impl ProposalBatches {
 
     /// Encodes a proposal batch on its own.
     pub(super) fn encoded(&self, sequence: u64) -> Bytes {
+        self.encoded_behind(&[], sequence)
+    }
+
+    /// Encodes it directly as a `Message::Forward`, which saves a copy.
+    pub(super) fn forward_message(&self, sequence: u64) -> Bytes {
+        self.encoded_behind(&[FORWARD], sequence)
+    }
+
+    fn encoded_behind(&self, head: &[u8], sequence: u64) -> Bytes {
         let mut out = Vec::with_capacity(self.pending[&sequence].bytes + 256);
+        out.extend_from_slice(head);
         let floor = self.floor_below(sequence);
         let mut writer = ProposalWriter::new(&mut out, self.origin, sequence, floor);
         self.fill(sequence, &mut writer);
