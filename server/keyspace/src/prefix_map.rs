@@ -71,7 +71,18 @@ impl<T> PrefixMap<T> {
     /// Returns the longest prefix of `key` in the map, as a part of `key`, with its value.
     #[inline]
     pub fn longest<'k>(&self, key: &'k [u8]) -> Option<(&'k [u8], &T)> {
-        let root = self.root.as_ref()?;
+        match self.root.as_ref()? {
+            // Many maps have one prefix, usually the empty one.
+            PrefixChild::Leaf(leaf) if self.len == 1 => {
+                let entry = &leaf.entries[0];
+                let head = key.get(..entry.len.get())?;
+                (head.is_empty() || *head == *leaf.prefixes[0]).then_some((head, &entry.value))
+            }
+            root => Self::longest_below(root, key),
+        }
+    }
+
+    fn longest_below<'m, 'k>(root: &'m PrefixChild<T>, key: &'k [u8]) -> Option<(&'k [u8], &'m T)> {
         let mut rest = key;
         loop {
             let (entry, in_common) = root.predecessor(rest)?;

@@ -179,6 +179,10 @@ impl<H: KeyHead> Index<H> {
     /// each group, all of which are fetched at the same time, then those within one group.
     #[inline]
     fn count_not_behind(&self, head: H) -> usize {
+        // The keys of a spread prefix sort between it and the many names of its ranges.
+        if head < self.heads[1] {
+            return usize::from(self.heads[0] <= head);
+        }
         let (groups, _) = self.heads.as_chunks::<GROUP>();
         let group = count_sorted(groups.iter().map(|group| group[GROUP - 1] <= head));
         let within = groups.get(group).into_iter().flatten();
