@@ -195,6 +195,8 @@ pub enum KnownError {
     LeaderTooOld,
     /// A group cannot parse an internal command, or does not know one of its steps.
     MalformedInternal,
+    /// A group has refused a request for its size, or for the number of keys that it changes.
+    TooLargeToCommit,
     /// The error already says that an upgrade must be finished.
     UpgradeAdvised,
     ClusterDisabled,
@@ -230,6 +232,10 @@ impl KnownError {
             Self::UnknownGroup => text.starts_with("ERR unknown group"),
             Self::LeaderTooOld => text.contains("the leader of the group cannot run this"),
             Self::MalformedInternal => text == "ERR malformed argument of an internal command",
+            Self::TooLargeToCommit => {
+                text == "ERR the request is too large for the log"
+                    || text == "ERR the transaction changes too many keys; nothing was done"
+            }
             Self::UpgradeAdvised => text.contains("CLUSTER UPGRADE"),
             Self::ClusterDisabled => text.contains("cluster support disabled"),
             Self::BadDataFormat => text.contains("Bad data format"),

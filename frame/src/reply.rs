@@ -113,6 +113,28 @@ pub fn extent(buf: &[u8], protocol: Protocol) -> Result<Option<usize>, ReplyErro
     Ok(Some(at))
 }
 
+/// Like [`extent`], however deeply the reply nests; `None` also if it is malformed.
+///
+/// ```
+/// # use bailiwick_frame::{Protocol, reply::extent_at_any_depth};
+/// let replies = "*1\r\n".repeat(99) + ":1\r\n:2\r\n";
+/// assert_eq!(extent_at_any_depth(replies.as_bytes(), Protocol::Resp2), Some(400));
+/// ```
+#[must_use]
+pub fn extent_at_any_depth(buf: &[u8], protocol: Protocol) -> Option<usize> {
+    let (mut missing, mut at) = (1u64, 0);
+    while missing > 0 {
+        let (element, next) = element(buf, at, protocol).ok()??;
+        missing = match element {
+            Element::Leaf => missing - 1,
+            Element::Aggregate(elements) => (missing - 1).checked_add(elements)?,
+            Element::Attribute(elements) => missing.checked_add(elements)?,
+        };
+        at = next;
+    }
+    Some(at)
+}
+
 /// Whether `buf` is exactly one complete reply. A reply that nests too deeply to be scanned is
 /// assumed to be one.
 #[must_use]

@@ -52,12 +52,14 @@ impl RequestBuf {
 
     /// Bytes of the arguments of all requests.
     #[must_use]
+    #[inline]
     pub fn bytes_len(&self) -> usize {
         self.bytes.len()
     }
 
     /// The arguments of request `index`.
     #[must_use]
+    #[inline]
     pub fn get(&self, index: usize) -> Args<'_> {
         self.requests.args(index, &self.bytes)
     }

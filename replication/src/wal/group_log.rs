@@ -56,32 +56,50 @@ impl Wal {
         sync: bool,
         uses_reserve: bool,
     ) -> Result<(), WalError> {
+        self.write_logs(&[(group, write)], sync, uses_reserve)
+    }
+
+    /// Like [`Wal::write_log_with`], with one record for the logs of different groups. Asserts that
+    /// each of several writes has entries.
+    ///
+    /// # Errors
+    /// A refusal leaves all logs as they were.
+    pub fn write_logs(
+        &self,
+        writes: &[(GroupId, &LogWrite)],
+        sync: bool,
+        uses_reserve: bool,
+    ) -> Result<(), WalError> {
         self.check_failure()?;
-        let region = group_region(group);
-        let old_floor = self.floor(region);
-        let floor = old_floor.max(write.compact.unwrap_or_default());
-        let has_entries = !write.entries.is_empty();
-        if has_entries {
-            self.assert_no_gap(region, floor, write.first);
-            self.admit(group, &write.entries, uses_reserve)?;
-        }
         let mut scratch = self.take_scratch();
-        if !has_entries {
-            scratch.put_mark(region, self.mark());
-        }
-        if write.compact.is_some() || self.begins_at_or_below(region, floor) {
-            scratch.put_compact(region, floor);
-        }
-        if has_entries {
-            scratch.put_entries(region, self.mark(), write.first, &write.entries);
-        }
-        scratch.put_value(region, RECORD_KEY, &write.meta);
-        if floor > old_floor {
-            scratch.put_floor(region, floor);
+        for &(group, write) in writes {
+            let region = group_region(group);
+            let old_floor = self.floor(region);
+            let floor = old_floor.max(write.compact.unwrap_or_default());
+            let has_entries = !write.entries.is_empty();
+            if has_entries {
+                self.assert_no_gap(region, floor, write.first);
+                self.admit(group, &write.entries, uses_reserve)?;
+            } else {
+                assert_eq!(writes.len(), 1, "a shared record without entries");
+                scratch.put_mark(region, self.mark());
+            }
+            if write.compact.is_some() || self.begins_at_or_below(region, floor) {
+                scratch.put_compact(region, floor);
+            }
+            if has_entries {
+                scratch.put_entries(region, self.mark(), write.first, &write.entries);
+            }
+            scratch.put_value(region, RECORD_KEY, &write.meta);
+            if floor > old_floor {
+                scratch.put_floor(region, floor);
+            }
         }
         self.write(scratch, sync)?;
-        if sync && (write.is_binding || !has_entries) {
-            self.note_members(group, &write.meta)?;
+        for &(group, write) in writes {
+            if sync && (write.is_binding || write.entries.is_empty()) {
+                self.note_members(group, &write.meta)?;
+            }
         }
         Ok(())
     }

@@ -224,6 +224,31 @@ fn a_killed_write_is_there_as_a_whole_or_not_at_all() {
 }
 
 #[test]
+fn a_cut_record_of_two_groups_is_there_for_both_or_for_neither() {
+    let (temp, groups) = (tempfile::tempdir().unwrap(), [GROUP, GroupId(8)]);
+    let wal = open(temp.path());
+    let file = wal.current.lock().clone().unwrap();
+    let mut want = <[Held; 2]>::default();
+    let [(start, before), (end, after)] = [1, 2].map(|index| {
+        let writes = ["a", "b"].map(|it| write(None, index, &[it], &format!("{it}{index}")));
+        let record = [0, 1].map(|at| (groups[at], &writes[at]));
+        wal.write_logs(&record, true, false).unwrap();
+        want[0].apply(&writes[0]);
+        want[1].apply(&writes[1]);
+        (file.written(), want.clone())
+    });
+    drop((wal, file));
+    let path = temp.path().join("log/0000000000000001.raftlog");
+    let whole = fs::read(&path).unwrap();
+    for cut in start..=end {
+        fs::write(&path, &whole[..cut as usize]).unwrap();
+        let wal = open(temp.path());
+        let want = if cut == end { &after } else { &before };
+        assert_eq!(&groups.map(|it| held(&wal, it)), want, "cut at {cut}");
+    }
+}
+
+#[test]
 fn damage_before_a_groups_durable_write_is_found() {
     let lasts = [
         write(None, 3, &["c"], "record"),
