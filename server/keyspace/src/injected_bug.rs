@@ -105,6 +105,8 @@ injected_bugs! {
     GuardNotChecked,
     /// The decider of a transaction uses keys that another transaction has locked.
     DeciderIgnoresLocks,
+    /// A decider takes the replies of calls that differ from those of its steps.
+    CallsNotCompared,
     /// A decider commits an attempt after it has told a participant to abort it.
     CommittedAfterAbort,
     /// A decider forgets a commit as soon as one participant has applied it.

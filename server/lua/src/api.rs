@@ -159,20 +159,23 @@ fn log(lua: &Lua, arguments: &Arguments) -> Returns {
             return Err(refusal(lua, text));
         }
     };
+    let mut is_muted = false;
     if current::with(|running| {
         match running.host.permit_log() {
+            LogPermission::Muted => is_muted = true,
             LogPermission::Aborted => running.ended = Some(Halt::ByHost),
             LogPermission::WithoutBudget if running.budget < u64::MAX => {
                 running.charge(running.budget + 1);
             }
             LogPermission::WithoutBudget | LogPermission::Granted => running.has_logged = true,
         }
-        !running.has_logged
+        !running.has_logged && !is_muted
     }) {
         return Err(Fail::Lua(engine::ended()));
     }
     let text = line_of(arguments);
     match level {
+        0..=3 if is_muted => {}
         0 => tracing::debug!(target: "script", "{text}"),
         1 | 2 => tracing::info!(target: "script", "{text}"),
         3 => tracing::warn!(target: "script", "{text}"),

@@ -28,6 +28,8 @@ pub enum LogPermission {
     Granted,
     /// Only in a run without a step budget.
     WithoutBudget,
+    /// The script goes on, but its line is dropped.
+    Muted,
     /// The host has aborted the script.
     Aborted,
 }

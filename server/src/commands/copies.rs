@@ -50,7 +50,7 @@ pub struct Copies {
     written_bytes: Vec<(GroupId, u64)>,
     pub(crate) local: u64,
     /// The stream to Redis replicas if it has the connection's writes, and the offset behind them.
-    pub(crate) feed: Option<(Arc<ReplicationStream>, u64)>,
+    pub(crate) feed: Option<(Arc<ReplicationStream>, Option<u64>)>,
     /// Number of Redis replicas that have reached this offset, and number of those that can.
     replicas: u64,
     total_replicas: u64,
@@ -123,9 +123,11 @@ impl Copies {
     }
 
     pub(crate) fn look_at_replicas(&mut self, wanted: &WantedCopies) {
-        let Some((feed, offset)) = &self.feed else {
+        let Some((feed, offset)) = &mut self.feed else {
             return;
         };
+        *offset = offset.or_else(|| feed.request_acks());
+        let offset = offset.unwrap_or(u64::MAX);
         let replicas = feed.replicas();
         let reached = replicas.iter().filter(|replica| replica.acknowledges);
         let reached = reached.filter_map(|replica| match wanted.local {
@@ -133,7 +135,7 @@ impl Copies {
             None => Some(replica.executed),
         });
         self.total_replicas = reached.clone().count() as u64;
-        self.replicas = reached.filter(|reached| reached >= offset).count() as u64;
+        self.replicas = reached.filter(|reached| *reached >= offset).count() as u64;
     }
 
     pub(crate) fn look_at_disk(&mut self, node: &Node, wanted: &mut WantedCopies) {

@@ -33,7 +33,21 @@ pub(crate) static OF_NODE: &[Counter<TransactionCounts>] = &[
     ),
     Counter::new("transaction_reruns", |it: &TransactionCounts| it.reruns).metric(
         "bailiwick_transaction_reruns_total",
-        "Attempts that met keys which were not declared.",
+        "Attempts and rehearsals that met keys which were not declared.",
+    ),
+    Counter::new("transaction_rehearsals", |it: &TransactionCounts| {
+        it.rehearsals
+    })
+    .metric(
+        "bailiwick_transaction_rehearsals_total",
+        "Runs outside the log that predicted the commands of a transaction or batch.",
+    ),
+    Counter::new("transaction_mismatches", |it: &TransactionCounts| {
+        it.mismatches
+    })
+    .metric(
+        "bailiwick_transaction_mismatches_total",
+        "Attempts that were repeated because their rehearsal was wrong.",
     ),
     Counter::new("transaction_batches", |it: &TransactionCounts| it.batches).metric(
         "bailiwick_transaction_batches_total",
@@ -52,6 +66,13 @@ pub(crate) static OF_NODE: &[Counter<TransactionCounts>] = &[
     .metric(
         "bailiwick_transaction_batch_returns_total",
         "Times that a batch returned requests to a connection, to be run separately.",
+    ),
+    Counter::new("transaction_joint_commits", |it: &TransactionCounts| {
+        it.joint_commits
+    })
+    .metric(
+        "bailiwick_transaction_joint_commits_total",
+        "Commits that shards of a single node made together, without locks.",
     ),
     Counter::new("lock_waits", |it: &TransactionCounts| it.lock_waits).metric(
         "bailiwick_lock_waits_total",

@@ -6,6 +6,7 @@
 //! Invariant: a transaction waits only for those that have lined up before it, so there is no cycle.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -28,6 +29,8 @@ struct TurnState {
     began: OnceLock<Instant>,
     /// Has no permits, and is closed when the turn ends.
     end: Semaphore,
+    /// Shared by the turns of a line: true while the first one waits for a lock.
+    is_stuck: Arc<AtomicBool>,
 }
 
 /// A place in the lines of some keys, which is given up when this is dropped.
@@ -39,14 +42,22 @@ pub struct KeyTurn {
 }
 
 impl KeyTurns {
+    /// Whether the line of this key waits for a lock.
+    pub fn is_stuck(&self, key: &[u8]) -> bool {
+        let last = self.0.lock();
+        (last.get(&xxh3_64(key))).is_some_and(|it| it.is_stuck.load(Ordering::Relaxed))
+    }
+
     /// Lines up for all these keys at once.
     pub fn line_up(self: &Arc<Self>, keys: &[&[u8]]) -> KeyTurn {
         let keys: Vec<_> = keys.iter().map(|key| xxh3_64(key)).collect();
+        let mut last = self.0.lock();
+        let ahead = keys.iter().find_map(|key| last.get(key));
         let own = Arc::new(TurnState {
             began: OnceLock::new(),
             end: Semaphore::new(0),
+            is_stuck: ahead.map(|it| it.is_stuck.clone()).unwrap_or_default(),
         });
-        let mut last = self.0.lock();
         let before = keys.iter().filter_map(|key| last.insert(*key, own.clone()));
         let before = before.filter(|other| !Arc::ptr_eq(other, &own)).collect();
         KeyTurn {
@@ -59,6 +70,16 @@ impl KeyTurns {
 }
 
 impl KeyTurn {
+    /// Tells the turns behind this one that it waits for a lock.
+    pub fn note_stuck(&self) {
+        self.own.is_stuck.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether its line waits for a lock.
+    pub fn is_stuck(&self) -> bool {
+        self.own.is_stuck.load(Ordering::Relaxed)
+    }
+
     /// Waits until the turns before this one have ended, or taken too long.
     pub async fn wait(&mut self) {
         while let Some(other) = self.before.last() {
@@ -74,6 +95,7 @@ impl KeyTurn {
 
 impl Drop for KeyTurn {
     fn drop(&mut self) {
+        self.own.is_stuck.store(false, Ordering::Relaxed);
         self.own.end.close();
         let mut last = self.turns.0.lock();
         for key in &self.keys {

@@ -7,24 +7,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bailiwick_cluster::transaction::{BatchClass, BatchFit};
+use bailiwick_cluster::transaction::{BatchClass, BatchFit, SplitRequest};
 use bailiwick_group::proposal::Proposal;
 use bailiwick_replication::GroupId;
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 
 use crate::clients::Client;
 
 /// Limits of a batch, unless its first proposal exceeds them.
 pub(crate) const MAX_BATCH_STEPS: usize = 4096;
 const MAX_BATCH_SCRIPTS: usize = 128;
-const MAX_BATCH_BYTES: usize = 4 << 20;
+pub(crate) const MAX_BATCH_BYTES: usize = 4 << 20;
 
 #[derive(Default)]
 pub(crate) struct Lanes {
     queues: Mutex<BTreeMap<LaneKey, Vec<LaneEntry>>>,
-    /// The groups that have left a batch unanswered, and have not answered since.
+    arrivals: Notify,
+    /// The groups that have kept a lane waiting, and have not answered since.
     pub(crate) silent: RwLock<BTreeSet<GroupId>>,
+    /// Held during a joint commit, since those of different lanes would cancel each other.
+    pub(crate) round_turn: tokio::sync::Mutex<()>,
 }
 
 /// What the proposals of a batch have in common.
@@ -33,11 +36,15 @@ pub(crate) struct LaneKey {
     pub(crate) class: BatchClass,
     pub(crate) is_resp3: bool,
     pub(crate) author: u64,
+    /// A key that all of them name, if they expect to wait for locks.
+    pub(crate) contended: Option<Box<[u8]>>,
 }
 
 /// A proposal that waits for its batch.
 pub(crate) struct LaneEntry {
     pub(crate) proposal: Box<Proposal>,
+    /// Its parts, if it may share a joint commit.
+    pub(crate) split: Option<SplitRequest>,
     pub(crate) fit: BatchFit,
     pub(crate) client: Option<Arc<Client>>,
     pub(crate) sender: oneshot::Sender<(Box<Proposal>, LaneResult)>,
@@ -46,8 +53,8 @@ pub(crate) struct LaneEntry {
 /// What a connection gets back with its proposal.
 pub(crate) enum LaneResult {
     /// Its only item has found no company, and is to run as a transaction of its own. The lane waits
-    /// until `_turn` is dropped.
-    Alone { _turn: oneshot::Sender<()> },
+    /// until the sender is dropped.
+    Alone(oneshot::Sender<()>),
     /// A batch has answered its first items, possibly none. The others have had no effect.
     Batched(Arc<BatchReport>),
 }
@@ -69,7 +76,27 @@ impl Lanes {
         let mut queues = self.queues.lock();
         let is_new = !queues.contains_key(key);
         queues.entry(key.clone()).or_default().push(entry);
+        drop(queues);
+        self.arrivals.notify_waiters();
         is_new
+    }
+
+    /// The number of proposals in a lane; `None` if they are more than the next batch takes.
+    pub(crate) fn queued(&self, key: &LaneKey) -> Option<usize> {
+        let queues = self.queues.lock();
+        let queue = queues.get(key)?;
+        (count_fitting(queue) == queue.len()).then_some(queue.len())
+    }
+
+    /// Waits until a lane has so many proposals, or a full batch.
+    pub(crate) async fn await_queued(&self, key: &LaneKey, count: usize) {
+        loop {
+            let arrival = self.arrivals.notified();
+            if self.queued(key).is_none_or(|it| it >= count) {
+                return;
+            }
+            arrival.await;
+        }
     }
 
     /// Takes the proposals of the next batch, or removes the lane if nobody waits in it.
@@ -81,14 +108,19 @@ impl Lanes {
             queues.remove(key);
             return None;
         }
-        let (mut steps, mut scripts, mut bytes) = (0, 0, 0);
-        let fitting = queue.iter().take_while(|it| {
-            steps += it.fit.steps;
-            scripts += it.fit.scripts;
-            bytes += it.fit.bytes;
-            steps <= MAX_BATCH_STEPS && scripts <= MAX_BATCH_SCRIPTS && bytes <= MAX_BATCH_BYTES
-        });
-        let count = fitting.count().max(1);
+        let count = count_fitting(queue).max(1);
         Some(queue.drain(..count).collect())
     }
+}
+
+/// The number of leading proposals that are within the limits of a batch.
+fn count_fitting(queue: &[LaneEntry]) -> usize {
+    let (mut steps, mut scripts, mut bytes) = (0, 0, 0);
+    let fitting = queue.iter().take_while(|it| {
+        steps += it.fit.steps;
+        scripts += it.fit.scripts;
+        bytes += it.fit.bytes;
+        steps <= MAX_BATCH_STEPS && scripts <= MAX_BATCH_SCRIPTS && bytes <= MAX_BATCH_BYTES
+    });
+    fitting.count()
 }

@@ -40,6 +40,7 @@ use std::time::Instant;
 
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::node_core::Place;
+use bailiwick_cluster::transaction::ScriptHints;
 use bailiwick_control::handoff::Handoffs;
 use bailiwick_control::joining::RosterService;
 use bailiwick_control::planner::PlannerService;
@@ -48,6 +49,7 @@ use bailiwick_frame::Args;
 use bailiwick_group::attention::{Attention, Condition};
 use bailiwick_group::group::profiler::Profiler;
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_runtime::ThreadPool;
 use bailiwick_state_machine::commands::{CommandRef, Flag, ScriptCalls};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -141,6 +143,9 @@ pub struct Node {
     pub pause: Pause,
     /// The order of this node's transactions across groups.
     pub key_turns: Arc<KeyTurns>,
+    pub script_hints: ScriptHints,
+    /// Locked for each job, so that slow rehearsals use one core between them.
+    pub slow_rehearsals: tokio::sync::Mutex<Arc<ThreadPool>>,
     /// The proposals that wait to share such a transaction.
     pub(crate) lanes: lanes::Lanes,
     /// The requests that wait for keys of several groups.
@@ -355,6 +360,8 @@ impl Node {
             pubsub,
             pause: Pause::default(),
             key_turns: Arc::default(),
+            script_hints: ScriptHints::default(),
+            slow_rehearsals: ThreadPool::new("rehearsal").into(),
             lanes: lanes::Lanes::default(),
             wait_lines: Arc::default(),
             following: Following::default(),

@@ -31,8 +31,11 @@ pub struct TransactionCounts {
     pub failures: u64,
     /// Attempts that have met another transaction or a write.
     pub conflicts: u64,
-    /// Attempts that have met keys that were not named.
+    /// Attempts and rehearsals that have met keys that were not named.
     pub reruns: u64,
+    pub rehearsals: u64,
+    /// Attempts whose rehearsal was wrong.
+    pub mismatches: u64,
     /// Requests of one group that have found a key locked.
     pub lock_waits: u64,
     pub batches: u64,
@@ -40,6 +43,7 @@ pub struct TransactionCounts {
     pub batch_items: u64,
     /// Proposals of which a batch has left items unanswered.
     pub batch_returns: u64,
+    pub joint_commits: u64,
     /// Uses of pairs for which there was no room.
     pub unlisted_pairs: u64,
 }
@@ -57,6 +61,15 @@ struct TransactionTable {
     len: usize,
 }
 
+impl TransactionCounts {
+    fn add_attempts(&mut self, effort: Effort) {
+        self.conflicts += u64::from(effort.conflicts);
+        self.reruns += u64::from(effort.discoveries);
+        self.rehearsals += u64::from(effort.rehearsals);
+        self.mismatches += u64::from(effort.mismatches);
+    }
+}
+
 impl TransactionStats {
     /// Counts a transaction that has ended.
     pub fn add(&self, effort: Effort, pairs: &[PrefixPair<'_>]) {
@@ -65,8 +78,7 @@ impl TransactionStats {
         counts.transactions += 1;
         counts.snapshots += u64::from(effort.is_snapshot && !effort.has_failed);
         counts.failures += u64::from(effort.has_failed);
-        counts.conflicts += u64::from(effort.conflicts);
-        counts.reruns += u64::from(effort.discoveries);
+        counts.add_attempts(effort);
         pairs.iter().for_each(|pair| table.add_pair(*pair));
     }
 
@@ -74,12 +86,16 @@ impl TransactionStats {
     pub fn add_batch(&self, effort: Effort, proposals: &[Box<Proposal>]) {
         let counts = &mut self.0.lock().counts;
         counts.batches += 1;
-        counts.conflicts += u64::from(effort.conflicts);
-        counts.reruns += u64::from(effort.discoveries);
+        counts.add_attempts(effort);
         for proposal in proposals {
             counts.batch_items += proposal.outcome.answered as u64;
             counts.batch_returns += u64::from(!proposal.is_answered());
         }
+    }
+
+    /// Counts a joint commit of shards.
+    pub fn add_joint_commit(&self) {
+        self.0.lock().counts.joint_commits += 1;
     }
 
     /// Counts a request that has found a key locked.
@@ -136,10 +152,13 @@ impl Node {
             sum.failures += counts.failures;
             sum.conflicts += counts.conflicts;
             sum.reruns += counts.reruns;
+            sum.rehearsals += counts.rehearsals;
+            sum.mismatches += counts.mismatches;
             sum.lock_waits += counts.lock_waits;
             sum.batches += counts.batches;
             sum.batch_items += counts.batch_items;
             sum.batch_returns += counts.batch_returns;
+            sum.joint_commits += counts.joint_commits;
             sum.unlisted_pairs += counts.unlisted_pairs;
         }
         sum

@@ -5,12 +5,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bailiwick_authority::authority::Share;
 use bailiwick_authority::policy::{Policies, Within};
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::routing::listing::ListingVerdict;
 use bailiwick_group::group::ROOT_GROUP;
+use bailiwick_runtime::Wait;
 use bailiwick_services::backup::{
     Snapshot, UnreleasedWrites, at_one_instant, catch_up, check_open_keys, own_groups,
 };
@@ -25,6 +27,10 @@ use crate::random::random_id;
 /// With this code, Redis tries again without falling back to SYNC.
 const MOVING: CommandError =
     CommandError::text("NOMASTERLINK A prefix or a group is changing hands; try again in a moment");
+
+/// How long, and how often, a snapshot looks for one of the gaps that moves leave for listings.
+const MOVE_PATIENCE: Duration = Duration::from_secs(30);
+const MOVE_RETRY: Duration = Duration::from_millis(2);
 
 /// Replicas report 0 before they have anything.
 const FIRST_OFFSET: u64 = 1;
@@ -76,9 +82,13 @@ impl Replicas {
         progress: &ReplicaProgress,
     ) -> Result<SyncStart, CommandError> {
         let unreadable = |error| CommandError::composed(format!("IOERR {error}"));
+        let wait = Wait::at_most(MOVE_PATIENCE).every(MOVE_RETRY);
         loop {
             let new_id = random_id().map_err(unreadable)?;
-            let mut start = self.take_snapshot(node, options, progress.clone(), new_id)?;
+            let mut start = match self.take_snapshot(node, options, progress.clone(), new_id) {
+                Err(error) if error == MOVING && wait.again() => continue,
+                taken => taken?,
+            };
             // A client of SYNC may be a backup job, which keeps only the snapshot.
             if let Some(reader) = start.reader.as_mut().filter(|_| progress.acknowledges) {
                 // A search of many streams is not the replica's silence.
@@ -160,10 +170,10 @@ impl Replicas {
     fn feed_of(&self, states: &[&State], new: ReplicationStream) -> Arc<ReplicationStream> {
         let mut current = self.feed.lock();
         if let Some(feed) = &*current {
-            if !feed.has_ended() && feed.groups() == new.groups() {
+            if !feed.has_ended() && feed.matches(&new) {
                 return feed.clone();
             }
-            feed.end("this node has joined a group");
+            feed.end("the groups or prefixes of this node have changed");
         }
         let feed = Arc::new(new);
         for (number, state) in states.iter().enumerate() {
@@ -192,7 +202,7 @@ pub(super) fn outdated(
     if check_residency(core, settings).is_err() {
         return Some("a rule WITHIN does not allow repl-region");
     }
-    let is_enough = feed.has_all_keys() || settings.repl_local_keys && own == fed;
+    let is_enough = feed.has_all_keys || settings.repl_local_keys && own == fed;
     (!is_enough).then_some("the stream lacks the keys of a group")
 }
 

@@ -20,6 +20,7 @@ use tokio::sync::Notify;
 
 use super::ReplicaProgress;
 use super::backlog::Backlog;
+use super::move_order::MoveOrder;
 
 /// Limit of a replica's unsent bytes if `client-output-buffer-limit` has none.
 const MAX_UNSENT_BYTES: u64 = 4 << 30;
@@ -31,6 +32,8 @@ pub(super) type Shares = BTreeMap<GroupId, Share>;
 pub struct ReplicationStream {
     /// The replication ID.
     pub id: String,
+    /// True if its groups have all keys between them. It ends when that changes.
+    pub(super) has_all_keys: bool,
     state: Mutex<FeedState>,
 }
 
@@ -40,6 +43,7 @@ struct FeedState {
     backlog: Backlog,
     cursors: Vec<FeedCursor>,
     shares: Shares,
+    moves: MoveOrder,
     selected: Option<usize>,
     /// Offsets after the last change, and after the last request for acknowledgements.
     changed: u64,
@@ -84,10 +88,12 @@ pub(super) fn verdict(shares: &Shares) -> ListingVerdict {
 
 impl ReplicationStream {
     pub(super) fn new(id: String, first_offset: u64, shares: Shares, settings: &Settings) -> Self {
+        let has_all_keys = verdict(&shares) == ListingVerdict::Complete;
         let state = Mutex::new(FeedState {
             backlog: Backlog::starting_at(first_offset),
             cursors: Vec::new(),
             shares,
+            moves: MoveOrder::default(),
             selected: None,
             changed: first_offset,
             asked: first_offset,
@@ -98,7 +104,11 @@ impl ReplicationStream {
             limit: settings.client_output_buffer_limit.replica,
             has_ended: false,
         });
-        Self { id, state }
+        Self {
+            id,
+            has_all_keys,
+            state,
+        }
     }
 
     /// Adds a replica at an offset, or at the end. `None` if the feed does not have that.
@@ -150,14 +160,18 @@ impl ReplicationStream {
     }
 
     /// Asks the replicas for their offsets, and returns the one that includes all changes so far.
+    /// `None` while some of these wait for a move.
     #[must_use]
-    pub fn request_acks(&self) -> u64 {
+    pub fn request_acks(&self) -> Option<u64> {
         let mut state = self.state.lock();
+        if state.moves.is_waiting() {
+            return None;
+        }
         if state.asked < state.changed {
             state.append_request(&[b"REPLCONF", b"GETACK", b"*"]);
             state.asked = state.backlog.end();
         }
-        state.changed
+        Some(state.changed)
     }
 
     /// Disconnects all replicas; they will need a snapshot.
@@ -169,8 +183,10 @@ impl ReplicationStream {
         self.state.lock().has_ended
     }
 
-    pub(super) fn has_all_keys(&self) -> bool {
-        verdict(&self.state.lock().shares) == ListingVerdict::Complete
+    /// Whether it goes on from the same point, and with the same keys, as a feed that begins now.
+    pub(super) fn matches(&self, new: &Self) -> bool {
+        let is_waiting = self.state.lock().moves.is_waiting();
+        !is_waiting && self.has_all_keys == new.has_all_keys && self.groups() == new.groups()
     }
 
     /// Takes over changed limits.
@@ -201,16 +217,24 @@ impl ReplicationStream {
 }
 
 impl EffectSink for ReplicationStream {
-    fn append(&self, effects: &EntryEffects) {
+    fn append(&self, group: GroupId, effects: &EntryEffects) {
         let mut state = self.state.lock();
-        let Some((first, last)) = effects.databases.filter(|_| !state.has_ended) else {
-            return;
-        };
-        if state.selected.replace(last) != Some(first) {
-            state.append_request(&[b"SELECT", first.to_string().as_bytes()]);
+        if effects
+            .frozen
+            .iter()
+            .any(|it| !state.shares.contains_key(&it.to))
+        {
+            state.end("a prefix moves to a group that is not in the stream");
         }
-        state.append(&effects.bytes);
-        state.changed = state.backlog.end();
+        if state.has_ended {
+            return;
+        }
+        if !state.moves.defer(group, effects) {
+            state.append_effects(effects);
+        }
+        while let Some(effects) = state.moves.pop() {
+            state.append_effects(&effects);
+        }
         state.apply_limits();
     }
 
@@ -219,9 +243,8 @@ impl EffectSink for ReplicationStream {
         if state.shares.get(&group) == Some(&share) {
             return;
         }
-        let before = verdict(&state.shares);
         state.shares.insert(group, share);
-        if before != ListingVerdict::Complete || verdict(&state.shares) != before {
+        if !self.has_all_keys || matches!(verdict(&state.shares), ListingVerdict::Ask(_)) {
             state.end("a prefix changes hands");
         }
     }
@@ -239,6 +262,17 @@ impl FeedState {
         }
     }
 
+    fn append_effects(&mut self, effects: &EntryEffects) {
+        let Some((first, last)) = effects.databases else {
+            return;
+        };
+        if self.selected.replace(last) != Some(first) {
+            self.append_request(&[b"SELECT", first.to_string().as_bytes()]);
+        }
+        self.append(&effects.bytes);
+        self.changed = self.backlog.end();
+    }
+
     fn append_request(&mut self, words: &[&[u8]]) {
         let mut bytes = Vec::new();
         put_request(&mut bytes, words.iter().copied());
@@ -246,6 +280,9 @@ impl FeedState {
     }
 
     fn apply_limits(&mut self) {
+        if self.moves.exceeds_limits() {
+            self.end("this node is behind the group from which a prefix has moved");
+        }
         let (end, kept, limit) = (self.backlog.end(), self.backlog_bytes, self.limit);
         let reason = "it is further behind than client-output-buffer-limit allows for replicas";
         self.dismiss(reason, |cursor| {
@@ -273,6 +310,7 @@ impl FeedState {
     fn end(&mut self, reason: &str) {
         if !std::mem::replace(&mut self.has_ended, true) {
             self.dismiss(reason, |_| true);
+            self.moves = MoveOrder::default();
             self.backlog = Backlog::starting_at(self.backlog.end());
             tracing::info!(reason, "the backlog for Redis replicas is dropped");
         }

@@ -14,6 +14,7 @@
 mod attach;
 mod backlog;
 mod feed;
+mod move_order;
 mod replica;
 mod supplement;
 

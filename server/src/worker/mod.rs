@@ -13,6 +13,7 @@ mod blocking_lanes;
 mod buffer_pool;
 pub mod current_span;
 pub mod linger;
+mod release_delay;
 mod slots;
 mod socket_batch;
 pub(crate) mod stream;
@@ -41,6 +42,7 @@ use tokio::task::{JoinHandle, LocalSet};
 pub use abandoned_waiters::AbandonedWaiters;
 use blocking_lanes::BlockingLanes;
 pub use buffer_pool::BufferPool;
+pub(crate) use release_delay::ReleaseDelay;
 use slots::Slots;
 pub use socket_batch::{Socket, SocketBatch, SocketEvent};
 pub use stream::{READ_BYTES, Stream};
@@ -75,6 +77,8 @@ pub struct Worker {
     /// Empty proposals for tickets.
     spare_proposals: RefCell<Vec<Box<Proposal>>>,
     pending: RefCell<Vec<Box<Proposal>>>,
+    /// True while a [`ReleaseDelay`] is in effect.
+    delays_pending: Cell<bool>,
     /// Time at which the first timed one of the pending proposals came; 0 if there is none.
     pending_since_ns: Cell<u64>,
     /// Time at which the last answers came.
@@ -154,6 +158,7 @@ impl Worker {
             slots: Slots::default(),
             spare_proposals: RefCell::default(),
             pending: RefCell::default(),
+            delays_pending: Cell::new(false),
             pending_since_ns: Cell::new(0),
             answered_ns: Cell::new(0),
             committer: RefCell::default(),
@@ -202,9 +207,7 @@ impl Worker {
             false => None,
         };
         self.pending.borrow_mut().push(proposal);
-        if let Some(waker) = self.committer.borrow_mut().take() {
-            waker.wake();
-        }
+        self.wake_committer();
         let mut proposal = poll_fn(|context| self.slots.poll(ticket, context)).await;
         if let Some(span) = span {
             proposal.request.trace = None;
@@ -220,6 +223,15 @@ impl Worker {
                 .doubt(proposal.request.author);
         }
         proposal
+    }
+
+    /// Has the pending proposals submitted after the tasks that are ready.
+    #[inline]
+    fn wake_committer(&self) {
+        self.delays_pending.set(false);
+        if let Some(waker) = self.committer.borrow_mut().take() {
+            waker.wake();
+        }
     }
 
     /// Adds a connection of this thread.
@@ -268,7 +280,9 @@ impl Worker {
         answered: &mut Vec<Box<Proposal>>,
     ) -> Poll<()> {
         loop {
-            mem::swap(&mut *self.pending.borrow_mut(), batch);
+            if !self.delays_pending.get() {
+                mem::swap(&mut *self.pending.borrow_mut(), batch);
+            }
             let submitted = !batch.is_empty();
             if submitted {
                 self.pending_since_ns.set(0);

@@ -12,6 +12,7 @@ use bailiwick_workloads::counting::{Count, Counting, check};
 use bailiwick_workloads::queueing::Queueing;
 
 use super::{connect, expect, expect_error, leader_and_others};
+use crate::spreading::await_reply;
 
 /// Number of answers that each client gets before, during and after the absence of a node.
 const ANSWERS: u64 = 300;
@@ -225,6 +226,11 @@ fn an_upgrade_is_taken_back_and_done_again() {
         it.change_build(2, None);
         it.change_build(3, None);
 
+        let mut piped = it.cluster.lines(1);
+        piped.send("INCR piped\nINCR eu:piped\nINCR piped");
+        assert_eq!([(); 3].map(|()| piped.read()), [":1", ":1", ":2"]);
+        assert_eq!(piped.info("transactions", "transaction_batches"), "0");
+
         it.order(2, "GROUP CREATE late NODES 1 2 3");
         it.order(2, "PREFIX CREATE late: GROUP late");
         it.order(3, "ACL SETUSER late on >secret ~* +@all -flushall");
@@ -357,4 +363,37 @@ fn a_purge_is_not_confirmed_for_a_node_that_was_forgotten_during_the_hold() {
         "CLUSTER UPGRADE FINISH"
     };
     assert!(reply.contains(expected), "{reply}");
+}
+
+#[test]
+#[ignore = "needs the released build, which `tests/run --long upgrade` makes"]
+fn scripts_borrow_large_values_and_list_no_keys_while_level_7_is_held() {
+    if !has_level_7() {
+        return;
+    }
+    let mut options = Options::direct(2);
+    (options.program, options.group) = (Some(released()), vec![1]);
+    options.tables += "\n[[group]]\nname = \"b\"\nnodes = [2]\n\
+        [[prefix]]\nprefix = \"b:\"\ngroup = \"b\"\n";
+    let mut cluster = Cluster::start(&options).unwrap();
+    let has_moved = || cluster.lines(1).call("PREFIX OWNER b:").contains("|b|");
+    wait_until("the prefix is in its group", has_moved).unwrap();
+    let grow = "EVAL \"redis.call('setrange', 'a', 9999, 'x') \
+        return redis.call('append', 'b:a', redis.call('get', 'a'))\" 2 a b:a";
+    let list = "EVAL \"return #redis.call('keys', '*')\" 0";
+    // In between, the released build replays what this one has logged.
+    let builds = [(1, None), (2, None), (2, Some(released())), (2, None)];
+    for (round, (node, program)) in (1..).zip(builds) {
+        cluster.kill(node).unwrap();
+        cluster.restart_as(node, program).unwrap();
+        let client = &mut cluster.lines(1);
+        await_reply(client, "DEL none b:none", ":0");
+        assert_eq!(client.call(grow), format!(":{round}0000"));
+        let refusal = client.call(list);
+        assert!(refusal.contains("the keys of all groups"), "{refusal}");
+    }
+    let client = &mut cluster.lines(1);
+    await_reply(client, "CLUSTER UPGRADE FINISH", "+OK");
+    await_reply(client, list, ":2");
+    assert_eq!(client.call(grow), ":50000");
 }

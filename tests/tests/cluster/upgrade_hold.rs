@@ -99,6 +99,10 @@ fn nodes_and_groups_that_are_added_keep_the_level_until_any_node_finishes() {
     eventually(&first, "GROUP CREATE eu NODES 2", "+OK");
     eventually(&first, "PREFIX CREATE eu: GROUP eu", "+OK");
     assert!(!is_new(&third, "k") && !is_new(&third, "eu:k"));
+    let mut piped = third.lines();
+    piped.send("INCR piped\nINCR eu:piped\nINCR piped");
+    assert_eq!([(); 3].map(|()| piped.read()), [":1", ":1", ":2"]);
+    assert_eq!(piped.info("transactions", "transaction_batches"), "0");
     let rule = "ACL SETUSER operator +cluster|upgrade";
     assert!(third.lines().call(rule).ends_with("CLUSTER UPGRADE FINISH"));
 

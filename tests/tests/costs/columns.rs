@@ -7,11 +7,15 @@ use bailiwick_state_machine::state::{FrozenState, Outlet};
 
 use crate::SMALL_BYTES;
 use crate::allocator::allocated_by;
-use crate::machine::Machine;
+use crate::groups::Coordinator;
+use crate::machine::{Cost, Machine};
 use crate::receivers::{Destination, Reader, RedisReplica, policies};
-use crate::shapes::{Request, Step};
+use crate::shapes::{ROUNDS, Request, Step};
 
 const SCRIPT: &str = "EVAL return(redis.call(unpack(ARGV))) 3 k k2 k3";
+const SCRIPT_ACROSS: &str = "EVAL return(redis.call(unpack(ARGV))) 4 other k k2 k3";
+/// Transactions are slow, so the further rounds of their column only advance the value.
+const ROUNDS_ACROSS: usize = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Column {
@@ -23,12 +27,13 @@ pub enum Column {
     Reader,
     RedisReplica,
     Feed,
+    Groups,
     Cold,
 }
 
 impl Column {
     /// A feed and a tier stay, so each is the last column of its machine.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Plain,
         Self::Multi,
         Self::Script,
@@ -37,6 +42,7 @@ impl Column {
         Self::Reader,
         Self::RedisReplica,
         Self::Feed,
+        Self::Groups,
         Self::Cold,
     ];
 
@@ -51,14 +57,6 @@ impl Column {
     }
 }
 
-#[derive(Clone, Copy, Default)]
-pub struct Cost {
-    /// By the group and its receiver together.
-    pub allocated: usize,
-    /// To the receiver, beyond the length of the request, or to the disk tier.
-    pub sent: usize,
-}
-
 /// A machine while a column is in effect.
 pub struct Trial<'a> {
     machine: &'a mut Machine,
@@ -66,6 +64,7 @@ pub struct Trial<'a> {
     destination: Option<Destination>,
     reader: Option<Reader>,
     replica: Option<Arc<RedisReplica>>,
+    coordinator: Option<Coordinator>,
     has_sent: bool,
 }
 
@@ -87,6 +86,7 @@ impl<'a> Trial<'a> {
             destination: (column == Column::Move).then(|| Destination::new(state)),
             reader: (column == Column::Reader).then(|| Reader::new(state)),
             replica: (column == Column::RedisReplica).then(|| RedisReplica::attached_to(state)),
+            coordinator: (column == Column::Groups).then(Coordinator::start),
             machine,
             column,
             has_sent: false,
@@ -99,22 +99,35 @@ impl<'a> Trial<'a> {
 
     pub fn run(&mut self, step: &Step, turn: usize) -> Cost {
         let (machine, column, line) = (&mut *self.machine, self.column, step.line);
-        let mut request = match column == Column::Script && step.is_measured {
-            true => Request::new(&format!("{SCRIPT} {line}"), machine.size),
-            false => Request::new(line, machine.size),
+        let is_across = step.is_measured && turn % ROUNDS < ROUNDS_ACROSS;
+        let coordinator = self.coordinator.as_ref().filter(|_| is_across);
+        let text = match column {
+            Column::Script if step.is_measured => format!("{SCRIPT} {line}"),
+            Column::Groups if is_across => format!("{SCRIPT_ACROSS} {line}"),
+            _ => line.to_owned(),
         };
+        let mut request = Request::new(&text, machine.size);
         let args = request.args(turn);
         // A new one each time, since only the first change of a part copies it.
         let snapshot = (column == Column::Snapshot).then(|| FrozenState::of(&machine.state));
         let (keys, written) = (machine.state.keyspace.len(), machine.written_bytes());
-        let mut allocated = machine.execute(|out| {
-            if column == Column::Multi {
-                out.transaction(&[], 1);
-                out.transaction_command(step.database, args);
-            } else {
-                out.command(step.database, args);
-            }
-        });
+        let Cost {
+            mut allocated,
+            mut sent,
+        } = match coordinator {
+            Some(it) => it.run(machine, turn.is_multiple_of(2), step.database, args),
+            None => Cost {
+                allocated: machine.execute(|out| {
+                    if column == Column::Multi {
+                        out.transaction(&[], 1);
+                        out.transaction_command(step.database, args);
+                    } else {
+                        out.command(step.database, args);
+                    }
+                }),
+                sent: 0,
+            },
+        };
         let (state, client) = (&machine.state, &machine.client);
         assert!(
             client.has_succeeded(step.may_be_zero),
@@ -124,7 +137,6 @@ impl<'a> Trial<'a> {
         );
         assert_eq!(client.is_transaction, column == Column::Multi);
         assert!(snapshot.is_none_or(|it| it.len() == keys));
-        let mut sent = 0_usize;
         allocated += allocated_by(|| {
             sent += self.destination.as_mut().map_or(0, |it| it.catch_up(state));
             sent += self.reader.as_mut().map_or(0, |it| it.catch_up(state));
@@ -141,7 +153,10 @@ impl<'a> Trial<'a> {
     /// Checks that the column was in effect, and that the value has its size in memory.
     pub fn end(self) {
         let (machine, column) = (self.machine, self.column);
-        let sends = matches!(column, Column::Move | Column::Reader | Column::RedisReplica);
+        let sends = matches!(
+            column,
+            Column::Move | Column::Reader | Column::RedisReplica | Column::Groups
+        );
         assert_eq!(self.has_sent, sends, "{column:?}");
         // The first entry of a feed only marks its start.
         assert_eq!(machine.integer("XLEN log") > 1, column == Column::Feed);

@@ -28,6 +28,14 @@ pub struct Machine {
     executor: Executor,
 }
 
+#[derive(Clone, Copy, Default)]
+pub struct Cost {
+    /// By the group and its receiver together.
+    pub allocated: usize,
+    /// To the receiver or between groups, beyond the length of the request, or to the disk tier.
+    pub sent: usize,
+}
+
 /// What the last entry has answered.
 pub struct Client {
     pub reply: Vec<u8>,
@@ -35,8 +43,7 @@ pub struct Client {
 }
 
 impl Machine {
-    pub fn with_value(shape: &Shape, bytes: usize) -> Self {
-        let size = shape.size(bytes);
+    pub fn empty(size: Size) -> Self {
         let mut machine = Self {
             state: State::empty(),
             size,
@@ -47,6 +54,12 @@ impl Machine {
             executor: Executor::default(),
         };
         machine.execute(|out| out.genesis(DATABASES, SEED, GroupId(0)));
+        machine
+    }
+
+    pub fn with_value(shape: &Shape, bytes: usize) -> Self {
+        let size = shape.size(bytes);
+        let mut machine = Self::empty(size);
         for &(line, each) in &shape.build {
             let mut request = Request::new(line, size);
             let calls = each.map_or(1, |each| bytes / each);

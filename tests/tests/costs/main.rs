@@ -11,6 +11,7 @@
 mod allocator;
 mod columns;
 mod exceptions;
+mod groups;
 mod machine;
 mod receivers;
 mod shapes;
@@ -20,9 +21,9 @@ use std::{env, iter, panic};
 
 use bailiwick_state_machine::commands::{self, Command, Keys};
 
-use columns::{Column, Cost, Trial};
+use columns::{Column, Trial};
 use exceptions::{STRING_SHAPES, UNMEASURED};
-use machine::Machine;
+use machine::{Cost, Machine};
 use shapes::{ROUNDS, Request, Section, Shape, Size};
 
 const SMALL_BYTES: usize = 64 << 10;
@@ -87,10 +88,10 @@ fn costly_cells(shape: &Shape) -> Vec<String> {
     let (mut machines, mut turn) = (build(), 0);
     let mut rows = Vec::from_iter(measured_lines(shape).map(|line| (line, Vec::<String>::new())));
     for column in Column::ALL {
-        if column == Column::Cold {
-            if STRING_SHAPES.contains(&name) {
-                continue;
-            }
+        if column == Column::Cold && STRING_SHAPES.contains(&name) {
+            continue;
+        }
+        if column == Column::Groups {
             (machines, turn) = (build(), 0);
         }
         let mut trials = machines.each_mut().map(|it| Trial::begin(it, column));

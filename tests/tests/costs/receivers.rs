@@ -134,7 +134,7 @@ impl RedisReplica {
 }
 
 impl EffectSink for RedisReplica {
-    fn append(&self, effects: &EntryEffects) {
+    fn append(&self, _: GroupId, effects: &EntryEffects) {
         self.0.fetch_add(effects.bytes.len(), Relaxed);
     }
 

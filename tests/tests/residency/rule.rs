@@ -151,6 +151,8 @@ fn a_transaction_is_decided_within_the_rules_of_its_keys() {
     let script = "redis.call('append', KEYS[1], ARGV[1]) redis.call('append', KEYS[2], ARGV[1]) \
                   return redis.call('incr', KEYS[3])";
     let undeclared = "return #redis.call('get', 'eu:a') + redis.call('incr', KEYS[1])";
+    // The argument would enter the log of `us` if that group ran the call.
+    let offer = "return redis.call('setnx', KEYS[1], redis.call('get', 'eu:a') or '')";
     for (line, reply) in [
         ("MSET eu:a marked-a de:a marked-b us:n 1 jp:a there", "+OK"),
         (
@@ -158,6 +160,9 @@ fn a_transaction_is_decided_within_the_rules_of_its_keys() {
             ":2",
         ),
         (&format!("EVAL \"{undeclared}\" 1 us:n"), ":19"),
+        ("SETRANGE us:large 9999 x", ":10000"),
+        (&format!("EVAL \"{offer}\" 1 us:large"), ":0"),
+        (&format!("EVAL \"{offer}\" 2 us:large eu:a"), ":0"),
         ("SADD eu:s marked-s", ":1"),
         ("SADD jp:s there", ":1"),
         ("SINTERSTORE us:s eu:s us:none", ":0"),

@@ -1,19 +1,22 @@
 //! Pipelines and transactions that share their commits across groups.
 
+use std::time::{Duration, Instant};
+
 use bailiwick_harness::lines::Lines;
+use bailiwick_harness::regions::World;
 use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::wait_until;
 
 use super::operating::{impatient_world, lock_for_ap};
 use super::order::expect_replies;
-use super::three_regions;
+use super::{expect_all, three_regions};
 
 fn figure(client: &mut Lines, name: &str) -> u64 {
     client.info("transactions", name).parse().unwrap()
 }
 
-/// Repeats a pipeline until one batch answers all of it. A stall of the machine may cut a batch.
-fn await_whole_batch(client: &mut Lines) {
+/// Sends a pipeline, which one batch has to answer.
+fn expect_whole_batch(client: &mut Lines) {
     let figures = |client: &mut Lines| {
         [
             "transaction_batches",
@@ -24,25 +27,38 @@ fn await_whole_batch(client: &mut Lines) {
     };
     let round = "SET eu:n 1\nSET us:n x\nINCR us:n\nGET eu:n\nMULTI\nINCR eu:n\nDEL us:n\nEXEC";
     let error = "-ERR value is not an integer or out of range";
-    let is_batched = || {
-        let [batches, items, transactions] = figures(client);
-        client.send(&[round; 10].join("\n"));
-        for _ in 0..10 {
-            expect_replies(client, &["+OK", "+OK", error, "$1|1"]);
-            expect_replies(client, &["+OK", "+QUEUED", "+QUEUED", "*2|:2|:1"]);
-        }
-        figures(client) == [batches + 1, items + 50, transactions + 10]
-    };
-    wait_until("one batch answers the pipeline", is_batched).unwrap();
+    let ([batches, items, transactions], began) = (figures(client), Instant::now());
+    client.send(&[round; 10].join("\n"));
+    for _ in 0..10 {
+        expect_replies(client, &["+OK", "+OK", error, "$1|1"]);
+        expect_replies(client, &["+OK", "+QUEUED", "+QUEUED", "*2|:2|:1"]);
+    }
+    // A longer stall of the machine looks like a silent group, for which a batch is rightly cut.
+    if began.elapsed() < Duration::from_millis(500) {
+        assert_eq!(
+            figures(client),
+            [batches + 1, items + 50, transactions + 10]
+        );
+    }
 }
 
 #[test]
-fn batches_keep_the_replies_of_each_client_and_serve_waiters_in_between() {
+fn pipelines_in_batches_behave_as_they_do_alone() {
     let world = three_regions();
+    let client = &mut world.cluster.lines(1);
+    wait_until("a write abroad", || client.call("DEL us:n") == ":0").unwrap();
+    expect_whole_batch(client);
+    each_client_gets_its_replies_and_waiters_are_served_in_between(&world);
+    wait_covers_the_release(&world);
+    a_full_prefix_refuses_only_its_own_write(&world);
+    children_get_homes(client);
+    a_hung_group_holds_up_a_pipeline_only_from_its_own_request_on(&world);
+    keys_of_different_rules_are_not_brought_together(client);
+}
+
+fn each_client_gets_its_replies_and_waiters_are_served_in_between(world: &World) {
     let connect = || world.cluster.lines(1);
     let client = &mut connect();
-    await_whole_batch(client);
-
     let mut others = [
         (connect(), "$-1"),
         (connect().resp3(), "_"),
@@ -70,21 +86,67 @@ fn batches_keep_the_replies_of_each_client_and_serve_waiters_in_between() {
     assert_eq!(waiter.read(), "*2|$4|eu:q|$3|job");
 }
 
-#[test]
-fn a_hung_group_holds_up_a_pipeline_only_from_its_own_request_on() {
-    let world = three_regions();
+fn wait_covers_the_release(world: &World) {
+    let [client, abroad] = &mut [1, 3].map(|node| world.cluster.lines(node));
+    client.send("INCR eu:w\nINCR ap:w\nINCR eu:w\nWAIT 1 0");
+    expect_replies(client, &[":1", ":1", ":2", ":0"]);
+    assert_eq!(figure(abroad, "transactions_prepared"), 0);
+}
+
+fn a_full_prefix_refuses_only_its_own_write(world: &World) {
+    let [client, abroad] = &mut [1, 2].map(|node| world.cluster.lines(node));
+    assert_eq!(client.call("PREFIX SET us:t: MAXMEMORY 1kb"), "+OK");
+    let fill = format!("APPEND us:t:large {}", "x".repeat(2000));
+    wait_until("it is full", || abroad.call(&fill).starts_with("-OOM")).unwrap();
+    client.send("INCR eu:f\nINCR us:f\nINCR us:t:n\nINCR eu:f\nINCR us:f");
+    expect_replies(client, &[":1"; 2]);
+    let refusal = client.read();
+    assert!(refusal.contains("MAXMEMORY of prefix 'us:t:'"), "{refusal}");
+    expect_replies(client, &[":2"; 2]);
+}
+
+fn children_get_homes(client: &mut Lines) {
+    assert_eq!(client.call("PREFIX CREATE room: GROUP us EACH :"), "+OK");
+    client.send("INCR eu:c\nINCR room:1:n\nINCR ap:c\nGET room:2:n\nINCR room:1:n\nINCR eu:c");
+    expect_replies(client, &[":1", ":1", ":1", "$-1", ":2", ":2"]);
+}
+
+fn a_hung_group_holds_up_a_pipeline_only_from_its_own_request_on(world: &World) {
     let [client, observer] = &mut [1; 2].map(|node| world.cluster.lines(node));
-    await_whole_batch(client);
+    let lock_waits = figure(observer, "lock_waits");
     world.set_around("us", Rule::HELD);
-    client.send("INCR eu:before\nINCR us:hung\nINCR eu:behind");
+    // The root group is near, too, so one of the two would take locks.
+    client.send("INCR eu:before\nINCR us:hung\nINCR eu:behind\nINCR behind");
     wait_until("the first write", || {
-        observer.call("GET eu:before") == "$1|1"
+        let is_written = observer.call("GET eu:before") == "$1|1";
+        expect_all(observer, &[("GET eu:behind", "$-1"), ("GET behind", "$-1")]);
+        is_written
     })
     .unwrap();
-    assert_eq!(observer.call("GET eu:behind"), "$-1");
+    assert_eq!(figure(observer, "lock_waits"), lock_waits);
     world.set_around("us", Rule::OPEN);
-    expect_replies(client, &[":1"; 3]);
-    await_whole_batch(client);
+    expect_replies(client, &[":1"; 4]);
+
+    let items = figure(client, "transaction_batch_items");
+    wait_until("the group is no longer silent", || {
+        client.send("DEL us:none\nDEL eu:none\nDEL us:none");
+        expect_replies(client, &[":0"; 3]);
+        figure(client, "transaction_batch_items") > items
+    })
+    .unwrap();
+    expect_whole_batch(client);
+}
+
+fn keys_of_different_rules_are_not_brought_together(client: &mut Lines) {
+    for region in ["eu", "us"] {
+        let rule = format!("PREFIX SET {region}: WITHIN {region}");
+        wait_until(&rule, || client.call(&rule) == "+OK").unwrap();
+    }
+    client.send("INCR eu:r\nINCR us:r\nINCR eu:r\nRENAME us:r eu:r\nINCR us:r");
+    expect_replies(client, &[":1", ":1", ":2"]);
+    let refusal = client.read();
+    assert!(refusal.contains("would break WITHIN"), "{refusal}");
+    assert_eq!(client.read(), ":2");
 }
 
 #[test]

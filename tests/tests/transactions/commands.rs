@@ -157,17 +157,11 @@ fn scripts_and_functions_find_their_keys_in_any_groups() {
         client.call(&format!("MSET{}", (0..100).map(link).collect::<String>())),
         "+OK"
     );
-    let refused = client.call(&format!("EVAL \"{endless}\" 1 eu:0"));
-    assert!(
-        refused.starts_with("-CROSSSLOT The script uses keys"),
-        "{refused}"
-    );
     expect_all(
         client,
         &[
-            ("MGET eu:0 us:1", "*2|$4|us:1|$4|eu:2"),
-            (&format!("EVAL \"{endless}\" 1 eu:80"), "$-1"),
-            ("MGET eu:80 us:99", "*2|$1|x|$1|x"),
+            (&format!("EVAL \"{endless}\" 1 eu:0"), "$-1"),
+            ("MGET eu:0 us:99", "*2|$1|x|$1|x"),
         ],
     );
 
@@ -225,7 +219,7 @@ fn with_atomic_off_requests_are_split_or_refused() {
 }
 
 #[test]
-fn large_values_stay_where_they_are_or_are_refused() {
+fn large_values_are_used_and_renamed_across_groups() {
     let world = three_regions();
     let client = &mut world.cluster.lines(3);
     let length = "EVAL \"return redis.call('append', KEYS[2], redis.call('strlen', KEYS[1]))\" 2";
@@ -244,11 +238,8 @@ fn large_values_stay_where_they_are_or_are_refused() {
         exec(client, &["APPEND eu:huge x", "INCR ap:n"]),
         "*2|:20000001|:1"
     );
-    let refused = client.call("RENAME eu:huge us:huge");
-    assert!(
-        refused.starts_with("-CROSSSLOT") && refused.contains("too large"),
-        "{refused}"
-    );
+    assert_eq!(client.call("RENAME eu:huge us:huge"), "+OK");
+    assert_eq!(client.call("STRLEN us:huge"), ":20000001");
     assert_eq!(client.call("DEL eu:huge us:huge"), ":1");
 
     let keys = (0..9000).map(|n| format!("{}:{n}", ["eu", "us", "ap"][n % 3]));

@@ -111,3 +111,38 @@ fn all_clients_of_two_hot_keys_make_progress_even_while_these_move() {
         }
     });
 }
+
+#[test]
+fn an_mget_of_local_replicas_sees_the_writes_of_two_groups_in_order() {
+    let mut layout = layout();
+    layout.regions.truncate(1);
+    (layout.nodes_each, layout.root) = (3, vec![1, 2, 3]);
+    let world = World::start(&layout).unwrap();
+    let mut client = world.cluster.lines(1);
+    wait_until("both groups", || client.call("MSET n 0 eu:n 0") == "+OK").unwrap();
+    let acknowledged = AtomicU32::new(0);
+    thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            for round in 1..=200 {
+                for line in ["INCR n", "INCR eu:n"] {
+                    assert_eq!(client.call(line), format!(":{round}"));
+                }
+                acknowledged.store(round, Ordering::SeqCst);
+            }
+        });
+        let mut readers = [1, 2, 3].map(|node| world.cluster.lines(node));
+        while !writer.is_finished() {
+            let least = i64::from(acknowledged.load(Ordering::SeqCst));
+            for reader in &mut readers {
+                reader.send("MGET n eu:n");
+            }
+            for reader in &mut readers {
+                let seen = numbers(&reader.read());
+                assert!(
+                    seen[1] >= least && matches!(seen[0] - seen[1], 0 | 1),
+                    "{seen:?} after {least}"
+                );
+            }
+        }
+    });
+}

@@ -3,12 +3,15 @@
 //! `commands` has what clients can do, `conflicts` many of them at once, and `failures` nodes and
 //! links that break in the middle.
 
+mod advice;
 mod batches;
 mod blocking;
 mod commands;
 mod conflicts;
 mod failures;
 mod flush;
+mod large_scripts;
+mod loading;
 mod observers;
 mod operating;
 mod order;

@@ -8,7 +8,7 @@ use bailiwick_harness::regions::World;
 use bailiwick_harness::server::{Launch, wait_until};
 use bailiwick_harness::unsynced_log::UnsyncedLog;
 
-use super::shards::key_of_each_shard;
+use super::shards::{Commit, key_of_each_shard};
 use super::{exec, expect_all, layout};
 
 /// Three regions whose nodes can lose power.
@@ -128,12 +128,15 @@ fn shards_lose_only_whole_transactions_wherever_their_log_ends() {
         .through(log.through());
     let keys = Vec::from_iter((0..16).map(|key| key.to_string()));
     let mut server = launch.start().unwrap();
-    key_of_each_shard(&mut server.lines());
-    for percent in [10, 27, 44, 61, 78, 95] {
+    let apart = key_of_each_shard(&mut server.lines());
+    let two_phase = [10, 27, 44, 61, 78, 95].map(|it| (Commit::TwoPhase, it));
+    let joint = [8, 42, 85].map(|it| (Commit::Joint, it));
+    for (commit, percent) in two_phase.into_iter().chain(joint) {
         let mut lines = server.lines();
         for round in 0..3 {
             let pairs = Vec::from_iter(keys.iter().map(|key| format!("{key} {percent}-{round}")));
-            assert_eq!(lines.call(&format!("MSET {}", pairs.join(" "))), "+OK");
+            let write = format!("MSET {}", pairs.join(" "));
+            assert_eq!(commit.run(&mut lines, apart, &[&write]), "*2|+OK|:0");
         }
         server.kill().unwrap();
         log.lose(percent).unwrap();

@@ -5,6 +5,7 @@ use std::{fs, thread};
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::ports::free_address;
 use bailiwick_harness::server::{Launch, Server, wait_until};
+use bailiwick_harness::slow_disk::SlowDisk;
 use bailiwick_harness::unsynced_log::UnsyncedLog;
 
 use super::exec;
@@ -22,6 +23,38 @@ pub(super) fn key_of_each_shard(client: &mut Lines) -> [usize; 2] {
     })
     .unwrap();
     keys.map(Option::unwrap)
+}
+
+/// The ways in which shards commit.
+#[derive(Clone, Copy)]
+pub(super) enum Commit {
+    Joint,
+    TwoPhase,
+}
+
+impl Commit {
+    const BOTH: [Self; 2] = [Self::Joint, Self::TwoPhase];
+
+    /// Runs a transaction in this way, given a key of each shard.
+    pub(super) fn run(self, client: &mut Lines, [a, b]: [usize; 2], steps: &[&str]) -> String {
+        // No shard can run the second by itself.
+        let last = match self {
+            Self::Joint => format!("EXISTS {{{a}}}absent {{{b}}}absent"),
+            Self::TwoPhase => format!("SINTERCARD 2 {{{a}}}absent {{{b}}}absent"),
+        };
+        exec(client, &[steps, &[last.as_str()]].concat())
+    }
+
+    /// Gives both keys this value.
+    fn set(self, client: &mut Lines, keys @ [a, b]: [usize; 2], value: &str) {
+        let write = format!("MSET {a} {value} {b} {value}");
+        assert_eq!(self.run(client, keys, &[&write]), "*2|+OK|:0");
+    }
+}
+
+fn joint_commits(client: &mut Lines) -> u64 {
+    let count = client.info("transactions", "transaction_joint_commits");
+    count.parse().unwrap()
 }
 
 fn synced_shards() -> Launch {
@@ -42,13 +75,14 @@ fn a_transaction_takes_one_sync() {
         groups(&server).1 == ["shard-1", "shard-2"]
     })
     .unwrap();
-    let before = syncs();
-    for _ in 0..100 {
-        assert_eq!(client.call(&format!("MSET {a} 1 {b} 1")), "+OK");
+    for (commit, expected) in [(Commit::Joint, 50..=100), (Commit::TwoPhase, 0..=0)] {
+        let (before, joint_before) = (syncs(), joint_commits(&mut client));
+        (0..100).for_each(|_| commit.set(&mut client, [a, b], "1"));
+        // The end of the last move and the background thread add a few syncs of their own.
+        let count = syncs() - before;
+        assert!((100.0..150.0).contains(&count), "{count}");
+        assert!(expected.contains(&(joint_commits(&mut client) - joint_before)));
     }
-    // The end of the last move and the background thread add a few syncs of their own.
-    let count = syncs() - before;
-    assert!((100.0..150.0).contains(&count), "{count}");
 }
 
 #[test]
@@ -65,8 +99,12 @@ fn a_power_cut_undoes_nothing_that_a_client_or_a_checkpoint_has_seen() {
     let mut client = server.lines();
     let [a, b] = key_of_each_shard(&mut client);
     let read = format!("MGET {a} {b}");
-    for (value, last) in [(1, read.as_str()), (2, "SAVE")] {
-        assert_eq!(client.call(&format!("MSET {a} {value} {b} {value}")), "+OK");
+    for (value, commit, last) in [
+        ("1", Commit::TwoPhase, read.as_str()),
+        ("2", Commit::TwoPhase, "SAVE"),
+        ("3", Commit::Joint, read.as_str()),
+    ] {
+        commit.set(&mut client, [a, b], value);
         assert!(!client.call(last).starts_with('-'));
         client = cut_power(&mut server);
         assert_eq!(client.call(&read), format!("*2|$1|{value}|$1|{value}"));
@@ -83,8 +121,9 @@ fn a_power_cut_undoes_nothing_that_a_client_or_a_checkpoint_has_seen() {
         client.info("clients", "blocked_clients") == "2"
     })
     .unwrap();
-    exec(
+    Commit::TwoPhase.run(
         &mut client,
+        [a, b],
         &[&format!("RPUSH {a} job"), &format!("RPUSH {b} job")],
     );
     for waiter in &mut waiters {
@@ -102,9 +141,8 @@ fn an_rdb_file_has_only_whole_transactions() {
     let server = launch.start().unwrap();
     let (mut writer, mut saver) = (server.lines(), server.lines());
     let [a, b] = key_of_each_shard(&mut writer);
-    let mut write = |round: u32| {
-        let request = format!("MSET {a} round-{round:08} {b} round-{round:08}");
-        assert_eq!(writer.call(&request), "+OK");
+    let mut write = |round: usize| {
+        Commit::BOTH[round % 2].set(&mut writer, [a, b], &format!("round-{round:08}"));
     };
     write(0);
     let path = launch.data_path().join("dump.rdb");
@@ -119,4 +157,105 @@ fn an_rdb_file_has_only_whole_transactions() {
     });
     (1..).take_while(|_| !saves.is_finished()).for_each(write);
     saves.join().unwrap();
+}
+
+#[test]
+fn joint_commits_reply_like_one_shard() {
+    let [one, two] = ["1", "2"].map(|shards| {
+        let launch = Launch::unsynced().unwrap();
+        launch.args(["--shards", shards]).start().unwrap()
+    });
+    let [a, b] = key_of_each_shard(&mut two.lines());
+    let pipelines = [
+        format!("MSET {a} 1 {b} x {a} 2\nINCR {b}\nMGET {b} none {a}\nINCR {a}\nDEL {a} {b} {a}"),
+        format!("MULTI\nRPUSH {a} x y\nSET {b} 1\nINCR {a}\nLRANGE {a} 0 -1\nMGET {a} {b}\nEXEC"),
+        // One shard only reads.
+        format!("MULTI\nLLEN {a}\nINCR {b}\nEXEC"),
+        format!("MSET {a} 1 {b} 2 {a}"),
+        format!("MGET {a} {b} none {b}"),
+        format!(
+            "DEL {a} {b}\nJSON.SET {a} $ [2]\nJSON.SET {b} $ 1\nJSON.MGET {b} {a} $\nDEL {a} {b}"
+        ),
+    ];
+    for mut clients in [
+        [one.lines(), two.lines()],
+        [one.lines().resp3(), two.lines().resp3()],
+    ] {
+        for pipeline in &pipelines {
+            let [expected, found] = clients.each_mut().map(|client| {
+                client.send(pipeline);
+                Vec::from_iter(pipeline.lines().map(|_| client.read()))
+            });
+            assert_eq!(found, expected, "{pipeline}");
+        }
+    }
+    assert!(joint_commits(&mut two.lines()) > 0);
+}
+
+#[test]
+fn readers_see_only_whole_commits_of_both_ways() {
+    let launch = Launch::unsynced().unwrap().args(["--shards", "2"]);
+    let server = launch.start().unwrap();
+    let mut reader = server.lines();
+    let [a, b] = key_of_each_shard(&mut reader);
+    Commit::Joint.set(&mut reader, [a, b], "0");
+    let writers = [
+        (Commit::Joint, 300),
+        (Commit::Joint, 300),
+        (Commit::TwoPhase, 50),
+    ]
+    .map(|(commit, count)| {
+        let mut writer = server.lines();
+        thread::spawn(move || {
+            for _ in 0..count {
+                let reply = commit.run(
+                    &mut writer,
+                    [a, b],
+                    &[&format!("INCR {a}"), &format!("INCR {b}")],
+                );
+                assert_eq!(reply.split('|').nth(1), reply.split('|').nth(2));
+            }
+        })
+    });
+    let mut latest = 0;
+    while !writers.iter().all(|it| it.is_finished()) {
+        for key in [a, b] {
+            let reply = reader.call(&format!("GET {key}"));
+            let value: u32 = reply.split('|').nth(1).unwrap().parse().unwrap();
+            assert!(value >= std::mem::replace(&mut latest, value));
+        }
+        let both = reader.call(&format!("MGET {a} {b}"));
+        assert_eq!(both.split('|').nth(2), both.split('|').nth(4));
+    }
+    writers.into_iter().for_each(|it| it.join().unwrap());
+    assert_eq!(reader.call(&format!("MGET {a} {b}")), "*2|$3|650|$3|650");
+}
+
+#[test]
+fn a_stalled_or_full_disk_leaves_joint_commits_whole() {
+    let disk = SlowDisk::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let launch = synced_shards().through(disk.through());
+    let server = launch.args(["--request-timeout", "1000"]).start().unwrap();
+    let mut client = server.lines();
+    let [a, b] = key_of_each_shard(&mut client);
+    wait_until("all slots have moved", || {
+        groups(&server).1 == ["shard-1", "shard-2"]
+    })
+    .unwrap();
+    // If another write stalls first, there is no round.
+    let mut reply = String::new();
+    wait_until("a round has stalled", || {
+        client.call(&format!("MSET {a} 0 {b} 0"));
+        let before = joint_commits(&mut client);
+        reply = disk.while_stalled(|| client.call(&format!("MSET {a} 1 {b} 1")));
+        joint_commits(&mut client) > before
+    })
+    .unwrap();
+    assert!(reply.starts_with("-UNCERTAIN"), "{reply}");
+    let is_applied = || server.lines().call(&format!("MGET {a} {b}")) == "*2|$1|1|$1|1";
+    wait_until("the round is applied", is_applied).unwrap();
+
+    assert_eq!(client.call("CONFIG SET disk-reserve 1000000gb"), "+OK");
+    assert!(client.call(&format!("MSET {a} 2 {b} 2")).starts_with('-'));
+    assert!(is_applied());
 }

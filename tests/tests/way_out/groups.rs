@@ -46,6 +46,13 @@ fn several_groups_share_a_stream_until_keys_leave_the_node() {
     await_reply(&mut reader, "EXISTS a p:a", ":2");
     await_reply(&mut reader, "DBSIZE", ":2");
 
+    let load = r##"FUNCTION LOAD "#!lua name=l\nredis.register_function('f', function() end)""##;
+    run_all(&mut cluster.lines(1), &["MULTI", load, "SET p:a 2", "EXEC"]);
+    wait_until("the replica has the library", || {
+        reader.call("FUNCTION LIST") != "*0"
+    })
+    .unwrap();
+
     await_reply(&mut client, "PREFIX MOVE p: GROUP far", "+OK");
     wait_until("the replica is told why", || {
         replica.output().contains("group 'far'")
@@ -62,4 +69,27 @@ fn several_groups_share_a_stream_until_keys_leave_the_node() {
     assert_eq!(target.lines().call("DBSIZE"), ":2");
     assert_eq!(client.call("EXISTS a p:a"), ":0");
     await_reply(&mut reader, "DBSIZE", ":0");
+}
+
+#[test]
+fn a_replica_attaches_during_a_rebalance_and_needs_no_second_snapshot() {
+    let mut options = Options::direct(1);
+    options.tables += "\n[[group]]\nname = \"near\"\nnodes = [1]\n";
+    let cluster = Cluster::start(&options).unwrap();
+    let mut client = cluster.lines(1);
+    await_reply(&mut client, "PREFIX CREATE p: GROUP near", "+OK");
+    let replica = replica_of(cluster.address(1).port());
+    for group in ["near", "root"] {
+        let order = format!("PREFIX SET s: SPREAD GROUPS {group}");
+        await_reply(&mut client, &order, "+OK");
+        wait_until("the key has moved", || {
+            run_all(&mut client, &["INCR s:n"]);
+            let reply = cluster.lines(1).call("PSYNC ? -1");
+            assert!(reply.starts_with("+FULLRESYNC"), "{reply}");
+            client.call("PREFIX OWNER s:n").contains(group)
+        })
+        .unwrap();
+    }
+    await_reply(&mut replica.lines(), "GET s:n", &client.call("GET s:n"));
+    assert_eq!(replica.output().matches("Full resync from").count(), 1);
 }

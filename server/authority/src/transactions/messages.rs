@@ -5,9 +5,10 @@ use bailiwick_ids::GroupId;
 use bailiwick_keyspace::WatchState;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 
-use super::{Priority, TransactionId};
+use super::calls::CallField;
+use super::{CallReply, PartCalls, Priority, TimePin, TransactionId};
 
-/// The longest loan, and the longest change of a group's lent keys, in bytes.
+/// The longest loan, and the longest change of a group's lent keys, below level 8.
 pub const MAX_LOAN_BYTES: usize = 16 << 20;
 
 /// Size up to which the verdicts for the other participants go along with one.
@@ -16,6 +17,9 @@ const MAX_SHARED_BYTES: usize = 256 << 10;
 const PRIVATE_COMMIT: u8 = 3;
 /// Takes the place of `is_one_command` in the part of a batch, and is followed by its marks.
 const BATCH: u8 = 2;
+/// Tags of the optional fields at the end of a part.
+const BEFORE_LOANS: u8 = 1;
+const CALLS: u8 = 2;
 
 /// The encoded verdicts for the other participants.
 type SharedVerdicts<'a> = Vec<(GroupId, &'a [u8])>;
@@ -53,6 +57,8 @@ pub struct TransactionPart<'a> {
     pub before_loans_ms: Option<i64>,
     /// From level 8: set if the steps belong to independent requests, the items of a batch.
     pub batch: Option<BatchMarks<'a>>,
+    /// From level 8: set if large values are to stay in their groups.
+    pub calls: Option<PartCalls>,
 }
 
 /// What the coordinator knows about a batch: a byte of flags for each step and each key of a part.
@@ -91,6 +97,8 @@ pub enum PartReport<'a> {
         /// Of a part that only reads: stays the same while none of its keys is written.
         versions: u64,
         lacks_memory: bool,
+        /// One for each call.
+        replies: Vec<CallReply>,
     },
     /// The transaction is committed. Has an encoded [`Verdict`] for each [`Loan`].
     Committed(Vec<&'a [u8]>),
@@ -111,6 +119,16 @@ pub enum PartReport<'a> {
     UnknownDelay(i64),
     /// The items that use these keys have to run outside their batch.
     Excluded(Vec<&'a [u8]>),
+    /// The values of these lent keys exceed [`PartCalls::value_bytes`].
+    Large(Vec<&'a [u8]>),
+    /// The steps have not made the predicted calls.
+    Mismatch { lacks_memory: bool },
+    /// A script lists the keys of all groups.
+    NeedsAllKeys,
+    /// The script of this step was undone with this error, after calls that write.
+    Undone { step: usize, error: &'a [u8] },
+    /// The keys are firmly reserved.
+    Held(TimePin),
 }
 
 /// How an attempt ends for a participant.
@@ -193,7 +211,12 @@ impl<'a> TransactionPart<'a> {
         put_bytes(out, self.whole_group.unwrap_or_default());
         put_varint(out, self.policies);
         if let Some(time_ms) = self.before_loans_ms {
-            put_varint(out, time_ms.cast_unsigned());
+            out.push(BEFORE_LOANS);
+            put_bytes(out, &time_ms.encoded());
+        }
+        if let Some(calls) = &self.calls {
+            out.push(CALLS);
+            put_bytes(out, &calls.encoded());
         }
         bytes
     }
@@ -232,8 +255,13 @@ impl<'a> TransactionPart<'a> {
             }
             part.whole_group = Some(reader.string()?).filter(|it| !it.is_empty());
             part.policies = reader.varint()?;
-            if !reader.is_done() {
-                part.before_loans_ms = Some(reader.varint()?.cast_signed());
+            while !reader.is_done() {
+                let ([tag], field) = (reader.array()?, &mut Reader::new(reader.string()?));
+                match tag {
+                    BEFORE_LOANS => part.before_loans_ms = Some(i64::read(field)?),
+                    CALLS => part.calls = Some(PartCalls::read(field)?),
+                    _ => return Err(DecodeError::Malformed(reader.at())),
+                }
             }
             Ok(part)
         })
@@ -250,11 +278,15 @@ impl<'a> PartReport<'a> {
                 values,
                 versions,
                 lacks_memory,
+                replies,
             } => {
                 out.push(0);
                 put_bytes(out, values);
                 put_varint(out, *versions);
                 out.push(u8::from(*lacks_memory));
+                if !replies.is_empty() {
+                    replies.write(out);
+                }
             }
             Self::Committed(verdicts) => {
                 out.push(1);
@@ -280,6 +312,21 @@ impl<'a> PartReport<'a> {
                 out.push(9);
                 put_all(out, keys);
             }
+            Self::Large(keys) => {
+                out.push(16);
+                put_all(out, keys);
+            }
+            Self::Mismatch { lacks_memory } => out.extend([17, u8::from(*lacks_memory)]),
+            Self::NeedsAllKeys => out.push(18),
+            Self::Undone { step, error } => {
+                out.push(19);
+                step.write(out);
+                put_bytes(out, error);
+            }
+            Self::Held(pin) => {
+                out.push(20);
+                pin.write(out);
+            }
         }
         bytes
     }
@@ -292,6 +339,10 @@ impl<'a> PartReport<'a> {
                 values: reader.string()?,
                 versions: reader.varint()?,
                 lacks_memory: reader.array()? == [1],
+                replies: match reader.is_done() {
+                    true => Vec::new(),
+                    false => CallField::read(reader)?,
+                },
             }),
             [1] => take_list(reader, Reader::string).map(Self::Committed),
             [2] => reader.string().map(Self::Conflict),
@@ -302,6 +353,14 @@ impl<'a> PartReport<'a> {
             [7] => Ok(Self::Outdated),
             [8] => Ok(Self::UnknownDelay(reader.varint()?.cast_signed())),
             [9] => take_list(reader, Reader::string).map(Self::Excluded),
+            [16] => take_list(reader, Reader::string).map(Self::Large),
+            [17] => bool::read(reader).map(|lacks_memory| Self::Mismatch { lacks_memory }),
+            [18] => Ok(Self::NeedsAllKeys),
+            [19] => Ok(Self::Undone {
+                step: reader.length()?,
+                error: reader.string()?,
+            }),
+            [20] => TimePin::read(reader).map(Self::Held),
             _ => Err(DecodeError::Malformed(0)),
         })
     }

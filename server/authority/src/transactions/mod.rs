@@ -12,6 +12,7 @@
 //!   every participant has applied it.
 //! * Once a decider has answered that an attempt is not committed, it never commits it.
 
+mod calls;
 mod codec;
 mod ids;
 mod loan_clock;
@@ -27,6 +28,10 @@ use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::slot_range::covers;
 use bytes::Bytes;
 
+pub use calls::{
+    CallList, CallReply, Key, KeyCall, PartCalls, SMALL_VALUE_BYTES, TimePin, TryAnswer,
+    TryRequest, max_loan_bytes,
+};
 pub use ids::{Priority, TransactionId};
 pub use loan_clock::LoanClock;
 pub use lost::Remnant;
@@ -58,7 +63,7 @@ pub struct Transactions {
     /// The oldest transaction that waits for each key.
     reservations: BTreeMap<Box<[u8]>, KeyReservation>,
     firm: usize,
-    /// The oldest transaction that waits for the whole group. This is never firm.
+    /// The oldest transaction that waits for the whole group, or holds it.
     whole_reservation: Option<KeyReservation>,
     /// Prefixes and ranges whose locks have to end, and until when they get no new ones.
     draining: BTreeMap<Box<[u8]>, i64>,
@@ -156,7 +161,14 @@ impl Transactions {
     #[must_use]
     #[inline]
     pub fn has_locks(&self) -> bool {
-        self.prepared.len() | self.firm != 0
+        self.prepared.len() | self.firm != 0 || self.is_whole_group_held()
+    }
+
+    /// Whether the whole group is firmly reserved.
+    #[must_use]
+    #[inline]
+    pub fn is_whole_group_held(&self) -> bool {
+        self.whole_reservation.as_ref().is_some_and(|it| it.is_firm)
     }
 
     /// Whether an attempt has locked the whole group.
@@ -170,7 +182,10 @@ impl Transactions {
     #[must_use]
     pub fn is_locked(&self, key: &[u8]) -> bool {
         let is_firm = || self.reservations.get(key).is_some_and(|it| it.is_firm);
-        self.locks.contains_key(key) || self.firm > 0 && is_firm() || self.is_whole_group_locked()
+        self.locks.contains_key(key)
+            || self.firm > 0 && is_firm()
+            || self.is_whole_group_locked()
+            || self.is_whole_group_held()
     }
 
     /// Whether the key is locked by an attempt that its coordinator should have ended by now.
@@ -190,6 +205,13 @@ impl Transactions {
         self.lock_changes
     }
 
+    /// The attempt that has locked a key by its name.
+    #[must_use]
+    pub fn holder_of(&self, key: &[u8]) -> Option<(TransactionId, &PreparedPart)> {
+        let id = self.locks.get(key)?;
+        Some((*id, self.prepared.get(id)?))
+    }
+
     /// The attempts that hold locks.
     pub fn prepared(&self) -> impl Iterator<Item = (TransactionId, &PreparedPart)> {
         self.prepared.iter().map(|(id, part)| (*id, part))
@@ -205,6 +227,7 @@ impl Transactions {
     pub fn has_lapsed(&self, now_ms: i64) -> bool {
         let is_over = |it: &KeyReservation| it.is_firm && it.until_ms <= now_ms;
         self.firm > 0 && self.reservations.values().any(is_over)
+            || self.whole_reservation.as_ref().is_some_and(is_over)
     }
 
     /// The attempts that have locked a key of this prefix or range.
@@ -238,7 +261,8 @@ impl Transactions {
     }
 
     fn cancel_if(&mut self, is_meant: impl Fn(&KeyReservation) -> bool) {
-        self.whole_reservation.take_if(|it| is_meant(it));
+        let whole = self.whole_reservation.take_if(|it| is_meant(it));
+        self.lock_changes += u64::from(whole.is_some_and(|it| it.is_firm));
         self.reservations.retain(|key, it| {
             if it.is_firm && is_meant(it) {
                 self.firm -= 1;
@@ -258,7 +282,8 @@ impl Transactions {
     ) -> Option<&'k [u8]> {
         let is_older = |it: &KeyReservation| it.priority < priority;
         let is_closed = self.is_whole_group_locked()
-            || takes_locks && self.whole_reservation.as_ref().is_some_and(is_older);
+            || (takes_locks || self.is_whole_group_held())
+                && self.whole_reservation.as_ref().is_some_and(is_older);
         keys.find(|key| {
             is_closed
                 || self.locks.contains_key(*key)
@@ -277,12 +302,16 @@ impl Transactions {
     }
 
     /// Keeps younger transactions from taking any lock, so that the present ones are the last.
-    pub fn reserve_whole_group(&mut self, priority: Priority, now_ms: i64) {
-        if (self.whole_reservation).is_none_or(|it| priority <= it.priority) {
+    pub fn reserve_whole_group(&mut self, priority: Priority, is_firm: bool, now_ms: i64) {
+        let present = self.whole_reservation;
+        if present.is_none_or(|it| priority <= it.priority) {
+            let is_firm =
+                is_firm || present.is_some_and(|it| it.priority == priority && it.is_firm);
+            self.lock_changes += u64::from(is_firm != self.is_whole_group_held());
             self.whole_reservation = Some(KeyReservation {
                 priority,
                 until_ms: now_ms + RESERVED_MS,
-                is_firm: false,
+                is_firm,
             });
         }
     }

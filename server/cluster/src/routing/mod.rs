@@ -200,6 +200,9 @@ impl Routes {
             }
             let route = match self.of(&command, args) {
                 Route::Keyless if self.is_undivided() => Route::To(ROOT_GROUP.into()),
+                // Only a coordinator keeps it in the root group wherever its keys move.
+                Route::Keyless if command.changes_libraries() => Route::Several,
+                Route::Keyless if command.fan_out == FanOut::Everywhere => continue,
                 Route::Keyless => return Err(keyless_in_transaction(&command)),
                 route => route,
             };
@@ -311,7 +314,9 @@ impl NodeCore {
     }
 }
 
-fn keyless_in_transaction(command: &CommandRef) -> CommandError {
+/// The error for a command that no single group can run as a step.
+#[must_use]
+pub fn keyless_in_transaction(command: &CommandRef) -> CommandError {
     CommandError::composed(format!(
         "CROSSSLOT '{}' affects the keys of several groups and cannot run atomically; use it outside \
          of a transaction",

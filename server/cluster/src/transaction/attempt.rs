@@ -1,24 +1,27 @@
 //! What both kinds of attempts share: the commands for the groups, and what their answers mean.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use bailiwick_authority::authority::NotServed;
 use bailiwick_authority::transactions::{
-    BatchMarks, Loan, PartReport, Priority, TransactionId, TransactionPart, Verdict,
+    BatchMarks, CallList, Loan, PartReport, Priority, TransactionId, TransactionPart, Verdict,
 };
 use bailiwick_frame::RequestBuf;
 use bailiwick_group::proposal::ProposalOutcome;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::{CommandError, Keys, PartCommand, reply_extent};
+use bailiwick_state_machine::commands::{CommandError, PartCommand, reply_extent};
 
 use super::GroupAccess;
 use super::plan::{Assignment, TransactionPlan};
+use super::predicting::Predictor;
 use super::reply::PartAnswer;
 use super::request::TransactionRequest;
 use crate::routing::fan_out::{UNEXPECTED_REPLY, error_of};
 
-/// Maximum size of all values that a decider borrows.
-const MAX_BORROWED_BYTES: usize = 64 << 20;
+pub(super) const SLOW: CommandError = CommandError::text(
+    "TRYAGAIN The groups of the keys answer too slowly for a transaction. Nothing was done",
+);
 
 /// One attempt of a transaction.
 pub(super) struct TransactionAttempt<'a, G> {
@@ -29,6 +32,11 @@ pub(super) struct TransactionAttempt<'a, G> {
     pub(super) head: TransactionPart<'a>,
     /// The decider of the previous attempt and its time, after [`Setback::UnknownDelay`].
     pub(super) decider_time: Option<(GroupId, i64)>,
+    pub(super) predictor: &'a Predictor,
+    /// The limit for all values and replies that the decider borrows.
+    pub(super) max_borrowed_bytes: usize,
+    /// Their size, once the participants have answered.
+    pub(super) borrowed_bytes: &'a Cell<usize>,
 }
 
 /// The reason why an attempt has had no effect, unless that is uncertain.
@@ -44,6 +52,14 @@ pub(super) enum Setback {
     Missing(Vec<Box<[u8]>>),
     /// This group's keys are too large to be lent, or the decider's changes to be sent back.
     TooLarge(GroupId),
+    /// These keys are better called than lent.
+    Large(Vec<Box<[u8]>>),
+    /// The calls were predicted wrongly, or could not be predicted.
+    Mismatch { lacks_memory: bool },
+    /// A script lists the keys of all groups.
+    NeedsAllKeys,
+    /// The script of this item was undone with this error, after calls that write.
+    Undone { item: usize, error: CommandError },
     /// A watched key has changed.
     Changed,
     /// Prefixes have changed hands since the census.
@@ -72,15 +88,25 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
         answers: &[PartAnswer],
     ) -> G::Sent {
         let mut part = self.head_for(to);
+        let runs_script = command == PartCommand::DecideScript;
+        part.calls = self.predictor.part_for(to, runs_script);
         for (participant, answer) in self.plan.participants.iter().zip(answers) {
             if let PartReport::Ready {
                 values,
                 lacks_memory,
+                replies,
                 ..
             } = answer.report()
             {
-                // Only lent keys can grow by the steps of the decider.
-                part.lacks_memory |= lacks_memory && !participant.lent.is_empty();
+                // Only central keys can grow by the steps of the decider.
+                part.lacks_memory |= lacks_memory && participant.has_central_keys();
+                if let Some(calls) = &mut part.calls {
+                    let predicted = self.predictor.calls_of(participant.group).cloned();
+                    calls.borrowed.push(CallList {
+                        replies,
+                        ..predicted.unwrap_or_default()
+                    });
+                }
                 let (group, keys) = (participant.group, participant.lent.clone());
                 part.loans.push(Loan {
                     group,
@@ -93,12 +119,6 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
         for planned in &to.steps {
             let before = words.len();
             let step = self.request.steps[planned.step];
-            if let Some(given) = &self.request.given[self.request.items[planned.item].proposal]
-                && step.command.runs_script()
-                && step.command.keys != Keys::None
-            {
-                words.extend([&b"_GIVEN"[..], given]);
-            }
             planned.put_words(self.request, &self.plan.table, popped, &mut words);
             if words.len() > before {
                 part.steps.push((step.database, words.len() - before));
@@ -118,7 +138,12 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
 
     /// Asks a group only for the versions of its keys.
     pub(super) fn send_probe(&self, to: &Assignment<'a>) -> G::Sent {
-        let words = part_command(PartCommand::Peek, &self.head_for(to), to.keys(), &[]);
+        self.send_keys(PartCommand::Peek, to)
+    }
+
+    /// Sends a group a part without steps.
+    pub(super) fn send_keys(&self, command: PartCommand, to: &Assignment<'a>) -> G::Sent {
+        let words = part_command(command, &self.head_for(to), to.keys(), &[]);
         self.groups.send(to.group, &words)
     }
 
@@ -179,7 +204,16 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
             PartReport::Ready { .. } if self.request.is_batch && answer.is_too_long_for_batch() => {
                 Setback::Failed(from.group, CommandError::REPLY_TOO_LONG)
             }
-            PartReport::Ready { .. } | PartReport::Committed(_) => return Ok(answer),
+            PartReport::Ready { .. } | PartReport::Committed(_) | PartReport::Held(_) => {
+                return Ok(answer);
+            }
+            PartReport::Large(keys) => Setback::Large(keys.into_iter().map(Box::from).collect()),
+            PartReport::Mismatch { lacks_memory } => Setback::Mismatch { lacks_memory },
+            PartReport::NeedsAllKeys => Setback::NeedsAllKeys,
+            PartReport::Undone { step, error } => Setback::Undone {
+                item: from.steps.get(step).map_or(0, |it| it.item),
+                error: CommandError::composed(String::from_utf8_lossy(error).into_owned()),
+            },
             PartReport::Conflict(key) => Setback::Conflict(key.into()),
             PartReport::Changed => Setback::Changed,
             PartReport::Missing(keys) => {
@@ -212,7 +246,8 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
             .iter()
             .zip(&answers)
             .map(|(from, it)| (it.loan_bytes(), from.group));
-        if setbacks.is_empty() && loans.clone().map(|it| it.0).sum::<usize>() > MAX_BORROWED_BYTES {
+        self.borrowed_bytes.set(loans.clone().map(|it| it.0).sum());
+        if setbacks.is_empty() && self.borrowed_bytes.get() > self.max_borrowed_bytes {
             setbacks.extend(loans.max().map(|(_, group)| Setback::TooLarge(group)));
         }
         if setbacks.is_empty() {

@@ -16,16 +16,20 @@ use bailiwick_state_machine::commands::CommandError;
 
 use super::attempt::Setback;
 use super::commit::Releases;
-use super::coordinator::{AttemptEnd, Conclusion, Coordinator, PlanOutline};
+use super::coordinator::{AttemptEnd, Conclusion, Coordinator, Effort, PlanOutline};
 use super::fit::fit;
+use super::predicting::Predictor;
 use super::request::{ItemSpan, RequestStep, TransactionRequest};
 use super::silence::{NEAR_SILENCE, finish_within};
 use super::{Distance, GroupAccess};
 
-/// Number of attempts after which all items are returned.
+/// Number of attempts after which all items are returned. The first conflicts do not count.
 const MAX_ATTEMPTS: u32 = 16;
 /// Number of consecutive conflicts on a key at which its items are cut.
 const MAX_CONFLICTS: u32 = 3;
+/// The same for a hot key. The batch has to outlast all transactions that are ahead of it, or its items
+/// would compete with them one by one. An overdue lock excludes its key instead of conflicting.
+const MAX_HOT_CONFLICTS: u32 = 64;
 
 /// What is left when the clients of a batch have their replies.
 pub struct BatchConclusion<S> {
@@ -118,7 +122,9 @@ impl<'a, G: GroupAccess> BatchRun<'a, G> {
         &mut self,
         outcomes: &mut [&mut ProposalOutcome],
     ) -> Result<Option<Releases<G::Sent>>, CommandError> {
-        for _ in 0..MAX_ATTEMPTS {
+        let may_go_on =
+            |it: Effort| it.attempts < MAX_ATTEMPTS + it.conflicts.min(MAX_HOT_CONFLICTS);
+        while may_go_on(self.coordinator.effort) {
             let needs_cut = match self.coordinator.attempt(outcomes).await {
                 Ok(AttemptEnd::Answered {
                     releases,
@@ -129,6 +135,10 @@ impl<'a, G: GroupAccess> BatchRun<'a, G> {
                     self.script_nanos = decider_nanos.checked_div(scripts as u64).unwrap_or(0);
                     return Ok(releases);
                 }
+                Ok(AttemptEnd::Rehearsed) => {
+                    let found = Vec::from_iter(self.coordinator.findings.keys.iter().cloned());
+                    !found.is_empty() && !self.admits(&found)
+                }
                 Ok(AttemptEnd::SetBack(mut setbacks, outline)) => {
                     if let [Setback::Uncertain(error)] = &setbacks[..] {
                         return Err(error.clone());
@@ -136,6 +146,9 @@ impl<'a, G: GroupAccess> BatchRun<'a, G> {
                     let needs_cut = self.cut_for(&mut setbacks, &outline).await;
                     if self.coordinator.learn(setbacks, &outline).await.is_err() {
                         break;
+                    }
+                    if self.coordinator.findings.predictor.has_given_up() {
+                        self.cut_steps(may_be_central);
                     }
                     needs_cut
                 }
@@ -162,7 +175,7 @@ impl<'a, G: GroupAccess> BatchRun<'a, G> {
             match setback {
                 Setback::Conflict(key) => {
                     let count = conflicts.get(&key).map_or(1, |it| it + 1);
-                    if count < MAX_CONFLICTS {
+                    if count < MAX_CONFLICTS || count < MAX_HOT_CONFLICTS && self.is_hot(&key) {
                         self.conflicts.insert(key.clone(), count);
                         setbacks.push(Setback::Conflict(key));
                         continue;
@@ -175,7 +188,10 @@ impl<'a, G: GroupAccess> BatchRun<'a, G> {
                     self.cut_group(group, outline);
                 }
                 Setback::Failed(group, _) => self.cut_group(group, outline),
-                Setback::NotServed(NotServed::Asks { .. }, _) => {
+                Setback::Undone { item, .. } => {
+                    self.limits.cut(&self.coordinator.request.items[item])
+                }
+                Setback::NotServed(NotServed::Asks { .. }, _) | Setback::NeedsAllKeys => {
                     self.cut_steps(RequestStep::finds_keys)
                 }
                 Setback::NotServed(gone @ NotServed::Gone { .. }, keys) => {
@@ -215,6 +231,17 @@ impl<'a, G: GroupAccess> BatchRun<'a, G> {
         let groups = self.coordinator.groups;
         let proposal = self.proposals[self.coordinator.request.items[0].proposal];
         fit(groups, proposal).class.admits(groups, keys)
+    }
+
+    /// Whether several items may use a key, or the batch has never had another item to keep waiting.
+    fn is_hot(&self, key: &[u8]) -> bool {
+        let request = &self.coordinator.request;
+        let is_found = self.coordinator.findings.keys.contains(key);
+        let mut users = request.items.iter().filter(|span| {
+            (request.steps_in(span).iter())
+                .any(|step| is_found && step.finds_keys() || step.keys().any(|it| it == key))
+        });
+        users.nth(1).is_some() || matches!(self.proposals[..], [only] if only.items.len() == 1)
     }
 
     /// Looks for keys elsewhere. False if their items would keep the others waiting.
@@ -312,6 +339,8 @@ impl<'a, G: GroupAccess> BatchRun<'a, G> {
         self.coordinator.withdraw();
         self.coordinator.findings.keys.clear();
         self.coordinator.request = TransactionRequest::of_batch(&self.proposals, &self.limits.0);
+        let hints = self.coordinator.groups.hints();
+        self.coordinator.findings.predictor = Predictor::new(hints, &self.coordinator.request);
         true
     }
 }

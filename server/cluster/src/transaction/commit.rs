@@ -4,7 +4,7 @@
 //! *Invariant: a participant is told to abort only if the decider was never asked, or has said that
 //! it has not committed.*
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bailiwick_authority::transactions::{PartReport, TransactionId, Verdict, delivery};
@@ -42,6 +42,9 @@ impl<S: Future<Output = ProposalOutcome>> Releases<S> {
                 applied.push(group);
             }
         }
+        if let Some(hints) = groups.hints() {
+            hints.forget_verdicts(self.id);
+        }
         let is_complete = applied.len() == participants;
         if applied.is_empty() || rare::fails("transaction-forget-lost") {
             return is_complete;
@@ -65,16 +68,20 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
         is_firm: bool,
     ) -> Result<(Vec<PartAnswer>, Releases<G::Sent>), Vec<Setback>> {
         let (decider, participants) = (&self.plan.decider, &self.plan.participants);
-        self.supply_scripts().await?;
+        // A rehearsal has supplied them already.
+        if self.predictor.forecast.is_none() {
+            self.supply_scripts().await?;
+        }
         let (prepare, decide) = match (self.request.runs_script(), self.request.only_removes()) {
             (true, _) => (PartCommand::Prepare, PartCommand::DecideScript),
             (false, true) => (PartCommand::PrepareRemoval, PartCommand::DecideRemoval),
             (false, false) => (PartCommand::Prepare, PartCommand::Decide),
         };
-        let sent = participants.iter().map(|it| self.send(prepare, it, &[]));
-        let prepared = match self.request.is_batch {
-            true => self.gather_unless_silent(sent.collect()).await,
-            false => self.gather(participants, Vec::from_iter(sent)).await,
+        let prepared = if self.request.is_batch {
+            self.prepare_batch(prepare).await
+        } else {
+            let sent = participants.iter().map(|it| self.send(prepare, it, &[]));
+            self.gather(participants, Vec::from_iter(sent)).await
         };
         let mut answers = match prepared {
             Ok(answers) => answers,
@@ -108,7 +115,12 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
                 .iter()
                 .map(|it| it.group)
                 .zip(verdicts.iter().copied());
-            for own in all.clone() {
+            for (participant, own) in participants.iter().zip(all.clone()) {
+                if !participant.lent.is_empty()
+                    && let Some(hints) = self.groups.hints()
+                {
+                    hints.note_verdict(own.0, self.head.id, own.1);
+                }
                 let words = release(self.head.id, &delivery(own, all.clone()));
                 sent.push((own.0, self.groups.send(own.0, &words)));
             }
@@ -125,9 +137,9 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
     }
 
     /// Gives the decider the scripts that the steps call by name.
-    async fn supply_scripts(&self) -> Result<(), Vec<Setback>> {
+    pub(super) async fn supply_scripts(&self) -> Result<(), Vec<Setback>> {
         let decider = self.plan.decider.group;
-        let names = self.request.steps.iter().filter_map(|it| it.script_name());
+        let names = self.request.steps.iter().flat_map(|it| it.needed_scripts());
         for name in BTreeSet::from_iter(names) {
             let supplied = self.groups.supply_script(decider, name);
             if !self.request.is_batch {
@@ -143,19 +155,31 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
 
     /// Waits a limited time for the participants of a batch, and for a sign of life from its decider:
     /// one that already hangs would leave keys in doubt whose items have nothing to do with it.
-    async fn gather_unless_silent(&self, mut sent: Vec<G::Sent>) -> AttemptResult {
-        sent.insert(0, self.send_batch_probe());
-        let outcomes = finish_within(self.groups, self.silence_limit(), sent).await;
-        let silent = self
-            .plan
-            .assignments()
-            .zip(&outcomes)
-            .filter(|it| it.1.is_none());
-        let silent = Vec::from_iter(silent.map(|it| Setback::Silent(it.0.group)));
-        if !silent.is_empty() {
-            return Err(silent);
+    ///
+    /// Near groups are asked when the far ones have answered, so their locks do not wait for those.
+    async fn prepare_batch(&self, prepare: PartCommand) -> AttemptResult {
+        let assignments = Vec::from_iter(self.plan.assignments());
+        let (far, near): (Vec<usize>, Vec<usize>) = (0..assignments.len())
+            .partition(|at| self.groups.distance(assignments[*at].group) == Distance::Far);
+        let mut outcomes = BTreeMap::new();
+        for (asked, limit) in [(far, self.silence_limit()), (near, NEAR_SILENCE)] {
+            let sent = asked.iter().map(|&at| match at {
+                0 => self.send_batch_probe(),
+                _ => self.send(prepare, assignments[at], &[]),
+            });
+            let answers = finish_within(self.groups, limit, sent).await;
+            let mut silent = Vec::new();
+            for (at, answer) in asked.into_iter().zip(answers) {
+                match answer {
+                    Some(outcome) => drop(outcomes.insert(at, outcome)),
+                    None => silent.push(Setback::Silent(assignments[at].group)),
+                }
+            }
+            if !silent.is_empty() {
+                return Err(silent);
+            }
         }
-        let mut outcomes = outcomes.into_iter().flatten();
+        let mut outcomes = outcomes.into_values();
         let of_decider = outcomes.next().expect("the decider was asked");
         self.judge(&self.plan.decider, of_decider)
             .map_err(|it| vec![it])?;
@@ -166,7 +190,7 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
         .await
     }
 
-    fn silence_limit(&self) -> Duration {
+    pub(super) fn silence_limit(&self) -> Duration {
         let is_far = |group| self.groups.distance(group) == Distance::Far;
         match self.plan.assignments().any(|it| is_far(it.group)) {
             true => Duration::from_millis(self.head.patience_ms),
@@ -191,7 +215,8 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
         let verdict = match setbacks.iter().any(is_last) {
             true => Verdict::Abort(self.head.priority),
             false => Verdict::Retry {
-                is_firm: is_firm || matches!(setbacks, [Setback::Missing(_)]),
+                is_firm: is_firm
+                    || matches!(setbacks, [Setback::Missing(_) | Setback::Mismatch { .. }]),
             },
         };
         let words = release(self.head.id, &verdict.encode());
@@ -207,12 +232,13 @@ fn may_have_committed(error: &CommandError) -> bool {
         || matches!(error.code(), ErrorCode::TryAgain | ErrorCode::Io)
         || error.is(KnownError::MalformedInternal)
         || error.is(KnownError::LeaderTooOld)
+        || error.is(KnownError::TooLargeToCommit)
         || error.to_string() == WITHDRAWN.to_string();
     !is_refusal
 }
 
 /// Whatever a participant has done, the transaction has not happened if the decider was not asked.
-fn undecided(setback: Setback) -> Setback {
+pub(super) fn undecided(setback: Setback) -> Setback {
     match setback {
         Setback::Failed(group, error) if error.code() == ErrorCode::ReplyDropped => {
             Setback::Failed(group, CommandError::REPLY_TOO_LONG)

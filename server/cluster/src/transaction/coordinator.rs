@@ -3,21 +3,25 @@
 //! An attempt never waits while it holds locks, so there is no deadlock. It keeps its priority, and
 //! the oldest transaction that has met a conflict keeps the younger ones away, so none starves.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bailiwick_authority::authority::NotServed;
-use bailiwick_authority::transactions::{MAX_LOAN_BYTES, Priority, TransactionPart};
+use bailiwick_authority::transactions::{Priority, TransactionPart, max_loan_bytes};
 use bailiwick_frame::Encoder;
 use bailiwick_frame::RequestBuf;
 use bailiwick_group::proposal::{Proposal, ProposalOutcome, Unserved};
-use bailiwick_replication::GroupId;
+use bailiwick_replication::{GroupId, Level};
 use bailiwick_runtime::{Backoff, rare};
 use bailiwick_state_machine::commands::CommandError;
 
-use super::attempt::{Setback, TransactionAttempt, withdrawal};
-use super::commit::Releases;
+use super::attempt::{SLOW, Setback, TransactionAttempt, withdrawal};
+use super::commit::{Releases, undecided};
+use super::fit::fit;
 use super::plan::{Census, Findings, TransactionPlan};
+use super::predicting::{PredictionStage, Predictor};
+use super::rehearsing::RehearsalEnd;
 use super::reply::write_replies;
 use super::request::TransactionRequest;
 use super::{Distance, GroupAccess};
@@ -26,9 +30,12 @@ use crate::routing::{internal_request, locator::Locator};
 
 /// Maximum size of the arguments and watched keys.
 pub const MAX_TRANSACTION_BYTES: usize = 256 << 20;
-/// Maximum number of times that a transaction runs again because it has met further keys.
+/// Maximum number of times that a transaction runs again because it has met further keys. From level 8,
+/// runs that add a key do not count.
 pub const MAX_DISCOVERIES: u32 = 32;
 
+/// Maximum size of all values that a decider borrows below level 8.
+const MAX_BORROWED_BYTES: usize = 64 << 20;
 /// A group that has more to lend becomes the decider, if that helps.
 const SMALL_LOAN_BYTES: usize = 256 << 10;
 /// Number of snapshots of near groups that may fail before a read takes locks.
@@ -43,6 +50,8 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(10);
 const PATIENCE_MS: u64 = 1000;
 const MAX_DOUBLINGS: u32 = 3;
 const BYTES_PER_MS: usize = 2048;
+/// It is also longer by a millisecond for so many found keys and calls.
+const USES_PER_MS: usize = 32;
 
 const TOO_LONG: CommandError = CommandError::text(
     "CROSSSLOT The keys belong to different groups, and a transaction across groups has at most 256 \
@@ -56,8 +65,9 @@ const ELUSIVE: CommandError = CommandError::text(
     "CROSSSLOT The script uses keys of different groups that it has not declared, and has met \
      further ones in each of its runs; pass them as KEYS. Nothing was done",
 );
-const SLOW: CommandError = CommandError::text(
-    "TRYAGAIN The groups of the keys answer too slowly for a transaction. Nothing was done",
+const TOO_LARGE_TO_MOVE: CommandError = CommandError::text(
+    "ERR The request would copy more than 500 MiB of values between groups; give its keys one prefix \
+     or hash tag, or move the data in parts. Nothing was done",
 );
 const MOVING: CommandError = CommandError::text(
     "TRYAGAIN Prefixes keep moving, and the request concerns all keys. Nothing was done",
@@ -69,8 +79,11 @@ pub struct Effort {
     pub attempts: u32,
     /// Attempts that have met another transaction or a write.
     pub conflicts: u32,
-    /// Attempts that have met keys that were not named.
+    /// Attempts and rehearsals that have met keys that were not named.
     pub discoveries: u32,
+    pub rehearsals: u32,
+    /// Attempts whose rehearsal was wrong.
+    pub mismatches: u32,
     /// Attempts that have not found keys where they were expected.
     pub detours: u32,
     /// True if the last attempt was made without the log.
@@ -92,6 +105,8 @@ pub(super) enum Ending {
     Changed,
     /// Its script has a question for this node, and is run again with the answer.
     Asks(NotServed),
+    /// Its snapshots have failed, and it is to take its locks in a batch.
+    JoinsBatch,
     Failed(CommandError),
 }
 
@@ -102,6 +117,8 @@ pub(super) enum AttemptEnd<S> {
         decider_nanos: u64,
     },
     SetBack(Vec<Setback>, PlanOutline),
+    /// It was only rehearsed, and has to be planned again.
+    Rehearsed,
 }
 
 /// What is still needed of the plan of a failed attempt.
@@ -123,7 +140,13 @@ pub(super) struct Coordinator<'a, G> {
     pub(super) findings: Findings,
     needs_census: bool,
     pub(super) effort: Effort,
+    /// The level whose limits apply.
+    level: Level,
     loan_bytes: usize,
+    /// What the last attempt has borrowed.
+    borrowed_bytes: Cell<usize>,
+    /// The discoveries that count towards [`MAX_DISCOVERIES`].
+    counted_discoveries: u32,
     /// Groups that were made the decider because of their large values.
     tried: BTreeSet<GroupId>,
     /// Groups in which keys may be reserved.
@@ -136,19 +159,11 @@ pub(super) struct Coordinator<'a, G> {
 }
 
 /// Runs the only item of a proposal in the groups of its keys, and answers it. `met` is a key that it
-/// was found to use without naming it. The item has no command about all keys, and does not block.
+/// was found to use without naming it. It is empty if a script has met a listing. The item does not block.
+///
+/// A census is taken before the first attempt that [locks whole groups](super::locks_whole_groups), and
+/// again whenever prefixes have changed hands since.
 pub async fn run<G: GroupAccess>(
-    groups: &G,
-    proposal: &mut Proposal,
-    met: Option<Vec<u8>>,
-) -> Conclusion<G::Sent> {
-    let no_census = async || Err(CommandError::CROSSSLOT);
-    run_on_all_keys(groups, proposal, met, no_census).await
-}
-
-/// Like [`run`], for an item that may [lock whole groups](super::locks_whole_groups). A census is
-/// taken before the first attempt, and again whenever prefixes have changed hands since.
-pub async fn run_on_all_keys<G: GroupAccess>(
     groups: &G,
     proposal: &mut Proposal,
     met: Option<Vec<u8>>,
@@ -157,14 +172,21 @@ pub async fn run_on_all_keys<G: GroupAccess>(
     proposal.outcome.begin_script_reads(&proposal.request);
     let request = TransactionRequest::of(&proposal.request);
     let mut coordinator = Coordinator::new(groups, request);
-    coordinator
-        .findings
-        .keys
-        .extend(met.map(Vec::into_boxed_slice));
-    let ended = coordinator.run(&mut proposal.outcome, take_census).await;
+    if let Some(key) = met {
+        let findings = &mut coordinator.findings;
+        findings.predictor.reach(PredictionStage::Rehearsed);
+        if !key.is_empty() || findings.predictor.only_lends() {
+            findings.keys.insert(key.into());
+        }
+    }
+    let joins_batch = || groups.batches_reads() && fit(groups, &proposal.request).items > 0;
+    let ended = coordinator
+        .run(&mut proposal.outcome, take_census, joins_batch)
+        .await;
     let mut conclusion = coordinator.conclude();
     match ended {
         Ok(releases) => conclusion.releases = releases,
+        Err(Ending::JoinsBatch) => return conclusion,
         Err(Ending::Changed) => {
             Encoder::new(&mut proposal.outcome.replies, proposal.request.protocol).null_array();
             proposal.outcome.is_discarded = true;
@@ -199,9 +221,15 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             },
             needs_census: request.concerns_all_keys(),
             bytes: request.bytes(),
+            findings: Findings {
+                predictor: Predictor::new(groups.hints(), &request),
+                ..Findings::default()
+            },
             request,
             priority: None,
-            findings: Findings::default(),
+            level: groups.hints().map_or(Level::V7, |_| Level::V8),
+            borrowed_bytes: Cell::new(0),
+            counted_discoveries: 0,
             effort: Effort::default(),
             loan_bytes: SMALL_LOAN_BYTES,
             tried: BTreeSet::new(),
@@ -234,6 +262,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
         &mut self,
         outcome: &mut ProposalOutcome,
         take_census: impl AsyncFn() -> Result<Census, CommandError>,
+        joins_batch: impl Fn() -> bool,
     ) -> Result<Option<Releases<G::Sent>>, Ending> {
         if self.bytes > MAX_TRANSACTION_BYTES {
             return Err(Ending::Failed(TOO_LONG));
@@ -243,20 +272,26 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
         }
         loop {
             if std::mem::take(&mut self.needs_census) {
+                // Holds must not last while the census waits for a move.
+                self.withdraw();
                 self.findings.census = take_census().await.map_err(Ending::Failed)?;
             }
             if self.snapshots_left == 0 && self.priority.is_none() {
+                if self.effort.is_snapshot && joins_batch() {
+                    return Err(Ending::JoinsBatch);
+                }
                 self.priority = Some(self.groups.line_up(&self.request.keys()).await);
             }
             let end = self.attempt(&mut [&mut *outcome]).await;
             match end.map_err(Ending::Failed)? {
                 AttemptEnd::Answered { releases, .. } => return Ok(releases),
+                AttemptEnd::Rehearsed => {}
                 AttemptEnd::SetBack(setbacks, outline) => self.learn(setbacks, &outline).await?,
             }
         }
     }
 
-    /// Makes one attempt, and answers the items if it succeeds. Fails if there is no plan.
+    /// Makes or rehearses one attempt, and answers the items if it succeeds. Fails if there is no plan.
     pub(super) async fn attempt(
         &mut self,
         outcomes: &mut [&mut ProposalOutcome],
@@ -269,7 +304,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                 .decider
                 .filter(|it| *it != plan.decider.group && plan.policies > 0),
         );
-        let lenders = plan.participants.iter().filter(|it| !it.lent.is_empty());
+        let lenders = plan.participants.iter().filter(|it| it.has_central_keys());
         let outline = PlanOutline {
             involved: plan.groups(),
             lenders: lenders.map(|it| it.group).collect(),
@@ -280,15 +315,22 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             },
         };
         outline.note_involved(request, outcomes);
-        self.effort.attempts += 1;
+        let predictor = &self.findings.predictor;
+        let sent_bytes = self.bytes + predictor.call_bytes();
+        let travel_ms = (sent_bytes + self.borrowed_bytes.get()) / BYTES_PER_MS;
+        let work_ms = (self.findings.keys.len() + predictor.calls().count()) / USES_PER_MS;
         self.effort.is_snapshot = self.snapshots_left > 0;
         let head = TransactionPart {
             id: groups.next_id(),
             priority: self.priority.unwrap_or_default(),
             decider: plan.decider.group.0,
-            patience_ms: (PATIENCE_MS << self.doublings) + (self.bytes / BYTES_PER_MS) as u64,
+            patience_ms: (PATIENCE_MS << self.doublings) + (travel_ms + work_ms) as u64,
             database: request.database(),
-            loan_bytes: self.loan_bytes,
+            loan_bytes: match &predictor.forecast {
+                // Small values are not worth another decider, which takes another rehearsal.
+                Some(it) if it.prediction.whole.is_empty() => max_loan_bytes(self.level),
+                _ => self.loan_bytes,
+            },
             policies: plan.policies,
             ..TransactionPart::default()
         };
@@ -297,8 +339,25 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             request,
             plan: &plan,
             head,
-            decider_time: self.decider_time.take(),
+            decider_time: self.decider_time,
+            predictor,
+            max_borrowed_bytes: match self.level >= Level::V8 {
+                true => max_loan_bytes(self.level).saturating_sub(sent_bytes),
+                false => MAX_BORROWED_BYTES,
+            },
+            borrowed_bytes: &self.borrowed_bytes,
         };
+        if predictor.needs_rehearsal(&plan) {
+            if predictor.stage >= PredictionStage::Held {
+                self.reserved.extend(&outline.involved);
+            }
+            let end = Box::pin(attempt.rehearse(&self.findings.hints)).await;
+            drop(attempt);
+            drop(plan);
+            return Ok(self.note_rehearsal(end, outline));
+        }
+        self.effort.attempts += 1;
+        self.decider_time = None;
         let tried = match self.effort.is_snapshot {
             true => attempt.snapshot().await.map(|it| (it, None)),
             false => {
@@ -306,6 +365,13 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                 committed.map(|(answers, releases)| (answers, Some(releases)))
             }
         };
+        // Also after an error, or an outdated habit could keep a script failing.
+        let setback = tried.as_ref().err().and_then(|it| it.first());
+        if matches!(setback, None | Some(Setback::Failed(..)))
+            && let Some(hints) = groups.hints()
+        {
+            predictor.note_habits(hints, request, &plan, setback.is_some());
+        }
         Ok(match tried {
             Ok((answers, releases)) => {
                 let decider_nanos = answers[0].nanos();
@@ -320,13 +386,46 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
         })
     }
 
+    fn note_rehearsal(
+        &mut self,
+        end: Result<RehearsalEnd, Vec<Setback>>,
+        outline: PlanOutline,
+    ) -> AttemptEnd<G::Sent> {
+        let Findings {
+            keys, predictor, ..
+        } = &mut self.findings;
+        self.effort.rehearsals += 1;
+        predictor.reach(PredictionStage::Rehearsed);
+        let has_new_keys = match end {
+            Ok(RehearsalEnd::Predicted(forecast)) => {
+                predictor.adopt(*forecast, &self.request, keys)
+            }
+            Ok(RehearsalEnd::Found(key)) => {
+                predictor.forecast = None;
+                predictor.needed.insert(key.clone());
+                keys.insert(key)
+            }
+            Err(setbacks) => {
+                self.effort.attempts += 1;
+                return AttemptEnd::SetBack(setbacks.into_iter().map(undecided).collect(), outline);
+            }
+        };
+        self.effort.discoveries += u32::from(has_new_keys);
+        AttemptEnd::Rehearsed
+    }
+
     /// Prepares the next attempt, and waits if that is of use.
     pub(super) async fn learn(
         &mut self,
-        setbacks: Vec<Setback>,
+        mut setbacks: Vec<Setback>,
         outline: &PlanOutline,
     ) -> Result<(), Ending> {
         let involved = &outline.involved;
+        let was_wrong = self
+            .findings
+            .predictor
+            .learn(&mut setbacks, self.groups.hints());
+        self.effort.mismatches += u32::from(was_wrong);
         let ending = setbacks.iter().find_map(|setback| match setback {
             Setback::Changed => Some(Ending::Changed),
             Setback::Failed(_, error) | Setback::Uncertain(error) => {
@@ -364,6 +463,17 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                 }
                 Setback::NotServed(not_served, keys) => {
                     rare::mark("transaction-met-move");
+                    if let NotServed::Held { prefix } = &not_served
+                        && self.findings.predictor.lists
+                        && self
+                            .groups
+                            .policies()
+                            .is_some_and(|it| it.within(prefix).is_some())
+                    {
+                        // A listing has met confined keys. As a key, the prefix brings in their rule.
+                        self.findings.predictor.needed.insert(prefix[..].into());
+                        self.findings.keys.insert(prefix[..].into());
+                    }
                     self.effort.detours = before.detours + 1;
                     reason = CommandError::composed(not_served.to_string());
                     waits |= !self.relocate(keys, &not_served).await?;
@@ -373,9 +483,17 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                     (self.needs_census, reason) = (true, MOVING);
                 }
                 Setback::Missing(keys) => {
+                    let is_progress = keys.iter().any(|key| !self.findings.keys.contains(key));
+                    self.counted_discoveries += u32::from(!is_progress || self.level < Level::V8);
                     self.effort.discoveries += 1;
                     self.findings.keys.extend(keys);
                 }
+                Setback::NeedsAllKeys => self.needs_census = true,
+                Setback::Undone { error, .. } if self.request.is_command => {
+                    return Err(Ending::Failed(error));
+                }
+                // The predictor has dealt with these.
+                Setback::Large(_) | Setback::Mismatch { .. } | Setback::Undone { .. } => {}
                 Setback::TooLarge(group) => large.push(group),
                 Setback::UnknownDelay(group, time_ms) => self.decider_time = Some((group, time_ms)),
                 Setback::Changed
@@ -395,7 +513,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                 .any(|it| self.groups.distance(*it) == Distance::Far);
             self.snapshots_left = if is_far { 0 } else { self.snapshots_left - 1 };
         }
-        if self.effort.discoveries > MAX_DISCOVERIES {
+        if self.counted_discoveries > MAX_DISCOVERIES {
             return Err(Ending::Failed(ELUSIVE));
         }
         if self.groups.is_late() {
@@ -447,12 +565,18 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             .keys_to_locate()
             .into_iter()
             .chain(self.findings.keys.iter().map(|it| &**it));
+        // Only a rehearsal asks for other keys, perhaps after a wrong guess. These get no homes.
+        let named = BTreeSet::from_iter(self.request.keys());
+        let unplanned = gone.difference(&self.findings.keys).map(|it| &**it);
+        let guessed = Vec::from_iter(unplanned.filter(|it| !named.contains(it)));
+        let creates = !self.effort.is_snapshot && guessed.is_empty();
         let children = keys
+            .chain(guessed)
             .chain([not_served.prefix()])
             .filter_map(child_of)
             .collect();
         matches!(not_served, NotServed::Gone { .. })
-            .then(|| Locator::new(routes.view(), children, !self.effort.is_snapshot))
+            .then(|| Locator::new(routes.view(), children, creates))
     }
 
     /// Finds the homes of children; false if there was no news.
@@ -499,16 +623,20 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
     ) -> Result<(), Ending> {
         let (decider, lenders) = (outline.involved[0], &outline.lenders[..]);
         let is_first = self.findings.decider.is_none() && large.len() == 1;
-        if !is_first && self.loan_bytes < MAX_LOAN_BYTES {
-            self.loan_bytes = MAX_LOAN_BYTES;
+        if !is_first && self.loan_bytes < max_loan_bytes(self.level) {
+            self.loan_bytes = max_loan_bytes(self.level);
             return Ok(());
         }
         self.tried
-            .extend((self.loan_bytes == MAX_LOAN_BYTES).then_some(decider));
+            .extend((self.loan_bytes == max_loan_bytes(self.level)).then_some(decider));
         // What is too large for the decider are the changes of borrowed keys.
         let candidates = if large == [decider] { lenders } else { large };
         let next = candidates.iter().find(|it| !self.tried.contains(it));
-        self.findings.decider = Some(*next.ok_or(Ending::Failed(TOO_LARGE))?);
+        let error = match self.level >= Level::V8 {
+            true => TOO_LARGE_TO_MOVE,
+            false => TOO_LARGE,
+        };
+        self.findings.decider = Some(*next.ok_or(Ending::Failed(error))?);
         Ok(())
     }
 }

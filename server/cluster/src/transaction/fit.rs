@@ -18,6 +18,8 @@ use crate::routing::Routes;
 const MAX_ITEM_BYTES: usize = 1 << 20;
 /// Maximum number of scripts of one proposal.
 const MAX_SCRIPTS: usize = 128;
+/// Number of keys that few requests exceed.
+const USUAL_KEYS: usize = 16;
 
 /// What the proposals of a batch have in common, so that none waits for a region that it does not
 /// need, or is logged in one that its rules forbid.
@@ -41,6 +43,8 @@ pub struct BatchFit {
     pub scripts: usize,
     /// The size of their arguments.
     pub bytes: usize,
+    /// The group of each key that their steps name, in order.
+    pub key_groups: Vec<GroupId>,
 }
 
 /// Where a key is that a batch may use.
@@ -67,8 +71,11 @@ struct Fitter<'a, G> {
 #[must_use]
 pub fn fit(groups: &impl GroupAccess, request: &ProposalRequest) -> BatchFit {
     let (mut fitter, mut fit) = (Fitter::new(groups), BatchFit::default());
+    fit.key_groups.reserve(request.items.len().max(USUAL_KEYS));
     for item in &request.items {
+        let keys = fit.key_groups.len();
         if fitter.add(request, item, &mut fit).is_none() {
+            fit.key_groups.truncate(keys);
             break;
         }
     }
@@ -119,7 +126,7 @@ impl<'a, G: GroupAccess> Fitter<'a, G> {
         })
     }
 
-    /// Adds the next item to `fit`, or leaves that unchanged and returns `None`.
+    /// Adds the next item to `fit`, or returns `None` and changes only its `key_groups`.
     fn add(&mut self, request: &ProposalRequest, item: &Item, fit: &mut BatchFit) -> Option<()> {
         if request.recipient.is_some()
             || matches!(item, Item::Transaction(it) if !it.watched.is_empty())
@@ -135,6 +142,11 @@ impl<'a, G: GroupAccess> Fitter<'a, G> {
             if needs_certain_group || command.concerns_all_keys() || command.has(Flag::Internal) {
                 return None;
             }
+            if command.runs_script()
+                && (self.groups.hints()).is_some_and(|it| it.habit(&command, step.args).lists)
+            {
+                return None;
+            }
             let (mut home, mut is_spread) = (None, false);
             for key in step.keys() {
                 let KeyPlace {
@@ -142,6 +154,7 @@ impl<'a, G: GroupAccess> Fitter<'a, G> {
                     is_far,
                     within,
                 } = self.place(key)?;
+                fit.key_groups.push(group);
                 is_spread |= *home.get_or_insert(group) != group;
                 self.has_mixed_rules |= *self.within.get_or_insert(within) != within;
                 if is_far && !fit.class.far.contains(&group) && !new_far.contains(&group) {

@@ -14,6 +14,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 pub(super) struct PlannedKey<'a> {
     pub(super) name: &'a [u8],
     pub(super) group: GroupId,
+    /// True if it is central, and its value was large when this node last saw it.
+    pub(super) is_large: bool,
     pub(super) is_central: bool,
     /// The number of items that name it.
     pub(super) users: u32,
@@ -89,6 +91,12 @@ impl<'a> KeyTable<'a> {
                 *place.insert(keys.len() - 1).get()
             }
         })
+    }
+
+    pub(super) fn group_of(&self, name: &[u8]) -> Option<GroupId> {
+        let hash = xxh3_64_with_seed(name, self.seed);
+        let at = self.index.find(hash, |at| self.keys[*at].name == name)?;
+        Some(self.keys[*at].group)
     }
 
     /// The keys of a range of mentions.

@@ -4,7 +4,8 @@
 //! others are *participants*. An attempt that writes locks its keys in the participants, and is
 //! committed by one entry of the decider's log (`commit`). One that only reads takes no locks
 //! (`snapshot`). `coordinator` makes attempts until one succeeds. The requests of many clients can
-//! share them (`fit`, `batch`). `docs/internals/transactions.md` has the protocol.
+//! share them (`fit`, `batch`). Large values stay in their groups if the commands on them can be
+//! predicted (`predicting`, `rehearsing`, `hints`). `docs/internals/transactions.md` has the protocol.
 //!
 //! *Invariant: the coordinator has no essential state.* It may stop at any point; the leaders of the
 //! groups settle what it leaves (`handoff::settling`).
@@ -16,14 +17,18 @@ mod batch;
 mod commit;
 mod coordinator;
 mod fit;
+mod hints;
 mod key_table;
 mod plan;
+mod predicting;
+mod rehearsing;
 mod reply;
 mod request;
 mod residency;
 mod shortage;
 mod silence;
 mod snapshot;
+mod split;
 #[cfg(test)]
 mod tests;
 
@@ -34,16 +39,17 @@ use bailiwick_authority::policy::Policies;
 use bailiwick_authority::transactions::{Priority, TransactionId};
 use bailiwick_frame::RequestBuf;
 use bailiwick_replication::GroupId;
+use bailiwick_state_machine::commands::{Progress, Rehearsal};
 
 pub use attempt::{reservation, withdrawal};
 pub use batch::{BatchConclusion, run_batch};
 pub use commit::Releases;
-pub use coordinator::{
-    Conclusion, Effort, MAX_DISCOVERIES, MAX_TRANSACTION_BYTES, run, run_on_all_keys,
-};
+pub use coordinator::{Conclusion, Effort, MAX_DISCOVERIES, MAX_TRANSACTION_BYTES, run};
 pub use fit::{BatchClass, BatchFit, fit};
+pub use hints::ScriptHints;
 pub use plan::Census;
 pub use request::{locks_whole_groups, named_keys};
+pub use split::SplitRequest;
 
 use crate::routing::Routes;
 use bailiwick_group::proposal::ProposalOutcome;
@@ -85,11 +91,24 @@ pub trait GroupAccess {
         None
     }
 
+    /// What this node remembers about scripts; `None` until level 8 lasts.
+    fn hints(&self) -> Option<&ScriptHints> {
+        None
+    }
+
+    /// Runs a rehearsal on this node's replicas, however long that takes.
+    fn rehearse(&self, rehearsal: Rehearsal) -> impl Future<Output = (Rehearsal, Progress)>;
+
     /// How far a group is.
     fn distance(&self, group: GroupId) -> Distance;
 
     /// Whether a request for a group would most likely wait in vain.
     fn seems_lost(&self, _: GroupId) -> bool {
+        false
+    }
+
+    /// Whether [`run`] leaves a read unanswered if its snapshots fail and it fits a batch.
+    fn batches_reads(&self) -> bool {
         false
     }
 

@@ -3,7 +3,8 @@
 //! A step runs in the group that has all its keys. MGET, MSET, DEL and their like are split into such
 //! steps. What is left is *central*: commands with keys of several groups, scripts, and SORT with
 //! patterns. Central steps run in the decider, which borrows the values of their keys. A step about
-//! all keys runs in every group of the [`Census`].
+//! all keys runs in every group of the [`Census`]. After a rehearsal, a central key may be *called*
+//! instead: its group keeps it, and lends the replies of the predicted commands.
 //!
 //! Queues can be long, so their commands avoid loans. XREAD is split into its streams. Outside of
 //! MULTI, so is XREADGROUP, and LMOVE becomes a pop in a participant and a push in the decider; if one
@@ -23,9 +24,12 @@ use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_keyspace::list::End;
 use bailiwick_keyspace::slot_range::covers;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::{CommandError, SourceUse, Sources, needs_whole_groups};
+use bailiwick_state_machine::commands::{
+    CommandError, Keys, SourceUse, Sources, needs_whole_groups,
+};
 
 use super::key_table::{KeyMention, KeyTable, PlannedKey};
+use super::predicting::Predictor;
 use super::request::{RequestStep, TransactionRequest};
 use super::residency;
 use super::{Distance, GroupAccess};
@@ -46,6 +50,7 @@ pub(super) struct Findings {
     pub(super) decider: Option<GroupId>,
     /// Empty unless a step is about all keys.
     pub(super) census: Census,
+    pub(super) predictor: Predictor,
 }
 
 /// A step, or what one group does of a step that is split.
@@ -68,7 +73,11 @@ pub(super) struct Assignment<'a> {
     pub(super) group: GroupId,
     /// The keys that it serves and keeps.
     pub(super) kept: Vec<&'a [u8]>,
-    /// Those that it lends to the decider.
+    /// The number of these that are called.
+    pub(super) called: usize,
+    /// False if a rule keeps calls out of its log.
+    pub(super) is_callable: bool,
+    /// The keys that it lends to the decider.
     pub(super) lent: Vec<&'a [u8]>,
     pub(super) steps: Vec<PlannedStep<'a>>,
     /// Its share, if the whole group takes part.
@@ -86,6 +95,8 @@ pub(super) struct TransactionPlan<'a> {
     pub(super) is_one_command: bool,
     /// The version of the policies, if they have limited the choice of the decider; otherwise 0.
     pub(super) policies: u64,
+    /// The groups that may log the arguments of central steps; `None` if all may.
+    pub(super) callable: Option<BTreeSet<GroupId>>,
     pub(super) table: KeyTable<'a>,
 }
 
@@ -126,7 +137,7 @@ impl<'a> PlannedStep<'a> {
     /// participant has replied with.
     pub(super) fn put_words<'w>(
         &self,
-        request: &TransactionRequest<'a>,
+        request: &'w TransactionRequest<'a>,
         table: &KeyTable<'_>,
         popped: Option<&'w [u8]>,
         words: &mut Vec<&'w [u8]>,
@@ -134,6 +145,12 @@ impl<'a> PlannedStep<'a> {
         'a: 'w,
     {
         let step = request.steps[self.step];
+        if let Some(given) = &request.given[request.items[self.item].proposal]
+            && step.command.runs_script()
+            && step.command.keys != Keys::None
+        {
+            words.extend([&b"_GIVEN"[..], given]);
+        }
         let keys = self.split_keys(table);
         let Some(first) = keys.first().map(|it| it.argument) else {
             return step.args.iter().for_each(|word| words.push(word));
@@ -162,11 +179,13 @@ impl<'a> PlannedStep<'a> {
 }
 
 impl<'a> Assignment<'a> {
-    fn new(group: GroupId, census: &'a Census) -> Self {
+    fn new(group: GroupId, census: &'a Census, is_callable: bool) -> Self {
         Self {
             share: census.get(&group).map(Vec::as_slice),
             group,
             kept: Vec::new(),
+            called: 0,
+            is_callable,
             lent: Vec::new(),
             steps: Vec::new(),
             step_marks: Vec::new(),
@@ -198,6 +217,11 @@ impl<'a> Assignment<'a> {
         }
     }
 
+    /// Whether the steps of the decider use keys of this participant.
+    pub(super) fn has_central_keys(&self) -> bool {
+        !self.lent.is_empty() || self.called > 0
+    }
+
     /// Its keys; the lent ones come last.
     pub(super) fn keys(&self) -> impl Iterator<Item = &'a [u8]> {
         self.kept.iter().chain(&self.lent).copied()
@@ -225,13 +249,18 @@ impl<'a> TransactionPlan<'a> {
         is_logged: bool,
     ) -> Result<Self, CommandError> {
         let (mut table, mut steps) = split(groups, request, findings)?;
-        let census = &findings.census;
+        let (census, predictor) = (&findings.census, &findings.predictor);
         let mut all: BTreeMap<GroupId, usize> = census.keys().map(|it| (*it, 0)).collect();
         for key in &table.keys {
             *all.entry(key.group).or_default() += usize::from(key.is_central);
         }
         if all.values().any(|central| *central > 0) {
             widen(&mut steps, &mut table);
+            if let Some(hints) = groups.hints().filter(|_| !predictor.only_lends()) {
+                for key in table.keys.iter_mut().filter(|it| it.is_central) {
+                    key.is_large = hints.is_large(key.name);
+                }
+            }
         }
         if request.is_batch {
             for step in &steps {
@@ -240,9 +269,10 @@ impl<'a> TransactionPlan<'a> {
             }
         }
         let policies = groups.policies().filter(|_| is_logged);
+        let listed = census.keys().copied().filter(|_| predictor.lists);
         let allowed = policies
             .as_ref()
-            .map(|it| residency::deciders(it, &table.keys));
+            .map(|it| residency::deciders(it, &table.keys, listed));
         let allowed = allowed.transpose()?.flatten();
         let may_decide = |group: &GroupId| allowed.as_ref().is_none_or(|it| it.contains(group));
         // Only the groups of a census have just answered. A silent decider would leave them all locked.
@@ -251,7 +281,10 @@ impl<'a> TransactionPlan<'a> {
             Some(allowed) => allowed.contains(&it.0),
             None => census.is_empty() || census.contains_key(&it.0),
         });
-        let forced = findings.decider.filter(|it| all.contains_key(it));
+        let rehearsed = predictor.forecast.as_ref().map(|it| it.decider);
+        let forced = rehearsed
+            .or(findings.decider)
+            .filter(|it| all.contains_key(it));
         let is_one_command = !request.only_reads()
             && request.is_command
             && steps.iter().any(|it| it.sources.is_some());
@@ -261,29 +294,50 @@ impl<'a> TransactionPlan<'a> {
                 Some(table.keys.iter().find(|it| it.name == last)?.group)
             })
             .filter(may_decide);
+        let forced = match request
+            .steps
+            .iter()
+            .any(|it| it.command.changes_libraries())
+        {
+            true if may_decide(&ROOT_GROUP) => Some(ROOT_GROUP),
+            true => return Err(residency::LIBRARIES_IN_ROOT),
+            false => forced,
+        };
         let decider = forced.unwrap_or_else(|| {
-            let hot = table.hot_group(request.items.len());
-            choose_decider(groups, candidates, hot, request.only_reads())
+            // A decider lends nothing. It also takes no locks, so a hot key stays available.
+            let large = table
+                .keys
+                .iter()
+                .filter(|it| it.is_large)
+                .map(|it| it.group);
+            let preferred = (large.min_by_key(|it| groups.distance(*it)))
+                .or_else(|| table.hot_group(request.items.len()));
+            choose_decider(groups, candidates, preferred, request.only_reads())
         });
         let mut all: BTreeMap<_, _> = (all.into_keys().chain([decider]))
-            .map(|it| (it, Assignment::new(it, census)))
+            .map(|it| (it, Assignment::new(it, census, may_decide(&it))))
             .collect();
         for step in steps {
             let assignment = all.get_mut(&step.home.unwrap_or(decider));
             assignment.expect("each group was counted").steps.push(step);
         }
-        let finds_keys = request.steps.iter().any(|it| it.finds_keys());
+        // Rehearsed steps all run in the scratch keyspace, like those beside a script.
+        let finds_keys = rehearsed.is_some() || request.steps.iter().any(|it| it.finds_keys());
         for assignment in all.values_mut().filter(|_| request.is_batch) {
             let is_decider = assignment.group == decider;
             assignment.mark_steps(&mut table, finds_keys && is_decider);
         }
-        let is_lent = |key: &PlannedKey<'_>| key.group != decider && key.is_central;
+        let is_foreign = |key: &PlannedKey<'_>| key.group != decider && key.is_central;
+        let is_lent = |key: &PlannedKey<'_>| is_foreign(key) && !predictor.is_called(key);
         let kept = table.keys.iter().filter(|it| !is_lent(it));
         for key in kept.chain(table.keys.iter().filter(|it| is_lent(it))) {
             let assignment = all.get_mut(&key.group).expect("each group was counted");
             match is_lent(key) {
                 true => assignment.lent.push(key.name),
-                false => assignment.kept.push(key.name),
+                false => {
+                    assignment.kept.push(key.name);
+                    assignment.called += usize::from(is_foreign(key));
+                }
             }
             if request.is_batch {
                 // A script can use any key that the decider has, without naming it.
@@ -297,7 +351,8 @@ impl<'a> TransactionPlan<'a> {
             table,
             decider: all.remove(&decider).expect("it was added"),
             participants: all.into_values().collect(),
-            policies: allowed.and(policies).map_or(0, |it| it.version()),
+            policies: allowed.as_ref().and(policies).map_or(0, |it| it.version()),
+            callable: allowed,
             is_one_command,
         })
     }
@@ -305,6 +360,12 @@ impl<'a> TransactionPlan<'a> {
     /// The decider, and then the participants.
     pub(super) fn assignments(&self) -> impl Iterator<Item = &Assignment<'a>> {
         std::iter::once(&self.decider).chain(&self.participants)
+    }
+
+    /// Identifies the decider's steps: each has its index in the request, and its mentions of keys.
+    pub(super) fn decisive_steps(&self) -> Vec<(usize, Range<usize>)> {
+        let steps = self.decider.steps.iter();
+        steps.map(|it| (it.step, it.mentions.clone())).collect()
     }
 
     /// All its groups, the decider first.
@@ -390,7 +451,13 @@ fn split<'a>(
                 sources: None,
                 home: None,
             };
-            split_step(request, whole, &findings.census, &mut table, &mut planned);
+            if findings.predictor.lists {
+                // A listing has to see the writes of all steps before it.
+                table.update(&whole.mentions, |key| key.is_central = true);
+                planned.push(whole);
+            } else {
+                split_step(request, whole, &findings.census, &mut table, &mut planned);
+            }
         }
     }
     for key in &findings.keys {
@@ -458,7 +525,7 @@ fn split_step<'a>(
 fn choose_decider(
     groups: &impl GroupAccess,
     all: impl Iterator<Item = (GroupId, usize)>,
-    hot: Option<GroupId>,
+    preferred: Option<GroupId>,
     only_reads: bool,
 ) -> GroupId {
     let all = all.map(|(group, central)| (group, central, groups.distance(group)));
@@ -470,8 +537,7 @@ fn choose_decider(
             // Locks wait for a lost decider, but not for a lost participant.
             !only_reads && groups.seems_lost(group),
             is_costly,
-            // A decider takes no locks, so a hot key stays available to other requests.
-            hot != Some(group),
+            preferred != Some(group),
             Reverse(central),
             (distance == Distance::Here) == only_reads,
         )

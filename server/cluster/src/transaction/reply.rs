@@ -29,7 +29,7 @@ impl PartAnswer {
         let mut at = bytes.iter().position(|byte| *byte == b'\n')? + 1;
         let mut steps = Vec::new();
         while at < bytes.len() {
-            let end = at + reply::extent(&bytes[at..], protocol).ok()??;
+            let end = at + reply::extent_at_any_depth(&bytes[at..], protocol)?;
             steps.push(std::mem::replace(&mut at, end)..end);
         }
         let report_at = steps.pop()?.start;
@@ -68,12 +68,9 @@ impl PartAnswer {
         self.outcome.timings.iter().map(|it| it.nanos).sum()
     }
 
-    /// The size of the values that the group has lent.
+    /// The size of the report, with the values and replies that the group has lent.
     pub(super) fn loan_bytes(&self) -> usize {
-        match self.report() {
-            PartReport::Ready { values, .. } => values.len(),
-            _ => 0,
-        }
+        self.outcome.replies.len() - self.report_at
     }
 
     /// Stays the same while none of the group's keys is written.
@@ -140,7 +137,7 @@ pub(super) fn write_replies(
 
 /// Appends the reply to an item, within the quota of its own client. `answer_step` gets the index of each
 /// of its steps.
-fn write_item(
+pub(super) fn write_item(
     request: &TransactionRequest<'_>,
     span: &ItemSpan<'_>,
     outcome: &mut ProposalOutcome,
@@ -178,7 +175,7 @@ fn write_item(
 }
 
 /// Writes the reply to a step, and returns its error if it has one.
-fn write_step(
+pub(super) fn write_step(
     step: RequestStep<'_>,
     parts: &[PartReply<&[u8]>],
     out: &mut Encoder<'_>,

@@ -6,11 +6,13 @@ use std::ops::Range;
 use bailiwick_frame::{Args, Protocol};
 use bailiwick_group::proposal::{Item, ProposalRequest};
 use bailiwick_keyspace::WatchState;
-use bailiwick_replication::GroupId;
+use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{
-    CommandRef, FanOut, Keys, Sources, finds_keys, needs_whole_groups,
+    CommandRef, FanOut, Keys, Sources, finds_keys, is_listing, needs_whole_groups,
 };
 use bailiwick_state_machine::state::{Watched, is_removal};
+
+use crate::routing::retry_policy::keys_of;
 
 /// One command of a transaction.
 #[derive(Clone, Copy)]
@@ -48,15 +50,19 @@ pub(super) struct TransactionRequest<'a> {
 /// The keys that the items of a proposal name or watch; some of them several times.
 #[must_use]
 pub fn named_keys(proposal: &ProposalRequest) -> Vec<&[u8]> {
-    TransactionRequest::of_batch(&[proposal], &[proposal.items.len()]).keys()
+    match &proposal.items[..] {
+        [only @ Item::Command { .. }] => keys_of(proposal, only),
+        items => TransactionRequest::of_batch(&[proposal], &[items.len()]).keys(),
+    }
 }
 
 /// The commands of one of a proposal's items.
+#[inline]
 pub(super) fn steps_of<'a>(
     proposal: &'a ProposalRequest,
     item: &'a Item,
 ) -> impl Iterator<Item = RequestStep<'a>> {
-    let (single, queued) = match item {
+    let (mut single, mut queued) = match item {
         Item::Command {
             request,
             database,
@@ -65,7 +71,7 @@ pub(super) fn steps_of<'a>(
         Item::Transaction(transaction) => (None, Some(transaction.commands())),
         Item::Expire(_) => (None, None),
     };
-    let all = single.into_iter().chain(queued.into_iter().flatten());
+    let all = std::iter::from_fn(move || single.take().or_else(|| queued.as_mut()?.next()));
     all.map(|(command, database, args)| RequestStep {
         command,
         database,
@@ -75,13 +81,22 @@ pub(super) fn steps_of<'a>(
 
 /// Whether these commands make a transaction about all keys: one of them needs all groups as a whole,
 /// and each can be a step.
-pub fn locks_whole_groups(mut commands: impl Iterator<Item = CommandRef>) -> bool {
-    let mut is_needed = false;
-    let all_fit = commands.all(|it| {
-        is_needed |= needs_whole_groups(&it);
-        it.keys != Keys::None || it.fan_out == FanOut::Anywhere || needs_whole_groups(&it)
-    });
-    all_fit && is_needed
+pub fn locks_whole_groups(commands: impl Iterator<Item = CommandRef>, level: Level) -> bool {
+    let (mut is_needed, mut changes_all_keys, mut needs_calls) = (false, false, false);
+    for command in commands {
+        if needs_whole_groups(&command) {
+            is_needed = true;
+            changes_all_keys |= command.is_write();
+        } else if is_listing(&command) {
+            needs_calls = true;
+        } else if command.keys == Keys::None && command.fan_out != FanOut::Anywhere {
+            return false;
+        }
+    }
+    match needs_calls {
+        true => level >= Level::V8 && !changes_all_keys,
+        false => is_needed,
+    }
 }
 
 impl<'a> RequestStep<'a> {
@@ -97,9 +112,7 @@ impl<'a> RequestStep<'a> {
 
     /// Whether it can do without the log.
     pub(super) fn only_reads(self) -> bool {
-        !self.command.is_write()
-            && !self.command.runs_script()
-            && !needs_whole_groups(&self.command)
+        !self.command.is_write() && !self.command.runs_script() && !self.command.concerns_all_keys()
     }
 
     pub(super) fn is_mset(self) -> bool {
@@ -116,9 +129,9 @@ impl<'a> RequestStep<'a> {
         Sources::of(&self.command, self.args, 0)
     }
 
-    /// The SHA-1 of the script that it calls by that name.
-    pub(super) fn script_name(self) -> Option<&'a [u8]> {
-        self.command.script_name(self.args)
+    /// The SHA-1s of the scripts that it calls or asks about.
+    pub(super) fn needed_scripts(self) -> impl Iterator<Item = &'a [u8]> {
+        self.command.needed_scripts(self.args)
     }
 }
 
@@ -214,7 +227,25 @@ impl<'a> TransactionRequest<'a> {
     }
 
     pub(super) fn concerns_all_keys(&self) -> bool {
-        self.steps.iter().any(|it| needs_whole_groups(&it.command))
+        self.steps.iter().any(|it| it.command.concerns_all_keys())
+    }
+
+    /// Whether calls can take the place of loans, or are needed for listings.
+    pub(super) fn may_make_calls(&self) -> bool {
+        let mut commands = self.steps.iter().map(|it| it.command);
+        if self.is_command {
+            // The others need whole values, or have their own way to avoid loans.
+            commands.any(|it| it.runs_script() || matches!(it.name, "smove" | "msetnx"))
+        } else if self.concerns_all_keys() {
+            // Without a script, each group can answer KEYS and DBSIZE as a step.
+            !commands
+                .clone()
+                .any(|it| it.concerns_all_keys() && it.is_write())
+                && commands
+                    .any(|it| it.runs_script() || is_listing(&it) && !needs_whole_groups(&it))
+        } else {
+            !self.only_reads()
+        }
     }
 
     /// Whether it may run on a full disk.

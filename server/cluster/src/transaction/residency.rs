@@ -12,13 +12,20 @@ use bailiwick_state_machine::commands::CommandError;
 
 use super::key_table::PlannedKey;
 
-/// Returns the groups that may decide; `None` if any may.
+/// The error if the root group has to decide, but may not.
+pub(super) const LIBRARIES_IN_ROOT: CommandError = CommandError::text(
+    "CROSSSLOT A transaction that changes functions runs in the root group, which could break a rule \
+     WITHIN of its keys; change them before MULTI. Nothing was done",
+);
+
+/// Returns the groups that may decide or get calls; `None` if any may.
 ///
 /// # Errors
-/// None may.
+/// None may, or not all that are `needed`.
 pub(super) fn deciders(
     policies: &Policies,
     keys: &[PlannedKey<'_>],
+    mut needed: impl Iterator<Item = GroupId>,
 ) -> Result<Option<BTreeSet<GroupId>>, CommandError> {
     let central = keys.iter().filter(|it| it.is_central);
     let rules = central.filter_map(|key| Within::of(policies, key.name));
@@ -31,7 +38,7 @@ pub(super) fn deciders(
         .iter()
         .filter(|key| Within::of(policies, key.name).is_some_and(is_strict));
     let fit = BTreeSet::from_iter(fit.map(|key| key.group));
-    if !fit.is_empty() {
+    if !fit.is_empty() && needed.all(|it| fit.contains(&it)) {
         return Ok(Some(fit));
     }
     let named = Vec::from_iter(rules.values().take(NAMED_MAX).map(Within::to_string));

@@ -22,7 +22,7 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
         let group = if error.is(KnownError::NodeFull) {
             let mut participants = self.plan.participants.iter().zip(answers);
             let lender = participants.find(|(it, answer)| {
-                !it.lent.is_empty()
+                it.has_central_keys()
                     && matches!(
                         answer.report(),
                         PartReport::Ready {

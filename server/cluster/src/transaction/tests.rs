@@ -2,6 +2,7 @@
 
 mod batches;
 mod loan_times;
+mod rehearsals;
 
 use std::cell::{Cell, RefCell};
 use std::pin::{Pin, pin};
@@ -9,6 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use bailiwick_authority::authority::Share;
 use bailiwick_directory::directory::Directory;
 use bailiwick_directory::directory::keys::KeyPins;
 use bailiwick_directory::directory::record::{DirectoryMember, GroupRecord};
@@ -16,7 +18,7 @@ use bailiwick_frame::Protocol;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Item, Proposal};
 use bailiwick_replication::{Level, NodeId};
-use bailiwick_state_machine::commands::{ScriptInput, lookup_logged};
+use bailiwick_state_machine::commands::{GroupView, LocalGroups, ScriptInput, lookup_logged};
 use bailiwick_state_machine::state::{EntryHead, ProposalWriter, State, execute_single};
 
 use super::*;
@@ -44,6 +46,35 @@ struct InstantGroups {
     times_ms: Cell<[i64; PLACES.len()]>,
     /// The time that passes before each command.
     delay_ms: i64,
+    hints: ScriptHints,
+    /// The size of all commands and their replies.
+    bytes: Cell<usize>,
+    /// That of the last command.
+    effort: Cell<Effort>,
+}
+
+/// The node has replicas of the groups that are not far.
+struct NearReplicas<'a> {
+    states: &'a [State],
+    times_ms: [i64; PLACES.len()],
+}
+
+impl LocalGroups for NearReplicas<'_> {
+    fn home(&self, key: &[u8]) -> Option<GroupId> {
+        let at = PLACES
+            .iter()
+            .position(|it| key.starts_with(it.0.as_bytes()))?;
+        Some(GroupId(at as u32 + 1))
+    }
+
+    fn visit(&self, group: GroupId, look: &mut dyn FnMut(GroupView<'_>)) -> bool {
+        let at = group.0 as usize - 1;
+        let is_local = PLACES[at].1 != Distance::Far;
+        if is_local {
+            look(self.states[at].view(self.times_ms[at]));
+        }
+        is_local
+    }
 }
 
 fn execute(state: &mut State, time_ms: i64, fill: impl FnOnce(&mut ProposalWriter<'_>)) -> Vec<u8> {
@@ -90,12 +121,20 @@ impl InstantGroups {
             entries: Cell::new(0),
             times_ms: Cell::new([START_MS; PLACES.len()]),
             delay_ms: 0,
+            hints: ScriptHints::default(),
+            bytes: Cell::new(0),
+            effort: Cell::default(),
         }
     }
 
     /// Runs a command whose words are separated by spaces. Returns its reply, the round trips until
     /// then, and the entries in all logs.
     fn cost(&self, line: &str) -> (String, u32, u32) {
+        self.cost_after(line, None)
+    }
+
+    /// The same for a script that has `met` a key of another group.
+    fn cost_after(&self, line: &str, met: Option<&str>) -> (String, u32, u32) {
         let words = RequestBuf::of(line.split(' ').map(str::as_bytes));
         let mut proposal = Proposal::new(Arc::default(), 0);
         proposal.request.set_request(words.get(0));
@@ -105,7 +144,15 @@ impl InstantGroups {
             database: 0,
             command,
         });
-        let conclusion = finish(run(self, &mut proposal, None));
+        let take_census = async || {
+            let states = self.states.borrow();
+            let shares = states
+                .iter()
+                .map(|it| Share::of(&it.authority, b"").encode());
+            Ok(Census::from_iter((1..).map(GroupId).zip(shares)))
+        };
+        let conclusion = finish(run(self, &mut proposal, met.map(Vec::from), take_census));
+        self.effort.set(conclusion.effort);
         let trips = self.now.get();
         if let Some(releases) = conclusion.releases {
             finish(releases.finish(self));
@@ -134,6 +181,8 @@ impl GroupAccess for InstantGroups {
         let at = group.0 as usize - 1;
         let state = &mut self.states.borrow_mut()[at];
         let replies = execute(state, times_ms[at], |entry| entry.command(0, words.get(0)));
+        let sent: usize = words.get(0).iter().map(<[u8]>::len).sum();
+        self.bytes.set(self.bytes.get() + sent + replies.len());
         let now = self.now.clone();
         let arrival = now.get() + u32::from(self.distance(group) == Distance::Far);
         Box::pin(async move {
@@ -147,6 +196,22 @@ impl GroupAccess for InstantGroups {
 
     fn routes(&self) -> Option<Routes> {
         Some(Routes::new(self.directory.view()))
+    }
+
+    fn hints(&self) -> Option<&ScriptHints> {
+        Some(&self.hints)
+    }
+
+    async fn rehearse(&self, mut rehearsal: Rehearsal) -> (Rehearsal, Progress) {
+        let (states, times_ms) = (self.states.borrow(), self.times_ms.get());
+        let progress = rehearsal.run(
+            &NearReplicas {
+                states: &states,
+                times_ms,
+            },
+            false,
+        );
+        (rehearsal, progress)
     }
 
     fn distance(&self, group: GroupId) -> Distance {

@@ -1,6 +1,7 @@
 //! Asks all nodes where the requests come from, and says which prefixes and children would be better
-//! off in another region. These functions block.
+//! off in another region, or in one group. These functions block.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::time::Duration;
 
@@ -16,7 +17,9 @@ use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_runtime::{threads, wait};
 use bailiwick_state_machine::commands::CommandError;
 
+use super::crossings::linked_stems;
 use super::demand::Demand;
+use super::gathering::{GatherAdvice, GatherPlanner};
 use super::order::{self, cluster_node};
 
 /// Number of nodes that are asked at the same time.
@@ -36,7 +39,7 @@ pub struct Advice {
     pub saved: u64,
 }
 
-/// Counts the requests for a while, and returns the moves below `under`, the best first.
+/// Counts the requests for a while, and returns both kinds of advice below `under`, the best first.
 ///
 /// # Errors
 /// A node that seems to be alive has not counted all that time.
@@ -44,41 +47,50 @@ pub fn advise(
     node: &NodeCore,
     under: &[u8],
     period: Duration,
-) -> Result<Vec<Advice>, CommandError> {
-    let view = cluster_node(node)?.directory.snapshot();
-    let (id, keep_ms) = (
-        fastrand::u64(..),
-        (period + SURVEY_GRACE).as_millis() as u64,
-    );
-    let order = SurveyOrder {
-        id,
-        parent: 0,
-        salt: id,
-        keep_ms,
-    };
-    let _ = collect(node, order, id);
-    wait::pause(period);
-    let mut demands = collect(
-        node,
+) -> Result<(Vec<Advice>, Vec<GatherAdvice>), CommandError> {
+    let directory = &cluster_node(node)?.directory;
+    let orders = [0, SurveyOrder::CROSSINGS].map(|parent| {
+        let id = fastrand::u64(..);
+        let keep_ms = (period + SURVEY_GRACE).as_millis() as u64;
+        let order = SurveyOrder {
+            id,
+            parent,
+            salt: id,
+            keep_ms,
+        };
+        let _ = collect(node, order, id);
         SurveyOrder {
             keep_ms: 0,
             ..order
-        },
-        id,
-    )
-    .map_err(|silent| {
-        CommandError::composed(format!(
-            "TRYAGAIN Node {silent} has not counted its clients' requests, so the advice could be \
-             wrong; see CLUSTER MEMBERS and CLUSTER UPGRADE"
-        ))
-    })?;
-    demands.retain(|name, it| {
+        }
+    });
+    wait::pause(period);
+    let [demands, crossings] = orders.map(|order| {
+        collect(node, order, order.salt).map_err(|silent| {
+            CommandError::composed(format!(
+                "TRYAGAIN Node {silent} has not counted its clients' requests, so the advice could be \
+                 wrong; see CLUSTER MEMBERS and CLUSTER UPGRADE"
+            ))
+        })
+    });
+    let (demands, mut sets) = (demands?, linked_stems(&crossings?));
+    sets.retain(|set| set.keys().any(|it| it.starts_with(under)));
+    if !sets.is_empty() {
+        // A prefix that a partial directory lacks would be taken for a new one.
+        node.complete_directory(b"")?;
+    }
+    let view = directory.snapshot();
+    let regional = demands.iter().filter(|(name, it)| {
         name.starts_with(under) && !name.is_empty() && it.clear_leader().is_some()
     });
+    let names = regional
+        .clone()
+        .map(|it| it.0)
+        .chain(sets.iter().flat_map(|it| it.keys()));
     let is_child = |name: &&[u8]| view.children().child_of(name).is_some();
     let mut locator = Locator::new(
         &view,
-        demands.keys().map(Vec::as_slice).filter(is_child).collect(),
+        names.map(Vec::as_slice).filter(is_child).collect(),
         false,
     );
     while let Some((group, command)) = locator.request(&view) {
@@ -87,7 +99,7 @@ pub fn advise(
     locator
         .error()
         .map_or(Ok(()), |it| Err(CommandError::composed(it)))?;
-    let advice = demands.iter().filter_map(|(name, demand)| {
+    let advice = regional.filter_map(|(name, demand)| {
         let is_movable = !view.is_spread(name) && view.open().route(name).is_none();
         let from = match view.owner_of_prefix(name) {
             Some(owner) => is_movable.then_some(owner.group)?,
@@ -108,7 +120,16 @@ pub fn advise(
     });
     let mut advice = Vec::from_iter(advice.filter(|it| it.saved > 0));
     advice.sort_unstable_by(|a, b| (b.saved, &a.prefix).cmp(&(a.saved, &b.prefix)));
-    Ok(advice)
+    let planner = GatherPlanner {
+        node,
+        view: &view,
+        children: &locator,
+        demands: &demands,
+    };
+    let mut gatherings = Vec::from_iter(sets.iter().flat_map(|it| planner.plan(it)));
+    gatherings.retain(|it| it.prefix.starts_with(under));
+    gatherings.sort_by_key(|it| Reverse(it.crossings));
+    Ok((advice, gatherings))
 }
 
 /// Gives all living nodes an order, and returns what they have counted since the last one, whose

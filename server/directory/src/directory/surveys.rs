@@ -32,6 +32,11 @@ pub struct SurveyOrder {
     pub keep_ms: u64,
 }
 
+impl SurveyOrder {
+    /// As `parent`: counts transactions across groups instead, by the pairs of their prefixes.
+    pub const CROSSINGS: u64 = 1;
+}
+
 /// The surveys of a node.
 #[derive(Default)]
 pub struct Surveys {
@@ -72,6 +77,23 @@ impl Surveys {
                 .filter(|it| [0, parent].contains(&it.order.parent));
             meant.for_each(|it| it.count(name));
         }
+    }
+
+    /// Counts a transaction across groups, given by its encoded pairs.
+    pub fn count_crossings(&self, pairs: &[Vec<u8>]) {
+        let mut running = self.running.lock();
+        for survey in running
+            .iter_mut()
+            .filter(|it| it.order.parent == SurveyOrder::CROSSINGS)
+        {
+            pairs.iter().for_each(|pair| survey.count(pair));
+        }
+    }
+
+    /// Whether transactions across groups are to be counted.
+    pub fn counts_crossings(&self) -> bool {
+        let is_meant = |it: &RunningSurvey| it.order.parent == SurveyOrder::CROSSINGS;
+        self.is_on() && self.running.lock().iter().any(is_meant)
     }
 
     /// Carries out an order, and returns the report.

@@ -215,7 +215,8 @@ impl Host {
     }
 
     /// Whether this is the only node, so that all groups of the cluster share one log.
-    pub(super) fn is_lone(&self) -> bool {
+    #[must_use]
+    pub fn is_lone(&self) -> bool {
         self.cluster.load().nodes.len() == 1
     }
 

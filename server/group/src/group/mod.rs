@@ -84,6 +84,7 @@ pub use order::member::{
 pub use order::replica::handle::{Founding, GroupConfig, GroupReplica};
 use order::replica::inbox::Event;
 pub use order::replica::inbox_quota::{Admitted, InboxQuota};
+pub use order::replica::joint::JointRound;
 pub use regions::{NodeRegions, Outsider};
 pub use script::monitor::{Kill, RunningScript};
 pub use shared::{ProposalForwarder, Shared, Standing};
@@ -234,7 +235,7 @@ impl Group {
     /// [`Group::submit`].
     pub fn readable(&self, may_be_stale: bool) -> Option<StateGuard<'_>> {
         let state = if may_be_stale && self.shared.standing.shows_copies() {
-            self.shared.state_unless_held()?
+            (self.shared.state_unless_held()).filter(|it| !self.lacks_round(it))?
         } else {
             self.shared.linearizable(clock::boot_ns)?
         };

@@ -20,6 +20,7 @@ use super::clock::{GroupClock, Guide, GuideCheck, KnownTime, boot_ns};
 use super::disk::stall::StallWatch;
 use super::leases::ReaderPort;
 use super::memory::GroupMemory;
+use super::order::replica::joint::RoundWatch;
 use super::script::monitor::ScriptMonitor;
 use super::script::reader::ReadScriptWorker;
 use super::standby::Standby;
@@ -72,6 +73,7 @@ pub struct Shared {
     pub(super) hooks: GroupHooks,
     pub(super) standby: Arc<Standby>,
     pub(super) locks: LockWatch,
+    pub(super) rounds: RoundWatch,
     pub(super) readers: ReaderPort,
     /// They get each entry after it is executed, under the lock of the state.
     pub(super) taps: LogTaps,
@@ -112,6 +114,7 @@ impl Shared {
             hooks,
             standby: Arc::default(),
             locks: LockWatch::default(),
+            rounds: RoundWatch::default(),
             taps: LogTaps::default(),
             moment_ms: AtomicI64::new(0),
         }

@@ -17,6 +17,7 @@ mod outcome;
 mod packing;
 mod recipient;
 mod request;
+mod spares;
 mod target;
 
 use std::sync::Arc;

@@ -242,7 +242,7 @@ impl ProposalRequest {
     pub(crate) fn is_deferrable(&self) -> bool {
         matches!(
             self.internal_command(),
-            Some("_prepare" | "_prepareremoval" | "_release" | "_forget" | "_reserve")
+            Some("_prepare" | "_prepareremoval" | "_release" | "_forget" | "_reserve" | "_hold")
         )
     }
 

@@ -15,7 +15,7 @@ use bailiwick_group::group::Group;
 use bailiwick_keyspace::rdb::file::put;
 use bailiwick_keyspace::rdb::portable::{Recipient, STREAM_LOSS};
 use bailiwick_keyspace::rdb::{self, Crc, ListpackForm};
-use bailiwick_keyspace::{Frozen, Keyspace, SharedSegment, SlotRange, TimeShift};
+use bailiwick_keyspace::{Entry, Frozen, Keyspace, SharedSegment, SlotRange, TimeShift};
 use bailiwick_replication::Level;
 use bailiwick_runtime::Wait;
 use bailiwick_settings::clock;
@@ -83,7 +83,8 @@ pub fn at_one_instant<R>(
             if groups.iter().any(|group| group.lacks_keys()) {
                 return Err(BEHIND);
             }
-            if !overlap(&states) && !unreleased.must_wait(&states) {
+            let is_torn = (groups.iter().zip(&states)).any(|(it, state)| it.lacks_round(state));
+            if !is_torn && !overlap(&states) && !unreleased.must_wait(&states) {
                 return Ok(look(&states));
             }
         }
@@ -171,7 +172,7 @@ impl Snapshot {
         let functions = rdb::without_footer(&dump).unwrap_or_default().to_vec();
         let deciders: &[&State] = match unreleased {
             UnreleasedWrites::Included => states,
-            UnreleasedWrites::Streamed | UnreleasedWrites::Awaited => &[],
+            UnreleasedWrites::Streamed => &[],
         };
         let tables = states
             .iter()
@@ -217,6 +218,25 @@ impl Snapshot {
                 .into_segments()
                 .map(|segment| (table.database, segment))
         })
+    }
+
+    /// Visits all keys, expired ones too, in the order of their databases.
+    ///
+    /// # Errors
+    /// Those of `visit`.
+    pub fn visit_entries<E>(
+        self,
+        mut visit: impl FnMut(usize, &Entry) -> Result<(), E>,
+    ) -> Result<(), E> {
+        for table in self.tables {
+            let superseded = table.superseded.unwrap_or_default();
+            for segment in table.keys.into_segments() {
+                for entry in segment.iter().filter(|it| !superseded.contains(it.key())) {
+                    visit(table.database, &entry)?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Writes the whole file to `sink`, piece by piece, and frees what was written.

@@ -239,6 +239,10 @@ impl TappedStream {
         let time_lead_ms = lead_ms(now_ms, wall_ms, clock::now_ms());
         // The leader hears of this with the read. So all that follows from a later entry is after the seal.
         clock.raise(sealed.0 + 1);
+        // A joint commit that has its moment already must be within the seals of all its shards.
+        if !group.await_round() {
+            return Err(refused("a write to the log does not end"));
+        }
         if group.last_applied() != self.sealed_index || !(self.is_up_to_date)(group) {
             catch_up(core, std::slice::from_ref(group)).map_err(refused)?;
         }

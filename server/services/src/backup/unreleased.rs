@@ -13,8 +13,6 @@ pub enum UnreleasedWrites {
     Streamed,
     /// The snapshot has them, and waits only for those that do more than replace keys.
     Included,
-    /// It waits until there are none.
-    Awaited,
 }
 
 impl UnreleasedWrites {
@@ -24,7 +22,6 @@ impl UnreleasedWrites {
             Self::Included => write_sets(state, states)
                 .iter()
                 .any(|it| !only_replaces_keys(it, state)),
-            Self::Awaited => !write_sets(state, states).is_empty(),
         })
     }
 }

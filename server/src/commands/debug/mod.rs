@@ -15,12 +15,13 @@ use std::time::Duration;
 use bailiwick_control::databases;
 use bailiwick_frame::Encoder;
 use bailiwick_group::group::{Group, NodeTier};
+use bailiwick_keyspace::rdb::WRITE_VERSION;
 use bailiwick_keyspace::{
-    AccessClock, Entry, Frozen, Object, ObjectRef, SEGMENT_MAX_ENTRIES, Table, ValueRef,
+    AccessClock, Entry, Object, ObjectRef, SEGMENT_MAX_ENTRIES, Table, ValueRef,
     parse_canonical_int,
 };
 use bailiwick_runtime::wait;
-use bailiwick_services::backup::{UnreleasedWrites, at_one_instant, own_groups};
+use bailiwick_services::backup::{Snapshot, UnreleasedWrites, at_one_instant, own_groups};
 use bailiwick_settings::config::DebugAccess;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 use bailiwick_state_machine::state::State;
@@ -286,34 +287,23 @@ fn digest(context: &mut NodeContext<'_>) -> NodeOutcome {
     let shards = Some(own_groups(core)).filter(|groups| is_alone && groups.len() > 1);
     context.blocking(move |out| {
         let freeze = |states: &[&State]| {
-            let tables_of = |database| {
-                let keyspaces = states.iter().map(|state| &state.keyspace);
-                let keyspaces = keyspaces.filter(|it| database < it.databases());
-                keyspaces
-                    .flat_map(|it| it.tables_of(database).map(Table::freeze))
-                    .collect()
-            };
-            let tables: Vec<Vec<Frozen>> =
-                (0..states[0].keyspace.databases()).map(tables_of).collect();
-            (group.time_ms(states[0]), tables)
+            let snapshot = Snapshot::of(states, UnreleasedWrites::Included, WRITE_VERSION);
+            (group.time_ms(states[0]), snapshot)
         };
-        let (now_ms, tables) = match shards {
-            Some(groups) => at_one_instant(&groups, UnreleasedWrites::Awaited, freeze)?,
+        let (now_ms, snapshot) = match shards {
+            Some(groups) => at_one_instant(&groups, UnreleasedWrites::Included, freeze)?,
             None => freeze(&[&group.state()]),
         };
-        let mut digest = Digest::default();
-        for (number, tables) in (0..).zip(tables) {
-            let mut is_empty = true;
-            for segment in tables.into_iter().flat_map(Frozen::into_segments) {
-                for entry in segment.iter().filter(|entry| !entry.is_expired(now_ms)) {
-                    if std::mem::take(&mut is_empty) {
-                        digest.begin_database(number);
-                    }
-                    verify(&entry)?;
-                    digest.add_key(&entry, style, now_ms);
-                }
+        let (mut digest, mut selected) = (Digest::default(), None);
+        snapshot.visit_entries(|database, entry| {
+            if entry.is_expired(now_ms) {
+                return Ok(());
             }
-        }
+            if selected.replace(database) != Some(database) {
+                digest.begin_database(database as u32);
+            }
+            verify(entry).map(|()| digest.add_key(entry, style, now_ms))
+        })?;
         out.simple(&digest.to_string());
         Ok(())
     })

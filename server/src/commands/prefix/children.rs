@@ -7,12 +7,12 @@ use bailiwick_authority::authority::{ChildRecord, NotServed, child_of};
 use bailiwick_cluster::residency;
 use bailiwick_cluster::routing::internal_request::{self, Failure, Reply};
 use bailiwick_control::handoff::order::{self, Decision};
-use bailiwick_control::handoff::{Advice, advise as ask_for_advice, room};
+use bailiwick_control::handoff::{Advice, GatherAdvice, advise as ask_for_advice, room};
 use bailiwick_control::{open, planner};
-use bailiwick_frame::{Encoder, ErrorCode};
+use bailiwick_frame::{Encoder, ErrorCode, RequestBuf};
 use bailiwick_replication::GroupId;
 use bailiwick_runtime::Wait;
-use bailiwick_state_machine::commands::{CommandError, Outcome, is_option};
+use bailiwick_state_machine::commands::{CommandError, Outcome, is_option, lookup};
 
 use super::creation::Creation;
 use super::open_info::text;
@@ -68,7 +68,8 @@ pub(super) fn list(context: &mut NodeContext<'_>) -> NodeOutcome {
     })
 }
 
-/// `PREFIX ADVISE [under] [SECONDS seconds] [COUNT count]`: a map for each move, the best first.
+/// `PREFIX ADVISE [under] [SECONDS seconds] [COUNT count]`: a map for each move between regions, and
+/// then for each command that gathers keys.
 pub(in crate::commands) fn advise(context: &mut NodeContext<'_>) -> NodeOutcome {
     let (head, [seconds, count]) = options(context, ["seconds", "count"])?;
     let period = Duration::from_secs(bounded(seconds, USUAL_SECONDS, SECONDS_MAX)? as u64);
@@ -76,15 +77,34 @@ pub(in crate::commands) fn advise(context: &mut NodeContext<'_>) -> NodeOutcome 
         context.node.clone(),
         bounded(count, USUAL_COUNT, COUNT_MAX)?,
     );
+    let user = context.session.user.clone();
     context.blocking(move |out| {
-        let advice = ask_for_advice(&node.core, &head, period)?;
-        out.array(advice.len().min(count));
-        advice
+        let (mut moves, mut gatherings) = ask_for_advice(&node.core, &head, period)?;
+        // New prefixes are parts of keys, which may be those of another tenant.
+        gatherings.retain(|it| {
+            let request = RequestBuf::of([&b"PREFIX"[..], b"MOVE", &it.prefix, b"GROUP", b"any"]);
+            let args = request.get(0);
+            lookup(args).is_ok_and(|command| user.denies(command, args).is_none())
+        });
+        moves.truncate(count);
+        gatherings.truncate(count - moves.len());
+        out.array(moves.len() + gatherings.len());
+        moves.iter().for_each(|it| write_advice(&node, it, out));
+        gatherings
             .iter()
-            .take(count)
-            .for_each(|it| write_advice(&node, it, out));
+            .for_each(|it| write_gathering(&node, it, out));
         Ok(())
     })
+}
+
+fn write_gathering(node: &Node, advice: &GatherAdvice, out: &mut Encoder<'_>) {
+    out.map(4);
+    out.bulk(b"prefix");
+    out.bulk(&advice.prefix);
+    text("to", &node.core.group_name(advice.to), out);
+    out.bulk(b"crossings");
+    out.integer(advice.crossings as i64);
+    text("command", &advice.command, out);
 }
 
 fn write_advice(node: &Node, advice: &Advice, out: &mut Encoder<'_>) {

@@ -34,7 +34,7 @@ impl Connection {
 
     /// Runs such items.
     pub(super) async fn propose_across(&mut self, proposal: &mut Proposal) {
-        let Some(fit) = self.batch_fit.as_deref().cloned() else {
+        let Some(fit) = self.batch_fit.as_deref_mut().map(std::mem::take) else {
             return self.exec_across(proposal).await;
         };
         for summoned in blocking::summon_in_other_groups(&self.guard.worker, &proposal.request) {

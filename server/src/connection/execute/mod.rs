@@ -317,6 +317,11 @@ impl Connection {
             self.reroute_unserved(&mut proposal).await;
             ended_ns = boot_ns();
         }
+        if super::scripts::has_queued_scripts(&proposal.request)
+            && worker.node.core.routes().is_some()
+        {
+            Box::pin(self.share_script_changes(&mut proposal, before)).await;
+        }
         if proposal.request.times_each {
             self.count_item_keys(&mut proposal, before);
         }
@@ -679,6 +684,13 @@ impl Connection {
             None => ROOT_GROUP,
             // An open prefix neither waits for keys nor runs scripts, and says so itself.
             Some(Route::To(id @ Target::Open(_))) => return Disposition::Keyed(id, command),
+            Some(Route::To(Target::Group(id)))
+                if command.runs_script()
+                    && self.will_scatter(command, args)
+                    && !self.may_ask(id, &command, args) =>
+            {
+                return Disposition::FanOut;
+            }
             Some(Route::To(Target::Group(id))) => id,
             Some(Route::Several)
                 if self.may_ask(ROOT_GROUP, &command, args) && self.runs_across(command, args) =>

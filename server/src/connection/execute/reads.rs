@@ -8,6 +8,9 @@
 //! Three kinds are left to the group: reads for which another replica may have newer data, those of
 //! keys that the group does not serve, and those of keys that have expired since the last entry.
 
+mod barrier;
+mod mget;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -177,15 +180,20 @@ impl<'a> Reads<'a> {
                 return false;
             };
             let state = group.readable(self.may_be_stale && !self.ahead.contains(&id.into()));
-            self.view = state.map(|state| View::new(group, state, self.may_be_stale));
-            if self.worker.node.notifications.wants_misses()
-                && let Some(view) = &self.view
-            {
-                view.counters.key_changes.switch_on();
+            if let Some(state) = state {
+                self.hold(group, state);
             }
         }
         let view = self.view.as_ref();
         view.is_some_and(|view| view.may_answer(command, database, args))
+    }
+
+    #[inline]
+    fn hold(&mut self, group: &'a Group, state: StateGuard<'a>) {
+        let view = self.view.insert(View::new(group, state, self.may_be_stale));
+        if self.worker.node.notifications.wants_misses() {
+            view.counters.key_changes.switch_on();
+        }
     }
 
     /// Prefetches the keys of the request at `at` and of those behind it into the cache.

@@ -74,6 +74,11 @@ impl Resumption {
         first >= self.unbatched_until && self.stalled.is_empty()
     }
 
+    /// Whether such a batch has returned one of these requests, which would set back the next one, too.
+    pub(crate) fn had_return(&self) -> bool {
+        self.unbatched_stretch > 1
+    }
+
     /// Learns from a proposal that has been in such a batch.
     pub(crate) fn note_batch(&mut self, proposal: &Proposal, script_nanos: u64) {
         if let Some(returned) = proposal.outcome.handed_back {

@@ -265,7 +265,7 @@ impl ScatterPart {
             .replies
             .get(self.placed_bytes..)
             .unwrap_or_default();
-        let Ok(Some(bytes)) = reply::extent(replies, whole.request.protocol) else {
+        let Some(bytes) = reply::extent_at_any_depth(replies, whole.request.protocol) else {
             whole.hand_back(at);
             return false;
         };

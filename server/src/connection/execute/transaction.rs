@@ -13,14 +13,17 @@
 
 use std::sync::atomic::Ordering;
 
-use bailiwick_cluster::routing::Route;
+use bailiwick_cluster::routing::{Route, keyless_in_transaction};
 use bailiwick_cluster::transaction::locks_whole_groups;
 use bailiwick_frame::{Args, Encoder, ErrorCode, RequestBuf};
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::{Eviction, ROOT_GROUP};
 use bailiwick_group::proposal::{Item, Target, Transaction};
 use bailiwick_keyspace::WatchState;
-use bailiwick_state_machine::commands::{CommandError, CommandRef, Flag, Handler, Shortage};
+use bailiwick_replication::Level;
+use bailiwick_state_machine::commands::{
+    CommandError, CommandRef, FanOut, Flag, Handler, Shortage,
+};
 use bailiwick_state_machine::state::{State, Watched};
 
 use crate::clients::ClientFlag;
@@ -228,8 +231,18 @@ impl Connection {
             (step.command, args)
         });
         let route = routes.of_transaction(&transaction.watched, commands.clone());
+        // Open prefixes have no scripts, and earlier levels cannot undo a change of them.
+        if let Some((command, _)) = commands
+            .clone()
+            .find(|it| it.0.fan_out == FanOut::Everywhere)
+            && !routes.view().is_undivided()
+            && (node.core.lasting_level() < Level::V8
+                || matches!(route, Ok(Route::To(Target::Open(_)))))
+        {
+            return Err(keyless_in_transaction(&command));
+        }
         if route.is_err()
-            && locks_whole_groups(commands.clone().map(|it| it.0))
+            && locks_whole_groups(commands.clone().map(|it| it.0), node.core.lasting_level())
             && self.may_lock_whole_groups()
         {
             return Ok(None);

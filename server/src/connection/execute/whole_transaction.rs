@@ -9,30 +9,17 @@
 //! propose them, and nobody could see the steps in between. All others are left to that module,
 //! untouched.
 
-use std::cell::RefCell;
-
 use bailiwick_cluster::routing::Route;
 use bailiwick_frame::Args;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Item, ProposalRequest, Target, Transaction, TransactionStep};
-use bailiwick_state_machine::commands::{self, CommandRef, Flag, Handler, NodeCommand};
+use bailiwick_state_machine::commands::{self, CommandRef, FanOut, Flag, Handler, NodeCommand};
 
 use super::{Run, Step, Stop};
 use crate::connection::Connection;
 
 /// Maximum size of the arguments. Larger transactions are queued, where their memory is counted.
 const MAX_BYTES: usize = 1 << 20;
-/// Maximum number of emptied transactions that a thread keeps.
-const MAX_SPARES: usize = 1024;
-/// Transactions with more arguments, or more bytes of them, are freed.
-const SPARE_ARGS: usize = 64;
-const SPARE_BYTES: usize = 1024;
-
-thread_local! {
-    /// Emptied transactions, so that gathering the next ones allocates nothing.
-    #[expect(clippy::vec_box, reason = "items hold them in boxes")]
-    static SPARES: RefCell<Vec<Box<Transaction>>> = const { RefCell::new(Vec::new()) };
-}
 
 /// Whether this is MULTI.
 #[inline]
@@ -53,7 +40,7 @@ impl Connection {
         let is_other_group = !request.items.is_empty() && request.target != target;
         let tied = run.tied.as_mut();
         if is_other_group || tied.is_some_and(|it| !it.admit_transaction(&transaction)) {
-            keep_spare(transaction);
+            transaction.recycle();
             return Some(Step::Before(Stop::Propose));
         }
         self.note_command(exec);
@@ -85,7 +72,7 @@ impl Connection {
         match self.read_routed_transaction(run, request, at)? {
             (transaction, exec, Route::To(target)) => Some((transaction, exec, target)),
             (transaction, ..) => {
-                keep_spare(transaction);
+                transaction.recycle();
                 None
             }
         }
@@ -102,11 +89,11 @@ impl Connection {
         if self.is_observed(run) || !self.session.watched.is_empty() {
             return None;
         }
-        let mut transaction = SPARES.with_borrow_mut(Vec::pop).unwrap_or_default();
+        let mut transaction = Transaction::spare();
         let found = self.read_steps(run, request, at, &mut transaction);
         let Some((exec, route)) = found.and_then(|exec| Some((exec, route_of(run, &transaction)?)))
         else {
-            keep_spare(transaction);
+            transaction.recycle();
             return None;
         };
         transaction.multi = Some(at);
@@ -140,7 +127,7 @@ impl Connection {
             }
             let bytes: usize = args.iter().map(<[u8]>::len).sum();
             if transaction.arguments.bytes_len() + bytes > MAX_BYTES
-                || command.fan_out == commands::FanOut::Flush
+                || matches!(command.fan_out, FanOut::Flush | FanOut::Everywhere)
                 || !self.is_gathered_step(command, args)
                 || command.may_grow()
                     && *run.lacks_memory.get_or_insert_with(|| self.lacks_memory())
@@ -173,7 +160,7 @@ impl Connection {
                 && transaction.multi.is_some()
             {
                 count += 1;
-                keep_spare(transaction);
+                transaction.recycle();
             }
         }
         if count > 0 {
@@ -197,19 +184,4 @@ fn route_of(run: &Run<'_>, transaction: &Transaction) -> Option<Route> {
         Ok(route @ (Route::To(Target::Group(_)) | Route::Several)) => Some(route),
         _ => None,
     }
-}
-
-fn keep_spare(mut transaction: Box<Transaction>) {
-    let arguments = &transaction.arguments;
-    if arguments.args_len() > SPARE_ARGS || arguments.bytes_len() > SPARE_BYTES {
-        return;
-    }
-    transaction.across = None;
-    transaction.steps.clear();
-    transaction.arguments.clear();
-    SPARES.with_borrow_mut(|spares| {
-        if spares.len() < MAX_SPARES {
-            spares.push(transaction);
-        }
-    });
 }

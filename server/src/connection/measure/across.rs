@@ -2,6 +2,7 @@
 
 use bailiwick_cluster::routing::retry_policy::keys_of;
 use bailiwick_cluster::transaction::{Effort, named_keys};
+use bailiwick_control::handoff::survey_crossing;
 use bailiwick_group::group::clock::boot_ns;
 use bailiwick_group::proposal::{Item, Proposal};
 use bailiwick_group::trace::Span;
@@ -23,8 +24,12 @@ pub(crate) fn note_transaction<'k>(
     effort: Effort,
     span: Option<Box<Span>>,
 ) {
-    let keys = named_keys(&proposal.request).into_iter().chain(found);
-    let places = places_of(worker, keys);
+    let mut keys = named_keys(&proposal.request);
+    keys.extend(found);
+    if worker.node.core.surveys.counts_crossings() {
+        survey_crossing(&worker.node.core, keys.iter().copied());
+    }
+    let places = places_of(worker, keys.into_iter());
     worker.stats.transactions.add(effort, &pairs_of(&places));
     if let Some(span) = span {
         finish_span(worker, *span, (proposal, &places), effort);
@@ -37,11 +42,15 @@ pub(crate) fn note_batched(worker: &Worker, proposal: &Proposal) {
         has_failed: proposal.outcome.is_uncertain,
         ..Effort::default()
     };
+    let is_surveyed = worker.node.core.surveys.counts_crossings();
     for item in &proposal.request.items {
         if matches!(item, Item::Command { command, .. } if command.keys == Keys::FIRST) {
             continue;
         }
         let keys = keys_of(&proposal.request, item).into_iter();
+        if is_surveyed {
+            survey_crossing(&worker.node.core, keys.clone());
+        }
         let pairs = pairs_of(&places_of(worker, keys));
         if !pairs.is_empty() {
             worker.stats.transactions.add(effort, &pairs);

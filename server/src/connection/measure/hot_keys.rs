@@ -73,10 +73,7 @@ impl Connection {
                         .nth(1)
                         .unwrap_or_default();
                     for step in &transaction.steps {
-                        let bytes = reply::extent(rest, asked.protocol)
-                            .ok()
-                            .flatten()
-                            .unwrap_or(0);
+                        let bytes = reply::extent_at_any_depth(rest, asked.protocol).unwrap_or(0);
                         rest = &rest[bytes..];
                         if let TransactionStep::Command {
                             request, command, ..

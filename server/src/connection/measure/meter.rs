@@ -106,7 +106,7 @@ pub(in crate::connection) fn item_replies(
     asked.items.iter().enumerate().map(move |(at, item)| {
         let replies = rest.get(item.confirmation_bytes()..).unwrap_or_default();
         let extent = match at + 1 < asked.items.len() {
-            true => reply::extent(replies, asked.protocol).ok().flatten(),
+            true => reply::extent_at_any_depth(replies, asked.protocol),
             false => None,
         };
         let reply;

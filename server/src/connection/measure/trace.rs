@@ -45,7 +45,7 @@ impl BatchTrace {
         let start = std::mem::take(&mut self.replies_at);
         let mut rest = replies.get(start..).unwrap_or_default();
         while !rest.starts_with(b"-") {
-            let Ok(Some(bytes)) = reply::extent(rest, protocol) else {
+            let Some(bytes) = reply::extent_at_any_depth(rest, protocol) else {
                 return;
             };
             rest = &rest[bytes..];

@@ -1,14 +1,15 @@
 //! Requests whose keys belong to several groups, and run as transactions across them
-//! ([`transaction`]).
+//! ([`bailiwick_cluster::transaction`]).
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bailiwick_cluster::transaction::{
-    self, BatchFit, Conclusion, Effort, locks_whole_groups, named_keys,
+    BatchFit, Conclusion, Effort, GroupAccess, locks_whole_groups, named_keys,
 };
 use bailiwick_frame::Args;
 use bailiwick_group::proposal::{Item, Proposal, ProposalRequest};
+use bailiwick_group::trace::Span;
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{
     CommandRef, FanOut, Keys, changes_stage, check_flush_options, needs_whole_groups,
@@ -19,6 +20,7 @@ use super::ask::prepared;
 use super::node_groups::NodeGroups;
 use super::{census, lane};
 use crate::connection::Connection;
+use crate::connection::execute::Reads;
 use crate::connection::measure::across::{note_batched, note_transaction};
 use crate::connection::scripts::listeners_of;
 use crate::node::lanes::LaneResult;
@@ -48,14 +50,17 @@ fn changes_all_keys(command: CommandRef, args: Args<'_>) -> bool {
         && (command.fan_out != FanOut::Flush || check_flush_options(args).is_ok())
 }
 
-fn concerns_all_keys(request: &ProposalRequest) -> bool {
+fn concerns_all_keys(worker: &Worker, request: &ProposalRequest) -> bool {
     match &request.items[0] {
         Item::Command {
             request: at,
             command,
             ..
         } => changes_all_keys(*command, request.args(*at)),
-        Item::Transaction(it) => locks_whole_groups(it.commands().map(|it| it.0)),
+        Item::Transaction(it) => locks_whole_groups(
+            it.commands().map(|it| it.0),
+            worker.node.core.lasting_level(),
+        ),
         Item::Expire(_) => false,
     }
 }
@@ -72,7 +77,7 @@ fn is_stage_transaction(worker: &Worker, command: CommandRef) -> bool {
 
 /// Whether the only item of a proposal is to be [run] as a transaction about all keys.
 pub(super) fn applies_to_all_keys(worker: &Worker, request: &ProposalRequest) -> bool {
-    request.is_atomic && concerns_all_keys(request) && can_span_all(worker)
+    request.is_atomic && concerns_all_keys(worker, request) && can_span_all(worker)
         || matches!(request.items[0], Item::Command { command, .. }
             if is_stage_transaction(worker, command))
 }
@@ -94,23 +99,40 @@ pub(super) async fn run(
     worker: &Rc<Worker>,
     proposal: &mut Proposal,
     met: Option<Vec<u8>>,
+    may_batch: bool,
 ) -> Effort {
     prepare(worker, proposal);
-    let (span, request) = (worker.begin_span("transaction"), &proposal.request);
+    let span = worker.begin_span("transaction");
+    if Reads::mget_here(worker, proposal).await.is_some() {
+        let effort = Effort {
+            attempts: 1,
+            is_snapshot: true,
+            ..Effort::default()
+        };
+        note_transaction(worker, (proposal, std::iter::empty()), effort, span);
+        return effort;
+    }
+    let request = &proposal.request;
     let may_ask = matches!(request.given, Some((_, true)));
-    let may_share = !request.is_read_only()
-        && met.is_none()
-        && request.reader == 0
-        && !may_ask
-        && span.is_none();
-    let turn = match may_share.then(|| lane::fit(worker, request)).flatten() {
-        Some(fit) => Some(lane::join(worker, proposal, fit).await),
-        None => None,
-    };
+    let may_share = may_batch && met.is_none() && request.reader == 0 && !may_ask && span.is_none();
+    let (mut turn, mut conflicts) = (None, 0);
+    if may_share && request.is_read_only() {
+        let mut groups = NodeGroups::new(worker, request);
+        groups.batches_reads = worker.node.core.lasting_level() >= Level::V8;
+        let conclusion = census::run(worker, &groups, proposal, None).await;
+        if proposal.is_answered() {
+            return finish(worker, proposal, groups, conclusion, span).await;
+        }
+        conflicts = conclusion.effort.conflicts;
+    }
+    if may_share && let Some(fit) = lane::fit(worker, &proposal.request) {
+        turn = Some(lane::join_single(worker, proposal, fit).await);
+    }
     if let Some(LaneResult::Batched(report)) = &turn
         && proposal.is_answered()
     {
         let effort = Effort {
+            conflicts,
             detours: report.detours,
             has_failed: proposal.outcome.is_uncertain,
             ..Effort::default()
@@ -120,16 +142,28 @@ pub(super) async fn run(
         return effort;
     }
     let groups = NodeGroups::new(worker, &proposal.request);
+    if let Some(LaneResult::Alone(lane_turn)) = turn {
+        groups.lane_turn.replace(Some(lane_turn));
+    }
+    let mut conclusion = census::run(worker, &groups, proposal, met).await;
+    conclusion.effort.conflicts += conflicts;
+    finish(worker, proposal, groups, conclusion, span).await
+}
+
+/// Records and releases a transaction that has run by itself.
+async fn finish(
+    worker: &Worker,
+    proposal: &mut Proposal,
+    groups: NodeGroups,
+    conclusion: Conclusion<<NodeGroups as GroupAccess>::Sent>,
+    span: Option<Box<Span>>,
+) -> Effort {
     let Conclusion {
         effort,
         releases,
         found,
-    } = match concerns_all_keys(&proposal.request) {
-        true => Box::pin(census::run(worker, &groups, proposal)).await,
-        false => transaction::run(&groups, proposal, met).await,
-    };
+    } = conclusion;
     groups.end_turn();
-    drop(turn);
     note_transaction(
         worker,
         (proposal, found.iter().map(|key| &**key)),
@@ -184,7 +218,7 @@ fn changes_cached_keys(
     };
     tracking.is_active()
         && (request.runs_script && request.reader > 0
-            || concerns_all_keys(request)
+            || concerns_all_keys(worker, request)
             || keys().any(|key| tracking.would_invalidate(request.client, key)))
 }
 
@@ -195,6 +229,12 @@ impl Connection {
         self.session.is_atomic && is_transactional(command) && can_span(&self.guard.worker, keys)
             || changes_all_keys(command, args) && self.may_lock_whole_groups()
             || is_stage_transaction(&self.guard.worker, command)
+    }
+
+    /// Whether a script is expected to end up as a transaction, wherever its declared keys are.
+    pub(crate) fn will_scatter(&self, command: CommandRef, args: Args<'_>) -> bool {
+        self.guard.worker.node.script_hints.scatters(&command, args)
+            && self.runs_across(command, args)
     }
 
     /// Whether requests about all keys run as transactions. On the cluster port they mean this node's
@@ -215,7 +255,7 @@ impl Connection {
             proposal.request.reader = self.reader();
             self.hold_own_messages();
         }
-        let effort = run(worker, &mut proposal, None).await;
+        let effort = run(worker, &mut proposal, None, !self.resumption.had_return()).await;
         self.note_script_reads(&mut proposal);
         if effort.detours > 0 {
             self.note_moved_keys();
@@ -233,7 +273,13 @@ impl Connection {
                 _ => None,
             };
         let multi = replace_multi(proposal, None);
-        let effort = run(&self.guard.worker, proposal, None).await;
+        let effort = run(
+            &self.guard.worker,
+            proposal,
+            None,
+            !self.resumption.had_return(),
+        )
+        .await;
         replace_multi(proposal, multi);
         if effort.detours > 0 {
             self.note_moved_keys();
@@ -245,7 +291,7 @@ impl Connection {
     pub(crate) async fn propose_batch(&mut self, proposal: &mut Proposal, fit: BatchFit) {
         let worker = self.guard.worker.clone();
         prepare(&worker, proposal);
-        let LaneResult::Batched(report) = lane::join(&worker, proposal, fit).await else {
+        let LaneResult::Batched(report) = lane::join(&worker, proposal, fit, None).await else {
             unreachable!("several items make a batch");
         };
         proposal.hand_back(proposal.outcome.answered);

@@ -52,7 +52,7 @@ pub(crate) async fn ask_for(
         None | Some(Route::Keyless) => ROOT_GROUP.into(),
         Some(Route::To(target)) => target,
         Some(Route::Several) if across::applies(worker, &asking.request) => {
-            Box::pin(across::run(worker, &mut asking, None)).await;
+            Box::pin(across::run(worker, &mut asking, None, true)).await;
             return asking;
         }
         Some(Route::Several) => {

@@ -1,4 +1,5 @@
-//! Transactions about all keys: FLUSHALL, FLUSHDB and SWAPDB, and a MULTI with these, DBSIZE or KEYS.
+//! Transactions about all keys: FLUSHALL, FLUSHDB and SWAPDB, also in a MULTI, and listings in a MULTI
+//! or a script.
 //!
 //! They lock whole groups, so they begin with a listing that locks nothing, the *census*. It finds the
 //! groups that have keys, and fails if one of them is lost or has a transaction in doubt.
@@ -22,18 +23,19 @@ const HAS_OPEN_KEYS: CommandError = CommandError::text(
      transaction. Nothing was done",
 );
 
-/// Runs the only item of a proposal in all groups, and answers it.
+/// Calls [`transaction::run`] with a way to take a census, which any script may turn out to need.
 pub(super) async fn run<G: GroupAccess>(
     worker: &Rc<Worker>,
     groups: &G,
     proposal: &mut Proposal,
+    met: Option<Vec<u8>>,
 ) -> Conclusion<G::Sent> {
     let asking = FanOutRequest::for_census(worker, &proposal.request);
     let flush = match proposal.request.items[0] {
         Item::Command { command, .. } if command.fan_out == FanOut::Flush => Some(command),
         _ => None,
     };
-    let has_flushed = Cell::new(false);
+    let (has_census, has_flushed) = (Cell::new(false), Cell::new(false));
     let stage = match proposal.request.items[0] {
         Item::Command {
             command, request, ..
@@ -43,11 +45,17 @@ pub(super) async fn run<G: GroupAccess>(
         )),
         _ => None,
     };
-    let take_census = async || match &stage {
-        Some((command, words)) => asking.stage_census(*command, words.get(0)).await,
-        None => asking.census(flush, &has_flushed).await,
+    let take_census = async || {
+        has_census.set(true);
+        match &stage {
+            Some((command, words)) => Box::pin(asking.stage_census(*command, words.get(0))).await,
+            None => Box::pin(asking.census(flush, &has_flushed)).await,
+        }
     };
-    let mut conclusion = transaction::run_on_all_keys(groups, proposal, None, take_census).await;
+    let mut conclusion = transaction::run(groups, proposal, met, take_census).await;
+    if !has_census.get() {
+        return conclusion;
+    }
     if has_flushed.get()
         && let Some((_, error)) = proposal.outcome.failures.pop()
     {

@@ -131,7 +131,7 @@ pub(crate) struct FanOutRequest {
 }
 
 impl FanOutRequest {
-    fn new(connection: &Connection, command: CommandRef) -> Self {
+    pub(crate) fn new(connection: &Connection, command: CommandRef) -> Self {
         let (worker, session) = (&connection.guard.worker, &connection.session);
         let timeout_ms = worker.node.settings.load().request_timeout_ms;
         Self {

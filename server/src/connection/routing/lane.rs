@@ -9,20 +9,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bailiwick_cluster::transaction::{self, BatchFit, GroupAccess};
-use bailiwick_frame::{Protocol, RequestBuf};
-use bailiwick_group::proposal::{Proposal, ProposalRequest};
+use bailiwick_frame::{ErrorCode, ErrorRetry, Protocol, RequestBuf};
+use bailiwick_group::proposal::{Proposal, ProposalOutcome, ProposalRequest};
 use bailiwick_replication::{GroupId, Level};
 use tokio::sync::oneshot;
 use tokio::task::{spawn_local, yield_now};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use super::joint;
+use super::lane_linger::{EndedBatch, LaneLinger};
 use super::node_groups::NodeGroups;
 use crate::node::lanes::{BatchReport, LaneEntry, LaneKey, LaneResult};
-use crate::worker::Worker;
+use crate::worker::{ReleaseDelay, Worker};
 
 /// Time after which a batch no longer keeps the next one waiting, without and with far groups.
 const LONGEST_NEAR_TURN: Duration = Duration::from_millis(100);
 const LONGEST_FAR_TURN: Duration = Duration::from_secs(1);
+/// Time after which a group that has not answered a lone transaction is silent.
+const LONE_SILENCE: Duration = Duration::from_secs(1);
 /// Pause between the requests to a silent group.
 const PROBE_PAUSE: Duration = Duration::from_secs(1);
 
@@ -35,20 +39,49 @@ pub(crate) fn fit(worker: &Rc<Worker>, request: &ProposalRequest) -> Option<Batc
     (fit.items > 0).then_some(fit)
 }
 
+/// Like [`join`], for one item. If it would wait for locks by itself, it joins the lane of a contended
+/// key, where it finds company and holds up no other keys. A read has met a conflict already.
+pub(super) async fn join_single(
+    worker: &Rc<Worker>,
+    proposal: &mut Proposal,
+    fit: BatchFit,
+) -> LaneResult {
+    let turn = match proposal.request.is_read_only() {
+        true => None,
+        false => match join(worker, proposal, fit.clone(), None).await {
+            LaneResult::Alone(turn) => Some(turn),
+            batched @ LaneResult::Batched(_) => return batched,
+        },
+    };
+    let keys = transaction::named_keys(&proposal.request);
+    let is_stuck = |key: &&[u8]| worker.node.key_turns.is_stuck(key);
+    let contended = match (keys.iter().copied().filter(is_stuck).min(), turn) {
+        (None, Some(turn)) => return LaneResult::Alone(turn),
+        (stuck, _) => stuck.or_else(|| keys.into_iter().min()).map(Box::from),
+    };
+    join(worker, proposal, fit, contended).await
+}
+
 /// Lends a proposal, all of whose items fit, to the next batch of its lane.
 pub(super) async fn join(
     worker: &Rc<Worker>,
     proposal: &mut Proposal,
     fit: BatchFit,
+    contended: Option<Box<[u8]>>,
 ) -> LaneResult {
     let key = LaneKey {
         class: fit.class.clone(),
         is_resp3: proposal.request.protocol == Protocol::Resp3,
         author: proposal.request.author,
+        contended,
     };
     let (sender, receiver) = oneshot::channel();
     let mut entry = LaneEntry {
         proposal: Proposal::new(proposal.mailbox.clone(), proposal.ticket),
+        split: match key.contended {
+            None => joint::split(worker, proposal, &fit),
+            Some(_) => None,
+        },
         fit,
         client: worker.client(proposal.request.client),
         sender,
@@ -65,33 +98,67 @@ pub(super) async fn join(
     result
 }
 
+/// Each batch takes a turn in the line of the key, and has all that has arrived until then.
+async fn drive_contended(worker: &Rc<Worker>, key: &LaneKey, contended: &[u8]) {
+    loop {
+        let mut turn = worker.node.key_turns.line_up(&[contended]);
+        turn.wait().await;
+        let Some(entries) = worker.node.lanes.take(key) else {
+            return;
+        };
+        turn.note_stuck();
+        let batch = spawn_local(run_batch(worker.clone(), key.clone(), entries));
+        let _ = timeout(LONGEST_FAR_TURN, batch).await;
+    }
+}
+
 async fn drive(worker: Rc<Worker>, key: LaneKey, _delay: Rc<()>) {
+    if let Some(contended) = &key.contended {
+        return drive_contended(&worker, &key, contended).await;
+    }
     let longest_turn = match key.class.far.is_empty() {
         true => LONGEST_NEAR_TURN,
         false => LONGEST_FAR_TURN,
     };
+    let (mut linger, mut last_releases) = (LaneLinger::default(), None);
+    let mut follows_round = false;
     loop {
-        // Lets the connections that are ready join.
-        yield_now().await;
+        // Lets the connections that are ready join. Those of a round first have replies to send.
+        if !follows_round {
+            yield_now().await;
+        }
+        let releases: Option<ReleaseDelay> = last_releases.take();
         let Some(mut entries) = worker.node.lanes.take(&key) else {
             return;
         };
+        joint::commit(&worker, &mut entries).await;
+        follows_round = entries.is_empty();
+        if follows_round {
+            continue;
+        }
         if matches!(&entries[..], [only] if only.fit.items == 1) {
             let (only, (turn, ended)) = (entries.remove(0), oneshot::channel());
-            drop(
-                only.sender
-                    .send((only.proposal, LaneResult::Alone { _turn: turn })),
-            );
+            drop(only.sender.send((only.proposal, LaneResult::Alone(turn))));
+            drop(releases);
             let _ = timeout(longest_turn, ended).await;
         } else {
-            let batch = spawn_local(run_batch(worker.clone(), entries));
-            let _ = timeout(longest_turn, batch).await;
+            let batch = spawn_local(run_batch(worker.clone(), key.clone(), entries));
+            // Tasks run in order, so these leave together with the new batch's prepares.
+            drop(releases);
+            if let Ok(Ok((ended, releases))) = timeout(longest_turn, batch).await {
+                last_releases = releases;
+                linger.wait(&worker.node.lanes, &key, ended).await;
+            }
         }
     }
 }
 
-async fn run_batch(worker: Rc<Worker>, entries: Vec<LaneEntry>) {
-    let _delay = worker.delay_shutdown();
+async fn run_batch(
+    worker: Rc<Worker>,
+    key: LaneKey,
+    entries: Vec<LaneEntry>,
+) -> (EndedBatch, Option<ReleaseDelay>) {
+    let (_delay, began) = (worker.delay_shutdown(), Instant::now());
     let (mut proposals, mut owners): (Vec<_>, Vec<_>) = entries
         .into_iter()
         .map(|it| (it.proposal, (it.client, it.sender)))
@@ -104,9 +171,7 @@ async fn run_batch(worker: Rc<Worker>, entries: Vec<LaneEntry>) {
     let groups = NodeGroups::new(&worker, &common);
     let batch = transaction::run_batch(&groups, &mut proposals).await;
     for group in batch.silent {
-        if worker.node.lanes.silent.write().insert(group) {
-            spawn_local(probe_silent(worker.clone(), group));
-        }
+        note_silent(&worker, group);
     }
     let conclusion = batch.conclusion;
     worker
@@ -123,17 +188,48 @@ async fn run_batch(worker: Rc<Worker>, entries: Vec<LaneEntry>) {
         found: conclusion.found,
         released: conclusion.releases.map(|it| groups.release(it, clients)),
     });
+    let ended = EndedBatch {
+        proposals: proposals.len(),
+        queued: worker.node.lanes.queued(&key),
+        duration: began.elapsed(),
+    };
     for (proposal, (_, sender)) in proposals.into_iter().zip(owners) {
         drop(sender.send((proposal, LaneResult::Batched(report.clone()))));
     }
+    // A lone node does not sync releases, and in far groups they keep no prepare waiting.
+    let saves_commits = ended.proposals > 1
+        && key.class.far.is_empty()
+        && worker.node.core.host().is_some_and(|it| !it.is_lone());
+    let releases = saves_commits.then(|| ReleaseDelay::begin(&worker));
+    (ended, releases.flatten())
 }
 
-/// Lets a group into batches again when it has committed something.
+/// Waits for a group's answer to a lone transaction, and keeps the group out of the lanes if it is late.
+pub(super) async fn await_answer(
+    worker: Rc<Worker>,
+    group: GroupId,
+    mut sent: <NodeGroups as GroupAccess>::Sent,
+) -> ProposalOutcome {
+    if let Ok(outcome) = timeout(LONE_SILENCE, &mut sent).await {
+        return outcome;
+    }
+    note_silent(&worker, group);
+    sent.await
+}
+
+fn note_silent(worker: &Rc<Worker>, group: GroupId) {
+    if worker.node.lanes.silent.write().insert(group) {
+        spawn_local(probe_silent(worker.clone(), group));
+    }
+}
+
+/// Lets a group into batches again when it answers a write, even with a refusal such as a full disk.
 async fn probe_silent(worker: Rc<Worker>, group: GroupId) {
     let groups = NodeGroups::new(&worker, &ProposalRequest::default());
     let empty_write = RequestBuf::of([&b"_FORGET"[..]]);
     while !worker.node.core.is_dropped(group)
-        && groups.send(group, &empty_write).await.replies != b"+OK\r\n"
+        && ErrorCode::of_reply(&groups.send(group, &empty_write).await.replies)
+            .is_some_and(|it| it.retry() == ErrorRetry::Soon)
     {
         sleep(PROBE_PAUSE).await;
     }

@@ -13,16 +13,20 @@ use std::time::{Duration, Instant};
 use bailiwick_authority::policy::Policies;
 use bailiwick_authority::transactions::{Priority, TransactionId};
 use bailiwick_cluster::routing::Routes;
-use bailiwick_cluster::transaction::{Distance, GroupAccess, Releases};
+use bailiwick_cluster::transaction::{Distance, GroupAccess, Releases, ScriptHints};
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_group::client_memory::{MemoryAccount, Reservation};
 use bailiwick_group::proposal::{ProposalOutcome, ProposalRequest, Recipient};
 use bailiwick_replication::{CausalClock, GroupId, Level};
 use bailiwick_settings::clock;
-use bailiwick_state_machine::commands::{ANONYMOUS_READER, Handler, PartCommand, lookup_logged};
-use tokio::sync::watch;
+use bailiwick_state_machine::commands::{
+    ANONYMOUS_READER, Handler, PartCommand, Progress, Rehearsal, lookup_logged,
+};
+use tokio::sync::{oneshot, watch};
 
 use super::ask::prepared;
+use super::lane;
+use super::rehearsals;
 use super::reroute::deadline;
 use crate::clients::Client;
 use crate::connection::execute::Reads;
@@ -37,7 +41,12 @@ const LONGEST_DEFERRAL: Duration = Duration::from_millis(20);
 
 thread_local! {
     /// The commands that wait so. A group is listed as long as its timer runs.
-    static DEFERRED: RefCell<BTreeMap<GroupId, Vec<RequestBuf>>> = RefCell::default();
+    static DEFERRED: RefCell<BTreeMap<GroupId, Vec<DeferredCommand>>> = RefCell::default();
+}
+
+struct DeferredCommand {
+    words: RequestBuf,
+    due: Instant,
 }
 
 pub(super) struct NodeGroups {
@@ -48,8 +57,12 @@ pub(super) struct NodeGroups {
     recipient: Option<Arc<dyn Recipient>>,
     /// True if the client caches what its scripts read.
     is_tracked: bool,
+    /// See [`GroupAccess::batches_reads`].
+    pub(super) batches_reads: bool,
     deadline: Cell<Instant>,
-    turn: Cell<Option<KeyTurn>>,
+    turn: RefCell<Option<KeyTurn>>,
+    /// Keeps the lane of a lone transaction waiting, but not for a lock.
+    pub(super) lane_turn: RefCell<Option<oneshot::Sender<()>>>,
     memory: Arc<MemoryAccount>,
 }
 
@@ -63,15 +76,18 @@ impl NodeGroups {
             client: request.client,
             recipient: request.recipient.clone(),
             is_tracked: request.reader > 0,
+            batches_reads: false,
             deadline: Cell::new(deadline(worker)),
-            turn: Cell::new(None),
+            turn: RefCell::new(None),
+            lane_turn: RefCell::new(None),
             memory: worker.node.clients.memory.account(),
         }
     }
 
-    /// Lets the next transactions with the same keys begin.
+    /// Lets the next transactions with the same keys or lane begin.
     pub(super) fn end_turn(&self) {
         self.turn.take();
+        self.lane_turn.take();
     }
 
     /// Finishes a commit in the background; WAIT of these clients waits for that. The result becomes
@@ -98,8 +114,8 @@ impl NodeGroups {
 
     fn send_deferred(&self, group: GroupId) {
         let deferred = DEFERRED.with_borrow_mut(|it| it.get_mut(&group).map(std::mem::take));
-        for words in deferred.unwrap_or_default() {
-            drop(self.send(group, &words));
+        for command in deferred.unwrap_or_default() {
+            drop(self.send(group, &command.words));
         }
     }
 
@@ -171,6 +187,9 @@ impl GroupAccess for NodeGroups {
         // The first poll submits it.
         match sent.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(outcome) => Box::pin(ready(outcome)),
+            Poll::Pending if self.lane_turn.borrow().is_some() => {
+                Box::pin(lane::await_answer(self.worker.clone(), group, sent))
+            }
             Poll::Pending => sent,
         }
     }
@@ -180,14 +199,20 @@ impl GroupAccess for NodeGroups {
             let groups = Self::new(&self.worker, &ProposalRequest::default());
             let delay = self.worker.delay_shutdown();
             tokio::task::spawn_local(async move {
-                tokio::time::sleep(LONGEST_DEFERRAL).await;
+                let next_due = || DEFERRED.with_borrow(|it| Some(it.get(&group)?.first()?.due));
+                while let Some(due) = next_due().filter(|it| *it > Instant::now()) {
+                    tokio::time::sleep_until(due.into()).await;
+                }
                 groups.send_deferred(group);
                 DEFERRED.with_borrow_mut(|it| it.remove(&group));
                 drop(delay);
             });
         }
-        let words = RequestBuf::of(words.get(0).iter());
-        DEFERRED.with_borrow_mut(|it| it.entry(group).or_default().push(words));
+        let command = DeferredCommand {
+            words: RequestBuf::of(words.get(0).iter()),
+            due: Instant::now() + LONGEST_DEFERRAL,
+        };
+        DEFERRED.with_borrow_mut(|it| it.entry(group).or_default().push(command));
     }
 
     fn routes(&self) -> Option<Routes> {
@@ -197,6 +222,26 @@ impl GroupAccess for NodeGroups {
     fn policies(&self) -> Option<Arc<Policies>> {
         let policies = self.worker.node.core.policies();
         (!policies.is_empty()).then(|| policies.clone())
+    }
+
+    fn hints(&self) -> Option<&ScriptHints> {
+        let node = &self.worker.node;
+        (node.core.lasting_level() >= Level::V8).then_some(&node.script_hints)
+    }
+
+    async fn rehearse(&self, mut rehearsal: Rehearsal) -> (Rehearsal, Progress) {
+        let node = &self.worker.node;
+        let progress = rehearsal.run(&**node, true);
+        match progress {
+            Progress::Done(_) => {}
+            Progress::Slow if rehearsal.may_be_slow() => {
+                self.lane_turn.take();
+                return rehearsals::run_slow(node, rehearsal, self.deadline.get()).await;
+            }
+            // With local groups, nothing else lets other clients in before the next run.
+            _ => tokio::task::yield_now().await,
+        }
+        (rehearsal, progress)
     }
 
     fn name_in_errors(&self, group: GroupId) -> Option<String> {
@@ -222,6 +267,10 @@ impl GroupAccess for NodeGroups {
         node.core.seems_lost(group) || node.lanes.silent.read().contains(&group)
     }
 
+    fn batches_reads(&self) -> bool {
+        self.batches_reads
+    }
+
     fn next_id(&self) -> TransactionId {
         let host = self.worker.node.core.host();
         TransactionId {
@@ -234,8 +283,11 @@ impl GroupAccess for NodeGroups {
     async fn line_up(&self, keys: &[&[u8]]) -> Priority {
         let mut turn = self.worker.node.key_turns.line_up(keys);
         let priority = self.priority();
+        if turn.is_stuck() {
+            self.lane_turn.take();
+        }
         turn.wait().await;
-        self.turn.set(Some(turn));
+        self.turn.replace(Some(turn));
         self.deadline.set(deadline(&self.worker));
         priority
     }
@@ -246,6 +298,8 @@ impl GroupAccess for NodeGroups {
     }
 
     async fn pause(&self, pause: Duration) {
+        self.turn.borrow().iter().for_each(KeyTurn::note_stuck);
+        self.lane_turn.take();
         tokio::time::sleep(pause).await;
     }
 

@@ -305,7 +305,7 @@ async fn pursue(
                     NotServed::Scattered { key } => Some(key),
                     _ => None,
                 };
-                Box::pin(across::run(worker, &mut proposal, met)).await;
+                Box::pin(across::run(worker, &mut proposal, met, false)).await;
                 return Ok(proposal);
             }
             Next::FanOut => return Err(proposal),

@@ -13,6 +13,7 @@ mod functions;
 mod limited;
 mod questions;
 mod repeats;
+mod transaction;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -73,9 +74,7 @@ impl FanOutRequest {
                 true => self.accept_repeat(args, answer).await?,
                 false => answer?,
             };
-            let core = core.clone();
-            let copied = tokio::task::spawn_blocking(move || libraries::distribute(&core)).await;
-            copied.map_err(|_| CommandError::UNCERTAIN)??;
+            distribute_libraries(&self.worker).await?;
             out.raw(&reply);
             return Ok(());
         }
@@ -209,6 +208,12 @@ impl Connection {
     }
 }
 
+async fn distribute_libraries(worker: &Worker) -> Outcome {
+    let core = worker.node.core.clone();
+    let copied = tokio::task::spawn_blocking(move || libraries::distribute(&core)).await;
+    copied.map_err(|_| CommandError::UNCERTAIN)?
+}
+
 /// Whether a group is known to have a script.
 fn is_placed(core: &NodeCore, place: &ScriptPlace) -> bool {
     let replica = core.group_replicas.get(place.0);
@@ -241,23 +246,23 @@ pub(super) async fn supply_proposal(worker: &Worker, request: &ProposalRequest) 
     let Some(group) = request.target.group().filter(|_| core.routes().is_some()) else {
         return;
     };
-    let place_of =
-        |command: CommandRef, args| Some((group, command.script_name(args)?.try_into().ok()?));
-    let mut places = BTreeSet::new();
+    let mut names = Vec::new();
     for item in &request.items {
         match item {
             Item::Command {
                 request: at,
                 command,
                 ..
-            } => places.extend(place_of(*command, request.args(*at))),
+            } => names.extend(command.script_name(request.args(*at))),
             Item::Transaction(transaction) => {
                 let steps = transaction.commands();
-                places.extend(steps.filter_map(|(command, _, args)| place_of(command, args)));
+                names.extend(steps.flat_map(|(command, _, args)| command.needed_scripts(args)));
             }
             Item::Expire(_) => {}
         }
     }
+    let place_of = |name: &[u8]| -> Option<ScriptPlace> { Some((group, name.try_into().ok()?)) };
+    let mut places = BTreeSet::from_iter(names.into_iter().filter_map(place_of));
     places.retain(|place| !is_placed(core, place));
     supply_all(worker, places).await;
 }

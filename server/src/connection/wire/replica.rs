@@ -263,7 +263,9 @@ impl<'a> ReplicaLink<'a> {
         if !clients.iter().all(|client| client.has(ClientFlag::Replica)) {
             return false;
         }
-        let offset = reader.feed.request_acks();
+        let Some(offset) = reader.feed.request_acks() else {
+            return false;
+        };
         let is_behind = |it: &ReplicaProgress| it.acknowledges && it.executed < offset;
         !reader.feed.replicas().iter().any(is_behind)
     }

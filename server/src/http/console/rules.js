@@ -48,14 +48,22 @@ async function advise() {
   render(byId("advice"), h("p.note", {}, `Counting the requests of all nodes for ${ADVICE_SECONDS} seconds…`));
   try {
     const maps = await call("PREFIX", "ADVISE", "SECONDS", ADVICE_SECONDS, "COUNT", ADVICE_MAX);
-    const rows = maps.map((pairs) => adviceRow(Object.fromEntries(pairs.flatMap((name, at) => (at % 2 ? [] : [[name, pairs[at + 1]]])))));
-    render(byId("advice"), rows.length > 0
-      ? table(["Would move", "From", "To", "Requests", "Round trips saved", ""], rows)
-      : h("p.note", {}, "Nothing would be better off in another region."));
+    const advice = maps.map((pairs) => Object.fromEntries(pairs.flatMap((name, at) => (at % 2 ? [] : [[name, pairs[at + 1]]]))));
+    const moves = advice.filter((it) => !it.command).map(adviceRow);
+    const gatherings = advice.filter((it) => it.command).map(gatheringRow);
+    render(byId("advice"), h("div", {},
+      moves.length > 0
+        ? table(["Would move", "From", "To", "Requests", "Round trips saved", ""], moves)
+        : h("p.note", {}, "Nothing would be better off in another region."),
+      gatherings.length > 0 ? table(["Would gather", "Transactions across groups", "Command"], gatherings) : []));
   } catch (error) {
     render(byId("advice"), h("p.note", {}, error.message));
   }
   button.disabled = false;
+}
+
+function gatheringRow({ prefix, crossings, command }) {
+  return h("tr", {}, h("td.name", {}, h("code", {}, printable(prefix))), h("td", {}, count(crossings)), h("td", {}, h("code", {}, command)));
 }
 
 function adviceRow({ prefix, group, to, requests, "saved-round-trips": saved }) {

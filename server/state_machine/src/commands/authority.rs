@@ -28,7 +28,7 @@
 //! will refuse outdated neighbors. All others return OK. Refusals are those of [`Refusal`].
 
 use bailiwick_authority::authority::is_child_epoch;
-use bailiwick_authority::authority::{Delegations, Effect, Place, Refusal};
+use bailiwick_authority::authority::{Delegations, Effect, Phase, Place, Refusal};
 use bailiwick_authority::record::{ImportRules, import_chunk};
 use bailiwick_frame::RequestBuf;
 use bailiwick_frame::{Args, Encoder};
@@ -39,6 +39,7 @@ use bailiwick_keyspace::slot_range::covers;
 use bailiwick_keyspace::{Fullness, Keyspace, Layout, SlotRange, Visibility};
 
 use super::WriteHandler;
+use super::effects::MoveAttempt;
 use super::flags::{INTERNAL, WRITE};
 use super::key_change::ChangeKind;
 use super::spread::{self, drop_staged};
@@ -236,9 +237,19 @@ fn freeze(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     if attempt > 0 && !injected_bug::is_on(InjectedBug::FrozenWhileLocked) {
         drain_locks(ctx, args.arg(1))?;
     }
-    let effect = ctx
-        .authority
-        .freeze(args.arg(1), number(args, 2)?, attempt)?;
+    let (prefix, epoch) = (args.arg(1), number(args, 2)?);
+    let effect = ctx.authority.freeze(prefix, epoch, attempt)?;
+    let owned = ctx.authority.domain(prefix).and_then(|it| it.owned);
+    if attempt == 0 {
+        ctx.counters.effects.lose();
+    } else if let Some(Phase::Frozen { to, .. }) = owned.map(|it| it.phase) {
+        ctx.counters.effects.note_frozen(MoveAttempt {
+            prefix: prefix.to_vec(),
+            epoch,
+            attempt,
+            to,
+        });
+    }
     carry_out(ctx, args, effect, out)
 }
 
@@ -274,6 +285,8 @@ fn reclaim(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     let parts = below.live.iter().map(|(part, _)| part);
     let parts: Vec<_> = parts.filter(|part| is_new(part)).collect();
     let effect = ctx.authority.reclaim(args.arg(1), epoch, groups, &below)?;
+    // A Redis replica may have the keys that are given up.
+    ctx.counters.effects.lose();
     if effect == Effect::Thaw {
         for part in parts {
             ctx.keyspace.drop_old_copies(part);
@@ -360,6 +373,14 @@ fn commit(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     let effect = ctx
         .authority
         .commit(args.arg(1), epoch, attempt, sums, delegations)?;
+    if effect == Effect::Admit {
+        ctx.counters.effects.note_admitted(MoveAttempt {
+            prefix: args.arg(1).to_vec(),
+            epoch,
+            attempt,
+            to: ctx.authority.group(),
+        });
+    }
     ctx.keyspace.raise_stage_id(stage_id);
     ctx.keyspace.raise_fence(fence);
     mark_full(ctx, args.iter().skip(10));

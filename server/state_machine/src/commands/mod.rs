@@ -137,8 +137,13 @@ pub use command::{
 };
 pub use context::{Counters, Published, ReadContext};
 pub(crate) use counters_mark::CountersMark;
-pub use cross_group::{PartCommand, finds_keys, needs_whole_groups, reply_extent};
-pub(crate) use cross_group::{finds_keys_to_read, needs_level_8, visit_batch_steps};
+pub use cross_group::{
+    GroupView, LocalGroups, PartCommand, Prediction, Progress, Rehearsal, RehearsalSetup,
+    finds_keys, is_listing, needs_whole_groups, reply_extent,
+};
+pub(crate) use cross_group::{
+    carries_batch, finds_keys_to_read, needs_level_8, overwritten_keys, visit_batch_steps,
+};
 pub use dump::restored_entry;
 pub use error::CommandError;
 pub use flush::check_flush_options;

@@ -1,7 +1,7 @@
 //! A group's part in open prefixes: the internal commands by which a prefix changes its kind, and
 //! the row of VERSIONS, which only open prefixes answer.
 
-use bailiwick_authority::authority::{OpenRecord, Refusal};
+use bailiwick_authority::authority::{Effect, OpenRecord, Refusal};
 use bailiwick_authority::record::{ImportRules, import_chunk};
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::Layout;
@@ -72,6 +72,10 @@ fn change(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     ctx.keyspace.finish_sorting_of(&next.prefix);
     let has_keys = ctx.keyspace.partition_len(&next.prefix) > 0;
     let effect = ctx.authority.change_open(next, has_keys)?;
+    // Redis replicas do not get open keys.
+    if matches!(effect, Effect::Vacate | Effect::Admit) {
+        ctx.counters.effects.lose();
+    }
     carry_out(ctx, args, effect, out)
 }
 

@@ -33,7 +33,7 @@ static SUBCOMMANDS: &[Command] = &[
         arity: -2,
         flags: CHANGES_GROUP | Flag::Level7 as u32,
         complexity: "O(N) where N is the number of prefixes and children in use",
-        summary: "Counts requests on all nodes for a while, and tells which prefixes should move where.",
+        summary: "Counts requests on all nodes for a while, and tells which prefixes to move or gather.",
         syntax: "[under] [SECONDS seconds] [COUNT count]",
         handler: Handler::Node(NodeCommand::PrefixAdvise),
         tips: &["nondeterministic_output"],

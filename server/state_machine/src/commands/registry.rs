@@ -136,6 +136,7 @@ impl CommandRef {
 impl Deref for CommandRef {
     type Target = Command;
 
+    #[inline]
     fn deref(&self) -> &Command {
         self.command
     }

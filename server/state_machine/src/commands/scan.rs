@@ -11,6 +11,8 @@ use super::{CommandError, is_option};
 
 /// Default number of elements to visit.
 const DEFAULT_COUNT: usize = 10;
+/// Positions in hash order end here.
+pub(super) const POSITIONS: u64 = 1 << 46;
 
 /// Kind of data that is scanned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +83,12 @@ impl<'a> ScanOptions<'a> {
             && self
                 .type_name
                 .is_none_or(|wanted| type_name().eq_ignore_ascii_case(wanted))
+    }
+
+    /// Whether keys of this type are to be returned.
+    pub(super) fn wants_type(&self, name: &[u8]) -> bool {
+        self.type_name
+            .is_none_or(|it| name.eq_ignore_ascii_case(it))
     }
 
     /// Whether the pattern, if there is one, matches.

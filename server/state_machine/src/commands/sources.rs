@@ -137,6 +137,11 @@ impl<'a> Sources<'a> {
     /// A request that does the same as this one, unless the sources up to `last` are all empty.
     #[must_use]
     pub fn request_up_to(&self, last: usize) -> RequestBuf {
+        self.request_between(0, last)
+    }
+
+    /// Likewise, if the sources before `first` are empty.
+    pub(super) fn request_between(&self, first: usize, last: usize) -> RequestBuf {
         let (args, keys) = (self.args, &self.keys);
         let word = |end| match end {
             End::Front => &b"LEFT"[..],
@@ -148,8 +153,9 @@ impl<'a> Sources<'a> {
                 RequestBuf::of([b"LMOVE", args.arg(1), args.arg(2), word(from), word(to)])
             }
             SourceUse::PopList | SourceUse::PopSortedSet => {
-                let count = (last + 1).to_string();
-                let mut words: Vec<&[u8]> = args.before(keys.start + last + 1).iter().collect();
+                let count = (last + 1 - first).to_string();
+                let mut words: Vec<&[u8]> = args.before(keys.start).iter().collect();
+                words.extend((first..=last).map(|number| self.key(number)));
                 if self.is_counted {
                     words[keys.start - 1] = count.as_bytes();
                 }

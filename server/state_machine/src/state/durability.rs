@@ -92,7 +92,7 @@ impl Durability {
             // The leader trims a feed again.
             "_trimfeed" => Self::Configured,
             // A reservation only prevents starvation, and a verdict that reappears is delivered again.
-            "_reserve" | "_forget" => Self::Configured,
+            "_reserve" | "_hold" | "_forget" => Self::Configured,
             // `_COMMIT` verifies the imported keys, and syncs them.
             "_import" => Self::Configured,
             "_prepare" if injected_bug::is_on(InjectedBug::PrepareNotSynced) => Self::Configured,

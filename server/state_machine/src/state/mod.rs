@@ -72,7 +72,9 @@ pub use removals::{is_removal, removes};
 pub use restoring::{commits_in, put_restored_head};
 
 pub use crate::commands::reply_end::{end_reply, refuse, replace_reply};
-use crate::commands::{Command, Counters, ReadContext, ScriptInput, Scripts, not_served_of};
+use crate::commands::{
+    Command, Counters, GroupView, ReadContext, ScriptInput, Scripts, not_served_of,
+};
 use crate::copies::Copies;
 use crate::node_numbers::NodeNumbers;
 use crate::upstream::Upstream;
@@ -244,6 +246,17 @@ impl State {
     #[inline]
     pub fn not_served(&self, command: &Command, args: Args<'_>) -> Option<NotServed> {
         not_served_by(&self.authority, Level::CURRENT, command, args)
+    }
+
+    /// Shows this state to a rehearsal, at this steady time.
+    #[must_use]
+    pub fn view(&self, now_ms: i64) -> GroupView<'_> {
+        GroupView {
+            keyspace: &self.keyspace,
+            authority: &self.authority,
+            scripts: &self.scripts,
+            now_ms,
+        }
     }
 
     /// Creates the context for running a read-only command on this state at this time. The command

@@ -16,7 +16,7 @@ use crate::commands::effects::{Effects, EntryEffects};
 /// A receiver of effects. It is called under the write lock of the state, and must not block.
 pub trait EffectSink: Send + Sync {
     /// Takes the complete effects of an entry.
-    fn append(&self, effects: &EntryEffects);
+    fn append(&self, group: GroupId, effects: &EntryEffects);
     /// Reports the prefixes that a group serves, after an entry that may have changed them.
     fn reshare(&self, group: GroupId, share: Share);
     /// Reports that there are changes that the sink will not get.
@@ -88,7 +88,7 @@ impl Outlet {
         if authority.changes() != attached.authority_changes {
             sink.reshare(authority.group(), Share::of(authority, b""));
         }
-        sink.append(effects);
+        sink.append(authority.group(), effects);
     }
 }
 
@@ -111,7 +111,7 @@ mod tests {
     struct InterruptedSink(Mutex<bool>);
 
     impl EffectSink for InterruptedSink {
-        fn append(&self, _: &EntryEffects) {}
+        fn append(&self, _: GroupId, _: &EntryEffects) {}
         fn reshare(&self, _: GroupId, _: Share) {}
         fn interrupt(&self, _: &str) {
             *self.0.lock() = true;

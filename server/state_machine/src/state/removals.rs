@@ -27,6 +27,7 @@ pub fn removes(command: &Command) -> bool {
             | "_prepareremoval"
             | "_decideremoval"
             | "_reserve"
+            | "_hold"
             | "_release"
             | "_resolve"
             | "_forget"

@@ -50,6 +50,9 @@ struct Arguments {
     /// With --transactions: commit pipelines in batches; some seeds have children or power cuts
     #[arg(long, requires = "transactions", conflicts_with_all = ["children", "power_cuts"])]
     batches: bool,
+    /// With --transactions: add scripts on large values; seeds vary as with --batches
+    #[arg(long, requires = "transactions", conflicts_with_all = ["children", "power_cuts", "batches"])]
+    scripts: bool,
     /// Simulate a node without a cluster
     #[arg(long, conflicts_with_all = ["groups", "joined", "mixed_levels"])]
     alone: bool,
@@ -89,6 +92,7 @@ impl Arguments {
     fn scenario(&self) -> Scenario {
         match self {
             Self { alone: true, .. } => Scenario::Alone,
+            Self { scripts: true, .. } => Scenario::LargeScripts(self.groups.max(3)),
             Self { batches: true, .. } => Scenario::Batches(self.groups.max(3)),
             Self {
                 power_cuts: true, ..

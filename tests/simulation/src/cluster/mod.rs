@@ -121,6 +121,8 @@ pub enum Scenario {
     PowerCuts(u32),
     /// Any of the last three, with pipelines that share batches.
     Batches(u32),
+    /// The same, with or without batches, and with scripts on large values.
+    LargeScripts(u32),
 }
 
 /// Runs a seed, with or without a bug.
@@ -158,6 +160,9 @@ pub fn run(seed: u64, scenario: Scenario, bug: Option<InjectedBug>) -> Result<Su
         Scenario::Batches(groups) => {
             Simulation::<Several>::run(seed, |rng| several::plan::draw_batches(rng, seed, groups))
         }
+        Scenario::LargeScripts(groups) => Simulation::<Several>::run(seed, |rng| {
+            several::plan::draw_large_scripts(rng, seed, groups, bug.is_some())
+        }),
         Scenario::Spread(groups) => {
             Simulation::<Several>::run(seed, |rng| draw_spread(rng, groups))
         }

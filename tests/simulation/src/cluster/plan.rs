@@ -36,6 +36,8 @@ pub(super) struct Plan {
     pub(super) mishap_one_in: u32,
     /// True if some of these transactions run in batches, which needs level 8 on all nodes.
     pub(super) has_batches: bool,
+    /// True if some are scripts on large values, or list keys. That needs level 8, too.
+    pub(super) has_stocks: bool,
     /// Duration of faults and operators' orders, in nanoseconds.
     pub(super) duration_ns: u64,
     /// Maximum pause of a client between two requests, in nanoseconds.

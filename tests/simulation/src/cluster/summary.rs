@@ -88,6 +88,7 @@ fan_outs: "spread requests",
     locked_checkpoints: "checkpoints with locks",
     /// Jobs of the clients that make transactions: those that were done, and those that may have been.
     bank_transfers: "transfers",
+    stock_scripts: "scripts on large sets",
     audits: "audits",
     list_transactions: "transactions on lists",
     uncertain: "uncertain",

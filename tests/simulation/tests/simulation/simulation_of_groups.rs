@@ -153,6 +153,21 @@ fn batches_are_strictly_serializable_under_faults() {
 }
 
 #[test]
+fn scripts_on_large_values_keep_all_items_under_faults() {
+    let total = run(Scenario::LargeScripts(GROUPS), seeds(5, 1000));
+    assert!(total.stock_scripts > 0, "{total}");
+}
+
+#[test]
+fn the_checkers_find_wrong_predictions_that_commit() {
+    find(
+        Scenario::LargeScripts(GROUPS),
+        &InjectedBug::OF_LARGE_SCRIPTS,
+        FOUND_WITHIN,
+    );
+}
+
+#[test]
 fn the_checkers_find_bugs_of_transactions() {
     find(
         Scenario::Transactions(GROUPS),

@@ -7,12 +7,15 @@
 //! Some workloads flush and swap databases instead of using lists. If that is atomic, the accounts
 //! still add up, and the flags stay equal.
 //!
+//! Some also have scripts that move items among large sets (`stocks`).
+//!
 //! A [`Job`] that is never concluded has an unknown outcome.
 
 mod bank;
 mod counters;
 mod flags;
 mod lists;
+mod stocks;
 #[cfg(test)]
 mod tests;
 
@@ -24,6 +27,7 @@ use bank::{Bank, Transfer};
 use counters::CounterPairs;
 use flags::Flags;
 use lists::{ListJob, Lists};
+use stocks::Stocks;
 
 /// The codes of errors after which nothing was done.
 const REFUSALS: [&str; 5] = ["CLUSTERDOWN", "TRYAGAIN", "MISCONF", "LOADING", "BUSY"];
@@ -60,18 +64,21 @@ enum Purpose {
     Counters,
     Flags,
     Flush,
+    StockScript,
+    Inventory,
 }
 
 /// How jobs have ended.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tally {
     pub begun: u64,
-    /// Jobs that were done, of all kinds; the next four are among them.
+    /// Jobs that were done, of all kinds; the next five are among them.
     pub done: u64,
     pub transfers: u64,
     pub audits: u64,
     pub list_transactions: u64,
     pub flushes: u64,
+    pub stock_scripts: u64,
     /// Jobs that were not done, since a watched key had changed.
     pub changed: u64,
     pub refused: u64,
@@ -86,6 +93,7 @@ pub struct Workload {
     lists: Lists,
     flags: Flags,
     counters: CounterPairs,
+    stocks: Option<Stocks>,
     /// Relative frequencies of transfers, audits, jobs on lists or flushes, and jobs on flags.
     weights: [u32; 4],
     has_flushes: bool,
@@ -102,6 +110,7 @@ impl Workload {
             lists: Lists::new(homes, rng.usize(1..=3)),
             flags: Flags::new(homes),
             counters: CounterPairs::new(homes),
+            stocks: None,
             weights: [16, 6, [24, 24, 200][rng.usize(..3)], 4].map(|most| rng.u32(1..=most)),
             has_flushes: false,
             has_losses: false,
@@ -124,9 +133,20 @@ impl Workload {
         }
     }
 
+    /// Adds scripts on large sets. Given a pattern that matches these homes, and none of another
+    /// workload, some also list keys, which locks all groups.
+    pub fn add_stocks(&mut self, homes: &[&str], home_pattern: Option<&str>) {
+        self.stocks = Some(Stocks::new(homes, home_pattern));
+    }
+
     /// Begins a job of a client.
     pub fn begin(&mut self, client: usize, rng: &mut Rng, now: u64) -> Job {
         self.tally.begun += 1;
+        if let Some(stocks) = &self.stocks
+            && rng.u32(..4) == 0
+        {
+            return stocks.job(rng);
+        }
         let [transfers, audits, lists, _] = self.weights;
         match rng.u32(..self.weights.iter().sum::<u32>()) {
             drawn if drawn < transfers => self.bank.transfer(rng),
@@ -160,10 +180,12 @@ impl Workload {
     }
 
     /// Begins the jobs that end a run, when no other is under way. They read all keys.
-    pub fn begin_last(&mut self, now: u64) -> [Job; 3] {
-        self.tally.begun += 3;
+    pub fn begin_last(&mut self, now: u64) -> Vec<Job> {
         let audit = self.bank.audit(Purpose::LastAudit);
-        [audit, self.lists.read_all(now), self.flags.read()]
+        let mut jobs = vec![audit, self.lists.read_all(now), self.flags.read()];
+        jobs.extend(self.stocks.as_ref().map(Stocks::inventory));
+        self.tally.begun += jobs.len() as u64;
+        jobs
     }
 
     /// Takes the reply to a job's request, and returns the job if it has another.
@@ -222,6 +244,9 @@ impl Workload {
             }
             Purpose::Flags => self.flags.check(reply)?,
             Purpose::Counters => counters::check(reply)?,
+            Purpose::StockScript if *reply == Value::Integer(1) => self.tally.stock_scripts += 1,
+            Purpose::StockScript => return Err("a script misses an item".to_owned()),
+            Purpose::Inventory => stocks::check_inventory(reply)?,
             Purpose::Flush if reply.list().iter().all(|it| *it == Value::ok()) => {
                 self.tally.flushes += 1;
             }

@@ -106,3 +106,17 @@ fn an_element_that_nobody_has_appended_fails_the_last_check() {
         assert_eq!(workload.check().is_ok(), is_right);
     }
 }
+
+#[test]
+fn an_inventory_needs_all_items_of_the_catalog_once() {
+    for (sets, is_right) in [
+        ([0..32, 0..9, 9..32], true),
+        ([0..32, 0..9, 8..31], false),
+        ([0..31, 0..9, 9..31], false),
+    ] {
+        let item = |number: u32| Value::bytes(number.to_string());
+        let sets = sets.map(|set| Value::List(set.map(item).collect()));
+        let checked = stocks::check_inventory(&Value::List(sets.into()));
+        assert_eq!(checked.is_ok(), is_right);
+    }
+}

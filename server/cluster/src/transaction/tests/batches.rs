@@ -78,8 +78,16 @@ impl GroupAccess for TroubledGroups {
         self.inner.routes()
     }
 
+    async fn rehearse(&self, rehearsal: Rehearsal) -> (Rehearsal, Progress) {
+        self.inner.rehearse(rehearsal).await
+    }
+
     fn distance(&self, group: GroupId) -> Distance {
         self.inner.distance(group)
+    }
+
+    fn batches_reads(&self) -> bool {
+        true
     }
 
     fn next_id(&self) -> TransactionId {
@@ -118,7 +126,7 @@ fn pipeline(lines: &str) -> Box<Proposal> {
 }
 
 /// Returns the outcomes and the silent groups.
-fn run_pipelines<const N: usize>(
+pub(super) fn run_pipelines<const N: usize>(
     groups: &impl GroupAccess,
     pipelines: [&str; N],
 ) -> ([ProposalOutcome; N], Vec<GroupId>) {
@@ -177,6 +185,7 @@ fn a_setback_returns_only_the_items_that_it_concerns() {
         group,
         epoch: 9,
     };
+    let too_large = CommandError::text("ERR the request is too large for the log");
     let asks = NotServed::Asks {
         question: Vec::new(),
     };
@@ -196,6 +205,7 @@ fn a_setback_returns_only_the_items_that_it_concerns() {
         (decide, Fails(CommandError::OUT_OF_MEMORY), 1, [0, 1, 0]),
         (decide, Fails(CommandError::text("TRYAGAIN")), 1, [0, 1, 0]),
         (decide, Fails(CommandError::text("IOERR")), 1, [0, 1, 0]),
+        (decide, Fails(too_large), 1, [0, 1, 0]),
         (prepare, Refuses(held), 1, [1, 1, 1]),
         (prepare, Refuses(gone(Some(NEAR))), 1, [3, 1, 1]),
         (prepare, Refuses(gone(Some(GroupId(3)))), 1, [1, 1, 1]),
@@ -272,4 +282,42 @@ fn long_replies_return_their_items_before_the_decision() {
         let written = groups.cost("DEL near:n").0;
         assert_eq!(written, format!(":{}|", answered.min(1)), "{key}");
     }
+}
+
+#[test]
+fn near_keys_are_locked_only_after_the_far_groups_have_answered() {
+    let lines = "INCR x:n; INCR here:n; INCR near:n";
+    let groups = InstantGroups::new();
+    finish(run_batch(&groups, &mut [pipeline(lines)]));
+    assert_eq!(groups.now.get(), 1);
+
+    let far = GroupId(3);
+    let groups = TroubledGroups::new((far, "_PREPARE"), Mishap::Hangs, 1);
+    assert_eq!(run_pipelines(&groups, [lines]).1, [far]);
+    let near = &groups.inner.states.borrow()[1];
+    assert_eq!(near.authority.transactions.lock_changes(), 0);
+}
+
+#[test]
+fn a_batch_waits_its_turn_for_a_key_of_several_items() {
+    for (conflicts, answered) in [(63, 3), (64, 2)] {
+        let mishap = Mishap::Reports(PartReport::Conflict(b"near:n"));
+        let groups = TroubledGroups::new((NEAR, "_PREPARE"), mishap, conflicts);
+        let (outcomes, _) = run_pipelines(&groups, ["INCR here:n; INCR here:n; INCR near:n"; 2]);
+        assert_eq!(outcomes.map(|it| it.answered), [answered; 2]);
+    }
+}
+
+#[test]
+fn a_read_whose_snapshots_fail_is_left_to_a_batch() {
+    let (line, key) = ("MGET here:k near:k", b"near:k".to_vec());
+    // Three conflicts end the snapshots, and the batch outlasts the others.
+    let groups = TroubledGroups::new((NEAR, "_P"), Mishap::Refuses(NotServed::Locked { key }), 30);
+    let mut proposal = pipeline(line);
+    let no_census = async || Err(CommandError::Syntax);
+    finish(run(&groups, &mut proposal, None, no_census));
+    assert_eq!((proposal.outcome.answered, groups.times.get()), (0, 27));
+    let ([outcome], _) = run_pipelines(&groups, [line]);
+    assert_eq!(outcome.replies, b"*2\r\n$-1\r\n$-1\r\n");
+    assert!(!groups.has_locks());
 }

@@ -68,6 +68,8 @@ pub(crate) struct Housekeeping<'a> {
     pub(crate) digest: Option<(LogIndex, u64)>,
     /// The next configuration. It must be the only item of its entry.
     pub(crate) seal: Option<(ConfigurationId, &'a [Member])>,
+    /// The moment that it shares with the other entries of a joint commit.
+    pub(crate) joint_moment_ms: Option<i64>,
 }
 
 /// The first item of a log.
@@ -141,6 +143,9 @@ impl EntryBuilder {
             Some(_) => self.make_room(shared, &state, head.time_ms),
             None => EvictionPlan::default(),
         };
+        let joint_moment_ms = draft.housekeeping.joint_moment_ms;
+        // Memory may have become short since the vote, but the other shards run their parts.
+        room.short &= joint_moment_ms.is_none();
         self.limits.land(&state, draft.entries_in_flight);
         let limits = match draft.request_bytes {
             Some(bytes) if state.keyspace.ledger.has_due() => self.limits.plan(
@@ -169,7 +174,9 @@ impl EntryBuilder {
         // A seal is the only item of its entry, and changes no key.
         let may_lead = head.level >= Level::V7 && draft.housekeeping.seal.is_none();
         if let Some(clock) = shared.hooks.causal_clock.filter(|_| may_lead)
-            && let lead_ms @ 1.. = clock.moment_at(head.time_ms).abs_diff(head.time_ms)
+            && let lead_ms @ 1.. = joint_moment_ms
+                .unwrap_or_else(|| clock.moment_at(head.time_ms))
+                .abs_diff(head.time_ms)
         {
             own.moment(lead_ms);
         }

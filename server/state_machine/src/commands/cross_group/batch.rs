@@ -16,7 +16,7 @@ use super::scratch::write_step;
 use crate::commands::{Command, CommandError, Flag, WriteContext, limits};
 
 /// Whether a request is the part of a batch.
-pub(in crate::commands) fn carries_batch(command: &Command, args: Args<'_>) -> bool {
+pub(crate) fn carries_batch(command: &Command, args: Args<'_>) -> bool {
     command.has(Flag::Internal)
         && has_steps(command)
         && TransactionPart::decode(args.arg(1)).is_some_and(|it| it.batch.is_some())

@@ -10,6 +10,7 @@ use bailiwick_authority::transactions::{PartReport, WriteSet};
 use bailiwick_frame::{Encoder, RequestBuf};
 
 use super::part::ParsedPart;
+use super::scope::Deviation;
 use super::scratch::Scratch;
 use super::{batch, report_missing};
 use crate::commands::{CommandError, CountersMark, WriteContext};
@@ -17,8 +18,8 @@ use crate::commands::{CommandError, CountersMark, WriteContext};
 /// Maximum number of runs in one entry. Each may take as long as a script can.
 const MAX_RUNS: usize = 8;
 
-/// Returns the changes of the group's own keys, and those for each loan. `None` if keys are missing
-/// or excluded, which has been reported then.
+/// Returns the changes of the group's own keys, and those for each loan. `None` if the run does not
+/// count, which has been reported then.
 pub(super) fn run_decisive(
     ctx: &mut WriteContext<'_>,
     part: &ParsedPart<'_>,
@@ -29,15 +30,24 @@ pub(super) fn run_decisive(
     }
     let (priority, start, growth_left) = (part.head.priority, out.position(), *ctx.growth_left);
     let (mut found, mut runs) = (BTreeSet::<Box<[u8]>>::new(), 0);
+    let scripts = part.changes_scripts(ctx.level).then(|| ctx.scripts.clone());
     loop {
         let added = found.iter().map(|key| &**key);
         let widened = (runs > 0).then(|| RequestBuf::of(part.keys.iter().chain(added)));
         let keys = widened.as_ref().map_or(part.keys, |it| it.get(0));
         let mut scratch = Scratch::new(part, keys, &ctx.reader())?;
-        let mark = CountersMark::new(ctx.counters);
+        let (mark, told_us) = (CountersMark::new(ctx.counters), ctx.scripts.told_us());
         let ran = scratch.run(part, ctx, out);
         let mut missing = scratch.take_missing();
-        if missing.is_empty() || ran == Err(CommandError::StepBudget) {
+        let deviation = scratch.take_deviation().filter(|it| {
+            let has_question = matches!(ran, Err(CommandError::NotServed(_)));
+            *it == Deviation::NeedsAllKeys || missing.is_empty() && !has_question
+        });
+        let counts = missing.is_empty() && deviation.is_none();
+        if part.head.calls.is_some() && (!counts || ran.is_err()) {
+            ctx.scripts.untell_time(told_us);
+        }
+        if counts || ran == Err(CommandError::StepBudget) {
             mark.keep();
             return ran
                 .and_then(|()| scratch.into_writes(part, ctx.keyspace))
@@ -45,7 +55,23 @@ pub(super) fn run_decisive(
         }
         mark.roll_back();
         out.rewind(start);
+        if let Some(scripts) = &scripts {
+            ctx.scripts.clone_from(scripts);
+        }
         (*ctx.growth_left, runs) = (growth_left, runs + 1);
+        if let Some(deviation) = &deviation {
+            let report = match deviation {
+                Deviation::NeedsAllKeys => PartReport::NeedsAllKeys,
+                Deviation::Undone { step, error } => PartReport::Undone {
+                    step: *step,
+                    error: error.as_bytes(),
+                },
+                Deviation::Mismatch => PartReport::Mismatch {
+                    lacks_memory: ctx.lacks_memory || part.head.lacks_memory,
+                },
+            };
+            return part.report_only(&report, start, out).map(|()| None);
+        }
         if part.head.batch.is_some() {
             let is_observed = |key: &&[u8]| {
                 ctx.authority.policies().concerns_feed(key) || ctx.waiters.is_awaited(key)

@@ -7,20 +7,29 @@
 //! - `_RELEASE id verdict` applies a verdict, ends the locks, and keeps the verdicts for the others.
 //! - `_RESOLVE id group` returns the verdict for a participant, and aborts if there is none.
 //! - `_RESERVE part numkeys key..` keeps younger transactions away, for a request that has waited.
+//! - `_HOLD part numkeys key..` reserves the keys firmly, and reports the group's time.
+//! - `_TRY request numkeys key..` answers the calls of a rehearsal, without any effect.
 //! - `_FORGET [id group..]` drops verdicts that were applied, and reservations that are over.
 //!
 //! The first three reply with an array: the replies of the steps, if they count, and a
 //! [`PartReport`]. After an error, nothing was done.
 
 mod batch;
+mod calls;
 mod discovery;
 mod install;
+mod lent_replies;
 mod levels;
+mod listings;
 pub(super) mod lost;
+mod overwrites;
 pub(super) mod pages;
 mod part;
+mod pieces;
+mod rehearsal;
 mod reply_estimate;
 mod residency;
+mod router;
 mod scope;
 mod scratch;
 mod whole_group;
@@ -32,10 +41,13 @@ use bailiwick_ids::{GroupId, Level};
 use bailiwick_keyspace::{Entry, Keyspace};
 use bytes::Bytes;
 
-pub(super) use batch::carries_batch;
-pub(crate) use batch::visit_batch_steps;
+pub(crate) use batch::{carries_batch, visit_batch_steps};
 pub(crate) use levels::needs_level_8;
+pub use listings::is_listing;
+pub(crate) use overwrites::overwritten_keys;
+pub use rehearsal::{GroupView, LocalGroups, Prediction, Progress, Rehearsal, RehearsalSetup};
 pub use reply_estimate::reply_extent;
+pub(super) use router::CallRouter;
 pub(crate) use scope::finds_keys_to_read;
 pub use scope::{KeyScope, finds_keys};
 pub use whole_group::needs_whole_groups;
@@ -48,8 +60,8 @@ use super::{
 };
 use bailiwick_authority::authority::Share;
 use bailiwick_authority::transactions::{
-    CommitRecord, MAX_LOAN_BYTES, PartReport, PreparedPart, Priority, TransactionId, Verdict,
-    WriteSet,
+    CommitRecord, PartReport, PreparedPart, Priority, TimePin, TransactionId, Verdict, WriteSet,
+    max_loan_bytes,
 };
 use discovery::run_decisive;
 use install::{highest_database, install};
@@ -106,6 +118,18 @@ pub(super) static COMMANDS: &[Command] = &[
         ..PART
     },
     Command {
+        name: "_hold",
+        flags: WRITE | INTERNAL | Flag::Level8 as u32,
+        handler: Handler::Write(hold),
+        ..PART
+    },
+    Command {
+        name: "_try",
+        flags: READONLY | INTERNAL | Flag::Level8 as u32,
+        handler: Handler::Read(rehearsal::try_calls),
+        ..PART
+    },
+    Command {
         name: "_release",
         arity: 3,
         keys: Keys::None,
@@ -140,6 +164,7 @@ pub enum PartCommand {
     /// It may take long.
     DecideScript,
     Reserve,
+    Hold,
 }
 
 impl PartCommand {
@@ -154,15 +179,17 @@ impl PartCommand {
             Self::DecideRemoval => b"_DECIDEREMOVAL",
             Self::DecideScript => b"_DECIDESCRIPT",
             Self::Reserve => b"_RESERVE",
+            Self::Hold => b"_HOLD",
         }
     }
 }
 
-/// Whether a command runs although its keys are locked, in order to reserve them.
+/// Whether a command runs although its keys are locked, in order to reserve them or to rehearse.
 pub(super) fn handles_locks(command: &Command) -> bool {
     ["_prepare", "_decide", "_reserve"]
         .iter()
         .any(|name| command.name.starts_with(name))
+        || matches!(command.name, "_hold" | "_try")
 }
 
 fn peek(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
@@ -186,8 +213,9 @@ fn peek(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome
     if part.lacks_shift(ctx) {
         return part.report_only(&PartReport::UnknownDelay(ctx.now_ms), start, out);
     }
-    let Some(values) = part.loan(ctx) else {
-        return part.report_only(&PartReport::TooLarge, start, out);
+    let values = match part.loan(ctx) {
+        Ok(values) => values,
+        Err(report) => return part.report_only(&report, start, out),
     };
     let needs_scratch = part.borrowed().next().is_some()
         || part.steps.iter().any(|it| finds_keys(&it.command, it.args));
@@ -205,6 +233,7 @@ fn peek(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome
         values: &values,
         versions: part.versions(ctx.keyspace, ctx.now_ms),
         lacks_memory: false,
+        replies: Vec::new(),
     };
     part.report(&report, out);
     Ok(())
@@ -225,8 +254,12 @@ fn with_locks(
     ctx: &mut WriteContext<'_>,
     change: impl FnOnce(&mut WriteContext<'_>) -> Outcome,
 ) -> Outcome {
+    let was_held = ctx.authority.transactions.is_whole_group_held();
     ctx.authority.transactions.lapse(ctx.now_ms);
     let outcome = change(ctx);
+    if was_held && !ctx.authority.transactions.is_whole_group_held() {
+        ctx.keyspace.awaited.note_all();
+    }
     let unlocked = ctx.authority.transactions.take_unlocked();
     if !ctx.waiters.is_empty() {
         for key in unlocked {
@@ -255,7 +288,7 @@ fn obstacle<'a>(
         return Ok(Some(PartReport::Changed));
     }
     if share.is_some() && transactions.conflicts_with_any(priority, takes_locks) {
-        transactions.reserve_whole_group(priority, ctx.now_ms);
+        transactions.reserve_whole_group(priority, false, ctx.now_ms);
         return Ok(Some(PartReport::Conflict(b"")));
     }
     if let Some(key) = transactions.conflict(part.keys.iter(), priority, takes_locks) {
@@ -287,7 +320,8 @@ fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     if has_script || ctx.authority.transactions.is_prepared(part.head.id) {
         return Err(MALFORMED);
     }
-    residency::check_loan(ctx.authority, &part)?;
+    residency::note_calls(ctx.authority, &part, ctx.now_ms);
+    residency::check_loan(ctx.authority, part.head.policies, part.offered())?;
     if !ctx.authority.transactions.may_commit(part.head.id) {
         return part.report_only(&PartReport::Aborted, start, out);
     }
@@ -295,14 +329,19 @@ fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         if let Some(report) = obstacle(ctx, &part, true)? {
             return part.report_only(&report, start, out);
         }
-        let Some(values) = part.loan(&ctx.reader()) else {
-            return part.report_only(&PartReport::TooLarge, start, out);
+        let values = match part.loan(&ctx.reader()) {
+            Ok(values) => values,
+            Err(report) => return part.report_only(&report, start, out),
         };
         let mut scratch = Scratch::new(&part, part.kept(), &ctx.reader())?;
         scratch.run(&part, ctx, out)?;
         if !scratch.take_missing().is_empty() {
             return Err(MALFORMED);
         }
+        let Some(replies) = scratch.replies.take() else {
+            return part.report_only(&PartReport::TooLarge, start, out);
+        };
+        residency::check_listings(ctx.authority, &part, &replies)?;
         let writes = scratch.into_writes(&part, ctx.keyspace)?.0;
         let prepared = PreparedPart {
             priority: part.head.priority,
@@ -320,6 +359,7 @@ fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
             values: &values,
             versions: 0,
             lacks_memory: ctx.lacks_memory,
+            replies,
         };
         part.report(&report, out);
         Ok(())
@@ -360,9 +400,14 @@ fn decide(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
         }
         let mark = CountersMark::new(ctx.counters);
         // Only some replicas suspend and repeat a part, so its finished scripts must leave no trace.
-        let scripts = ctx.script.step_budget.map(|_| ctx.scripts.clone());
+        let changes_scripts = part.changes_scripts(ctx.level);
+        let may_be_undone = changes_scripts || ctx.script.step_budget.is_some();
+        let scripts = may_be_undone.then(|| ctx.scripts.clone());
         let committed = commit(ctx, &part, out);
-        if let (Err(CommandError::StepBudget), Some(scripts)) = (&committed, scripts) {
+        if let Some(scripts) = scripts
+            && (committed == Err(CommandError::StepBudget)
+                || changes_scripts && committed != Ok(true))
+        {
             *ctx.scripts = scripts;
         }
         match committed {
@@ -384,7 +429,7 @@ fn commit(
         return Ok(false);
     };
     let verdict = |(set, loan): (&WriteSet, _)| {
-        let changes = set.encode(MAX_LOAN_BYTES)?;
+        let changes = set.encode(max_loan_bytes(ctx.level))?;
         Some(residency::commit_for(ctx.authority, part, loan, &changes))
     };
     let Some(verdicts) = lent
@@ -413,6 +458,9 @@ fn commit(
     ctx.authority.transactions.withdraw(head.priority);
     add_databases(ctx.keyspace, &own, ctx.level);
     install(ctx, &own);
+    if part.steps.iter().any(|it| it.command.changes_libraries()) {
+        super::effects::replaced_libraries(ctx);
+    }
     ctx.counters.key_changes.note_transaction(head.id);
     Ok(true)
 }
@@ -424,6 +472,29 @@ fn reserve(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         let (keys, priority) = (part.keys.iter(), part.head.priority);
         (ctx.authority.transactions).reserve(keys, priority, false, ctx.now_ms);
         Ok(())
+    })
+}
+
+fn hold(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let (part, start) = (
+        ParsedPart::parse(args, ctx.keyspace, ctx.level)?,
+        out.position(),
+    );
+    ctx.keyspace.raise_databases(part.database_count);
+    with_locks(ctx, |ctx| {
+        if let Some(report) = obstacle(ctx, &part, true)? {
+            return part.report_only(&report, start, out);
+        }
+        let (transactions, priority) = (&mut ctx.authority.transactions, part.head.priority);
+        transactions.reserve(part.keys.iter(), priority, true, ctx.now_ms);
+        if part.head.whole_group.is_some() {
+            transactions.reserve_whole_group(priority, true, ctx.now_ms);
+        }
+        let pin = TimePin {
+            steady_ms: ctx.now_ms,
+            told_us: ctx.scripts.told_us(),
+        };
+        part.report_only(&PartReport::Held(pin), start, out)
     })
 }
 
@@ -492,7 +563,7 @@ fn apply_verdict(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'
                 let keys = part.keys.iter().map(|key| &**key);
                 transactions.reserve(keys, part.priority, is_firm, ctx.now_ms);
                 if part.is_whole_group {
-                    transactions.reserve_whole_group(part.priority, ctx.now_ms);
+                    transactions.reserve_whole_group(part.priority, false, ctx.now_ms);
                 }
             }
             (Verdict::Abort(priority), _) => transactions.withdraw(priority),

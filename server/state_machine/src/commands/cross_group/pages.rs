@@ -1,10 +1,11 @@
 //! The paged values that a part reads.
 
-use bailiwick_authority::transactions::MAX_LOAN_BYTES;
+use bailiwick_authority::transactions::{KeyCall, MAX_LOAN_BYTES, TryRequest};
 use bailiwick_frame::Args;
 use bailiwick_ids::Level;
 use bailiwick_keyspace::{Entry, Keyspace};
 
+use super::calls::parse_call;
 use super::part::ParsedPart;
 use crate::commands::Command;
 use crate::commands::pages::{PageRequest, visit_requests};
@@ -28,19 +29,53 @@ pub(in crate::commands) fn visit_part(
     for step in &part.steps {
         visit_requests(keyspace, step.database, &step.command, step.args, visit);
     }
+    visit_calls(keyspace, part.own_calls(), visit);
+    let max_bytes = part
+        .value_bytes()
+        .unwrap_or(MAX_LOAN_BYTES.max(part.head.loan_bytes));
     for key_at in part.kept().len()..part.keys.len() {
         let args = part.keys.from(key_at).before(1);
         for (_, entry) in part.entries(args.iter(), keyspace, i64::MIN) {
-            if (1..=MAX_LOAN_BYTES).contains(&entry.page_usage().disk_bytes) {
-                visit(
-                    entry,
-                    PageRequest {
-                        name: "dump",
-                        args,
-                        key_at: 0,
-                    },
-                );
-            }
+            let name = if (1..=max_bytes).contains(&entry.page_usage().disk_bytes) {
+                "dump"
+            } else if part.value_bytes().is_some() && entry.is_paged() {
+                PageRequest::SIZE_CHECK
+            } else {
+                continue;
+            };
+            visit(
+                entry,
+                PageRequest {
+                    name,
+                    args,
+                    key_at: 0,
+                },
+            );
+        }
+    }
+}
+
+/// Like [`visit_requests`], for the calls of `_TRY`.
+pub(in crate::commands) fn visit_try(
+    keyspace: &Keyspace,
+    args: Args<'_>,
+    visit: &mut dyn FnMut(&Entry, PageRequest<'_>),
+) {
+    if let Some(request) = TryRequest::decode(args.arg(1)) {
+        visit_calls(keyspace, &request.calls, visit);
+    }
+}
+
+fn visit_calls(
+    keyspace: &Keyspace,
+    calls: &[KeyCall],
+    visit: &mut dyn FnMut(&Entry, PageRequest<'_>),
+) {
+    // They stay allocated together, since `visit` tells requests apart by their addresses.
+    let requests = Vec::from_iter(calls.iter().map(parse_call));
+    for (call, parsed) in calls.iter().zip(&requests) {
+        if let Ok((command, request)) = parsed {
+            visit_requests(keyspace, call.database, command, request.get(0), visit);
         }
     }
 }

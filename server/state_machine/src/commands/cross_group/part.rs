@@ -2,21 +2,23 @@
 
 use std::ops::Range;
 
+use bailiwick_authority::record::put_record_within;
 use bailiwick_authority::transactions::{
-    BatchMarks, KeyWrite, Loan, LoanClock, MAX_LOAN_BYTES, PartReport, TransactionPart, WriteSet,
+    BatchMarks, KeyCall, KeyWrite, Loan, LoanClock, PartCalls, PartReport, TransactionPart,
+    WriteSet, max_loan_bytes,
 };
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Level;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
-use bailiwick_keyspace::{Entry, Keyspace, TimeShift};
+use bailiwick_keyspace::{Entry, Keyspace, Stamp, TimeShift};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{finds_keys, handles_locks, needs_whole_groups};
+use super::{finds_keys, handles_locks, is_listing, needs_whole_groups};
 use crate::commands::authority::{MALFORMED, number};
 use crate::commands::reply_end::end_reply;
 use crate::commands::{
-    CommandError, CommandRef, Flag, Handler, Outcome, ReadContext, StageRequest, changes_stage,
-    lookup_logged,
+    CommandError, CommandRef, Flag, Handler, Outcome, ReadContext, StageRequest, WriteCaller,
+    changes_stage, lookup_logged,
 };
 
 /// Index of the first key.
@@ -24,8 +26,10 @@ pub(super) const KEYS_AT: usize = 3;
 
 /// In a batch, replies up to this size pass the quota, which other clients' items may have used up.
 const SHORT_REPLY_BYTES: usize = 256;
-/// The buffer grows by this much for them. Doubling it would also let long replies pass.
+/// The buffer grows by at least this much for them. Doubling it would also let long replies pass.
 const SHORT_REPLIES_BYTES: usize = 4096;
+/// Behind long replies, each step of a batch has its share of this much room beyond the quota.
+const SPARE_REPLY_BYTES: usize = 8 << 20;
 
 /// One command of a transaction.
 pub(super) struct PartStep<'a> {
@@ -69,6 +73,8 @@ impl<'a> ParsedPart<'a> {
         {
             return Err(MALFORMED);
         }
+        let rehearsed = head.calls.as_ref().filter(|it| it.seed.is_some());
+        let calls_listings = rehearsed.is_some_and(|it| !it.key_counts.is_empty());
         for &(database, words) in &head.steps {
             let marks = head.batch.map_or(0, |it| it.steps[steps.len()]);
             let args = take(words.max(1))?;
@@ -78,7 +84,9 @@ impl<'a> ParsedPart<'a> {
                 && !handles_locks(&command)
                 && (marks & BatchMarks::IN_PLACE == 0 || !command.is_write())
                 && (!command.concerns_all_keys()
-                    || head.whole_group.is_some() && needs_whole_groups(&command));
+                    || head.whole_group.is_some()
+                        && (needs_whole_groups(&command)
+                            || calls_listings && is_listing(&command)));
             steps.push(
                 is_step
                     .then_some(PartStep {
@@ -92,6 +100,12 @@ impl<'a> ParsedPart<'a> {
         }
         let named = (head.steps.iter().map(|it| it.0))
             .chain(head.watched.iter().map(|it| it.0))
+            .chain(
+                rehearsed
+                    .iter()
+                    .flat_map(|it| &it.own.calls)
+                    .map(|it| it.database),
+            )
             .chain(head.database);
         let database_count = named.fold(keyspace.databases(), |count, it| {
             count.max(it.saturating_add(1))
@@ -99,7 +113,7 @@ impl<'a> ParsedPart<'a> {
         if database_count > usable_databases(keyspace, level) {
             return Err(CommandError::DatabaseOutOfRange);
         }
-        if head.lent > keys.len() {
+        if head.lent > keys.len() || head.calls.is_some() && level < Level::V8 {
             return Err(MALFORMED);
         }
         let databases = head.database.map_or(0..database_count, |it| it..it + 1);
@@ -119,6 +133,11 @@ impl<'a> ParsedPart<'a> {
         request.map_or(&[], |it| it.prefix)
     }
 
+    /// Whether its steps load or remove scripts or libraries, which have no scratch copy.
+    pub(super) fn changes_scripts(&self, level: Level) -> bool {
+        level >= Level::V8 && self.steps.iter().any(|it| it.command.changes_scripts())
+    }
+
     /// The keys that stay in this group.
     pub(super) fn kept(&self) -> Args<'a> {
         self.keys.before(self.keys.len() - self.head.lent)
@@ -132,11 +151,48 @@ impl<'a> ParsedPart<'a> {
             .flat_map(|it| it.keys.iter().copied())
     }
 
+    /// Its calls, if the attempt was rehearsed.
+    pub(super) fn rehearsed(&self) -> Option<&PartCalls> {
+        self.head.calls.as_ref().filter(|it| it.seed.is_some())
+    }
+
+    /// The calls that this group is to prepare.
+    pub(super) fn own_calls(&self) -> &[KeyCall] {
+        self.rehearsed().map_or(&[], |it| it.own.calls.as_slice())
+    }
+
+    /// The keys of this group that central steps use: the lent ones and the called ones.
+    pub(super) fn offered(&self) -> impl Iterator<Item = &[u8]> {
+        let lent: Args<'_> = self.keys.from(self.kept().len());
+        let called = self.head.calls.iter().flat_map(|it| &it.own.keys);
+        lent.iter().chain(called.map(|key| &**key))
+    }
+
+    /// The called keys of the participant with this index among the loans.
+    pub(super) fn called_in(&self, loan: usize) -> &[Box<[u8]>] {
+        let list = self.rehearsed().and_then(|it| it.borrowed.get(loan));
+        list.map_or(&[], |it| it.keys.as_slice())
+    }
+
+    /// The limit for each lent value, if there is one.
+    pub(super) fn value_bytes(&self) -> Option<usize> {
+        Some(self.head.calls.as_ref()?.value_bytes).filter(|it| *it > 0)
+    }
+
+    /// Whose checks apply to its writing steps.
+    pub(super) fn caller(&self) -> WriteCaller {
+        match self.head.batch {
+            Some(_) => WriteCaller::Entry,
+            None => WriteCaller::CrossGroup,
+        }
+    }
+
     /// Whether it is part of a batch, and its steps use only keys that they name and this group has.
     pub(super) fn is_self_contained_batch(&self) -> bool {
         let may_find =
             |it: &PartStep<'_>| it.command.runs_script() || finds_keys(&it.command, it.args);
         self.head.batch.is_some()
+            && self.rehearsed().is_none()
             && self.borrowed().next().is_none()
             && !self.steps.iter().any(may_find)
     }
@@ -150,8 +206,12 @@ impl<'a> ParsedPart<'a> {
     /// Whether a step that needs no memory within one group moves data into a full one. `is_full` is
     /// about this group.
     fn fills_full_group(&self, step: &PartStep<'_>, is_full: bool) -> bool {
-        let lender =
-            |at| (self.head.loans.iter()).position(|it| it.keys.contains(&step.args.arg(at)));
+        let lender = |at: usize| {
+            let (key, mut loans) = (step.args.arg(at), self.head.loans.iter().enumerate());
+            loans.position(|(index, loan)| {
+                loan.keys.contains(&key) || self.called_in(index).iter().any(|it| **it == *key)
+            })
+        };
         matches!(step.command.name, "rename" | "renamenx" | "smove")
             && lender(1) != lender(2)
             && lender(2).map_or(is_full, |_| self.head.lacks_memory)
@@ -181,12 +241,25 @@ impl<'a> ParsedPart<'a> {
 
     /// The values of the lent keys, unless they are too large. A loan counts as an access, since
     /// access clocks differ between replicas and so cannot be part of it.
-    pub(super) fn loan(&self, ctx: &ReadContext<'_>) -> Option<Vec<u8>> {
-        if self.head.lent == 0 {
-            return Some(Vec::new());
+    pub(super) fn loan(&self, ctx: &ReadContext<'_>) -> Result<Vec<u8>, PartReport<'a>> {
+        if self.offered().next().is_none() {
+            return Ok(Vec::new());
         }
         let lent = self.keys.from(self.keys.len() - self.head.lent);
         let keyspace = ctx.keyspace;
+        if let Some(max_bytes) = self.value_bytes() {
+            let is_large = |key: &&[u8]| {
+                let mut entries = self.entries(std::iter::once(*key), keyspace, ctx.now_ms);
+                entries.any(|(database, entry)| {
+                    let head = (database, Stamp::default());
+                    put_record_within(entry, head, max_bytes, &mut Vec::new()).is_none()
+                })
+            };
+            let large = Vec::from_iter(lent.iter().filter(is_large));
+            if !large.is_empty() {
+                return Err(PartReport::Large(large));
+            }
+        }
         let writes =
             self.entries(lent.iter(), keyspace, ctx.now_ms)
                 .inspect(|&(database, entry)| {
@@ -199,7 +272,9 @@ impl<'a> ParsedPart<'a> {
             key: entry.key().into(),
             entry: Some(entry.clone()),
         });
-        let full = lent.iter().flat_map(|key| keyspace.ledger.full_above(key));
+        let full = self
+            .offered()
+            .flat_map(|key| keyspace.ledger.full_above(key));
         let values = WriteSet {
             full: full
                 .filter_map(|it| Some((it.into(), *keyspace.ledger.full().get(it)?)))
@@ -209,16 +284,19 @@ impl<'a> ParsedPart<'a> {
             writes: writes.collect(),
             ..WriteSet::default()
         };
-        let mut encoded = values.encode(self.head.loan_bytes.min(MAX_LOAN_BYTES))?;
+        let max_bytes = self.head.loan_bytes.min(max_loan_bytes(ctx.level));
+        let mut encoded = values.encode(max_bytes).ok_or(PartReport::TooLarge)?;
         super::levels::mark_loan(&values, ctx.level, &mut encoded);
-        Some(encoded)
+        Ok(encoded)
     }
 
     /// What this group adds to the times in a loan; `None` if that takes another attempt.
     pub(super) fn shift_of(&self, loan: &Loan<'_>, ctx: &ReadContext<'_>) -> Option<TimeShift> {
         match LoanClock::of_loan(loan.values).zip(loan_clock(ctx)) {
-            Some((lender, own)) => lender.shift_to(own, self.head.before_loans_ms),
-            None => Some(TimeShift::ZERO),
+            Some((lender, own)) if !loan.keys.is_empty() => {
+                lender.shift_to(own, self.head.before_loans_ms)
+            }
+            _ => Some(TimeShift::ZERO),
         }
     }
 
@@ -280,8 +358,11 @@ impl<'a> ParsedPart<'a> {
 
     fn make_reply_room(&self, out: &mut Encoder<'_>) {
         let buffer = out.buffer();
-        if self.head.batch.is_some() && buffer.capacity() - buffer.len() < SHORT_REPLY_BYTES {
-            buffer.reserve_exact(SHORT_REPLIES_BYTES);
+        // A step gets back the room that earlier ones have taken, up to its share.
+        let share = SPARE_REPLY_BYTES / self.steps.len().max(1);
+        let room = buffer.len().min(share).max(SHORT_REPLY_BYTES);
+        if self.head.batch.is_some() && buffer.capacity() - buffer.len() < room {
+            buffer.reserve_exact(SHORT_REPLIES_BYTES.max(2 * room));
         }
     }
 

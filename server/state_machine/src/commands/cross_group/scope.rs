@@ -1,9 +1,10 @@
 //! [`KeyScope`]: notices the keys that a transaction's steps use without having named them.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use bailiwick_frame::Args;
+use bailiwick_ids::GroupId;
 
 use crate::commands::{Command, Keys, lookup_logged, sort_patterns};
 
@@ -16,11 +17,27 @@ const MAX_MISSING_BYTES: usize = 4 << 20;
 ///
 /// A step that uses another key finds it absent and goes on, so that one attempt learns of many keys.
 /// Nothing of such an attempt counts.
+#[derive(Default)]
 pub struct KeyScope<'a> {
     known: HashSet<&'a [u8]>,
+    /// The keys that are used through calls, and their groups.
+    pub(super) called: HashMap<&'a [u8], GroupId>,
+    /// True in a rehearsal, which can get any key that a command names.
+    is_open: bool,
+    /// True if another attempt can give scripts the keys of all groups.
+    pub(super) may_list: bool,
+    deviation: RefCell<Option<Deviation>>,
     missing: RefCell<BTreeSet<Box<[u8]>>>,
     guesses: Cell<usize>,
     missing_bytes: Cell<usize>,
+}
+
+/// A reason beside missing keys why a run of the decider's steps does not count.
+#[derive(PartialEq, Eq)]
+pub(super) enum Deviation {
+    NeedsAllKeys,
+    Undone { step: usize, error: String },
+    Mismatch,
 }
 
 /// Whether a request may use keys that it does not name.
@@ -46,14 +63,48 @@ impl<'a> KeyScope<'a> {
     pub(super) fn new(known: impl Iterator<Item = &'a [u8]>) -> Self {
         Self {
             known: known.collect(),
-            missing: RefCell::default(),
-            guesses: Cell::new(0),
-            missing_bytes: Cell::new(0),
+            ..Self::default()
         }
     }
 
-    /// Notes the use of a key. False if the step has guessed for long enough.
+    /// The scope of a rehearsal. The missing keys are exactly those that patterns of SORT use.
+    pub(super) fn open() -> Self {
+        Self {
+            is_open: true,
+            ..Self::default()
+        }
+    }
+
+    /// Notes a deviation. The first one counts, since it may cause the others.
+    pub(super) fn deviate(&self, deviation: Deviation) {
+        self.deviation.borrow_mut().get_or_insert(deviation);
+    }
+
+    pub(super) fn take_deviation(&self) -> Option<Deviation> {
+        self.deviation.take()
+    }
+
+    /// Asks for an attempt in which listings are calls. False if there can be none.
+    pub(in crate::commands) fn ask_for_all_keys(&self) -> bool {
+        if self.may_list {
+            self.deviate(Deviation::NeedsAllKeys);
+        }
+        self.may_list
+    }
+
+    /// Notes the use of the keys that a command names. False if the step has to end.
+    pub(in crate::commands) fn admits_keys(&self, command: &Command, args: Args<'_>) -> bool {
+        let mut keys = command.keys.indexes(args).map(|at| args.arg(at));
+        self.is_open || keys.all(|key| self.called.contains_key(key) || self.admits(key))
+    }
+
+    /// Notes the use of a key's value. False if the key is called, or the step has guessed for long
+    /// enough.
     pub(in crate::commands) fn admits(&self, key: &[u8]) -> bool {
+        if self.called.contains_key(key) {
+            self.deviate(Deviation::Mismatch);
+            return false;
+        }
         let mut missing = self.missing.borrow_mut();
         if !self.known.contains(key) && missing.insert(key.into()) {
             self.missing_bytes.set(self.missing_bytes.get() + key.len());

@@ -3,26 +3,33 @@
 //! Large values share their pieces with the group's keyspace, so a step copies what it changes, as it
 //! does during a checkpoint.
 
-use std::cell::Cell;
+use std::cell::{Cell, LazyCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use bailiwick_authority::authority::Authority;
-use bailiwick_authority::transactions::{BatchMarks, KeyWrite, PreparedEffects, WriteSet};
+use bailiwick_authority::transactions::{
+    BatchMarks, CallReply, KeyWrite, PartCalls, PreparedEffects, WriteSet,
+};
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::{GroupId, Level};
-use bailiwick_keyspace::{Entry, Expiry, Keyspace, LOOK_AHEAD, NewValue, Stamp, TimeShift};
+use bailiwick_keyspace::{Entry, Expiry, Keyspace, LOOK_AHEAD, NewValue, Object, Stamp, TimeShift};
 
+use super::calls::{CallSource, run_calls, with_pin};
 use super::install::put_event;
+use super::lent_replies::LentReplies;
 use super::levels::TOO_NEW;
 use super::part::{ParsedPart, PartStep, usable_databases};
+use super::router::CallRouter;
+use super::scope::Deviation;
 use super::whole_group::{WholeGroup, take_written};
-use super::{KeyScope, add_databases, needs_whole_groups};
+use super::{KeyScope, add_databases, is_listing, needs_whole_groups};
 use crate::commands::authority::MALFORMED;
 use crate::commands::effects::EffectsBasis;
 use crate::commands::key_change::KeyChange;
+use crate::commands::reply_end::replace_reply;
 use crate::commands::{
-    CommandError, Handler, Outcome, ReadContext, ScriptInput, WriteCaller, WriteContext, events,
-    limits, pages,
+    CommandError, Handler, Keys, Outcome, ReadContext, ScriptInput, WriteCaller, WriteContext,
+    events, limits, pages,
 };
 
 const TOO_MANY: CommandError =
@@ -39,17 +46,21 @@ pub(super) struct Scratch<'a> {
     whole_group: Option<WholeGroup<'a>>,
     /// The index of each loan whose times were shifted, and the shift.
     shifts: Vec<(usize, TimeShift)>,
+    /// The replies of this group's calls after a run; `None` if they are too long.
+    pub(super) replies: Option<Vec<CallReply>>,
 }
 
 impl<'a> Scratch<'a> {
     /// Takes these keys of the group's keyspace, and those that other groups have lent.
     pub(super) fn new(
-        part: &ParsedPart<'a>,
+        part: &'a ParsedPart<'a>,
         own: Args<'a>,
         ctx: &ReadContext<'_>,
     ) -> Result<Self, CommandError> {
         let (from, loans) = (ctx.keyspace, &part.head.loans);
-        let marks = part.head.batch.unwrap_or_default().keys;
+        // Rehearsed steps never run in place.
+        let marks = part.head.batch.filter(|_| part.rehearsed().is_none());
+        let marks = marks.unwrap_or_default().keys;
         let is_copied = |at: &usize| marks.get(*at).is_none_or(|it| it & BatchMarks::COPIED != 0);
         let copied = Vec::from_iter((0..own.len()).filter(is_copied).map(|at| own.arg(at)));
         let at_hand = || copied.iter().copied().chain(part.borrowed());
@@ -61,20 +72,40 @@ impl<'a> Scratch<'a> {
             effects: None,
             whole_group: (part.head.whole_group).map(|_| WholeGroup::new(part.keys, from)),
             shifts: Vec::new(),
+            replies: None,
         };
+        if let Some(scope) = &mut scratch.scope {
+            // A transaction that locks whole groups without a rehearsal flushes or swaps.
+            scope.may_list = part.head.calls.is_some() && part.head.whole_group.is_none();
+            for (at, loan) in loans.iter().enumerate() {
+                scope
+                    .called
+                    .extend(part.called_in(at).iter().map(|key| (&**key, loan.group)));
+            }
+        }
         scratch.keyspace.thresholds = from.thresholds;
         scratch.keyspace.clock_offset = from.clock_offset;
         scratch.keyspace.raise_fence(from.fence());
         scratch.keyspace.ledger.copy_marks(&from.ledger);
         scratch.keyspace.ledger.copy_clocks(&from.ledger, at_hand());
+        let overwritten = LazyCell::new(|| part.overwritten_keys());
         for keys in copied.chunks(LOOK_AHEAD) {
             from.prefetch(keys.iter().map(|key| (part.databases.start, *key)));
             for (database, entry) in part.entries(keys.iter().copied(), from, ctx.now_ms) {
-                scratch.add(database, entry, entry.access());
+                let value = match entry.cold_value() {
+                    Some(cold) if overwritten.contains(entry.key()) => {
+                        NewValue::Object(Object::Cold(cold.clone()))
+                    }
+                    _ => NewValue::Same(entry),
+                };
+                scratch.add(database, entry, value, entry.access());
             }
         }
         scratch.own = copied;
-        for (at, loan) in loans.iter().enumerate().filter(|it| !it.1.keys.is_empty()) {
+        for (at, loan) in loans.iter().enumerate() {
+            if loan.keys.is_empty() && part.called_in(at).is_empty() {
+                continue;
+            }
             let values =
                 WriteSet::decode(loan.values, from.seed(), usable_databases(from, ctx.level));
             let mut values = values.ok_or(MALFORMED)?;
@@ -91,7 +122,9 @@ impl<'a> Scratch<'a> {
             for write in &values.writes {
                 let access = from.clock_for(&write.key, ctx.clock).fresh();
                 match &write.entry {
-                    Some(entry) => scratch.add(write.database, entry, access),
+                    Some(entry) => {
+                        scratch.add(write.database, entry, NewValue::Same(entry), access)
+                    }
                     // See `levels::mark_loan`.
                     None if ctx.level < Level::V8 => return Err(TOO_NEW),
                     None => {}
@@ -102,11 +135,11 @@ impl<'a> Scratch<'a> {
         Ok(scratch)
     }
 
-    fn add(&mut self, database: usize, entry: &Entry, access: u32) {
+    fn add(&mut self, database: usize, entry: &Entry, value: NewValue<'_>, access: u32) {
         let expiry = entry.expires_at_ms().map_or(Expiry::None, Expiry::At);
         // No write gives this version.
         let stamp = Stamp { version: 0, access };
-        let (key, value) = (entry.key(), NewValue::Same(entry));
+        let key = entry.key();
         let is_there = self.keyspace.restore(database, key, value, expiry, stamp);
         assert!(is_there, "a new keyspace takes every key");
     }
@@ -152,7 +185,9 @@ impl<'a> Scratch<'a> {
 
     /// `None` if no Redis replica is going to get the commands of the steps.
     fn effects_basis(&self, part: &ParsedPart<'_>, ctx: &WriteContext<'_>) -> Option<EffectsBasis> {
-        if !ctx.counters.effects.is_on() || self.whole_group.is_some() {
+        // Rehearsed steps lock whole groups only to list their keys.
+        let may_change_databases = self.whole_group.is_some() && part.rehearsed().is_none();
+        if !ctx.counters.effects.is_on() || may_change_databases {
             return None;
         }
         let (own, policies) = (self.own.iter().copied(), ctx.authority.policies());
@@ -181,7 +216,7 @@ impl<'a> Scratch<'a> {
         Some(basis)
     }
 
-    /// Runs the steps. Nobody learns of their changes.
+    /// Runs the steps, and then this group's calls. Nobody learns of their changes.
     pub(super) fn run(
         &mut self,
         part: &ParsedPart<'_>,
@@ -191,8 +226,25 @@ impl<'a> Scratch<'a> {
         for step in &part.steps {
             limits::check_room(&self.keyspace, ctx.authority, &step.command, step.args)?;
         }
+        let (group, now_ms, index) = (&*ctx.keyspace, ctx.now_ms, Cell::new(0));
+        let rehearsed = part.rehearsed();
+        let lent = rehearsed
+            .zip(self.scope.as_ref())
+            .map(|(calls, scope)| LentReplies {
+                calls,
+                loans: &part.head.loans,
+                scope,
+                group: ctx.authority.group(),
+                keyspace: group,
+                now_ms,
+                step: &index,
+                cursors: vec![Cell::new(0); part.head.loans.len()],
+                made: RefCell::default(),
+            });
+        let router = lent.as_ref().map(|it| CallRouter::new(it, it.calls));
         let script = ScriptInput {
             scope: self.scope.as_ref(),
+            calls: router.as_ref(),
             may_be_killed: false,
             is_step: true,
             ..*ctx.script
@@ -221,25 +273,44 @@ impl<'a> Scratch<'a> {
             lacks_memory: ctx.lacks_memory || part.head.lacks_memory,
             ..*ctx
         };
-        let (whole_group, group) = (&mut self.whole_group, &*ctx.keyspace);
-        let run = || {
-            part.answer_steps(out, |step, out| match whole_group.as_mut() {
-                Some(whole) if needs_whole_groups(&step.command) => {
-                    whole.run(inner, group, step, out)
-                }
-                _ if step.marks & BatchMarks::IN_PLACE != 0 => {
-                    logged_read_step(inner, Some(group), step, out)
-                }
-                _ => write_step(inner, part, step, out),
-            })
+        let whole_group = &mut self.whole_group;
+        let calls_listings = rehearsed.is_some_and(|it| !it.key_counts.is_empty());
+        let run = |inner: &mut WriteContext<'_>| {
+            part.answer_steps(out, |step, out| {
+                let is_called = calls_listings && is_listing(&step.command);
+                let outcome = match (whole_group.as_mut(), &router) {
+                    (Some(whole), _) if needs_whole_groups(&step.command) && !is_called => {
+                        whole.run(inner, group, step, out)
+                    }
+                    (_, Some(router)) => {
+                        router.run_step(inner, part.caller(), index.get(), step, out)
+                    }
+                    _ if step.marks & BatchMarks::IN_PLACE != 0 => {
+                        logged_read_step(inner, Some(group), step, out)
+                    }
+                    _ => write_step(inner, part, step, out),
+                };
+                index.set(index.get() + 1);
+                outcome
+            })?;
+            if let Some(lent) = &lent {
+                lent.finish();
+            }
+            run_calls(inner, group, now_ms, part.own_calls())
         };
+        let run = || with_pin(inner, rehearsed.and_then(|it| it.pin), run);
         let ((outcome, events), effects) = counters
             .effects
             .apart(basis, || counters.key_changes.apart(run));
         counters.changes.set(changes);
         (self.events, self.effects) = (events, effects);
         self.count_accesses(part, &ctx.reader());
-        outcome
+        self.replies = outcome?;
+        Ok(())
+    }
+
+    pub(super) fn take_deviation(&self) -> Option<Deviation> {
+        self.scope.as_ref()?.take_deviation()
     }
 
     /// The keys that the steps have used without having them.
@@ -306,14 +377,50 @@ fn shift_times(set: &mut WriteSet, shift: TimeShift) {
     }
 }
 
+/// Rehearses the decider's steps in the scratch keyspace of `ctx`. Their errors are replies, unless a
+/// script has a question or exceeds its budget.
+pub(super) fn run_steps(
+    ctx: &mut WriteContext<'_>,
+    steps: &[PartStep<'_>],
+    scope: &KeyScope<'_>,
+    source: &dyn CallSource,
+    calls: &PartCalls,
+    out: &mut Encoder<'_>,
+) -> Outcome {
+    let router = CallRouter::new(source, calls);
+    let script = ScriptInput {
+        scope: Some(scope),
+        calls: Some(&router),
+        is_step: true,
+        is_rehearsal: true,
+        ..*ctx.script
+    };
+    let run = |ctx: &mut WriteContext<'_>| {
+        for (index, step) in steps.iter().enumerate() {
+            source.begin_step();
+            let start = out.position();
+            match router.run_step(ctx, WriteCaller::CrossGroup, index, step, out) {
+                Err(error @ (CommandError::StepBudget | CommandError::NotServed(_))) => {
+                    return Err(error);
+                }
+                Err(error) => replace_reply(out, start, &error),
+                Ok(()) => {}
+            }
+        }
+        Ok(())
+    };
+    ctx.with_script(&script, |ctx| with_pin(ctx, calls.pin, run))
+}
+
 /// Runs a step that only reads, and is no script.
 pub(super) fn read_step(
     ctx: &ReadContext<'_>,
     step: &PartStep<'_>,
     out: &mut Encoder<'_>,
 ) -> Outcome {
+    let is_script = step.command.runs_script() && step.command.keys != Keys::None;
     match step.command.handler {
-        Handler::Read(handler) if !step.command.runs_script() => pages::run_read(
+        Handler::Read(handler) if !is_script => pages::run_read(
             &ReadContext {
                 database: step.database,
                 may_wait: false,
@@ -351,24 +458,29 @@ pub(super) fn write_step(
     step: &PartStep<'_>,
     out: &mut Encoder<'_>,
 ) -> Outcome {
-    let (command, args, key_changes) = (&*step.command, step.args, &ctx.counters.key_changes);
-    if let Some(scope) = ctx.script.scope
-        && !command
-            .keys
-            .indexes(args)
-            .all(|at| scope.admits(args.arg(at)))
+    if ctx
+        .script
+        .scope
+        .is_some_and(|it| !it.admits_keys(&step.command, step.args))
     {
         return Err(CommandError::CROSSSLOT);
     }
+    run_step(ctx, part.caller(), step, out)
+}
+
+/// Like [`write_step`], for a step whose keys the scope has admitted.
+pub(super) fn run_step(
+    ctx: &mut WriteContext<'_>,
+    caller: WriteCaller,
+    step: &PartStep<'_>,
+    out: &mut Encoder<'_>,
+) -> Outcome {
+    let (command, args, key_changes) = (&*step.command, step.args, &ctx.counters.key_changes);
     let first_change = key_changes.len();
     ctx.database = step.database;
     let logged = ctx.script.logged_form(command);
     let outcome = match logged.map_or(command.handler, |it| it.0.handler) {
         Handler::Write(handler) => {
-            let caller = match part.head.batch {
-                Some(_) => WriteCaller::Entry,
-                None => WriteCaller::CrossGroup,
-            };
             let script = logged.map_or(*ctx.script, |it| it.1);
             ctx.with_script(&script, |ctx| caller.run(ctx, command, handler, args, out))
         }

@@ -21,7 +21,7 @@ mod tests;
 
 use bailiwick_frame::{Args, Encoder};
 
-pub use recording::{Effects, EntryEffects};
+pub use recording::{Effects, EntryEffects, MoveAttempt};
 pub(crate) use recording::{EffectsBasis, EffectsMark};
 
 use super::{Command, Group, Outcome, WriteContext, WriteHandler};
@@ -96,6 +96,18 @@ pub(super) fn replaced(ctx: &WriteContext<'_>, key: &[u8]) {
             changes: 1,
         };
         executed.value(key);
+    }
+}
+
+/// Records all libraries.
+pub(super) fn replaced_libraries(ctx: &WriteContext<'_>) {
+    let effects = &ctx.counters.effects;
+    if effects.wants_functions() {
+        let libraries = super::dump_libraries(ctx.scripts);
+        effects.push(
+            ctx.database,
+            &[b"FUNCTION", b"RESTORE", &libraries, b"FLUSH"],
+        );
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use bailiwick_authority::transactions::PreparedEffects;
 use bailiwick_frame::put_request;
+use bailiwick_ids::GroupId;
 use bailiwick_keyspace::ClockOffset;
 use bailiwick_keyspace::stream::Trimmed;
 
@@ -14,8 +15,17 @@ const MAX_BYTES: usize = 1 << 30;
 const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
 const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
 
+/// An attempt to move a prefix, as both its source and its destination name it.
+#[derive(Clone, Debug)]
+pub struct MoveAttempt {
+    pub prefix: Vec<u8>,
+    pub epoch: u64,
+    pub attempt: u64,
+    pub to: GroupId,
+}
+
 /// The effects of a log entry.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct EntryEffects {
     /// Requests in Redis's protocol.
     pub bytes: Vec<u8>,
@@ -24,6 +34,10 @@ pub struct EntryEffects {
     pub databases: Option<(usize, usize)>,
     /// True if they are incomplete, and must not be used.
     pub is_lost: bool,
+    /// The moves for which the group has stopped changing keys.
+    pub frozen: Vec<MoveAttempt>,
+    /// The moves whose keys it has begun to serve.
+    pub admitted: Vec<MoveAttempt>,
 }
 
 /// Collects effects. Its methods do nothing unless it is on.
@@ -138,6 +152,16 @@ impl Effects {
         self.with(|recording| recording.sent_as_values.insert(key.into()));
     }
 
+    /// Adds to [`EntryEffects::frozen`].
+    pub(crate) fn note_frozen(&self, attempt: MoveAttempt) {
+        self.with(|recording| recording.entry.frozen.push(attempt));
+    }
+
+    /// Adds to [`EntryEffects::admitted`].
+    pub(crate) fn note_admitted(&self, attempt: MoveAttempt) {
+        self.with(|recording| recording.entry.admitted.push(attempt));
+    }
+
     /// Records that a key was removed.
     pub(crate) fn delete(&self, database: usize, key: &[u8]) {
         self.push(database, &[b"UNLINK", key]);
@@ -192,7 +216,7 @@ impl Effects {
     }
 
     /// Records that there was a change that no request describes.
-    pub(super) fn lose(&self) {
+    pub(crate) fn lose(&self) {
         self.with(|recording| recording.entry.is_lost = true);
     }
 

@@ -10,7 +10,7 @@ use bailiwick_keyspace::{Entry, Sketch, TimeShift, rdb};
 
 use crate::commands::json::{has_same_effect_in_redis, written_value};
 use crate::commands::sketch::is_sketch_command;
-use crate::commands::{Command, Flag, Group, StringRef, WriteContext, dump_libraries, parse};
+use crate::commands::{Command, Flag, Group, StringRef, WriteContext, parse};
 
 /// A writing command that has just run.
 pub(super) struct Executed<'a> {
@@ -214,8 +214,7 @@ impl<'a> Executed<'a> {
             return self.unchanged();
         }
         // The client's payload may be too new for the replica.
-        let libraries = dump_libraries(self.ctx.scripts);
-        self.send(&[b"FUNCTION", b"RESTORE", &libraries, b"FLUSH"]);
+        super::replaced_libraries(self.ctx);
     }
 
     pub(super) fn unchanged(&self) {

@@ -12,6 +12,7 @@ mod sketch;
 mod sorted_set;
 mod stream;
 
+use bailiwick_authority::transactions::SMALL_VALUE_BYTES;
 use bailiwick_frame::Args;
 use bailiwick_keyspace::{Entry, Keyspace, Object, Page, PageNeeds};
 
@@ -55,6 +56,9 @@ pub(crate) struct Consumed {
 }
 
 impl PageRequest<'_> {
+    /// Stands for the check whether a value is small enough to be lent.
+    pub(crate) const SIZE_CHECK: &'static str = "_prepare";
+
     /// Adds the pages that it reads. Reads only pages that `needs` holds.
     pub(crate) fn need(self, entry: &Entry, consumed: &mut Consumed, needs: &mut PageNeeds) {
         let Some(value) = entry.resident_object() else {
@@ -67,6 +71,14 @@ impl PageRequest<'_> {
         };
         match value.paged() {
             Some(value) if reads_all => value.need_pieces(0..usize::MAX, needs),
+            Some(value) if self.name == Self::SIZE_CHECK => {
+                if let Some(elements) = entry.value().elements()
+                    && elements.least_bytes() <= SMALL_VALUE_BYTES
+                {
+                    // Each piece takes at least a byte.
+                    value.need_pieces(0..SMALL_VALUE_BYTES + elements.pieces_at_once(), needs);
+                }
+            }
             _ => need_by_type(value, self, consumed, needs),
         }
     }
@@ -107,6 +119,8 @@ pub(crate) fn visit_requests(
         }
     } else if cross_group::pages::has_steps(command) {
         cross_group::pages::visit_part(keyspace, args, visit);
+    } else if command.name == "_try" {
+        cross_group::pages::visit_try(keyspace, args, visit);
     } else {
         let name = command.name;
         for (key_at, entry) in paged_entries(keyspace, database, command, args) {

@@ -11,10 +11,12 @@
 //! applied; a script that is undone publishes nothing.
 //!
 //! **Time** is frozen during a script. It strictly increases from one logged script to the next,
-//! within and across entries ([`Scripts`](super::Scripts)).
+//! within and across entries ([`Scripts`](super::Scripts)). Under the hold of a transaction across
+//! groups, it increases only among scripts that share the held keys.
 
 use bailiwick_authority::authority::{Authority, NotServed, Place};
-use bailiwick_frame::{Args, Encoder, KnownError};
+use bailiwick_authority::transactions::KeyCall;
+use bailiwick_frame::{Args, Encoder, KnownError, Protocol};
 use bailiwick_ids::Level;
 
 use super::context::{Access, Ended, ScriptContext};
@@ -22,14 +24,15 @@ use super::node_calls::{answer_to, belongs_into_log, end_by_question, is_debug, 
 use super::run::calls_of;
 use super::{listing, released};
 use crate::commands::block::asks_to_wait;
+use crate::commands::cross_group::{CallRouter, is_listing};
 use crate::commands::growth::ELEMENT_BYTES;
 use crate::commands::levels;
 use crate::commands::memory_usage::estimated_usage;
 use crate::commands::not_served_of;
 use crate::commands::registry::{find, lookup};
 use crate::commands::{
-    Command, CommandError, CommandRef, Counters, Flag, Handler, Keys, NO_MIGRATE, ReadContext,
-    WriteCaller, events, pages,
+    Command, CommandError, CommandRef, Counters, Flag, Handler, Keys, NO_MIGRATE, Outcome,
+    ReadContext, WriteCaller, WriteContext, check_writable, events, pages,
 };
 
 const UNKNOWN: CommandError = CommandError::text("ERR Unknown Redis command called from script");
@@ -147,12 +150,20 @@ fn execute(
             Ok(())
         }
         Handler::Node(which) => run_node_command(running, which, args, reply),
-        _ => run_bounded(running, &command, args, reply),
+        _ => match running.input.calls {
+            Some(router) => run_routed(running, router, &command, args, reply)
+                .inspect_err(|error| end_by_shortage(running, error)),
+            None => run_bounded(running, &command, args, reply),
+        },
     };
     let outcome = match calls {
         Some(calls) => calls.run(command, run),
         None => run(),
     };
+    if outcome.is_err() && running.input.calls.is_some_and(CallRouter::is_stopped) {
+        running.ended = Some(Ended::Several);
+        return Err(Failure::End);
+    }
     // SORT finds keys by itself.
     if let Err(CommandError::NotServed(not_served)) = outcome {
         running.ended = Some(Ended::NotServed(*not_served));
@@ -281,6 +292,18 @@ fn end_by_keys(
     {
         return Ok(None);
     }
+    if running.level >= Level::V8 && is_listing(command) {
+        match scope {
+            None => {
+                return Ok(Some(Ended::NotServed(NotServed::Scattered {
+                    key: Vec::new(),
+                })));
+            }
+            Some(_) if running.input.calls.is_some() => return Ok(None),
+            Some(scope) if scope.ask_for_all_keys() => return Ok(Some(Ended::Several)),
+            Some(_) => {}
+        }
+    }
     if command.keys == Keys::None {
         return Err(CommandError::composed(format!(
             "ERR '{}' concerns the keys of all groups, of which a script sees one",
@@ -289,7 +312,7 @@ fn end_by_keys(
     }
     let mut keys = command.keys.indexes(args).map(|index| args.arg(index));
     if let Some(scope) = scope {
-        return Ok((!keys.all(|key| scope.admits(key))).then_some(Ended::Several));
+        return Ok((!scope.admits_keys(command, args)).then_some(Ended::Several));
     }
     Ok(match not_served_of(authority, command, args) {
         Some(NotServed::Gone { .. }) if running.is_at_home && running.level < Level::V7 => {
@@ -352,7 +375,65 @@ fn end_by_readers(
     Ok(key.map(|key| Ended::NotServed(NotServed::Scattered { key: key.to_vec() })))
 }
 
-/// Runs a command unless its reply is too long. The limits are fixed, so that all replicas agree.
+/// Runs a command of a rehearsed script. Quotas are judged here, for the undivided command.
+#[inline(never)]
+fn run_routed(
+    running: &mut ScriptContext<'_, '_>,
+    router: &CallRouter<'_>,
+    command: &Command,
+    args: Args<'_>,
+    reply: &mut Vec<u8>,
+) -> Outcome {
+    let Access::Write(context) = &mut running.access else {
+        return Err(NOT_ALLOWED);
+    };
+    if command.is_write() {
+        check_writable(context.upstream.mode, command)?;
+        running.may_grow = true;
+        // A rehearsal loads the marks of full prefixes with the keys.
+        router.place(context.keyspace, command, args)?;
+        running.overdraft.before(context, command, args)?;
+    }
+    let template = KeyCall {
+        database: running.database,
+        is_resp3: running.protocol == Protocol::Resp3,
+        is_scripted: true,
+        ..KeyCall::default()
+    };
+    let answer = router.dispatch(context, template, command, args)?;
+    if answer.has_changed {
+        running
+            .overdraft
+            .after(context, command, args, answer.has_removed);
+    }
+    if !command.is_write() && answer.reply.len() > running.input.memory().text_bytes() {
+        return Err(REPLY_TOO_LONG);
+    }
+    *reply = answer.reply;
+    Ok(())
+}
+
+fn end_by_shortage(running: &mut ScriptContext<'_, '_>, error: &CommandError) {
+    match error {
+        CommandError::NoRoom | CommandError::NoRoomForRest => running.ended = Some(Ended::NoRoom),
+        CommandError::Full(prefix) => running.ended = Some(Ended::Full(prefix.clone())),
+        _ => {}
+    }
+}
+
+/// Claims memory for the words of a script's command, which the script's entry does not carry.
+#[inline]
+pub(in crate::commands) fn claim_words(
+    ctx: &mut WriteContext<'_>,
+    command: &Command,
+    args: Args<'_>,
+) -> Outcome {
+    match command.may_grow() && ctx.is_growth_limited() {
+        true => ctx.claim(args.iter().map(|word| word.len() + ELEMENT_BYTES).sum()),
+        false => Ok(()),
+    }
+}
+
 fn run_bounded(
     running: &mut ScriptContext<'_, '_>,
     command: &Command,
@@ -360,15 +441,32 @@ fn run_bounded(
     reply: &mut Vec<u8>,
 ) -> Result<(), CommandError> {
     let is_logged = matches!(running.access, Access::Write(_));
-    let (first_bytes, max_bytes) = match command.is_write() {
-        _ if is_logged && running.level < Level::V7 => (usize::MAX, usize::MAX),
-        true if REPEATING_WRITES.contains(&command.name) => (REPEATED_BYTES, REPEATED_BYTES),
-        true => (usize::MAX, usize::MAX),
-        false => (MEASURED_FROM_BYTES, running.input.memory().text_bytes()),
+    let read_bytes =
+        (!is_logged || running.level >= Level::V7).then(|| running.input.memory().text_bytes());
+    let (chance, protocol) = (running.chance.get(), running.protocol);
+    bound_reply(command, read_bytes, protocol, reply, |out| {
+        running.chance.set(chance);
+        run_keyspace_command(running, command, args, out)
+    })
+}
+
+/// Runs a command unless its reply is too long; a read may run twice. The limits are fixed, so that
+/// all replicas agree. Without `read_bytes`, the limit for reads, there are none.
+#[inline]
+pub(in crate::commands) fn bound_reply(
+    command: &Command,
+    read_bytes: Option<usize>,
+    protocol: Protocol,
+    reply: &mut Vec<u8>,
+    mut run: impl FnMut(&mut Encoder<'_>) -> Outcome,
+) -> Outcome {
+    let (first_bytes, max_bytes) = match read_bytes {
+        Some(bytes) if !command.is_write() => (MEASURED_FROM_BYTES, bytes),
+        Some(_) if REPEATING_WRITES.contains(&command.name) => (REPEATED_BYTES, REPEATED_BYTES),
+        _ => (usize::MAX, usize::MAX),
     };
-    let chance = running.chance.get();
-    let out = &mut Encoder::limited(reply, running.protocol, &first_bytes);
-    run_keyspace_command(running, command, args, out)?;
+    let out = &mut Encoder::limited(reply, protocol, &first_bytes);
+    run(out)?;
     // Not `is_cut`: the buffer may have had room from an earlier call.
     let bytes = out.position();
     if bytes > max_bytes {
@@ -384,10 +482,8 @@ fn run_bounded(
         !command.is_write(),
         "no memory for {bytes} bytes of a script"
     );
-    running.chance.set(chance);
     *reply = Vec::with_capacity(bytes + MEASURED_SLACK_BYTES);
-    let out = &mut Encoder::new(reply, running.protocol);
-    run_keyspace_command(running, command, args, out)
+    run(&mut Encoder::new(reply, protocol))
 }
 
 fn run_keyspace_command(
@@ -401,12 +497,7 @@ fn run_keyspace_command(
         (Access::Write(context), Handler::Write(handler)) => {
             let call = WriteCaller::Script.admit(context, command, handler)?;
             running.may_grow = true;
-            // The entry does not carry these words.
-            let words = args.iter().map(|word| word.len() + ELEMENT_BYTES);
-            let claimed = match command.may_grow() && context.is_growth_limited() {
-                true => context.claim(words.sum()),
-                false => Ok(()),
-            };
+            let claimed = claim_words(context, command, args);
             let before = (context.database, context.may_wait);
             (context.database, context.may_wait, context.is_scripted) = (database, false, true);
             let outcome = noted(context.counters, command, args, || {
@@ -414,16 +505,7 @@ fn run_keyspace_command(
             });
             (context.database, context.may_wait) = before;
             context.is_scripted = false;
-            match &outcome {
-                Err(CommandError::NoRoom | CommandError::NoRoomForRest) => {
-                    running.ended = Some(Ended::NoRoom)
-                }
-                Err(CommandError::Full(prefix)) => {
-                    running.ended = Some(Ended::Full(prefix.clone()))
-                }
-                _ => {}
-            }
-            outcome
+            outcome.inspect_err(|error| end_by_shortage(running, error))
         }
         (Access::Write(context), Handler::Read(handler)) => {
             let context = ReadContext {

@@ -124,6 +124,7 @@ impl ScriptHost for ScriptContext<'_, '_> {
             return LogPermission::Aborted;
         }
         match self.access {
+            _ if self.input.is_rehearsal => LogPermission::Muted,
             Access::Write(_) => LogPermission::WithoutBudget,
             Access::Read(_) | Access::Nothing => LogPermission::Granted,
         }

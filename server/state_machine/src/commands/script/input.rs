@@ -1,8 +1,8 @@
 //! What a script gets from its caller, beside its request and the state.
 //!
 //! *Invariant: what a logged script does to the state depends only on those inputs that come from
-//! its log entry:* `memory_bytes`, `answers`, `limits`, `scope`, `is_step` and `is_read_only`. The
-//! others decide who watches it, and on which thread it runs.
+//! its log entry:* `memory_bytes`, `answers`, `limits`, `scope`, `calls`, `is_step` and
+//! `is_read_only`. The others decide who watches it, and on which thread it runs.
 
 use std::cell::Cell;
 
@@ -11,7 +11,7 @@ use bailiwick_lua::LuaMemory;
 use super::answers::GivenAnswers;
 use super::limited::Limits;
 use super::observer::ScriptObserver;
-use crate::commands::cross_group::KeyScope;
+use crate::commands::cross_group::{CallRouter, KeyScope};
 use crate::commands::{Command, CommandRef, find};
 
 /// Step budget of a read-only script on a thread that serves other clients: at most a few
@@ -36,6 +36,10 @@ pub struct ScriptInput<'a> {
     pub limits: Option<&'a Limits>,
     /// The keys at hand, in a transaction across groups.
     pub scope: Option<&'a KeyScope<'a>>,
+    /// Runs the script's commands, in a rehearsal and in the attempt after it.
+    pub calls: Option<&'a CallRouter<'a>>,
+    /// True if the run only predicts calls, so that it must not write to the node's log.
+    pub is_rehearsal: bool,
     /// True in a transaction whose fate depends on the keys that the script uses.
     pub is_step: bool,
     /// True if it was called by a read-only command, and runs in its logged form.
@@ -52,11 +56,13 @@ impl<'a> ScriptInput<'a> {
         answers: None,
         limits: None,
         scope: None,
+        calls: None,
+        is_rehearsal: false,
         is_step: false,
         is_read_only: false,
     };
 
-    pub(super) fn memory(&self) -> LuaMemory {
+    pub(in crate::commands) fn memory(&self) -> LuaMemory {
         LuaMemory {
             configured_bytes: self.memory_bytes,
         }

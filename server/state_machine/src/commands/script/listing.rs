@@ -9,11 +9,9 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::Entry;
 
 use crate::commands::glob::Glob;
-use crate::commands::scan::{ScanOptions, Walk, parse_cursor, write_head};
+use crate::commands::scan::{POSITIONS, ScanOptions, Walk, parse_cursor, write_head};
 use crate::commands::{Outcome, ReadContext, ReadHandler};
 
-/// Positions in hash order end here.
-const POSITIONS: u64 = 1 << 46;
 /// Number of random probes for an unexpired key before a full scan.
 const RANDOM_TRIES: usize = 100;
 

@@ -55,6 +55,7 @@ mod trial;
 pub use answers::{Answers, GivenAnswers, Listening, Question, is_question};
 pub(crate) use bailiwick_lua::LOOK_STEPS;
 pub use bailiwick_lua::release_lua_states;
+pub(super) use call::{bound_reply, claim_words};
 pub use functions::{RunningFunction, dump_libraries, write_stats};
 pub use input::{QUICK_STEPS, ScriptInput, StepBudget};
 pub use observer::{ScriptObserver, ScriptView, testing_script_view};

@@ -173,7 +173,9 @@ impl ScriptContext<'_, '_> {
             Access::Write(context) => {
                 // The entry's time is in milliseconds, so any microsecond within it is valid.
                 let moment_us = (self.chance.get() % 1000) as i64;
-                context.scripts.tell_time(context.now_ms * 1000 + moment_us)
+                let pinned_ms = self.input.calls.and_then(|it| it.pinned_ms);
+                let now_ms = pinned_ms.unwrap_or(context.now_ms);
+                context.scripts.tell_time(now_ms * 1000 + moment_us)
             }
             Access::Read(context) => (context.now_ms * 1000).max(context.scripts.told_us()),
             Access::Nothing => 0,

@@ -48,6 +48,22 @@ impl Overdraft {
             check_room(ctx.keyspace, ctx.authority, command, args)?;
             return call.run(ctx, args, out);
         }
+        self.before(ctx, command, args)?;
+        let (changes, keys) = (ctx.counters.changes.get(), ctx.keyspace.len());
+        call.run(ctx, args, out)?;
+        if ctx.counters.changes.get() != changes {
+            self.after(ctx, command, args, ctx.keyspace.len() < keys);
+        }
+        Ok(())
+    }
+
+    /// Notes a writing command that is about to run, or refuses it.
+    pub(super) fn before(
+        &mut self,
+        ctx: &WriteContext<'_>,
+        command: &Command,
+        args: Args<'_>,
+    ) -> Outcome {
         for prefix in full_prefixes(ctx.keyspace, command, args) {
             let mark = ctx.keyspace.ledger.full().get(prefix);
             if !self.may_add || mark == Some(&Fullness::Overdrawn) {
@@ -56,18 +72,22 @@ impl Overdraft {
             self.added_to.insert(prefix.into());
         }
         self.may_add = true;
-        let (changes, keys) = (ctx.counters.changes.get(), ctx.keyspace.len());
-        call.run(ctx, args, out)?;
-        if ctx.counters.changes.get() != changes {
-            // An expiry in the past removes its key.
-            let consumed = consumed_keys(command).max(usize::from(
-                !command.may_grow() && ctx.keyspace.len() < keys,
-            ));
-            let sources = command.keys.indexes(args).take(consumed);
-            let full = sources.flat_map(|at| ctx.keyspace.ledger.full_above(args.arg(at)));
-            self.consumed_from.extend(full.map(Box::from));
-        }
         Ok(())
+    }
+
+    /// Notes a command that has changed something.
+    pub(super) fn after(
+        &mut self,
+        ctx: &WriteContext<'_>,
+        command: &Command,
+        args: Args<'_>,
+        has_removed: bool,
+    ) {
+        // An expiry in the past removes its key.
+        let consumed = consumed_keys(command).max(usize::from(!command.may_grow() && has_removed));
+        let sources = command.keys.indexes(args).take(consumed);
+        let full = sources.flat_map(|at| ctx.keyspace.ledger.full_above(args.arg(at)));
+        self.consumed_from.extend(full.map(Box::from));
     }
 
     /// Returns the reason to undo a finished script: it has only added to a full prefix.

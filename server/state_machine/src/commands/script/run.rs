@@ -81,20 +81,27 @@ pub(super) fn run(
         Access::Nothing => (0, &ScriptInput::NONE),
     };
     prefetch(&access, job);
-    match attempt(&mut access, job, terms, seed, false, out) {
+    let mark = input.calls.map(|it| it.mark());
+    let error = match attempt(&mut access, job, terms, seed, false, out) {
         Attempt::Done(outcome) => return outcome,
-        Attempt::Ended(ended) => return Err(error_of(ended, terms.name)),
-        Attempt::OutOfMemory => {}
-    }
-    if input.step_budget.is_some() {
+        Attempt::Ended(ended) => error_of(ended, terms.name),
         // Creating a dedicated state is too slow for this thread.
-        return Err(error_of(Ended::Budget, terms.name));
+        Attempt::OutOfMemory if input.step_budget.is_some() => CommandError::StepBudget,
+        Attempt::OutOfMemory => {
+            if let Some(mark) = mark {
+                mark.rewind();
+            }
+            match attempt(&mut access, job, terms, seed, true, out) {
+                Attempt::Done(outcome) => return outcome,
+                Attempt::Ended(ended) => error_of(ended, terms.name),
+                Attempt::OutOfMemory => CommandError::text(NO_MEMORY),
+            }
+        }
+    };
+    if let Some(mark) = mark {
+        mark.undone(&error);
     }
-    match attempt(&mut access, job, terms, seed, true, out) {
-        Attempt::Done(outcome) => outcome,
-        Attempt::Ended(ended) => Err(error_of(ended, terms.name)),
-        Attempt::OutOfMemory => Err(CommandError::text(NO_MEMORY)),
-    }
+    Err(error)
 }
 
 /// Fetches the declared keys into the cache together. The first one is fetched with those of the

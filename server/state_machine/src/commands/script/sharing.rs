@@ -10,7 +10,7 @@ use super::store::Scripts;
 use super::{flags, payload};
 use crate::commands::flags::{INTERNAL, READONLY, WRITE};
 use crate::commands::{
-    Command, DEFAULT, Flag, Group, Handler, Outcome, ReadContext, WriteContext, is_option,
+    Command, DEFAULT, FanOut, Flag, Group, Handler, Outcome, ReadContext, WriteContext, is_option,
 };
 
 /// Size of the version and the checksum with which a dump ends.
@@ -75,6 +75,27 @@ impl Command {
         let args = args.from(if self.name == "_as" { 3 } else { 0 });
         let is_called = args.get(0)?.get(..7)?.eq_ignore_ascii_case(b"evalsha");
         args.get(1).filter(|_| is_called)
+    }
+
+    /// The SHA-1s of the scripts that a request calls or asks about.
+    pub fn needed_scripts<'a>(&self, args: Args<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let asks = (self.parent, self.name) == ("script", "exists");
+        let asked = if asks { 2..args.len() } else { 0..0 };
+        asked
+            .map(move |at| args.arg(at))
+            .chain(self.script_name(args))
+    }
+
+    /// Whether it loads or removes scripts or libraries.
+    #[must_use]
+    pub fn changes_scripts(&self) -> bool {
+        self.fan_out == FanOut::Everywhere && matches!(self.handler, Handler::Write(_))
+    }
+
+    /// Whether it changes libraries, and so has to run in the root group.
+    #[must_use]
+    pub fn changes_libraries(&self) -> bool {
+        self.changes_scripts() && self.parent == "function"
     }
 }
 

@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::eval::parse_digest;
 use super::mentions::names_question;
 use super::{flags, limited};
-use crate::commands::{Command, lookup_logged};
+use crate::commands::{Command, Keys, lookup_logged};
 use crate::removals::{RecentDeletions, Removals};
 
 /// Maximum number of scripts kept from EVAL.
@@ -141,6 +141,37 @@ impl Scripts {
         flags.is_some_and(|flags| flags & bailiwick_lua::flags::NO_WRITES != 0)
     }
 
+    /// Copies the script or library that a request calls by name. If neither has it, returns the
+    /// request that gets it from a group.
+    pub(in crate::commands) fn copy_called<'a>(
+        &mut self,
+        from: &Self,
+        command: &Command,
+        args: Args<'a>,
+    ) -> Option<Vec<&'a [u8]>> {
+        match (command.name, command.keys) {
+            (_, Keys::Inner { at }) => {
+                let request = args.from(at.into());
+                let inner = lookup_logged(request).ok()?;
+                self.copy_called(from, &inner, request)
+            }
+            ("evalsha" | "evalsha_ro", _) => {
+                let digest = parse_digest(args.arg(1))?;
+                let found = from.scripts.get(&digest);
+                self.scripts.extend(found.map(|it| (digest, it.clone())));
+                (!self.contains(&digest)).then(|| vec![&b"_SCRIPTTEXT"[..], args.arg(1)])
+            }
+            ("fcall" | "fcall_ro", _) => {
+                let name = std::str::from_utf8(args.arg(1)).ok()?;
+                if let Some((library, _)) = from.find(name) {
+                    self.libraries.insert(library.name.clone(), library.clone());
+                }
+                self.find(name).is_none().then(|| vec![&b"_LIBRARIES"[..]])
+            }
+            _ => None,
+        }
+    }
+
     /// Stores a script and exempts it from eviction.
     pub(super) fn load(&mut self, digest: Digest, text: &[u8]) {
         let text = self.get(&digest).unwrap_or_else(|| text.into());
@@ -170,7 +201,7 @@ impl Scripts {
     }
 
     /// The latest time given to a script.
-    pub(super) fn told_us(&self) -> i64 {
+    pub(in crate::commands) fn told_us(&self) -> i64 {
         self.told_us
     }
 

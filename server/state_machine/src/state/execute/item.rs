@@ -218,6 +218,11 @@ impl<'a> Execution<'a> {
             let mut all = self.reader.repeated_args(calls.first, done..end);
             let (before, mut is_served) = (done, true);
             applier.is_proxied = calls.protocol.is_some();
+            // As outside a batch, reads count only where they are answered.
+            let lookups = (!S::WANTS_READS
+                && command.has(Flag::Internal)
+                && commands::carries_batch(command, self.reader.args(calls.first)))
+            .then(|| (applier.counters.hits.get(), applier.counters.misses.get()));
             sink.commands(|out| {
                 let ran = if let Some(shortage) = applier.shortage_for(command) {
                     Ran::once(out, |out| refuse(shortage.error().clone(), out))
@@ -245,6 +250,10 @@ impl<'a> Execution<'a> {
                 ran
             });
             applier.is_proxied = false;
+            if let Some((hits, misses)) = lookups {
+                applier.counters.hits.set(hits);
+                applier.counters.misses.set(misses);
+            }
             let halts = !is_served
                 && (self.reader.repeated_args(calls.first, done - 1..done))
                     .all(|args| !finds_keys_to_read(command, args));

@@ -79,6 +79,10 @@ impl Execution<'_> {
             && applier.head.level >= Level::V7
             && (is_atomic || authority.transactions.has_locks())
             && commands.iter().any(|(it, args)| finds_keys(it, *args));
+        let restores_scripts = may_be_undone
+            && applier.head.level >= Level::V8
+            && commands.iter().any(|(it, _)| it.changes_scripts());
+        let scripts = restores_scripts.then(|| applier.state.scripts.clone());
         let before = may_be_undone.then(|| {
             applier.state.keyspace.begin_undo();
             (applier.progress.budget, CountersMark::new(applier.counters))
@@ -130,6 +134,9 @@ impl Execution<'_> {
         if let Some((budget, mark)) = before {
             if let Some(not_served) = obstacle {
                 applier.state.keyspace.roll_back();
+                if let Some(scripts) = scripts {
+                    applier.state.scripts = scripts;
+                }
                 applier.progress.budget = budget;
                 mark.roll_back();
                 sink.take_back_transaction();

@@ -128,7 +128,7 @@ impl<'a> FootprintBuilder<'a> {
             || TransactionPart::decode(args.arg(1)).is_none_or(|it| it.whole_group.is_some());
         match (command.keys, command.name) {
             _ if !command.is_write() => {}
-            (_, "_reserve" | "stagekey") => {}
+            (_, "_reserve" | "_hold" | "stagekey") => {}
             (Keys::Inner { at }, _) => {
                 let inner = args.from(at.into());
                 if let Some(Ok(command)) = inner.get(0).map(|_| commands::lookup_logged(inner)) {

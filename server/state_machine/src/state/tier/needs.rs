@@ -4,6 +4,7 @@
 //! This saves waiting, and finds damage while a write can still be refused. A value that is missed
 //! here is read when its command runs.
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 
 use bailiwick_frame::{Args, RequestBuf};
@@ -85,7 +86,11 @@ impl NeededValues {
         }
         if looks_at_values(command, args) {
             let keys = command.keys.indexes(args).filter_map(|at| args.get(at));
+            let overwritten = LazyCell::new(|| commands::overwritten_keys(keyspace, command, args));
             for entry in keys.filter_map(|key| keyspace.entry(database, key)) {
+                if entry.cold_value().is_some() && overwritten.contains(entry.key()) {
+                    continue;
+                }
                 self.hits += u64::from(entry.cold_value().is_none_or(|it| it.is_loaded()));
                 entry.cold_value().inspect(|it| it.count_fetch());
                 self.add_value(entry);
@@ -297,7 +302,7 @@ fn looks_at_values(command: &Command, args: Args<'_>) -> bool {
         "setex" | "psetex" | "setnx" | "mset" | "msetex" | "msetnx" | "restore" | "stagekey"
         | "del" | "unlink" | "exists" | "type" | "watch" | "ttl" | "pttl" | "expiretime"
         | "pexpiretime" | "expire" | "pexpire" | "expireat" | "pexpireat" | "persist"
-        | "_reserve" => false,
+        | "_reserve" | "_hold" => false,
         _ => true,
     }
 }

@@ -144,6 +144,24 @@ pub(in crate::cluster) fn draw_batches(rng: &mut Rng, seed: u64, groups: u32) ->
     }
 }
 
+/// Draws a plan with scripts on large values. Every other seed has batches, unless it is [focused](focus).
+pub(in crate::cluster) fn draw_large_scripts(
+    rng: &mut Rng,
+    seed: u64,
+    groups: u32,
+    is_focused: bool,
+) -> Plan {
+    let plan = match is_focused {
+        true => focus(draw_transacting(rng, seed, groups), seed),
+        false => draw_batches(rng, seed, groups),
+    };
+    Plan {
+        has_stocks: true,
+        has_batches: plan.has_batches && !seed.is_multiple_of(2),
+        ..plan
+    }
+}
+
 /// Changes a plan with transactions so that it has only mishaps, and a quick network. Its transactions
 /// are many, and show a bug in their protocol within a few seeds.
 pub(in crate::cluster) fn focus(plan: Plan, seed: u64) -> Plan {

@@ -1,4 +1,4 @@
-//! The bank, lists and flags of [`transacting`], with keys in all homes.
+//! The bank, lists, flags and stocks of [`transacting`], with keys in all homes.
 //!
 //! Lists only grow, so clients go on to new keys after a *round* of jobs. The old ones are then read,
 //! checked and deleted.
@@ -24,6 +24,10 @@ pub(super) const KIND: WorkloadKind = WorkloadKind {
 };
 
 const JOBS_PER_ROUND: u64 = 1500;
+/// With these features, the turns of scripts that all use one large set exceed `request-timeout`.
+const WITHOUT_STOCKS: [&str; 2] = ["far", "impatient"];
+/// With these, a script may be refused a listing, or its locks on all groups would fail a check.
+const WITHOUT_LISTINGS: [&str; 4] = ["isolation", "open-prefixes", "residency", "upgrade"];
 
 /// Each client that has a job of the round under way holds a reference.
 type Round = Arc<Mutex<transacting::Workload>>;
@@ -48,9 +52,14 @@ fn set_up(context: &Context, rng: &mut Rng) -> Result<Box<dyn Workload>> {
 }
 
 fn new_round(context: &Context, rng: &mut Rng) -> Round {
-    let prefixes = context.keys(&format!("round{}:", context.now()));
-    let mut round =
-        transacting::Workload::new(&Vec::from_iter(prefixes.iter().map(String::as_str)), rng);
+    let name = format!("round{}:", context.now());
+    let (prefixes, pattern) = (context.keys(&name), format!("*{name}"));
+    let homes = Vec::from_iter(prefixes.iter().map(String::as_str));
+    let mut round = transacting::Workload::new(&homes, rng);
+    let lacks = |features: &[&str]| !features.iter().any(|it| context.scenario.has(it));
+    if lacks(&WITHOUT_STOCKS) {
+        round.add_stocks(&homes, lacks(&WITHOUT_LISTINGS).then_some(pattern.as_str()));
+    }
     if context.scenario.may_lose_writes() {
         round.allow_losses();
     }
@@ -173,7 +182,7 @@ mod tests {
             let queued = Mutex::new(Vec::new());
             let mock = Mock::new("one-node", move |_, words| match words {
                 ["MGET", keys @ ..] => Value::List(vec![balance.clone(); keys.len()]),
-                ["LRANGE", ..] => {
+                ["LRANGE" | "SMEMBERS", ..] => {
                     queued.lock().push(strings(&[]));
                     Value::ok()
                 }

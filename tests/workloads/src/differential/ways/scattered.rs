@@ -19,9 +19,9 @@ pub(super) static LEFT_OUT: &[LeftOut] = &[
         reason: "it is refused if several groups have keys",
     },
     LeftOut {
-        commands: &["KEYS", "SCAN", "DBSIZE", "RANDOMKEY", "FLUSHDB", "FLUSHALL"],
+        commands: &["FLUSHDB", "FLUSHALL"],
         only_in_transaction: true,
-        reason: "these concern all groups, and a transaction locks single keys",
+        reason: "they are refused beside SCAN or RANDOMKEY",
     },
 ];
 

@@ -5,6 +5,7 @@
 //! Whether it may follow entries that are not decided yet is up to `in_flight`.
 
 pub(super) mod announcing;
+mod joint;
 mod unserved;
 
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
@@ -22,6 +23,7 @@ use super::message::Message;
 use super::proposal_batches::{LeaderTerm, ProposalBatch};
 use super::roll_call::RollCalls;
 use crate::group::ROOT_GROUP;
+use crate::group::order::replica::joint::RoundTime;
 use crate::group::write::build::{Draft, EntryBuilder, Genesis, Housekeeping};
 use crate::group::write::refusal::Refusals;
 
@@ -53,6 +55,8 @@ pub(super) struct Leading {
     population: usize,
     /// The last proposed entry, if it is [deferrable](Member::is_deferrable).
     deferrable: Option<LogIndex>,
+    /// True if a round of a joint commit comes after this turn.
+    expects_round: bool,
 }
 
 /// A wait for more proposals.
@@ -81,6 +85,7 @@ impl Leading {
             linger: None,
             population: 0,
             deferrable: None,
+            expects_round: false,
         }
     }
 
@@ -202,13 +207,22 @@ impl Member {
         if end == LogIndex::ZERO && self.options.databases == 0 {
             return;
         }
-        if !self.knows_absent_waiters(now) || self.leading.lingers(waiting).is_some() {
+        let waits = match self.leading.expects_round {
+            true => self.may_share_round(),
+            false => self.leading.lingers(waiting).is_some(),
+        };
+        if !self.knows_absent_waiters(now) || waits {
             return;
         }
         if self.options.group == ROOT_GROUP && self.replica.end() == LogIndex::ZERO {
             self.begin_cluster();
         }
         self.form_batches(now);
+        self.propose_entry(ballot, None, now);
+    }
+
+    /// Proposes the housekeeping and the proposal batches that are due, if there are any.
+    fn propose_entry(&mut self, ballot: u32, round: Option<RoundTime>, now: u64) {
         self.forget_forwarded_before_the_seal();
         self.examine_forwarded();
         let own = self.replica.member().node;
@@ -237,7 +251,7 @@ impl Member {
         let overlaps = !self.leading.in_flight.is_empty();
         let draft = Draft {
             level,
-            now_ms: self.shared.clock.now_ms(now),
+            now_ms: round.map_or_else(|| self.shared.clock.now_ms(now), |it| it.time_ms),
             own: self.proposal_batches.next_own(),
             housekeeping: Housekeeping {
                 genesis: (self.replica.end() == LogIndex::ZERO).then_some(genesis),
@@ -245,6 +259,7 @@ impl Member {
                 commands: &commands,
                 digest: digest.filter(|(index, _)| *index > self.leading.digest),
                 seal: None,
+                joint_moment_ms: round.map(|it| it.moment_ms),
             },
             request_bytes: has_requests.then(|| self.waiting_bytes() as usize),
             spliced_bytes: 0,
@@ -286,7 +301,7 @@ impl Member {
             self.leading.digest = index;
         }
         // Among close members every entry is waited for, so there is no need to look into it.
-        let is_barrier = far_ns.is_none()
+        let is_barrier = self.replica.far_round_trip_ns().is_none()
             || draft.housekeeping.genesis.is_some()
             || level != last_level
             || !commands.is_empty()

@@ -50,6 +50,11 @@ impl Member {
         self.disk_room.is_awaited = awaits_room;
     }
 
+    /// Whether this node's disk takes the waiting proposals now.
+    pub(super) fn has_disk_room(&self) -> bool {
+        !self.is_full && !self.disk_room.is_too_small && !self.disk_room.is_awaited
+    }
+
     /// Sets whether the write under way is stalled.
     pub fn set_stalled(&mut self, is_stalled: bool) {
         self.disk_room.is_write_stalled = is_stalled;

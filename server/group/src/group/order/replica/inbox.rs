@@ -13,6 +13,7 @@ use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::inbox_quota::{Admitted, InboxQuota};
+use super::joint::RoundShare;
 use crate::group::order::member::Member;
 use crate::proposal::Proposal;
 use crate::trace::TraceNotice;
@@ -36,6 +37,8 @@ pub(crate) enum Event {
     /// A node is about to send a traced proposal.
     Traced(NodeId, TraceNotice),
     Call(ReplicaTask),
+    /// A round of a joint commit has begun.
+    Joint(RoundShare),
     /// Notify the sender when everything done before this is on disk.
     Synced(Sender<()>),
     /// The group was dropped, and no thread can submit anything any more.
@@ -145,6 +148,10 @@ impl Inbox {
         inner.events.push(event);
         inner.events.extend(overrun);
         self.wake(inner);
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.inner.lock().closed
     }
 
     pub(crate) fn close(&self) {

@@ -3,6 +3,7 @@
 pub(crate) mod handle;
 pub(crate) mod inbox;
 pub(crate) mod inbox_quota;
+pub(crate) mod joint;
 pub(crate) mod pace;
 pub(crate) mod parked;
 pub(crate) mod runtime;

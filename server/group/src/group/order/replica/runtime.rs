@@ -11,6 +11,8 @@
 //! a second thread takes the lock and the turns, without writing, until the first is back.
 //! A quiet group gives its thread up (`scheduler`).
 
+mod rounds;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -26,6 +28,7 @@ use bailiwick_state_machine::state::Durability;
 use parking_lot::MutexGuard;
 
 use super::inbox::{Event, Inbox};
+use super::joint::RoundShare;
 use super::pace::Pace;
 use crate::group::checkpoint::checkpointer::Checkpoints;
 use crate::group::clock::boot_ns;
@@ -66,6 +69,8 @@ pub(crate) struct Runtime {
     reviews_links_at: u64,
     /// A write that found no room, and the time of the next attempt.
     stuck: Option<(LogWrite, u64)>,
+    /// The round that comes after this turn.
+    round: Option<RoundShare>,
     room_wait: RoomWait,
     /// Index up to which the log is to be trimmed, and up to which that has been written.
     covered: LogIndex,
@@ -110,6 +115,7 @@ impl Runtime {
             sessions: BTreeMap::new(),
             reviews_links_at: 0,
             stuck: None,
+            round: None,
             unsynced: Vec::new(),
             pace: Pace::default(),
             on_ready: None,
@@ -126,7 +132,11 @@ impl Runtime {
             let began = Instant::now();
             let write = this.turn(&mut proposals, &mut events);
             let write = write.or_else(|| this.take_stuck());
-            let has_written = write.is_some_and(|write| Self::write(this, &shared, &wal, write));
+            let mut is_active = write.is_some_and(|write| Self::write(this, &shared, &wal, write));
+            if let Some(share) = this.round.take() {
+                Self::run_round(this, &shared, &wal, share);
+                is_active = true;
+            }
             if this.stuck.is_none()
                 && !this.unsynced.is_empty()
                 && !this.member.replica().has_unwritten()
@@ -140,11 +150,11 @@ impl Runtime {
                 Some(there) => this.pace.rest(began.elapsed(), there),
                 None => this.pace = Pace::default(),
             }
-            if !has_written && let Some(rest) = this.member.rest(boot_ns()) {
+            if !is_active && let Some(rest) = this.member.rest(boot_ns()) {
                 return Some(rest);
             }
-            // The write may have unblocked further work, so do not wait.
-            wait = if has_written {
+            // The write or round may have unblocked further work, so do not wait.
+            wait = if is_active {
                 (Duration::ZERO, 1)
             } else {
                 this.wait()
@@ -209,6 +219,7 @@ impl Runtime {
         if !self.member.is_write_stalled() {
             self.use_disk(now);
         }
+        self.member.set_expects_round(self.round.is_some());
         self.member.advance(readings);
         self.review_links(now);
         let work = self.member.ready(now);
@@ -346,6 +357,8 @@ impl Runtime {
             }
             Event::Traced(from, notice) => self.traces.begin(notice, Some(from), now),
             Event::Call(call) => call(&mut self.member, now),
+            // One that it replaces is cancelled for want of this vote.
+            Event::Joint(share) => self.round = Some(share),
             Event::Synced(waiting) => self.unsynced.push(waiting),
             // Proposals that came before are passed on in this turn.
             Event::Abandoned => self.inbox.close(),
@@ -454,6 +467,7 @@ impl Runtime {
             Err(error) => stop_process(&error.to_string()),
         }
         this.note_written(&write, bytes);
+        this.apply();
         true
     }
 
@@ -471,7 +485,6 @@ impl Runtime {
         }
         let messages = self.member.persisted(boot_ns());
         self.send(messages);
-        self.apply();
     }
 
     /// Handles entries that are decided for this member but not for the group: a majority had lost

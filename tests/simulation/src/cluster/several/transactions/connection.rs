@@ -10,8 +10,7 @@ use bailiwick_cluster::routing::Route;
 use bailiwick_cluster::routing::internal_request;
 use bailiwick_cluster::routing::retry_policy::{Next, RetryPolicy};
 use bailiwick_cluster::transaction::{
-    Conclusion, GroupAccess, Releases, locks_whole_groups, named_keys, reservation,
-    run_on_all_keys, withdrawal,
+    Conclusion, GroupAccess, Releases, locks_whole_groups, named_keys, reservation, run, withdrawal,
 };
 use bailiwick_directory::directory::ROOT_GROUP;
 use bailiwick_frame::Protocol;
@@ -163,7 +162,9 @@ impl<'a> Connection<'a> {
         let routes = self.gateway.known_routes();
         let concerns_all_keys = match &proposal.request.items[0] {
             Item::Command { command, .. } => command.concerns_all_keys(),
-            Item::Transaction(it) => locks_whole_groups(it.commands().map(|it| it.0)),
+            Item::Transaction(it) => {
+                locks_whole_groups(it.commands().map(|it| it.0), self.gateway.level)
+            }
             Item::Expire(_) => false,
         };
         match routes.of_keys(named_keys(&proposal.request)) {
@@ -188,7 +189,7 @@ impl<'a> Connection<'a> {
         let gateway = self.gateway;
         gateway.start_clock();
         let take_census = async || census(gateway).await;
-        let conclusion = run_on_all_keys(gateway, &mut proposal, met, take_census).await;
+        let conclusion = run(gateway, &mut proposal, met, take_census).await;
         self.note_conclusion(conclusion);
         proposal
     }

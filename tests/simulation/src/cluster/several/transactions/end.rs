@@ -21,7 +21,7 @@ impl World {
             let expected = workload.borrow().tally.done + jobs.len() as u64;
             let (node, shared) = (self.any_node(), workload.clone());
             self.spawn(node, Employer::Client(0), |gateway| {
-                connection::work(gateway, shared, jobs.into())
+                connection::work(gateway, shared, jobs)
             });
             self.run_until(10 * MS, |_| false);
             self.wait_for_transactions();
@@ -58,6 +58,7 @@ impl World {
         self.counts.answered += tally.done;
         self.counts.bank_transfers += tally.transfers;
         self.counts.audits += tally.audits;
+        self.counts.stock_scripts += tally.stock_scripts;
         self.counts.list_transactions += tally.list_transactions;
         self.counts.flushes += tally.flushes;
         self.counts.uncertain += tally.uncertain;

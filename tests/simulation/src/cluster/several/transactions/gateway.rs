@@ -1,6 +1,7 @@
 //! [`Gateway`]: all that a task knows of its node, and its way to the groups.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -10,11 +11,13 @@ use std::time::Duration;
 
 use bailiwick_authority::transactions::{Priority, TransactionId};
 use bailiwick_cluster::routing::{Routes, internal_request};
-use bailiwick_cluster::transaction::{Distance, Effort, GroupAccess};
+use bailiwick_cluster::transaction::{Distance, Effort, GroupAccess, ScriptHints};
 use bailiwick_directory::directory::Directory;
 use bailiwick_frame::RequestBuf;
+use bailiwick_group::group::Shared;
 use bailiwick_group::proposal::{Proposal, ProposalOutcome};
-use bailiwick_replication::GroupId;
+use bailiwick_replication::{GroupId, Level};
+use bailiwick_state_machine::commands::{GroupView, LocalGroups, Progress, Rehearsal};
 
 use crate::cluster::Summary;
 use crate::cluster::replica::REQUEST_TIMEOUT_NS;
@@ -22,11 +25,41 @@ use crate::cluster::replica::REQUEST_TIMEOUT_NS;
 /// The place for a proposal that has been answered.
 pub(super) type Slot = Rc<RefCell<Option<Box<Proposal>>>>;
 
+/// The replicas of a node, at one reading of its clock.
+pub(super) struct NodeReplicas {
+    pub(super) directory: Arc<Directory>,
+    pub(super) replicas: BTreeMap<GroupId, Arc<Shared>>,
+    pub(super) clock: u64,
+}
+
+impl LocalGroups for NodeReplicas {
+    fn home(&self, key: &[u8]) -> Option<GroupId> {
+        Routes::new(self.directory.view()).target_of(key).group()
+    }
+
+    fn visit(&self, group: GroupId, look: &mut dyn FnMut(GroupView<'_>)) -> bool {
+        let Some(shared) = self.replicas.get(&group) else {
+            return false;
+        };
+        let state = shared.state();
+        // However far it lags, it must not lead to a wrong result.
+        let has_begun = state.keyspace.databases() > 0;
+        if has_begun {
+            look(state.view(shared.time_ms(&state, self.clock)));
+        }
+        has_begun
+    }
+}
+
 /// The simulation sets the times before it polls the task, and takes what has gathered afterwards.
 pub(super) struct Gateway {
     pub(super) node: u64,
     pub(super) incarnation: u64,
     pub(super) directory: Arc<Directory>,
+    pub(super) level: Level,
+    pub(super) hints: Rc<ScriptHints>,
+    /// Set only while the task is polled, so that it keeps no replica alive.
+    pub(super) local: RefCell<Option<NodeReplicas>>,
     /// Counts attempts, together with all other tasks.
     pub(super) attempts: Rc<Cell<u64>>,
     /// By the number of the group.
@@ -94,6 +127,16 @@ impl GroupAccess for Gateway {
 
     fn routes(&self) -> Option<Routes> {
         Some(self.known_routes())
+    }
+
+    fn hints(&self) -> Option<&ScriptHints> {
+        (self.level >= Level::V8).then_some(&*self.hints)
+    }
+
+    async fn rehearse(&self, mut rehearsal: Rehearsal) -> (Rehearsal, Progress) {
+        let local = self.local.borrow();
+        let progress = rehearsal.run(local.as_ref().expect("the task is being polled"), false);
+        (rehearsal, progress)
     }
 
     fn distance(&self, group: GroupId) -> Distance {

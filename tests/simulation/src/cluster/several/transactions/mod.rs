@@ -22,7 +22,7 @@ use std::rc::Rc;
 
 use bailiwick_authority::authority::Place;
 use bailiwick_cluster::routing::internal_request;
-use bailiwick_cluster::transaction::Effort;
+use bailiwick_cluster::transaction::{Effort, ScriptHints};
 use bailiwick_control::handoff::{Settlement, settlements};
 use bailiwick_replication::GroupId;
 use bailiwick_workloads::transacting::Workload;
@@ -57,6 +57,8 @@ pub(super) struct Transacting {
     tasks: BTreeMap<usize, Task>,
     letters: BTreeMap<usize, Letter>,
     attempts: Rc<Cell<u64>>,
+    /// By node.
+    hints: BTreeMap<u64, Rc<ScriptHints>>,
 }
 
 impl World {
@@ -64,6 +66,9 @@ impl World {
         let mut workload = Workload::new(&HOMES, &mut self.rng);
         if self.plan.flushes {
             workload.flush_instead_of_lists();
+        }
+        if self.plan.has_stocks {
+            workload.add_stocks(&HOMES, Some("*"));
         }
         if self.plan.has_outages {
             workload.allow_losses();

@@ -10,7 +10,7 @@ use bailiwick_group::proposal::Proposal;
 use bailiwick_replication::GroupId;
 
 use super::TransactionEvent;
-use super::gateway::{Gateway, Slot};
+use super::gateway::{Gateway, NodeReplicas, Slot};
 use crate::cluster::MS;
 use crate::cluster::several::World;
 
@@ -66,6 +66,9 @@ impl World {
             directory: process.services.cluster_node.directory().clone(),
             attempts: self.case.transacting.attempts.clone(),
             distances: distances.collect(),
+            level: process.cluster_level.get(),
+            hints: self.case.transacting.hints.entry(id).or_default().clone(),
+            local: RefCell::default(),
             now: Cell::default(),
             wall_us: Cell::default(),
             deadline: Cell::default(),
@@ -144,12 +147,19 @@ impl World {
         let wall_ms = node.clocks.wall_ms(self.now).unsigned_abs();
         gateway.wall_us.set(wall_ms * 1000);
         gateway.now.set(self.now);
+        let replicas = node.running.iter().flat_map(|it| &it.group_replicas);
+        gateway.local.replace(Some(NodeReplicas {
+            directory: gateway.directory.clone(),
+            replicas: replicas.map(|(id, it)| (*id, it.shared.clone())).collect(),
+            clock: node.clocks.clock(self.now),
+        }));
         let context = &mut Context::from_waker(Waker::noop());
         match task.future.as_mut().poll(context) {
             Poll::Pending => drop(self.case.transacting.tasks.insert(number, task)),
             Poll::Ready(Ok(())) => {}
             Poll::Ready(Err(text)) => self.fail(text),
         }
+        gateway.local.take();
         for at in gateway.wakes_at.take() {
             self.plan_transacting(at, TransactionEvent::Poll(number));
         }

@@ -1,0 +1,224 @@
+//! *Calls*: commands of central steps that run where their keys are, so that a participant lends
+//! replies instead of values. They belong to level 8.
+
+use bailiwick_ids::Level;
+use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
+
+use super::messages::{decode, take_list};
+use super::{MAX_LOAN_BYTES, Priority, TransactionId};
+
+/// Size up to which lending a value is cheaper than predicting its calls.
+pub const SMALL_VALUE_BYTES: usize = 4096;
+
+/// The longest loan, and the longest change of a group's lent keys.
+#[must_use]
+pub fn max_loan_bytes(level: Level) -> usize {
+    match level >= Level::V8 {
+        true => 500 << 20,
+        false => MAX_LOAN_BYTES,
+    }
+}
+
+/// The name of a key, in all databases.
+pub type Key = Box<[u8]>;
+
+/// A command, with everything beside the keyspace that its reply depends on.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyCall {
+    pub database: usize,
+    pub is_resp3: bool,
+    pub is_scripted: bool,
+    /// The source of its random choices.
+    pub seed: u64,
+    pub words: Vec<Vec<u8>>,
+}
+
+/// The result of a [`KeyCall`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CallReply {
+    /// In the protocol of the call; possibly an error.
+    pub reply: Vec<u8>,
+    /// What a script is charged for it.
+    pub work: u64,
+    pub has_changed: bool,
+    /// True if it has left fewer keys.
+    pub has_removed: bool,
+}
+
+/// The called keys of one group, and its calls in order.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CallList {
+    pub keys: Vec<Key>,
+    pub calls: Vec<KeyCall>,
+    pub replies: Vec<CallReply>,
+}
+
+/// A group's time at the beginning of a hold. Rehearsals and the attempt all run at this time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TimePin {
+    pub steady_ms: i64,
+    /// The last time that a script of the group had read.
+    pub told_us: i64,
+}
+
+/// What a part needs to know about calls.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PartCalls {
+    /// Set if the attempt was rehearsed.
+    pub seed: Option<u64>,
+    /// The pin of this group.
+    pub pin: Option<TimePin>,
+    /// The limit for each lent value; 0 if there is none.
+    pub value_bytes: usize,
+    /// The keys of all groups, by database. Empty unless listings are calls.
+    pub key_counts: Vec<u64>,
+    /// For a participant; without replies.
+    pub own: CallList,
+    /// For the decider: a list for each loan.
+    pub borrowed: Vec<CallList>,
+}
+
+/// What a rehearsal asks of a group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TryRequest {
+    pub priority: Priority,
+    /// The version of the policies that the coordinator knows.
+    pub policies: u64,
+    pub pin: Option<TimePin>,
+    /// Keys whose values are wanted if they have at most so many bytes.
+    pub wanted: Vec<(Key, usize)>,
+    pub calls: Vec<KeyCall>,
+    /// Encoded verdicts that the group may not have applied yet.
+    pub verdicts: Vec<(TransactionId, Vec<u8>)>,
+}
+
+/// The answer to a [`TryRequest`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TryAnswer {
+    /// A loan, always with its clock and marks.
+    pub values: Vec<u8>,
+    /// The wanted keys that exceed their limit, with their estimated sizes.
+    pub large: Vec<(Key, usize)>,
+    pub replies: Vec<CallReply>,
+    /// The keys of the group, by database.
+    pub key_counts: Vec<u64>,
+    /// The hash seed, for a coordinator without any replica.
+    pub seed: u64,
+    /// The wanted keys that have a rule `WITHIN`.
+    pub confined: Vec<Key>,
+}
+
+/// A field of these messages.
+pub(super) trait CallField: Sized {
+    fn write(&self, out: &mut Vec<u8>);
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError>;
+
+    fn encoded(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        self.write(&mut out);
+        out
+    }
+}
+
+/// Implements [`CallField`] by two expressions, or for a struct by its fields in order.
+macro_rules! call_field {
+    ($name:ident: $($field:ident),+) => {
+        call_field!(
+            $name,
+            |it, out| { $(it.$field.write(out);)+ },
+            |reader| Ok(Self { $($field: CallField::read(reader)?),+ })
+        );
+    };
+    ($name:ty, |$it:ident, $out:ident| $write:expr, |$reader:ident| $read:expr) => {
+        impl CallField for $name {
+            fn write(&self, $out: &mut Vec<u8>) {
+                let $it = self;
+                $write;
+            }
+
+            fn read($reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+                $read
+            }
+        }
+    };
+}
+
+call_field! { bool, |it, out| out.push(u8::from(*it)), |from| Ok(from.array()? == [1]) }
+call_field! { u64, |it, out| put_varint(out, *it), |from| from.varint() }
+call_field! { i64, |it, out| put_varint(out, *it as u64), |from| Ok(from.varint()? as i64) }
+call_field! { usize, |it, out| put_varint(out, *it as u64), |from| from.length() }
+call_field! { Key, |it, out| put_bytes(out, it), |from| from.string().map(Self::from) }
+call_field! { Vec<u8>, |it, out| put_bytes(out, it), |from| from.string().map(Self::from) }
+call_field! { Priority, |it, out| it.put(out), |from| Self::take(from) }
+call_field! { TransactionId, |it, out| it.put(out), |from| Self::take(from) }
+call_field! { KeyCall: database, is_resp3, is_scripted, seed, words }
+call_field! { CallReply: reply, work, has_changed, has_removed }
+call_field! { CallList: keys, calls, replies }
+call_field! { TimePin: steady_ms, told_us }
+call_field! { PartCalls: seed, pin, value_bytes, key_counts, own, borrowed }
+call_field! { TryRequest: priority, policies, pin, wanted, calls, verdicts }
+call_field! { TryAnswer: values, large, replies, key_counts, seed, confined }
+
+impl<T: CallField> CallField for Vec<T> {
+    fn write(&self, out: &mut Vec<u8>) {
+        put_varint(out, self.len() as u64);
+        self.iter().for_each(|it| it.write(out));
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        take_list(reader, T::read)
+    }
+}
+
+impl<T: CallField> CallField for Option<T> {
+    fn write(&self, out: &mut Vec<u8>) {
+        self.is_some().write(out);
+        if let Some(value) = self {
+            value.write(out);
+        }
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        bool::read(reader)?.then(|| T::read(reader)).transpose()
+    }
+}
+
+impl<A: CallField, B: CallField> CallField for (A, B) {
+    fn write(&self, out: &mut Vec<u8>) {
+        self.0.write(out);
+        self.1.write(out);
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok((A::read(reader)?, B::read(reader)?))
+    }
+}
+
+impl TryRequest {
+    /// Encodes it as an argument.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        self.encoded()
+    }
+
+    /// Returns `None` if the bytes are malformed.
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        decode(bytes, Self::read)
+    }
+}
+
+impl TryAnswer {
+    /// Encodes it for a reply.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        self.encoded()
+    }
+
+    /// Returns `None` if the bytes are malformed.
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        decode(bytes, Self::read)
+    }
+}

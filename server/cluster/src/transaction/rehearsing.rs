@@ -1,0 +1,235 @@
+//! Drives a [`Rehearsal`] of the decider's steps: takes the holds, and asks the groups what this node's
+//! replicas cannot tell.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::time::Duration;
+
+use bailiwick_authority::authority::NotServed;
+use bailiwick_authority::transactions::{Key, PartReport, TimePin};
+use bailiwick_frame::RequestBuf;
+use bailiwick_group::proposal::ProposalOutcome;
+use bailiwick_keyspace::slot_range::covers;
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::commands::{PartCommand, Progress, Rehearsal, RehearsalSetup};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::attempt::{SLOW, Setback, TransactionAttempt};
+use super::hints::ScriptHints;
+use super::predicting::{Forecast, PredictionStage};
+use super::silence::finish_within;
+use super::{Distance, GroupAccess};
+use crate::routing::fan_out::error_of;
+
+/// Time after which holds are renewed. They last for a second.
+const HOLD_RENEWAL: Duration = Duration::from_millis(400);
+/// Number of renewals within one run or round of requests. A lost group or an endless script must not
+/// keep the keys of other groups held.
+const MAX_RENEWALS: u32 = 2;
+
+/// What a rehearsal has come to.
+pub(super) enum RehearsalEnd {
+    Predicted(Box<Forecast>),
+    /// The plan has to consider this key before its value may be used.
+    Found(Key),
+}
+
+/// The keys of a rehearsal's request. Only `_TRY request numkeys key..` has any.
+fn keys_of(words: &RequestBuf) -> impl Iterator<Item = Key> {
+    words.get(0).iter().skip(3).map(Key::from)
+}
+
+impl<G: GroupAccess> TransactionAttempt<'_, G> {
+    /// Predicts the calls of the plan. The caller has to end the holds.
+    pub(super) async fn rehearse(
+        &self,
+        moved: &BTreeMap<Key, GroupId>,
+    ) -> Result<RehearsalEnd, Vec<Setback>> {
+        if self.predictor.forecast.is_some() && !self.predictor.has_changed_keys {
+            // Keys have moved since the last rehearsal.
+            return Err(self.mismatch());
+        }
+        self.check_deadline()?;
+        self.supply_scripts().await?;
+        let (mut pins, renewals) = (BTreeMap::new(), Cell::new(0));
+        if self.predictor.stage < PredictionStage::Held {
+            return self.run_rehearsal(pins, moved, &renewals).await;
+        }
+        let hold = || {
+            let all = self.plan.assignments();
+            Vec::from_iter(all.map(|it| (it.group, self.send_keys(PartCommand::Hold, it))))
+        };
+        let outcomes = self.await_groups(hold()).await?;
+        for (from, outcome) in self.plan.assignments().zip(outcomes) {
+            let answer = self.judge(from, outcome).map_err(|it| vec![it])?;
+            if let PartReport::Held(pin) = answer.report() {
+                pins.insert(from.group, pin);
+            }
+        }
+        let mut running = pin!(self.run_rehearsal(pins, moved, &renewals));
+        loop {
+            let mut ends = finish_within(self.groups, HOLD_RENEWAL, [running.as_mut()]).await;
+            match ends.remove(0) {
+                Some(end) => return end,
+                None if renewals.replace(renewals.get() + 1) < MAX_RENEWALS => drop(hold()),
+                None => {}
+            }
+        }
+    }
+
+    async fn run_rehearsal(
+        &self,
+        pins: BTreeMap<GroupId, TimePin>,
+        moved: &BTreeMap<Key, GroupId>,
+        renewals: &Cell<u32>,
+    ) -> Result<RehearsalEnd, Vec<Setback>> {
+        let setup = self.rehearsal_setup(pins.clone(), moved.clone());
+        let (seed, hinted) = (setup.seed, setup.large.clone());
+        let mut rehearsal = Rehearsal::new(setup);
+        let prediction = loop {
+            renewals.set(0);
+            let progress;
+            (rehearsal, progress) = self.groups.rehearse(rehearsal).await;
+            renewals.set(0);
+            match progress {
+                Progress::Done(prediction) => break prediction,
+                Progress::Ask(requests) => self.answer(&mut rehearsal, &requests).await?,
+                Progress::Replan(key) => return Ok(RehearsalEnd::Found(key)),
+                Progress::NeedsAllKeys => return Err(vec![Setback::NeedsAllKeys]),
+                // With no key to blame, a batch cuts its scripts.
+                Progress::Slow if self.request.is_batch => {
+                    return Err(vec![Setback::Excluded(BTreeSet::new())]);
+                }
+                Progress::Slow | Progress::GiveUp => return Err(self.mismatch()),
+            }
+        };
+
+        if let Some(hints) = self.groups.hints() {
+            (hinted.difference(&prediction.large)).for_each(|key| hints.note_small(key));
+            (prediction.large.difference(&hinted)).for_each(|key| hints.note_large(key));
+        }
+        Ok(RehearsalEnd::Predicted(Box::new(Forecast {
+            prediction,
+            seed,
+            pins,
+            decider: self.plan.decider.group,
+            steps: self.plan.decisive_steps(),
+        })))
+    }
+
+    fn rehearsal_setup(
+        &self,
+        pins: BTreeMap<GroupId, TimePin>,
+        moved: BTreeMap<Key, GroupId>,
+    ) -> RehearsalSetup {
+        let (plan, priority) = (self.plan, self.head.priority);
+        let steps = plan.decider.steps.iter().map(|planned| {
+            let mut words = Vec::new();
+            planned.put_words(self.request, &plan.table, None, &mut words);
+            let database = self.request.steps[planned.step].database;
+            (database, RequestBuf::of(words.iter().copied()))
+        });
+        let keys = plan.table.keys.iter();
+        let keys = keys.filter(|it| it.is_central || it.group == plan.decider.group);
+        let census = plan.assignments().filter(|it| it.share.is_some());
+        RehearsalSetup {
+            steps: steps.collect(),
+            protocol: self.request.protocol,
+            decider: plan.decider.group,
+            seed: xxh3_64_with_seed(priority.first.to_string().as_bytes(), priority.since_us),
+            priority,
+            policies: self.groups.policies().map_or(0, |it| it.version()),
+            lacks_memory: self.predictor.lacks_memory,
+            pins,
+            homes: keys.clone().map(|it| (it.name.into(), it.group)).collect(),
+            moved,
+            is_batch: self.request.is_batch,
+            callable: match self.predictor.stage {
+                PredictionStage::Lending => Some(BTreeSet::new()),
+                _ => plan.callable.clone(),
+            },
+            census: census.map(|it| it.group).collect(),
+            large: keys
+                .filter(|it| it.is_large)
+                .map(|it| it.name.into())
+                .collect(),
+            verdicts: self
+                .groups
+                .hints()
+                .map_or_else(Vec::new, ScriptHints::verdicts),
+        }
+    }
+
+    /// Sends the requests of a rehearsal, and gives it the replies.
+    async fn answer(
+        &self,
+        rehearsal: &mut Rehearsal,
+        requests: &[(GroupId, RequestBuf)],
+    ) -> Result<(), Vec<Setback>> {
+        self.check_deadline()?;
+        let groups = self.groups;
+        let is_unplanned = |group| self.plan.assignments().all(|it| it.group != group);
+        let would_delay_batch = |group| {
+            self.request.is_batch
+                && is_unplanned(group)
+                && (groups.distance(group) == Distance::Far || groups.seems_lost(group))
+        };
+        if let Some((_, words)) = requests.iter().find(|it| would_delay_batch(it.0)) {
+            return Err(vec![Setback::Missing(keys_of(words).collect())]);
+        }
+        // A lost group is asked last: other answers may show that only a guess has led there.
+        let (lost, others): (Vec<_>, Vec<_>) = (requests.iter().enumerate())
+            .partition(|(_, (to, _))| is_unplanned(*to) && groups.seems_lost(*to));
+        let asked = if others.is_empty() { lost } else { others };
+        let sent = asked
+            .iter()
+            .map(|(_, (to, words))| (*to, groups.send(*to, words)));
+        let outcomes = self.await_groups(sent.collect()).await?;
+        for ((at, (group, words)), mut outcome) in asked.into_iter().zip(outcomes) {
+            if let Some(refusal) = outcome.unserved.pop().map(|it| it.not_served) {
+                let is_gone = matches!(refusal, NotServed::Gone { .. });
+                let gone = keys_of(words).filter(|key| is_gone && covers(refusal.prefix(), key));
+                let gone = gone.collect();
+                return Err(vec![Setback::NotServed(refusal, gone)]);
+            }
+            if let Some(error) = error_of(&outcome.replies) {
+                return Err(vec![Setback::Failed(*group, error)]);
+            }
+            rehearsal.answered(at, &outcome.replies);
+        }
+        Ok(())
+    }
+
+    /// Waits for all answers; a batch does so for a limited time.
+    async fn await_groups(
+        &self,
+        sent: Vec<(GroupId, G::Sent)>,
+    ) -> Result<Vec<ProposalOutcome>, Vec<Setback>> {
+        let (asked, sent): (Vec<_>, Vec<_>) = sent.into_iter().unzip();
+        let mut outcomes = Vec::new();
+        if self.request.is_batch {
+            let answers = finish_within(self.groups, self.silence_limit(), sent).await;
+            for (group, answer) in asked.into_iter().zip(answers) {
+                outcomes.push(answer.ok_or_else(|| vec![Setback::Silent(group)])?);
+            }
+        } else {
+            for sent in sent {
+                outcomes.push(sent.await);
+            }
+        }
+        Ok(outcomes)
+    }
+
+    fn check_deadline(&self) -> Result<(), Vec<Setback>> {
+        match self.groups.is_late() {
+            true => Err(vec![Setback::Failed(self.plan.decider.group, SLOW)]),
+            false => Ok(()),
+        }
+    }
+
+    fn mismatch(&self) -> Vec<Setback> {
+        let lacks_memory = self.predictor.lacks_memory;
+        vec![Setback::Mismatch { lacks_memory }]
+    }
+}

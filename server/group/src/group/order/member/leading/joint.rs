@@ -1,0 +1,82 @@
+//! A shard's vote and entry in a round of a joint commit (`replica::joint`).
+//!
+//! Invariant: the vote checks every reason for which a part could be refused. The parts are the first
+//! requests of the next entry, so no such reason arises in between.
+
+use bailiwick_replication::Level;
+
+use crate::group::order::member::Member;
+use crate::group::order::replica::joint::RoundTime;
+use crate::group::write::refusal::Refusals;
+use crate::proposal::Proposal;
+
+/// Maximum size of the other proposals in the entry of a round.
+const MAX_SHARING_BYTES: u64 = 1 << 20;
+
+impl Member {
+    /// Sets whether a round comes after this turn.
+    pub(crate) fn set_expects_round(&mut self, expects_round: bool) {
+        self.leading.expects_round = expects_round;
+    }
+
+    /// Whether the waiting proposals go into the entry of a round, which saves them a sync. Otherwise
+    /// they precede it: a script could hold up its replies, and a release may unlock its keys.
+    pub(super) fn may_share_round(&self) -> bool {
+        let mut requests = self.waiting.iter().map(|(_, it)| &it.request);
+        self.proposal_batches.len() == 0
+            && self.forwarded.is_empty()
+            && self.waiting_bytes() <= MAX_SHARING_BYTES
+            && requests.all(|it| !it.runs_script && !it.is_urgent())
+    }
+
+    /// Returns the time of the next entry and its earliest moment, if it would run all of these parts.
+    pub(crate) fn vote(&mut self, parts: &[Box<Proposal>], now: u64) -> Option<RoundTime> {
+        let may_log = self.leading.leads()
+            && self.replica.is_solo()
+            && self.replica.has_room()
+            && self.replica.applied() == self.replica.end()
+            && self.proposal_batches.len() == 0
+            && self.forwarded.is_empty()
+            && self.has_disk_room()
+            && self.shared.suits_rounds()
+            && !self.is_loading()
+            && !self.tier_waits.holds_entries()
+            && !self.shared.readers.leases.lock().has_announcements();
+        if !may_log || self.refusals().growth {
+            return None;
+        }
+        let state = self.shared.state.read();
+        let is_refused = state.level < Level::CURRENT
+            || state.upstream.is_following()
+            || !state.keyspace.ledger.full().is_empty()
+            || parts.iter().any(|part| {
+                part.request.has_command(|command, database, args| {
+                    database >= state.keyspace.databases()
+                        || state.not_served(&command, args).is_some()
+                })
+            });
+        let time_ms = (self.shared.time_ms(&state, now)).max(self.leading.builder.time_ms());
+        let clock = self.shared.hooks.causal_clock;
+        let moment_ms = clock.map_or(time_ms, |it| it.moment_at(time_ms));
+        (!is_refused).then_some(RoundTime { time_ms, moment_ms })
+    }
+
+    /// Proposes the parts for which this member has just voted.
+    pub(crate) fn lead_joint(&mut self, parts: Vec<Box<Proposal>>, time: RoundTime, now: u64) {
+        let (is_shared, deadline) = (
+            self.may_share_round(),
+            now + self.options.request_timeout_ns,
+        );
+        let sequence = (self.proposal_batches).open(parts, Refusals::default(), deadline, None);
+        if is_shared {
+            self.form_batches(now);
+        }
+        self.leading.in_flight.land(self.replica.applied());
+        self.propose_entry(self.replica.ballot(), Some(time), now);
+        let batch = self.proposal_batches.get(sequence);
+        assert!(
+            batch.is_some_and(|it| it.times_sent == 1),
+            "a shard has left out the parts that it voted for"
+        );
+    }
+}

@@ -1,0 +1,59 @@
+//! A short wait between two batches of a lane, for the clients that the first has answered.
+//!
+//! Without it, busy clients fall into two halves that take turns, and each pays for its own commits.
+
+use std::mem;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
+
+use crate::node::lanes::{LaneKey, Lanes};
+
+/// A wait lasts at most this long, and half as long as the batch before it.
+const LONGEST_LINGER: Duration = Duration::from_millis(5);
+/// Maximum number of waits that are skipped after one that has not paid.
+const MAX_SKIPS: u32 = 63;
+
+/// A batch that is about to answer its clients.
+pub(super) struct EndedBatch {
+    pub(super) proposals: usize,
+    /// See [`Lanes::queued`].
+    pub(super) queued: Option<usize>,
+    pub(super) duration: Duration,
+}
+
+/// What the driver of a lane has learned from its waits.
+#[derive(Default)]
+pub(super) struct LaneLinger {
+    has_paid: bool,
+    skips_left: u32,
+    /// What `skips_left` becomes if the next wait does not pay.
+    next_skips: u32,
+}
+
+impl LaneLinger {
+    /// Waits until most clients of the batch are back, if that is likely to pay.
+    pub(super) async fn wait(&mut self, lanes: &Lanes, key: &LaneKey, batch: EndedBatch) {
+        let has_paid = mem::take(&mut self.has_paid);
+        let Some(before) = batch.queued.filter(|it| *it > 0 || has_paid) else {
+            return;
+        };
+        if self.skips_left > 0 {
+            self.skips_left -= 1;
+            return;
+        }
+        let (began, limit) = (Instant::now(), LONGEST_LINGER.min(batch.duration / 2));
+        let enough = before + batch.proposals - batch.proposals / 4;
+        let _ = timeout(limit, lanes.await_queued(key, enough)).await;
+        let least = before + batch.proposals.div_ceil(2);
+        // Timers round up to a millisecond, which can be longer than a batch.
+        self.has_paid =
+            began.elapsed() <= batch.duration && lanes.queued(key).is_none_or(|it| it >= least);
+        if self.has_paid {
+            self.next_skips /= 2;
+        } else {
+            self.skips_left = self.next_skips;
+            self.next_skips = MAX_SKIPS.min(2 * self.next_skips + 1);
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! `SCRIPT` and `FUNCTION` within `MULTI`.
+//!
+//! They are steps in the group that runs the transaction's scripts, so these see them in order. The
+//! other groups get the changes after the commit, and before the client gets its reply.
+
+use bailiwick_frame::{Args, Encoder, ErrorCode, RequestBuf};
+use bailiwick_group::proposal::{Item, Proposal, Transaction};
+use bailiwick_replication::Level;
+use bailiwick_state_machine::commands::{Outcome, lookup};
+
+use super::distribute_libraries;
+use crate::connection::Connection;
+use crate::connection::routing::fan_out::FanOutRequest;
+
+impl Connection {
+    /// Gives all groups what an answered EXEC has changed. Its reply begins at `start`.
+    pub(crate) async fn share_script_changes(&self, proposal: &mut Proposal, start: usize) {
+        let (worker, outcome) = (&self.guard.worker, &mut proposal.outcome);
+        if let [Item::Transaction(transaction)] = &proposal.request.items[..]
+            && transaction.commands().any(|it| it.0.changes_scripts())
+            && matches!(outcome.replies.get(start..), Some([b'*', b'1'..=b'9', ..]))
+            && worker.node.core.lasting_level() >= Level::V8
+            && let Err(error) = self.share_steps(transaction).await
+        {
+            outcome.replies.truncate(start);
+            Encoder::new(&mut outcome.replies, self.session.protocol).error(&format!(
+                "UNCERTAIN The transaction was executed, but some groups may still have the \
+                 previous scripts or functions ({error})"
+            ));
+        }
+    }
+
+    async fn share_steps(&self, transaction: &Transaction) -> Outcome {
+        let (mut has_flushed, mut changes_libraries) = (false, false);
+        for (command, _, args) in transaction.commands() {
+            changes_libraries |= command.changes_libraries();
+            match (command.parent, command.name) {
+                ("script", name @ ("load" | "flush")) => {
+                    has_flushed |= name == "flush";
+                    self.repeat_everywhere(args).await?;
+                }
+                // The repeated flush has also removed this script.
+                ("", "eval") if has_flushed => {
+                    let load = RequestBuf::of([&b"SCRIPT"[..], b"LOAD", args.arg(1)]);
+                    self.repeat_everywhere(load.get(0)).await?;
+                }
+                _ => {}
+            }
+        }
+        match changes_libraries {
+            true => distribute_libraries(&self.guard.worker).await,
+            false => Ok(()),
+        }
+    }
+
+    async fn repeat_everywhere(&self, args: Args<'_>) -> Outcome {
+        let (command, mut reply) = (lookup(args)?, Vec::new());
+        let mut out = Encoder::new(&mut reply, self.session.protocol);
+        let request = FanOutRequest::new(self, command);
+        match request.share(command, args, &mut out).await {
+            // The step has failed in the same way, which its reply says.
+            Err(error) if error.code() == ErrorCode::Generic => Ok(()),
+            outcome => outcome,
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! [`Sandbox`]: the surroundings of commands whose effects are thrown away.
+
+use bailiwick_authority::authority::Authority;
+use bailiwick_authority::cluster_table::ClusterTable;
+use bailiwick_authority::transactions::{CallReply, KeyCall, TimePin};
+use bailiwick_ids::{GroupId, Level};
+use bailiwick_keyspace::{AccessClock, Entry, Expiry, Keyspace, NewValue, Stamp, TimeShift};
+
+use super::INPUT;
+use crate::commands::cross_group::calls::{REHEARSAL_BYTES, run_call, with_pin};
+use crate::commands::{CommandError, Counters, ScriptInput, Scripts, WriteContext};
+use crate::node_numbers::NodeNumbers;
+use crate::upstream::Upstream;
+use crate::waiters::Waiters;
+
+/// Owns everything that a [`WriteContext`] can change.
+pub(super) struct Sandbox {
+    pub(super) keyspace: Keyspace,
+    pub(super) scripts: Scripts,
+    authority: Authority,
+    upstream: Upstream,
+    users: ClusterTable,
+    settings: ClusterTable,
+    nodes: NodeNumbers,
+    waiters: Waiters,
+    clock: AccessClock,
+    counters: Counters,
+    growth_left: u64,
+}
+
+impl Sandbox {
+    pub(super) fn new(keyspace: Keyspace) -> Self {
+        Self {
+            keyspace,
+            scripts: Scripts::default(),
+            authority: Authority::new(GroupId(0)),
+            upstream: Upstream::default(),
+            users: ClusterTable::default(),
+            settings: ClusterTable::default(),
+            nodes: NodeNumbers::default(),
+            waiters: Waiters::default(),
+            clock: AccessClock::default(),
+            counters: Counters::default(),
+            growth_left: REHEARSAL_BYTES as u64,
+        }
+    }
+
+    /// Adds room for arguments, which are in memory already.
+    pub(super) fn allow_for<'w>(&mut self, words: impl Iterator<Item = &'w [u8]>) {
+        self.growth_left += words.map(|it| it.len() as u64).sum::<u64>();
+    }
+
+    /// Runs a call as its participant would.
+    pub(super) fn call(
+        &mut self,
+        call: &KeyCall,
+        now_ms: i64,
+        pin: Option<TimePin>,
+    ) -> Result<CallReply, CommandError> {
+        self.keyspace.raise_databases(call.database + 1);
+        self.allow_for(call.words.iter().map(Vec::as_slice));
+        let input = INPUT;
+        let ctx = &mut self.context(now_ms, pin, &input);
+        with_pin(ctx, pin, |ctx| run_call(ctx, call))
+    }
+
+    pub(super) fn context<'a>(
+        &'a mut self,
+        now_ms: i64,
+        pin: Option<TimePin>,
+        script: &'a ScriptInput<'a>,
+    ) -> WriteContext<'a> {
+        WriteContext {
+            keyspace: &mut self.keyspace,
+            authority: &mut self.authority,
+            upstream: &mut self.upstream,
+            scripts: &mut self.scripts,
+            users: &mut self.users,
+            settings: &mut self.settings,
+            nodes: &mut self.nodes,
+            database: 0,
+            // The time of a replica may be before the pin, but that of the attempt is not.
+            now_ms: pin.map_or(now_ms, |it| it.steady_ms.max(now_ms)),
+            level: Level::CURRENT,
+            random: 0,
+            clock: &self.clock,
+            counters: &self.counters,
+            waiters: &mut self.waiters,
+            may_wait: false,
+            is_scripted: false,
+            script,
+            is_proxied: false,
+            lacks_memory: false,
+            growth_left: &mut self.growth_left,
+            is_tiered: false,
+        }
+    }
+}
+
+/// Copies entries into a scratch keyspace.
+pub(super) fn load(scratch: &mut Keyspace, entries: &[(usize, Entry)], shift: TimeShift) {
+    for (database, entry) in entries {
+        let entry = shift.entry(entry);
+        let expiry = entry.expires_at_ms().map_or(Expiry::None, Expiry::At);
+        scratch.raise_databases(database + 1);
+        let is_there = scratch.restore(
+            *database,
+            entry.key(),
+            NewValue::Same(&entry),
+            expiry,
+            Stamp::default(),
+        );
+        assert!(is_there, "a new keyspace takes every key");
+    }
+}

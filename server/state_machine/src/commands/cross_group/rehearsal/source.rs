@@ -1,0 +1,297 @@
+//! [`RehearsedSource`]: gives one run of the steps their values and replies, or guesses.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+
+use bailiwick_authority::transactions::{CallReply, Key, KeyCall};
+use bailiwick_ids::GroupId;
+use bailiwick_keyspace::{Keyspace, TimeShift, catch_damage};
+
+use super::guesses::{TriedCursor, first_guess};
+use super::sandbox::{Sandbox, load};
+use super::try_command::keys_of;
+use super::{LocalGroups, MAX_CALL_BYTES, Progress, Rehearsal};
+use crate::commands::CommandError;
+use crate::commands::cross_group::KeyScope;
+use crate::commands::cross_group::calls::{
+    CallSource, KeyPlace, Stop, is_listing_call, run_listing,
+};
+
+/// Why a run has ended early.
+pub(super) enum Interruption {
+    Report(Progress),
+    /// A command needs these keys in one place.
+    NeedsValues(Vec<Key>),
+}
+
+/// What one run has done.
+#[derive(Default)]
+pub(super) struct RunRecord {
+    pub(super) calls: Vec<(GroupId, KeyCall)>,
+    /// Their size in memory, including rewound ones.
+    pub(super) call_bytes: usize,
+    /// For the groups that answer calls themselves.
+    pub(super) cursors: BTreeMap<GroupId, TriedCursor>,
+    /// By step.
+    pub(super) used: Vec<BTreeSet<Key>>,
+    /// The keys that patterns of SORT have not found at hand.
+    pub(super) missed: BTreeSet<Key>,
+    /// Number of guessed replies, and of uses of keys that only looked absent.
+    pub(super) guesses: usize,
+    /// True if it needed the value of a whole key, which is not here.
+    pub(super) lacks_whole: bool,
+    pub(super) interruption: Option<Interruption>,
+}
+
+impl RunRecord {
+    /// The keys of all steps.
+    pub(super) fn used_keys(&self) -> HashSet<&Key> {
+        self.used.iter().flatten().collect()
+    }
+}
+
+pub(super) struct RehearsedSource<'a>(RefCell<RunState<'a>>);
+
+struct RunState<'a> {
+    rehearsal: &'a mut Rehearsal,
+    local: &'a dyn LocalGroups,
+    scope: &'a KeyScope<'static>,
+    record: RunRecord,
+    /// The keys in the decider's scratch, each with the value of `marks` when it got there.
+    loaded: HashMap<Key, usize>,
+    marks: usize,
+    /// The called keys whose values are here.
+    sandboxes: BTreeMap<GroupId, (Sandbox, HashSet<Key>)>,
+    /// The groups and seeds of the listings that were guessed.
+    guessed_listings: BTreeSet<(GroupId, u64)>,
+}
+
+impl<'a> RehearsedSource<'a> {
+    /// Loads the whole keys at once, since patterns of SORT do not ask for their places.
+    pub(super) fn new(
+        rehearsal: &'a mut Rehearsal,
+        local: &'a dyn LocalGroups,
+        scope: &'a KeyScope<'static>,
+        scratch: &mut Keyspace,
+    ) -> Self {
+        let mut state = RunState {
+            rehearsal,
+            local,
+            scope,
+            record: RunRecord::default(),
+            loaded: HashMap::new(),
+            marks: 0,
+            sandboxes: BTreeMap::new(),
+            guessed_listings: BTreeSet::new(),
+        };
+        for key in state.rehearsal.whole.clone() {
+            state.load(&key, scratch);
+        }
+        Self(RefCell::new(state))
+    }
+
+    pub(super) fn finish(self, steps: usize) -> RunRecord {
+        let mut state = self.0.into_inner();
+        state.end_step();
+        state.record.used.resize_with(steps, BTreeSet::new);
+        state.record
+    }
+}
+
+impl RunState<'_> {
+    fn stop(&mut self, interruption: Interruption) -> Stop {
+        self.record.interruption.get_or_insert(interruption);
+        Stop
+    }
+
+    fn guess<T>(&mut self, guessed: T) -> Result<T, Stop> {
+        self.record.guesses += 1;
+        (self.record.guesses <= self.rehearsal.max_guesses)
+            .then_some(guessed)
+            .ok_or(Stop)
+    }
+
+    /// Notes the keys of the step's patterns. The scope reports all of them as missing.
+    fn end_step(&mut self) {
+        for key in self.scope.take_missing() {
+            self.note_use(&key);
+            if !self.loaded.contains_key(&key) || !self.rehearsal.whole.contains(&key) {
+                self.record.missed.insert(key);
+            }
+        }
+    }
+
+    fn note_use(&mut self, key: &[u8]) {
+        if let Some(used) = self.record.used.last_mut().filter(|it| !it.contains(key)) {
+            used.insert(key.into());
+        }
+    }
+
+    /// Puts a key into the decider's scratch. False if its value is not here, or may not be used.
+    fn load(&mut self, key: &[u8], scratch: &mut Keyspace) -> bool {
+        let rehearsal = &*self.rehearsal;
+        let known = rehearsal.keys.get(key).filter(|it| !it.needs_plan);
+        let Some((group, entries)) = known.and_then(|it| Some((it.group, it.entries.as_ref()?)))
+        else {
+            return false;
+        };
+        let decider = rehearsal.basis(rehearsal.setup.decider).clock;
+        let shift = rehearsal.basis(group).clock.shift_to(decider, None);
+        load(scratch, entries, shift.unwrap_or(TimeShift::ZERO));
+        self.loaded.insert(key.into(), self.marks);
+        true
+    }
+
+    /// An undo also removes the entries that were loaded since the last mark.
+    fn unload(&mut self) {
+        self.loaded.retain(|_, marks| *marks < self.marks);
+    }
+
+    fn place(&mut self, key: &[u8], scratch: &mut Keyspace) -> Result<KeyPlace, Stop> {
+        self.note_use(key);
+        if self.loaded.contains_key(key) {
+            return Ok(KeyPlace::AtHand);
+        }
+        let Some(known) = self
+            .rehearsal
+            .meet(key, self.local)
+            .filter(|it| !it.needs_plan)
+        else {
+            return Err(self.stop(Interruption::Report(Progress::Replan(key.into()))));
+        };
+        let (group, is_called, is_measured) = (known.group, known.is_called, known.bytes.is_some());
+        self.rehearsal.basis(group).lend_marks(scratch);
+        if is_called && !self.rehearsal.whole.contains(key) {
+            Ok(KeyPlace::Called(group))
+        } else if self.load(key, scratch) {
+            Ok(KeyPlace::AtHand)
+        } else if is_measured {
+            self.record.lacks_whole = true;
+            Err(Stop)
+        } else {
+            self.guess(KeyPlace::AtHand)
+        }
+    }
+
+    fn reply(&mut self, group: GroupId, call: &KeyCall) -> Result<CallReply, Stop> {
+        let known = self.rehearsal.groups.entry(group).or_default();
+        if is_listing_call(call) {
+            let listings = &mut known.remote.listings;
+            let question = (call.database, call.words.clone());
+            // A replica may lag, so it is not trusted after a mismatch.
+            if self.rehearsal.setup.pins.is_empty() && !listings.contains_key(&question) {
+                self.local.visit(group, &mut |view| {
+                    let listed = catch_damage(|| run_listing(view.keyspace, view.now_ms, call));
+                    if let Ok(Ok(reply)) = listed {
+                        listings.insert(question.clone(), reply);
+                    }
+                });
+            }
+            return match listings.get(&question).cloned() {
+                Some(reply) => Ok(reply),
+                None if self.guessed_listings.insert((group, call.seed)) => {
+                    self.guess(first_guess(call))
+                }
+                // On empty guesses, RANDOMKEY would widen its range to all keys.
+                None => Err(Stop),
+            };
+        }
+        if !known.is_remote {
+            let reply = self.run_here(group, call);
+            return reply.map_err(|_| self.stop(Interruption::Report(Progress::GiveUp)));
+        }
+        let cursor = self.record.cursors.entry(group).or_default();
+        let reply = known.remote.tried.reply(cursor, call);
+        if cursor.has_diverged {
+            self.guess(reply)
+        } else {
+            Ok(reply)
+        }
+    }
+
+    fn run_here(&mut self, group: GroupId, call: &KeyCall) -> Result<CallReply, CommandError> {
+        let rehearsal = &*self.rehearsal;
+        let basis = rehearsal.basis(group);
+        let (sandbox, loaded) = self
+            .sandboxes
+            .entry(group)
+            .or_insert_with(|| (Sandbox::new(basis.scratch()), HashSet::new()));
+        for key in keys_of(call) {
+            if loaded.insert(key.into())
+                && let Some(entries) = rehearsal.keys.get(key).and_then(|it| it.entries.as_ref())
+            {
+                load(&mut sandbox.keyspace, entries, TimeShift::ZERO);
+            }
+        }
+        sandbox.call(
+            call,
+            basis.clock.steady_ms,
+            rehearsal.setup.pins.get(&group).copied(),
+        )
+    }
+}
+
+impl CallSource for RehearsedSource<'_> {
+    fn begin_step(&self) {
+        let mut state = self.0.borrow_mut();
+        state.end_step();
+        state.record.used.push(BTreeSet::new());
+    }
+
+    fn place(&self, key: &[u8], scratch: &mut Keyspace) -> Result<KeyPlace, Stop> {
+        self.0.borrow_mut().place(key, scratch)
+    }
+
+    fn call(&self, group: GroupId, call: KeyCall) -> Result<CallReply, Stop> {
+        let mut state = self.0.borrow_mut();
+        let words = call.words.iter().map(|it| size_of::<Vec<u8>>() + it.len());
+        state.record.call_bytes += size_of::<KeyCall>() + words.sum::<usize>();
+        if state.record.call_bytes > MAX_CALL_BYTES {
+            return Err(Stop);
+        }
+        let reply = state.reply(group, &call);
+        state.record.calls.push((group, call));
+        reply
+    }
+
+    fn needs_values(&self, keys: &[&[u8]]) -> Stop {
+        let keys = keys.iter().copied().map(Key::from).collect();
+        self.0.borrow_mut().stop(Interruption::NeedsValues(keys))
+    }
+
+    fn listing(&self, database: usize) -> Result<(Vec<GroupId>, u64), Stop> {
+        let mut state = self.0.borrow_mut();
+        if state.rehearsal.setup.census.is_empty() {
+            return Err(state.stop(Interruption::Report(Progress::NeedsAllKeys)));
+        }
+        let count = state.rehearsal.key_counts().get(database).copied();
+        Ok((state.rehearsal.setup.census.clone(), count.unwrap_or(0)))
+    }
+
+    fn mark(&self) -> usize {
+        let mut state = self.0.borrow_mut();
+        state.marks += 1;
+        state.record.calls.len()
+    }
+
+    fn rewind(&self, mark: usize) {
+        let mut state = self.0.borrow_mut();
+        state.unload();
+        // The guessed calls have to be asked, and no more than that comes of this run.
+        if state.record.guesses > 0 {
+            return;
+        }
+        state.sandboxes.clear();
+        state.record.cursors.clear();
+        let calls = std::mem::take(&mut state.record.calls);
+        drop(state);
+        for (group, call) in calls.into_iter().take(mark) {
+            // It has succeeded before.
+            let _ = self.call(group, call);
+        }
+    }
+
+    fn undone(&self, _: usize, _: &CommandError) {
+        self.0.borrow_mut().unload();
+    }
+}
