@@ -376,7 +376,7 @@ fn scripts_borrow_large_values_and_list_no_keys_while_level_7_is_held() {
     options.tables += "\n[[group]]\nname = \"b\"\nnodes = [2]\n\
         [[prefix]]\nprefix = \"b:\"\ngroup = \"b\"\n";
     let mut cluster = Cluster::start(&options).unwrap();
-    let has_moved = || cluster.lines(1).call("PREFIX OWNER b:").contains("|b|");
+    let has_moved = || cluster.lines(1).call("PREFIX OWNER b:").ends_with("|b");
     wait_until("the prefix is in its group", has_moved).unwrap();
     let grow = "EVAL \"redis.call('setrange', 'a', 9999, 'x') \
         return redis.call('append', 'b:a', redis.call('get', 'a'))\" 2 a b:a";

@@ -103,11 +103,12 @@ fn shards_reply_like_one_group() {
 fn replicated_groups_reply_like_one_also_with_cold_values() {
     let options = Options::direct(3).with("--fsync", "never");
     let mut options = options.with("--spill-above", "1");
+    options.group = vec![1, 2, 3];
     options.tables += "\n[[group]]\nname = \"b\"\nnodes = [1, 2, 3]\n\
         [[prefix]]\nprefix = \"b:\"\ngroup = \"b\"\n";
     let cluster = Cluster::start(&options).unwrap();
     let client = &mut cluster.lines(2);
-    let has_moved = || client.call("PREFIX OWNER b:").contains("|b|");
+    let has_moved = || client.call("PREFIX OWNER b:").ends_with("|b");
     wait_until("the prefix is in its group", has_moved).unwrap();
     fill(client, ["a:", "b:"]);
     compare_with_one_group(client, ["a:", "b:"]);

@@ -74,6 +74,7 @@ fn several_groups_share_a_stream_until_keys_leave_the_node() {
 #[test]
 fn a_replica_attaches_during_a_rebalance_and_needs_no_second_snapshot() {
     let mut options = Options::direct(1);
+    options.group = vec![1];
     options.tables += "\n[[group]]\nname = \"near\"\nnodes = [1]\n";
     let cluster = Cluster::start(&options).unwrap();
     let mut client = cluster.lines(1);
