@@ -1,6 +1,6 @@
 //! Lets the releases of a batch share their log entries with what the thread proposes next.
 //!
-//! Invariant: no other proposal waits for this, and none of the thread overtakes a release.
+//! Invariant: no other proposal of this thread waits for the delay, or overtakes a release.
 
 use std::rc::Rc;
 

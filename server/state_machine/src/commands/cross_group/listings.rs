@@ -22,6 +22,11 @@ use crate::commands::{Command, CommandError, Keys};
 const RANGE: &[u8] = b"_RANGE";
 const OTHERS: &[u8] = b"_OTHERS";
 
+/// A page of SCAN examines a segment of every table, and a spread prefix has hundreds of tables. So it
+/// has at least this fraction of all keys, up to a size that Lua can still `unpack`.
+const LEAST_PAGE_DIVISOR: u64 = 32;
+const MAX_WIDENED_PAGE_KEYS: u64 = 2048;
+
 /// Keys in the order of their positions.
 type ListedKeys = BTreeSet<(u64, Key)>;
 
@@ -113,7 +118,9 @@ impl RoutedCommand<'_, '_> {
             ),
             _ => {
                 let from = parse_cursor(args.arg(1))?.min(POSITIONS);
-                let width = width_for(ScanOptions::parse(args, 2, Walk::Keys)?.count, all);
+                let count = ScanOptions::parse(args, 2, Walk::Keys)?.count;
+                let least = MAX_WIDENED_PAGE_KEYS.min(all / LEAST_PAGE_DIVISOR);
+                let width = width_for(count.max(least as usize), all);
                 let (to, options) = (
                     POSITIONS.min(from + width),
                     Vec::from_iter(args.from(2).iter()),

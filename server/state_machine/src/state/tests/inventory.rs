@@ -25,6 +25,8 @@ const DECODERS: [&str; 4] = [
 const RECEIVERS: &[(&str, &[KeyTransfer])] = &[
     ("commands/authority.rs", &[Move, ChildMove]),
     ("commands/cross_group/mod.rs", &[Verdict]),
+    ("commands/cross_group/rehearsal/asking.rs", &[Loan]),
+    ("commands/cross_group/rehearsal/view.rs", &[Verdict]),
     ("commands/cross_group/scratch.rs", &[Loan]),
     ("commands/open.rs", &[Open]),
     ("commands/staging.rs", &[Restore]),
