@@ -79,6 +79,7 @@ fn a_replica_attaches_during_a_rebalance_and_needs_no_second_snapshot() {
     let cluster = Cluster::start(&options).unwrap();
     let mut client = cluster.lines(1);
     await_reply(&mut client, "PREFIX CREATE p: GROUP near", "+OK");
+    await_reply(&mut client, "PREFIX SET s: SPREAD GROUPS root", "+OK");
     let replica = replica_of(cluster.address(1).port());
     for group in ["near", "root"] {
         let order = format!("PREFIX SET s: SPREAD GROUPS {group}");
