@@ -87,6 +87,12 @@ fn a_group_that_returns_never_runs_a_function_that_was_replaced_meanwhile() {
     };
     let mut world = World::start(&layout).unwrap();
     for (version, caller) in [1, 2, 3, 3, 2, 3].into_iter().enumerate() {
+        // Otherwise the link of the previous round would pass for the new outage.
+        let is_up = || {
+            ensure!(world.cluster.link(2, 3, "state")? == "up");
+            Ok(())
+        };
+        world.wait_for("the link is down", is_up).unwrap();
         match caller {
             3 => world.cluster.signal(3, libc::SIGSTOP).unwrap(),
             _ => world.cluster.kill(3).unwrap(),

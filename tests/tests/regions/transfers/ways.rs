@@ -150,6 +150,8 @@ impl Cell<'_> {
         // A full prefix takes no key from outside, and a feed would report a second key inside.
         let aside = match self.property {
             KeyProperty::QuotaAccount => "@aside",
+            // A large value is lent only if a command takes it to another group.
+            _ if self.transfer == Verdict => "us:aside",
             _ => "eu:aside",
         };
         let reply = if self.transfer == Prepare {
