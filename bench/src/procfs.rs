@@ -1,8 +1,17 @@
 //! What `/proc` says of a process. A figure that the kernel does not keep is NaN.
 
+use std::collections::BTreeMap;
 use std::fs;
+use std::time::Duration;
 
 use crate::admin::info_field;
+
+/// A thread, with the CPU time that it has used.
+#[derive(Debug)]
+pub(crate) struct ThreadTime {
+    pub(crate) name: String,
+    pub(crate) cpu: Duration,
+}
 
 /// The bytes that the process has caused to be written to disks, those still in the cache too.
 pub(crate) fn written_bytes(pid: u32) -> f64 {
@@ -31,6 +40,21 @@ pub(crate) fn threads_at_work(pid: u32) -> Vec<bool> {
     threads.flatten().flatten().map(is_at_work).collect()
 }
 
+/// The threads of the process by their IDs, without those that have ended.
+pub(crate) fn thread_times(pid: u32) -> BTreeMap<u32, ThreadTime> {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter();
+    let time_of = |thread: fs::DirEntry| {
+        let read = |file: &str| fs::read_to_string(thread.path().join(file)).ok();
+        let nanos = read("schedstat")?.split(' ').next()?.parse().ok()?;
+        let time = ThreadTime {
+            name: read("comm")?.trim_end().to_owned(),
+            cpu: Duration::from_nanos(nanos),
+        };
+        Some((thread.file_name().to_str()?.parse().ok()?, time))
+    };
+    threads.flatten().flatten().filter_map(time_of).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -40,5 +64,12 @@ mod tests {
         assert!(threads_at_work(std::process::id()).contains(&true));
         assert!(threads_at_work(u32::MAX).is_empty());
         assert!(written_bytes(u32::MAX).is_nan());
+    }
+
+    #[test]
+    fn the_first_thread_has_the_id_of_the_process() {
+        let pid = std::process::id();
+        assert!(!thread_times(pid)[&pid].name.is_empty());
+        assert!(thread_times(u32::MAX).is_empty());
     }
 }

@@ -112,7 +112,8 @@ impl Entrant {
         }
     }
 
-    fn connect(&self, workload: &Workload, seed: u64) -> Result<Generator> {
+    /// Opens the connections of a workload.
+    pub(super) fn connect(&self, workload: &Workload, seed: u64) -> Result<Generator> {
         let mut names = workload.load_scripts(self.target.address())?;
         names.extend_from_slice(&self.names);
         let mut spec = self.spec(workload).seeded(seed);

@@ -5,6 +5,7 @@
 //! How it fails: an error fails one workload on one shape. The others go on, and the command fails
 //! after its report.
 
+mod ceiling;
 mod table;
 
 use std::net::SocketAddr;
@@ -15,11 +16,14 @@ use anyhow::{Context, Result, ensure};
 use bailiwick_harness::slots::{held_slots, holder_of, slot_of};
 use clap::builder::PossibleValuesParser;
 
+use self::ceiling::ThreadCost;
 use self::table::{ClusterShape, ShapeRow};
-use super::round::{self, Entrant, Turns};
+use super::round::Entrant;
 use super::workloads::{SHAPE_WORKLOADS, Workload};
 use crate::interrupt;
+use crate::meter::Meter;
 use crate::node_program::NodeProgram;
+use crate::procfs;
 use crate::report::{self, Machine};
 use crate::rounds::{Contender, in_turn};
 use crate::scale::{JoinedNodes, connect, start_sharded};
@@ -28,6 +32,7 @@ use crate::servers::Class;
 use crate::stats::Figures;
 use crate::target::{Leader, Target};
 use crate::template::Names;
+use crate::timed::figures;
 
 const WARM_UP: Duration = Duration::from_millis(100);
 
@@ -64,18 +69,15 @@ pub(crate) struct ShapesArgs {
 /// See the module.
 pub(crate) fn run(args: &ShapesArgs) -> Result<()> {
     ensure!(args.rounds > 0, "at least one round is needed");
-    let turns = Turns {
-        warm_up: WARM_UP,
-        slices: 1,
-        slice: Stop::After(Duration::try_from_secs_f64(args.seconds)?),
-    };
+    let stop = Stop::After(Duration::try_from_secs_f64(args.seconds)?);
     let mut rows = Vec::new();
     for workload in &SHAPE_WORKLOADS {
         if args.workloads.is_empty() || args.workloads.iter().any(|it| it == workload.name) {
-            rows.extend(measure(args, workload, &turns)?);
+            rows.extend(measure(args, workload, &stop)?);
         }
     }
     let data = serde_json::json!({ "machine": Machine::this(), "class": args.class, "rows": rows });
+    println!("{}", table::ceilings(&rows).render());
     report::publish(&table::overview(&rows), &data, args.json.as_deref())?;
     let failed = rows.iter().filter(|row| row.error.is_some()).count();
     ensure!(failed == 0, "{failed} of {} rows failed", rows.len());
@@ -83,15 +85,18 @@ pub(crate) fn run(args: &ShapesArgs) -> Result<()> {
 }
 
 /// Returns a row for each shape. Fails only on an interrupt.
-fn measure(args: &ShapesArgs, workload: &Workload, turns: &Turns) -> Result<[ShapeRow; 4]> {
+fn measure(args: &ShapesArgs, workload: &Workload, stop: &Stop) -> Result<[ShapeRow; 4]> {
     let mut entrants = ClusterShape::ALL.map(|shape| start(args, shape, workload));
     let mut rows = ClusterShape::ALL.map(|shape| ShapeRow::new(workload, shape));
     for round in 1..=args.rounds {
         eprintln!("{round}/{} {}", args.rounds, workload.name);
         for (entrant, row) in in_turn(entrants.iter_mut().zip(&mut rows), round) {
             let Ok(running) = entrant else { continue };
-            match run_once(running, row.shape, workload, turns, round as u64) {
-                Ok(figures) => row.runs.push(figures),
+            match run_once(running, row.shape, workload, stop, round as u64) {
+                Ok((figures, threads)) => {
+                    row.runs.push(figures);
+                    row.threads.push(threads);
+                }
                 // This stops its servers, whose unfinished work would slow down the others.
                 Err(error) => *entrant = Err(error),
             }
@@ -102,6 +107,7 @@ fn measure(args: &ShapesArgs, workload: &Workload, turns: &Turns) -> Result<[Sha
         if let Err(error) = entrant {
             eprintln!("{} failed on {}: {error:#}", row.workload, row.shape.name());
             row.runs.clear();
+            row.threads.clear();
             row.error = Some(format!("{error:#}"));
         }
     }
@@ -130,17 +136,22 @@ fn run_once(
     entrant: &Entrant,
     shape: ClusterShape,
     workload: &Workload,
-    turns: &Turns,
+    stop: &Stop,
     seed: u64,
-) -> Result<Figures> {
-    let figures = round::measure(&[entrant], workload, turns, seed)?[0];
+) -> Result<(Figures, Vec<ThreadCost>)> {
+    let target = &*entrant.target;
+    let read_threads = || Vec::from_iter(target.pids().into_iter().map(procfs::thread_times));
+    let mut meter = Meter::warm_up(target, entrant.connect(workload, seed)?, WARM_UP)?;
+    let before = read_threads();
+    let (outcome, cpu) = meter.slice(stop)?;
+    let threads = ceiling::costs_between(&before, &read_threads(), outcome.operations);
     // A run on keys that have come together would flatter the shape.
     let names = name_key_apart(shape, entrant.target.address())?;
     ensure!(
         names == entrant.names || !workload.commands.contains("@apart"),
         "slots have moved, so the keys may be in one group"
     );
-    Ok(figures)
+    Ok((figures(&outcome, cpu)?, threads))
 }
 
 /// Defines `@apart`: a key of another group than `orders`, if the shape has several.

@@ -1,7 +1,8 @@
-//! The table of `shapes`, with its targets. Pure.
+//! The tables of `shapes`, with its targets. Pure.
 
 use serde::Serialize;
 
+use super::ceiling::{Ceiling, ThreadCost, ceiling};
 use crate::compare::tables::verdict;
 use crate::compare::workloads::Workload;
 use crate::report::{Table, figure, times};
@@ -51,6 +52,8 @@ pub(super) struct ShapeRow {
     #[serde(skip)]
     is_queue: bool,
     pub(super) runs: Vec<Figures>,
+    /// For each run, where its CPU time was spent.
+    pub(super) threads: Vec<Vec<ThreadCost>>,
     pub(super) error: Option<String>,
 }
 
@@ -61,8 +64,17 @@ impl ShapeRow {
             shape,
             is_queue: workload.workers.is_some(),
             runs: Vec::new(),
+            threads: Vec::new(),
             error: None,
         }
+    }
+
+    /// The median over the runs.
+    fn ceiling(&self, cores: u32) -> Option<Ceiling> {
+        let mut ceilings = Vec::from_iter(self.threads.iter().filter_map(|it| ceiling(it, cores)));
+        ceilings.sort_by(|a, b| a.operations_per_s.total_cmp(&b.operations_per_s));
+        let middle = ceilings.len() / 2;
+        ceilings.into_iter().nth(middle)
     }
 
     /// Its figures over those of the row that `is_other` picks; NaN if either has no runs.
@@ -111,6 +123,30 @@ pub(super) fn overview(rows: &[ShapeRow]) -> Table {
     table
 }
 
+/// One line for each row: its computed rate on larger machines, and what sets that rate.
+pub(super) fn ceilings(rows: &[ShapeRow]) -> Table {
+    let head = [
+        "workload", "shape", "16 cores", "set by", "us", "64 cores", "set by", "us",
+    ];
+    let mut table = Table::new(2, &head);
+    for row in rows {
+        let (Some(small), Some(large)) = (row.ceiling(16), row.ceiling(64)) else {
+            continue;
+        };
+        let mut cells = vec![row.workload.to_owned(), row.shape.name().to_owned()];
+        for ceiling in [small, large] {
+            let micros = figure(ceiling.limit.ns_per_operation / 1e3, 2);
+            cells.extend([
+                figure(ceiling.operations_per_s, 0),
+                ceiling.limit.thread,
+                micros,
+            ]);
+        }
+        table.row(cells);
+    }
+    table
+}
+
 /// A ratio that is worse than its target, if it has one, by `factor`.
 fn judged(ratio: f64, factor: Option<f64>) -> String {
     match factor {
@@ -152,6 +188,7 @@ mod tests {
             shape,
             is_queue: workload != "set",
             runs: Vec::from_iter(cost.map(run)),
+            threads: Vec::new(),
             error: cost.is_none().then(String::new),
         });
         let text = overview(&rows).render();
