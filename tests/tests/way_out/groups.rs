@@ -92,6 +92,13 @@ fn a_replica_attaches_during_a_rebalance_and_needs_no_second_snapshot() {
         })
         .unwrap();
     }
+    for order in [
+        "PREFIX CREATE s:below: GROUP near",
+        "PREFIX SET s: SPREAD NO",
+    ] {
+        await_reply(&mut client, order, "+OK");
+    }
+    run_all(&mut client, &["INCR s:n"]);
     await_reply(&mut replica.lines(), "GET s:n", &client.call("GET s:n"));
     assert_eq!(replica.output().matches("Full resync from").count(), 1);
 }

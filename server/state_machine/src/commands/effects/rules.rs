@@ -42,8 +42,8 @@ impl<'a> Executed<'a> {
             // receiver of the effects is told of.
             _ if command.has(Flag::Internal) && command.group == Group::Cluster => {}
             ("", "_arrivals") => {}
-            // Each change of a rule for spreading repeats this, and its keys stay as they are.
-            ("", "_spread") => {}
+            // These only divide and merge the tables of a group.
+            ("", "_spread" | "_gather" | "_reshape" | "_reshaped" | "_carve" | "_fold") => {}
             ("xgroup", _) if is_ok => self.group(),
             // The replica would take the parameters from its own settings.
             _ if is_new_filter && self.ctx.keyspace.thresholds.uses_extended() => self.all_values(),
