@@ -25,7 +25,9 @@ impl Runtime {
     ) {
         let _gate = shared.rounds.gate.lock();
         let (host, inbox) = (this.host.clone(), this.inbox.clone());
-        let may_write = host.is_lone() && wal.has_room(round.bytes as u64).is_ok();
+        // A stuck write may have no entries, and then does not show in the vote.
+        let may_write =
+            host.is_lone() && this.stuck.is_none() && wal.has_room(round.bytes as u64).is_ok();
         let offer = this.member.vote(&parts, boot_ns()).filter(|_| may_write);
         let Some(time) = round.agree(offer) else {
             return;
