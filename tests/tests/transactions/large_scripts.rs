@@ -6,7 +6,7 @@ use bailiwick_harness::regions::World;
 use bailiwick_harness::server::{Launch, wait_until};
 
 use super::shards::key_of_each_shard;
-use super::{exec, expect_all, layout};
+use super::{exec, expect_all, layout, three_regions};
 use crate::http::client::Http;
 use crate::monitoring::scrape::Scrape;
 use crate::spreading::await_reply;
@@ -97,6 +97,50 @@ fn shards_reply_like_one_group() {
     let [a, b] = key_of_each_shard(client).map(|tag| format!("{{{tag}}}:"));
     fill(client, [&a, &b]);
     compare_with_one_group(client, [&a, &b]);
+}
+
+#[test]
+fn a_script_can_read_each_key_that_it_lists() {
+    let launch = Launch::unsynced().unwrap().args(["--shards", "2"]);
+    let server = launch.start().unwrap();
+    let client = &mut server.lines();
+    key_of_each_shard(client);
+    let write = "EVAL \"for i = 1, 500 do redis.call('set', 'e' .. i, 1, 'px', 2 * i) end\" 0";
+    assert_eq!(client.call(write), "$-1");
+    let sum = "EVAL \"local n = 0 for _, key in ipairs(redis.call('keys', 'e*')) do \
+        n = n + redis.call('get', key) end return n\" 0";
+    let mut reply = String::new();
+    while reply != ":0" {
+        reply = client.call(sum);
+        assert!(reply.starts_with(':'), "{reply}");
+    }
+}
+
+#[test]
+fn a_script_lists_keys_after_large_writes() {
+    let launch = Launch::unsynced().unwrap().args(["--shards", "2"]);
+    let server = launch.start().unwrap();
+    let client = &mut server.lines();
+    key_of_each_shard(client);
+    let script = "EVAL \"for i = 1, 12 do redis.call('setrange', 'wide' .. i, 1e6, 'x') end \
+        return #redis.call('keys', 'wide*')\" 0";
+    assert_eq!(client.call(script), ":12");
+}
+
+#[test]
+fn listed_or_confined_keys_do_not_take_a_round_each() {
+    let world = three_regions();
+    let client = &mut world.cluster.lines(3);
+    let write = "EVAL \"for i = 1, 4000 do redis.call('set', KEYS[1] .. i, 1) end\" 1 eu:";
+    assert_eq!(client.call(write), "$-1");
+    let sum = "EVAL \"local n = 0 for _, key in ipairs(redis.call('keys', 'eu:*')) do \
+        n = n + redis.call('get', key) end return n\" 0";
+    assert_eq!(client.call(sum), ":4000");
+
+    await_reply(client, "PREFIX SET eu: WITHIN eu", "+OK");
+    let count = "EVAL \"local n = redis.call('exists', KEYS[1]) for i = 1, 4000 do \
+        n = n + redis.call('exists', 'eu:' .. i) end return n\" 1 us:none";
+    assert_eq!(world.cluster.lines(1).call(count), ":4000");
 }
 
 #[test]

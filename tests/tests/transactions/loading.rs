@@ -38,3 +38,24 @@ fn a_transaction_loads_and_removes_scripts_and_functions_in_order() {
     );
     assert_eq!(other.call("FCALL f 1 ap:a"), "-ERR Function not found");
 }
+
+#[test]
+fn a_transaction_that_changes_scripts_may_concern_all_keys() {
+    let world = three_regions();
+    let (mut client, mut other) = (world.cluster.lines(2), world.cluster.lines(3));
+    assert_eq!(
+        exec(&mut client, &[LOAD, "FCALL f 0", "DBSIZE"]),
+        "*3|$1|l|:2|:2"
+    );
+    assert_eq!(
+        exec(&mut client, &["SCRIPT FLUSH", "FUNCTION FLUSH", "FLUSHALL"]),
+        "*3|+OK|+OK|+OK"
+    );
+    expect_all(
+        &mut other,
+        &[
+            ("FCALL f 1 ap:a", "-ERR Function not found"),
+            ("DBSIZE", ":0"),
+        ],
+    );
+}

@@ -133,13 +133,20 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
         let keys = plan.table.keys.iter();
         let keys = keys.filter(|it| it.is_central || it.group == plan.decider.group);
         let census = plan.assignments().filter(|it| it.share.is_some());
+        let policies = self.groups.policies();
+        let central = keys.clone().filter(|it| it.is_central);
+        let planned_rules = BTreeSet::from_iter(central.filter_map(|key| {
+            let (prefix, _) = policies.as_ref()?.within(key.name)?;
+            Some((key.group, Key::from(prefix)))
+        }));
         RehearsalSetup {
             steps: steps.collect(),
             protocol: self.request.protocol,
             decider: plan.decider.group,
             seed: xxh3_64_with_seed(priority.first.to_string().as_bytes(), priority.since_us),
             priority,
-            policies: self.groups.policies().map_or(0, |it| it.version()),
+            policies,
+            planned_rules,
             lacks_memory: self.predictor.lacks_memory,
             pins,
             homes: keys.clone().map(|it| (it.name.into(), it.group)).collect(),

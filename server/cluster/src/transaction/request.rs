@@ -89,7 +89,10 @@ pub fn locks_whole_groups(commands: impl Iterator<Item = CommandRef>, level: Lev
             changes_all_keys |= command.is_write();
         } else if is_listing(&command) {
             needs_calls = true;
-        } else if command.keys == Keys::None && command.fan_out != FanOut::Anywhere {
+        } else if command.keys == Keys::None
+            && command.fan_out != FanOut::Anywhere
+            && (command.fan_out != FanOut::Everywhere || level < Level::V8)
+        {
             return false;
         }
     }

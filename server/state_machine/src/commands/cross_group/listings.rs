@@ -42,7 +42,7 @@ pub(super) fn is_listing_call(call: &KeyCall) -> bool {
     matches!(call.words.first().map(Vec::as_slice), Some(RANGE | OTHERS))
 }
 
-fn names_in(reply: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(super) fn names_in(reply: &[u8]) -> impl Iterator<Item = &[u8]> {
     let elements = ReplyRef::elements(reply).unwrap_or_default();
     elements.into_iter().filter_map(ReplyRef::bulk)
 }
@@ -178,6 +178,11 @@ impl RoutedCommand<'_, '_> {
                 names_in(&reply).map(|key| (self.ctx.keyspace.position_of(key), Key::from(key)));
             found.extend(placed);
         }
+        // A lent key may have expired since its group listed it.
+        found.retain(|(_, key)| {
+            let entry = self.ctx.keyspace.entry(self.template.database, key);
+            entry.is_none_or(|it| !it.is_expired(self.ctx.now_ms))
+        });
         for written in self.router.written_in(&positions) {
             let key = &*written.1;
             match options.matches(key)

@@ -84,9 +84,9 @@ impl<'a> ParsedPart<'a> {
                 && !handles_locks(&command)
                 && (marks & BatchMarks::IN_PLACE == 0 || !command.is_write())
                 && (!command.concerns_all_keys()
-                    || head.whole_group.is_some()
-                        && (needs_whole_groups(&command)
-                            || calls_listings && is_listing(&command)));
+                    || head.whole_group.is_some() && needs_whole_groups(&command)
+                    // The root group may decide without having any keys to lock.
+                    || calls_listings && is_listing(&command));
             steps.push(
                 is_step
                     .then_some(PartStep {

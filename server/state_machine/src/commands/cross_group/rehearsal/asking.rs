@@ -106,7 +106,7 @@ impl Rehearsal {
             known.basis.is_none() && (group == setup.decider || setup.census.contains(&group));
         (needs_basis || !wanted.is_empty() || !calls.is_empty()).then(|| TryRequest {
             priority: setup.priority,
-            policies: setup.policies,
+            policies: setup.policies.as_ref().map_or(0, |it| it.version()),
             pin: setup.pins.get(&group).copied(),
             wanted,
             calls,
@@ -154,7 +154,9 @@ impl Rehearsal {
             BTreeSet::from_iter(answer.confined),
         );
         for (key, _) in &request.wanted {
-            let is_confined = confined.contains(key);
+            let is_confined = confined.contains(key)
+                && (self.setup.policies.as_ref())
+                    .is_none_or(|it| !self.setup.has_planned_rule(it, group, key));
             let measure = match large.get(key) {
                 Some(&bytes) => KeyMeasure {
                     entries: None,

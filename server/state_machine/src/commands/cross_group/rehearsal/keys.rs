@@ -1,15 +1,21 @@
 //! Decides which keys are at hand, and which are called.
 
 use bailiwick_authority::authority::Place;
+use bailiwick_authority::policy::Policies;
 use bailiwick_authority::transactions::{Key, SMALL_VALUE_BYTES};
 use bailiwick_ids::GroupId;
 
 use super::view::{GroupBasis, KeyEntries, estimated_bytes, lent_bytes};
-use super::{LocalGroups, Rehearsal};
+use super::{LocalGroups, Rehearsal, RehearsalSetup};
+use crate::commands::cross_group::listings::names_in;
 use crate::commands::cross_group::part::PartStep;
 
 /// Beyond this size of a group's small values, its further keys are called too.
 const MAX_SMALL_BYTES: usize = 256 << 10;
+/// Each regrouping takes a run. From this number on, it makes all keys of a like size whole, as long
+/// as that size is moderate.
+const MANY_REGROUPINGS: usize = 16;
+const MAX_WHOLE_BYTES: usize = 1 << 20;
 
 /// A key that a run has met.
 pub(super) struct KnownKey {
@@ -30,7 +36,16 @@ pub(super) struct KeyMeasure {
     pub(super) entries: Option<KeyEntries>,
     pub(super) bytes: usize,
     pub(super) is_large: bool,
+    /// It has a rule `WITHIN` that no central key of the plan has in its group.
     pub(super) is_confined: bool,
+}
+
+impl RehearsalSetup {
+    /// Whether the key has a rule `WITHIN`, and would not change what the plan allows.
+    pub(super) fn has_planned_rule(&self, policies: &Policies, group: GroupId, key: &[u8]) -> bool {
+        let rule = policies.within(key);
+        rule.is_some_and(|(prefix, _)| self.planned_rules.contains(&(group, prefix.into())))
+    }
 }
 
 impl KeyMeasure {
@@ -63,6 +78,20 @@ impl Rehearsal {
             .keys()
             .filter(|it| self.setup.large.contains(*it));
         for key in Vec::from_iter(large.cloned()) {
+            self.meet(&key, local);
+        }
+    }
+
+    /// Doubles the known keys with listed ones. A script that fails on an absent key would otherwise
+    /// take a round for each.
+    pub(super) fn meet_listed(&mut self, local: &dyn LocalGroups) {
+        let listings = self
+            .groups
+            .values()
+            .flat_map(|it| it.remote.listings.values());
+        let listed = listings.flat_map(|it| names_in(&it.reply));
+        let unknown = listed.filter(|key| !self.keys.contains_key(*key));
+        for key in Vec::from_iter(unknown.take(self.keys.len()).map(Key::from)) {
             self.meet(&key, local);
         }
     }
@@ -110,7 +139,9 @@ impl Rehearsal {
         local.visit(group, &mut |view| {
             if view.authority.place(key) == Place::Here {
                 let basis = known.basis.get_or_insert_with(|| GroupBasis::of(view));
-                let is_confined = view.authority.policies().within(key).is_some();
+                let policies = view.authority.policies();
+                let is_confined = policies.within(key).is_some()
+                    && !self.setup.has_planned_rule(policies, group, key);
                 read = Some((known.overlay.read(view, key, priority, basis), is_confined));
             }
         });
@@ -142,6 +173,9 @@ impl Rehearsal {
         } else if is_callable {
             known.is_called |= measure.is_large || *small_bytes > MAX_SMALL_BYTES;
         } else if measure.is_large {
+            self.whole.insert(key.into());
+        }
+        if known.is_called && self.whole_bytes.is_some_and(|it| measure.bytes <= it) {
             self.whole.insert(key.into());
         }
         known.needs_plan = measure.is_confined && !self.setup.homes.contains_key(key);
@@ -177,6 +211,10 @@ impl Rehearsal {
             keys.iter()
                 .filter_map(|it| Some(self.meet(it, local)?.group)),
         );
+        self.regroupings += 1;
+        if self.regroupings >= MANY_REGROUPINGS && self.make_like_keys_whole(&keys) {
+            return true;
+        }
         let mut has_changed = false;
         if homes
             .iter()
@@ -194,6 +232,23 @@ impl Rehearsal {
                 has_changed |= self.whole.insert(key);
             }
         }
+        has_changed
+    }
+
+    /// Makes all called keys whole that have up to twice the size of these. False if there are none.
+    fn make_like_keys_whole(&mut self, keys: &[Key]) -> bool {
+        let sizes = keys.iter().filter_map(|it| self.keys.get(it)?.bytes);
+        let like = (2 * sizes.max().unwrap_or(0)).max(SMALL_VALUE_BYTES);
+        if like > MAX_WHOLE_BYTES {
+            return false;
+        }
+        self.whole_bytes = self.whole_bytes.max(Some(like));
+        let alike = self
+            .called_keys()
+            .filter(|it| it.1.bytes <= self.whole_bytes);
+        let alike = Vec::from_iter(alike.map(|it| it.0.clone()));
+        let has_changed = !alike.is_empty();
+        self.whole.extend(alike);
         has_changed
     }
 }

@@ -20,7 +20,9 @@ mod view;
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
+use bailiwick_authority::policy::Policies;
 use bailiwick_authority::transactions::{
     CallList, Key, PartCalls, Priority, TimePin, TransactionId,
 };
@@ -48,6 +50,8 @@ const FIRST_GUESSES: usize = 256;
 const RUNS_PER_TURN: usize = 8;
 /// Maximum memory for the calls of one run. Beyond it, values are lent.
 const MAX_CALL_BYTES: usize = 128 << 20;
+/// Further growth of the decider's keyspace in steps that list keys, since no loan replaces a listing.
+const LISTING_GROWTH_BYTES: usize = 128 << 20;
 
 const INPUT: ScriptInput<'static> = ScriptInput {
     is_rehearsal: true,
@@ -71,8 +75,10 @@ pub struct RehearsalSetup {
     pub decider: GroupId,
     pub seed: u64,
     pub priority: Priority,
-    /// The version of the policies that the coordinator knows.
-    pub policies: u64,
+    /// The policies that the coordinator knows.
+    pub policies: Option<Arc<Policies>>,
+    /// For each central key of the plan that has a rule `WITHIN`: its group, and the rule's prefix.
+    pub planned_rules: BTreeSet<(GroupId, Key)>,
     pub lacks_memory: bool,
     pub pins: BTreeMap<GroupId, TimePin>,
     /// The keys that the plan has taken into account.
@@ -130,6 +136,10 @@ pub struct Rehearsal {
     groups: BTreeMap<GroupId, KnownGroup>,
     /// Only grows.
     whole: BTreeSet<Key>,
+    /// Number of runs that have ended because a command needed its keys in one place.
+    regroupings: usize,
+    /// After many of these, keys up to this size are whole instead of called.
+    whole_bytes: Option<usize>,
     /// The scripts that the steps call by name; `None` before the first run.
     scripts: Option<Scripts>,
     /// Commands that add those which the decider has sent.
@@ -172,6 +182,8 @@ impl Rehearsal {
             keys: HashMap::new(),
             groups,
             whole: BTreeSet::new(),
+            regroupings: 0,
+            whole_bytes: None,
             scripts: None,
             script_loads: Vec::new(),
             asked: Vec::new(),
@@ -306,6 +318,9 @@ impl Rehearsal {
             sandbox.keyspace.raise_databases(step.database + 1);
             sandbox.allow_for(step.args.iter());
         }
+        if !self.setup.census.is_empty() {
+            sandbox.allow(LISTING_GROWTH_BYTES);
+        }
         for basis in self.groups.values().filter_map(|it| it.basis.as_ref()) {
             basis.lend_marks(&mut sandbox.keyspace);
         }
@@ -362,6 +377,9 @@ impl Rehearsal {
             self.max_guesses *= 2;
         }
         let is_unmeasured = self.keys.values().any(|it| it.bytes.is_none());
+        if is_unmeasured {
+            self.meet_listed(local);
+        }
         if record.guesses > 0 || is_unmeasured || self.lacks_basis(self.setup.decider) {
             return Some(self.ask(&record, BTreeSet::new()));
         }

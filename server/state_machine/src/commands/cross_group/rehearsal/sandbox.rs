@@ -47,7 +47,11 @@ impl Sandbox {
 
     /// Adds room for arguments, which are in memory already.
     pub(super) fn allow_for<'w>(&mut self, words: impl Iterator<Item = &'w [u8]>) {
-        self.growth_left += words.map(|it| it.len() as u64).sum::<u64>();
+        self.allow(words.map(<[u8]>::len).sum());
+    }
+
+    pub(super) fn allow(&mut self, bytes: usize) {
+        self.growth_left += bytes as u64;
     }
 
     /// Runs a call as its participant would.

@@ -72,7 +72,8 @@ impl TwoGroups {
             decider: DECIDER,
             seed: 1,
             priority: Priority::default(),
-            policies: 0,
+            policies: None,
+            planned_rules: BTreeSet::new(),
             lacks_memory: false,
             pins: BTreeMap::new(),
             homes: [(Key::from(&b"pidle"[..]), PARTICIPANT)].into(),
@@ -144,6 +145,21 @@ fn a_value_is_lent_only_if_it_leaves_its_group() {
             groups.predict(&["RENAME pidle own", "RENAME pqueue pnew"], Vec::new());
         assert_eq!(shown(&prediction.whole), "own pidle");
         assert_eq!(calls_in(&prediction), ["RENAME pqueue pnew"]);
+    }
+}
+
+#[test]
+fn many_renamed_values_do_not_take_a_run_each() {
+    let script = "EVAL \"for i = 1, 120 do redis.pcall('rename', 'p' .. i, 'own' .. i) end\" 0";
+    for groups in TwoGroups::all() {
+        let mut fixture = Fixture::default();
+        for number in 1..=120 {
+            run(&mut fixture, &format!("SET p{number} {}", "x".repeat(5000)));
+        }
+        groups.state.lock().unwrap().keyspace = fixture.keyspace;
+        let (prediction, rounds) = groups.predict(&[script], Vec::new());
+        assert!(prediction.whole.contains(&b"p120"[..]));
+        assert!(rounds < 40, "{rounds}");
     }
 }
 
