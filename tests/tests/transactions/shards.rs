@@ -1,5 +1,6 @@
 //! Transactions between the shards of one node: their syncs, and what reaches the disk.
 
+use std::time::Duration;
 use std::{fs, thread};
 
 use bailiwick_harness::lines::Lines;
@@ -258,4 +259,34 @@ fn a_stalled_or_full_disk_leaves_joint_commits_whole() {
     assert_eq!(client.call("CONFIG SET disk-reserve 1000000gb"), "+OK");
     assert!(client.call(&format!("MSET {a} 2 {b} 2")).starts_with('-'));
     assert!(is_applied());
+}
+
+#[test]
+fn a_round_serves_no_client_that_has_left_before_it() {
+    let disk = SlowDisk::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let server = synced_shards().through(disk.through()).start().unwrap();
+    let (mut client, mut other) = (server.lines(), server.lines());
+    let [a, b] = key_of_each_shard(&mut client);
+    wait_until("all slots have moved", || {
+        groups(&server).1 == ["shard-1", "shard-2"]
+    })
+    .unwrap();
+    let mut waiter = server.lines();
+    waiter.send(&format!("BLPOP {a} 0"));
+    wait_until("it waits", || {
+        client.info("clients", "blocked_clients") == "1"
+    })
+    .unwrap();
+    // The shard finds the `_UNBLOCK` and the round of the push in one turn.
+    disk.while_stalled(|| {
+        other.send(&format!("MSET {{{a}}}x 1 {b} 1"));
+        thread::sleep(Duration::from_millis(50));
+        drop(waiter);
+        thread::sleep(Duration::from_millis(200));
+        client.send(&format!("MULTI\nRPUSH {a} job\nINCR {b}\nEXEC"));
+        thread::sleep(Duration::from_millis(20));
+    });
+    let replies = [(); 4].map(|()| client.read());
+    assert!(replies[3].starts_with("*2|:1|"), "{replies:?}");
+    assert_eq!(client.call(&format!("LLEN {a}")), ":1");
 }

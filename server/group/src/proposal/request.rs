@@ -253,6 +253,11 @@ impl ProposalRequest {
         })
     }
 
+    /// Whether it removes a blocked client, whom later pushes must not serve.
+    pub(crate) fn ends_wait(&self) -> bool {
+        self.internal_command() == Some("_unblock")
+    }
+
     /// The name of its only item, if that is an internal command.
     fn internal_command(&self) -> Option<&str> {
         match &self.items[..] {

@@ -20,13 +20,14 @@ impl Member {
     }
 
     /// Whether the waiting proposals go into the entry of a round, which saves them a sync. Otherwise
-    /// they precede it: a script could hold up its replies, and a release may unlock its keys.
+    /// they precede it: a script could hold up its replies, a release may unlock its keys, and its pushes
+    /// must not serve a client that has left.
     pub(super) fn may_share_round(&self) -> bool {
         let mut requests = self.waiting.iter().map(|(_, it)| &it.request);
         self.proposal_batches.len() == 0
             && self.forwarded.is_empty()
             && self.waiting_bytes() <= MAX_SHARING_BYTES
-            && requests.all(|it| !it.runs_script && !it.is_urgent())
+            && requests.all(|it| !it.runs_script && !it.is_urgent() && !it.ends_wait())
     }
 
     /// Returns the time of the next entry and its earliest moment, if it would run all of these parts.
