@@ -9,6 +9,9 @@
 //! No member is spare while its own clients wait for the log. An entry that is not decided within
 //! [`HEDGE_NS`] goes to all members, so a slow or dead one delays a single entry, by that much.
 //!
+//! A leader whose entries take long to be decided is short of CPU time or of syncs, and gains most
+//! from this. So while it is busy, all these times *stretch* with the time that its entries take.
+//!
 //! Invariant: ordered messages to a member leave in the order in which they were made. To
 //! consensus, holding them is therefore the same as a slower network.
 
@@ -22,6 +25,10 @@ const RIDE_NS: u64 = 1_000_000;
 pub(super) const SPARE_NS: u64 = if cfg!(test) { 40_000_000 } else { 5_000_000 };
 /// Time after which an entry that is not decided goes to the spare members, too.
 pub(super) const HEDGE_NS: u64 = SPARE_NS / 5;
+/// Maximum factor by which these three times stretch.
+pub(super) const MAX_STRETCH: u64 = 4;
+/// The weight of the last entry in the usual time to a decision is one part in this many.
+const SMOOTHING_PARTS: u64 = 8;
 /// From this many held bytes on, a sync is cheap beside writing them.
 const SPARE_BYTES: usize = 128 << 10;
 /// Ticks for which a member that waits for the log is sent everything at once.
@@ -38,6 +45,17 @@ pub(super) struct Thrift {
     /// The members that accepted it first, as many as the leader needs for a majority.
     fastest: Vec<NodeId>,
     held_entries: u64,
+    /// The last entry whose decision was timed, and the moving average of such times.
+    timed: u64,
+    decision_ns: u64,
+    /// The factor of the times for the newest entry; 0 before the first.
+    stretch: u64,
+}
+
+impl Thrift {
+    fn stretched(&self, time_ns: u64) -> u64 {
+        time_ns * self.stretch.max(1)
+    }
 }
 
 /// The messages that wait for one member.
@@ -107,8 +125,12 @@ impl Replica {
 
     /// Decides whether an entry that was proposed since the last call goes to all members.
     pub(super) fn plan_entry(&mut self, now: u64) {
+        if self.epoch.is_none() {
+            return;
+        }
+        self.time_decision(now);
         let (end, (last, sent_at)) = (self.log.lock().end(), self.thrift.newest);
-        if self.epoch.is_none() || end == last {
+        if end == last {
             return;
         }
         self.thrift.newest = (end, now);
@@ -117,9 +139,26 @@ impl Replica {
         let is_due = self.peers.values().map(|peer| &peer.held).any(|held| {
             held.has_entries() && (now + gap >= held.until || held.entry_bytes >= SPARE_BYTES)
         });
-        let is_busy = gap < SPARE_NS / 2;
+        // The hedge must be later than most decisions. Distance is no sign of load.
+        let stretch = match self.thrift.is_off || self.far_round_trip_ns().is_some() {
+            true => 1,
+            false => (2 * self.thrift.decision_ns).div_ceil(HEDGE_NS).clamp(1, MAX_STRETCH),
+        };
+        let is_busy = gap < stretch * SPARE_NS / 2;
+        self.thrift.stretch = if is_busy { stretch } else { 1 };
         if self.thrift.is_off || !is_busy || is_due || self.sealing.is_some() {
             self.race();
+        }
+    }
+
+    /// Times the newest entry, if it has just been decided.
+    fn time_decision(&mut self, now: u64) {
+        let ((index, sent_at), thrift) = (self.thrift.newest, &mut self.thrift);
+        if thrift.timed != index && self.log.lock().decided() >= index {
+            let sample = now.saturating_sub(sent_at).min(MAX_STRETCH * HEDGE_NS);
+            thrift.timed = index;
+            thrift.decision_ns =
+                (sample + (SMOOTHING_PARTS - 1) * thrift.decision_ns) / SMOOTHING_PARTS;
         }
     }
 
@@ -132,7 +171,7 @@ impl Replica {
             return Some(message);
         }
         if !held.has_entries() {
-            held.until = now + SPARE_NS;
+            held.until = now + self.thrift.stretched(SPARE_NS);
         }
         self.thrift.held_entries += 1;
         held.entry_bytes += message.payload.len();
@@ -147,7 +186,7 @@ impl Replica {
             return Some(message);
         }
         if held.messages.is_empty() {
-            held.until = now + RIDE_NS;
+            held.until = now + self.thrift.stretched(RIDE_NS);
         }
         held.messages.push(message);
         None
@@ -177,7 +216,8 @@ impl Replica {
     fn hedge_at(&self) -> Option<u64> {
         let (index, sent_at) = self.thrift.newest;
         let has_spares = self.peers.values().any(|peer| peer.held.has_entries());
-        (has_spares && self.log.lock().decided() < index).then_some(sent_at + HEDGE_NS)
+        let hedge_at = sent_at + self.thrift.stretched(HEDGE_NS);
+        (has_spares && self.log.lock().decided() < index).then_some(hedge_at)
     }
 
     /// Sends the newest entry to all members, to see which of them are the fastest.

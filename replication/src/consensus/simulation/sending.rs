@@ -1,6 +1,6 @@
 //! When a leader sends what, in a group of three whose second member is the faster follower.
 
-use super::super::thrift::{HEDGE_NS, SPARE_NS};
+use super::super::thrift::{HEDGE_NS, MAX_STRETCH, SPARE_NS};
 use super::rules::{TICK, deliver, open, three};
 use super::*;
 
@@ -57,6 +57,18 @@ impl Trio {
         }
     }
 
+    /// Like [`Trio::settle`], but the leader's first messages take this long.
+    fn settle_after(&mut self, delay: u64) {
+        let leader = &mut self.replicas[0];
+        let (from, mut messages) = (leader.member().node.0, leader.ready(self.now).messages);
+        messages.extend(leader.persisted(self.now));
+        self.now += delay;
+        for other in &mut self.replicas {
+            deliver(from, messages.clone(), other, self.now);
+        }
+        self.settle();
+    }
+
     fn propose_after(&mut self, gap: u64) -> LogIndex {
         self.now += gap;
         let entry = encode(self.replicas[0].end().0 + 1, &[]);
@@ -108,6 +120,24 @@ fn nothing_is_held_under_light_load_or_without_thrift() {
             assert_eq!(trio.replicas[2].durable(), index);
         }
     }
+}
+
+#[test]
+fn a_leader_whose_entries_take_long_has_a_spare_member_at_longer_gaps() {
+    let mut trio = Trio::new();
+    let mut run = |entries: usize| {
+        for _ in 0..entries {
+            trio.now += SPARE_NS / 2;
+            let entry = encode(trio.replicas[0].end().0 + 1, &[]);
+            let index = trio.replicas[0].propose(entry).expect("it leads");
+            trio.settle_after(3 * HEDGE_NS / 2);
+            assert_eq!(trio.replicas[0].decided(), index);
+            assert!(index.0 - trio.replicas[2].durable().0 <= 2 * MAX_STRETCH);
+        }
+        trio.replicas[0].held_entries()
+    };
+    let before = run(40);
+    assert!(run(40) >= before + 20);
 }
 
 #[test]
