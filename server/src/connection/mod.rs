@@ -290,6 +290,7 @@ impl Connection {
         self.receive().await?;
         loop {
             self.set_busy(true);
+            self.receive_rest_of_pipeline()?;
             while self.run_batch().await? && !self.has_spent_tls_budget() {}
             if self.has_spent_tls_budget() {
                 return Box::pin(self.close_tls()).await;

@@ -113,7 +113,7 @@ fn all_clients_of_two_hot_keys_make_progress_even_while_these_move() {
 }
 
 #[test]
-fn an_mget_of_local_replicas_sees_the_writes_of_two_groups_in_order() {
+fn reads_of_local_replicas_see_acknowledged_writes_and_an_mget_sees_them_in_order() {
     let mut layout = layout();
     layout.regions.truncate(1);
     (layout.nodes_each, layout.root) = (3, vec![1, 2, 3]);
@@ -134,9 +134,14 @@ fn an_mget_of_local_replicas_sees_the_writes_of_two_groups_in_order() {
         while !writer.is_finished() {
             let least = i64::from(acknowledged.load(Ordering::SeqCst));
             for reader in &mut readers {
-                reader.send("MGET n eu:n");
+                reader.send("GET n\nGET eu:n\nGET n\nMGET n eu:n");
             }
             for reader in &mut readers {
+                let alone = [(); 3].map(|()| numbers(&reader.read())[0]);
+                assert!(
+                    alone[0] >= least && alone[1] >= least && alone[2] >= alone[0],
+                    "{alone:?} after {least}"
+                );
                 let seen = numbers(&reader.read());
                 assert!(
                     seen[1] >= least && matches!(seen[0] - seen[1], 0 | 1),
@@ -145,4 +150,18 @@ fn an_mget_of_local_replicas_sees_the_writes_of_two_groups_in_order() {
             }
         }
     });
+
+    // An error, and replies that are sent before the pipeline ends.
+    assert_eq!(client.call("SETRANGE eu:long 99999 x"), ":100000");
+    for reader in &mut [1, 2, 3].map(|node| world.cluster.lines(node)) {
+        reader.send("GET n\nLLEN eu:n\nGET n");
+        let replies = [(); 3].map(|()| reader.read());
+        assert!(replies[1].starts_with("-WRONGTYPE"), "{replies:?}");
+        assert_eq!([&replies[0], &replies[2]], ["$3|200"; 2]);
+        reader.send(&["GET n\nGET eu:long"; 10].join("\n"));
+        for _ in 0..10 {
+            assert_eq!(reader.read(), "$3|200");
+            assert!(reader.read().starts_with("$100000|"));
+        }
+    }
 }

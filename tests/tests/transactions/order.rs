@@ -3,10 +3,12 @@
 
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::World;
-use bailiwick_harness::server::wait_until;
+use bailiwick_harness::server::{Launch, wait_until};
 
 use super::operating::{impatient_world, lock_for_ap};
+use super::shards::key_of_each_shard;
 use super::{exec, expect_all, layout, three_regions};
+use crate::process::shards::groups;
 
 /// Counts in `KEYS[1]` after it has used a key of `us`.
 const SCATTERS: &str = "\"redis.call('incr', 'us:n') return redis.call('incr', KEYS[1])\"";
@@ -215,4 +217,28 @@ fn a_script_in_a_decider_behaves_as_elsewhere() {
         log.starts_with("*1|") && log.contains("count|:1|") && log.contains("ap:secret"),
         "{log}"
     );
+}
+
+#[test]
+fn a_pipeline_that_takes_several_reads_is_committed_once() {
+    let launch = Launch::bailiwick().unwrap().args(["--shards", "2"]);
+    let server = launch.start().unwrap();
+    let (client, value) = (&mut server.lines(), "x".repeat(100));
+    let [a, b] = key_of_each_shard(client);
+    let commits = |client: &mut Lines| {
+        let names = ["transaction_joint_commits", "transaction_batches"];
+        let counts = names.map(|name| client.info("transactions", name).parse::<u64>().unwrap());
+        counts[0] + counts[1]
+    };
+    wait_until("all slots have moved", || {
+        groups(&server).1 == ["shard-1", "shard-2"]
+    })
+    .unwrap();
+    let before = commits(client);
+    // All of it has arrived when the node reads.
+    server.signal(libc::SIGSTOP).unwrap();
+    client.send(&vec![format!("SET {a} {value}\nSET {b} {value}"); 200].join("\n"));
+    server.signal(libc::SIGCONT).unwrap();
+    expect_replies(client, &["+OK"; 400]);
+    assert_eq!(commits(client), before + 1);
 }

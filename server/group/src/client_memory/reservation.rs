@@ -91,6 +91,11 @@ impl Reservation {
         self.has_waited.get()
     }
 
+    /// Grows to this size if other clients do not need the room.
+    pub fn grow_if_spare(&self, bytes: usize) -> bool {
+        bytes <= self.bytes() || self.set(bytes, Urgency::Modest)
+    }
+
     /// Gives everything back.
     #[inline]
     pub fn release(&self) {

@@ -10,6 +10,8 @@
 
 mod barrier;
 mod mget;
+mod replicas;
+mod scattered;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! Consecutive reads of a pipeline that go to several groups, and are sent to all at once.
 //!
 //! Each group gets one proposal, a *part*, with its reads in their order. So the run costs one
-//! round trip, however the groups alternate.
+//! round trip, however the groups alternate. A node with replicas of all these groups first tries to
+//! do without parts (`reads::scattered`).
 //!
 //! Invariants: only reads are scattered, so each write still waits for everything before it, and
 //! everything behind it for the write. Replies are placed in the order of the requests, up to the
@@ -19,7 +20,8 @@ use bailiwick_group::proposal::{
 use bailiwick_state_machine::commands::{self, Handler};
 
 use super::whole_transaction::is_multi;
-use super::{Disposition, Run};
+use super::{Disposition, Reads, Run};
+use crate::clients::ClientFlag;
 use crate::connection::Connection;
 use crate::connection::routing::join::all;
 use crate::session::ReplyMode;
@@ -31,9 +33,9 @@ const MAX_PARTS: usize = 32;
 /// Where the items of a proposal go.
 pub(super) struct Scatter {
     /// The target of each part.
-    targets: Vec<Target>,
+    pub(super) targets: Vec<Target>,
     /// The part of each item.
-    parts: Vec<usize>,
+    pub(super) parts: Vec<usize>,
 }
 
 /// The reads for one group.
@@ -166,8 +168,47 @@ impl Connection {
         let mut whole = self.proposal.take().expect("nothing is under way");
         whole.request.protocol = self.session.protocol;
         whole.request.allow_hand_back();
+        let before = whole.outcome.replies.len();
+        if self.read_local_replicas(&mut whole, scatter).await.is_none() {
+            self.read_parts(&mut whole, scatter).await;
+        }
+        if let Some(meter) = &mut self.meter {
+            meter.count_items(&self.guard.worker, &whole, before);
+        }
+        let placed = whole.request.items.len();
+        if self.caching_hints.is_some() {
+            self.answer_caching_hints(&mut whole, before);
+        }
+        self.clear_items(&mut whole.request);
+        self.proposal = Some(whole);
+        placed
+    }
+
+    /// `None` if the groups have to be asked, also because it matters who answers, or how long it takes.
+    async fn read_local_replicas(&mut self, whole: &mut Proposal, scatter: &Scatter) -> Option<()> {
+        let (worker, began_ns) = (self.guard.worker.clone(), boot_ns());
+        if self.session.tracking.is_some()
+            || self.trace.is_some()
+            || self.guard.client.has(ClientFlag::Readonly)
+            || worker.node.profiler.times_all()
+            || worker.node.hotkeys.is_on()
+        {
+            return None;
+        }
+        Reads::scattered_here(&worker, &self.session, whole, scatter).await?;
+        for target in &scatter.targets {
+            self.session.marks.note_answer(*target, true);
+        }
+        whole.outcome.ran_here = true;
+        self.note_answered(whole, boot_ns() - began_ns);
+        whole.outcome.ran_here = false;
+        Some(())
+    }
+
+    /// Sends each group its part, and places the replies.
+    async fn read_parts(&mut self, whole: &mut Proposal, scatter: &Scatter) {
         let began_ns = boot_ns();
-        let asked = self.divide(&whole, scatter).into_iter();
+        let asked = self.divide(whole, scatter).into_iter();
         let asked = asked.map(|(ticket, part)| async move {
             ScatterPart {
                 proposal: ticket.submit(part).await,
@@ -184,9 +225,8 @@ impl Connection {
                 part.elapsed_ns = boot_ns() - began_ns;
             }
         }
-        let before = whole.outcome.replies.len();
         for (at, &part) in scatter.parts.iter().enumerate() {
-            if !parts[part].place(&mut whole, at) {
+            if !parts[part].place(whole, at) {
                 break;
             }
         }
@@ -200,16 +240,6 @@ impl Connection {
             part.proposal.request.items.truncate(part.placed);
             self.note_answered(&mut part.proposal, part.elapsed_ns);
         }
-        if let Some(meter) = &mut self.meter {
-            meter.count_items(&self.guard.worker, &whole, before);
-        }
-        let placed = whole.request.items.len();
-        if self.caching_hints.is_some() {
-            self.answer_caching_hints(&mut whole, before);
-        }
-        self.clear_items(&mut whole.request);
-        self.proposal = Some(whole);
-        placed
     }
 
     /// Makes the proposals of the parts. Their replies count as the client's memory.

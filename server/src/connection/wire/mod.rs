@@ -5,6 +5,7 @@ mod early_pushes;
 pub(super) mod foreign;
 mod handshake;
 mod lend;
+mod long_pipelines;
 mod memory;
 pub(super) mod push;
 mod replica;

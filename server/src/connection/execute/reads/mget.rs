@@ -14,9 +14,10 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_group::group::Group;
 use bailiwick_group::proposal::{Item, Proposal, ProposalOutcome, ProposalRequest};
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::{CommandRef, Handler, ReadContext, find};
+use bailiwick_state_machine::commands::{CommandRef, Handler, find};
 
-use super::{Reads, View, barrier};
+use super::replicas::LocalReplicas;
+use super::{Reads, View};
 use crate::clients::ClientFlag;
 use crate::worker::Worker;
 
@@ -24,15 +25,8 @@ struct LocalMget<'a> {
     request: &'a ProposalRequest,
     database: usize,
     get: CommandRef,
-    group_replicas: &'a BTreeMap<GroupId, Arc<Group>>,
-    replicas: Vec<MgetReplica<'a>>,
+    replicas: LocalReplicas<'a>,
     keys: Vec<MgetKey<'a>>,
-}
-
-struct MgetReplica<'a> {
-    group: &'a Group,
-    /// The entry that it must have applied; `None` if it is read under its lease.
-    read_index: Option<u64>,
 }
 
 struct MgetKey<'a> {
@@ -51,7 +45,7 @@ impl Reads<'_> {
         let mut mget = LocalMget::of(worker, &group_replicas, &proposal.request)?;
         if !worker.node.core.host()?.is_lone() {
             mget.note_revisions()?;
-            mget.catch_up(worker).await?;
+            mget.replicas.catch_up(worker).await?;
         }
         mget.answer(worker, &mut proposal.outcome)
     }
@@ -72,21 +66,13 @@ impl<'a> LocalMget<'a> {
             _ => return None,
         };
         let routes = worker.node.core.routes()?;
-        let mut replicas = Vec::<MgetReplica<'a>>::new();
+        let mut replicas = LocalReplicas::among(group_replicas);
         let mut keys = Vec::with_capacity(args.len());
         // GET looks only at its argument 1, so each suffix of the request is a call of it.
         for call in (0..args.len() - 1).map(|at| args.from(at)) {
             let id = routes.target_of(call.arg(1)).group()?;
-            let known = replicas.iter().position(|it| it.group.id() == id);
-            if known.is_none() {
-                let group = group_replicas.get(&id)?;
-                replicas.push(MgetReplica {
-                    group,
-                    read_index: None,
-                });
-            }
             keys.push(MgetKey {
-                replica: known.unwrap_or(replicas.len() - 1),
+                replica: replicas.add(id)?,
                 call,
                 revision: None,
             });
@@ -95,7 +81,6 @@ impl<'a> LocalMget<'a> {
             request,
             database,
             get: find(b"get")?,
-            group_replicas,
             replicas,
             keys,
         })
@@ -104,7 +89,7 @@ impl<'a> LocalMget<'a> {
     /// Whether the replica at this position can answer for its keys. Prefetches them.
     fn is_ready(&self, at: usize, view: &View<'_>) -> bool {
         let keyspace = &view.state.keyspace;
-        if view.group.has_cold_values() || self.database >= keyspace.databases() {
+        if self.database >= keyspace.databases() {
             return false;
         }
         let mut keys = self.keys.iter().filter(|it| it.replica == at);
@@ -113,9 +98,9 @@ impl<'a> LocalMget<'a> {
     }
 
     fn note_revisions(&mut self) -> Option<()> {
-        for (at, replica) in self.replicas.iter().enumerate() {
-            let view = View::new(replica.group, replica.group.readable(true)?, false);
-            if !self.is_ready(at, &view) {
+        for (at, group) in self.replicas.groups().enumerate() {
+            let view = View::new(group, group.readable(true)?, false);
+            if group.has_cold_values() || !self.is_ready(at, &view) {
                 return None;
             }
             let keyspace = &view.state.keyspace;
@@ -126,48 +111,16 @@ impl<'a> LocalMget<'a> {
         Some(())
     }
 
-    /// Passes a barrier in each group that has no lease here.
-    async fn catch_up(&mut self, worker: &Rc<Worker>) -> Option<()> {
-        let mut barriers = Vec::new();
-        for replica in &mut self.replicas {
-            if replica.group.readable(false).is_none() {
-                barriers.push((barrier::join(worker, replica.group.id())?, replica));
-            }
-        }
-        for (mut passed, replica) in barriers {
-            passed.changed().await.ok()?;
-            replica.read_index = Some(*passed.borrow());
-        }
-        Some(())
-    }
-
-    fn answer(&self, worker: &Worker, outcome: &mut ProposalOutcome) -> Option<()> {
+    fn answer(&self, worker: &'a Worker, outcome: &mut ProposalOutcome) -> Option<()> {
         let Handler::Read(read_value) = self.get.handler else {
             return None;
         };
-        // Once this thread holds a state it overtakes waiting writers, and could starve them.
-        for replica in self.replicas.iter().skip(1) {
-            drop(replica.group.state_unless_held()?);
-        }
-        let mut held = Vec::with_capacity(self.replicas.len());
-        for &MgetReplica { group, read_index } in &self.replicas {
-            let state = group.readable(read_index.is_some())?;
-            if read_index.is_some_and(|it| state.applied.0 < it) {
-                return None;
-            }
-            let mut reads = Reads::latest(worker, self.group_replicas);
-            reads.hold(group, state);
-            held.push(reads);
-        }
+        let mut held = self.replicas.hold(worker)?;
         let (database, client) = (self.database, worker.client(self.request.client));
         let touch = client.is_none_or(|it| !it.has(ClientFlag::NoTouch));
         let contexts = held.iter().enumerate().map(|(at, reads)| {
             let view = reads.view.as_ref()?;
-            let is_ready = !view.group.lacks_round(&view.state) && self.is_ready(at, view);
-            is_ready.then(|| ReadContext {
-                touch,
-                ..(view.state).read_context(database, view.now_ms, &view.clock, &view.counters)
-            })
+            (view.joint_context(database, touch)).filter(|_| self.is_ready(at, view))
         });
         let contexts = contexts.collect::<Option<Vec<_>>>()?;
         for key in &self.keys {
@@ -191,7 +144,7 @@ impl<'a> LocalMget<'a> {
         }
         drop(contexts);
         held.iter_mut().for_each(Reads::finish);
-        outcome.involved = self.replicas.iter().map(|it| it.group.id()).collect();
+        outcome.involved = self.replicas.groups().map(Group::id).collect();
         outcome.involved.sort_unstable();
         outcome.answered = 1;
         Some(())
