@@ -103,15 +103,13 @@ fn turn(node: &Weak<Node>, wanted: usize, until: Instant) -> Result<NextTurn, St
 
 /// Does what can be done now.
 fn step(core: &NodeCore, wanted: usize) -> Result<ShardProgress, CommandError> {
-    let leave = |reason: &str| {
-        if wanted > 1 {
-            tracing::warn!(reason, "the setting shards has no effect");
-        }
-        Ok(ShardProgress::Ignored)
-    };
     let cluster_node = order::cluster_node(core)?;
     if cluster_node.host().cluster().nodes.len() > 1 {
-        return leave("other nodes have joined this one; see PREFIX SET with SPREAD");
+        if wanted > 1 {
+            let reason = "other nodes have joined this one; see PREFIX SET with SPREAD";
+            tracing::warn!(reason, "the setting shards has no effect");
+        }
+        return Ok(ShardProgress::Ignored);
     }
     // This waits for the root group, so that its rules are not those of an old checkpoint.
     let home = RangeReport::ask(core, ROOT_GROUP, b"").map_err(|it| order::explain(core, &it))?;
@@ -129,7 +127,13 @@ fn step(core: &NodeCore, wanted: usize) -> Result<ShardProgress, CommandError> {
     let present = match rule.map(groups_of) {
         None => 1,
         Some(groups) if is_first_of(&shards, &groups) => groups.len(),
-        Some(_) => return leave("the empty prefix is spread by a rule of the operator"),
+        Some(_) => {
+            tracing::warn!(
+                "the setting shards has no effect, because the empty prefix is spread by a rule of \
+                 the operator; to undo that, run PREFIX SET \"\" SPREAD NO and restart"
+            );
+            return Ok(ShardProgress::Ignored);
+        }
     };
     // A crash may have come between the ranges and their rule.
     let is_stray = rule.is_none() && !home.delegated.is_empty() && home.reshaping.is_none();
@@ -214,6 +218,9 @@ fn drop_shard(
             Err(_) => return false,
         }
     }
-    tracing::info!(group = name, "a former shard stays, since a prefix uses it");
+    tracing::info!(
+        group = name,
+        "a former shard stays, since a prefix uses it; move or drop its prefixes (PREFIX LIST), and restart"
+    );
     true
 }

@@ -47,7 +47,7 @@ fn advice_gives_keys_of_several_shards_a_prefix() {
     let request = format!("MSET \"app:my jobs:{{{a}}}\" 1 \"app:my jobs:{{{b}}}:x\" 1");
     let command = take_advice(server.lines(), server.lines(), &request);
     assert!(
-        command.starts_with("PREFIX CREATE \"app:my jobs:\" GROUP shard-"),
+        command.starts_with("PREFIX CREATE 'app:my jobs:' GROUP shard-"),
         "{command}"
     );
 }

@@ -104,11 +104,34 @@ impl GatherPlanner<'_> {
     }
 }
 
-/// Quotes a name unless it is one word as it is.
+/// Quotes a name so that redis-cli reads it back. So does a shell, unless the name needs escapes.
 fn as_argument(name: &[u8]) -> String {
-    let escaped = name.escape_ascii().to_string();
-    match escaped.is_empty() || escaped.contains([' ', '\\']) {
-        true => format!("\"{escaped}\""),
-        false => escaped,
+    let is_plain = |it: char| it.is_alphanumeric() || "_-.:/@+=".contains(it);
+    let needs_escape = |it: char| it.is_control() || "'\\".contains(it);
+    match std::str::from_utf8(name) {
+        Ok("") => "\"\"".to_owned(),
+        Ok(text) if text.chars().all(is_plain) => text.to_owned(),
+        Ok(text) if !text.contains(needs_escape) => format!("'{text}'"),
+        _ => format!("\"{}\"", name.escape_ascii()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::as_argument;
+
+    #[test]
+    fn names_stay_text_and_are_quoted_against_the_shell() {
+        let cases: [(&[u8], &str); 6] = [
+            (b"", r#""""#),
+            ("café:".as_bytes(), "café:"),
+            (b"job$id:", "'job$id:'"),
+            (b"my *:", "'my *:'"),
+            (b"it's:", r#""it\'s:""#),
+            (b"\xff:", r#""\xff:""#),
+        ];
+        for (name, quoted) in cases {
+            assert_eq!(as_argument(name), quoted);
+        }
     }
 }

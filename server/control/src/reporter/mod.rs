@@ -80,7 +80,8 @@ fn report_members(node: &NodeCore, group: &Group) -> Result<(), String> {
 pub fn report(view: &View, group: GroupId, present: &Configuration) -> Option<Vec<Vec<u8>>> {
     let known = view.group(group).map(|known| known.configuration);
     let number = u64::from(present.id.0);
-    if number == 0 || known.is_some_and(|known| known >= number) {
+    // A dropped group has no members, and is in no view.
+    if number == 0 || present.members.is_empty() || known.is_some_and(|known| known >= number) {
         return None;
     }
     let mut words = vec![
