@@ -142,7 +142,9 @@ impl Replica {
         // The hedge must be later than most decisions. Distance is no sign of load.
         let stretch = match self.thrift.is_off || self.far_round_trip_ns().is_some() {
             true => 1,
-            false => (2 * self.thrift.decision_ns).div_ceil(HEDGE_NS).clamp(1, MAX_STRETCH),
+            false => (2 * self.thrift.decision_ns)
+                .div_ceil(HEDGE_NS)
+                .clamp(1, MAX_STRETCH),
         };
         let is_busy = gap < stretch * SPARE_NS / 2;
         self.thrift.stretch = if is_busy { stretch } else { 1 };

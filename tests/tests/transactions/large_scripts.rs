@@ -100,6 +100,25 @@ fn shards_reply_like_one_group() {
 }
 
 #[test]
+fn calls_of_a_resp3_client_survive_a_restart() {
+    let launch = Launch::bailiwick().unwrap().args(["--shards", "2"]);
+    let mut server = launch.start().unwrap();
+    let [a, b] = key_of_each_shard(&mut server.lines()).map(|key| format!("{{{key}}}"));
+    fill(&mut server.lines(), [&a, &b]);
+    let client = &mut server.lines().resp3();
+    // Whichever shard decides, the other one's set is called.
+    for (from, to, number) in [(&a, &b, 1), (&b, &a, 2), (&a, &b, 3)] {
+        let request = format!("SMOVE {from}set {to}set {from}{number}{}", ".".repeat(200));
+        assert_eq!(client.call(&request), ":1");
+    }
+    server.kill().unwrap();
+    let server = launch.start().unwrap();
+    let client = &mut server.lines();
+    await_reply(client, &format!("SCARD {a}set"), ":49");
+    await_reply(client, &format!("SCARD {b}set"), ":51");
+}
+
+#[test]
 fn a_script_can_read_each_key_that_it_lists() {
     let launch = Launch::unsynced().unwrap().args(["--shards", "2"]);
     let server = launch.start().unwrap();

@@ -169,7 +169,11 @@ impl Connection {
         whole.request.protocol = self.session.protocol;
         whole.request.allow_hand_back();
         let before = whole.outcome.replies.len();
-        if self.read_local_replicas(&mut whole, scatter).await.is_none() {
+        if self
+            .read_local_replicas(&mut whole, scatter)
+            .await
+            .is_none()
+        {
             self.read_parts(&mut whole, scatter).await;
         }
         if let Some(meter) = &mut self.meter {

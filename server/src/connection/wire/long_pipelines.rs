@@ -43,7 +43,8 @@ impl Connection {
         let context = &mut Context::from_waker(Waker::noop());
         while buffer.len() < PIPELINE_BYTES
             && let Poll::Ready(Ok(1..)) = stream_of(&mut self.socket).poll_receive(context, buffer)
-        {}
+        {
+        }
         match buffer.len() - before {
             0 => Ok(()),
             received => self.note_received(received),

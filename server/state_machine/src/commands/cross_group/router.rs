@@ -25,6 +25,8 @@ pub(super) type RoutedReply = Result<Vec<u8>, CommandError>;
 pub struct CallRouter<'a> {
     pub(super) source: &'a dyn CallSource,
     seed: u64,
+    /// The protocol of the steps' prepared calls. Replicas that discard the replies do not know the client's.
+    is_resp3: Option<bool>,
     /// The steady time that TIME reports under a hold.
     pub(in crate::commands) pinned_ms: Option<i64>,
     step_seed: Cell<u64>,
@@ -59,9 +61,11 @@ pub(super) fn mix(seed: u64, number: u64) -> u64 {
 
 impl<'a> CallRouter<'a> {
     pub(super) fn new(source: &'a dyn CallSource, calls: &PartCalls) -> Self {
+        let mut prepared = calls.borrowed.iter().flat_map(|it| &it.calls);
         Self {
             source,
             seed: calls.seed.unwrap_or_default(),
+            is_resp3: prepared.find(|it| !it.is_scripted).map(|it| it.is_resp3),
             pinned_ms: calls.pin.map(|it| it.steady_ms),
             step_seed: Cell::new(0),
             commands: Cell::new(0),
@@ -153,7 +157,7 @@ impl<'a> CallRouter<'a> {
         }
         let template = KeyCall {
             database: step.database,
-            is_resp3: out.protocol() == Protocol::Resp3,
+            is_resp3: self.is_resp3.unwrap_or(out.protocol() == Protocol::Resp3),
             ..KeyCall::default()
         };
         out.raw(&self.dispatch(ctx, template, command, args)?.reply);
