@@ -9,8 +9,8 @@
 //! No member is spare while its own clients wait for the log. An entry that is not decided within
 //! [`HEDGE_NS`] goes to all members, so a slow or dead one delays a single entry, by that much.
 //!
-//! A leader whose entries take long to be decided is short of CPU time or of syncs, and gains most
-//! from this. So while it is busy, all these times *stretch* with the time that its entries take.
+//! A leader with many clients, whose entries take long to be decided, is short of CPU time or of syncs
+//! and gains most from this. So all these times then *stretch* with the time that its entries take.
 //!
 //! Invariant: ordered messages to a member leave in the order in which they were made. To
 //! consensus, holding them is therefore the same as a slower network.
@@ -38,6 +38,7 @@ const HURRY_TICKS: u64 = 8;
 #[derive(Debug, Default)]
 pub(super) struct Thrift {
     is_off: bool,
+    has_many_clients: bool,
     /// The newest entry, and the time at which it was sent.
     newest: (u64, u64),
     /// The last entry that went to all members.
@@ -87,6 +88,12 @@ impl Replica {
     /// Sets whether members may be spare; otherwise each entry goes to all of them at once.
     pub fn set_thrifty(&mut self, is_thrifty: bool) {
         self.thrift.is_off = !is_thrifty;
+    }
+
+    /// Sets whether many clients share the entries. A few of them would notice a follower's lag, and
+    /// leave CPU time to spare.
+    pub fn set_many_clients(&mut self, has_many_clients: bool) {
+        self.thrift.has_many_clients = has_many_clients;
     }
 
     /// Tells a member of entries and decisions at once for a while, as it waits for them.
@@ -139,18 +146,22 @@ impl Replica {
         let is_due = self.peers.values().map(|peer| &peer.held).any(|held| {
             held.has_entries() && (now + gap >= held.until || held.entry_bytes >= SPARE_BYTES)
         });
-        // The hedge must be later than most decisions. Distance is no sign of load.
-        let stretch = match self.thrift.is_off || self.far_round_trip_ns().is_some() {
-            true => 1,
-            false => (2 * self.thrift.decision_ns)
-                .div_ceil(HEDGE_NS)
-                .clamp(1, MAX_STRETCH),
-        };
+        let stretch = self.stretch_under_load();
         let is_busy = gap < stretch * SPARE_NS / 2;
         self.thrift.stretch = if is_busy { stretch } else { 1 };
         if self.thrift.is_off || !is_busy || is_due || self.sealing.is_some() {
             self.race();
         }
+    }
+
+    /// The factor with which the hedge comes after most decisions. Distance is no sign of load.
+    fn stretch_under_load(&self) -> u64 {
+        let thrift = &self.thrift;
+        if thrift.is_off || !thrift.has_many_clients || self.far_round_trip_ns().is_some() {
+            return 1;
+        }
+        let hedges = (2 * thrift.decision_ns).div_ceil(HEDGE_NS);
+        hedges.clamp(1, MAX_STRETCH)
     }
 
     /// Times the newest entry, if it has just been decided.

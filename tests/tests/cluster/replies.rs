@@ -168,7 +168,8 @@ fn a_job_comes_behind_the_invalidations_of_what_was_written_before_it() {
     for node in [leader, others[0]] {
         for take in ["BLPOP jobs 0", "LPOP jobs", "LINDEX jobs 0"].repeat(3) {
             let (mut worker, mut producer) = (cluster.lines(node).resp3(), cluster.lines(leader));
-            producer.call("DEL jobs");
+            // Afterwards its node has no earlier writes left to announce.
+            worker.call("DEL jobs");
             worker.call("CLIENT TRACKING ON");
             worker.call(&format!("MGET {}", keys.join(" ")));
             worker.send(take);

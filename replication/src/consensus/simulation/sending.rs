@@ -123,10 +123,11 @@ fn nothing_is_held_under_light_load_or_without_thrift() {
 }
 
 #[test]
-fn a_leader_whose_entries_take_long_has_a_spare_member_at_longer_gaps() {
+fn a_leader_with_many_clients_and_slow_entries_has_a_spare_member_at_longer_gaps() {
     let mut trio = Trio::new();
-    let mut run = |entries: usize| {
-        for _ in 0..entries {
+    let mut run = |has_many_clients: bool| {
+        trio.replicas[0].set_many_clients(has_many_clients);
+        for _ in 0..40 {
             trio.now += SPARE_NS / 2;
             let entry = encode(trio.replicas[0].end().0 + 1, &[]);
             let index = trio.replicas[0].propose(entry).expect("it leads");
@@ -136,8 +137,8 @@ fn a_leader_whose_entries_take_long_has_a_spare_member_at_longer_gaps() {
         }
         trio.replicas[0].held_entries()
     };
-    let before = run(40);
-    assert!(run(40) >= before + 20);
+    assert_eq!(run(false), 0);
+    assert!(run(true) >= 20);
 }
 
 #[test]

@@ -37,6 +37,8 @@ const LINGER_NS: u64 = 200_000;
 const LINGER_NS_PER_CLIENT: u64 = 4_000;
 /// The longest such wait, in nanoseconds.
 const MAX_LINGER_NS: u64 = 4_000_000;
+/// From this number of active proposals on, followers may lag longer to save CPU time.
+const MANY_CLIENTS: usize = 8;
 
 /// A member's state as leader.
 pub(super) struct Leading {
@@ -182,6 +184,7 @@ impl Member {
             self.leading.linger_on(waiting, now);
             let decided = self.replica.decided();
             self.leading.note_decided(decided, waiting, now);
+            (self.replica).set_many_clients(self.leading.population >= MANY_CLIENTS);
             if self.leading.linger.is_some()
                 && self.replica.is_solo()
                 && self.waiting.iter().any(|(_, it)| it.request.is_urgent())
