@@ -6,7 +6,7 @@ use bailiwick_harness::client::Value;
 use bailiwick_harness::server::{Launch, Server, directory, wait_until};
 
 use super::run;
-use crate::backup::{restored_node, run_all};
+use crate::backup::{expect_tool, restored_node, run_all};
 
 const KEYS: usize = 100;
 
@@ -187,4 +187,41 @@ fn commands_about_the_node_cover_all_shards() {
         client.call("DEBUG DIGEST")
     });
     assert_eq!(digests[0], digests[1]);
+}
+
+#[test]
+fn a_restore_keeps_the_number_of_shards_of_its_destination() {
+    let start = |shards: usize| {
+        let launch = Launch::unsynced()
+            .unwrap()
+            .args(["--shards", &shards.to_string()]);
+        let server = launch.start().unwrap();
+        let has_shards = || {
+            let holders = groups(&server).1;
+            holders.len() == shards && holders[0] != "root"
+        };
+        wait_until("the slots have moved", has_shards).unwrap();
+        (server, launch)
+    };
+    let (mut source, launch) = start(3);
+    fill(&source);
+    source.kill().unwrap();
+    let data = launch.data_path().to_str().unwrap();
+    for shards in [2, 4] {
+        let (server, _launch) = start(shards);
+        let to = format!("127.0.0.1:{}", server.port());
+        let words = [
+            "restore",
+            "--from-data",
+            data,
+            "--at",
+            "latest",
+            "--to",
+            &to,
+        ];
+        let output = expect_tool(&words, 0, "restored");
+        assert!(!output.contains("SPREAD"), "{output}");
+        assert_eq!(groups(&server).1.len(), shards);
+        assert_has_all_keys(&server);
+    }
 }

@@ -15,7 +15,7 @@ use bailiwick_services::node_client::{NodeClient, NodeError};
 use bailiwick_state_machine::commands::dump_libraries;
 
 use super::destination::DestinationStatus;
-use super::groups::{HAS_KEYS, LACKS_NODES, is_planned};
+use super::groups::{HAS_KEYS, LACKS_NODES, is_planned, is_shard};
 use super::orders::{ShapeOrder, await_none, field, group_name, query, text, text_field, words_of};
 use super::spreads;
 use super::staging::patiently;
@@ -68,7 +68,10 @@ fn homes(image: &Image) -> BTreeMap<&[u8], FormerHome> {
         }
     }
     for prefix in image.root().authority.placement().spreads.keys() {
-        if let Some(rule) = spreads::rule_of(image, prefix) {
+        let is_of_shards = |rule: &String| {
+            prefix.is_empty() && rule.split(' ').skip(1).all(|it| is_shard(image, it))
+        };
+        if let Some(rule) = spreads::rule_of(image, prefix).filter(|it| !is_of_shards(it)) {
             homes.entry(prefix).or_default().spread = Some(rule);
         }
     }

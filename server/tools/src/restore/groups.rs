@@ -24,6 +24,16 @@ pub(super) fn is_planned(image: &Image, name: &str) -> bool {
     regions.any(|it| is_of_region(name, it))
 }
 
+/// Whether the setting `shards` has created this group. That of the destination decides about its own.
+pub(super) fn is_shard(image: &Image, name: &str) -> bool {
+    name.starts_with("shard-") && was_alone(image)
+}
+
+fn was_alone(image: &Image) -> bool {
+    let members = image.root().authority.groups().flat_map(|it| &it.1.members);
+    BTreeSet::from_iter(members.map(|it| it.node)).len() == 1
+}
+
 pub(super) fn is_of_region(name: &str, region: &str) -> bool {
     name.starts_with(&format!("spread-{region}-"))
 }
@@ -39,13 +49,10 @@ pub(super) fn restore(
     let root = &image.root().authority;
     let nodes = BTreeSet::from_iter(shape.nodes(true));
     let successors = successors(regions, &shape.regions());
-    let old_nodes = root.groups().flat_map(|it| &it.1.members).map(|it| it.node);
-    let was_alone = BTreeSet::from_iter(old_nodes).len() == 1;
     let mut ruled = Vec::<(String, &String)>::new();
     for (id, record) in root.groups() {
         let name = String::from_utf8_lossy(&record.name);
-        // The setting `shards` of the destination decides about its shards.
-        if is_planned(image, &name) || was_alone && name.starts_with("shard-") {
+        if is_planned(image, &name) || is_shard(image, &name) {
             continue;
         }
         // The root group hears of a change later than the group itself.
@@ -111,7 +118,7 @@ pub(super) fn restore(
         }
         for node in present_members
             .difference(&members)
-            .filter(|_| rule.is_none() && !was_alone)
+            .filter(|_| rule.is_none() && !was_alone(image))
         {
             ShapeOrder::of_line(&format!("GROUP REMOVE {name} {node}"))
                 .leave_out("a restore removes no member", progress);
