@@ -60,6 +60,7 @@ pub use checkpoint::{CheckpointHeader, CheckpointReader, CheckpointWriter, MAX_B
 pub use data_dir::DataDir;
 pub use error::{Error, WalError};
 pub use identity::{ClusterId, Identity, Membership};
+pub use memory_dir::remove_memory_dirs;
 pub use sys::{forget_cached, uninterrupted};
 pub use version::Version;
 pub use wal::{

@@ -12,9 +12,21 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
+use parking_lot::Mutex;
+
 use crate::sys;
 
 const PREFIX: &str = "bailiwick-memory-";
+
+/// The directories of this process.
+static OWN: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
+
+/// Removes the directories of this process, which is about to exit without dropping them.
+pub fn remove_memory_dirs() {
+    for path in OWN.lock().drain(..) {
+        let _ = fs::remove_dir_all(path);
+    }
+}
 
 /// A locked directory that is removed when this is dropped.
 #[derive(Debug)]
@@ -35,6 +47,7 @@ impl MemoryDir {
         let user = lock.metadata()?.uid();
         lock.lock()?;
         fs::rename(&new, &path)?;
+        OWN.lock().push(path.clone());
         let directory = Self { path, _lock: lock };
         remove_abandoned(&parent, user)?;
         match sys::free_bytes(&parent) {
@@ -59,6 +72,7 @@ impl MemoryDir {
 impl Drop for MemoryDir {
     fn drop(&mut self) {
         self.remove();
+        OWN.lock().retain(|it| *it != self.path);
     }
 }
 

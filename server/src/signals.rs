@@ -144,6 +144,7 @@ pub(crate) fn obey(started: Arc<Started>) -> io::Result<()> {
                     }
                     _ => {
                         tracing::warn!("signal received; stopping at once");
+                        bailiwick_replication::remove_memory_dirs();
                         let is_repeated = told_to_end > 1;
                         std::process::exit(if is_repeated { EXIT_INTERRUPTED } else { 0 });
                     }

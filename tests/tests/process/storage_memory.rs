@@ -96,6 +96,26 @@ fn any_number_of_shards_loads_the_file_and_saves_it_while_slots_move() {
 }
 
 #[test]
+fn a_node_that_is_told_to_stop_at_once_gives_its_memory_back() {
+    let holder = directory().unwrap();
+    let mut server = with_shards(&holder, "2").start().unwrap();
+    let directories = || {
+        let names = fs::read_dir(holder.path())
+            .unwrap()
+            .map(|it| it.unwrap().file_name());
+        names
+            .filter(|it| it.to_string_lossy().starts_with("bailiwick-memory-"))
+            .count()
+    };
+    assert_eq!(directories(), 1);
+    for signal in [libc::SIGSTOP, libc::SIGTERM, libc::SIGINT, libc::SIGCONT] {
+        server.signal(signal).unwrap();
+    }
+    assert_eq!(server.wait_for_end().unwrap(), 130);
+    assert_eq!(directories(), 0);
+}
+
+#[test]
 fn shards_in_memory_offer_neither_a_log_nor_a_cluster() {
     let server = with_shards(&directory().unwrap(), "2").start().unwrap();
     let other = Launch::unsynced().unwrap().start().unwrap();
