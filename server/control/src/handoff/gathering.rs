@@ -107,11 +107,12 @@ impl GatherPlanner<'_> {
 /// Quotes a name so that redis-cli reads it back. So does a shell, unless the name needs escapes.
 fn as_argument(name: &[u8]) -> String {
     let is_plain = |it: char| it.is_alphanumeric() || "_-.:/@+=".contains(it);
-    let needs_escape = |it: char| it.is_control() || "'\\".contains(it);
+    let needs_escape = |it: char| it.is_control() || it == '\'';
     match std::str::from_utf8(name) {
         Ok("") => "\"\"".to_owned(),
         Ok(text) if text.chars().all(is_plain) => text.to_owned(),
-        Ok(text) if !text.contains(needs_escape) => format!("'{text}'"),
+        // For redis-cli, a last backslash would escape the quote.
+        Ok(text) if !text.contains(needs_escape) && !text.ends_with('\\') => format!("'{text}'"),
         _ => format!("\"{}\"", name.escape_ascii()),
     }
 }
@@ -122,10 +123,12 @@ mod tests {
 
     #[test]
     fn names_stay_text_and_are_quoted_against_the_shell() {
-        let cases: [(&[u8], &str); 6] = [
+        let cases: [(&[u8], &str); 8] = [
             (b"", r#""""#),
             ("café:".as_bytes(), "café:"),
             (b"job$id:", "'job$id:'"),
+            (br"App\Jobs:", r"'App\Jobs:'"),
+            (br"App\", r#""App\\""#),
             (b"my *:", "'my *:'"),
             (b"it's:", r#""it\'s:""#),
             (b"\xff:", r#""\xff:""#),
