@@ -6,6 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use bailiwick_frame::Protocol;
 use bailiwick_harness::client::{Address, Client, Value, request};
 
 use super::context::Context;
@@ -41,6 +42,8 @@ pub(crate) struct Caller<'c> {
     pub only_group: Option<usize>,
     /// Beginnings of errors that the workload judges itself. They mean that nothing was done.
     pub expected_errors: &'static [&'static str],
+    /// Whether its next connection switches to RESP3.
+    pub wants_resp3: bool,
     name: String,
     complains: bool,
     is_restricted: bool,
@@ -57,6 +60,7 @@ impl<'c> Caller<'c> {
             generation: 0,
             only_group: None,
             expected_errors: &[],
+            wants_resp3: false,
             name: name.to_owned(),
             complains: true,
             is_restricted: false,
@@ -220,6 +224,9 @@ impl<'c> Caller<'c> {
             && !is_relapse_of_released(self.context, &text)
         {
             bail!("{text}");
+        }
+        if self.wants_resp3 {
+            client.hello(Protocol::Resp3)?;
         }
         if self.is_restricted {
             restricted_user::log_in(&mut client)?;

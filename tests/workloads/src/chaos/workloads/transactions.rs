@@ -72,6 +72,7 @@ impl Workload for Transactions {
     }
 
     fn step(&self, client: usize, caller: &mut Caller<'_>, rng: &mut Rng) -> Result<bool> {
+        caller.wants_resp3 = client % 2 == 1;
         if caller.connection().is_err() {
             return Ok(false);
         }

@@ -8,9 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use bailiwick_cluster::transaction::{BatchClass, fit, run_batch};
-use bailiwick_frame::Protocol;
-use bailiwick_frame::reply::decode_resp2;
-use bailiwick_group::proposal::{Proposal, ProposalOutcome};
+use bailiwick_frame::reply::extent_at_any_depth;
+use bailiwick_group::proposal::Proposal;
 use bailiwick_harness::client::{Value, decode};
 use bailiwick_workloads::transacting::{Job, Request, Workload};
 
@@ -37,6 +36,7 @@ pub(super) async fn work(
     let mut lanes = BTreeMap::<BatchClass, Vec<_>>::new();
     for pipeline in &mut pipelines {
         let mut proposal = pipeline.proposal();
+        proposal.request.protocol = gateway.protocol;
         let fit = fit(&*gateway, &proposal.request);
         if fit.items > 0 {
             proposal.request.items.truncate(fit.items);
@@ -62,7 +62,7 @@ pub(super) async fn work(
         counts.returned_items += (items - answered) as u64;
         for (pipeline, proposal) in senders.into_iter().zip(proposals) {
             let now = gateway.now.get();
-            pipeline.take_replies(&proposal.outcome, &mut workload.borrow_mut(), now)?;
+            pipeline.take_replies(&proposal, &mut workload.borrow_mut(), now)?;
         }
     }
     let given_up = Value::Error("TRYAGAIN An earlier request has failed".to_owned());
@@ -108,16 +108,17 @@ impl PendingJobs {
     /// Concludes the jobs that a batch has answered.
     fn take_replies(
         &mut self,
-        outcome: &ProposalOutcome,
+        answered: &Proposal,
         workload: &mut Workload,
         now: u64,
     ) -> Result<(), String> {
+        let (outcome, protocol) = (&answered.outcome, answered.request.protocol);
         let mut rest = &outcome.replies[..];
         for job in self.jobs.drain(..outcome.answered) {
-            let Ok(Some((_, length))) = decode_resp2(rest) else {
+            let Some(length) = extent_at_any_depth(rest, protocol) else {
                 return Err(format!("a batch has no reply to {job:?}"));
             };
-            let reply = decode(rest, Protocol::Resp2).map_err(|it| it.to_string())?;
+            let reply = decode(rest, protocol).map_err(|it| it.to_string())?;
             rest = &rest[length..];
             self.has_failed |= matches!(reply, Value::Error(_));
             workload.conclude(job, &reply, now)?;

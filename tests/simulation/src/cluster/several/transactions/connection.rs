@@ -13,7 +13,7 @@ use bailiwick_cluster::transaction::{
     Conclusion, GroupAccess, Releases, locks_whole_groups, named_keys, reservation, run, withdrawal,
 };
 use bailiwick_directory::directory::ROOT_GROUP;
-use bailiwick_frame::Protocol;
+use bailiwick_frame::Encoder;
 use bailiwick_group::proposal::{Item, Proposal};
 use bailiwick_harness::client::{Value, decode};
 use bailiwick_keyspace::WatchState;
@@ -56,7 +56,7 @@ pub(super) fn words(line: &[String]) -> Words {
 }
 
 fn reply(answered: &Proposal) -> Value {
-    let decoded = decode(&answered.outcome.replies, Protocol::Resp2);
+    let decoded = decode(&answered.outcome.replies, answered.request.protocol);
     decoded.unwrap_or_else(|error| Value::Error(error.to_string()))
 }
 
@@ -176,6 +176,7 @@ impl<'a> Connection<'a> {
 
     async fn execute(&mut self, mut proposal: Box<Proposal>, route: Route) -> Box<Proposal> {
         (proposal.request.is_atomic, proposal.request.keeps_order) = (true, true);
+        proposal.request.protocol = self.gateway.protocol;
         let (mut proposal, met) = match route {
             Route::To(target) => {
                 proposal.request.target = target;
@@ -236,7 +237,8 @@ impl<'a> Connection<'a> {
                 Next::FanOut => break Err((proposal, met)),
                 Next::Locate { .. } => unreachable!("the search is over"),
                 Next::Changed => {
-                    proposal.outcome.replies = b"*-1\r\n".to_vec();
+                    proposal.outcome.replies.clear();
+                    Encoder::new(&mut proposal.outcome.replies, gateway.protocol).null_array();
                     break Ok(proposal);
                 }
                 Next::Refused(error) => {

@@ -13,7 +13,7 @@ use bailiwick_authority::transactions::{Priority, TransactionId};
 use bailiwick_cluster::routing::{Routes, internal_request};
 use bailiwick_cluster::transaction::{Distance, Effort, GroupAccess, ScriptHints};
 use bailiwick_directory::directory::Directory;
-use bailiwick_frame::RequestBuf;
+use bailiwick_frame::{Protocol, RequestBuf};
 use bailiwick_group::group::Shared;
 use bailiwick_group::proposal::{Proposal, ProposalOutcome};
 use bailiwick_replication::{GroupId, Level};
@@ -57,6 +57,8 @@ pub(super) struct Gateway {
     pub(super) incarnation: u64,
     pub(super) directory: Arc<Directory>,
     pub(super) level: Level,
+    /// That of the task's clients.
+    pub(super) protocol: Protocol,
     pub(super) hints: Rc<ScriptHints>,
     /// Set only while the task is polled, so that it keeps no replica alive.
     pub(super) local: RefCell<Option<NodeReplicas>>,
@@ -77,6 +79,11 @@ pub(super) struct Gateway {
     pub(super) efforts: RefCell<Vec<Effort>>,
 }
 
+fn internal_proposal(group: GroupId, words: &[&[u8]]) -> Box<Proposal> {
+    let proposal = internal_request::proposal(group, words, Arc::default(), 0);
+    proposal.expect("nodes ask for what exists")
+}
+
 impl Gateway {
     /// Submits a proposal, whether or not its answer is awaited.
     pub(super) fn ask(
@@ -94,8 +101,7 @@ impl Gateway {
         group: GroupId,
         words: &[&[u8]],
     ) -> impl Future<Output = Box<Proposal>> + use<> {
-        let proposal = internal_request::proposal(group, words, Arc::default(), 0);
-        self.ask(proposal.expect("nodes ask for what exists"))
+        self.ask(internal_proposal(group, words))
     }
 
     /// A snapshot of the node's directory.
@@ -121,7 +127,9 @@ impl GroupAccess for Gateway {
     type Sent = Pin<Box<dyn Future<Output = ProposalOutcome>>>;
 
     fn send(&self, group: GroupId, words: &RequestBuf) -> Self::Sent {
-        let asked = self.order(group, &Vec::from_iter(words.get(0).iter()));
+        let mut proposal = internal_proposal(group, &Vec::from_iter(words.get(0).iter()));
+        proposal.request.protocol = self.protocol;
+        let asked = self.ask(proposal);
         Box::pin(async move { asked.await.outcome })
     }
 

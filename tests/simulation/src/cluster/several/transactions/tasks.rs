@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use bailiwick_cluster::transaction::Distance;
+use bailiwick_frame::Protocol;
 use bailiwick_group::proposal::Proposal;
 use bailiwick_replication::GroupId;
 
@@ -67,6 +68,7 @@ impl World {
             attempts: self.case.transacting.attempts.clone(),
             distances: distances.collect(),
             level: process.cluster_level.get(),
+            protocol: [Protocol::Resp2, Protocol::Resp3][id as usize % 2],
             hints: self.case.transacting.hints.entry(id).or_default().clone(),
             local: RefCell::default(),
             now: Cell::default(),
