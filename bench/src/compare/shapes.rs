@@ -16,10 +16,10 @@ use anyhow::{Context, Result, ensure};
 use bailiwick_harness::slots::{held_slots, holder_of, slot_of};
 use clap::builder::PossibleValuesParser;
 
-use self::ceiling::ThreadCost;
 use self::table::{ClusterShape, ShapeRow};
 use super::round::Entrant;
 use super::workloads::{SHAPE_WORKLOADS, Workload};
+use crate::admin::Admin;
 use crate::interrupt;
 use crate::meter::Meter;
 use crate::node_program::NodeProgram;
@@ -29,7 +29,6 @@ use crate::rounds::{Contender, in_turn};
 use crate::scale::{JoinedNodes, connect, start_sharded};
 use crate::schedule::Stop;
 use crate::servers::Class;
-use crate::stats::Figures;
 use crate::target::{Leader, Target};
 use crate::template::Names;
 use crate::timed::figures;
@@ -92,13 +91,9 @@ fn measure(args: &ShapesArgs, workload: &Workload, stop: &Stop) -> Result<[Shape
         eprintln!("{round}/{} {}", args.rounds, workload.name);
         for (entrant, row) in in_turn(entrants.iter_mut().zip(&mut rows), round) {
             let Ok(running) = entrant else { continue };
-            match run_once(running, row.shape, workload, stop, round as u64) {
-                Ok((figures, threads)) => {
-                    row.runs.push(figures);
-                    row.threads.push(threads);
-                }
+            if let Err(error) = add_run(row, running, workload, stop, round as u64) {
                 // This stops its servers, whose unfinished work would slow down the others.
-                Err(error) => *entrant = Err(error),
+                *entrant = Err(error);
             }
         }
         interrupt::check()?;
@@ -132,26 +127,40 @@ fn start(args: &ShapesArgs, shape: ClusterShape, workload: &Workload) -> Result<
     Ok(entrant)
 }
 
-fn run_once(
+fn add_run(
+    row: &mut ShapeRow,
     entrant: &Entrant,
-    shape: ClusterShape,
     workload: &Workload,
     stop: &Stop,
     seed: u64,
-) -> Result<(Figures, Vec<ThreadCost>)> {
+) -> Result<()> {
     let target = &*entrant.target;
     let read_threads = || Vec::from_iter(target.pids().into_iter().map(procfs::thread_times));
     let mut meter = Meter::warm_up(target, entrant.connect(workload, seed)?, WARM_UP)?;
-    let before = read_threads();
+    let (commits_before, before) = (shared_commits(target.address())?, read_threads());
     let (outcome, cpu) = meter.slice(stop)?;
     let threads = ceiling::costs_between(&before, &read_threads(), outcome.operations);
     // A run on keys that have come together would flatter the shape.
-    let names = name_key_apart(shape, entrant.target.address())?;
+    let names = name_key_apart(row.shape, entrant.target.address())?;
     ensure!(
         names == entrant.names || !workload.commands.contains("@apart"),
         "slots have moved, so the keys may be in one group"
     );
-    Ok((figures(&outcome, cpu)?, threads))
+    row.uses_lanes |= shared_commits(target.address())? > commits_before;
+    row.runs.push(figures(&outcome, cpu)?);
+    row.threads.push(threads);
+    Ok(())
+}
+
+/// The number of batches and joint commits that a node has coordinated.
+fn shared_commits(address: SocketAddr) -> Result<u64> {
+    let (mut admin, mut sum) = (Admin::connect(address)?, 0);
+    for field in ["transaction_batches", "transaction_joint_commits"] {
+        sum += admin
+            .info("transactions", field)?
+            .map_or(Ok(0), |it| it.parse::<u64>())?;
+    }
+    Ok(sum)
 }
 
 /// Defines `@apart`: a key of another group than `orders`, if the shape has several.

@@ -64,6 +64,25 @@ pub(super) fn costs_between(
     costs
 }
 
+/// Makes a thread `lane` of the time that the first node's workers need beyond those of a baseline.
+/// One task coordinates all batches of a kind, so that time does not spread over the workers.
+pub(super) fn separate_lane(costs: &mut Vec<ThreadCost>, baseline: &[ThreadCost]) {
+    let of_baseline = baseline.iter().filter(|it| it.thread == "worker");
+    let usual: f64 = of_baseline.map(|it| it.ns_per_operation).sum();
+    let is_first_pool = |it: &&mut ThreadCost| it.node == 0 && it.thread == "worker";
+    if let Some(workers) = costs.iter_mut().find(is_first_pool)
+        && workers.ns_per_operation > usual
+    {
+        let ns_per_operation = std::mem::replace(&mut workers.ns_per_operation, usual) - usual;
+        let (node, thread) = (0, "lane".to_owned());
+        costs.push(ThreadCost {
+            node,
+            thread,
+            ns_per_operation,
+        });
+    }
+}
+
 /// The lowest rate at which a thread, a pool, or all cores of a node are fully used.
 pub(super) fn ceiling(costs: &[ThreadCost], cores: u32) -> Option<Ceiling> {
     let mut totals = BTreeMap::new();
@@ -128,5 +147,17 @@ mod tests {
         assert_eq!(limit(64), (500_000.0, "links".to_owned()));
         assert_eq!(limit(1).1, "all cores");
         assert_eq!(ceiling(&[], 16), None);
+    }
+
+    #[test]
+    fn the_extra_work_of_batches_has_one_core() {
+        let costs = |micros| costs_between(&[node(&[])], &[node(&[("worker-0", micros)])], 10);
+        let mut batched = costs(100);
+        separate_lane(&mut batched, &costs(60));
+        let found = ceiling(&batched, 16).unwrap();
+        assert_eq!(
+            (found.operations_per_s, &*found.limit.thread),
+            (250_000.0, "lane")
+        );
     }
 }

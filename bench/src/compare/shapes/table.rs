@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::ceiling::{Ceiling, ThreadCost, ceiling};
+use super::ceiling::{Ceiling, ThreadCost, ceiling, separate_lane};
 use crate::compare::tables::verdict;
 use crate::compare::workloads::Workload;
 use crate::report::{Table, figure, times};
@@ -54,6 +54,8 @@ pub(super) struct ShapeRow {
     pub(super) runs: Vec<Figures>,
     /// For each run, where its CPU time was spent.
     pub(super) threads: Vec<Vec<ThreadCost>>,
+    /// True if its requests have shared batches or joint commits.
+    pub(super) uses_lanes: bool,
     pub(super) error: Option<String>,
 }
 
@@ -65,13 +67,28 @@ impl ShapeRow {
             is_queue: workload.workers.is_some(),
             runs: Vec::new(),
             threads: Vec::new(),
+            uses_lanes: false,
             error: None,
         }
     }
 
     /// The median over the runs.
-    fn ceiling(&self, cores: u32) -> Option<Ceiling> {
-        let mut ceilings = Vec::from_iter(self.threads.iter().filter_map(|it| ceiling(it, cores)));
+    fn ceiling(&self, rows: &[Self], cores: u32) -> Option<Ceiling> {
+        let shape = self
+            .shape
+            .baseline()
+            .filter(|_| self.uses_lanes)
+            .map(|it| it.0);
+        let baseline =
+            (rows.iter()).find(|it| it.workload == self.workload && Some(it.shape) == shape);
+        let of_run = |(run, costs): (usize, &Vec<ThreadCost>)| {
+            let mut costs = costs.clone();
+            if let Some(usual) = baseline.and_then(|it| it.threads.get(run)) {
+                separate_lane(&mut costs, usual);
+            }
+            ceiling(&costs, cores)
+        };
+        let mut ceilings = Vec::from_iter(self.threads.iter().enumerate().filter_map(of_run));
         ceilings.sort_by(|a, b| a.operations_per_s.total_cmp(&b.operations_per_s));
         let middle = ceilings.len() / 2;
         ceilings.into_iter().nth(middle)
@@ -130,7 +147,7 @@ pub(super) fn ceilings(rows: &[ShapeRow]) -> Table {
     ];
     let mut table = Table::new(2, &head);
     for row in rows {
-        let (Some(small), Some(large)) = (row.ceiling(16), row.ceiling(64)) else {
+        let (Some(small), Some(large)) = (row.ceiling(rows, 16), row.ceiling(rows, 64)) else {
             continue;
         };
         let mut cells = vec![row.workload.to_owned(), row.shape.name().to_owned()];
@@ -189,6 +206,7 @@ mod tests {
             is_queue: workload != "set",
             runs: Vec::from_iter(cost.map(run)),
             threads: Vec::new(),
+            uses_lanes: false,
             error: cost.is_none().then(String::new),
         });
         let text = overview(&rows).render();
