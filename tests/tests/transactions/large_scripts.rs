@@ -163,6 +163,43 @@ fn listed_or_confined_keys_do_not_take_a_round_each() {
 }
 
 #[test]
+fn a_script_follows_a_chain_of_keys_on_another_node() {
+    let mut options = Options::direct(2).with("--fsync", "never");
+    options.group = vec![1];
+    options.tables += "\n[[group]]\nname = \"b\"\nnodes = [2]\n\
+        [[prefix]]\nprefix = \"b:\"\ngroup = \"b\"\n";
+    let cluster = Cluster::start(&options).unwrap();
+    let client = &mut cluster.lines(1);
+    let has_moved = || client.call("PREFIX OWNER b:").ends_with("|b");
+    wait_until("the prefix is in its group", has_moved).unwrap();
+    let mut run = |keys: &str, script: &str| {
+        client.call(&format!("EVAL \"local r = redis.call {script}\" {keys}"))
+    };
+    run(
+        "1 b:",
+        "for i = 1, 2000 do r('set', 'b:' .. i, 'b:' .. i + 1) end",
+    );
+    let follow = "local key, n = 'b:1', r('incr', KEYS[1]) \
+        while key do key = r('get', key) n = n + 1 end return n";
+    assert_eq!(run("1 a", follow), ":2002");
+
+    let link = "for i = 1, 400 do r('hset', 'b:h' .. i, 'next', 'b:h' .. i + 1, \
+        'data', string.rep('x', i % 10 == 0 and 6000 or 1)) end";
+    run("1 b:", link);
+    let follow = "local key, n = 'b:h1', r('incr', KEYS[1]) \
+        while key do key = r('hget', key, 'next') n = n + 1 end return n";
+    assert_eq!(run("1 c", follow), ":402");
+
+    run(
+        "1 b:",
+        "for i = 1, 600 do r('setrange', 'b:' .. i, 5000, 'x') end",
+    );
+    let rename =
+        "for i = 1, 600 do r('rename', 'b:' .. i, 'a' .. i) end return r('strlen', 'a600')";
+    assert_eq!(run("1 a", rename), ":5001");
+}
+
+#[test]
 fn replicated_groups_reply_like_one_also_with_cold_values() {
     let options = Options::direct(3).with("--fsync", "never");
     let mut options = options.with("--spill-above", "1");

@@ -236,7 +236,7 @@ impl GroupAccess for NodeGroups {
             Progress::Done(_) => {}
             Progress::Slow if rehearsal.may_be_slow() => {
                 self.lane_turn.take();
-                return rehearsals::run_slow(node, rehearsal, self.deadline.get()).await;
+                return rehearsals::run_slow((node, self), rehearsal, self.deadline.get()).await;
             }
             // With local groups, nothing else lets other clients in before the next run.
             _ => tokio::task::yield_now().await,

@@ -1,18 +1,37 @@
 //! Runs rehearsals on this node's replicas.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use bailiwick_cluster::transaction::GroupAccess;
+use bailiwick_frame::RequestBuf;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{GroupView, LocalGroups, Progress, Rehearsal};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
 
+use super::node_groups::NodeGroups;
 use crate::node::Node;
+
+/// Time for which the thread of all slow rehearsals waits for a group.
+const LONGEST_ANSWER: Duration = Duration::from_millis(50);
+
+/// The node as the thread for slow rehearsals sees it. The connection's thread sends its reads.
+struct WaitingGroups {
+    node: Arc<Node>,
+    questions: mpsc::UnboundedSender<Question>,
+}
+
+struct Question {
+    group: GroupId,
+    words: RequestBuf,
+    reply: oneshot::Sender<Vec<u8>>,
+}
 
 /// Runs a rehearsal on the thread for slow ones, unless that is busy until the deadline.
 pub(super) async fn run_slow(
-    node: &Arc<Node>,
+    (node, groups): (&Arc<Node>, &NodeGroups),
     mut rehearsal: Rehearsal,
     deadline: Instant,
 ) -> (Rehearsal, Progress) {
@@ -20,12 +39,48 @@ pub(super) async fn run_slow(
     let Ok(thread) = turn.await else {
         return (rehearsal, Progress::GiveUp);
     };
-    let (local, (sender, ended)) = (node.clone(), oneshot::channel());
+    let ((questions, asked), (sender, ended)) = (mpsc::unbounded_channel(), oneshot::channel());
+    let node = node.clone();
     thread.run(move || {
-        let progress = rehearsal.run(&*local, false);
+        let progress = rehearsal.run(&WaitingGroups { node, questions }, false);
         drop(sender.send((rehearsal, progress)));
     });
+    answer(groups, asked).await;
     ended.await.expect("the pool runs every job")
+}
+
+/// Answers a run's questions until one fails. The run then leaves the others to its next round.
+async fn answer(groups: &NodeGroups, mut asked: mpsc::UnboundedReceiver<Question>) {
+    while let Some(question) = asked.recv().await
+        && !groups.is_late()
+        && !groups.seems_lost(question.group)
+        && let Ok(outcome) =
+            timeout(LONGEST_ANSWER, groups.send(question.group, &question.words)).await
+    {
+        drop(question.reply.send(outcome.replies));
+    }
+}
+
+impl LocalGroups for WaitingGroups {
+    fn home(&self, key: &[u8]) -> Option<GroupId> {
+        self.node.home(key)
+    }
+
+    fn visit(&self, group: GroupId, look: &mut dyn FnMut(GroupView<'_>)) -> bool {
+        self.node.visit(group, look)
+    }
+
+    fn ask(&self, group: GroupId, words: &RequestBuf) -> Option<Vec<u8>> {
+        let (words, (reply, answered)) = (RequestBuf::of(words.get(0).iter()), oneshot::channel());
+        self.questions
+            .send(Question {
+                group,
+                words,
+                reply,
+            })
+            .ok()?;
+        answered.blocking_recv().ok()
+    }
 }
 
 impl LocalGroups for Node {

@@ -14,7 +14,7 @@ use super::keys::KeyMeasure;
 use super::source::RunRecord;
 use super::try_command::{ANY_SIZE, keys_of};
 use super::view::{GroupBasis, KeyEntries};
-use super::{Progress, Rehearsal};
+use super::{FIRST_GUESSES, LocalGroups, Progress, Rehearsal};
 use crate::commands::cross_group::calls::is_listing_call;
 use crate::commands::cross_group::listings::listed_keys;
 
@@ -22,6 +22,8 @@ use crate::commands::cross_group::listings::listed_keys;
 const MAX_CONTRADICTIONS: usize = 3;
 /// Further guesses for each listed key, so that one run can meet them all.
 const GUESSES_PER_LISTED_KEY: usize = 4;
+/// Number of rounds after which the keys are taken to depend on each other.
+const CHAIN_ROUNDS: usize = 16;
 
 /// A request that awaits its answer.
 pub(super) enum Inquiry {
@@ -61,6 +63,12 @@ impl Rehearsal {
             }
         }
         self.asked = asked;
+        self.rounds += 1;
+        if self.follows_chain() {
+            // No step budget ends a loop of wrong guesses there, so only right ones may allow more.
+            let settled: usize = self.groups.values().map(|it| it.remote.settled_calls).sum();
+            self.max_guesses = self.max_guesses.min(FIRST_GUESSES + 2 * settled);
+        }
         match requests.is_empty() || self.contradictions >= MAX_CONTRADICTIONS {
             true => Progress::GiveUp,
             false => Progress::Ask(requests),
@@ -105,13 +113,45 @@ impl Rehearsal {
         let needs_basis =
             known.basis.is_none() && (group == setup.decider || setup.census.contains(&group));
         (needs_basis || !wanted.is_empty() || !calls.is_empty()).then(|| TryRequest {
+            wanted,
+            calls,
+            ..self.empty_request(group)
+        })
+    }
+
+    fn empty_request(&self, group: GroupId) -> TryRequest {
+        let (setup, known) = (&self.setup, self.groups.get(&group));
+        TryRequest {
             priority: setup.priority,
             policies: setup.policies.as_ref().map_or(0, |it| it.version()),
             pin: setup.pins.get(&group).copied(),
-            wanted,
-            calls,
-            verdicts: known.overlay.verdicts.clone(),
-        })
+            wanted: Vec::new(),
+            calls: Vec::new(),
+            verdicts: known.map_or_else(Vec::new, |it| it.overlay.verdicts.clone()),
+        }
+    }
+
+    /// Whether runs wait for each key that they lack, which takes the thread for slow rehearsals.
+    pub(super) fn follows_chain(&self) -> bool {
+        self.rounds >= CHAIN_ROUNDS && self.may_be_slow()
+    }
+
+    /// Waits for the size of a key, or else for its whole value. Returns `None` unless that is news.
+    pub(super) fn fetch(&mut self, key: &[u8], local: &dyn LocalGroups) -> Option<()> {
+        let known = self.keys.get(key).filter(|it| it.entries.is_none())?;
+        let (group, is_measured) = (known.group, known.bytes.is_some());
+        let max_bytes = if is_measured {
+            ANY_SIZE
+        } else {
+            self.small_bytes(key)
+        };
+        let request = TryRequest {
+            wanted: vec![(key.into(), max_bytes)],
+            ..self.empty_request(group)
+        };
+        let reply = local.ask(group, &try_words(&request))?;
+        self.take_answer(group, request, TryAnswer::decode(ReplyRef::bulk(&reply)?)?)?;
+        (!is_measured || self.keys.get(key)?.entries.is_some()).then_some(())
     }
 
     /// Takes the reply to the request with this index in [`Progress::Ask`].

@@ -1,6 +1,7 @@
 //! [`Rehearsal`]: runs the decider's steps outside the log, to predict their keys and calls.
 //!
-//! It does no I/O: it reads the replicas of its node, and returns requests for the other groups.
+//! It reads the replicas of its node, and returns requests for the other groups. Each such *round* runs
+//! the steps from their beginning, so after many, a run may wait for the answers instead.
 //!
 //! *Invariants:*
 //!
@@ -65,6 +66,11 @@ pub trait LocalGroups: Send + Sync {
 
     /// Shows the replica of a group. False if there is none, or while a script holds it.
     fn visit(&self, group: GroupId, look: &mut dyn FnMut(GroupView<'_>)) -> bool;
+
+    /// Blocks for a group's reply to a read. `None` if this thread must not wait, or no reply comes soon.
+    fn ask(&self, _: GroupId, _: &RequestBuf) -> Option<Vec<u8>> {
+        None
+    }
 }
 
 /// The attempt to rehearse.
@@ -146,6 +152,7 @@ pub struct Rehearsal {
     script_loads: Vec<RequestBuf>,
     /// What the last [`Progress::Ask`] was about.
     asked: Vec<Inquiry>,
+    rounds: usize,
     max_guesses: usize,
     contradictions: usize,
     /// True once a run has exceeded the step budget, which later ones would do again.
@@ -187,6 +194,7 @@ impl Rehearsal {
             scripts: None,
             script_loads: Vec::new(),
             asked: Vec::new(),
+            rounds: 0,
             max_guesses: FIRST_GUESSES,
             contradictions: 0,
             is_slow: false,
@@ -227,7 +235,7 @@ impl Rehearsal {
         local: &dyn LocalGroups,
         is_quick: bool,
     ) -> Progress {
-        if is_quick && self.is_slow {
+        if is_quick && (self.is_slow || self.follows_chain()) {
             return Progress::Slow;
         }
         if self.scripts.is_none() {
@@ -254,7 +262,7 @@ impl Rehearsal {
                 self.is_slow = true;
                 return Progress::Slow;
             };
-            if let Some(progress) = self.conclude(record, local) {
+            if let Some(progress) = self.conclude(steps, record, local) {
                 return progress;
             }
         }
@@ -368,7 +376,12 @@ impl Rehearsal {
     }
 
     /// Returns `None` if the steps have to run again, because keys have changed places.
-    fn conclude(&mut self, mut record: RunRecord, local: &dyn LocalGroups) -> Option<Progress> {
+    fn conclude(
+        &mut self,
+        steps: &[PartStep<'_>],
+        mut record: RunRecord,
+        local: &dyn LocalGroups,
+    ) -> Option<Progress> {
         if record.call_bytes > MAX_CALL_BYTES {
             return Some(Progress::GiveUp);
         }
@@ -398,9 +411,18 @@ impl Rehearsal {
             let is_lender = |it: &KnownKey| it.group != self.setup.decider;
             !self.setup.census.is_empty() || self.called_keys().any(|it| is_lender(it.1))
         };
+        let finds_whole = || {
+            let keys = steps
+                .iter()
+                .flat_map(|it| it.command.keys.indexes(it.args).map(|at| it.args.arg(at)));
+            let named = BTreeSet::from_iter(keys);
+            self.whole.iter().any(|it| !named.contains(&**it))
+        };
         match record.interruption.take() {
-            // Without calls there is nothing to predict that would be worth a large value.
-            _ if record.lacks_whole && has_calls() => Some(self.ask(&record, BTreeSet::new())),
+            // Without calls or unnamed keys there is nothing to predict that would be worth a large value.
+            _ if record.lacks_whole && (has_calls() || finds_whole()) => {
+                Some(self.ask(&record, BTreeSet::new()))
+            }
             Some(Interruption::Report(progress)) => Some(progress),
             Some(Interruption::NeedsValues(keys)) => {
                 (!self.bring_together(keys, local)).then_some(Progress::GiveUp)

@@ -165,6 +165,11 @@ impl RunState<'_> {
             Ok(KeyPlace::Called(group))
         } else if self.load(key, scratch) {
             Ok(KeyPlace::AtHand)
+        } else if self.record.guesses == 0
+            && self.rehearsal.follows_chain()
+            && self.rehearsal.fetch(key, self.local).is_some()
+        {
+            self.place(key, scratch)
         } else if is_measured {
             self.record.lacks_whole = true;
             Err(Stop)

@@ -151,9 +151,7 @@ fn a_value_is_lent_only_if_it_leaves_its_group() {
 #[test]
 fn many_renamed_values_do_not_take_a_run_each() {
     let script = "EVAL \"for i = 1, 120 do redis.pcall('rename', 'p' .. i, 'own' .. i) end\" 0";
-    // Without any replica the rehearsal ends early, and the decider reports the further keys.
-    let [with_both, with_decider, _] = TwoGroups::all();
-    for groups in [with_both, with_decider] {
+    for groups in TwoGroups::all() {
         let mut fixture = Fixture::default();
         for number in 1..=120 {
             run(&mut fixture, &format!("SET p{number} {}", "x".repeat(5000)));
