@@ -76,7 +76,13 @@ fn a_transaction_takes_one_sync() {
         groups(&server).1 == ["shard-1", "shard-2"]
     })
     .unwrap();
-    for (commit, expected) in [(Commit::Joint, 50..=100), (Commit::TwoPhase, 0..=0)] {
+    for (rule, commit, expected) in [
+        ("PING", Commit::Joint, 50..=100),
+        ("PING", Commit::TwoPhase, 0..=0),
+        ("PREFIX SET '' MAXMEMORY 1gb", Commit::Joint, 50..=100),
+        ("PING", Commit::TwoPhase, 0..=0),
+    ] {
+        assert!(client.call(rule).starts_with('+'), "{rule}");
         let (before, joint_before) = (syncs(), joint_commits(&mut client));
         (0..100).for_each(|_| commit.set(&mut client, [a, b], "1"));
         // The end of the last move and the background thread add a few syncs of their own.
@@ -289,4 +295,59 @@ fn a_round_serves_no_client_that_has_left_before_it() {
     let replies = [(); 4].map(|()| client.read());
     assert!(replies[3].starts_with("*2|:1|"), "{replies:?}");
     assert_eq!(client.call(&format!("LLEN {a}")), ":1");
+}
+
+#[test]
+fn a_quota_refuses_a_write_in_all_shards_or_in_none() {
+    let launch = Launch::unsynced().unwrap().args(["--shards", "2"]);
+    let server = launch.start().unwrap();
+    let client = &mut server.lines();
+    let [a, b] = key_of_each_shard(client);
+    assert_eq!(client.call("PREFIX SET t: MAXMEMORY 200kb"), "+OK");
+    let (value, mut written) = ("x".repeat(500), 0);
+    let mut reply = String::new();
+    wait_until("the prefix is full", || {
+        (0..50).any(|_| {
+            reply = client.call(&format!(
+                "MSET t:{{{a}}}{written} {value} free{{{b}}}{written} 1"
+            ));
+            written += usize::from(reply == "+OK");
+            reply != "+OK"
+        })
+    })
+    .unwrap();
+    assert!(reply.starts_with("-OOM"), "{reply}");
+    assert_eq!(client.call("DBSIZE"), format!(":{}", 2 * written));
+    assert!(joint_commits(client) > 0);
+}
+
+#[test]
+fn a_watcher_notices_a_key_that_came_and_went_and_nothing_else() {
+    let launch = Launch::unsynced().unwrap().args(["--shards", "2"]);
+    let server = launch.start().unwrap();
+    let [client, watcher] = &mut [server.lines(), server.lines()];
+    let keys = key_of_each_shard(client);
+    // A move would look like a change.
+    wait_until("all slots have moved", || {
+        groups(&server).1 == ["shard-1", "shard-2"]
+    })
+    .unwrap();
+    for (commit, key) in Commit::BOTH
+        .into_iter()
+        .flat_map(|it| keys.map(|key| (it, key)))
+    {
+        for (first, rest, expected) in [
+            ("SET", "1", "*-1"),
+            ("LREM", "0 x", "*1|+PONG"),
+            ("ZADD", "XX 1 x", "*1|+PONG"),
+        ] {
+            assert_eq!(watcher.call(&format!("WATCH {key}")), "+OK");
+            commit.run(
+                client,
+                keys,
+                &[&format!("{first} {key} {rest}"), &format!("DEL {key}")],
+            );
+            assert_eq!(exec(watcher, &["PING"]), expected, "{first} {key}");
+        }
+    }
 }

@@ -139,6 +139,18 @@ impl Keyspace {
         }
     }
 
+    /// False if no write to this keyspace has ever created the key.
+    #[must_use]
+    pub fn may_have_created(&self, database: usize, key: &[u8]) -> bool {
+        self.creations[self.creation_slot(database, key)] != 0
+    }
+
+    /// Changes the state of an absent key, which a transaction has created and removed elsewhere.
+    pub fn note_transient(&mut self, database: usize, key: &[u8]) {
+        let version = self.stamp(0).version;
+        self.note_creation(database, key, version);
+    }
+
     /// Records that the write with this version has created a key.
     pub(super) fn note_creation(&mut self, database: usize, key: &[u8], version: u32) {
         let slot = self.creation_slot(database, key);

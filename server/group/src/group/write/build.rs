@@ -147,7 +147,8 @@ impl EntryBuilder {
         // Memory may have become short since the vote, but the other shards run their parts.
         room.short &= joint_moment_ms.is_none();
         self.limits.land(&state, draft.entries_in_flight);
-        let limits = match draft.request_bytes {
+        // The same goes for the mark of a full prefix. It waits for the next entry, which is no round's.
+        let limits = match draft.request_bytes.filter(|_| joint_moment_ms.is_none()) {
             Some(bytes) if state.keyspace.ledger.has_due() => self.limits.plan(
                 &state,
                 shared,

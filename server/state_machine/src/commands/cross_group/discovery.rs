@@ -50,7 +50,7 @@ pub(super) fn run_decisive(
         if counts || ran == Err(CommandError::StepBudget) {
             mark.keep();
             return ran
-                .and_then(|()| scratch.into_writes(part, ctx.keyspace))
+                .and_then(|()| scratch.into_writes(part, (ctx.keyspace, ctx.level)))
                 .map(Some);
         }
         mark.roll_back();

@@ -342,7 +342,7 @@ fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
             return part.report_only(&PartReport::TooLarge, start, out);
         };
         residency::check_listings(ctx.authority, &part, &replies)?;
-        let writes = scratch.into_writes(&part, ctx.keyspace)?.0;
+        let writes = scratch.into_writes(&part, (ctx.keyspace, ctx.level))?.0;
         let prepared = PreparedPart {
             priority: part.head.priority,
             decider: GroupId(part.head.decider),

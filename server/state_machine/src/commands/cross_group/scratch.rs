@@ -46,6 +46,8 @@ pub(super) struct Scratch<'a> {
     whole_group: Option<WholeGroup<'a>>,
     /// The index of each loan whose times were shifted, and the shift.
     shifts: Vec<(usize, TimeShift)>,
+    /// The entries that were lent.
+    borrowed: Vec<Vec<KeyWrite>>,
     /// The replies of this group's calls after a run; `None` if they are too long.
     pub(super) replies: Option<Vec<CallReply>>,
 }
@@ -72,6 +74,7 @@ impl<'a> Scratch<'a> {
             effects: None,
             whole_group: (part.head.whole_group).map(|_| WholeGroup::new(part.keys, from)),
             shifts: Vec::new(),
+            borrowed: Vec::new(),
             replies: None,
         };
         if let Some(scope) = &mut scratch.scope {
@@ -130,6 +133,7 @@ impl<'a> Scratch<'a> {
                     None => {}
                 }
             }
+            scratch.borrowed.push(values.writes);
         }
         scratch.keyspace.track_changes(b"");
         Ok(scratch)
@@ -325,7 +329,7 @@ impl<'a> Scratch<'a> {
     pub(super) fn into_writes(
         self,
         part: &ParsedPart<'_>,
-        group: &mut Keyspace,
+        (group, level): (&mut Keyspace, Level),
     ) -> Result<(WriteSet, Vec<WriteSet>), CommandError> {
         if part.head.batch.is_some() {
             // Other commands run before the verdict, and must not get the same room or tokens.
@@ -348,6 +352,18 @@ impl<'a> Scratch<'a> {
         let mut written = take_written(&self.keyspace).ok_or(TOO_MANY)?;
         if let Some(whole_group) = self.whole_group {
             (own.databases, written) = whole_group.finish(written).ok_or(TOO_MANY)?;
+        }
+        if level >= Level::V8 && own.databases.is_empty() {
+            // The removal of an absent key then says that it was created, which its watchers have to notice.
+            let lent = self.borrowed.iter().flatten();
+            let lent =
+                LazyCell::new(|| BTreeSet::from_iter(lent.map(|it| (it.database, &*it.key))));
+            written.retain(|(database, key)| {
+                self.keyspace.entry(*database, key).is_some()
+                    || self.keyspace.may_have_created(*database, key)
+                    || group.entry(*database, key).is_some()
+                    || lent.contains(&(*database, &**key))
+            });
         }
         for (database, key) in written {
             let set = lenders.get(&*key).map_or(&mut own, |at| &mut lent[*at]);

@@ -347,7 +347,9 @@ impl Member {
         }
         // A repeated release would neither serve the same waiter, nor add the same records to a feed.
         let state = self.shared.state.read();
-        state.applied.next() == index && state.waiters.is_empty() && !self.shared.has_policies()
+        state.applied.next() == index
+            && state.waiters.is_empty()
+            && !state.authority.policies().has_feeds()
     }
 
     /// Whether a write may wait for a later sync even under `fsync always`, provided that all groups

@@ -195,12 +195,9 @@ impl JointRound {
 }
 
 impl Shared {
-    /// Whether no rule could refuse a part, and nothing is known to keep the other shards waiting.
+    /// Whether nothing is known to keep the other shards waiting.
     pub(crate) fn suits_rounds(&self) -> bool {
-        !self.has_policies()
-            && !self.has_cold_values()
-            && !self.stall.is_stalled()
-            && !self.script_monitor.runs()
+        !self.has_cold_values() && !self.stall.is_stalled() && !self.script_monitor.runs()
     }
 }
 

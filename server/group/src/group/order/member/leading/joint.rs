@@ -3,9 +3,13 @@
 //! Invariant: the vote checks every reason for which a part could be refused. The parts are the first
 //! requests of the next entry, so no such reason arises in between.
 
+use bailiwick_frame::Args;
 use bailiwick_replication::Level;
+use bailiwick_state_machine::commands::CommandRef;
+use bailiwick_state_machine::state::State;
 
 use crate::group::order::member::Member;
+use crate::group::order::member::residency::LogGuard;
 use crate::group::order::replica::joint::RoundTime;
 use crate::group::write::refusal::Refusals;
 use crate::proposal::Proposal;
@@ -50,6 +54,7 @@ impl Member {
         let is_refused = state.level < Level::CURRENT
             || state.upstream.is_following()
             || !state.keyspace.ledger.full().is_empty()
+            || self.shared.has_policies() && self.may_break_rule(&state, parts)
             || parts.iter().any(|part| {
                 part.request.has_command(|command, database, args| {
                     database >= state.keyspace.databases()
@@ -60,6 +65,19 @@ impl Member {
         let clock = self.shared.hooks.causal_clock;
         let moment_ms = clock.map_or(time_ms, |it| it.moment_at(time_ms));
         (!is_refused).then_some(RoundTime { time_ms, moment_ms })
+    }
+
+    /// Whether a rule of a prefix could refuse or delay a part, or needs an entry that is not a round's.
+    fn may_break_rule(&self, state: &State, parts: &[Box<Proposal>]) -> bool {
+        let authority = &state.authority;
+        let guard = LogGuard::new(&self.shared, authority, &self.replica);
+        let lacks_home = |command: CommandRef, _, args: Args<'_>| {
+            (command.keys.indexes(args)).any(|at| authority.homeless(args.arg(at)).is_some())
+        };
+        state.keyspace.ledger.has_due()
+            || authority.policies().has_readers()
+            || (parts.iter())
+                .any(|it| guard.judge_proposal(it).is_some() || it.request.has_command(lacks_home))
     }
 
     /// Proposes the parts for which this member has just voted.
