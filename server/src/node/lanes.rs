@@ -13,6 +13,7 @@ use bailiwick_replication::GroupId;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, oneshot, watch};
 
+use super::payoff::Payoff;
 use crate::clients::Client;
 
 /// Limits of a batch, unless its first proposal exceeds them.
@@ -26,6 +27,8 @@ pub(crate) struct Lanes {
     arrivals: Notify,
     /// The groups that have kept a lane waiting, and have not answered since.
     pub(crate) silent: RwLock<BTreeSet<GroupId>>,
+    /// Whether releases should wait for the next transaction of their thread.
+    pub(crate) release_payoff: Mutex<Payoff>,
     /// Held during a joint commit, since those of different lanes would cancel each other.
     pub(crate) round_turn: tokio::sync::Mutex<()>,
 }

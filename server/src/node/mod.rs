@@ -18,6 +18,7 @@ pub(crate) mod limit_figures;
 mod monitor;
 mod new_masters;
 mod pause;
+pub(crate) mod payoff;
 pub mod prefix_stats;
 pub mod rates;
 pub(crate) mod readiness;

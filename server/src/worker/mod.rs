@@ -77,8 +77,8 @@ pub struct Worker {
     /// Empty proposals for tickets.
     spare_proposals: RefCell<Vec<Box<Proposal>>>,
     pending: RefCell<Vec<Box<Proposal>>>,
-    /// True while a [`ReleaseDelay`] is in effect.
-    delays_pending: Cell<bool>,
+    /// Present while a [`ReleaseDelay`] is in effect.
+    release_delay: RefCell<Option<tokio::sync::oneshot::Sender<()>>>,
     /// Time at which the first timed one of the pending proposals came; 0 if there is none.
     pending_since_ns: Cell<u64>,
     /// Time at which the last answers came.
@@ -158,7 +158,7 @@ impl Worker {
             slots: Slots::default(),
             spare_proposals: RefCell::default(),
             pending: RefCell::default(),
-            delays_pending: Cell::new(false),
+            release_delay: RefCell::new(None),
             pending_since_ns: Cell::new(0),
             answered_ns: Cell::new(0),
             committer: RefCell::default(),
@@ -228,7 +228,7 @@ impl Worker {
     /// Has the pending proposals submitted after the tasks that are ready.
     #[inline]
     fn wake_committer(&self) {
-        self.delays_pending.set(false);
+        self.release_delay.take();
         if let Some(waker) = self.committer.borrow_mut().take() {
             waker.wake();
         }
@@ -280,7 +280,7 @@ impl Worker {
         answered: &mut Vec<Box<Proposal>>,
     ) -> Poll<()> {
         loop {
-            if !self.delays_pending.get() {
+            if self.release_delay.borrow().is_none() {
                 mem::swap(&mut *self.pending.borrow_mut(), batch);
             }
             let submitted = !batch.is_empty();

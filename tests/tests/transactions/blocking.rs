@@ -321,6 +321,34 @@ fn waiting_writes_nothing_and_an_element_calls_one_client_of_a_node() {
 }
 
 #[test]
+fn called_clients_share_a_batch_that_takes_nothing_for_one_that_has_left() {
+    const POP: &str = "BLPOP us:l eu:l 0";
+    let world = three_regions();
+    let client = &mut world.cluster.lines(1);
+    let expect_elements = |clients: &mut [Lines], elements: &[&str]| {
+        let mut replies = Vec::from_iter(clients.iter_mut().map(Lines::read));
+        replies.sort();
+        assert_eq!(
+            replies,
+            Vec::from_iter(elements.iter().map(|it| popped("eu:l", it)))
+        );
+    };
+    let mut clients = [(); 4].map(|()| waiting(&world, 1, POP));
+    assert_eq!(client.call("RPUSH eu:l a b c d"), ":4");
+    expect_elements(&mut clients, &["a", "b", "c", "d"]);
+    assert_ne!(client.info("transactions", "transaction_batch_items"), "0");
+
+    let ids = clients.each_mut().map(|it| begin(&world, 1, it, POP));
+    world.cluster.relay().hold_one_way(2, 1);
+    assert_eq!(client.call("RPUSH eu:l e f g h"), ":4");
+    await_info(&world, 2, ("transactions", "transactions_prepared"), 1);
+    assert_eq!(client.call(&format!("CLIENT KILL ID {}", ids[0])), ":1");
+    world.cluster.relay().heal();
+    expect_elements(&mut clients[1..], &["e", "f", "g"]);
+    assert_eq!(client.call("LRANGE eu:l 0 -1"), "*1|$1|h");
+}
+
+#[test]
 fn waits_go_on_while_moves_divide_and_unite_their_keys() {
     let world = three_regions();
     let other = &mut world.cluster.lines(3);

@@ -75,8 +75,10 @@ impl BatchMarks<'_> {
     pub const IN_PLACE: u8 = 2;
     /// The key is needed in the scratch keyspace.
     pub const COPIED: u8 = 1;
-    /// One item may write the key, and a later one names it.
+    /// One item may write the key, and a later one of the same connection use it.
     pub const REUSED: u8 = 2;
+    /// Each connection that may use the key has only one item.
+    pub const UNPIPELINED: u8 = 4;
 }
 
 /// A participant, and the keys that it has lent.

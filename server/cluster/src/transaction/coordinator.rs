@@ -36,6 +36,8 @@ pub const MAX_DISCOVERIES: u32 = 32;
 
 /// Maximum size of all values that a decider borrows below level 8.
 const MAX_BORROWED_BYTES: usize = 64 << 20;
+/// The same for a batch, whose items may all reply with what they borrow, and share one quota for that.
+const MAX_BATCH_BORROWED_BYTES: usize = 8 << 20;
 /// A group that has more to lend becomes the decider, if that helps.
 const SMALL_LOAN_BYTES: usize = 256 << 10;
 /// Number of snapshots of near groups that may fail before a read takes locks.
@@ -342,6 +344,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             decider_time: self.decider_time,
             predictor,
             max_borrowed_bytes: match self.level >= Level::V8 {
+                true if request.is_batch => MAX_BATCH_BORROWED_BYTES,
                 true => max_loan_bytes(self.level).saturating_sub(sent_bytes),
                 false => MAX_BORROWED_BYTES,
             },

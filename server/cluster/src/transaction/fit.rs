@@ -8,7 +8,7 @@ use bailiwick_authority::policy::Policies;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Item, ProposalRequest};
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::{FanOut, Flag, Keys};
+use bailiwick_state_machine::commands::{FanOut, Flag, Keys, SourceUse};
 
 use super::request::steps_of;
 use super::{Distance, GroupAccess};
@@ -29,6 +29,8 @@ pub struct BatchClass {
     pub far: Vec<GroupId>,
     /// True if a step has to run in the decider.
     pub is_central: bool,
+    /// True for single pops and moves, which must not get an element of the batch before its waiters.
+    pub takes: bool,
     /// With central steps, a hash of the regions to which all keys are confined; otherwise 0.
     pub within: u64,
 }
@@ -128,11 +130,10 @@ impl<'a, G: GroupAccess> Fitter<'a, G> {
 
     /// Adds the next item to `fit`, or returns `None` and changes only its `key_groups`.
     fn add(&mut self, request: &ProposalRequest, item: &Item, fit: &mut BatchFit) -> Option<()> {
-        if request.recipient.is_some()
-            || matches!(item, Item::Transaction(it) if !it.watched.is_empty())
-        {
+        if matches!(item, Item::Transaction(it) if !it.watched.is_empty()) {
             return None;
         }
+        let mut takes = request.recipient.is_some();
         let (mut steps, mut scripts, mut bytes) = (0, 0, 0);
         let (mut has_key, mut is_central, mut new_far) = (false, fit.class.is_central, Vec::new());
         for step in steps_of(request, item) {
@@ -161,9 +162,15 @@ impl<'a, G: GroupAccess> Fitter<'a, G> {
                     new_far.push(group);
                 }
             }
-            // Alone, it is split into pieces that fail together, and so avoids a loan of its queues.
-            if is_spread && matches!(item, Item::Command { .. }) && step.sources().is_some() {
-                return None;
+            if is_spread
+                && matches!(item, Item::Command { .. })
+                && let Some(sources) = step.sources()
+            {
+                // Alone, a read of streams is split, and so avoids their loans.
+                if matches!(sources.usage, SourceUse::Read | SourceUse::ReadGroup { .. }) {
+                    return None;
+                }
+                takes |= request.items.len() == 1;
             }
             has_key |= home.is_some();
             is_central |= home.is_none() || step.finds_keys() || is_spread && !step.is_divisible();
@@ -181,6 +188,7 @@ impl<'a, G: GroupAccess> Fitter<'a, G> {
         fit.bytes += bytes;
         fit.class.far.append(&mut new_far);
         fit.class.is_central = is_central;
+        fit.class.takes |= takes;
         fit.class.within = self.within.filter(|_| is_central).unwrap_or(0);
         Some(())
     }

@@ -21,8 +21,12 @@ pub(super) struct PlannedKey<'a> {
     pub(super) users: u32,
     last_item: Option<usize>,
     pub(super) is_written: bool,
-    /// True if one item may write it, and a later one names it.
+    /// The last proposal that may write it.
+    last_writer: Option<usize>,
+    /// True if one item may write it, and a later one of the same proposal names it.
     pub(super) is_reused: bool,
+    /// True if a proposal with several items names it.
+    pub(super) is_pipelined: bool,
     /// True if a step needs it in the scratch keyspace.
     pub(super) is_copied: bool,
 }
@@ -48,12 +52,14 @@ pub(super) struct KeyTable<'a> {
 
 impl PlannedKey<'_> {
     /// Must be called in the order of the items.
-    pub(super) fn note_use(&mut self, item: usize, is_write: bool) {
+    pub(super) fn note_use(&mut self, proposal: usize, item: usize, is_write: bool) {
         if self.last_item.replace(item) != Some(item) {
             self.users += 1;
-            self.is_reused |= self.is_written;
+            self.is_reused |= self.last_writer == Some(proposal);
         }
-        self.is_written |= is_write;
+        if is_write {
+            (self.is_written, self.last_writer) = (true, Some(proposal));
+        }
     }
 }
 

@@ -265,7 +265,12 @@ impl<'a> TransactionPlan<'a> {
         if request.is_batch {
             for step in &steps {
                 let is_write = step.home.is_none() || request.steps[step.step].command.is_write();
-                table.update(&step.mentions, |key| key.note_use(step.item, is_write));
+                let proposal = request.items[step.item].proposal;
+                let is_pipelined = request.is_pipelined(step.item);
+                table.update(&step.mentions, |key| {
+                    key.note_use(proposal, step.item, is_write);
+                    key.is_pipelined |= is_pipelined;
+                });
             }
         }
         let policies = groups.policies().filter(|_| is_logged);
@@ -327,6 +332,7 @@ impl<'a> TransactionPlan<'a> {
             let is_decider = assignment.group == decider;
             assignment.mark_steps(&mut table, finds_keys && is_decider);
         }
+        let pipeline_finds_keys = finds_keys && request.has_pipeline_that_finds_keys();
         let is_foreign = |key: &PlannedKey<'_>| key.group != decider && key.is_central;
         let is_lent = |key: &PlannedKey<'_>| is_foreign(key) && !predictor.is_called(key);
         let kept = table.keys.iter().filter(|it| !is_lent(it));
@@ -343,8 +349,11 @@ impl<'a> TransactionPlan<'a> {
                 // A script can use any key that the decider has, without naming it.
                 let is_exposed = finds_keys && (key.group == decider || key.is_central);
                 let copied = BatchMarks::COPIED * u8::from(key.is_copied || is_exposed);
-                let reused = BatchMarks::REUSED * u8::from(key.is_reused || is_exposed);
-                assignment.key_marks.push(copied | reused);
+                let is_open_to_pipeline = is_exposed && pipeline_finds_keys;
+                let reused = BatchMarks::REUSED * u8::from(key.is_reused || is_open_to_pipeline);
+                let unpipelined =
+                    BatchMarks::UNPIPELINED * u8::from(!key.is_pipelined && !is_open_to_pipeline);
+                assignment.key_marks.push(copied | reused | unpipelined);
             }
         }
         Ok(Self {

@@ -191,6 +191,19 @@ impl<'a> TransactionRequest<'a> {
         &self.steps[span.steps.clone()]
     }
 
+    /// Whether the proposal of the item with this index has others.
+    pub(super) fn is_pipelined(&self, item: usize) -> bool {
+        let continues = |at: usize| self.items.get(at).is_some_and(|it| it.position > 0);
+        continues(item) || continues(item + 1)
+    }
+
+    /// Whether such an item may use keys that it does not name.
+    pub(super) fn has_pipeline_that_finds_keys(&self) -> bool {
+        self.items.iter().enumerate().any(|(at, span)| {
+            self.is_pipelined(at) && self.steps_in(span).iter().any(|it| it.finds_keys())
+        })
+    }
+
     /// The keys whose children need homes. An item that only reads gives them none by joining a batch.
     pub(super) fn keys_to_locate(&self) -> Vec<&'a [u8]> {
         if !self.is_batch {

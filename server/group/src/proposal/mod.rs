@@ -35,7 +35,7 @@ pub use near::{Freshness, NearCopy, NearRead, ReadBound, UNKNOWN_POSITION};
 pub use outcome::{ProposalOutcome, Timing, Unserved};
 pub use packing::pack_writes;
 pub(crate) use recipient::has_more_blanks;
-pub use recipient::{Recipient, Withdrawals};
+pub use recipient::{Recipient, Recipients, Withdrawals};
 pub use request::ProposalRequest;
 pub use target::Target;
 

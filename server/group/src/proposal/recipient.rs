@@ -7,7 +7,7 @@
 //! *Invariant: once its recipient has left, a pop is written into no message and no entry by its
 //! node.*
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use bailiwick_frame::{Args, RequestBuf};
 
@@ -26,6 +26,28 @@ const CHECK_NS: u64 = 50_000_000;
 pub trait Recipient: Send + Sync {
     /// Whether it would not get them. Once true, this stays true until the command ends.
     fn has_left(&self) -> bool;
+}
+
+/// The recipients of pops that share a decision. It is withdrawn if one of them has left.
+pub struct Recipients(Vec<Arc<dyn Recipient>>);
+
+impl Recipients {
+    /// `None` if no proposal has a recipient.
+    #[must_use]
+    pub fn of(proposals: &[Box<Proposal>]) -> Option<Arc<dyn Recipient>> {
+        let all = Vec::from_iter(
+            proposals
+                .iter()
+                .filter_map(|it| it.request.recipient.clone()),
+        );
+        (!all.is_empty()).then(|| Arc::new(Self(all)) as _)
+    }
+}
+
+impl Recipient for Recipients {
+    fn has_left(&self) -> bool {
+        self.0.iter().any(|it| it.has_left())
+    }
 }
 
 impl ProposalRequest {

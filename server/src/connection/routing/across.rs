@@ -171,6 +171,9 @@ async fn finish(
         span,
     );
     let clients = Vec::from_iter(worker.client(proposal.request.client));
+    if releases.is_some() && !changes_cached_keys(worker, &proposal.request, &found) {
+        groups.delay_releases(proposal);
+    }
     let released = releases.map(|it| groups.release(it, clients));
     conclude(worker, proposal, &found, released).await;
     effort

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bailiwick_cluster::transaction::{self, BatchFit, GroupAccess};
 use bailiwick_frame::{ErrorCode, ErrorRetry, Protocol, RequestBuf};
-use bailiwick_group::proposal::{Proposal, ProposalOutcome, ProposalRequest};
+use bailiwick_group::proposal::{Proposal, ProposalOutcome, ProposalRequest, Recipients};
 use bailiwick_replication::{GroupId, Level};
 use tokio::sync::oneshot;
 use tokio::task::{spawn_local, yield_now};
@@ -86,6 +86,9 @@ pub(super) async fn join(
         client: worker.client(proposal.request.client),
         sender,
     };
+    if entry.split.is_some() {
+        ReleaseDelay::flush(worker).await;
+    }
     mem::swap(proposal, &mut *entry.proposal);
     if worker.node.lanes.push(&key, entry) {
         spawn_local(drive(worker.clone(), key, worker.delay_shutdown()));
@@ -166,6 +169,7 @@ async fn run_batch(
     let common = ProposalRequest {
         protocol: proposals[0].request.protocol,
         author: proposals[0].request.author,
+        recipient: Recipients::of(&proposals),
         ..ProposalRequest::default()
     };
     let groups = NodeGroups::new(&worker, &common);
@@ -182,6 +186,9 @@ async fn run_batch(
         .filter(|(proposal, _)| proposal.outcome.answered > 0)
         .filter_map(|(_, (client, _))| client.take())
         .collect();
+    if let ([only], Some(_)) = (&proposals[..], &conclusion.releases) {
+        groups.delay_releases(only);
+    }
     let report = Arc::new(BatchReport {
         detours: conclusion.effort.detours,
         script_nanos: batch.script_nanos,

@@ -8,11 +8,10 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 use crate::node::lanes::{LaneKey, Lanes};
+use crate::node::payoff::Payoff;
 
 /// A wait lasts at most this long, and half as long as the batch before it.
 const LONGEST_LINGER: Duration = Duration::from_millis(5);
-/// Maximum number of waits that are skipped after one that has not paid.
-const MAX_SKIPS: u32 = 63;
 
 /// A batch that is about to answer its clients.
 pub(super) struct EndedBatch {
@@ -26,9 +25,7 @@ pub(super) struct EndedBatch {
 #[derive(Default)]
 pub(super) struct LaneLinger {
     has_paid: bool,
-    skips_left: u32,
-    /// What `skips_left` becomes if the next wait does not pay.
-    next_skips: u32,
+    payoff: Payoff,
 }
 
 impl LaneLinger {
@@ -38,8 +35,7 @@ impl LaneLinger {
         let Some(before) = batch.queued.filter(|it| *it > 0 || has_paid) else {
             return;
         };
-        if self.skips_left > 0 {
-            self.skips_left -= 1;
+        if !self.payoff.is_worth_trying() {
             return;
         }
         let (began, limit) = (Instant::now(), LONGEST_LINGER.min(batch.duration / 2));
@@ -49,11 +45,6 @@ impl LaneLinger {
         // Timers round up to a millisecond, which can be longer than a batch.
         self.has_paid =
             began.elapsed() <= batch.duration && lanes.queued(key).is_none_or(|it| it >= least);
-        if self.has_paid {
-            self.next_skips /= 2;
-        } else {
-            self.skips_left = self.next_skips;
-            self.next_skips = MAX_SKIPS.min(2 * self.next_skips + 1);
-        }
+        self.payoff.note(self.has_paid);
     }
 }

@@ -13,7 +13,7 @@ use bailiwick_group::proposal::{ProposalRequest, Target};
 use bailiwick_replication::GroupId;
 
 use super::node_groups::NodeGroups;
-use crate::worker::Worker;
+use crate::worker::{ReleaseDelay, Worker};
 
 /// The keys are reserved at the second try, and then at every so many. Most locks are over by the
 /// second, and a reservation is an entry in the log.
@@ -35,6 +35,7 @@ pub(super) struct LockWait {
 impl LockWait {
     pub(super) fn new(worker: &Rc<Worker>, request: &ProposalRequest) -> Self {
         worker.stats.transactions.add_lock_wait();
+        ReleaseDelay::note_contention(worker);
         let groups = NodeGroups::new(worker, request);
         Self {
             priority: groups.priority(),

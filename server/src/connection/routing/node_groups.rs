@@ -16,7 +16,7 @@ use bailiwick_cluster::routing::Routes;
 use bailiwick_cluster::transaction::{Distance, GroupAccess, Releases, ScriptHints};
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_group::client_memory::{MemoryAccount, Reservation};
-use bailiwick_group::proposal::{ProposalOutcome, ProposalRequest, Recipient};
+use bailiwick_group::proposal::{Proposal, ProposalOutcome, ProposalRequest, Recipient};
 use bailiwick_replication::{CausalClock, GroupId, Level};
 use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{
@@ -32,7 +32,7 @@ use crate::clients::Client;
 use crate::connection::execute::Reads;
 use crate::connection::scripts::supply_script;
 use crate::node::KeyTurn;
-use crate::worker::Worker;
+use crate::worker::{ReleaseDelay, Worker};
 
 /// Numbers the attempts of this process, from 1 on.
 static ATTEMPTS: AtomicU64 = AtomicU64::new(1);
@@ -110,6 +110,27 @@ impl NodeGroups {
             drop(delay);
         });
         released
+    }
+
+    /// Lets the releases of a commit wait a moment for the client's next transaction, if that saves entries.
+    pub(super) fn delay_releases(&self, proposal: &Proposal) {
+        let core = &self.worker.node.core;
+        // On a lone node, other requests would rather share a joint commit, which a lock cancels.
+        let locks_anyway =
+            proposal.request.runs_script || core.host().is_some_and(|it| !it.is_lone());
+        // The client may look for an element where a blocked move puts it, and would meet no lock there.
+        let has_moves = |group| {
+            let replica = core.group_replicas.get(group);
+            replica.is_some_and(|it| {
+                it.state_unless_held()
+                    .is_none_or(|it| it.waiters.has_moves())
+            })
+        };
+        let may_wait =
+            |group: &GroupId| self.distance(*group) != Distance::Far && !has_moves(*group);
+        if locks_anyway && proposal.outcome.involved.iter().all(may_wait) {
+            ReleaseDelay::await_client(&self.worker);
+        }
     }
 
     fn send_deferred(&self, group: GroupId) {
@@ -298,6 +319,7 @@ impl GroupAccess for NodeGroups {
     }
 
     async fn pause(&self, pause: Duration) {
+        ReleaseDelay::note_contention(&self.worker);
         self.turn.borrow().iter().for_each(KeyTurn::note_stuck);
         self.lane_turn.take();
         tokio::time::sleep(pause).await;

@@ -71,6 +71,12 @@ impl Waiters {
         self.waiting.is_empty() && self.served.is_empty()
     }
 
+    /// Whether a waiter pushes to a list when it is served.
+    #[must_use]
+    pub fn has_moves(&self) -> bool {
+        !self.destinations.is_empty()
+    }
+
     /// Returns the lists with this head to which a waiter pushes when it is served.
     pub(crate) fn destinations_with<'a>(
         &'a self,

@@ -260,7 +260,12 @@ fn an_unknown_decision_of_the_hot_keys_group_returns_and_aborts_nothing() {
 #[test]
 fn an_item_that_does_not_fit_ends_the_prefix_and_leaves_its_class_alone() {
     let large = format!("SET z:k {}", "v".repeat(1 << 20));
-    for unfit in ["DBSIZE", "EVAL return(1) 0", "RPOPLPUSH z:k here:k", &large] {
+    for unfit in [
+        "DBSIZE",
+        "EVAL return(1) 0",
+        "XREAD STREAMS z:k here:k 0 0",
+        &large,
+    ] {
         let proposal = pipeline(&format!("MSET y:k 1 x:k 1; {unfit}; GET here:k"));
         let fit = fit(&InstantGroups::new(), &proposal.request);
         assert_eq!((fit.items, fit.steps, fit.scripts), (1, 1, 0));
@@ -282,6 +287,34 @@ fn long_replies_return_their_items_before_the_decision() {
         let written = groups.cost("DEL near:n").0;
         assert_eq!(written, format!(":{}|", answered.min(1)), "{key}");
     }
+}
+
+#[test]
+fn pops_of_many_bytes_are_returned_before_they_take_anything() {
+    let fill = format!(" {}", "v".repeat(1 << 19)).repeat(40);
+    for (pop, answered) in [
+        ("LMPOP 2 near:none here:l LEFT", 1),
+        ("LMPOP 2 near:none here:l LEFT COUNT 10", 0),
+        ("RPOP here:l 10", 0),
+    ] {
+        let groups = InstantGroups::new();
+        groups.cost(&format!("RPUSH here:l{fill}"));
+        let (outcomes, _) = run_pipelines(&groups, [pop; 4]);
+        assert_eq!(outcomes.map(|it| it.answered), [answered; 4], "{pop}");
+        assert_eq!(
+            groups.cost("LLEN here:l").0,
+            format!(":{}|", 40 - 4 * answered)
+        );
+    }
+
+    // One of the lists is called, so the decider's estimate misses its elements.
+    let groups = InstantGroups::new();
+    for key in ["here:l", "near:l"] {
+        groups.cost(&format!("RPUSH {key}{fill}"));
+    }
+    let (outcomes, _) = run_pipelines(&groups, ["LMPOP 2 near:l here:l LEFT"; 20]);
+    assert_eq!(outcomes.map(|it| it.answered), [0; 20]);
+    assert_eq!(groups.cost("LLEN near:l").0, ":40|");
 }
 
 #[test]
@@ -320,4 +353,42 @@ fn a_read_whose_snapshots_fail_is_left_to_a_batch() {
     let ([outcome], _) = run_pipelines(&groups, [line]);
     assert_eq!(outcome.replies, b"*2\r\n$-1\r\n$-1\r\n");
     assert!(!groups.has_locks());
+}
+
+#[test]
+fn a_waiter_returns_only_pipelines_that_could_depend_on_it() {
+    let script = "EVAL return(redis.call('rpush','here:q',1)) 2 near:k here:q";
+    let scripts = format!("{script}; {script}");
+    for (waiting, first, second, answered) in [
+        ("BLPOP here:q", "RPUSH here:q a", "RPUSH here:q b", [1, 1]),
+        ("BLPOP here:q", script, script, [1, 1]),
+        (
+            "BLPOP here:q",
+            "RPUSH here:q a; DEL here:q",
+            "INCR near:m",
+            [0, 1],
+        ),
+        ("BLPOP here:q", &scripts, "INCR near:m", [0, 1]),
+        (
+            "BRPOPLPUSH here:q here:r",
+            "RPUSH here:q a",
+            "RPUSH here:q b",
+            [1, 1],
+        ),
+        (
+            "BRPOPLPUSH here:q here:r",
+            "RPUSH here:q a; DEL here:r",
+            "INCR near:m",
+            [0, 1],
+        ),
+    ] {
+        let groups = InstantGroups::new();
+        let block = format!("_BLOCK 1 1 1 2 0 {waiting} 0");
+        finish(groups.send(HERE, &RequestBuf::of(block.split(' ').map(str::as_bytes))));
+        let waiters = || groups.states.borrow()[0].waiters.len();
+        assert_eq!(waiters(), 1);
+        let (outcomes, _) = run_pipelines(&groups, [first, second, "INCR near:n"]);
+        assert_eq!(outcomes.map(|it| it.answered)[..2], answered, "{first}");
+        assert_eq!(waiters(), 1 - answered[0], "{first}");
+    }
 }

@@ -64,3 +64,29 @@ fn a_script_deletes_the_keys_that_it_lists_in_all_groups() {
     assert_eq!(groups.cost_after(line, Some("")).0, ":4|");
     assert_eq!(groups.cost("EXISTS here:l near:l x:l y:l z:other").0, ":1|");
 }
+
+#[test]
+fn pops_and_moves_share_their_commits_and_copy_no_queue() {
+    let element = format!("$100|{}|", "v".repeat(100));
+    for (line, key) in [
+        ("BRPOP here:none near:l 0", "near:l"),
+        ("BRPOP near:none here:l 0", "here:l"),
+        // Its first key has been filled since the look.
+        ("BRPOP near:l here:l 0", "near:l"),
+        ("RPOPLPUSH near:l here:l", "near:l"),
+    ] {
+        let groups = with_long_lists();
+        // The first batch learns which keys are large.
+        for _ in 0..2 {
+            groups.entries.set(0);
+            groups.bytes.set(0);
+            for outcome in run_pipelines(&groups, [line; 8]).0 {
+                let reply = String::from_utf8_lossy(&outcome.replies).replace("\r\n", "|");
+                assert!(reply.ends_with(&element), "{line}: {reply}");
+            }
+            assert!(groups.bytes.get() < 2 * MAX_BYTES, "{line}");
+        }
+        assert_eq!(groups.entries.get(), 4, "{line}");
+        assert_eq!(groups.cost(&format!("LLEN {key}")).0, ":984|");
+    }
+}

@@ -60,14 +60,15 @@ pub(super) fn excluded<'a>(ctx: &WriteContext<'_>, part: &ParsedPart<'a>) -> Vec
     if policies.has_feeds() {
         excluded.extend(part.keys.iter().filter(|key| policies.concerns_feed(key)));
     }
-    // Waiters are served after the last item, so no item may depend on what they do.
+    // Waiters are served after the last item, so no later item of a pipeline may depend on what they do.
     if !ctx.waiters.is_empty() {
         let named = LazyCell::new(|| part.keys.iter().collect::<HashSet<_>>());
         for (key, mark) in part.keys.iter().zip(marks.keys) {
             if mark & BatchMarks::REUSED != 0 && ctx.waiters.is_awaited(key)
-                || ctx
-                    .waiters
-                    .ties_to_others(key, |other| named.contains(other))
+                || mark & BatchMarks::UNPIPELINED == 0
+                    && ctx
+                        .waiters
+                        .ties_to_others(key, |other| named.contains(other))
             {
                 excluded.push(key);
             }

@@ -12,15 +12,21 @@ use crate::commands::{Command, CommandError, Flag, ReadContext};
 const MAX_ESTIMATED_BYTES: usize = 8 << 20;
 
 const WHOLE_VALUE: &[u8] = b"w";
-/// A string counts as one element.
-const ONE_ELEMENT: &[u8] = b"e";
+/// Other extents are numbers of elements. A string counts as one.
+const ONE_ELEMENT: &[u8] = b"1";
 
 /// The probe's word for how much of its values a step may reply with; `None` if nothing, or unknown.
 #[must_use]
-pub fn reply_extent(command: &Command, args: Args<'_>) -> Option<&'static [u8]> {
+pub fn reply_extent<'a>(command: &Command, args: Args<'a>) -> Option<&'a [u8]> {
     let has_element = match command.name {
         "set" => (args.iter().skip(3)).any(|it| it.eq_ignore_ascii_case(b"get")),
         "getbit" => false,
+        "lpop" | "rpop" | "spop" | "zpopmin" | "zpopmax" if args.len() == 3 => return args.get(2),
+        "lmpop" | "blmpop" | "zmpop" | "bzmpop"
+            if args.arg(args.len() - 2).eq_ignore_ascii_case(b"count") =>
+        {
+            return args.get(args.len() - 1);
+        }
         _ if command.runs_script() => false,
         _ if !command.is_write() && !command.has(Flag::Fast) => return Some(WHOLE_VALUE),
         name => ["get", "pop", "lmove"].iter().any(|it| name.contains(it)),
@@ -55,7 +61,11 @@ fn estimated_bytes(entry: &Entry, extent: &[u8]) -> usize {
     if let Some(cold) = entry.cold_value() {
         return cold.locator().bytes as usize;
     }
-    let object = entry.resident_object().filter(|_| extent == ONE_ELEMENT);
-    let count = object.and_then(|it| Some(it.view().elements()?.len()));
-    entry.loaded_bytes() / count.unwrap_or(1).max(1)
+    let object = entry.resident_object().filter(|_| extent != WHOLE_VALUE);
+    let length = object
+        .and_then(|it| Some(it.view().elements()?.len()))
+        .unwrap_or(1)
+        .max(1);
+    let wanted = str::from_utf8(extent).ok().and_then(|it| it.parse().ok());
+    entry.loaded_bytes() / length * wanted.unwrap_or(1).min(length)
 }
