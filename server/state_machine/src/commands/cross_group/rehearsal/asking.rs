@@ -64,7 +64,7 @@ impl Rehearsal {
         }
         self.asked = asked;
         self.rounds += 1;
-        if self.follows_chain() {
+        if self.waits_for_keys() {
             // No step budget ends a loop of wrong guesses there, so only right ones may allow more.
             let settled: usize = self.groups.values().map(|it| it.remote.settled_calls).sum();
             self.max_guesses = self.max_guesses.min(FIRST_GUESSES + 2 * settled);
@@ -132,7 +132,7 @@ impl Rehearsal {
     }
 
     /// Whether runs wait for each key that they lack, which takes the thread for slow rehearsals.
-    pub(super) fn follows_chain(&self) -> bool {
+    pub(super) fn waits_for_keys(&self) -> bool {
         self.rounds >= CHAIN_ROUNDS && self.may_be_slow()
     }
 

@@ -235,7 +235,7 @@ impl Rehearsal {
         local: &dyn LocalGroups,
         is_quick: bool,
     ) -> Progress {
-        if is_quick && (self.is_slow || self.follows_chain()) {
+        if is_quick && (self.is_slow || self.waits_for_keys()) {
             return Progress::Slow;
         }
         if self.scripts.is_none() {

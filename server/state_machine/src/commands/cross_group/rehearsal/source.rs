@@ -166,7 +166,7 @@ impl RunState<'_> {
         } else if self.load(key, scratch) {
             Ok(KeyPlace::AtHand)
         } else if self.record.guesses == 0
-            && self.rehearsal.follows_chain()
+            && self.rehearsal.waits_for_keys()
             && self.rehearsal.fetch(key, self.local).is_some()
         {
             self.place(key, scratch)
