@@ -9,7 +9,8 @@
 //! Queues can be long, so their commands avoid loans. XREAD is split into its streams. Outside of
 //! MULTI, so is XREADGROUP, and LMOVE becomes a pop in a participant and a push in the decider; if one
 //! of these pieces fails, the attempt has no effect. A pop is decided by the group of its last key: the
-//! client's node has cut it off behind the first that has something.
+//! client's node has cut it off behind the first that has something. In a batch, pops and moves are
+//! ordinary central steps.
 //!
 //! *Invariant: all steps that use a key run in one group, in their order.* So a step that shares a
 //! key with a central one is central, too.
