@@ -55,6 +55,21 @@ fn reads_through_a_follower_keep_keys_and_the_next_leader_keeps_the_limits() {
 }
 
 #[test]
+fn a_deposed_leader_does_not_refuse_writes_for_which_there_is_room() {
+    let mut cluster = Cluster::start(&Options::direct(3).with("--fsync", "never")).unwrap();
+    let leader = cluster.wait_for_lasting_leader().unwrap();
+    let [of_leader, other] = &mut [leader, leader % 3 + 1].map(|it| cluster.lines(it));
+    assert_eq!(of_leader.call("PREFIX SET t: MAXMEMORY 10kb"), "+OK");
+    assert_eq!(fill(of_leader, "t:", 0..20), 11);
+    cluster.stop(leader).unwrap();
+    cluster.wait_for_leader().unwrap();
+    assert_eq!(other.call("DEL t:0 t:1 t:2"), ":3");
+    of_leader.send("SET t:new 1");
+    cluster.cont(leader).unwrap();
+    assert_eq!(of_leader.read(), "+OK");
+}
+
+#[test]
 fn a_full_prefix_stops_transactions_across_groups_also_after_a_move() {
     let world = two_regions();
     let client = &mut world.cluster.lines(1);

@@ -124,7 +124,8 @@ impl Connection {
             .group_replicas
             .get(target)
             .filter(|it| it.standing().leads())?;
-        group.try_state()?.refusal_for_limit(&command, args)
+        // A leader that replays its log, or was deposed, may lack the deletions that made room.
+        group.readable(false)?.refusal_for_limit(&command, args)
     }
 
     /// Sends the replies so far, and waits.
