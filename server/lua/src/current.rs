@@ -31,7 +31,7 @@ const BYTES_PER_STEP: u64 = 4;
 /// Reason why a script was stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Halt {
-    /// It reached [`MAX_STEPS`].
+    /// It reached its limit of steps.
     Steps,
     /// It exceeded the step budget of this thread.
     Budget,
@@ -53,7 +53,8 @@ pub(super) struct Running<'a> {
     pub(super) lrand: Lrand,
     pub(super) steps: u64,
     pub(super) sampler: Sampler,
-    /// Step budget, which may be below the general limit.
+    pub(super) max_steps: u64,
+    /// Step budget, which may be below that limit.
     pub(super) budget: u64,
     /// Step count at which the observer is called next.
     pub(super) look_at: u64,
@@ -115,7 +116,7 @@ impl Running<'_> {
     #[inline]
     pub(super) fn charge(&mut self, steps: u64) -> bool {
         self.steps = self.steps.saturating_add(steps);
-        if self.steps > MAX_STEPS && self.ended.is_none() {
+        if self.steps > self.max_steps && self.ended.is_none() {
             self.ended = Some(Halt::Steps);
         }
         if self.steps > self.budget && self.ended.is_none() {

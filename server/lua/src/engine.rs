@@ -356,13 +356,16 @@ impl Engine {
         let loading = self.code.loading(source);
         let may_keep = !self.is_own && !matches!(loading, Loading::Repeated);
         let budget = current::with(|running| running.budget);
+        // Only some replicas load it, so a lower limit must not end that.
+        let max_steps =
+            current::with(|running| std::mem::replace(&mut running.max_steps, current::MAX_STEPS));
         if is_free && matches!(loading, Loading::NotTried) {
             current::with(|running| running.budget = budget.max(FIRST_LOAD_STEPS));
         }
         let loaded = self.attempt(&Job::Load(source), None);
         let has_returned = matches!(loaded, Ok(Finish::Returned));
         let (steps, has_logged) = current::with(|running| {
-            running.budget = budget;
+            (running.budget, running.max_steps) = (budget, max_steps);
             let steps = running.steps;
             if is_free && has_returned {
                 (running.steps, running.look_at) = (0, LOOK_STEPS);

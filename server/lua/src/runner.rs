@@ -36,7 +36,9 @@ pub struct RunSetup {
     /// The level whose rules apply.
     pub level: Level,
     pub memory: LuaMemory,
-    /// Step budget, which may be below the general limit.
+    /// The limit that all replicas apply; at most [`MAX_STEPS`](crate::MAX_STEPS).
+    pub max_steps: u64,
+    /// Step budget of this thread, which may be below that limit.
     pub budget: u64,
     /// Decides which instructions are sampled for their cost.
     pub sampling_seed: u64,
@@ -71,6 +73,7 @@ pub fn run(
         lrand: Lrand::from_bits(setup.random_seed),
         steps: 0,
         sampler: Sampler::new(setup.sampling_seed),
+        max_steps: setup.max_steps,
         budget: setup.budget,
         look_at: LOOK_STEPS,
         is_doomed: false,

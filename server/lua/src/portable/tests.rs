@@ -57,6 +57,7 @@ fn result(level: Level, kind: SourceKind, code: &str) -> String {
             memory: LuaMemory {
                 configured_bytes: 0,
             },
+            max_steps: crate::MAX_STEPS,
             budget: u64::MAX,
             sampling_seed: 0,
             random_seed: 0,

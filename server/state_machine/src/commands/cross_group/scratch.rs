@@ -27,6 +27,7 @@ use crate::commands::authority::MALFORMED;
 use crate::commands::effects::EffectsBasis;
 use crate::commands::key_change::KeyChange;
 use crate::commands::reply_end::replace_reply;
+use crate::commands::script::TOO_LONG_FOR_BATCH;
 use crate::commands::{
     CommandError, Handler, Keys, Outcome, ReadContext, ScriptInput, WriteCaller, WriteContext,
     events, limits, pages,
@@ -251,6 +252,7 @@ impl<'a> Scratch<'a> {
             calls: router.as_ref(),
             may_be_killed: false,
             is_step: true,
+            is_batched: part.head.batch.is_some(),
             ..*ctx.script
         };
         let (counters, changes) = (ctx.counters, ctx.counters.changes.get());
@@ -279,8 +281,12 @@ impl<'a> Scratch<'a> {
         };
         let whole_group = &mut self.whole_group;
         let calls_listings = rehearsed.is_some_and(|it| !it.key_counts.is_empty());
+        let (scope, mut is_overlong) = (self.scope.as_ref(), false);
         let run = |inner: &mut WriteContext<'_>| {
             part.answer_steps(out, |step, out| {
+                if is_overlong {
+                    return Err(TOO_LONG_FOR_BATCH);
+                }
                 let is_called = calls_listings && is_listing(&step.command);
                 let outcome = match (whole_group.as_mut(), &router) {
                     (Some(whole), _) if needs_whole_groups(&step.command) && !is_called => {
@@ -294,6 +300,14 @@ impl<'a> Scratch<'a> {
                     }
                     _ => write_step(inner, part, step, out),
                 };
+                if let (Err(error), Some(scope)) = (&outcome, scope)
+                    && is_batch
+                    && *error == TOO_LONG_FOR_BATCH
+                {
+                    let (step, error) = (index.get(), error.to_string());
+                    scope.deviate(Deviation::Undone { step, error });
+                    is_overlong = true;
+                }
                 index.set(index.get() + 1);
                 outcome
             })?;

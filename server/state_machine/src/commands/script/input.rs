@@ -1,7 +1,7 @@
 //! What a script gets from its caller, beside its request and the state.
 //!
 //! *Invariant: what a logged script does to the state depends only on those inputs that come from
-//! its log entry:* `memory_bytes`, `answers`, `limits`, `scope`, `calls`, `is_step` and
+//! its log entry:* `memory_bytes`, `answers`, `limits`, `scope`, `calls`, `is_step`, `is_batched` and
 //! `is_read_only`. The others decide who watches it, and on which thread it runs.
 
 use std::cell::Cell;
@@ -12,12 +12,18 @@ use super::answers::GivenAnswers;
 use super::limited::Limits;
 use super::observer::ScriptObserver;
 use crate::commands::cross_group::{CallRouter, KeyScope};
-use crate::commands::{Command, CommandRef, find};
+use crate::commands::{Command, CommandError, CommandRef, find};
 
 /// Step budget of a read-only script on a thread that serves other clients: at most a few
 /// milliseconds. A script that exceeds it is restarted on a thread of its group, so this work is
 /// wasted.
 pub const QUICK_STEPS: u64 = 200_000;
+
+/// Limit for a script whose batch has locked the keys of other clients: about ten milliseconds.
+pub(super) const BATCH_STEPS: u64 = 1_000_000;
+/// No client gets this error, since the script runs again by itself.
+pub(in crate::commands) const TOO_LONG_FOR_BATCH: CommandError =
+    CommandError::text("TRYAGAIN the script takes too long for a batch");
 
 /// The inputs of the scripts that a command runs.
 #[derive(Clone, Copy)]
@@ -42,6 +48,8 @@ pub struct ScriptInput<'a> {
     pub is_rehearsal: bool,
     /// True in a transaction whose fate depends on the keys that the script uses.
     pub is_step: bool,
+    /// True if it shares a batch across groups, and so has a lower limit of steps.
+    pub is_batched: bool,
     /// True if it was called by a read-only command, and runs in its logged form.
     pub is_read_only: bool,
 }
@@ -59,6 +67,7 @@ impl<'a> ScriptInput<'a> {
         calls: None,
         is_rehearsal: false,
         is_step: false,
+        is_batched: false,
         is_read_only: false,
     };
 

@@ -18,7 +18,7 @@ use bailiwick_lua::{
 };
 
 use super::context::{Access, Ended, ScriptContext};
-use super::input::ScriptInput;
+use super::input::{BATCH_STEPS, ScriptInput, TOO_LONG_FOR_BATCH};
 use super::overdraft::Overdraft;
 use crate::commands::{Calls, CommandError, Outcome};
 
@@ -84,7 +84,7 @@ pub(super) fn run(
     let mark = input.calls.map(|it| it.mark());
     let error = match attempt(&mut access, job, terms, seed, false, out) {
         Attempt::Done(outcome) => return outcome,
-        Attempt::Ended(ended) => error_of(ended, terms.name),
+        Attempt::Ended(ended) => error_of(ended, terms.name, input),
         // Creating a dedicated state is too slow for this thread.
         Attempt::OutOfMemory if input.step_budget.is_some() => CommandError::StepBudget,
         Attempt::OutOfMemory => {
@@ -93,7 +93,7 @@ pub(super) fn run(
             }
             match attempt(&mut access, job, terms, seed, true, out) {
                 Attempt::Done(outcome) => return outcome,
-                Attempt::Ended(ended) => error_of(ended, terms.name),
+                Attempt::Ended(ended) => error_of(ended, terms.name, input),
                 Attempt::OutOfMemory => CommandError::text(NO_MEMORY),
             }
         }
@@ -276,7 +276,7 @@ fn explained(raised: &RaisedError, name: Name<'_>) -> CommandError {
     })
 }
 
-fn error_of(ended: Ended, name: Name<'_>) -> CommandError {
+fn error_of(ended: Ended, name: Name<'_>, input: &ScriptInput<'_>) -> CommandError {
     match ended {
         Ended::NotServed(not_served) => CommandError::NotServed(Box::new(not_served)),
         Ended::Several => CommandError::CROSSSLOT,
@@ -286,6 +286,7 @@ fn error_of(ended: Ended, name: Name<'_>) -> CommandError {
         Ended::Asks(question) => CommandError::NotServed(Box::new(NotServed::Asks {
             question: question.bytes().to_vec(),
         })),
+        Ended::Steps if input.is_batched => TOO_LONG_FOR_BATCH,
         Ended::Steps => CommandError::composed(format!(
             "ERR the script was ended after {MAX_STEPS} steps, and nothing that it did stays"
         )),
@@ -339,6 +340,10 @@ impl<'a, 'b> ScriptContext<'a, 'b> {
         RunSetup {
             level: self.level,
             memory: self.input.memory(),
+            max_steps: match self.input.is_batched {
+                true => BATCH_STEPS,
+                false => MAX_STEPS,
+            },
             budget: budget.map_or(u64::MAX, |budget| budget.steps),
             sampling_seed: seed,
             random_seed: injected_bug::chance_of_script(seed) >> 8,

@@ -169,6 +169,18 @@ fn a_long_reply_hides_neither_the_others_nor_the_commit() {
 }
 
 #[test]
+fn a_long_script_is_returned_without_any_effect() {
+    let fixture = &mut observed("SET n 1");
+    let reply = send(
+        fixture,
+        "_DECIDESCRIPT",
+        "INCR n; EVAL repeat--\nuntil(false) 0; INCR n",
+    );
+    assert!(reply.contains("too long for a batch"), "{reply}");
+    assert_eq!(run(fixture, "INCR n"), "2");
+}
+
+#[test]
 fn marks_need_level_8_and_must_fit_their_steps() {
     let fixture = &mut Fixture::default();
     assert!(send(fixture, "_DECIDE", "INCR read").contains("malformed"));
