@@ -348,6 +348,9 @@ fn a_watcher_notices_a_key_that_came_and_went_and_nothing_else() {
                 &[&format!("{first} {key} {rest}"), &format!("DEL {key}")],
             );
             assert_eq!(exec(watcher, &["PING"]), expected, "{first} {key}");
+            assert_eq!(watcher.call(&format!("WATCH {key}")), "+OK");
+            exec(client, &[&format!("{first} {key} {rest}"), "FLUSHDB"]);
+            assert_eq!(exec(watcher, &["PING"]), expected, "{first} {key}, FLUSHDB");
         }
     }
 }

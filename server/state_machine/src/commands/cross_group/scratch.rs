@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bailiwick_authority::authority::Authority;
 use bailiwick_authority::transactions::{
-    BatchMarks, CallReply, KeyWrite, PartCalls, PreparedEffects, WriteSet,
+    BatchMarks, CallReply, DatabaseChange, KeyWrite, PartCalls, PreparedEffects, WriteSet,
 };
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::{GroupId, Level};
@@ -367,7 +367,9 @@ impl<'a> Scratch<'a> {
         if let Some(whole_group) = self.whole_group {
             (own.databases, written) = whole_group.finish(written).ok_or(TOO_MANY)?;
         }
-        if level >= Level::V8 && own.databases.is_empty() {
+        // After a swap, the group and the loans have their keys in other databases.
+        let has_swap = (own.databases.iter()).any(|it| matches!(it, DatabaseChange::Swap(..)));
+        if level >= Level::V8 && !has_swap {
             // The removal of an absent key then says that it was created, which its watchers have to notice.
             let lent = self.borrowed.iter().flatten();
             let lent =

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use bailiwick_authority::transactions::DatabaseChange;
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::Keyspace;
 
 use super::part::PartStep;
@@ -75,7 +76,7 @@ impl<'a> WholeGroup<'a> {
             name => {
                 check_writable(ctx.upstream.mode, &step.command)?;
                 let change = flush::change_of(name, ctx, step.args)?;
-                self.note(change.clone(), take_written(ctx.keyspace));
+                self.note(change.clone(), take_written(ctx.keyspace), ctx.level);
                 flush::apply(ctx, change);
                 ctx.keyspace.track_changes(b"");
                 out.ok();
@@ -114,7 +115,7 @@ impl<'a> WholeGroup<'a> {
     }
 
     /// Notes a change, and the keys that were written since the one before.
-    fn note(&mut self, change: DatabaseChange, lately: Option<WrittenKeys>) {
+    fn note(&mut self, change: DatabaseChange, lately: Option<WrittenKeys>, level: Level) {
         match change {
             DatabaseChange::ClearAll => self.origins.fill(None),
             DatabaseChange::Clear(database) => self.origins[database] = None,
@@ -122,8 +123,9 @@ impl<'a> WholeGroup<'a> {
             DatabaseChange::Stage(_) => {}
         }
         let follow = |(database, key): (usize, Box<[u8]>)| match change {
-            DatabaseChange::ClearAll => None,
-            DatabaseChange::Clear(cleared) if database == cleared => None,
+            // From level 8 a cleared key stays, since the watchers of an absent one have to notice it.
+            DatabaseChange::ClearAll if level < Level::V8 => None,
+            DatabaseChange::Clear(cleared) if database == cleared && level < Level::V8 => None,
             DatabaseChange::Swap(first, second) if database == first => Some((second, key)),
             DatabaseChange::Swap(first, second) if database == second => Some((first, key)),
             _ => Some((database, key)),
