@@ -154,6 +154,8 @@ pub(super) struct Coordinator<'a, G> {
     /// Groups in which keys may be reserved.
     reserved: BTreeSet<GroupId>,
     snapshots_left: u32,
+    /// True if the next snapshot may meet the locks of its client's last transaction.
+    expects_lock: bool,
     doublings: u32,
     /// Only for the next attempt, since an older time bounds the delay of loans less tightly.
     decider_time: Option<(GroupId, i64)>,
@@ -221,6 +223,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             } else {
                 0
             },
+            expects_lock: request.only_reads() && groups.has_unreleased(),
             needs_census: request.concerns_all_keys(),
             bytes: request.bytes(),
             findings: Findings {
@@ -510,11 +513,16 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             self.make_room(&large, outline)?;
         }
         if before.is_snapshot && self.effort.conflicts > before.conflicts {
-            // Keys that change within one round trip between regions will do so again.
+            // Keys that change within one round trip between regions will do so again. But a read that
+            // takes locks because of its client's last ones would make the next read do the same.
+            let is_expected = std::mem::take(&mut self.expects_lock) && waits;
             let is_far = involved
                 .iter()
                 .any(|it| self.groups.distance(*it) == Distance::Far);
-            self.snapshots_left = if is_far { 0 } else { self.snapshots_left - 1 };
+            self.snapshots_left = match is_far && !is_expected {
+                true => 0,
+                false => self.snapshots_left - 1,
+            };
         }
         if self.counted_discoveries > MAX_DISCOVERIES {
             return Err(Ending::Failed(ELUSIVE));

@@ -112,6 +112,11 @@ pub trait GroupAccess {
         false
     }
 
+    /// Whether the client's last transaction may still hold locks.
+    fn has_unreleased(&self) -> bool {
+        false
+    }
+
     /// An id that is higher than all that this node has used.
     fn next_id(&self) -> TransactionId;
 

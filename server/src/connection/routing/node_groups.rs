@@ -292,6 +292,11 @@ impl GroupAccess for NodeGroups {
         self.batches_reads
     }
 
+    fn has_unreleased(&self) -> bool {
+        let client = self.worker.client(self.client);
+        client.is_some_and(|it| it.unreleased.load(Ordering::Relaxed) > 0)
+    }
+
     fn next_id(&self) -> TransactionId {
         let host = self.worker.node.core.host();
         TransactionId {
