@@ -24,6 +24,7 @@ pub mod rates;
 pub(crate) mod readiness;
 pub mod redact;
 mod shard_channels;
+mod slow_rehearsals;
 pub mod stats;
 pub(crate) mod status_reports;
 pub mod thresholds;
@@ -50,7 +51,6 @@ use bailiwick_frame::Args;
 use bailiwick_group::attention::{Attention, Condition};
 use bailiwick_group::group::profiler::Profiler;
 use bailiwick_replication::{GroupId, NodeId};
-use bailiwick_runtime::ThreadPool;
 use bailiwick_state_machine::commands::{CommandRef, Flag, ScriptCalls};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -145,8 +145,8 @@ pub struct Node {
     /// The order of this node's transactions across groups.
     pub key_turns: Arc<KeyTurns>,
     pub script_hints: ScriptHints,
-    /// Locked for each job, so that slow rehearsals use one core between them.
-    pub slow_rehearsals: tokio::sync::Mutex<Arc<ThreadPool>>,
+    /// The threads for rehearsals that must not run on a connection's.
+    pub(crate) slow_rehearsals: slow_rehearsals::SlowRehearsals,
     /// The proposals that wait to share such a transaction.
     pub(crate) lanes: lanes::Lanes,
     /// The requests that wait for keys of several groups.
@@ -362,7 +362,7 @@ impl Node {
             pause: Pause::default(),
             key_turns: Arc::default(),
             script_hints: ScriptHints::default(),
-            slow_rehearsals: ThreadPool::new("rehearsal").into(),
+            slow_rehearsals: slow_rehearsals::SlowRehearsals::new(),
             lanes: lanes::Lanes::default(),
             wait_lines: Arc::default(),
             following: Following::default(),

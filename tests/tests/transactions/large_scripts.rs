@@ -183,12 +183,12 @@ fn a_script_follows_a_chain_of_keys_on_another_node() {
         while key do key = r('get', key) n = n + 1 end return n";
     assert_eq!(run("1 a", follow), ":2002");
 
-    let link = "for i = 1, 400 do r('hset', 'b:h' .. i, 'next', 'b:h' .. i + 1, \
-        'data', string.rep('x', i % 10 == 0 and 6000 or 1)) end";
+    let link = "for i = 1, 800 do r('hset', 'b:h' .. i, 'next', 'b:h' .. i + 1, \
+        'data', string.rep('x', i % 2 == 0 and 6000 or 1)) end";
     run("1 b:", link);
     let follow = "local key, n = 'b:h1', r('incr', KEYS[1]) \
-        while key do key = r('hget', key, 'next') n = n + 1 end return n";
-    assert_eq!(run("1 c", follow), ":402");
+        while key do n = n + r('hincrby', key, 'seen', 1) key = r('hget', key, 'next') end return n";
+    assert_eq!(run("1 c", follow), ":802");
 
     run(
         "1 b:",

@@ -14,10 +14,10 @@ use tokio::time::timeout;
 use super::node_groups::NodeGroups;
 use crate::node::Node;
 
-/// Time for which the thread of all slow rehearsals waits for a group.
+/// Time for which a slow rehearsal waits for a group.
 const LONGEST_ANSWER: Duration = Duration::from_millis(50);
 
-/// The node as the thread for slow rehearsals sees it. The connection's thread sends its reads.
+/// The node as the thread of a slow rehearsal sees it. The connection's thread sends its reads.
 struct WaitingGroups {
     node: Arc<Node>,
     questions: mpsc::UnboundedSender<Question>,
@@ -29,19 +29,19 @@ struct Question {
     reply: oneshot::Sender<Vec<u8>>,
 }
 
-/// Runs a rehearsal on the thread for slow ones, unless that is busy until the deadline.
+/// Runs a rehearsal on a thread for slow ones, unless these are busy until the deadline.
 pub(super) async fn run_slow(
     (node, groups): (&Arc<Node>, &NodeGroups),
     mut rehearsal: Rehearsal,
     deadline: Instant,
 ) -> (Rehearsal, Progress) {
-    let turn = tokio::time::timeout_at(deadline.into(), node.slow_rehearsals.lock());
-    let Ok(thread) = turn.await else {
+    let turn = tokio::time::timeout_at(deadline.into(), node.slow_rehearsals.turn(&rehearsal));
+    let Ok(_turn) = turn.await else {
         return (rehearsal, Progress::GiveUp);
     };
     let ((questions, asked), (sender, ended)) = (mpsc::unbounded_channel(), oneshot::channel());
-    let node = node.clone();
-    thread.run(move || {
+    let (threads, node) = (&node.slow_rehearsals.threads, node.clone());
+    threads.run(move || {
         let progress = rehearsal.run(&WaitingGroups { node, questions }, false);
         drop(sender.send((rehearsal, progress)));
     });

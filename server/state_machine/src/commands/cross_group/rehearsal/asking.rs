@@ -131,8 +131,9 @@ impl Rehearsal {
         }
     }
 
-    /// Whether runs wait for each key that they lack, which takes the thread for slow rehearsals.
-    pub(super) fn waits_for_keys(&self) -> bool {
+    /// Whether runs wait for each key that they lack, which takes a thread of their own.
+    #[must_use]
+    pub fn waits_for_keys(&self) -> bool {
         self.rounds >= CHAIN_ROUNDS && self.may_be_slow()
     }
 
@@ -152,6 +153,24 @@ impl Rehearsal {
         let reply = local.ask(group, &try_words(&request))?;
         self.take_answer(group, request, TryAnswer::decode(ReplyRef::bulk(&reply)?)?)?;
         (!is_measured || self.keys.get(key)?.entries.is_some()).then_some(())
+    }
+
+    /// Waits for the reply to the last of these calls, which depend on no others.
+    pub(super) fn fetch_reply(
+        &self,
+        group: GroupId,
+        calls: Vec<KeyCall>,
+        local: &dyn LocalGroups,
+    ) -> Option<CallReply> {
+        let request = TryRequest {
+            calls,
+            ..self.empty_request(group)
+        };
+        let reply = local.ask(group, &try_words(&request))?;
+        let mut replies = TryAnswer::decode(ReplyRef::bulk(&reply)?)?.replies;
+        replies
+            .pop()
+            .filter(|_| replies.len() + 1 == request.calls.len())
     }
 
     /// Takes the reply to the request with this index in [`Progress::Ask`].

@@ -16,6 +16,11 @@ use crate::commands::cross_group::KeyScope;
 use crate::commands::cross_group::calls::{
     CallSource, KeyPlace, Stop, is_listing_call, run_listing,
 };
+use crate::commands::cross_group::sandbox::{Sandbox, load};
+
+/// Number of calls on one key for whose replies a run waits. Each request repeats the earlier ones, so
+/// further calls are cheaper in rounds.
+const MAX_AWAITED_CALLS: usize = 8;
 
 /// Why a run has ended early.
 pub(super) enum Interruption {
@@ -64,6 +69,9 @@ struct RunState<'a> {
     sandboxes: BTreeMap<GroupId, (Sandbox, HashSet<Key>)>,
     /// The groups and seeds of the listings that were guessed.
     guessed_listings: BTreeSet<(GroupId, u64)>,
+    /// In a run that waits: the indexes of the calls on each key. `None` once they are too many, or
+    /// one has had further keys.
+    histories: HashMap<Key, Option<Vec<usize>>>,
 }
 
 impl<'a> RehearsedSource<'a> {
@@ -83,6 +91,7 @@ impl<'a> RehearsedSource<'a> {
             marks: 0,
             sandboxes: BTreeMap::new(),
             guessed_listings: BTreeSet::new(),
+            histories: HashMap::new(),
         };
         for key in state.rehearsal.whole.clone() {
             state.load(&key, scratch);
@@ -207,10 +216,40 @@ impl RunState<'_> {
         }
         let cursor = self.record.cursors.entry(group).or_default();
         let reply = known.remote.tried.reply(cursor, call);
-        if cursor.has_diverged {
-            self.guess(reply)
-        } else {
-            Ok(reply)
+        if !cursor.has_diverged {
+            return Ok(reply);
+        }
+        self.await_reply(group, call)
+            .map_or_else(|| self.guess(reply), Ok)
+    }
+
+    /// Asks a group at once, so that a chain of large keys does not take a run for each.
+    fn await_reply(&self, group: GroupId, call: &KeyCall) -> Option<CallReply> {
+        if self.record.guesses > 0 || !self.rehearsal.waits_for_keys() {
+            return None;
+        }
+        let [key] = keys_of(call)[..] else {
+            return None;
+        };
+        let history = self
+            .histories
+            .get(key)
+            .map_or(Some(&[][..]), Option::as_deref)?;
+        let earlier = history.iter().map(|at| &self.record.calls[*at].1);
+        let calls = earlier.chain([call]).cloned().collect();
+        self.rehearsal.fetch_reply(group, calls, self.local)
+    }
+
+    /// Notes the call that is recorded next.
+    fn note_history(&mut self, call: &KeyCall) {
+        let keys = keys_of(call);
+        for key in &keys {
+            let history = self.histories.entry((*key).into());
+            let history = history.or_insert_with(|| Some(Vec::new()));
+            history.take_if(|it| keys.len() > 1 || it.len() + 1 >= MAX_AWAITED_CALLS);
+            if let Some(history) = history {
+                history.push(self.record.calls.len());
+            }
         }
     }
 
@@ -255,6 +294,9 @@ impl CallSource for RehearsedSource<'_> {
             return Err(Stop);
         }
         let reply = state.reply(group, &call);
+        if state.rehearsal.waits_for_keys() {
+            state.note_history(&call);
+        }
         state.record.calls.push((group, call));
         reply
     }
@@ -287,6 +329,7 @@ impl CallSource for RehearsedSource<'_> {
             return;
         }
         state.sandboxes.clear();
+        state.histories.clear();
         state.record.cursors.clear();
         let calls = std::mem::take(&mut state.record.calls);
         drop(state);
