@@ -69,8 +69,17 @@ pub(crate) struct BatchReport {
     pub(crate) script_nanos: u64,
     /// The keys that it has used without naming them.
     pub(crate) found: BTreeSet<Box<[u8]>>,
-    /// If it has committed: becomes true when all participants have applied that, or else is closed.
-    pub(crate) released: Option<watch::Receiver<bool>>,
+    /// Set if it has committed in two phases.
+    pub(crate) released: Option<ReleaseWatch>,
+}
+
+/// The verdicts of a commit, for its clients.
+#[derive(Clone)]
+pub(crate) struct ReleaseWatch {
+    /// Becomes true when all participants have applied the commit, or else is closed.
+    pub(crate) is_applied: watch::Receiver<bool>,
+    /// See [`Releases::serves_move`](bailiwick_cluster::transaction::Releases::serves_move).
+    pub(crate) serves_move: bool,
 }
 
 impl Lanes {

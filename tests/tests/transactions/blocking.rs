@@ -454,3 +454,18 @@ fn waiters_of_one_group_get_what_transactions_leave_and_respect_their_locks() {
     expect_all(other, &[("LLEN us:to", ":1"), ("RPUSH us:locked c", ":1")]);
     assert_eq!(late.read(), popped("us:locked", "c"));
 }
+
+#[test]
+fn a_blocked_move_has_delivered_when_the_transaction_that_pushed_replies() {
+    let world = three_regions();
+    let (pusher, reader) = (&mut world.cluster.lines(3), &mut world.cluster.lines(2));
+    // The verdict would reach the participant long after the reader.
+    world.cluster.relay().set_distance(2, 3, 100);
+    for (count, items) in [(1, ""), (2, "\nMSET ap:b 1 us:b 1")] {
+        let mut moving = waiting(&world, 2, "BLMOVE us:from us:to LEFT LEFT 0");
+        pusher.send(&format!("MULTI\nRPUSH us:from a\nSET ap:a 1\nEXEC{items}"));
+        assert_eq!([(); 4].map(|()| pusher.read())[3], "*2|:1|+OK");
+        assert_eq!(reader.call("LLEN us:to"), format!(":{count}"));
+        assert_eq!(moving.read(), "$1|a");
+    }
+}

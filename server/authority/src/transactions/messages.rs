@@ -99,6 +99,8 @@ pub enum PartReport<'a> {
         /// Of a part that only reads: stays the same while none of its keys is written.
         versions: u64,
         lacks_memory: bool,
+        /// True if a blocked move waits for one of its keys; never below level 8.
+        has_blocked_move: bool,
         /// One for each call.
         replies: Vec<CallReply>,
     },
@@ -280,12 +282,13 @@ impl<'a> PartReport<'a> {
                 values,
                 versions,
                 lacks_memory,
+                has_blocked_move,
                 replies,
             } => {
                 out.push(0);
                 put_bytes(out, values);
                 put_varint(out, *versions);
-                out.push(u8::from(*lacks_memory));
+                out.push(u8::from(*lacks_memory) | u8::from(*has_blocked_move) << 1);
                 if !replies.is_empty() {
                     replies.write(out);
                 }
@@ -337,15 +340,20 @@ impl<'a> PartReport<'a> {
     #[must_use]
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
         decode(bytes, |reader| match reader.array()? {
-            [0] => Ok(Self::Ready {
-                values: reader.string()?,
-                versions: reader.varint()?,
-                lacks_memory: reader.array()? == [1],
-                replies: match reader.is_done() {
-                    true => Vec::new(),
-                    false => CallField::read(reader)?,
-                },
-            }),
+            [0] => {
+                let (values, versions, [flags]) =
+                    (reader.string()?, reader.varint()?, reader.array()?);
+                Ok(Self::Ready {
+                    values,
+                    versions,
+                    lacks_memory: flags & 1 != 0,
+                    has_blocked_move: flags & 2 != 0,
+                    replies: match reader.is_done() {
+                        true => Vec::new(),
+                        false => CallField::read(reader)?,
+                    },
+                })
+            }
             [1] => take_list(reader, Reader::string).map(Self::Committed),
             [2] => reader.string().map(Self::Conflict),
             [3] => Ok(Self::Changed),

@@ -30,6 +30,9 @@ pub struct Releases<S> {
     id: TransactionId,
     decider: GroupId,
     sent: Vec<(GroupId, S)>,
+    /// True if a participant may serve a blocked move. The client then has to wait for the verdicts:
+    /// it may look for its element at the destination, which has no lock.
+    pub serves_move: bool,
 }
 
 impl<S: Future<Output = ProposalOutcome>> Releases<S> {
@@ -125,6 +128,7 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
                 sent.push((own.0, self.groups.send(own.0, &words)));
             }
         }
+        let serves_move = answers.iter().any(PartAnswer::has_blocked_move);
         answers.insert(0, decided);
         Ok((
             answers,
@@ -132,6 +136,7 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
                 id: self.head.id,
                 decider: decider.group,
                 sent,
+                serves_move,
             },
         ))
     }

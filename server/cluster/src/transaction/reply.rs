@@ -73,6 +73,17 @@ impl PartAnswer {
         self.outcome.replies.len() - self.report_at
     }
 
+    /// Whether a blocked move waits for one of the participant's keys.
+    pub(super) fn has_blocked_move(&self) -> bool {
+        matches!(
+            self.report(),
+            PartReport::Ready {
+                has_blocked_move: true,
+                ..
+            }
+        )
+    }
+
     /// Stays the same while none of the group's keys is written.
     pub(super) fn versions(&self) -> Option<u64> {
         match self.report() {

@@ -14,7 +14,6 @@ use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{
     CommandRef, FanOut, Keys, changes_stage, check_flush_options, needs_whole_groups,
 };
-use tokio::sync::watch;
 
 use super::ask::prepared;
 use super::node_groups::NodeGroups;
@@ -23,7 +22,7 @@ use crate::connection::Connection;
 use crate::connection::execute::Reads;
 use crate::connection::measure::across::{note_batched, note_transaction};
 use crate::connection::scripts::listeners_of;
-use crate::node::lanes::LaneResult;
+use crate::node::lanes::{LaneResult, ReleaseWatch};
 use crate::worker::Worker;
 
 /// Whether these keys can be used in one transaction: all nodes know how, and no key is open.
@@ -171,7 +170,9 @@ async fn finish(
         span,
     );
     let clients = Vec::from_iter(worker.client(proposal.request.client));
-    if releases.is_some() && !changes_cached_keys(worker, &proposal.request, &found) {
+    if releases.as_ref().is_some_and(|it| !it.serves_move)
+        && !changes_cached_keys(worker, &proposal.request, &found)
+    {
         groups.delay_releases(proposal);
     }
     let released = releases.map(|it| groups.release(it, clients));
@@ -193,13 +194,18 @@ async fn conclude(
     worker: &Worker,
     proposal: &mut Proposal,
     found: &BTreeSet<Box<[u8]>>,
-    released: Option<watch::Receiver<bool>>,
+    released: Option<ReleaseWatch>,
 ) {
     proposal.outcome.is_uncertain = false;
-    if let Some(mut released) = released
-        && changes_cached_keys(worker, &proposal.request, found)
-        && released.wait_for(|it| *it).await.is_err()
-    {
+    let Some(mut released) = released else {
+        return;
+    };
+    let changes_cache = changes_cached_keys(worker, &proposal.request, found);
+    if !changes_cache && !released.serves_move {
+        return;
+    }
+    let is_late = released.is_applied.wait_for(|it| *it).await.is_err();
+    if is_late && changes_cache {
         // The report will come late, and the client must not read its old copy until then.
         let tracking = &worker.node.notifications.tracking;
         tracking.invalidate_all_of(proposal.request.client);

@@ -186,7 +186,10 @@ async fn run_batch(
         .filter(|(proposal, _)| proposal.outcome.answered > 0)
         .filter_map(|(_, (client, _))| client.take())
         .collect();
-    if let ([only], Some(_)) = (&proposals[..], &conclusion.releases) {
+    let may_delay = (conclusion.releases.as_ref()).is_some_and(|it| !it.serves_move);
+    if let [only] = &proposals[..]
+        && may_delay
+    {
         groups.delay_releases(only);
     }
     let report = Arc::new(BatchReport {
@@ -204,7 +207,8 @@ async fn run_batch(
         drop(sender.send((proposal, LaneResult::Batched(report.clone()))));
     }
     // A lone node does not sync releases, and in far groups they keep no prepare waiting.
-    let saves_commits = ended.proposals > 1
+    let saves_commits = may_delay
+        && ended.proposals > 1
         && key.class.far.is_empty()
         && worker.node.core.host().is_some_and(|it| !it.is_lone());
     let releases = saves_commits.then(|| ReleaseDelay::begin(&worker));

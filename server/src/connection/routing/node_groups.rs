@@ -32,6 +32,7 @@ use crate::clients::Client;
 use crate::connection::execute::Reads;
 use crate::connection::scripts::supply_script;
 use crate::node::KeyTurn;
+use crate::node::lanes::ReleaseWatch;
 use crate::worker::{ReleaseDelay, Worker};
 
 /// Numbers the attempts of this process, from 1 on.
@@ -90,17 +91,20 @@ impl NodeGroups {
         self.lane_turn.take();
     }
 
-    /// Finishes a commit in the background; WAIT of these clients waits for that. The result becomes
-    /// true when all participants have applied the commit, or else is closed.
+    /// Finishes a commit in the background; WAIT of these clients waits for that.
     pub(super) fn release(
         self,
         releases: Releases<<Self as GroupAccess>::Sent>,
         clients: Vec<Arc<Client>>,
-    ) -> watch::Receiver<bool> {
+    ) -> ReleaseWatch {
         for client in &clients {
             client.unreleased.fetch_add(1, Ordering::Relaxed);
         }
-        let (delay, (sender, released)) = (self.worker.delay_shutdown(), watch::channel(false));
+        let (delay, (sender, is_applied)) = (self.worker.delay_shutdown(), watch::channel(false));
+        let released = ReleaseWatch {
+            is_applied,
+            serves_move: releases.serves_move,
+        };
         tokio::task::spawn_local(async move {
             let is_complete = releases.finish(&self).await;
             for client in clients {
@@ -114,21 +118,10 @@ impl NodeGroups {
 
     /// Lets the releases of a commit wait a moment for the client's next transaction, if that saves entries.
     pub(super) fn delay_releases(&self, proposal: &Proposal) {
-        let core = &self.worker.node.core;
         // On a lone node, other requests would rather share a joint commit, which a lock cancels.
-        let locks_anyway =
-            proposal.request.runs_script || core.host().is_some_and(|it| !it.is_lone());
-        // The client may look for an element where a blocked move puts it, and would meet no lock there.
-        let has_moves = |group| {
-            let replica = core.group_replicas.get(group);
-            replica.is_some_and(|it| {
-                it.state_unless_held()
-                    .is_none_or(|it| it.waiters.has_moves())
-            })
-        };
-        let may_wait =
-            |group: &GroupId| self.distance(*group) != Distance::Far && !has_moves(*group);
-        if locks_anyway && proposal.outcome.involved.iter().all(may_wait) {
+        let has_peers = self.worker.node.core.host().is_some_and(|it| !it.is_lone());
+        let is_near = |group: &GroupId| self.distance(*group) != Distance::Far;
+        if has_peers && proposal.outcome.involved.iter().all(is_near) {
             ReleaseDelay::await_client(&self.worker);
         }
     }

@@ -72,8 +72,7 @@ impl Waiters {
     }
 
     /// Whether a waiter pushes to a list when it is served.
-    #[must_use]
-    pub fn has_moves(&self) -> bool {
+    pub(crate) fn has_moves(&self) -> bool {
         !self.destinations.is_empty()
     }
 

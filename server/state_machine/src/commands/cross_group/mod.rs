@@ -233,6 +233,7 @@ fn peek(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome
         values: &values,
         versions: part.versions(ctx.keyspace, ctx.now_ms),
         lacks_memory: false,
+        has_blocked_move: false,
         replies: Vec::new(),
     };
     part.report(&report, out);
@@ -359,6 +360,9 @@ fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
             values: &values,
             versions: 0,
             lacks_memory: ctx.lacks_memory,
+            has_blocked_move: ctx.level >= Level::V8
+                && ctx.waiters.has_moves()
+                && (part.keys.iter()).any(|key| ctx.waiters.ties_to_others(key, |_| false)),
             replies,
         };
         part.report(&report, out);
