@@ -29,6 +29,8 @@ pub(crate) struct Lanes {
     pub(crate) silent: RwLock<BTreeSet<GroupId>>,
     /// Whether releases should wait for the next transaction of their thread.
     pub(crate) release_payoff: Mutex<Payoff>,
+    /// Whether central steps should try a joint commit first.
+    pub(crate) joint_payoff: Mutex<Payoff>,
     /// Held during a joint commit, since those of different lanes would cancel each other.
     pub(crate) round_turn: tokio::sync::Mutex<()>,
 }
@@ -48,6 +50,8 @@ pub(crate) struct LaneEntry {
     pub(crate) proposal: Box<Proposal>,
     /// Its parts, if it may share a joint commit.
     pub(crate) split: Option<SplitRequest>,
+    /// True if it has central steps, and these may run in a joint commit.
+    pub(crate) runs_jointly: bool,
     pub(crate) fit: BatchFit,
     pub(crate) client: Option<Arc<Client>>,
     pub(crate) sender: oneshot::Sender<(Box<Proposal>, LaneResult)>,

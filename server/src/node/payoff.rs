@@ -1,4 +1,4 @@
-//! [`Payoff`]: makes a wait rare that was meant to save work, and has not.
+//! [`Payoff`]: makes a wait or an attempt rare that was meant to save work, and has not.
 
 /// Maximum number of waits that are skipped after one that has not paid.
 const MAX_SKIPS: u32 = 63;

@@ -10,6 +10,7 @@ mod commands;
 mod conflicts;
 mod failures;
 mod flush;
+mod joint_scripts;
 mod large_scripts;
 mod loading;
 mod observers;

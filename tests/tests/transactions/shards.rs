@@ -53,7 +53,7 @@ impl Commit {
     }
 }
 
-fn joint_commits(client: &mut Lines) -> u64 {
+pub(super) fn joint_commits(client: &mut Lines) -> u64 {
     let count = client.info("transactions", "transaction_joint_commits");
     count.parse().unwrap()
 }

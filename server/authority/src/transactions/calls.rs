@@ -108,6 +108,15 @@ pub struct TryAnswer {
     pub confined: Vec<Key>,
 }
 
+/// What `_CALLS` has beside keys and words.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CallsHead {
+    /// The last time that a script has read, if the group has to remember it.
+    pub told_us: Option<i64>,
+    /// Without words; each with the number of these.
+    pub calls: Vec<(KeyCall, usize)>,
+}
+
 /// A field of these messages.
 pub(super) trait CallField: Sized {
     fn write(&self, out: &mut Vec<u8>);
@@ -155,6 +164,7 @@ call_field! { TransactionId, |it, out| it.put(out), |from| Self::take(from) }
 call_field! { KeyCall: database, is_resp3, is_scripted, seed, words }
 call_field! { CallReply: reply, work, has_changed, has_removed }
 call_field! { CallList: keys, calls, replies }
+call_field! { CallsHead: told_us, calls }
 call_field! { TimePin: steady_ms, told_us }
 call_field! { PartCalls: seed, pin, value_bytes, key_counts, own, borrowed }
 call_field! { TryRequest: priority, policies, pin, wanted, calls, verdicts }
@@ -192,6 +202,20 @@ impl<A: CallField, B: CallField> CallField for (A, B) {
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok((A::read(reader)?, B::read(reader)?))
+    }
+}
+
+impl CallsHead {
+    /// Encodes it as an argument.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        self.encoded()
+    }
+
+    /// Returns `None` if the bytes are malformed.
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        decode(bytes, Self::read)
     }
 }
 

@@ -29,7 +29,7 @@ use bailiwick_keyspace::slot_range::covers;
 use bytes::Bytes;
 
 pub use calls::{
-    CallList, CallReply, Key, KeyCall, PartCalls, SMALL_VALUE_BYTES, TimePin, TryAnswer,
+    CallList, CallReply, CallsHead, Key, KeyCall, PartCalls, SMALL_VALUE_BYTES, TimePin, TryAnswer,
     TryRequest, max_loan_bytes,
 };
 pub use ids::{Priority, TransactionId};

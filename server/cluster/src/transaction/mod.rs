@@ -14,6 +14,7 @@
 
 mod attempt;
 mod batch;
+mod central;
 mod commit;
 mod coordinator;
 mod fit;
@@ -43,6 +44,7 @@ use bailiwick_state_machine::commands::{Progress, Rehearsal};
 
 pub use attempt::{reservation, withdrawal};
 pub use batch::{BatchConclusion, run_batch};
+pub use central::{answer_jointly, joint_steps, may_scatter};
 pub use commit::Releases;
 pub use coordinator::{Conclusion, Effort, MAX_DISCOVERIES, MAX_TRANSACTION_BYTES, run};
 pub use fit::{BatchClass, BatchFit, fit};

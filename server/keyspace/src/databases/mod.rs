@@ -400,6 +400,15 @@ impl Keyspace {
         self.fence
     }
 
+    /// Returns a keyspace without keys and rules, in which commands behave as they do in this one.
+    #[must_use]
+    pub fn empty_like(&self) -> Self {
+        let mut empty = Self::new(self.databases(), self.seed());
+        (empty.thresholds, empty.clock_offset) = (self.thresholds, self.clock_offset);
+        empty.fence = self.fence;
+        empty
+    }
+
     /// Makes all future tokens higher than `fence`.
     pub fn raise_fence(&mut self, fence: u64) {
         self.fence = self.fence.max(fence);

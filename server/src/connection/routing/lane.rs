@@ -25,6 +25,9 @@ use crate::worker::{ReleaseDelay, Worker};
 /// Time after which a batch no longer keeps the next one waiting, without and with far groups.
 const LONGEST_NEAR_TURN: Duration = Duration::from_millis(100);
 const LONGEST_FAR_TURN: Duration = Duration::from_secs(1);
+/// After a round with central steps and up to so many proposals, the lane waits for their clients.
+/// Larger rounds gain more from running while the replies of the last one are sent.
+const MAX_LINGERING_ROUND: usize = 16;
 /// Time after which a group that has not answered a lone transaction is silent.
 const LONE_SILENCE: Duration = Duration::from_secs(1);
 /// Pause between the requests to a silent group.
@@ -82,11 +85,12 @@ pub(super) async fn join(
             None => joint::split(worker, proposal, &fit),
             Some(_) => None,
         },
+        runs_jointly: key.contended.is_none() && joint::takes_steps(worker, proposal, &fit),
         fit,
         client: worker.client(proposal.request.client),
         sender,
     };
-    if entry.split.is_some() {
+    if entry.split.is_some() || entry.runs_jointly {
         ReleaseDelay::flush(worker).await;
     }
     mem::swap(proposal, &mut *entry.proposal);
@@ -134,9 +138,18 @@ async fn drive(worker: Rc<Worker>, key: LaneKey, _delay: Rc<()>) {
         let Some(mut entries) = worker.node.lanes.take(&key) else {
             return;
         };
+        let (proposals, began) = (entries.len(), Instant::now());
         joint::commit(&worker, &mut entries).await;
         follows_round = entries.is_empty();
         if follows_round {
+            if key.class.is_central && proposals <= MAX_LINGERING_ROUND {
+                let ended = EndedBatch {
+                    proposals,
+                    queued: worker.node.lanes.queued(&key),
+                    duration: began.elapsed(),
+                };
+                linger.wait(&worker.node.lanes, &key, ended).await;
+            }
             continue;
         }
         if matches!(&entries[..], [only] if only.fit.items == 1) {

@@ -138,8 +138,9 @@ pub use command::{
 pub use context::{Counters, Published, ReadContext};
 pub(crate) use counters_mark::CountersMark;
 pub use cross_group::{
-    GroupView, LocalGroups, PartCommand, Prediction, Progress, Rehearsal, RehearsalSetup,
-    finds_keys, is_listing, needs_whole_groups, reply_extent,
+    GroupView, JointResult, JointStep, JointSteps, LocalGroups, PartCommand, Prediction, Progress,
+    Rehearsal, RehearsalSetup, ShardCalls, WaitingShard, finds_keys, is_listing,
+    needs_whole_groups, reply_extent,
 };
 pub(crate) use cross_group::{
     carries_batch, finds_keys_to_read, needs_level_8, overwritten_keys, visit_batch_steps,

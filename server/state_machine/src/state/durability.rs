@@ -89,6 +89,8 @@ impl Durability {
             // These carry ordinary requests of clients, which concern one group.
             "_as" | "_given" | "_recheck" | "_deldumped" | "_block" | "_blockgrow" | "_look"
             | "_unblock" | "_forsake" => Self::Configured,
+            // The entries of a joint commit share one record.
+            "_calls" => Self::Configured,
             // The leader trims a feed again.
             "_trimfeed" => Self::Configured,
             // A reservation only prevents starvation, and a verdict that reappears is delivered again.

@@ -34,6 +34,12 @@ impl Shared {
         }
     }
 
+    /// Counts what the central steps of a joint commit did, and publishes the messages of their scripts.
+    pub(crate) fn note_joint_steps(&self, group: GroupId, counters: &Counters) {
+        self.totals.add(counters);
+        self.publish_events(group, counters);
+    }
+
     /// Counts what entries did, publishes their key events, and wakes this node's blocked clients.
     /// Call it while holding the lock of the state, so that no reply can show a write before that.
     pub(crate) fn note_applied(

@@ -8,6 +8,7 @@
 use std::borrow::Cow;
 
 use bailiwick_authority::policy::FEED_DATABASE;
+use bailiwick_authority::transactions::Key;
 use bailiwick_frame::{RequestBuf, Splices};
 use bailiwick_keyspace::{AccessClock, ClockOffset};
 use bailiwick_replication::consensus::Member;
@@ -38,6 +39,8 @@ pub(crate) struct EntryBuilder {
     /// True if large arguments stay in their buffers.
     splices: bool,
     limits: LimitKeeper,
+    /// True if a round has run since the last vote, although memory was short.
+    pub(crate) has_overdrawn: bool,
 }
 
 /// What the orderer of the log knows about the next entry.
@@ -70,6 +73,8 @@ pub(crate) struct Housekeeping<'a> {
     pub(crate) seal: Option<(ConfigurationId, &'a [Member])>,
     /// The moment that it shares with the other entries of a joint commit.
     pub(crate) joint_moment_ms: Option<i64>,
+    /// The keys that must not be evicted; sorted.
+    pub(crate) spared: &'a [Key],
 }
 
 /// The first item of a log.
@@ -114,6 +119,7 @@ impl EntryBuilder {
             clock_offset: None,
             splices: false,
             limits: LimitKeeper::default(),
+            has_overdrawn: false,
         }
     }
 
@@ -140,11 +146,12 @@ impl EntryBuilder {
             seed: self.random.u64(..),
         };
         let mut room = match draft.request_bytes {
-            Some(_) => self.make_room(shared, &state, head.time_ms),
+            Some(_) => self.make_room(shared, &state, head.time_ms, draft.housekeeping.spared),
             None => EvictionPlan::default(),
         };
         let joint_moment_ms = draft.housekeeping.joint_moment_ms;
         // Memory may have become short since the vote, but the other shards run their parts.
+        self.has_overdrawn |= room.short && joint_moment_ms.is_some();
         room.short &= joint_moment_ms.is_none();
         self.limits.land(&state, draft.entries_in_flight);
         // The same goes for the mark of a full prefix. It waits for the next entry, which is no round's.
@@ -251,6 +258,7 @@ impl EntryBuilder {
         shared: &Shared,
         state: &State,
         now_ms: i64,
+        spared: &[Key],
     ) -> EvictionPlan {
         let tuning = shared.tuning();
         if tuning.max_memory_bytes == 0 || state.upstream.is_following() {
@@ -262,7 +270,7 @@ impl EntryBuilder {
         let allowance = allowance.less(state.authority.transactions.memory_bytes() as u64);
         let trims = shared.feeds_to_trim(state, now_ms);
         let allowance = allowance.more(trims.iter().map(|it| it.freed_bytes).sum());
-        let mut room = make_room(state, allowance, &tuning, &clock, random);
+        let mut room = make_room((state, spared), allowance, &tuning, &clock, random);
         room.trims = trims;
         if let Some(budget) = &mut room.budget {
             // A member's other groups see the same free memory, and may be using it at this moment.

@@ -5,6 +5,7 @@
 //! the log as removals by name, so replicas need not agree on access times or random numbers.
 
 use bailiwick_authority::policy::Feed;
+use bailiwick_authority::transactions::Key;
 use bailiwick_keyspace::{AccessClock, Entry, Sampler};
 use bailiwick_replication::Level;
 use bailiwick_state_machine::commands::MemoryBudget;
@@ -47,9 +48,9 @@ pub struct EvictionPlan {
     pub budget: Option<MemoryBudget>,
 }
 
-/// Finds victims until the keyspace is within its allowance.
+/// Finds victims until the keyspace is within its allowance. `spared` is sorted.
 pub fn make_room(
-    state: &State,
+    (state, spared): (&State, &[Key]),
     allowance: Allowance,
     tuning: &Tuning,
     clock: &AccessClock,
@@ -60,8 +61,13 @@ pub fn make_room(
     let evicts = tuning.eviction != Eviction::None && bytes > allowance.target_bytes;
     let samplers = if evicts { samplers(state) } else { Vec::new() };
     while evicts && bytes > allowance.target_bytes && room.victims.len() < MAX_VICTIMS {
-        let Some((database, entry)) = choose((&samplers, state), tuning, clock, &room, &mut random)
-        else {
+        let Some((database, entry)) = choose(
+            (&samplers, state),
+            tuning,
+            clock,
+            (&room, spared),
+            &mut random,
+        ) else {
             break;
         };
         bytes = bytes.saturating_sub(entry.memory_bytes() as u64);
@@ -87,7 +93,7 @@ pub fn coldness(state: &State, tuning: &Tuning, clock: &AccessClock) -> Option<u
     let (samplers, none) = (samplers(state), EvictionPlan::default());
     let keys = (&samplers[..], state);
     let scores = (0..COLDNESS_VICTIMS).filter_map(|_| {
-        let victim = choose(keys, tuning, clock, &none, &mut || clock.random())?;
+        let victim = choose(keys, tuning, clock, (&none, &[]), &mut || clock.random())?;
         priority(state, victim, tuning.eviction, clock)
     });
     let (sum, count) = scores.fold((0, 0), |(sum, count), it| (sum + u128::from(it), count + 1));
@@ -110,7 +116,7 @@ fn choose<'a>(
     (samplers, state): (&[Sampler<'a>], &State),
     tuning: &Tuning,
     clock: &AccessClock,
-    room: &EvictionPlan,
+    (room, spared): (&EvictionPlan, &[Key]),
     random: &mut impl FnMut() -> u64,
 ) -> Option<(usize, &'a Entry)> {
     let mut best: Option<(u64, usize, &Entry)> = None;
@@ -126,6 +132,12 @@ fn choose<'a>(
             let Some(score) = priority(state, (database, entry), tuning.eviction, clock) else {
                 continue;
             };
+            if spared
+                .binary_search_by(|it| (**it).cmp(entry.key()))
+                .is_ok()
+            {
+                continue;
+            }
             wanted -= 1;
             let taken = |victim: &Victim| victim.database == database && victim.key == entry.key();
             // In a small table, repetitions are likely to be among the recent victims; a longer

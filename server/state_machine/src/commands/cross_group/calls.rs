@@ -72,11 +72,15 @@ pub(super) fn parse_call(call: &KeyCall) -> Result<(CommandRef, RequestBuf), Com
         return Err(MALFORMED);
     }
     let request = RequestBuf::of(call.words.iter().map(Vec::as_slice));
-    let command = lookup_logged(request.get(0))?;
-    let is_refused = command.has(Flag::Internal)
-        || command.keys == Keys::None
-        || finds_keys(&command, request.get(0));
-    (!is_refused).then_some((command, request)).ok_or(MALFORMED)
+    Ok((callable(request.get(0))?, request))
+}
+
+/// The command of these arguments, if it uses only keys that it names.
+pub(super) fn callable(args: Args<'_>) -> Result<CommandRef, CommandError> {
+    let command = lookup_logged(args)?;
+    let is_refused =
+        command.has(Flag::Internal) || command.keys == Keys::None || finds_keys(&command, args);
+    (!is_refused).then_some(command).ok_or(MALFORMED)
 }
 
 /// Runs a call on the keyspace of `ctx`. It fails only if it is malformed or finds no room; other

@@ -9,6 +9,7 @@
 //! - `_RESERVE part numkeys key..` keeps younger transactions away, for a request that has waited.
 //! - `_HOLD part numkeys key..` reserves the keys firmly, and reports the group's time.
 //! - `_TRY request numkeys key..` answers the calls of a rehearsal, without any effect.
+//! - `_CALLS head numkeys key.. word..` runs a shard's calls in a joint commit.
 //! - `_FORGET [id group..]` drops verdicts that were applied, and reservations that are over.
 //!
 //! The first three reply with an array: the replies of the steps, if they count, and a
@@ -18,6 +19,7 @@ mod batch;
 mod calls;
 mod discovery;
 mod install;
+mod joint;
 mod lent_replies;
 mod levels;
 mod listings;
@@ -30,6 +32,7 @@ mod rehearsal;
 mod reply_estimate;
 mod residency;
 mod router;
+mod sandbox;
 mod scope;
 mod scratch;
 mod whole_group;
@@ -42,6 +45,8 @@ use bailiwick_keyspace::{Entry, Keyspace};
 use bytes::Bytes;
 
 pub(crate) use batch::{carries_batch, visit_batch_steps};
+pub(super) use joint::visit_logged_calls;
+pub use joint::{JointResult, JointStep, JointSteps, ShardCalls, WaitingShard};
 pub(crate) use levels::needs_level_8;
 pub use listings::is_listing;
 pub(crate) use overwrites::overwritten_keys;
@@ -127,6 +132,12 @@ pub(super) static COMMANDS: &[Command] = &[
         name: "_try",
         flags: READONLY | INTERNAL | Flag::Level8 as u32,
         handler: Handler::Read(rehearsal::try_calls),
+        ..PART
+    },
+    Command {
+        name: "_calls",
+        flags: WRITE | INTERNAL | Flag::Level8 as u32,
+        handler: Handler::Write(joint::apply_calls),
         ..PART
     },
     Command {

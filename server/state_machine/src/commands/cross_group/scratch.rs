@@ -12,7 +12,9 @@ use bailiwick_authority::transactions::{
 };
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::{GroupId, Level};
-use bailiwick_keyspace::{Entry, Expiry, Keyspace, LOOK_AHEAD, NewValue, Object, Stamp, TimeShift};
+use bailiwick_keyspace::{
+    AccessClock, Entry, Expiry, Keyspace, LOOK_AHEAD, NewValue, Object, Stamp, TimeShift,
+};
 
 use super::calls::{CallSource, run_calls, with_pin};
 use super::install::put_event;
@@ -68,7 +70,7 @@ impl<'a> Scratch<'a> {
         let copied = Vec::from_iter((0..own.len()).filter(is_copied).map(|at| own.arg(at)));
         let at_hand = || copied.iter().copied().chain(part.borrowed());
         let mut scratch = Self {
-            keyspace: Keyspace::new(part.database_count, from.seed()),
+            keyspace: from.empty_like(),
             own: Vec::new(),
             scope: (!part.is_self_contained_batch()).then(|| KeyScope::new(at_hand())),
             events: Vec::new(),
@@ -87,9 +89,7 @@ impl<'a> Scratch<'a> {
                     .extend(part.called_in(at).iter().map(|key| (&**key, loan.group)));
             }
         }
-        scratch.keyspace.thresholds = from.thresholds;
-        scratch.keyspace.clock_offset = from.clock_offset;
-        scratch.keyspace.raise_fence(from.fence());
+        scratch.keyspace.raise_databases(part.database_count);
         scratch.keyspace.ledger.copy_marks(&from.ledger);
         scratch.keyspace.ledger.copy_clocks(&from.ledger, at_hand());
         let overwritten = LazyCell::new(|| part.overwritten_keys());
@@ -102,7 +102,12 @@ impl<'a> Scratch<'a> {
                     }
                     _ => NewValue::Same(entry),
                 };
-                scratch.add(database, entry, value, entry.access());
+                add_copy(
+                    &mut scratch.keyspace,
+                    (database, entry),
+                    value,
+                    entry.access(),
+                );
             }
         }
         scratch.own = copied;
@@ -127,7 +132,13 @@ impl<'a> Scratch<'a> {
                 let access = from.clock_for(&write.key, ctx.clock).fresh();
                 match &write.entry {
                     Some(entry) => {
-                        scratch.add(write.database, entry, NewValue::Same(entry), access)
+                        let value = NewValue::Same(entry);
+                        add_copy(
+                            &mut scratch.keyspace,
+                            (write.database, entry),
+                            value,
+                            access,
+                        );
                     }
                     // See `levels::mark_loan`.
                     None if ctx.level < Level::V8 => return Err(TOO_NEW),
@@ -138,15 +149,6 @@ impl<'a> Scratch<'a> {
         }
         scratch.keyspace.track_changes(b"");
         Ok(scratch)
-    }
-
-    fn add(&mut self, database: usize, entry: &Entry, value: NewValue<'_>, access: u32) {
-        let expiry = entry.expires_at_ms().map_or(Expiry::None, Expiry::At);
-        // No write gives this version.
-        let stamp = Stamp { version: 0, access };
-        let key = entry.key();
-        let is_there = self.keyspace.restore(database, key, value, expiry, stamp);
-        assert!(is_there, "a new keyspace takes every key");
     }
 
     /// Runs steps that only read.
@@ -175,16 +177,8 @@ impl<'a> Scratch<'a> {
 
     /// Counts the accesses of the steps in the group's keyspace, where eviction looks at them.
     fn count_accesses(&self, part: &ParsedPart<'_>, ctx: &ReadContext<'_>) {
-        for (database, entry) in part.entries(self.own.iter().copied(), ctx.keyspace, ctx.now_ms) {
-            let access = self
-                .keyspace
-                .entry(database, entry.key())
-                .map(Entry::access);
-            if let Some(access) = access.filter(|it| *it != entry.access()) {
-                let clock = ctx.keyspace.clock_for(entry.key(), ctx.clock);
-                clock.merge(entry, access);
-                ctx.keyspace.read_log.note(database, entry);
-            }
+        for found in part.entries(self.own.iter().copied(), ctx.keyspace, ctx.now_ms) {
+            merge_access(&self.keyspace, ctx.keyspace, ctx.clock, found);
         }
     }
 
@@ -400,6 +394,34 @@ impl<'a> Scratch<'a> {
             shift_times(&mut lent[at], shift.reversed());
         }
         Ok((own, lent))
+    }
+}
+
+/// Adds a key with this value to a scratch keyspace.
+pub(super) fn add_copy(
+    scratch: &mut Keyspace,
+    (database, entry): (usize, &Entry),
+    value: NewValue<'_>,
+    access: u32,
+) {
+    let expiry = entry.expires_at_ms().map_or(Expiry::None, Expiry::At);
+    // No write gives this version.
+    let stamp = Stamp { version: 0, access };
+    let is_there = scratch.restore(database, entry.key(), value, expiry, stamp);
+    assert!(is_there, "a new keyspace takes every key");
+}
+
+/// Counts the accesses to the copy of an entry for the entry itself.
+pub(super) fn merge_access(
+    scratch: &Keyspace,
+    group: &Keyspace,
+    clock: &AccessClock,
+    (database, entry): (usize, &Entry),
+) {
+    let access = scratch.entry(database, entry.key()).map(Entry::access);
+    if let Some(access) = access.filter(|it| *it != entry.access()) {
+        group.clock_for(entry.key(), clock).merge(entry, access);
+        group.read_log.note(database, entry);
     }
 }
 

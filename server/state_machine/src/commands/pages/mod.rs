@@ -121,6 +121,8 @@ pub(crate) fn visit_requests(
         cross_group::pages::visit_part(keyspace, args, visit);
     } else if command.name == "_try" {
         cross_group::pages::visit_try(keyspace, args, visit);
+    } else if command.name == "_calls" {
+        cross_group::visit_logged_calls(keyspace, args, visit);
     } else {
         let name = command.name;
         for (key_at, entry) in paged_entries(keyspace, database, command, args) {

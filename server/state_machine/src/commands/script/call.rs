@@ -44,7 +44,7 @@ pub(super) const TOO_LONG: CommandError = CommandError::text(bailiwick_lua::ARGU
 pub(super) const READ_ONLY: CommandError =
     CommandError::text("ERR Write commands are not allowed from read-only scripts.");
 
-const REPLY_TOO_LONG: CommandError =
+pub(in crate::commands) const CALL_REPLY_TOO_LONG: CommandError =
     CommandError::text("ERR The reply of a command called from script is too long");
 const REPLY_LEFT_OUT: CommandError = CommandError::text(
     "UNCERTAIN A command called from script was executed, but its reply is too long",
@@ -407,7 +407,7 @@ fn run_routed(
             .after(context, command, args, answer.has_removed);
     }
     if !command.is_write() && answer.reply.len() > running.input.memory().text_bytes() {
-        return Err(REPLY_TOO_LONG);
+        return Err(CALL_REPLY_TOO_LONG);
     }
     *reply = answer.reply;
     Ok(())
@@ -472,7 +472,7 @@ pub(in crate::commands) fn bound_reply(
     if bytes > max_bytes {
         return Err(match command.is_write() {
             true => REPLY_LEFT_OUT,
-            false => REPLY_TOO_LONG,
+            false => CALL_REPLY_TOO_LONG,
         });
     }
     if !out.is_cut() {

@@ -19,6 +19,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::eval::parse_digest;
 use super::mentions::names_question;
+use super::texts::script_digest;
 use super::{flags, limited};
 use crate::commands::{Command, Keys, lookup_logged};
 use crate::removals::{RecentDeletions, Removals};
@@ -170,6 +171,27 @@ impl Scripts {
             }
             _ => None,
         }
+    }
+
+    /// Copies the script or library of a request, unless `from` lacks it or is about to evict it. True if
+    /// this has it afterwards.
+    pub(in crate::commands) fn copy_fresh(
+        &mut self,
+        from: &Self,
+        command: &Command,
+        args: Args<'_>,
+    ) -> bool {
+        let digest = match command.name {
+            "eval" | "eval_ro" => Some(script_digest(args.arg(1))),
+            "evalsha" | "evalsha_ro" => parse_digest(args.arg(1)),
+            _ => return self.copy_called(from, command, args).is_none(),
+        };
+        digest.is_some_and(|digest| {
+            if !self.contains(&digest) && from.is_fresh(&digest) {
+                self.scripts.insert(digest, from.scripts[&digest].clone());
+            }
+            self.contains(&digest)
+        })
     }
 
     /// Stores a script and exempts it from eviction.

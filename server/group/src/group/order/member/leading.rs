@@ -23,7 +23,7 @@ use super::message::Message;
 use super::proposal_batches::{LeaderTerm, ProposalBatch};
 use super::roll_call::RollCalls;
 use crate::group::ROOT_GROUP;
-use crate::group::order::replica::joint::RoundTime;
+use crate::group::order::replica::joint::RoundEntry;
 use crate::group::write::build::{Draft, EntryBuilder, Genesis, Housekeeping};
 use crate::group::write::refusal::Refusals;
 
@@ -225,7 +225,7 @@ impl Member {
     }
 
     /// Proposes the housekeeping and the proposal batches that are due, if there are any.
-    fn propose_entry(&mut self, ballot: u32, round: Option<RoundTime>, now: u64) {
+    fn propose_entry(&mut self, ballot: u32, round: Option<RoundEntry<'_>>, now: u64) {
         self.forget_forwarded_before_the_seal();
         self.examine_forwarded();
         let own = self.replica.member().node;
@@ -263,6 +263,7 @@ impl Member {
                 digest: digest.filter(|(index, _)| *index > self.leading.digest),
                 seal: None,
                 joint_moment_ms: round.map(|it| it.moment_ms),
+                spared: round.map_or(&[][..], |it| it.spared),
             },
             request_bytes: has_requests.then(|| self.waiting_bytes() as usize),
             spliced_bytes: 0,
@@ -430,7 +431,10 @@ impl Member {
         let judges = self.replica.is_leader() || state.level < Level::V6;
         let builder = &mut self.leading.builder;
         Refusals {
-            growth: judges && builder.make_room(&self.shared, &state, state.time_ms).short,
+            growth: judges
+                && builder
+                    .make_room(&self.shared, &state, state.time_ms, &[])
+                    .short,
             ..Refusals::default()
         }
     }

@@ -2,6 +2,7 @@
 //! items, each in an entry of its own, and all these entries share one record of the log.
 //!
 //! In a *round*, the threads of the shards meet three times: to vote, to write, and before they apply.
+//! If the round has central steps, the last voter runs them, which yields the parts.
 //!
 //! Invariant: only the vote waits for a thread that may be busy elsewhere, and it has a timeout. No
 //! thread holds a state while it waits, and a panic ends the process.
@@ -9,15 +10,17 @@
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::mem;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
+use bailiwick_authority::transactions::Key;
 use bailiwick_replication::GroupId;
 use bailiwick_replication::consensus::LogWrite;
+use bailiwick_state_machine::commands::{JointResult, JointSteps};
 use bailiwick_state_machine::state::State;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::inbox::Event;
 use crate::group::{Group, Shared};
@@ -25,6 +28,10 @@ use crate::proposal::{Mailbox, Proposal};
 
 /// Maximum time for which a shard waits for the votes of the others.
 const VOTE_TIMEOUT: Duration = Duration::from_millis(20);
+/// Maximum further time for which it waits while the last voter runs central steps.
+const STEPS_TIMEOUT: Duration = Duration::from_millis(80);
+/// Maximum amount by which a shard advances its time to that of the others.
+const MAX_ALIGNMENT_MS: i64 = 100;
 /// Maximum wait of [`Group::await_round`].
 const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -33,8 +40,11 @@ const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct JointRound {
     shards: usize,
     parts: usize,
-    /// Size of all parts.
+    /// Size of all parts, or of the steps.
     pub(super) bytes: usize,
+    steps: Option<JointSteps>,
+    /// Set before the round is agreed, if it has steps.
+    ran: OnceLock<RoundRun>,
     progress: Mutex<RoundProgress>,
     changed: Condvar,
     mailbox: Arc<Mailbox>,
@@ -42,15 +52,35 @@ pub struct JointRound {
 
 #[derive(Default)]
 struct RoundProgress {
-    votes: usize,
-    /// The latest that a shard has offered.
-    moment_ms: i64,
-    /// Never true if all shards have voted.
+    /// The votes for the round.
+    votes: Vec<RoundVote>,
+    /// True once all shards have voted for it, and its steps have run.
+    is_agreed: bool,
+    /// Never true together with `is_agreed`.
     is_cancelled: bool,
     writes: Vec<ShardWrite>,
     /// False if a shutdown has given up on the record.
     is_written: Option<bool>,
-    published: usize,
+    /// Counts the calls of [`JointRound::meet`].
+    arrivals: usize,
+    has_sent_messages: bool,
+}
+
+/// A shard's vote for a round.
+#[derive(Clone)]
+pub(super) struct RoundVote {
+    pub(super) group: GroupId,
+    pub(super) shared: Weak<Shared>,
+    pub(super) time: RoundTime,
+}
+
+/// What the central steps of a round have come to.
+pub struct RoundRun {
+    /// Its shares are in the order of the groups.
+    pub result: JointResult,
+    pub nanos: u64,
+    /// True if their scripts have published something.
+    pub(super) has_messages: bool,
 }
 
 /// What a shard is asked to run in a round.
@@ -59,11 +89,22 @@ pub(crate) struct RoundShare {
     pub(super) parts: Vec<Box<Proposal>>,
 }
 
-/// The time and the moment of a shard's entry.
+/// The time and the earliest moment that a shard offers for its entry.
 #[derive(Clone, Copy)]
 pub(crate) struct RoundTime {
     pub(crate) time_ms: i64,
+    /// The Unix time minus `time_ms`.
+    pub(crate) offset_ms: i64,
     pub(crate) moment_ms: i64,
+}
+
+/// What the entry of a shard has to respect.
+#[derive(Clone, Copy)]
+pub(crate) struct RoundEntry<'a> {
+    pub(crate) time_ms: i64,
+    pub(crate) moment_ms: i64,
+    /// The keys that it must not evict, since steps have already used their values; sorted.
+    pub(crate) spared: &'a [Key],
 }
 
 /// What a shard adds to the record.
@@ -85,12 +126,20 @@ pub(crate) struct RoundWatch {
 impl JointRound {
     /// Hands the parts to their groups, each of which runs them in this order. `None` if one of
     /// them is known not to agree. Rounds that overlap are safe, but may cancel each other.
+    ///
+    /// With `steps`, there is one part without items for each group, in the order of the groups.
     #[must_use]
     pub fn begin(
         groups: &BTreeMap<GroupId, Arc<Group>>,
         parts: Vec<Box<Proposal>>,
+        steps: Option<JointSteps>,
     ) -> Option<Arc<Self>> {
-        let (mut round, mut shares) = (Self::default(), BTreeMap::<_, Vec<_>>::new());
+        let mut shares = BTreeMap::<_, Vec<_>>::new();
+        let mut round = Self {
+            bytes: steps.as_ref().map_or(0, |it| it.requests.bytes_len()),
+            steps,
+            ..Self::default()
+        };
         for mut part in parts {
             (part.mailbox, part.ticket) = (round.mailbox.clone(), round.parts);
             round.parts += 1;
@@ -120,7 +169,12 @@ impl JointRound {
             while self.mailbox.poll_take(context, &mut arrived).is_ready() {
                 all.append(&mut arrived);
             }
-            match all.len() == self.parts || self.progress.lock().is_cancelled {
+            let progress = self.progress.lock();
+            // A client's next message must not overtake those of its script.
+            let owes_messages = self.has_messages()
+                && progress.is_written == Some(true)
+                && !progress.has_sent_messages;
+            match all.len() == self.parts && !owes_messages || progress.is_cancelled {
                 true => Poll::Ready(()),
                 false => Poll::Pending,
             }
@@ -130,10 +184,16 @@ impl JointRound {
         (all.len() == self.parts).then_some(all)
     }
 
-    /// Ends the round without any effect; false if all shards have voted for it.
+    /// The result of its steps, if it has any. It counts only if the round is not cancelled.
+    #[must_use]
+    pub fn run(&self) -> Option<&RoundRun> {
+        self.ran.get()
+    }
+
+    /// Ends the round without any effect; false if it is agreed.
     pub fn cancel(&self) -> bool {
         let mut progress = self.progress.lock();
-        if progress.votes == self.shards {
+        if progress.is_agreed {
             return false;
         }
         progress.is_cancelled = true;
@@ -143,24 +203,64 @@ impl JointRound {
         true
     }
 
-    /// Votes, with `None` against the round. Returns the offer with the common moment if all agree.
-    pub(super) fn agree(&self, offer: Option<RoundTime>) -> Option<RoundTime> {
-        let mut progress = self.progress.lock();
-        if let Some(offer) = offer.filter(|_| !progress.is_cancelled) {
-            progress.votes += 1;
-            progress.moment_ms = progress.moment_ms.max(offer.moment_ms);
-            if progress.votes == self.shards {
-                self.changed.notify_all();
+    /// Votes, with `None` against the round. If all agree, returns the time of its entry with the common
+    /// moment. The last voter calls `run_steps` if there are any, with the votes in the order of their
+    /// groups.
+    pub(super) fn agree(
+        &self,
+        vote: Option<RoundVote>,
+        run_steps: impl FnOnce(&JointSteps, &[RoundVote]) -> Option<RoundRun>,
+    ) -> Option<RoundTime> {
+        let (mut progress, group) = (self.progress.lock(), vote.as_ref().map(|it| it.group));
+        if let Some(vote) = vote.filter(|_| !progress.is_cancelled) {
+            progress.votes.push(vote);
+            match progress.votes.len() == self.shards {
+                true => self.close_vote(&mut progress, run_steps),
+                false => self.await_votes(&mut progress),
             }
-            let is_open = |it: &mut RoundProgress| it.votes < self.shards && !it.is_cancelled;
-            (self.changed).wait_while_for(&mut progress, is_open, VOTE_TIMEOUT);
         }
-        drop(progress);
-        if self.cancel() {
+        if !progress.is_agreed {
+            // Under the same lock, or the round could still be agreed without this shard.
+            progress.is_cancelled = true;
+            drop(progress);
+            self.cancel();
             return None;
         }
-        let moment_ms = self.progress.lock().moment_ms;
-        offer.map(|it| RoundTime { moment_ms, ..it })
+        let moment_ms = progress.votes.iter().map(|it| it.time.moment_ms).max()?;
+        let own = progress.votes.iter().find(|it| Some(it.group) == group)?;
+        Some(RoundTime {
+            moment_ms,
+            ..own.time
+        })
+    }
+
+    fn close_vote(
+        &self,
+        progress: &mut MutexGuard<'_, RoundProgress>,
+        run_steps: impl FnOnce(&JointSteps, &[RoundVote]) -> Option<RoundRun>,
+    ) {
+        if let Some(steps) = &self.steps {
+            if align_times(&mut progress.votes).is_none() {
+                return;
+            }
+            let mut votes = progress.votes.clone();
+            votes.sort_unstable_by_key(|it| it.group);
+            let Some(run) = MutexGuard::unlocked(progress, || run_steps(steps, &votes)) else {
+                return;
+            };
+            self.ran.get_or_init(|| run);
+        }
+        // A shard that has given up may have changed while the steps ran.
+        progress.is_agreed = !progress.is_cancelled;
+        self.changed.notify_all();
+    }
+
+    fn await_votes(&self, progress: &mut MutexGuard<'_, RoundProgress>) {
+        let is_open = |it: &mut RoundProgress| !it.is_agreed && !it.is_cancelled;
+        (self.changed).wait_while_for(progress, is_open, VOTE_TIMEOUT);
+        if progress.votes.len() == self.shards {
+            (self.changed).wait_while_for(progress, is_open, STEPS_TIMEOUT);
+        }
     }
 
     /// Adds a shard's write. The last shard calls `write_all`, and all return its result.
@@ -183,15 +283,38 @@ impl JointRound {
         is_written
     }
 
-    /// Waits until all shards have told their readers that their entries are decided.
-    pub(super) fn await_published(&self) {
+    /// Waits until all shards have called this as often.
+    pub(super) fn meet(&self) {
         let mut progress = self.progress.lock();
-        progress.published += 1;
-        if progress.published == self.shards {
+        progress.arrivals += 1;
+        let complete = progress.arrivals.next_multiple_of(self.shards);
+        if progress.arrivals == complete {
             self.changed.notify_all();
         }
-        (self.changed).wait_while(&mut progress, |it| it.published < self.shards);
+        (self.changed).wait_while(&mut progress, |it| it.arrivals < complete);
     }
+
+    pub(super) fn has_messages(&self) -> bool {
+        self.run().is_some_and(|it| it.has_messages)
+    }
+
+    /// Lets the clients have their replies.
+    pub(super) fn note_messages_sent(&self) {
+        self.progress.lock().has_sent_messages = true;
+        self.mailbox.wake();
+    }
+}
+
+/// Gives all votes the latest Unix time, so that a script has only one. `None` if they are far apart.
+fn align_times(votes: &mut [RoundVote]) -> Option<()> {
+    let unix_times = votes.iter().map(|it| it.time.time_ms + it.time.offset_ms);
+    let (earliest_ms, latest_ms) = (unix_times.clone().min()?, unix_times.max()?);
+    (latest_ms - earliest_ms <= MAX_ALIGNMENT_MS).then(|| {
+        for RoundVote { time, .. } in votes {
+            time.time_ms = latest_ms - time.offset_ms;
+            time.moment_ms = time.moment_ms.max(time.time_ms);
+        }
+    })
 }
 
 impl Shared {
@@ -219,24 +342,80 @@ impl Group {
 
 #[cfg(test)]
 mod tests {
+    use bailiwick_frame::{Protocol, RequestBuf};
+
     use super::*;
+
+    fn vote(moment_ms: i64) -> RoundVote {
+        RoundVote {
+            group: GroupId(1),
+            shared: Weak::new(),
+            time: RoundTime {
+                time_ms: 1,
+                offset_ms: 0,
+                moment_ms,
+            },
+        }
+    }
+
+    fn round_of(shards: usize) -> JointRound {
+        JointRound {
+            shards,
+            ..JointRound::default()
+        }
+    }
 
     #[test]
     fn a_round_is_cancelled_for_all_shards_or_for_none() {
-        let round_of = |shards| JointRound {
-            shards,
-            ..JointRound::default()
-        };
-        let offer = Some(RoundTime {
-            time_ms: 1,
-            moment_ms: 1,
-        });
         // The first shard refuses, or gives up waiting for the second.
-        for first in [None, offer] {
+        for first in [None, Some(vote(1))] {
             let round = round_of(2);
-            assert!(round.agree(first).is_none() && round.agree(offer).is_none());
+            assert!(round.agree(first, |_, _| None).is_none());
+            assert!(round.agree(Some(vote(1)), |_, _| None).is_none());
         }
         let round = round_of(1);
-        assert!(round.agree(offer).is_some() && !round.cancel());
+        assert_eq!(
+            round.agree(Some(vote(7)), |_, _| None).unwrap().moment_ms,
+            7
+        );
+        assert!(!round.cancel());
+    }
+
+    #[test]
+    fn shards_with_different_offsets_get_one_unix_time() {
+        let at = |time_ms, offset_ms| {
+            let mut vote = vote(time_ms);
+            (vote.time.time_ms, vote.time.offset_ms) = (time_ms, offset_ms);
+            vote
+        };
+        let mut votes = [at(5000, 0), at(1003, 4000)];
+        assert!(align_times(&mut votes).is_some());
+        let times = votes.map(|it| (it.time.time_ms, it.time.moment_ms));
+        assert_eq!(times, [(5003, 5003), (1003, 1003)]);
+        assert!(align_times(&mut [at(5000, 0), at(1000, 0)]).is_none());
+    }
+
+    #[test]
+    fn steps_do_not_count_if_their_round_was_cancelled_while_they_ran() {
+        for is_cancelled in [false, true] {
+            let round = JointRound {
+                steps: Some(JointSteps {
+                    protocol: Protocol::Resp2,
+                    requests: RequestBuf::default(),
+                    steps: Vec::new(),
+                }),
+                ..round_of(1)
+            };
+            let agreed = round.agree(Some(vote(1)), |_, _| {
+                assert!(!is_cancelled || round.cancel());
+                let result = JointResult::default();
+                Some(RoundRun {
+                    result,
+                    nanos: 0,
+                    has_messages: false,
+                })
+            });
+            assert_eq!(agreed.is_none(), is_cancelled);
+        }
     }
 }

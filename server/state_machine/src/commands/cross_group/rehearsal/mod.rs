@@ -12,7 +12,6 @@
 mod asking;
 mod guesses;
 mod keys;
-mod sandbox;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -35,13 +34,13 @@ pub use view::GroupView;
 
 use super::KeyScope;
 use super::part::PartStep;
+use super::sandbox::{INPUT, Sandbox};
 use super::scratch::run_steps;
 use crate::commands::{
     CommandError, Handler, QUICK_STEPS, ScriptInput, Scripts, StepBudget, lookup_logged,
 };
 use asking::{Inquiry, RemoteCalls};
 use keys::KnownKey;
-use sandbox::Sandbox;
 use source::{Interruption, RehearsedSource, RunRecord};
 use view::{GroupBasis, Overlay, UNKNOWN_BASIS};
 
@@ -53,11 +52,6 @@ const RUNS_PER_TURN: usize = 8;
 const MAX_CALL_BYTES: usize = 128 << 20;
 /// Further growth of the decider's keyspace in steps that list keys, since no loan replaces a listing.
 const LISTING_GROWTH_BYTES: usize = 128 << 20;
-
-const INPUT: ScriptInput<'static> = ScriptInput {
-    is_rehearsal: true,
-    ..ScriptInput::NONE
-};
 
 /// What the coordinator's node knows without asking.
 pub trait LocalGroups: Send + Sync {

@@ -8,7 +8,6 @@ use bailiwick_ids::GroupId;
 use bailiwick_keyspace::{Keyspace, TimeShift, catch_damage};
 
 use super::guesses::{TriedCursor, first_guess};
-use super::sandbox::{Sandbox, load};
 use super::try_command::keys_of;
 use super::{LocalGroups, MAX_CALL_BYTES, Progress, Rehearsal};
 use crate::commands::CommandError;

@@ -8,7 +8,6 @@ use bailiwick_authority::transactions::{
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{Keyspace, Page, PageNeeds, TimeShift, Unreadable, catch_damage};
 
-use super::sandbox::{Sandbox, load};
 use super::view::{GroupBasis, GroupView, Overlay, estimated_bytes, lent_bytes};
 use crate::commands::authority::MALFORMED;
 use crate::commands::cross_group::calls::{
@@ -16,6 +15,7 @@ use crate::commands::cross_group::calls::{
 };
 use crate::commands::cross_group::part::KEYS_AT;
 use crate::commands::cross_group::residency::check_loan;
+use crate::commands::cross_group::sandbox::{Sandbox, load};
 use crate::commands::pages::{Consumed, HELD_BYTES, visit_requests};
 use crate::commands::{CommandError, Outcome, ReadContext, damage_refusal};
 

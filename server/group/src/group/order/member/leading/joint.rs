@@ -10,7 +10,7 @@ use bailiwick_state_machine::state::State;
 
 use crate::group::order::member::Member;
 use crate::group::order::member::residency::LogGuard;
-use crate::group::order::replica::joint::RoundTime;
+use crate::group::order::replica::joint::{RoundEntry, RoundTime};
 use crate::group::write::refusal::Refusals;
 use crate::proposal::Proposal;
 
@@ -45,9 +45,12 @@ impl Member {
             && self.has_disk_room()
             && self.shared.suits_rounds()
             && !self.is_loading()
+            && self.time.next_offset().is_none()
             && !self.tier_waits.holds_entries()
             && !self.shared.readers.leases.lock().has_announcements();
-        if !may_log || self.refusals().growth {
+        // If only the keys of rounds can be evicted, another kind of entry has to do that.
+        let has_overdrawn = std::mem::take(&mut self.leading.builder.has_overdrawn);
+        if !may_log || has_overdrawn || self.refusals().growth {
             return None;
         }
         let state = self.shared.state.read();
@@ -64,7 +67,12 @@ impl Member {
         let time_ms = (self.shared.time_ms(&state, now)).max(self.leading.builder.time_ms());
         let clock = self.shared.hooks.causal_clock;
         let moment_ms = clock.map_or(time_ms, |it| it.moment_at(time_ms));
-        (!is_refused).then_some(RoundTime { time_ms, moment_ms })
+        let offset_ms = state.keyspace.clock_offset.0;
+        (!is_refused).then_some(RoundTime {
+            time_ms,
+            offset_ms,
+            moment_ms,
+        })
     }
 
     /// Whether a rule of a prefix could refuse or delay a part, or needs an entry that is not a round's.
@@ -81,7 +89,12 @@ impl Member {
     }
 
     /// Proposes the parts for which this member has just voted.
-    pub(crate) fn lead_joint(&mut self, parts: Vec<Box<Proposal>>, time: RoundTime, now: u64) {
+    pub(crate) fn lead_joint(
+        &mut self,
+        parts: Vec<Box<Proposal>>,
+        entry: RoundEntry<'_>,
+        now: u64,
+    ) {
         let (is_shared, deadline) = (
             self.may_share_round(),
             now + self.options.request_timeout_ns,
@@ -91,7 +104,7 @@ impl Member {
             self.form_batches(now);
         }
         self.leading.in_flight.land(self.replica.applied());
-        self.propose_entry(self.replica.ballot(), Some(time), now);
+        self.propose_entry(self.replica.ballot(), Some(entry), now);
         let batch = self.proposal_batches.get(sequence);
         assert!(
             batch.is_some_and(|it| it.times_sent == 1),

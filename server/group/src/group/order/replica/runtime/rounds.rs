@@ -4,24 +4,31 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bailiwick_keyspace::AccessClock;
 use bailiwick_replication::Wal;
 use bailiwick_runtime::wait;
+use bailiwick_state_machine::commands::{
+    Counters, JointSteps, ShardCalls, WaitingShard, lookup_logged,
+};
 use parking_lot::MutexGuard;
 
 use super::{RETRY_NS, Runtime};
 use crate::group::clock::boot_ns;
 use crate::group::order::replica::inbox::Inbox;
-use crate::group::order::replica::joint::{RoundShare, ShardWrite};
+use crate::group::order::replica::joint::{
+    RoundEntry, RoundRun, RoundShare, RoundVote, ShardWrite,
+};
 use crate::group::write::refusal::hindrance;
 use crate::group::{Host, Shared, stop_process};
+use crate::proposal::{Item, ProposalRequest};
 
 impl Runtime {
     /// Votes, and if all shards agree, logs and applies the parts.
     pub(super) fn run_round(
         this: &mut MutexGuard<'_, Self>,
-        shared: &Shared,
+        shared: &Arc<Shared>,
         wal: &Wal,
-        RoundShare { round, parts }: RoundShare,
+        RoundShare { round, mut parts }: RoundShare,
     ) {
         let _gate = shared.rounds.gate.lock();
         let (host, inbox) = (this.host.clone(), this.inbox.clone());
@@ -29,11 +36,35 @@ impl Runtime {
         let may_write =
             host.is_lone() && this.stuck.is_none() && wal.has_room(round.bytes as u64).is_ok();
         let offer = this.member.vote(&parts, boot_ns()).filter(|_| may_write);
-        let Some(time) = round.agree(offer) else {
+        let vote = offer.map(|time| RoundVote {
+            group: this.id,
+            shared: Arc::downgrade(shared),
+            time,
+        });
+        let mut script_counters = None;
+        let agreed = round.agree(vote, |steps, votes| {
+            run_steps(
+                steps,
+                votes,
+                shared,
+                script_counters.insert(shared.counters()),
+            )
+        });
+        let Some(time) = agreed else {
             return;
         };
+        let calls = round.run().map(|it| &it.result.shares[parts[0].ticket]);
+        if let Some(calls) = calls {
+            add_calls(&mut parts[0].request, calls);
+        }
         let now = boot_ns();
-        this.member.lead_joint(parts, time, now);
+        let spared = calls.map_or(&[][..], |it| &it.keys);
+        let entry = RoundEntry {
+            time_ms: time.time_ms,
+            moment_ms: time.moment_ms,
+            spared,
+        };
+        this.member.lead_joint(parts, entry, now);
         let work = this.member.ready(now);
         this.trace(work.write.as_ref(), now);
         this.send(work.messages);
@@ -52,9 +83,60 @@ impl Runtime {
         this.traces.note_written(start_ns, must_sync);
         this.note_written(&write, write.entries.iter().map(|it| it.len()).sum());
         shared.rounds.entry.store(write.first.0, Ordering::SeqCst);
-        round.await_published();
+        // No shard applies its entry before all have told their readers that theirs are decided.
+        round.meet();
+        if let Some(counters) = script_counters.take_if(|_| !round.has_messages()) {
+            shared.note_joint_steps(this.id, &counters);
+        }
         this.apply();
+        if round.has_messages() {
+            // They come behind the keyspace events of all shards, and before those of later entries.
+            round.meet();
+            if let Some(counters) = script_counters {
+                shared.note_joint_steps(this.id, &counters);
+                round.note_messages_sent();
+            }
+            round.meet();
+        }
     }
+}
+
+/// Runs the central steps of a round on the states of its shards, which wait meanwhile.
+fn run_steps(
+    steps: &JointSteps,
+    votes: &[RoundVote],
+    own: &Shared,
+    counters: &Counters,
+) -> Option<RoundRun> {
+    let (began_ns, access) = (boot_ns(), own.tuning().access);
+    let all = votes.iter().map(|it| it.shared.upgrade());
+    let all = all.collect::<Option<Vec<_>>>()?;
+    let states = Vec::from_iter(all.iter().map(|it| it.state.read()));
+    let shards = states.iter().zip(votes).map(|(state, vote)| WaitingShard {
+        view: state.view(vote.time.time_ms),
+        waiters: &state.waiters,
+        clock: AccessClock::new(access, vote.time.time_ms, fastrand::u64(..)),
+    });
+    counters.calls.begin(0);
+    let result = steps.run(&Vec::from_iter(shards), &own.script_input(), counters)?;
+    let nanos = boot_ns().saturating_sub(began_ns);
+    let has_messages = !counters.published.borrow().is_empty();
+    Some(RoundRun {
+        result,
+        nanos,
+        has_messages,
+    })
+}
+
+/// Makes the calls the only item of a part.
+fn add_calls(part: &mut ProposalRequest, calls: &ShardCalls) {
+    let args = calls.request.get(0);
+    part.set_request(args);
+    part.items.push(Item::Command {
+        request: 0,
+        database: 0,
+        command: lookup_logged(args).expect("this build has made it"),
+    });
 }
 
 /// Writes the record of a round. A refused one is repeated as a whole, which the shards take for a

@@ -3,15 +3,20 @@
 use bailiwick_authority::authority::Authority;
 use bailiwick_authority::cluster_table::ClusterTable;
 use bailiwick_authority::transactions::{CallReply, KeyCall, TimePin};
+use bailiwick_frame::Args;
 use bailiwick_ids::{GroupId, Level};
 use bailiwick_keyspace::{AccessClock, Entry, Expiry, Keyspace, NewValue, Stamp, TimeShift};
 
-use super::INPUT;
-use crate::commands::cross_group::calls::{REHEARSAL_BYTES, run_call, with_pin};
-use crate::commands::{CommandError, Counters, ScriptInput, Scripts, WriteContext};
+use super::calls::{REHEARSAL_BYTES, run_call, run_like, with_pin};
+use crate::commands::{Command, CommandError, Counters, ScriptInput, Scripts, WriteContext};
 use crate::node_numbers::NodeNumbers;
 use crate::upstream::Upstream;
 use crate::waiters::Waiters;
+
+pub(super) const INPUT: ScriptInput<'static> = ScriptInput {
+    is_rehearsal: true,
+    ..ScriptInput::NONE
+};
 
 /// Owns everything that a [`WriteContext`] can change.
 pub(super) struct Sandbox {
@@ -23,8 +28,8 @@ pub(super) struct Sandbox {
     settings: ClusterTable,
     nodes: NodeNumbers,
     waiters: Waiters,
-    clock: AccessClock,
-    counters: Counters,
+    pub(super) clock: AccessClock,
+    pub(super) counters: Counters,
     growth_left: u64,
 }
 
@@ -66,6 +71,18 @@ impl Sandbox {
         let input = INPUT;
         let ctx = &mut self.context(now_ms, pin, &input);
         with_pin(ctx, pin, |ctx| run_call(ctx, call))
+    }
+
+    /// Like [`Sandbox::call`] without a pin, for a call that is parsed.
+    pub(super) fn run(
+        &mut self,
+        call: &KeyCall,
+        (command, args): (&Command, Args<'_>),
+        now_ms: i64,
+    ) -> Result<CallReply, CommandError> {
+        self.allow_for(args.iter());
+        let input = INPUT;
+        run_like(&mut self.context(now_ms, None, &input), call, command, args)
     }
 
     pub(super) fn context<'a>(
