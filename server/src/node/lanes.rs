@@ -80,10 +80,25 @@ pub(crate) struct BatchReport {
 /// The verdicts of a commit, for its clients.
 #[derive(Clone)]
 pub(crate) struct ReleaseWatch {
-    /// Becomes true when all participants have applied the commit, or else is closed.
-    pub(crate) is_applied: watch::Receiver<bool>,
-    /// See [`Releases::serves_move`](bailiwick_cluster::transaction::Releases::serves_move).
-    pub(crate) serves_move: bool,
+    /// The participants that have not applied the commit; closed when no more are going to say so.
+    pub(crate) pending: watch::Receiver<Vec<GroupId>>,
+    /// See [`Releases::move_sources`](bailiwick_cluster::transaction::Releases::move_sources).
+    pub(crate) move_sources: Vec<GroupId>,
+}
+
+impl ReleaseWatch {
+    /// Waits until those of these groups that may serve a blocked move have applied the commit.
+    pub(crate) async fn await_moves(&mut self, groups: &[GroupId]) {
+        let mut sources = std::mem::take(&mut self.move_sources);
+        sources.retain(|it| groups.contains(it));
+        self.await_groups(&sources).await;
+    }
+
+    /// Waits until these groups have applied the commit; false if one has not said so.
+    pub(crate) async fn await_groups(&mut self, groups: &[GroupId]) -> bool {
+        let have_applied = |pending: &Vec<GroupId>| !groups.iter().any(|it| pending.contains(it));
+        groups.is_empty() || self.pending.wait_for(have_applied).await.is_ok()
+    }
 }
 
 impl Lanes {
@@ -139,4 +154,36 @@ fn count_fitting(queue: &[LaneEntry]) -> usize {
         steps <= MAX_BATCH_STEPS && scripts <= MAX_BATCH_SCRIPTS && bytes <= MAX_BATCH_BYTES
     });
     fitting.count()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Poll, Waker};
+
+    use super::*;
+
+    fn poll_once<F: Future>(future: F) -> Poll<F::Output> {
+        pin!(future).poll(&mut Context::from_waker(Waker::noop()))
+    }
+
+    #[test]
+    fn a_client_waits_only_for_the_groups_of_its_keys() {
+        let [idle, healthy, lost] = [1, 2, 3].map(GroupId);
+        let (sender, pending) = watch::channel(vec![idle, healthy, lost]);
+        let released = ReleaseWatch {
+            pending,
+            move_sources: vec![healthy, lost],
+        };
+        let waits = |group| poll_once(released.clone().await_moves(&[group])).is_pending();
+        assert_eq!([idle, healthy, lost].map(waits), [false, true, true]);
+        sender.send_replace(vec![idle, lost]);
+        assert_eq!([idle, healthy, lost].map(waits), [false, false, true]);
+        drop(sender);
+        let has_applied = |group| poll_once(released.clone().await_groups(&[group]));
+        assert_eq!(
+            [healthy, lost].map(has_applied),
+            [true, false].map(Poll::Ready)
+        );
+    }
 }

@@ -86,7 +86,7 @@ impl Coordinator {
                 let no_census = async || Ok(transaction::Census::new());
                 let conclusion = transaction::run(&groups, &mut proposal, None, no_census).await;
                 if let Some(releases) = conclusion.releases {
-                    releases.finish(&groups).await;
+                    releases.finish(&groups, drop).await;
                 }
             });
             let polled = work.poll(&mut Context::from_waker(Waker::noop()));

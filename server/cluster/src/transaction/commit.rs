@@ -17,7 +17,7 @@ use bailiwick_state_machine::commands::{CommandError, PartCommand};
 
 use super::attempt::{AttemptResult, Setback, TransactionAttempt, release};
 use super::reply::PartAnswer;
-use super::silence::{NEAR_SILENCE, finish_within};
+use super::silence::{NEAR_SILENCE, finish_before, finish_within};
 use super::{Distance, GroupAccess};
 
 const UNPREPARED: CommandError = CommandError::text(
@@ -30,27 +30,34 @@ pub struct Releases<S> {
     id: TransactionId,
     decider: GroupId,
     sent: Vec<(GroupId, S)>,
-    /// True if a participant may serve a blocked move. The client then has to wait for the verdicts:
-    /// it may look for its element at the destination, which has no lock.
-    pub serves_move: bool,
+    /// The participants that may serve a blocked move. Their clients have to wait for the verdicts: they
+    /// may look for their elements at the destination, which has no lock.
+    pub move_sources: Vec<GroupId>,
 }
 
 impl<S: Future<Output = ProposalOutcome>> Releases<S> {
-    /// Lets the groups forget the verdicts that arrive. The client need not wait for this. Returns
-    /// whether all have applied theirs.
-    pub async fn finish(self, groups: &impl GroupAccess<Sent = S>) -> bool {
-        let (mut applied, participants) = (Vec::new(), self.sent.len());
-        for (group, sent) in self.sent {
-            if sent.await.replies == b"+OK\r\n" {
-                applied.push(group);
-            }
-        }
+    /// The groups that get a verdict.
+    pub fn participants(&self) -> impl Iterator<Item = GroupId> {
+        self.sent.iter().map(|it| it.0)
+    }
+
+    /// Lets the groups forget the verdicts that arrive. The client need not wait for this. Reports each
+    /// participant as soon as it has applied its verdict.
+    pub async fn finish(self, groups: &impl GroupAccess<Sent = S>, on_applied: impl Fn(GroupId)) {
+        let (participants, on_applied) = (self.sent.len(), &on_applied);
+        let answers = self.sent.into_iter().map(|(group, sent)| async move {
+            (sent.await.replies == b"+OK\r\n").then(|| {
+                on_applied(group);
+                group
+            })
+        });
+        let answers = finish_before(std::future::pending(), answers).await;
+        let applied = Vec::from_iter(answers.into_iter().flatten().flatten());
         if let Some(hints) = groups.hints() {
             hints.forget_verdicts(self.id);
         }
-        let is_complete = applied.len() == participants;
         if applied.is_empty() || rare::fails("transaction-forget-lost") {
-            return is_complete;
+            return;
         }
         let mut words = vec!["_FORGET".to_owned(), self.id.to_string()];
         words.extend(applied.iter().map(|it| it.0.to_string()));
@@ -59,7 +66,6 @@ impl<S: Future<Output = ProposalOutcome>> Releases<S> {
         for group in keepers.chain([&self.decider]) {
             groups.send_later(*group, &words);
         }
-        is_complete
     }
 }
 
@@ -128,7 +134,10 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
                 sent.push((own.0, self.groups.send(own.0, &words)));
             }
         }
-        let serves_move = answers.iter().any(PartAnswer::has_blocked_move);
+        let move_sources = (participants.iter().zip(&answers))
+            .filter(|(_, answer)| answer.has_blocked_move())
+            .map(|(participant, _)| participant.group)
+            .collect();
         answers.insert(0, decided);
         Ok((
             answers,
@@ -136,7 +145,7 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
                 id: self.head.id,
                 decider: decider.group,
                 sent,
-                serves_move,
+                move_sources,
             },
         ))
     }

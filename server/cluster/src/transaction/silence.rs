@@ -16,9 +16,17 @@ pub(super) async fn finish_within<F: Future>(
     limit: Duration,
     futures: impl IntoIterator<Item = F>,
 ) -> Vec<Option<F::Output>> {
+    finish_before(groups.pause(limit), futures).await
+}
+
+/// Like [`finish_within`], until `end` is done.
+pub(super) async fn finish_before<F: Future>(
+    end: impl Future<Output = ()>,
+    futures: impl IntoIterator<Item = F>,
+) -> Vec<Option<F::Output>> {
     let mut futures = Vec::from_iter(futures.into_iter().map(Box::pin));
     let mut outputs: Vec<Option<F::Output>> = futures.iter().map(|_| None).collect();
-    let mut timer = pin!(groups.pause(limit));
+    let mut end = pin!(end);
     poll_fn(|context| {
         for (future, output) in futures.iter_mut().zip(&mut outputs) {
             if output.is_none()
@@ -29,7 +37,7 @@ pub(super) async fn finish_within<F: Future>(
         }
         match outputs.iter().all(Option::is_some) {
             true => Poll::Ready(()),
-            false => timer.as_mut().poll(context),
+            false => end.as_mut().poll(context),
         }
     })
     .await;

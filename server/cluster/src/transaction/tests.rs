@@ -155,7 +155,7 @@ impl InstantGroups {
         self.effort.set(conclusion.effort);
         let trips = self.now.get();
         if let Some(releases) = conclusion.releases {
-            finish(releases.finish(self));
+            finish(releases.finish(self, drop));
         }
         self.now.set(0);
         for state in &*self.states.borrow() {

@@ -170,7 +170,9 @@ async fn finish(
         span,
     );
     let clients = Vec::from_iter(worker.client(proposal.request.client));
-    if releases.as_ref().is_some_and(|it| !it.serves_move)
+    if releases
+        .as_ref()
+        .is_some_and(|it| it.move_sources.is_empty())
         && !changes_cached_keys(worker, &proposal.request, &found)
     {
         groups.delay_releases(proposal);
@@ -200,12 +202,10 @@ async fn conclude(
     let Some(mut released) = released else {
         return;
     };
-    let changes_cache = changes_cached_keys(worker, &proposal.request, found);
-    if !changes_cache && !released.serves_move {
-        return;
-    }
-    let is_late = released.is_applied.wait_for(|it| *it).await.is_err();
-    if is_late && changes_cache {
+    let groups = &proposal.outcome.involved;
+    if !changes_cached_keys(worker, &proposal.request, found) {
+        released.await_moves(groups).await;
+    } else if !released.await_groups(groups).await {
         // The report will come late, and the client must not read its old copy until then.
         let tracking = &worker.node.notifications.tracking;
         tracking.invalidate_all_of(proposal.request.client);

@@ -69,7 +69,7 @@ pub(super) async fn run<G: GroupAccess>(
     let mut involved = proposal.outcome.involved.iter();
     let is_near = involved.all(|it| groups.distance(*it) != Distance::Far);
     if let Some(releases) = conclusion.releases.take_if(|_| is_near) {
-        releases.finish(groups).await;
+        releases.finish(groups, drop).await;
     }
     conclusion
 }

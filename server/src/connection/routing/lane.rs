@@ -199,7 +199,7 @@ async fn run_batch(
         .filter(|(proposal, _)| proposal.outcome.answered > 0)
         .filter_map(|(_, (client, _))| client.take())
         .collect();
-    let may_delay = (conclusion.releases.as_ref()).is_some_and(|it| !it.serves_move);
+    let may_delay = (conclusion.releases.as_ref()).is_some_and(|it| it.move_sources.is_empty());
     if let [only] = &proposals[..]
         && may_delay
     {

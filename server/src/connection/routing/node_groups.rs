@@ -100,17 +100,18 @@ impl NodeGroups {
         for client in &clients {
             client.unreleased.fetch_add(1, Ordering::Relaxed);
         }
-        let (delay, (sender, is_applied)) = (self.worker.delay_shutdown(), watch::channel(false));
+        let delay = self.worker.delay_shutdown();
+        let (sender, pending) = watch::channel(Vec::from_iter(releases.participants()));
         let released = ReleaseWatch {
-            is_applied,
-            serves_move: releases.serves_move,
+            pending,
+            move_sources: releases.move_sources.clone(),
         };
         tokio::task::spawn_local(async move {
-            let is_complete = releases.finish(&self).await;
+            let note_applied = |group| sender.send_modify(|it| it.retain(|it| *it != group));
+            releases.finish(&self, note_applied).await;
             for client in clients {
                 client.unreleased.fetch_sub(1, Ordering::Relaxed);
             }
-            sender.send_replace(is_complete);
             drop(delay);
         });
         released

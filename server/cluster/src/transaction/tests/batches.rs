@@ -133,7 +133,9 @@ pub(super) fn run_pipelines<const N: usize>(
     let mut proposals = pipelines.map(pipeline);
     let ended = finish(run_batch(groups, &mut proposals));
     if let Some(releases) = ended.conclusion.releases {
-        assert!(finish(releases.finish(groups)));
+        let pending = std::cell::Cell::new(releases.participants().count());
+        finish(releases.finish(groups, |_| pending.update(|it| it - 1)));
+        assert_eq!(pending.get(), 0);
     }
     (proposals.map(|it| it.outcome), ended.silent)
 }

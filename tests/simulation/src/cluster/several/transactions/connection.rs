@@ -94,7 +94,7 @@ impl<'a> Connection<'a> {
     pub(super) async fn finish(self) {
         self.gateway.has_replied.set(true);
         for releases in self.releases {
-            releases.finish(self.gateway).await;
+            releases.finish(self.gateway, drop).await;
         }
     }
 
