@@ -1,12 +1,14 @@
 //! Scripts on the keys of several shards, which run once in a joint commit.
 
-use std::thread;
+use std::{fs, thread};
 
+use bailiwick_harness::disk::Disk;
 use bailiwick_harness::lines::Lines;
-use bailiwick_harness::server::{Launch, Server, wait_until};
+use bailiwick_harness::server::{Launch, Server, directory, wait_until};
 
 use super::exec;
 use super::shards::{joint_commits, key_of_each_shard};
+use crate::backup::{await_moment, await_status, moment, path_in, restored_node};
 use crate::process::shards::groups;
 use crate::spreading::await_reply;
 
@@ -170,4 +172,49 @@ fn a_long_script_leaves_its_batch_and_runs_once() {
     client.send(&format!("{request} 1\n{request} 5e6\n{request} 1"));
     assert_eq!([(); 3].map(|()| client.read()), [":1", ":2", ":3"]);
     assert_eq!(client.call(&format!("MGET {a} {b}")), "*2|$1|3|$1|3");
+}
+
+#[test]
+fn a_restore_has_the_scripts_up_to_its_moment() {
+    let holder = directory().unwrap();
+    let target = path_in(&holder, "backup");
+    let backup = ["--backup-to", &target, "--backup-interval", "100ms"];
+    let (server, [a, b]) = start(&unsynced_shards().args(backup));
+    let client = &mut server.lines();
+    await_status(client, "ok");
+    let script = "r('incr', KEYS[1]) return r('rpush', KEYS[2], math.random(1e6))";
+    let (request, read) = (load(client, script, [&a, &b]), format!("LRANGE {b} 0 -1"));
+    (1..=100).for_each(|count| assert_eq!(client.call(&request), format!(":{count}")));
+    assert!(joint_commits(client) > 10);
+    let (list, at) = (client.call(&read), moment(client));
+    assert_eq!(client.call(&request), ":101");
+    await_moment(&[&target], &at);
+    let restored = restored_node(&[&target, "--at", &at], 0);
+    let client = &mut restored.lines();
+    assert_eq!(client.call(&format!("GET {a}")), "$3|100");
+    assert_eq!(client.call(&read), list);
+}
+
+#[test]
+fn a_full_disk_refuses_a_script_in_all_shards() {
+    let holder = directory().unwrap();
+    let mount = holder.path().join("mount");
+    fs::create_dir(&mount).unwrap();
+    let Some(disk) = Disk::mount(&mount, 48).unwrap() else {
+        eprintln!("NOT CHECKED: a full disk, which takes the right to mount a file system (root)");
+        return;
+    };
+    let launch = Launch::bailiwick_in(&holder)
+        .through(disk.through())
+        .data(&mount.join("data"))
+        .args(["--shards", "2", "--disk-reserve", "16mb"]);
+    let (server, [a, b]) = start(&launch);
+    let client = &mut server.lines();
+    let script = "local n = r('incr', KEYS[1]) \
+        for _, tag in ipairs(KEYS) do r('set', tag .. n, string.rep('x', 3.6e6)) end return n";
+    let request = load(client, script, [&a, &b]);
+    let mut replies = (0..100).map(|_| client.call(&request)).enumerate();
+    let (count, refusal) = replies.find(|it| it.1.starts_with('-')).unwrap();
+    assert!(refusal.starts_with("-MISCONF"), "{refusal}");
+    assert_eq!(client.call("DBSIZE"), format!(":{}", 1 + 2 * count));
 }

@@ -131,7 +131,8 @@ fn shards_lose_only_whole_transactions_wherever_their_log_ends() {
     let apart = key_of_each_shard(&mut server.lines());
     let two_phase = [10, 27, 44, 61, 78, 95].map(|it| (Commit::TwoPhase, it));
     let joint = [8, 42, 85].map(|it| (Commit::Joint, it));
-    for (commit, percent) in two_phase.into_iter().chain(joint) {
+    let scripts = [15, 50, 90].map(|it| (Commit::JointScript, it));
+    for (commit, percent) in two_phase.into_iter().chain(joint).chain(scripts) {
         let mut lines = server.lines();
         for round in 0..3 {
             let pairs = Vec::from_iter(keys.iter().map(|key| format!("{key} {percent}-{round}")));

@@ -30,17 +30,20 @@ pub(super) fn key_of_each_shard(client: &mut Lines) -> [usize; 2] {
 #[derive(Clone, Copy)]
 pub(super) enum Commit {
     Joint,
+    /// A joint commit with central steps, once a shard has stored the script.
+    JointScript,
     TwoPhase,
 }
 
 impl Commit {
-    const BOTH: [Self; 2] = [Self::Joint, Self::TwoPhase];
+    const ALL: [Self; 3] = [Self::Joint, Self::JointScript, Self::TwoPhase];
 
     /// Runs a transaction in this way, given a key of each shard.
     pub(super) fn run(self, client: &mut Lines, [a, b]: [usize; 2], steps: &[&str]) -> String {
         // No shard can run the second by itself.
         let last = match self {
             Self::Joint => format!("EXISTS {{{a}}}absent {{{b}}}absent"),
+            Self::JointScript => format!("EVAL 'return 0' 2 {{{a}}}absent {{{b}}}absent"),
             Self::TwoPhase => format!("SINTERCARD 2 {{{a}}}absent {{{b}}}absent"),
         };
         exec(client, &[steps, &[last.as_str()]].concat())
@@ -78,6 +81,7 @@ fn a_transaction_takes_one_sync() {
     .unwrap();
     for (rule, commit, expected) in [
         ("PING", Commit::Joint, 50..=100),
+        ("PING", Commit::JointScript, 50..=100),
         ("PING", Commit::TwoPhase, 0..=0),
         ("PREFIX SET '' MAXMEMORY 1gb", Commit::Joint, 50..=100),
         ("PING", Commit::TwoPhase, 0..=0),
@@ -110,6 +114,8 @@ fn a_power_cut_undoes_nothing_that_a_client_or_a_checkpoint_has_seen() {
         ("1", Commit::TwoPhase, read.as_str()),
         ("2", Commit::TwoPhase, "SAVE"),
         ("3", Commit::Joint, read.as_str()),
+        ("4", Commit::JointScript, "SAVE"),
+        ("5", Commit::JointScript, read.as_str()),
     ] {
         commit.set(&mut client, [a, b], value);
         assert!(!client.call(last).starts_with('-'));
@@ -149,7 +155,7 @@ fn an_rdb_file_has_only_whole_transactions() {
     let (mut writer, mut saver) = (server.lines(), server.lines());
     let [a, b] = key_of_each_shard(&mut writer);
     let mut write = |round: usize| {
-        Commit::BOTH[round % 2].set(&mut writer, [a, b], &format!("round-{round:08}"));
+        Commit::ALL[round % 3].set(&mut writer, [a, b], &format!("round-{round:08}"));
     };
     write(0);
     let path = launch.data_path().join("dump.rdb");
@@ -200,15 +206,16 @@ fn joint_commits_reply_like_one_shard() {
 }
 
 #[test]
-fn readers_see_only_whole_commits_of_both_ways() {
+fn readers_see_only_whole_commits_of_all_ways() {
     let launch = Launch::unsynced().unwrap().args(["--shards", "2"]);
     let server = launch.start().unwrap();
     let mut reader = server.lines();
     let [a, b] = key_of_each_shard(&mut reader);
     Commit::Joint.set(&mut reader, [a, b], "0");
     let writers = [
-        (Commit::Joint, 300),
-        (Commit::Joint, 300),
+        (Commit::Joint, 200),
+        (Commit::Joint, 200),
+        (Commit::JointScript, 200),
         (Commit::TwoPhase, 50),
     ]
     .map(|(commit, count)| {
@@ -332,7 +339,7 @@ fn a_watcher_notices_a_key_that_came_and_went_and_nothing_else() {
         groups(&server).1 == ["shard-1", "shard-2"]
     })
     .unwrap();
-    for (commit, key) in Commit::BOTH
+    for (commit, key) in Commit::ALL
         .into_iter()
         .flat_map(|it| keys.map(|key| (it, key)))
     {

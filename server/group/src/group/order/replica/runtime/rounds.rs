@@ -43,12 +43,12 @@ impl Runtime {
         });
         let mut script_counters = None;
         let agreed = round.agree(vote, |steps, votes| {
-            run_steps(
-                steps,
-                votes,
-                shared,
-                script_counters.insert(shared.counters()),
-            )
+            let counters = script_counters.insert(shared.counters());
+            // Scripts can write far more than the size of their requests, for which the shards have voted.
+            run_steps(steps, votes, shared, counters).filter(|run| {
+                let bytes = run.result.shares.iter().map(|it| it.request.bytes_len());
+                wal.has_room(bytes.sum::<usize>() as u64).is_ok()
+            })
         });
         let Some(time) = agreed else {
             return;
