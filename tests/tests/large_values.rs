@@ -2,6 +2,7 @@
 
 use bailiwick_frame::{LARGE_BYTES, SHARED_MIN_BYTES};
 use bailiwick_harness::client::{Client, Value, request};
+use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::Launch;
 
 /// Around the sizes at which a value is shared, becomes an object, and outgrows its first buffer.
@@ -63,6 +64,35 @@ fn replies_are_those_of_redis_and_the_log_has_the_same_data() {
         assert_eq!(ours.run("DEBUG DIGEST").unwrap(), digest, "{len} bytes");
         assert_eq!(ours.run("DEBUG RELOAD").unwrap(), Value::ok());
     }
+}
+
+#[test]
+fn members_agree_on_values_that_only_the_leader_shares() {
+    let cluster = Cluster::start(&Options::direct(3)).unwrap();
+    let redis = Launch::redis().unwrap().start().unwrap();
+    for len in LENS {
+        let requests = pipeline(len);
+        for node in cluster.nodes() {
+            let expected = replies(&mut redis.connect().unwrap(), &requests);
+            let found = replies(&mut cluster.connect(node).unwrap(), &requests);
+            assert!(found == expected, "node {node} with {len} bytes");
+        }
+        cluster.wait_for_agreement().unwrap();
+    }
+    // Now an entry can have forwarded values behind shared ones.
+    std::thread::scope(|scope| {
+        for node in cluster.nodes() {
+            let (mut client, value) =
+                (cluster.connect(node).unwrap(), value(40_000, node as usize));
+            scope.spawn(move || {
+                for key in (0..100).map(|it| format!("{node}:{it}")) {
+                    let reply = client.call([&b"SET"[..], key.as_bytes(), &value]);
+                    assert_eq!(reply.unwrap(), Value::ok());
+                }
+            });
+        }
+    });
+    cluster.wait_for_agreement().unwrap();
 }
 
 #[test]

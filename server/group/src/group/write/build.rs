@@ -15,7 +15,7 @@ use bailiwick_replication::consensus::Member;
 use bailiwick_replication::{ConfigurationId, GroupId, Level, LogIndex};
 use bailiwick_state_machine::commands::Shortage;
 use bailiwick_state_machine::state::{
-    EntryHead, EntryWriter, MAX_DATABASES, Origin, ProposalWriter, State,
+    EntryBytes, EntryHead, EntryWriter, MAX_DATABASES, Origin, ProposalWriter, State,
 };
 use bytes::Bytes;
 
@@ -36,8 +36,6 @@ pub(crate) struct EntryBuilder {
     time_ms: i64,
     /// The offset that it set. An entry that a full disk refuses is built again and again.
     clock_offset: Option<ClockOffset>,
-    /// True if large arguments stay in their buffers.
-    splices: bool,
     limits: LimitKeeper,
     /// True if a round has run since the last vote, although memory was short.
     pub(crate) has_overdrawn: bool,
@@ -90,7 +88,7 @@ pub struct Genesis {
 /// A new entry.
 pub(crate) struct BuiltEntry {
     pub(crate) bytes: Bytes,
-    /// Empty unless the builder is [splicing](EntryBuilder::splicing).
+    /// The large arguments, which stay in their buffers.
     pub(crate) splices: Splices,
     /// True if it uses the sequence of [`Draft::own`].
     pub(crate) has_housekeeping: bool,
@@ -108,6 +106,21 @@ impl BuiltEntry {
         let pieces = parts.flat_map(|(part, value)| [Some(self.bytes.slice(part)), value.cloned()]);
         pieces.flatten().collect()
     }
+
+    /// The entry in one buffer, which takes a copy if it has several pieces.
+    pub(crate) fn joined(&self) -> Bytes {
+        match self.splices.is_empty() {
+            true => self.bytes.clone(),
+            false => self.pieces().concat().into(),
+        }
+    }
+
+    pub(crate) fn as_entry(&self) -> EntryBytes<'_> {
+        EntryBytes {
+            buffer: &self.bytes,
+            splices: &self.splices,
+        }
+    }
 }
 
 impl EntryBuilder {
@@ -117,17 +130,8 @@ impl EntryBuilder {
             random,
             time_ms: 0,
             clock_offset: None,
-            splices: false,
             limits: LimitKeeper::default(),
             has_overdrawn: false,
-        }
-    }
-
-    /// Creates a builder whose entries leave large arguments in their buffers.
-    pub(crate) fn splicing(seed: u64) -> Self {
-        Self {
-            splices: true,
-            ..Self::new(seed)
         }
     }
 
@@ -174,9 +178,7 @@ impl EntryBuilder {
         let mut entry = Vec::with_capacity(copied_bytes.min(ENTRY_TARGET_BYTES) + HEADS_BYTES);
         let mut splices = Splices::new();
         let mut writer = EntryWriter::new(&mut entry, head);
-        if self.splices {
-            writer.splice_into(&mut splices);
-        }
+        writer.splice_into(&mut splices);
         let (origin, sequence, floor) = draft.own;
         let mut own = writer.proposal(origin, sequence, floor);
         // A seal is the only item of its entry, and changes no key.

@@ -22,7 +22,7 @@ use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::{Level, LogIndex};
 use bailiwick_state_machine::commands::{CommandError, Counters};
 use bailiwick_state_machine::state::{
-    EntryBytes, Environment, ExecuteError, Executor, LocalClients, Origin, ReplySink, State,
+    Environment, ExecuteError, Executor, LocalClients, Origin, ReplySink, State,
 };
 use bytes::Bytes;
 use parking_lot::RwLockWriteGuard;
@@ -94,7 +94,7 @@ impl LocalOrder {
     #[must_use]
     pub fn new(genesis: Genesis, origin: Origin, seed: u64) -> Self {
         Self {
-            builder: EntryBuilder::splicing(seed),
+            builder: EntryBuilder::new(seed),
             executor: Executor::default(),
             genesis,
             origin,
@@ -275,10 +275,7 @@ impl LocalOrder {
         (self.executor).execute(
             &mut state,
             entry.index,
-            EntryBytes {
-                buffer: &entry.built.bytes,
-                splices: &entry.built.splices,
-            },
+            entry.built.as_entry(),
             environment,
             &mut clients,
         )?;

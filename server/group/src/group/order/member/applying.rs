@@ -94,8 +94,9 @@ impl Member {
             }
             let moment_ms = self.shared.note_moment(entry);
             let previous = EntryStamp::of(&state);
+            let form = self.leading.spliced.form_of(entry);
             self.executor
-                .execute(&mut state, index, entry, environment, &mut clients)?;
+                .execute(&mut state, index, form, environment, &mut clients)?;
             self.shared
                 .publish_entry(group, &counters, previous, &state);
             if self.shared.taps.is_used() {
@@ -108,6 +109,7 @@ impl Member {
                 break;
             }
         }
+        self.leading.spliced.forget_up_to(state.applied);
         state.last_entry = last.map_or(Mark::Unknown, |entry| Mark::of(entry));
         for mut proposal_batch in clients.arrived {
             self.answered.append(&mut proposal_batch.proposals);

@@ -6,6 +6,7 @@
 
 pub(super) mod announcing;
 mod joint;
+mod spliced;
 mod unserved;
 
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
@@ -17,6 +18,7 @@ use bailiwick_state_machine::state::{
     MAX_DATABASES, ProposalHead, commands_of, examine_proposal, may_move_keys,
 };
 
+use self::spliced::SplicedEntries;
 use super::Member;
 use super::in_flight::{EntriesInFlight, Proposed};
 use super::message::Message;
@@ -50,6 +52,7 @@ pub(super) struct Leading {
     /// Index of the last logged digest.
     digest: LogIndex,
     pub(super) in_flight: EntriesInFlight,
+    pub(super) spliced: SplicedEntries,
     /// Number of entries that have overlapped others.
     overlapping_entries: u64,
     linger: Option<Linger>,
@@ -83,6 +86,7 @@ impl Leading {
             level: Level::V5,
             digest: LogIndex::ZERO,
             in_flight: EntriesInFlight::default(),
+            spliced: SplicedEntries::default(),
             overlapping_entries: 0,
             linger: None,
             population: 0,
@@ -150,6 +154,7 @@ impl Member {
         if !self.replica.is_leader() {
             if self.leading.since.take().is_some() {
                 self.reports.is_chosen = false;
+                self.leading.spliced = SplicedEntries::default();
             }
             self.leading.linger = None;
             self.leading.in_flight = EntriesInFlight::default();
@@ -304,15 +309,16 @@ impl Member {
         if let Some((index, _)) = draft.housekeeping.digest {
             self.leading.digest = index;
         }
+        let entry = built.joined();
         // Among close members every entry is waited for, so there is no need to look into it.
         let is_barrier = self.replica.far_round_trip_ns().is_none()
             || draft.housekeeping.genesis.is_some()
             || level != last_level
             || !commands.is_empty()
-            || may_move_keys(&built.bytes)
-            || self.may_use_budget(&built.bytes);
-        let bytes = built.bytes.len();
-        let proposed = self.replica.propose(built.bytes);
+            || may_move_keys(&entry)
+            || self.may_use_budget(&entry);
+        let bytes = entry.len();
+        let proposed = self.replica.propose(entry.clone());
         debug_assert!(proposed.is_some(), "there was room");
         if let Some(index) = proposed {
             self.leading.level = level;
@@ -334,6 +340,7 @@ impl Member {
                 proposals: count + taken,
                 is_barrier,
             });
+            self.leading.spliced.keep(index, entry, built);
         }
     }
 
