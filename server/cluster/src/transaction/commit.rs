@@ -20,7 +20,7 @@ use super::reply::PartAnswer;
 use super::silence::{NEAR_SILENCE, finish_before, finish_within};
 use super::{Distance, GroupAccess};
 
-const UNPREPARED: CommandError = CommandError::text(
+pub(super) const UNPREPARED: CommandError = CommandError::text(
     "CLUSTERDOWN A group of the keys has not answered in time; see CLUSTER STATUS. Nothing was done",
 );
 

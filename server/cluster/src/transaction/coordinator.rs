@@ -17,7 +17,7 @@ use bailiwick_runtime::{Backoff, rare};
 use bailiwick_state_machine::commands::CommandError;
 
 use super::attempt::{SLOW, Setback, TransactionAttempt, withdrawal};
-use super::commit::{Releases, undecided};
+use super::commit::{Releases, UNPREPARED, undecided};
 use super::fit::fit;
 use super::plan::{Census, Findings, TransactionPlan};
 use super::predicting::{PredictionStage, Predictor};
@@ -434,6 +434,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
         self.effort.mismatches += u32::from(was_wrong);
         let ending = setbacks.iter().find_map(|setback| match setback {
             Setback::Changed => Some(Ending::Changed),
+            Setback::Failed(_, error) if *error == UNPREPARED => None,
             Setback::Failed(_, error) | Setback::Uncertain(error) => {
                 Some(Ending::Failed(error.clone()))
             }
@@ -502,10 +503,11 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                 Setback::Large(_) | Setback::Mismatch { .. } | Setback::Undone { .. } => {}
                 Setback::TooLarge(group) => large.push(group),
                 Setback::UnknownDelay(group, time_ms) => self.decider_time = Some((group, time_ms)),
+                // A healthy group's answer is lost, too, if this node catches up from a checkpoint.
+                Setback::Failed(_, unprepared) => (waits, reason) = (true, unprepared),
                 Setback::Changed
                 | Setback::Excluded(_)
                 | Setback::Silent(_)
-                | Setback::Failed(..)
                 | Setback::Uncertain(_) => unreachable!("these end the transaction"),
             }
         }

@@ -394,3 +394,16 @@ fn a_waiter_returns_only_pipelines_that_could_depend_on_it() {
         assert_eq!(waiters(), 1 - answered[0], "{first}");
     }
 }
+
+#[test]
+fn a_returned_item_is_retried_if_the_answer_to_its_prepare_is_lost() {
+    let groups = TroubledGroups::new(
+        (NEAR, "_PREPARE"),
+        Mishap::Fails(CommandError::UNCERTAIN),
+        2,
+    );
+    let mut proposal = pipeline("MSET here:a 1 near:b 2");
+    let conclusion = finish(run(&groups, &mut proposal, None, async || unreachable!()));
+    assert_eq!(proposal.outcome.replies, b"+OK\r\n");
+    assert_eq!(conclusion.effort.attempts, 3);
+}
