@@ -1,7 +1,7 @@
 //! bailiwick-bench: load, and comparisons with other systems.
 //!
 //! The entry point only parses the command line; each command has a module of its own. All
-//! commands but `load` and `floor` start the servers they measure, on free local ports with
+//! commands but `load`, `floor` and `charts` start the servers they measure, on free local ports with
 //! temporary data directories, and leave nothing behind.
 
 #![cfg_attr(
@@ -18,6 +18,7 @@ mod backlog;
 mod backup;
 mod benchmark;
 mod catchup;
+mod charts;
 mod checkpoint;
 mod cluster;
 mod compare;
@@ -106,6 +107,8 @@ enum Command {
     Memory(Memory),
     /// The comparisons with other systems, as Markdown
     Figures(figures::FiguresArgs),
+    /// The bar charts of a Markdown page, drawn from its tables
+    Charts(charts::ChartsArgs),
     /// Whether GET and SET, or collections, cost more in one build than in another
     Guard(guard::GuardArgs),
     /// SET on three nodes with and without encryption between them
@@ -219,6 +222,7 @@ fn run(command: &Command) -> anyhow::Result<()> {
         Command::Compare(command) => command.measure()?.publish(),
         Command::Memory(command) => command.measure()?.publish(),
         Command::Figures(args) => figures::run(args, measure),
+        Command::Charts(args) => charts::run(args),
         Command::Guard(args) => guard::run(args),
         Command::LinkEncryption(args) => link_encryption::run(args),
         Command::Backup(args) => backup::run(args),
