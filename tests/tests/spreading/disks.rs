@@ -4,7 +4,7 @@ use bailiwick_harness::cluster::Options;
 use bailiwick_harness::server::wait_until;
 
 use super::{
-    assert_filled, await_owner, await_reply, fill, move_range, order, three_groups,
+    assert_filled, await_owner, await_owner_at, await_reply, fill, move_range, order, three_groups,
     three_groups_with,
 };
 
@@ -86,4 +86,46 @@ fn keys_leave_a_group_whose_disks_are_full_and_none_go_there() {
     let is_told = || client.call("CLUSTER PLAN").contains("group a are full");
     wait_until("the plan says why it waits", is_told).unwrap();
     keys.iter().for_each(|it| assert_filled(&cluster, 3, it));
+}
+
+#[test]
+fn a_full_group_redirects_writes_that_reach_it_by_an_outdated_route() {
+    let cluster = three_groups();
+    order(&cluster, "PREFIX CREATE own: GROUP a");
+    await_owner(&cluster, "own:key", "a");
+    order(&cluster, "PREFIX CREATE room: GROUP b");
+    await_owner(&cluster, "room:", "b");
+    let (mut client, mut operator) = (cluster.lines(1), cluster.lines(3));
+    await_reply(&mut operator, "PREFIX SET room: EACH :", "+OK");
+    let children = ["room:1:", "room:2:"];
+    // Node 1 remembers the home of a child, and is not told when the child moves.
+    for child in children {
+        assert_eq!(operator.call(&format!("SET {child}key 0")), "+OK");
+        await_reply(
+            &mut operator,
+            &format!("PREFIX MOVE {child} GROUP a"),
+            "+OK",
+        );
+        await_owner_at(&cluster, 3, &format!("{child}key"), "a");
+        assert_eq!(client.call(&format!("INCR {child}key")), ":1");
+    }
+    let reply = cluster.lines(2).call("CONFIG SET disk-reserve 1000000gb");
+    assert_eq!(reply, "+OK");
+    let is_refused = || client.call("SET own:key 1").starts_with("-MISCONF");
+    wait_until("the group is full", is_refused).unwrap();
+    for child in children {
+        await_reply(
+            &mut operator,
+            &format!("PREFIX MOVE {child} GROUP b"),
+            "+OK",
+        );
+        await_owner_at(&cluster, 3, &format!("{child}key"), "b");
+    }
+
+    assert_eq!(client.call("INCR room:1:key"), ":2");
+    // Both go to the full group together, which still has to refuse its own.
+    client.send("INCR own:count\nINCR room:2:key");
+    assert!(client.read().starts_with("-MISCONF"));
+    assert_eq!(client.read(), ":2");
+    assert_eq!(client.call("EXISTS own:count"), ":0");
 }

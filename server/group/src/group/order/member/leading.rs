@@ -290,8 +290,13 @@ impl Member {
                 } else if !is_complete
                     && let Some(forwarded) = self.forwarded[..admitted.forwarded].get(taken)
                 {
-                    let substitute =
-                        unserved::substitute(&self.shared, &self.replica, forwarded, level);
+                    let substitute = unserved::substitute(
+                        &self.shared,
+                        &self.replica,
+                        forwarded,
+                        level,
+                        self.disk_room.is_for_removals,
+                    );
                     entry.append_encoded(substitute.as_deref().unwrap_or(&forwarded.proposal));
                     taken += 1;
                     let (origin, index) = (forwarded.head.origin, self.replica.end().next());

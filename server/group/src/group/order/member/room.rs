@@ -8,6 +8,8 @@
 //! * `MISCONF` for a write that is not in the log: it was not executed. Without a leader every
 //!   member replies this by itself. To be elected, a node needs a majority that can write down its
 //!   promise, and a member cannot do that while entries that it could not write are waiting.
+//! * *Not served* for a key that has left the group or is about to, so that the request goes on to
+//!   its owner. For another node's request, that answer is logged in the reserve.
 //! * `UNCERTAIN`, after the timeout, for a write that was proposed before the leader knew. It is in
 //!   the logs of the members with space, and is executed when there is space again.
 //! * The normal answer for a read, as long as the leader stays. A new leader serves no read before
@@ -30,7 +32,7 @@ pub(super) struct DiskRoom {
     /// True while room is made for them.
     pub(super) is_awaited: bool,
     /// True if only removals are logged in this turn.
-    is_for_removals: bool,
+    pub(super) is_for_removals: bool,
     is_write_stalled: bool,
 }
 
@@ -180,13 +182,16 @@ impl Member {
             self.fail_all(proposal_batch.proposals, &disk_full());
         }
         for (deadline, proposal) in std::mem::take(&mut self.waiting) {
-            match spares_removals && has_removal(&proposal) {
-                true => self.waiting.push_back((deadline, proposal)),
-                false => self.fail_all(vec![proposal], &disk_full()),
+            if spares_removals && has_removal(&proposal) {
+                self.waiting.push_back((deadline, proposal));
+            } else if let Some(proposal) = self.turn_away_if_unserved(proposal) {
+                self.fail_all(vec![proposal], &disk_full());
             }
         }
         for forwarded in std::mem::take(&mut self.forwarded) {
-            match spares_removals && only_removes(&forwarded.proposal) {
+            let is_logged = spares_removals
+                && (only_removes(&forwarded.proposal) || self.has_unserved_item(&forwarded));
+            match is_logged {
                 true => self.forwarded.push(forwarded),
                 false => self.refuse_forwarded(&forwarded.head, &disk_full().to_string()),
             }

@@ -12,6 +12,7 @@ use bailiwick_authority::authority::{Authority, NotServed};
 use bailiwick_replication::Level;
 use bailiwick_replication::consensus::Replica;
 use bailiwick_state_machine::commands::CommandError;
+use bailiwick_state_machine::state::removes;
 use bailiwick_state_machine::withhold::{
     Judge, first_objection, unserved_keys, withhold, withhold_unserved,
 };
@@ -21,6 +22,7 @@ use crate::group::order::member::Member;
 use crate::group::order::member::forwarding::Forwarded;
 use crate::group::order::member::proposal_batches::ProposalBatch;
 use crate::group::order::member::residency::LogGuard;
+use crate::group::order::member::room::disk_full;
 use crate::proposal::{Item, Proposal};
 
 /// Maximum number of served items that are turned away with an unserved one. Their connection needs
@@ -64,6 +66,35 @@ impl Member {
         }
     }
 
+    /// Answers a proposal that cannot be logged if it has a key that is not served: the reason may
+    /// not apply to that key's owner. Returns any other proposal.
+    pub(crate) fn turn_away_if_unserved(
+        &mut self,
+        mut proposal: Box<Proposal>,
+    ) -> Option<Box<Proposal>> {
+        let authority = &self.shared.state.read().authority;
+        let is_served = |item| unserved(authority, &proposal, item).is_none();
+        if proposal.request.items.iter().all(is_served) {
+            return Some(proposal);
+        }
+        turn_away(authority, &mut proposal, None);
+        self.answered.push(proposal);
+        None
+    }
+
+    /// Whether a proposal is of a node outside the group, and has a key that is not served.
+    pub(in crate::group::order::member) fn has_unserved_item(&self, forwarded: &Forwarded) -> bool {
+        if !forwarded.head.origin.is_proxied() || self.shared.serves_all() {
+            return false;
+        }
+        let authority = &self.shared.state.read().authority;
+        let judge: &Judge<'_> = &|watched, call| {
+            let not_served = unserved_keys(authority, watched, call)?;
+            Some(CommandError::NotServed(Box::new(not_served)))
+        };
+        first_objection(&forwarded.proposal, judge).is_some()
+    }
+
     /// Refuses the batches of members that have a request which a rule forbids.
     pub(super) fn refuse_forbidden(&mut self, due: &mut Vec<u64>) {
         if !self.shared.has_policies() {
@@ -97,12 +128,14 @@ impl Member {
     }
 }
 
-/// What an entry of this level gets in place of another node's proposal, if anything else.
+/// What an entry of this level gets in place of another node's proposal, if anything else. With
+/// `only_removals`, the disks have no room for other writes.
 pub(super) fn substitute(
     shared: &Shared,
     replica: &Replica,
     forwarded: &Forwarded,
     level: Level,
+    only_removals: bool,
 ) -> Option<Vec<u8>> {
     let has_policies = shared.has_policies();
     if shared.serves_all() && !has_policies
@@ -118,7 +151,16 @@ pub(super) fn substitute(
         let proposal = served.as_deref().unwrap_or(&forwarded.proposal);
         withhold(proposal, &|watched, call| guard.judge(watched, call))
     });
-    allowed.flatten().or(served)
+    let allowed = allowed.flatten().or(served);
+    if !only_removals {
+        return allowed;
+    }
+    let proposal = allowed.as_deref().unwrap_or(&forwarded.proposal);
+    let judge: &Judge<'_> = &|_, call| {
+        let (command, _) = call?;
+        (command.is_write() && !removes(command)).then(disk_full)
+    };
+    withhold(proposal, judge).or(allowed)
 }
 
 /// A frozen prefix does not count: its keys are still on these disks.
