@@ -37,7 +37,8 @@ pub(crate) fn run(stage: &mut Stage, context: &Context, rng: &mut Rng) -> Result
             break;
         }
         pause(rng, 300..=900);
-        let is_possible = |it: &&Fault| stage.old_nodes.is_none() || !it.needs_finished_upgrade;
+        let is_possible =
+            |it: &&Fault| stage.old_nodes.is_none() || !it.needs_finished_upgrade(scenario);
         rng.shuffle(&mut due);
         let Some(next) = due.iter().position(is_possible) else {
             continue;

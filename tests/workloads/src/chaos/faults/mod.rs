@@ -25,6 +25,7 @@ use anyhow::{Result, anyhow};
 use bailiwick_harness::disk::Disk;
 use fastrand::Rng;
 
+use super::Scenario;
 use super::context::Context;
 use super::features::Shape;
 use super::stage::released_program;
@@ -56,7 +57,8 @@ pub(crate) const FAULTS: &[Fault] = &[
     harm("slow-links", has_peers, network::slow_links),
     harm("cut-region", Shape::has_regions, network::cut_region),
     harm("name-server", can_preload_peers, network::silence_names).after_upgrade().with_fixed_members(),
-    harm("full-disk", |it| has_peers(it) && can_mount(it), disks::fill_one),
+    // On a full disk, version 0.2.0 refuses writes to an open prefix instead of forwarding them.
+    harm("full-disk", |it| has_peers(it) && can_mount(it), disks::fill_one).after_upgrade_with("open-prefixes"),
     harm("full-disks", can_mount, disks::fill_majority),
     harm("slow-disk", can_preload, disks::slow_down),
     harm("stalled-disk", can_preload, disks::stall),
@@ -84,10 +86,18 @@ pub(crate) struct Fault {
     /// False also if this machine cannot make the fault.
     pub fits: fn(&Shape) -> bool,
     pub effect: Effect,
-    /// True if the released build does not promise to withstand it.
-    pub needs_finished_upgrade: bool,
+    released_support: ReleasedSupport,
     /// True if it relies on the members that the groups had at its beginning.
     needs_fixed_members: bool,
+}
+
+/// Whether the released build promises to withstand a fault.
+#[derive(Clone, Copy)]
+enum ReleasedSupport {
+    Full,
+    /// Only in scenarios without this feature.
+    Without(&'static str),
+    None,
 }
 
 type Harm = fn(&mut Strike<'_>) -> Result<()>;
@@ -113,18 +123,31 @@ impl Fault {
             && !(self.name == MEMBER_CHANGE && other.needs_fixed_members)
     }
 
+    pub(crate) fn needs_finished_upgrade(&self, scenario: &Scenario) -> bool {
+        match self.released_support {
+            ReleasedSupport::Full => false,
+            ReleasedSupport::Without(feature) => scenario.has(feature),
+            ReleasedSupport::None => true,
+        }
+    }
+
     const fn new(name: &'static str, fits: fn(&Shape) -> bool, effect: Effect) -> Self {
         Self {
             name,
             fits,
             effect,
-            needs_finished_upgrade: false,
+            released_support: ReleasedSupport::Full,
             needs_fixed_members: false,
         }
     }
 
     const fn after_upgrade(mut self) -> Self {
-        self.needs_finished_upgrade = true;
+        self.released_support = ReleasedSupport::None;
+        self
+    }
+
+    const fn after_upgrade_with(mut self, feature: &'static str) -> Self {
+        self.released_support = ReleasedSupport::Without(feature);
         self
     }
 
