@@ -14,13 +14,17 @@ impl Moment {
     /// Later than any entry.
     pub const END: Self = Self(i64::MAX);
 
-    /// Parses a time with its zone, a time since 1970, or a span before `now` such as `-10m`.
+    /// Parses a time with its zone, a time since 1970, the ID of a feed entry, or a span before `now`
+    /// such as `-10m`.
     #[must_use]
     pub fn parse(text: &str, now: Self) -> Option<Self> {
         let text = text.trim();
         if let Some(span) = text.strip_prefix('-').or(text.strip_suffix("ago")) {
             return Some(now.before(parse_span(span)?));
         }
+        let is_number = |text: &str| text.parse::<u64>().is_ok();
+        let feed_id = (text.split_once('-')).filter(|(ms, at)| is_number(ms) && is_number(at));
+        let text = feed_id.map_or(text, |(ms, _)| ms);
         if let Ok(number) = text.trim_start_matches('@').parse::<f64>() {
             return match number {
                 1e9..1e10 => Some(Self((number * 1000.0).round() as i64)),
@@ -28,10 +32,33 @@ impl Moment {
                 _ => None,
             };
         }
+        if let Some(moment) = Self::parse_output_of_date(text) {
+            return Some(moment);
+        }
         let text = text.to_uppercase().replace("UTC", "Z");
         let text = text.replace('T', " ").replace(',', ".");
         let parse = |format| DateTime::parse_from_str(&text, format).ok();
         let time = parse("%F %T%.f %#z").or_else(|| parse("%F %R %#z"))?;
+        Some(Self(time.timestamp_millis()))
+    }
+
+    /// Parses what `date` prints in the C and English locales, and with `-R`.
+    fn parse_output_of_date(text: &str) -> Option<Self> {
+        let words = text.split_whitespace().map(|word| match word {
+            "UTC" | "GMT" => "+00:00",
+            word => word.trim_end_matches(','),
+        });
+        let text = Vec::from_iter(words).join(" ");
+        let formats = [
+            "%a %b %d %T %#z %Y",
+            "%a %b %d %I:%M:%S %p %#z %Y",
+            "%a %d %b %T %#z %Y",
+            "%a %d %b %Y %T %#z",
+            "%a %d %b %Y %I:%M:%S %p %#z",
+        ];
+        // chrono would read the year as the minutes of a zone such as +03.
+        let text = with_minutes_of_zone(&text);
+        let time = (formats.iter()).find_map(|it| DateTime::parse_from_str(&text, it).ok())?;
         Some(Self(time.timestamp_millis()))
     }
 
@@ -47,6 +74,14 @@ impl Moment {
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0).max(0).unsigned_abs())
     }
+}
+
+fn with_minutes_of_zone(text: &str) -> String {
+    let words = text.split(' ').map(|word| match word.len() {
+        3 if word.starts_with(['+', '-']) => format!("{word}:00"),
+        _ => word.to_owned(),
+    });
+    Vec::from_iter(words).join(" ")
 }
 
 impl fmt::Display for Moment {
@@ -164,6 +199,13 @@ mod tests {
             "2026-12-26 04:14:00,0 -0500",
             "1798276440",
             "1798276440000",
+            "1798276440000-17",
+            "Sat Dec 26 09:14:00 UTC 2026",
+            "Sat Dec 26 12:14:00 +03 2026",
+            "Sat Dec 26 02:44:00 PM +0530 2026",
+            "Sat 26 Dec 09:14:00 GMT 2026",
+            "Sat 26 Dec 2026 09:14:00 AM UTC",
+            "Sat, 26 Dec 2026 04:14:00 -0500",
             "-10m",
             "-10M",
             "10 minutes ago",
@@ -173,7 +215,16 @@ mod tests {
         for point in [0, -5000].map(|lead_ms| RecoveryPoint::new(moment, lead_ms)) {
             assert_eq!(RecoveryPoint::parse(&point.to_string(), now), Some(point));
         }
-        for text in ["", "2026-12-26 09:14:00", "-10", "10m", "20261226", "nan"] {
+        for text in [
+            "",
+            "2026-12-26 09:14:00",
+            "-10",
+            "10m",
+            "20261226",
+            "nan",
+            "2026-12",
+            "Sat Dec 26 09:14:00 CST 2026",
+        ] {
             assert_eq!(Moment::parse(text, now), None, "{text}");
         }
     }

@@ -1,6 +1,10 @@
 //! [`PolicyChange`]: the options of `PREFIX SET` that add, replace or remove rules.
 
-use super::{Each, FeedRule, LimitChange, Policy, PolicyError, Readers, parse_bytes};
+use std::time::Duration;
+
+use super::{
+    Each, FeedRule, LimitChange, Policy, PolicyError, Readers, parse_bytes, parse_duration_in,
+};
 
 /// The words with which a rule begins.
 const RULE_NAMES: [&str; 10] = [
@@ -215,7 +219,12 @@ fn take_seconds(words: &mut &[&[u8]]) -> Result<Option<u32>, PolicyError> {
     if take_keyword(words, "NO") {
         return Ok(None);
     }
-    match take_number(words) {
+    let period = String::from_utf8_lossy(words.split_off_first().copied().unwrap_or_default());
+    let seconds = match parse_duration_in(&period, Duration::from_secs(1)) {
+        Some(count) => count.and_then(|it| it.try_into().ok()),
+        None => period.parse().ok(),
+    };
+    match seconds {
         Some(seconds @ 1..=PERIOD_SECONDS_MAX) => Ok(Some(seconds)),
         _ => Err(PolicyError(format!(
             "FOLLOW needs 1 to {PERIOD_SECONDS_MAX} seconds, or NO"
@@ -269,9 +278,8 @@ fn take_feed_size(words: &mut &[&[u8]]) -> Result<u64, PolicyError> {
     let size = words
         .split_off_first()
         .and_then(|it| parse_bytes(std::str::from_utf8(it).ok()?));
-    size.filter(|it| *it > 0).ok_or_else(|| {
-        PolicyError("MAXBYTES needs a size above 0 as a whole number, as in 10mb".to_owned())
-    })
+    size.filter(|it| *it > 0)
+        .ok_or_else(|| PolicyError("MAXBYTES needs a size above 0, as in 10mb".to_owned()))
 }
 
 fn take_number<T: std::str::FromStr>(words: &mut &[&[u8]]) -> Option<T> {

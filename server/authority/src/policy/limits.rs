@@ -7,6 +7,7 @@ use std::fmt;
 
 use bailiwick_keyspace::{AccountRule, Entry, Scopes};
 
+use super::units::parse_bytes;
 use super::{Eviction, Policies, PolicyError};
 
 /// The highest `MAXOPS`: a request in each nanosecond.
@@ -48,10 +49,7 @@ impl LimitChange {
         Ok(Some(match &name.to_ascii_uppercase()[..] {
             name @ (b"MAXMEMORY" | b"MAXDISK") => {
                 let parse = |it: &str| parse_bytes(it).filter(|it| (1..1 << 63).contains(it));
-                let need = format!(
-                    "{} needs a size above 0 as a whole number, as in 100mb",
-                    name.escape_ascii()
-                );
+                let need = format!("{} needs a size above 0, as in 100mb", name.escape_ascii());
                 let limit = if name == b"MAXDISK" {
                     &mut self.disk_bytes
                 } else {
@@ -303,26 +301,6 @@ impl fmt::Display for PrefixLimits {
         let store = self.store().map(|it| format!("STORE {it}"));
         f.write_str(&Vec::from_iter([store, memory, eviction, ops].into_iter().flatten()).join(" "))
     }
-}
-
-/// Parses a number of bytes: digits and a unit. As in Redis, `k`, `m` and `g` are powers of 1000,
-/// `kb`, `mb` and `gb` powers of 1024, in any case.
-#[must_use]
-pub fn parse_bytes(text: &str) -> Option<u64> {
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at(digits);
-    let factor: u64 = match unit.to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "k" => 1000,
-        "kb" => 1 << 10,
-        "m" => 1_000_000,
-        "mb" => 1 << 20,
-        "g" => 1_000_000_000,
-        "gb" => 1 << 30,
-        _ => return None,
-    };
-    let number: u64 = number.parse().ok()?;
-    number.checked_mul(factor)
 }
 
 fn store_name(on_disk: bool) -> &'static str {

@@ -19,6 +19,7 @@ mod limits;
 mod store;
 #[cfg(test)]
 mod tests;
+mod units;
 mod within;
 
 use std::collections::BTreeMap;
@@ -33,7 +34,8 @@ pub use change::{PolicyChange, is_rule_name};
 pub use combination::PolicyError;
 pub use eviction::Eviction;
 pub use feed::{FEED_DATABASE, Feed, FeedRule, FeedShape};
-pub use limits::{LimitChange, PrefixLimits, parse_bytes};
+pub use limits::{LimitChange, PrefixLimits};
+pub use units::{parse_bytes, parse_duration_in};
 pub use within::Within;
 
 /// The rules of one prefix.

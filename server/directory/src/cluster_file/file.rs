@@ -415,7 +415,7 @@ impl<'a> Reader<'a> {
     fn id(&mut self, entry: &Entry<'_>) -> Option<u32> {
         let item = self.toml.item(entry, "id", "1")?;
         let at = start(entry.table, "id", entry.at);
-        let id = item.as_integer().and_then(|id| u32::try_from(id).ok());
+        let id = item.as_value().and_then(super::toml::number);
         let Some(id) = id.filter(|id| *id > 0) else {
             let shown = shown(item);
             let message = format!(

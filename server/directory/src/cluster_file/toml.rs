@@ -68,7 +68,7 @@ impl<'a> Toml<'a> {
         let mut list = Some(Vec::new());
         for element in array {
             let at = element.span().map_or(at, |span| span.start);
-            let id = element.as_integer().and_then(|id| u32::try_from(id).ok());
+            let id = number(element);
             match id {
                 Some(id) if id > 0 && seen.insert(id) => {
                     list.iter_mut()
@@ -217,6 +217,14 @@ pub(super) fn start(table: &dyn TableLike, key: &str, otherwise: usize) -> usize
         key.or_else(|| item.span())
     });
     span.map_or(otherwise, |span| span.start)
+}
+
+/// A whole number, which may be in quotes.
+pub(super) fn number(value: &Value) -> Option<u32> {
+    match value.as_str() {
+        Some(text) => text.trim().parse().ok(),
+        None => value.as_integer()?.try_into().ok(),
+    }
 }
 
 /// A value as written, or its type if it is long.

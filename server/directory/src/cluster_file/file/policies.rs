@@ -34,25 +34,26 @@ pub(super) fn read(toml: &mut Toml<'_>, entry: &Entry<'_>) -> Option<Policy> {
     if entry.table.contains_key("each") {
         words.extend(["each".to_owned(), toml.string(entry, "each", ":")?.value]);
     }
-    for (key, example) in [("feed", "eu:changes"), ("maxbytes", "10mb")] {
-        if entry.table.contains_key(key) {
-            words.extend([key.to_owned(), toml.string(entry, key, example)?.value]);
-        }
+    if entry.table.contains_key("feed") {
+        let stream = toml.string(entry, "feed", "eu:changes")?;
+        words.extend(["feed".to_owned(), stream.value]);
     }
-    for key in ["maxlen", "values", "follow", "maxops"] {
-        if let Some(item) = entry.table.get(key) {
-            let number = item
-                .as_integer()
-                .map_or_else(|| shown(item), |it| it.to_string());
-            words.extend([key.to_owned(), number]);
-        }
-    }
-    for (key, example) in [
-        ("store", "disk"),
-        ("maxdisk", "10gb"),
-        ("maxmemory", "100mb"),
-        ("maxmemory-policy", "allkeys-lru"),
+    for key in [
+        "maxbytes",
+        "maxlen",
+        "values",
+        "follow",
+        "maxops",
+        "maxdisk",
+        "maxmemory",
     ] {
+        if let Some(item) = entry.table.get(key) {
+            let quoted = item.as_str().map(str::to_owned);
+            let amount = quoted.or_else(|| Some(item.as_integer()?.to_string()));
+            words.extend([key.to_owned(), amount.unwrap_or_else(|| shown(item))]);
+        }
+    }
+    for (key, example) in [("store", "disk"), ("maxmemory-policy", "allkeys-lru")] {
         if entry.table.contains_key(key) {
             words.extend([key.to_owned(), toml.string(entry, key, example)?.value]);
         }

@@ -35,7 +35,10 @@ pub(super) fn words(
     example: &str,
 ) -> Option<Vec<String>> {
     let item = toml.item(entry, key, example)?;
-    let pair = |(name, count): (&str, &Item)| Some(format!("{name}:{}", count.as_integer()?));
+    let pair = |(name, count): (&str, &Item)| {
+        let count = crate::cluster_file::toml::number(count.as_value()?)?;
+        Some(format!("{name}:{count}"))
+    };
     let words = if let Some(list) = item.as_array() {
         list.iter()
             .map(|it| it.as_str().map(str::to_owned))
