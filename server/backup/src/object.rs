@@ -24,9 +24,14 @@ const SALT_BYTES: usize = 32;
 /// LZ4 shrinks nothing by more than this factor.
 const MAX_RATIO: usize = 255;
 
-/// The secret from which the keys of objects are derived.
+/// The secrets from which the keys of objects are derived.
 #[derive(Clone, PartialEq, Eq)]
-pub struct BackupKey(Vec<u8>);
+pub struct BackupKey {
+    /// For new objects.
+    current: Vec<u8>,
+    /// For reading only. An object does not name its secret, so each is tried.
+    accepted: Vec<Vec<u8>>,
+}
 
 /// Why an object cannot be opened.
 #[derive(Debug, PartialEq, Eq)]
@@ -45,15 +50,40 @@ impl BackupKey {
     /// Returns `None` if the secret is too short.
     #[must_use]
     pub fn new(secret: &[u8]) -> Option<Self> {
-        (secret.len() >= Self::MIN_BYTES).then(|| Self(secret.to_vec()))
+        (secret.len() >= Self::MIN_BYTES).then(|| Self {
+            current: secret.to_vec(),
+            accepted: Vec::new(),
+        })
     }
 
-    fn cipher(&self, salt: &[u8]) -> (LessSafeKey, Nonce) {
-        let secret = Salt::new(HKDF_SHA256, salt).extract(&self.0);
-        let key = secret.expand(&[MAGIC], &AES_256_GCM);
-        let key = key.expect("HKDF yields one key").into();
-        (LessSafeKey::new(key), Nonce::assume_unique_for_key([0; 12]))
+    /// Also reads the objects that were written with another key.
+    #[must_use]
+    pub fn accepting(mut self, other: Self) -> Self {
+        self.accepted.push(other.current);
+        self
     }
+
+    /// Decrypts a body in place, and returns the length of its content.
+    fn open(&self, salt: &[u8], bound: &[u8], body: &mut [u8]) -> Option<usize> {
+        // A failed attempt overwrites the body.
+        let sealed = (!self.accepted.is_empty()).then(|| body.to_vec());
+        let mut secrets = std::iter::once(&self.current).chain(&self.accepted);
+        secrets.find_map(|secret| {
+            if let Some(sealed) = &sealed {
+                body.copy_from_slice(sealed);
+            }
+            let (cipher, nonce) = cipher(secret, salt);
+            let opened = cipher.open_in_place(nonce, Aad::from(bound), body);
+            opened.ok().map(|it| it.len())
+        })
+    }
+}
+
+fn cipher(secret: &[u8], salt: &[u8]) -> (LessSafeKey, Nonce) {
+    let secret = Salt::new(HKDF_SHA256, salt).extract(secret);
+    let key = secret.expand(&[MAGIC], &AES_256_GCM);
+    let key = key.expect("HKDF yields one key").into();
+    (LessSafeKey::new(key), Nonce::assume_unique_for_key([0; 12]))
 }
 
 pub(crate) fn random<const N: usize>() -> [u8; N] {
@@ -73,7 +103,10 @@ pub(crate) fn pack(name: &str, content: &[u8], key: Option<&BackupKey>) -> Vec<u
     if let Some(key) = key {
         let salt = random::<SALT_BYTES>();
         out[HEADER_BYTES..start].copy_from_slice(&salt);
-        let ((cipher, nonce), bound) = (key.cipher(&salt), [&header, name.as_bytes()].concat());
+        let ((cipher, nonce), bound) = (
+            cipher(&key.current, &salt),
+            [&header, name.as_bytes()].concat(),
+        );
         let tag = cipher.seal_in_place_separate_tag(nonce, Aad::from(bound), &mut out[start..]);
         out.extend_from_slice(tag.expect("an object is below the limit of GCM").as_ref());
     }
@@ -102,10 +135,9 @@ pub(crate) fn unpack(
         (FORMAT_VERSION, _, Some(key)) => {
             let (salt, body) =
                 (body.split_at_mut_checked(SALT_BYTES)).ok_or(Unreadable::Damaged)?;
-            let ((cipher, nonce), bound) =
-                (key.cipher(salt), [&header[..], name.as_bytes()].concat());
-            let opened = cipher.open_in_place(nonce, Aad::from(bound), body);
-            opened.map_err(|_| Unreadable::WrongKey)?
+            let bound = [&header[..], name.as_bytes()].concat();
+            let opened = key.open(salt, &bound, body).ok_or(Unreadable::WrongKey)?;
+            &mut body[..opened]
         }
         _ => return Err(Unreadable::Version(version)),
     };
@@ -138,6 +170,16 @@ mod tests {
                 object[at] ^= 1;
             }
         }
+    }
+
+    #[test]
+    fn an_accepted_key_reads_but_does_not_write() {
+        let [old, new] = [1, 2].map(|byte| BackupKey::new(&[byte; 32]).unwrap());
+        let both = new.clone().accepting(old.clone());
+        let open = |written, read| unpack("a", &mut pack("a", b"x", Some(written)), Some(read));
+        assert_eq!(open(&old, &both).unwrap(), b"x");
+        assert_eq!(open(&both, &new).unwrap(), b"x");
+        assert_eq!(open(&both, &old), Err(Unreadable::WrongKey));
     }
 
     #[test]

@@ -322,7 +322,7 @@ impl Repository {
             )),
             Unreadable::NeedsKey => refused("is encrypted; name its key with --backup-key-file"),
             Unreadable::WrongKey => refused(
-                "is encrypted with another key; name that with --backup-key-file. A new key needs a new target",
+                "is encrypted with another key; name that with --backup-key-file. After a change of keys, keep the old one in the file, on a line that begins with accept",
             ),
             Unreadable::NotEncrypted => refused(
                 "is not encrypted; leave out --backup-key-file. A new key needs a new target",

@@ -128,6 +128,28 @@ pub fn toml_fault(error: &toml_edit::TomlError, text: &str) -> String {
     format!("{message} ({advice})")
 }
 
+/// Splits the text of a secret or key into the one in use, and those that are only accepted. Each of
+/// the latter begins a line with the word `accept`. A line break alone separates nothing, since
+/// `openssl rand -base64` wraps its output.
+#[must_use]
+pub fn split_keys(text: &str) -> (&str, Vec<&str>) {
+    const MARKER: &str = "accept";
+    let (mut keys, mut key_start, mut line_start) = (Vec::new(), 0, 0);
+    for line in text.split_inclusive('\n') {
+        let first_word = line.split_whitespace().next().unwrap_or_default();
+        if first_word
+            .trim_end_matches(':')
+            .eq_ignore_ascii_case(MARKER)
+        {
+            keys.push(&text[key_start..line_start]);
+            key_start = line_start + line.len() - line.trim_start().len() + first_word.len();
+        }
+        line_start += line.len();
+    }
+    keys.push(&text[key_start..]);
+    (keys.remove(0), keys)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -22,14 +22,26 @@ pub fn read_key(path: &str) -> Result<Option<BackupKey>, Error> {
     let text = text_file::decode(bytes.clone())
         .and_then(text_file::to_text)
         .ok();
-    let text = text.map(|it| String::from_iter(it.split_whitespace()).into_bytes());
-    let key = BackupKey::new(&text.filter(|it| it.is_ascii()).unwrap_or(bytes));
+    let key = match text.as_deref().and_then(of_text) {
+        Some(key) => key,
+        None => BackupKey::new(&bytes),
+    };
     key.filter(|_| fits).map(Some).ok_or_else(|| {
         let least = BackupKey::MIN_BYTES;
         refused(format!(
             "a key has {least} to {MAX_BYTES} bytes; make one with: openssl rand -hex 32"
         ))
     })
+}
+
+/// Reads the key in use and the accepted ones. Returns `None` if the text may be a binary key, and
+/// `Some(None)` if a key is too short.
+fn of_text(text: &str) -> Option<Option<BackupKey>> {
+    let key = |text: &str| BackupKey::new(String::from_iter(text.split_whitespace()).as_bytes());
+    let (current, accepted) = text_file::split_keys(text);
+    let add = |all: BackupKey, text| Some(all.accepting(key(text)?));
+    let is_text = text.split_whitespace().all(str::is_ascii);
+    is_text.then(|| accepted.into_iter().try_fold(key(current)?, add))
 }
 
 #[cfg(test)]
