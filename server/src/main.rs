@@ -46,6 +46,7 @@ fn main() -> ExitCode {
                 std::process::exit(1);
             }
         },
+        Ok(Startup::Init(args)) => report("init", tools::init(&args)),
         Ok(Startup::Import(args)) => report("import", tools::import(&args)),
         Ok(Startup::Follow(args)) => report("follow", tools::follow(&args)),
         Ok(Startup::Compare(args)) => report("compare", tools::compare(&args)),

@@ -1,5 +1,5 @@
 //! Files that a running node reads again on SIGHUP: the log's file, the configuration file, the ACL
-//! file, those for TLS, and `[peer-tls]` of the cluster's file.
+//! file, those for TLS, the cluster's secret, and `[peer-tls]` of the cluster's file.
 //!
 //! They are independent: a file that cannot be read is named in the log, changes nothing, and does
 //! not keep the others from being read. In the configuration file, only changes since it was last
@@ -15,12 +15,15 @@ use crate::node::{Node, thresholds};
 
 /// Reads all files again, and logs the results.
 pub(crate) fn reload(node: &Arc<Node>) {
+    node.rejected_by_reload.lock().clear();
     let has_log_file = reopen_log(node);
     let has_settings = reload_settings(node);
     let has_users = reload_users(node);
     let has_certificate = reload_certificate(node);
     let has_peer_tls = reload_peer_tls(node);
-    if !has_log_file && !has_settings && !has_users && !has_certificate && !has_peer_tls {
+    let has_secret = reload_secret(node);
+    let has_credentials = has_certificate || has_peer_tls || has_secret;
+    if !has_log_file && !has_settings && !has_users && !has_credentials {
         tracing::info!(
             "SIGHUP received; this node has no configuration file, users' file, certificate or log \
              file to read again"
@@ -85,6 +88,7 @@ fn reload_settings(node: &Arc<Node>) -> bool {
         Err(error) => {
             let error = error.to_string();
             tracing::error!(error, "SIGHUP received; all settings stay as they were");
+            node.rejected_by_reload.lock().push("configuration file");
         }
     }
     true
@@ -112,6 +116,7 @@ fn reload_certificate(node: &Node) -> bool {
         }
         Err(error) => {
             tracing::error!(%error, "SIGHUP received; the certificate for TLS stays as it was");
+            node.rejected_by_reload.lock().push("TLS certificate");
         }
     }
     true
@@ -134,6 +139,24 @@ fn reload_peer_tls(node: &Node) -> bool {
         Err(error) => {
             let error = error.to_string();
             tracing::error!(error, "SIGHUP received; [peer-tls] stays as it was");
+            node.rejected_by_reload.lock().push("certificate for links");
+        }
+    }
+    true
+}
+
+/// Reads the cluster's secret again; false if there is none, or it has not changed.
+fn reload_secret(node: &Node) -> bool {
+    let Some(host) = node.core.host() else {
+        return false;
+    };
+    match node.replace_cluster_secret(host) {
+        Ok(false) => return false,
+        Ok(true) => tracing::info!("SIGHUP received; the cluster secret was changed"),
+        Err(error) => {
+            let error = error.to_string();
+            tracing::error!(error, "SIGHUP received; the cluster secret stays as it was");
+            node.rejected_by_reload.lock().push("cluster secret");
         }
     }
     true

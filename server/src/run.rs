@@ -575,7 +575,7 @@ fn host_config(
         ..Timing::default()
     };
     peers::check_encryption(settings, &cluster, cluster.peer_tls.is_some())?;
-    let secret = peers::secret(&cluster)?;
+    let secret = peers::secret(&cluster)?.map(Into::into);
     let certificates = peers::certificates(&cluster, node)?;
     // The node starts all the same: the clock may be about to be set, and SIGHUP mends the rest.
     if let Some(Err(reason)) = certificates.as_ref().map(|it| it.check_own(node)) {

@@ -23,6 +23,7 @@ mod feeds;
 mod follow;
 mod frameworks;
 mod http;
+mod init;
 mod isolation;
 mod large_values;
 mod limits;

@@ -63,6 +63,12 @@ impl Certificates {
         })
     }
 
+    /// This node's certificate, followed by those between it and the authority.
+    #[must_use]
+    pub fn own_chain(&self) -> &[CertificateDer<'static>] {
+        &self.own
+    }
+
     /// Checks the certificate of this node, whose id is `node`, as other nodes will.
     ///
     /// # Errors

@@ -46,6 +46,7 @@ mod peer;
 mod policy;
 mod queue;
 mod round_trips;
+mod secrets;
 mod secure;
 mod sender;
 mod session;
@@ -77,6 +78,7 @@ use hub::Hub;
 pub use key::KEY_BYTES;
 pub use payload::SplitPayload;
 pub use policy::{PeerEncryption, Protection};
+pub use secrets::{Secrets, SharedSecrets, is_refused_for_secret};
 pub use status::{Cuts, LinkState, LinkStatus, Traffic};
 pub use types::{Class, Frame, Hello, LinkConfig, LinkEvents, LinkLimits, LinkSecurity, Peer};
 

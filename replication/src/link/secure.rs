@@ -28,6 +28,7 @@ use super::certificates::Certificates;
 use super::gate::{self, Gate, PasswordDigest};
 use super::key::{self, CLAIM_BYTES, KEY_BYTES, OwnKey};
 use super::policy::{PeerEncryption, Policy, Protection};
+use super::secrets::{SECRET_IS_MISSING, SECRETS_DIFFER, SharedSecrets};
 use super::tls::{self, EncryptedStream, Endpoint};
 use super::types::{Hello, LinkEvents, LinkSecurity};
 use crate::Level;
@@ -103,7 +104,7 @@ pub(super) struct Agreement<'a> {
 pub(super) struct Security {
     key: OwnKey,
     endpoint: Endpoint,
-    secret: Option<Vec<u8>>,
+    secret: Option<SharedSecrets>,
     gate: Gate,
 }
 
@@ -244,7 +245,9 @@ impl Security {
             Side::Dialer => endpoint.connect(stream).await?,
             Side::Listener => endpoint.accept(stream).await?,
         };
-        let mut own = self.proof(&stream, side, seen)?.to_vec();
+        let secrets = self.secret.as_ref().map(SharedSecrets::current);
+        let secrets = secrets.unwrap_or_default();
+        let mut own = proof(&stream, side, &secrets.own, seen)?.to_vec();
         if certificates.is_some() {
             own.extend(self.key.claim(&own).map_err(io::Error::other)?);
         }
@@ -252,8 +255,10 @@ impl Security {
         stream.flush().await?;
         let theirs = &mut [0; PROOF_BYTES + CLAIM_BYTES][..own.len()];
         stream.read_exact(theirs).await?;
-        let expected = self.proof(&stream, side.other(), seen)?;
-        let Some(claim) = theirs.strip_prefix(&expected) else {
+        let valid = (secrets.all()).map(|secret| proof(&stream, side.other(), secret, seen));
+        let valid = valid.collect::<io::Result<Vec<_>>>()?;
+        let (shown_proof, claim) = theirs.split_at(PROOF_BYTES);
+        let Some(&expected) = valid.iter().find(|it| *it == shown_proof) else {
             return Ok((stream, Err(self.wrong_proof().to_owned())));
         };
         let key = match certificates {
@@ -267,21 +272,21 @@ impl Security {
     /// The likely reason why the other side's proof is wrong.
     fn wrong_proof(&self) -> &'static str {
         match self.secret {
-            Some(_) => "the cluster secrets of the two nodes differ, or one has none",
-            None => "the other node has a cluster secret, or the handshake was changed on its way",
+            Some(_) => SECRETS_DIFFER,
+            None => SECRET_IS_MISSING,
         }
     }
+}
 
-    fn proof(
-        &self,
-        stream: &EncryptedStream,
-        side: Side,
-        seen: &[u8],
-    ) -> io::Result<[u8; PROOF_BYTES]> {
-        let secret = self.secret.as_deref().unwrap_or_default();
-        let length = (secret.len() as u64).to_le_bytes();
-        export(stream, side, &[&length, secret, seen].concat())
-    }
+/// Shows that one side has seen this handshake and knows this secret, which is empty for none.
+fn proof(
+    stream: &EncryptedStream,
+    side: Side,
+    secret: &[u8],
+    seen: &[u8],
+) -> io::Result<[u8; PROOF_BYTES]> {
+    let length = (secret.len() as u64).to_le_bytes();
+    export(stream, side, &[&length, secret, seen].concat())
 }
 
 /// A number that follows from `context`, and belongs to one side of this connection alone.

@@ -144,7 +144,7 @@ fn config(id: u64, incarnation: u64) -> LinkConfig {
         limits: LinkLimits::default(),
         security: LinkSecurity {
             key: [id as u8; KEY_BYTES],
-            secret: Some(b"between us".to_vec()),
+            secret: secrets("between us", &[]),
             encryption: PeerEncryption::Preferred,
             certificates: None,
             gate: Gate::default(),
@@ -560,7 +560,7 @@ fn a_foreign_key_is_refused_by_either_side() {
 
 #[test]
 fn a_node_without_the_clusters_secret_is_refused() {
-    for secret in [None, Some(b"something else".to_vec())] {
+    for secret in [None, secrets("something else", &[])] {
         let a = node(1);
         let mut config = config(2, 1);
         config.security.secret = secret;
@@ -693,4 +693,10 @@ fn a_taken_port_is_an_error_and_close_frees_it() {
     let a = node_with(again());
     introduce(&[&a, &b]);
     b.recorder.until_up(1);
+}
+
+fn secrets(own: &str, accepted: &[&str]) -> Option<SharedSecrets> {
+    let accepted = accepted.iter().map(|it| it.as_bytes().to_vec()).collect();
+    let own = own.as_bytes().to_vec();
+    Some(Secrets { own, accepted }.into())
 }

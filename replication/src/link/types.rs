@@ -14,6 +14,7 @@ use super::certificates::Certificates;
 use super::gate::Gate;
 use super::key::KEY_BYTES;
 use super::policy::{PeerEncryption, Protection};
+use super::secrets::SharedSecrets;
 use crate::{ClusterId, ConfigurationId, GroupId, Level, NodeId, Version};
 
 /// Everything a node needs to link up with its peers.
@@ -43,7 +44,7 @@ pub struct LinkSecurity {
     /// The secret half of this node's Ed25519 key.
     pub key: [u8; KEY_BYTES],
     /// The cluster's secret, which both nodes must have.
-    pub secret: Option<Vec<u8>>,
+    pub secret: Option<SharedSecrets>,
     /// Whether links are encrypted.
     pub encryption: PeerEncryption,
     /// The operator's certificates, if there are any.

@@ -3,12 +3,11 @@
 
 use std::io;
 use std::net::Ipv4Addr;
-use std::os::unix::ffi::OsStrExt as _;
 use std::time::Duration;
 
 use bailiwick_frame::reply::Resp2Frame;
 use bailiwick_frame::{ErrorCode, put_request};
-use bailiwick_settings::config::{NodeLogin, TlsArgs};
+use bailiwick_settings::config::{NodeLogin, PASSWORD_VARIABLE};
 use bailiwick_settings::tls::{TlsError, client};
 use rustls::ClientConnection;
 
@@ -25,9 +24,6 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Timeout for a reply. A node answers long before that, if only with an error.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// Environment variable with the password, as for redis-cli.
-const PASSWORD_VARIABLE: &str = "REDISCLI_AUTH";
 
 /// Reason why a node cannot be asked.
 #[derive(Debug, thiserror::Error)]
@@ -96,33 +92,20 @@ impl Requests {
 }
 
 impl NodeClient {
-    /// See [`Self::connect`].
-    pub fn log_in(login: &NodeLogin) -> Result<Self, NodeError> {
-        Self::connect(&login.address, login.user.as_deref(), login.tls.as_ref())
-    }
-
     /// Connects like [`Self::open`], and finds out early whether the other side answers as a node
     /// does.
-    pub fn connect(
-        address: &str,
-        user: Option<&str>,
-        tls: Option<&TlsArgs>,
-    ) -> Result<Self, NodeError> {
-        let mut node = Self::open(address, user, tls, REPLY_TIMEOUT)?;
-        if user.is_none() && std::env::var_os(PASSWORD_VARIABLE).is_none() {
+    pub fn log_in(login: &NodeLogin) -> Result<Self, NodeError> {
+        let mut node = Self::open(login, REPLY_TIMEOUT)?;
+        if login.user.is_none() && login.password.is_none() {
             node.greet("PING", &[b"PING"])?;
         }
         Ok(node)
     }
 
     /// Connects to `host:port`, `host`, `port` or `[address]:port`, and authenticates if there is a
-    /// user, or a password in the environment. Each reply may take `timeout`.
-    pub fn open(
-        address: &str,
-        user: Option<&str>,
-        tls: Option<&TlsArgs>,
-        timeout: Duration,
-    ) -> Result<Self, NodeError> {
+    /// user or a password. Each reply may take `timeout`.
+    pub fn open(login: &NodeLogin, timeout: Duration) -> Result<Self, NodeError> {
+        let (address, tls) = (&*login.address, login.tls.as_ref());
         let failed = |source| NodeError::Connection {
             address: address.to_owned(),
             source,
@@ -136,13 +119,12 @@ impl NodeClient {
         }
         let address = address.to_owned();
         let mut node = Self { address, client };
-        node.authenticate(user)?;
+        node.authenticate(login)?;
         Ok(node)
     }
 
-    fn authenticate(&mut self, user: Option<&str>) -> Result<(), NodeError> {
-        let password = std::env::var_os(PASSWORD_VARIABLE);
-        match (user, password.as_ref().map(|it| it.as_bytes())) {
+    fn authenticate(&mut self, login: &NodeLogin) -> Result<(), NodeError> {
+        match (&login.user, login.password.as_deref()) {
             (None, None) => Ok(()),
             (None, Some(password)) => self.greet("AUTH", &[b"AUTH", password]),
             // A user with `nopass` takes any password.

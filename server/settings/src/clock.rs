@@ -25,6 +25,42 @@ pub fn now_ms() -> i64 {
     now_us() / 1000
 }
 
+/// Replaces the abbreviation of this machine's time zone in a text, such as `CET`, by its offset.
+/// Those of other zones stay, since several zones share `CST` or `IST`.
+#[must_use]
+pub fn with_local_offset(text: &str) -> String {
+    const QUARTER_S: i64 = 91 * 86_400;
+    // A zone has another name and offset during daylight saving time.
+    let zones =
+        Vec::from_iter((0..4).filter_map(|it| local_zone(now_ms() / 1000 - it * QUARTER_S)));
+    let words = text.split(' ').map(|word| {
+        // With `TZ=UTC+3`, the local zone is called UTC, too.
+        let is_universal = matches!(word, "UTC" | "GMT");
+        let zone = zones.iter().find(|(name, _)| name == word && !is_universal);
+        zone.map_or_else(
+            || word.to_owned(),
+            |(_, offset_s)| {
+                let (sign, minutes) = (if *offset_s < 0 { '-' } else { '+' }, offset_s.abs() / 60);
+                format!("{sign}{:02}:{:02}", minutes / 60, minutes % 60)
+            },
+        )
+    });
+    Vec::from_iter(words).join(" ")
+}
+
+/// The abbreviation of the local time zone at a Unix time, and its offset from UTC in seconds.
+fn local_zone(time_s: i64) -> Option<(String, i64)> {
+    let mut time = std::mem::MaybeUninit::<libc::tm>::zeroed();
+    // SAFETY: both pointers are valid, and a zeroed `tm` is a valid one. Its name is null, or a
+    // string that lives as long as the process.
+    unsafe {
+        libc::localtime_r(&time_s, time.as_mut_ptr());
+        let time = time.assume_init();
+        let name = (!time.tm_zone.is_null()).then(|| std::ffi::CStr::from_ptr(time.tm_zone))?;
+        Some((name.to_str().ok()?.to_owned(), time.tm_gmtoff))
+    }
+}
+
 /// Returns the milliseconds since the machine has started. Setting the wall clock has no effect.
 #[must_use]
 #[inline]

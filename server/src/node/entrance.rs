@@ -8,7 +8,7 @@ use bailiwick_control::joining::JoinError;
 use bailiwick_directory::cluster_file::{Address, Cluster};
 use bailiwick_group::group::Host;
 use bailiwick_services::acl::{self, ClusterUsers, UserChange};
-use bailiwick_settings::tls::peers;
+use bailiwick_settings::tls::{CertificateExpiry, peers};
 
 use super::{Addresses, Node};
 
@@ -51,14 +51,8 @@ impl Node {
     /// # Errors
     /// They cannot be used; the links keep those that they have.
     pub fn replace_peer_certificates(&self, host: &Host) -> Result<(), Box<dyn Error>> {
-        let (present, node, settings) = (host.cluster(), host.me().node, self.settings.load());
-        let own = present
-            .node(node)
-            .ok_or("this node is not in its cluster")?;
-        let cluster = match self.settings.cluster_file() {
-            Some(file) => Cluster::load(file)?,
-            None => peers::cluster_of_flags(&settings, &present.name, present.root(), own)?,
-        };
+        let (node, settings) = (host.me().node, self.settings.load());
+        let cluster = self.configured_cluster(host)?;
         let certificates = peers::certificates(&cluster, node)?;
         if let Some(certificates) = &certificates {
             peers::check_encryption(&settings, &cluster, true)?;
@@ -67,6 +61,59 @@ impl Node {
         }
         host.links().set_certificates(certificates);
         Ok(())
+    }
+
+    /// Reads the cluster's secret again, and returns whether it has changed.
+    ///
+    /// # Errors
+    /// It cannot be read, or would cut this node off; the links keep the secret that they have.
+    pub fn replace_cluster_secret(&self, host: &Host) -> Result<bool, Box<dyn Error>> {
+        let Some(shared) = &host.config().secret else {
+            return Ok(false);
+        };
+        let old = shared.current();
+        let new = peers::secret(&self.configured_cluster(host)?)?;
+        let new = new.ok_or("removing the secret requires a restart")?;
+        if new == old {
+            return Ok(false);
+        }
+        if !new.accepts(&old.own) {
+            return Err(
+                "the secret in use is gone, so other nodes would be refused; keep it on a \
+                        line that begins with accept until all nodes use the new one"
+                    .into(),
+            );
+        }
+        // Whoever knows only a dropped secret must not keep a link. And a node that does not accept
+        // the new one has to show now, not at some later restart.
+        let needs_new_links = new.own != old.own || old.all().any(|it| !new.accepts(it));
+        shared.replace(new);
+        if needs_new_links {
+            let links = host.links();
+            links.status().iter().for_each(|link| links.cut(link.node));
+        }
+        Ok(true)
+    }
+
+    /// When the certificates in use expire, by who is shown them: `clients` or `peers`.
+    pub(crate) fn certificate_expiries(&self) -> Vec<(String, CertificateExpiry)> {
+        let of_links = self.core.host().and_then(|it| it.links().certificates());
+        let of_links = of_links.and_then(|it| CertificateExpiry::of(it.own_chain()));
+        let all = [("clients", self.tls.expiry()), ("peers", of_links)].into_iter();
+        all.filter_map(|(audience, expiry)| Some((audience.to_owned(), expiry?)))
+            .collect()
+    }
+
+    /// The cluster as its file, or else the settings, describe it now.
+    fn configured_cluster(&self, host: &Host) -> Result<Cluster, Box<dyn Error>> {
+        if let Some(file) = self.settings.cluster_file() {
+            return Ok(Cluster::load(file)?);
+        }
+        let (present, settings) = (host.cluster(), self.settings.load());
+        let own = present.node(host.me().node);
+        let own = own.ok_or("this node is not in its cluster")?;
+        let cluster = peers::cluster_of_flags(&settings, &present.name, present.root(), own);
+        Ok(cluster?)
     }
 
     /// Adds what a node has from its start if it is started in a cluster.

@@ -211,6 +211,8 @@ pub struct Node {
     pub entrance: OnceLock<Arc<dyn ClusterEntrance>>,
     /// Certificate and rules for clients that use TLS.
     pub tls: Tls,
+    /// What the last SIGHUP could not take over, such as "TLS certificate".
+    pub(crate) rejected_by_reload: Mutex<Vec<&'static str>>,
     slot_cache: SlotCache,
     shutdown: watch::Sender<Shutdown>,
 }
@@ -390,6 +392,7 @@ impl Node {
             roster: OnceLock::new(),
             entrance: OnceLock::new(),
             tls,
+            rejected_by_reload: Mutex::default(),
             slot_cache: SlotCache::default(),
             shutdown: watch::Sender::new(Shutdown::No),
         };

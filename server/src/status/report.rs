@@ -7,10 +7,10 @@ use std::sync::atomic::Ordering;
 use bailiwick_authority::authority::Placement;
 use bailiwick_group::group::{Group, MemberDescription, ROOT_GROUP};
 use bailiwick_keyspace::slot_range::prefix_of;
-use bailiwick_replication::link::LinkState;
+use bailiwick_replication::link::{LinkState, is_refused_for_secret};
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_services::backup::BackupReport;
-use bailiwick_settings::config::EvictionPolicy;
+use bailiwick_settings::config::{EvictionPolicy, Storage};
 use bailiwick_settings::{clock, system};
 use bailiwick_state_machine::state::State;
 use serde::{Deserialize, Serialize};
@@ -82,6 +82,18 @@ pub(crate) struct NodeReport {
     /// The errors of linked nodes' new addresses, by the numbers of these nodes.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) address_errors: BTreeMap<u64, String>,
+    /// The nodes that have no link to this one because their secrets differ.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) refused_for_secret: Vec<u64>,
+    /// The seconds left to certificates that are due for renewal, by `clients` or `peers`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) expiring_certificates: BTreeMap<String, i64>,
+    /// The files that it has rejected at its last SIGHUP.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) rejected_by_reload: Vec<String>,
+    /// True if it keeps data on a disk, and has no `backup-to`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) lacks_backup: bool,
     /// The followed Redis masters with failed commands, skipped values or a refused snapshot.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) incomplete_masters: Vec<String>,
@@ -261,6 +273,15 @@ pub(super) fn of(node: &Node) -> NodeReport {
             .flat_map(|host| host.link_status())
             .filter_map(|link| Some((link.node.0, link.address_error?)))
             .collect(),
+        refused_for_secret: refused_for_secret(node),
+        expiring_certificates: (node.certificate_expiries().into_iter())
+            .filter(|(_, expiry)| expiry.needs_renewal())
+            .map(|(audience, expiry)| (audience, expiry.seconds_left()))
+            .collect(),
+        rejected_by_reload: (node.rejected_by_reload.lock().iter())
+            .map(ToString::to_string)
+            .collect(),
+        lacks_backup: settings.backup.targets.is_empty() && settings.storage != Storage::Memory,
         open_obstacle: node.core.open_prefixes.obstacle.lock().clone(),
         incomplete_masters: incomplete_masters(node),
         rules: placement.as_ref().map(|it| rules(node, it)),
@@ -279,6 +300,16 @@ fn is_pinned(node: &Node) -> bool {
             .all()
             .values()
             .any(|it| it.has_victims())
+}
+
+fn refused_for_secret(node: &Node) -> Vec<u64> {
+    let links = node.core.host().map(|host| host.link_status());
+    let down = links
+        .into_iter()
+        .flatten()
+        .filter(|it| it.state != LinkState::Up);
+    let refused = down.filter(|it| it.last_error.as_deref().is_some_and(is_refused_for_secret));
+    refused.map(|it| it.node.0).collect()
 }
 
 fn missing_prefixes(node: &Node) -> BTreeMap<String, String> {

@@ -38,10 +38,9 @@ pub struct StatusError(#[from] NodeError);
 /// # Errors
 /// The node cannot be reached, or refuses.
 pub fn run(args: &StatusArgs) -> Result<Verdict, StatusError> {
-    let (user, tls) = (args.user.as_deref(), args.tls.as_ref());
-    let mut node = NodeClient::open(&args.from, user, tls, REPLY_TIMEOUT)?;
+    let mut node = NodeClient::open(&args.node, REPLY_TIMEOUT)?;
     let mut read = || {
-        let json = ask(&mut node, &args.from)?;
+        let json = ask(&mut node, &args.node.address)?;
         let status: ClusterStatus = serde_json::from_str(&json).map_err(|error| {
             node.refused(COMMAND, format!("something else than a status: {error}"))
         })?;

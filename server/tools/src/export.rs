@@ -36,7 +36,7 @@ pub(super) fn run(args: &ExportArgs) -> Result<Completion> {
     if let Some(data) = &args.from_data {
         return from_data::run(args, data);
     }
-    let node = NodeClient::connect(&args.from, args.user.as_deref(), args.tls.as_ref())?;
+    let node = NodeClient::log_in(&args.node)?;
     let mut export = Export {
         args,
         node,
@@ -46,7 +46,11 @@ pub(super) fn run(args: &ExportArgs) -> Result<Completion> {
         refused: 0,
         functions_refused: false,
     };
-    let opening = format!("exporting from {} to {}", args.from, args.file.display());
+    let opening = format!(
+        "exporting from {} to {}",
+        args.node.address,
+        args.file.display()
+    );
     export.progress.say(&opening);
     if !args.scans {
         let Err(reason) = instant::export(args, &mut export.node, &mut export.out)? else {

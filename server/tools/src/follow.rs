@@ -29,7 +29,7 @@ pub fn follow(args: &FollowArgs) -> Result<Completion> {
         (host, port) if host.contains(':') => format!("[{host}]:{port}"),
         (host, port) => format!("{host}:{port}"),
     };
-    let mut node = NodeClient::connect(&args.to, args.user.as_deref(), args.tls.as_ref())?;
+    let mut node = NodeClient::log_in(&args.node)?;
     let mut order = vec![&b"REPLICAOF"[..], b"CLUSTER", from.as_bytes()];
     order.extend(args.is_forced.then_some(&b"FORCE"[..]));
     node.expect_ok("REPLICAOF", &order)?;
@@ -61,7 +61,7 @@ pub fn follow(args: &FollowArgs) -> Result<Completion> {
         }
         if field("master_link_status") == "up" {
             return Ok(conclude(
-                &args.to,
+                &args.node.address,
                 field("master_failed_commands"),
                 field("master_skipped_values"),
             ));

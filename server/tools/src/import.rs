@@ -36,7 +36,7 @@ const ABOUT_THE_KEY: [ErrorCode; 2] = [ErrorCode::BusyKey, ErrorCode::Generic];
 /// Imports a file.
 pub(super) fn run(args: &ImportArgs) -> Result<Completion> {
     let mut source = Source::open(&args.file)?;
-    let node = NodeClient::connect(&args.to, args.user.as_deref(), args.tls.as_ref())?;
+    let node = NodeClient::log_in(&args.node)?;
     let mut import = Import {
         args,
         node,
@@ -55,7 +55,7 @@ pub(super) fn run(args: &ImportArgs) -> Result<Completion> {
         args.file.display(),
         source.version(),
         size(source.position().1 as f64),
-        args.to
+        args.node.address
     );
     import.progress.say(&opening);
     let ended = loop {

@@ -1,7 +1,7 @@
 //! The tools that bring data in and out: `bailiwick import`, `export`, `follow`, `compare`, `backup`
-//! and `restore`.
+//! and `restore`; and `init`, which only writes files.
 //!
-//! They are clients of a running node over an ordinary connection. An import splits an RDB file into
+//! The others are clients of a running node over an ordinary connection. An import splits an RDB file into
 //! its keys and sends each as a RESTORE, so a cluster is no special case, and every value passes the
 //! checks of that command. An export restores a snapshot (`capture`, `instant`), or reads any server
 //! that speaks Redis's protocol key by key (`export`). Only if there is no running node left, it reads
@@ -23,6 +23,7 @@ mod export_file;
 mod follow;
 mod from_data;
 mod import;
+mod init;
 mod instant;
 mod progress;
 mod reading;
@@ -35,6 +36,7 @@ use bailiwick_settings::config::{BackupArgs, ExportArgs, ImportArgs, RestoreArgs
 
 pub use compare::compare;
 pub use follow::follow;
+pub use init::init;
 
 /// Result of a run that was completed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,4 +99,15 @@ pub fn describe(error: &anyhow::Error) -> String {
         }
     }
     text
+}
+
+/// Quotes text for a shell, if it needs that.
+fn shell_word(text: &str) -> String {
+    match text
+        .bytes()
+        .all(|it| it.is_ascii_alphanumeric() || b"/:._-=,".contains(&it))
+    {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', "'\\''")),
+    }
 }

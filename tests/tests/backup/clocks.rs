@@ -1,5 +1,6 @@
 //! Backups across clock errors.
 
+use std::process::Command;
 use std::time::UNIX_EPOCH;
 
 use bailiwick_harness::cluster::{Cluster, Options};
@@ -378,4 +379,29 @@ fn a_restore_counts_the_keys_that_have_expired_since_its_moment() {
         0,
         "expired since that moment: 1.",
     );
+}
+
+#[test]
+fn the_zone_of_a_time_is_that_of_the_machine_only_if_it_has_its_own_name() {
+    let directory = server::directory().unwrap();
+    let [target, file] = ["backup", "dump.rdb"].map(|it| path_in(&directory, it));
+    let node = Launch::unsynced().unwrap().start().unwrap();
+    expect_tool(
+        &["backup", "now", &target, "--from", &node.port().to_string()],
+        0,
+        "",
+    );
+    for (zone, at) in [
+        ("CET-1", "Tue Dec 26 10:14:03 CET 2017"),
+        ("UTC+3", "2017-12-26 09:14:03 UTC"),
+    ] {
+        let mut restore = Command::new(server::bailiwick_program().unwrap());
+        restore.args(["restore", &target, "--rdb", &file, "--at", at]);
+        // The backup does not reach back that far, and the error names the time.
+        let error = String::from_utf8(restore.env("TZ", zone).output().unwrap().stderr).unwrap();
+        assert!(
+            error.contains("2017-12-26 09:14:03.000Z"),
+            "{zone}: {error}"
+        );
+    }
 }

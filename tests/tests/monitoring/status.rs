@@ -7,7 +7,7 @@ use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::ports::free_address;
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::relay::Rule;
-use bailiwick_harness::server::{Launch, bailiwick_program, wait_until};
+use bailiwick_harness::server::{Launch, bailiwick_program, directory, wait_until};
 use serde_json::json;
 
 use super::scrape::Scrape;
@@ -135,6 +135,11 @@ fn a_single_copy_is_a_notice_until_its_remedy_is_applied() {
     for command in remedy.split("; ") {
         assert_eq!(cluster.lines(1).call(command), "+OK", "{command}");
     }
+    let parts = [" 1 2 3 ", "healthy\n notice There is no backup"];
+    expect(cluster.address(2), "--strict", DEGRADED, &parts);
+    let backup = directory().unwrap();
+    let order = format!("CONFIG CLUSTER SET backup-to {}", backup.path().display());
+    assert_eq!(cluster.lines(1).call(&order), "+OK");
     expect(cluster.address(2), "--strict", HEALTHY, &[" 1 2 3 "]);
 }
 

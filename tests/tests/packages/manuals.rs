@@ -33,7 +33,7 @@ fn every_flag_is_in_the_man_page_and_in_the_completions() {
             " -l FLAG ",
         ),
     ];
-    let help = run(Command::new(bailiwick_program().unwrap()).arg("-h"));
+    let help = run(Command::new(bailiwick_program().unwrap()).arg("--help"));
     let flags = help
         .lines()
         .filter_map(|line| line.trim().strip_prefix("--")?.split_once(" <"));

@@ -90,6 +90,12 @@ impl Seed {
         }
         let mut node = LoneNode::connect(address)?;
         let greeting = node.ask(&[b"PING"])?;
+        if (greeting.as_ref()).is_err_and(|it| it.to_string().contains("This port is for TLS")) {
+            return Err(JoinError::refused(
+                "that is a port for TLS clients; join through the node's peer port, which INFO shows \
+                 as cluster_peer_address, and is usually the client port plus 10000",
+            ));
+        }
         if greeting
             .as_ref()
             .is_err_and(|it| it.code() == ErrorCode::NoAuth)

@@ -4,6 +4,8 @@ use std::fmt;
 use std::io;
 use std::path::PathBuf;
 
+use bailiwick_replication::link::Secrets;
+
 use crate::text_file;
 
 /// Minimum length in bytes. Whoever listens to a node that tries to connect can test guesses.
@@ -33,11 +35,11 @@ pub enum SecretError {
 }
 
 impl Secret {
-    /// The secret itself, without white space around it.
+    /// The secret itself and those that are also accepted, without white space around them.
     ///
     /// # Errors
     /// Its file cannot be read, or it is too short.
-    pub fn read(&self) -> Result<Vec<u8>, SecretError> {
+    pub fn read(&self) -> Result<Secrets, SecretError> {
         match self {
             Self::Text(text) => checked(text, "the cluster's file"),
             Self::File(file) => {
@@ -57,12 +59,16 @@ impl Secret {
 ///
 /// # Errors
 /// It is too short.
-pub fn checked(text: &str, place: &str) -> Result<Vec<u8>, SecretError> {
-    let secret = text.trim();
-    match secret.len() < SECRET_BYTES_MIN {
-        true => Err(SecretError::Short(place.to_owned())),
-        false => Ok(secret.as_bytes().to_vec()),
-    }
+pub fn checked(text: &str, place: &str) -> Result<Secrets, SecretError> {
+    let check = |secret: &str| match secret.trim() {
+        secret if secret.len() < SECRET_BYTES_MIN => Err(SecretError::Short(place.to_owned())),
+        secret => Ok(secret.as_bytes().to_vec()),
+    };
+    let (own, accepted) = text_file::split_keys(text);
+    Ok(Secrets {
+        own: check(own)?,
+        accepted: accepted.into_iter().map(check).collect::<Result<_, _>>()?,
+    })
 }
 
 impl fmt::Debug for Secret {
@@ -95,8 +101,22 @@ mod tests {
         ] {
             std::fs::write(&file, text).unwrap();
             let read = Secret::File(file.clone()).read();
-            assert_eq!(read.unwrap(), secret.as_bytes());
+            assert_eq!(read.unwrap().own, secret.as_bytes());
         }
+    }
+
+    #[test]
+    fn only_the_word_accept_begins_another_secret() {
+        let text =
+            "0123456789\nabcdef\r\n Accept: ghijklmnopqrstuv\r\naccept\nacceptable\n0123456\n";
+        let secrets = checked(text, "").unwrap();
+        assert_eq!(secrets.own, b"0123456789\nabcdef");
+        assert_eq!(
+            secrets.accepted,
+            [&b"ghijklmnopqrstuv"[..], b"acceptable\n0123456"]
+        );
+        assert!(checked("accept 0123456789abcdef", "").is_err());
+        assert!(checked("0123456789abcdef\naccept short", "").is_err());
     }
 
     #[test]

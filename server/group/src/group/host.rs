@@ -63,7 +63,7 @@ pub struct HostConfig {
     /// Free disk space that the log must not use, in bytes.
     pub reserve_bytes: u64,
     /// The cluster's secret, if it has one.
-    pub secret: Option<Vec<u8>>,
+    pub secret: Option<bailiwick_replication::link::SharedSecrets>,
     /// Whether links are encrypted, at the start.
     pub encryption: PeerEncryption,
     /// The operator's certificates for links, at the start.

@@ -9,9 +9,9 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use super::Startup;
 use super::backup::may_mean_months;
 use super::error::ConfigError;
-use super::import_export::{HERE, node, with_login};
-use super::import_export_tls::TlsArgs;
+use super::login::{self, NodeLogin, address_flag, with_login};
 use super::subcommand::{directory, flag, subcommand, switch, text};
+use crate::clock;
 
 const ABOUT_BACKUP: &str = "\
 list shows from when to when a backup can be restored. verify reads and replays all of it, compares
@@ -28,23 +28,15 @@ With --to, all keys, or those that begin with --prefix, are replaced atomically 
 served. In a terminal, it asks for confirmation. After an interruption, retry with the same --at.";
 
 const AT_VALUES: &str = "\
-a time with its zone, as in \"2026-12-26 09:14:03Z\" or \"2026-12-26 10:14+01:00\", or -10m, or \
-latest, or TIME@SUFFIX exactly as it was printed (to change its time, remove @SUFFIX)";
+a time with its zone, as in \"2026-12-26 09:14:03Z\" or \"2026-12-26 10:14+01:00\", the output of \
+date on this machine, the ID of a feed entry, or -10m, or latest, or TIME@SUFFIX exactly as it was printed (to change its time, remove @SUFFIX)";
 
 const EPILOGUE: &str = "\
 A TARGET is a directory or s3://bucket/path[?endpoint=URL], with AWS_ACCESS_KEY_ID and
-AWS_SECRET_ACCESS_KEY in the environment. The password for a node is taken from REDISCLI_AUTH.
+AWS_SECRET_ACCESS_KEY in the environment.
 
 Exit codes: 0 everything was done, 1 it was not, 2 a command line not understood, 3 something is
 damaged or was left out, and is named.";
-
-/// How a tool reaches a node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeLogin {
-    pub address: String,
-    pub user: Option<String>,
-    pub tls: Option<TlsArgs>,
-}
 
 /// A backup as the command line names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,7 +101,7 @@ pub enum RestoreInto {
 pub(super) fn backup() -> Command {
     let usage = "bailiwick backup list|verify TARGET...\n       bailiwick backup now [TARGET...] [--from [HOST:]PORT]";
     let action = Arg::new("ACTION").help("list, verify or now");
-    with_place(subcommand("backup", ABOUT_BACKUP, usage).args([action, node("from")]))
+    with_place(subcommand("backup", ABOUT_BACKUP, usage).args([action, address_flag("from")]))
 }
 
 pub(super) fn restore() -> Command {
@@ -173,10 +165,7 @@ fn with_place(command: Command) -> Command {
 pub(super) fn read_backup(given: &ArgMatches) -> Result<Startup, ConfigError> {
     let place = place(given)?;
     Ok(Startup::Backup(match text(given, "ACTION").as_deref() {
-        Some("now") => BackupArgs::Now(
-            place,
-            login(given, text(given, "from").unwrap_or(HERE.into()))?.into(),
-        ),
+        Some("now") => BackupArgs::Now(place, login::read(given, "from")?.into()),
         Some("list") if !place.targets.is_empty() => BackupArgs::List(place),
         Some("verify") if !place.targets.is_empty() => BackupArgs::Verify(place),
         _ => return Err(expected("list TARGET, verify TARGET, or now", "backup")),
@@ -192,13 +181,13 @@ pub(super) fn read_restore(given: &ArgMatches) -> Result<Startup, ConfigError> {
     let into = match (
         path("data"),
         path("rdb"),
-        text(given, "to"),
+        login::names_node(given, "to"),
         given.get_flag("cancel"),
     ) {
-        (Some(directory), None, None, false) => RestoreInto::Directory(directory),
-        (None, Some(file), None, false) => RestoreInto::File(file),
-        (None, None, Some(address), false) => RestoreInto::Node(login(given, address)?),
-        (None, None, Some(address), true) => RestoreInto::Cancel(login(given, address)?),
+        (Some(directory), None, false, false) => RestoreInto::Directory(directory),
+        (None, Some(file), false, false) => RestoreInto::File(file),
+        (None, None, true, false) => RestoreInto::Node(login::read(given, "to")?),
+        (None, None, true, true) => RestoreInto::Cancel(login::read(given, "to")?),
         _ => return wrong("one of --data DIR, --rdb FILE and --to HOST:PORT"),
     };
     let at = match text(given, "at") {
@@ -207,7 +196,7 @@ pub(super) fn read_restore(given: &ArgMatches) -> Result<Startup, ConfigError> {
             return wrong("--at TIME or --at latest, since --to replaces keys");
         }
         Some(time) if !time.eq_ignore_ascii_case("latest") => {
-            match RecoveryPoint::parse(&time, Moment(crate::clock::now_ms())) {
+            match RecoveryPoint::parse(&clock::with_local_offset(&time), Moment(clock::now_ms())) {
                 None => {
                     return Err(ConfigError::Flag {
                         flag: "at",
@@ -272,14 +261,6 @@ fn place(given: &ArgMatches) -> Result<BackupPlace, ConfigError> {
     Ok(BackupPlace {
         targets: Target::parse_list(&lists.join(",")).map_err(ConfigError::Usage)?,
         key_file: text(given, "backup-key-file").unwrap_or_default(),
-    })
-}
-
-fn login(given: &ArgMatches, address: String) -> Result<NodeLogin, ConfigError> {
-    Ok(NodeLogin {
-        address,
-        user: text(given, "user"),
-        tls: TlsArgs::given(given)?,
     })
 }
 

@@ -4,9 +4,9 @@ use bailiwick_directory::cluster_file::Address;
 use clap::{Arg, ArgMatches, Command};
 
 use super::error::ConfigError;
-use super::import_export::{HERE, node, with_login};
+use super::login::{self, address_flag, with_login};
 use super::subcommand::{flag, subcommand, switch, text};
-use super::{NodeLogin, Settings, Startup, TlsArgs};
+use super::{NodeLogin, Settings, Startup};
 
 const ABOUT: &str = "\
 Compares all keys, values, expiry times and functions of a Redis server or Redis Cluster with those
@@ -52,7 +52,7 @@ pub(super) fn command() -> Command {
             "Certificate that is shown to Redis",
         ),
         flag("tls-client-key-file", "FILE", "Key of that certificate"),
-        node("to"),
+        address_flag("to"),
     ]);
     with_login(command).after_help(EPILOGUE)
 }
@@ -73,11 +73,7 @@ pub(super) fn read(given: &ArgMatches) -> Result<Startup, ConfigError> {
     settings.follow.cert_file = value("tls-client-cert-file");
     settings.follow.key_file = value("tls-client-key-file");
     settings.tls.ca_cert_file = value("tls-ca-cert-file");
-    let node = NodeLogin {
-        address: text(given, "to").unwrap_or_else(|| HERE.to_owned()),
-        user: text(given, "user"),
-        tls: TlsArgs::given(given)?,
-    };
+    let node = login::read(given, "to")?;
     Ok(Startup::Compare(CompareArgs {
         redis,
         settings,

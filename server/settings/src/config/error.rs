@@ -100,7 +100,13 @@ pub enum ConfigError {
 pub(super) fn expected(parameter: &Parameter, reason: &Invalid) -> String {
     match reason {
         Invalid::Only(value) => format!("{value:?}, the only value there is"),
-        _ => parameter.kind.expected(),
+        _ => match super::units::time_unit_name(parameter.name) {
+            Some(unit) => format!(
+                "{} ({unit}), or such a duration with a unit, as in 10m",
+                parameter.kind.expected()
+            ),
+            None => parameter.kind.expected(),
+        },
     }
 }
 

@@ -15,6 +15,7 @@ use toml_edit::{Array, Document, DocumentMut, Item, TomlError, Value};
 
 use super::Settings;
 use super::error::{ConfigError, expected};
+use super::file_keys::FileKeys;
 use super::parameter::{Parameter, all, find};
 use super::value::Kind;
 
@@ -46,12 +47,29 @@ pub(super) fn read(path: &Path, settings: &mut Settings) -> Result<(), ConfigErr
 pub(super) fn apply(text: &str, file: &Path, settings: &mut Settings) -> Result<(), ConfigError> {
     let document = Document::parse(text).map_err(|error| syntax_error(&error, text, file))?;
     let mut seen: HashMap<&str, (String, usize)> = HashMap::new();
-    for (key, item) in document.as_table() {
+    let mut items = Vec::from_iter(document.as_table());
+    // These decide how the values of the others are read.
+    items.sort_by_key(|(key, _)| !FileKeys::includes(key));
+    for (key, item) in items {
         let span = document.as_table().key(key).and_then(toml_edit::Key::span);
         let line = line_of(
             text,
             span.or_else(|| item.span()).map_or(0, |span| span.start),
         );
+        let refuse = |value: String, expected: String| ConfigError::Value {
+            file: file.to_owned(),
+            line,
+            key: key.to_owned(),
+            value,
+            expected,
+        };
+        let value = item.as_value().and_then(text_of);
+        if FileKeys::includes(key) {
+            let shown = value.clone().unwrap_or_else(|| item.type_name().to_owned());
+            let set = settings.file_keys.set(key, value.as_deref(), file);
+            set.map_err(|expected| refuse(shown, expected.to_owned()))?;
+            continue;
+        }
         let Some(parameter) = find_key(key) else {
             let (file, key, hint) = (file.to_owned(), key.to_owned(), hint(key));
             return Err(ConfigError::UnknownKey {
@@ -72,17 +90,9 @@ pub(super) fn apply(text: &str, file: &Path, settings: &mut Settings) -> Result<
                 first_line,
             });
         }
-        let refuse = |value: String, expected: String| ConfigError::Value {
-            file: file.to_owned(),
-            line,
-            key: key.to_owned(),
-            value,
-            expected,
-        };
-        let value = item
-            .as_value()
-            .and_then(text_of)
-            .ok_or_else(|| refuse(item.type_name().to_owned(), parameter.kind.expected()))?;
+        let value =
+            value.ok_or_else(|| refuse(item.type_name().to_owned(), parameter.kind.expected()))?;
+        let value = settings.file_keys.resolve(parameter, value);
         if let Err(reason) = parameter.apply(settings, &value) {
             return Err(refuse(value, expected(parameter, &reason)));
         }
@@ -153,7 +163,8 @@ fn rewritten(before: &str, settings: &Settings, is_elsewhere: &[&str]) -> io::Re
         let (Some(value), shown) = (item.as_value_mut(), parameter.value(settings)) else {
             continue;
         };
-        if !says(value, parameter, &shown) {
+        if !says(value, parameter, settings) {
+            let shown = settings.file_keys.unresolve(parameter, shown);
             let mut changed = like(value, parameter, &shown);
             *changed.decor_mut() = value.decor().clone();
             *value = changed;
@@ -163,17 +174,19 @@ fn rewritten(before: &str, settings: &Settings, is_elsewhere: &[&str]) -> io::Re
     for parameter in all().filter(|row| row.view_of.is_none() && is_missing(&row.name)) {
         let shown = parameter.value(settings);
         if shown != parameter.default {
+            let shown = settings.file_keys.unresolve(parameter, shown);
             document.insert(parameter.name, Item::Value(natural(parameter, &shown)));
         }
     }
     Ok(document.to_string())
 }
 
-/// Whether a value in the file already means `shown`; then its spelling is left alone.
-fn says(value: &Value, parameter: &Parameter, shown: &str) -> bool {
+/// Whether a value in the file already means that of `settings`; then its spelling is left alone.
+fn says(value: &Value, parameter: &Parameter, settings: &Settings) -> bool {
     let mut scratch = Settings::default();
-    text_of(value).is_some_and(|text| parameter.apply(&mut scratch, &text).is_ok())
-        && parameter.value(&scratch) == shown
+    let text = text_of(value).map(|it| settings.file_keys.resolve(parameter, it));
+    text.is_some_and(|text| parameter.apply(&mut scratch, &text).is_ok())
+        && parameter.value(&scratch) == parameter.value(settings)
 }
 
 /// Converts `shown` to the TOML type of the value that it replaces, where that is possible.

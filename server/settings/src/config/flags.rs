@@ -18,6 +18,32 @@ use super::value::Kind;
 
 const ABOUT: &str = "A Redis-compatible server that acknowledges a write when it is on disk";
 
+/// The answer to `-h`, which has to fit into a terminal of 24 lines and 80 columns.
+const SHORT_HELP: &str = "\
+Usage: bailiwick [--SETTING VALUE]...    Start a node
+       bailiwick REDIS.CONF              Start a node in place of redis-server
+       bailiwick COMMAND [--help]
+
+Commands:
+  init              Write the files for a secure, replicated cluster
+  demo              Try a cluster on this machine
+  status            Show the health of a cluster, and review its setup
+  backup, restore   Check or take a backup; restore a point in time
+  import, export    Load or write an RDB file
+  follow, compare   Replicate from Redis; compare the data with it
+
+Common settings:
+  --config FILE       Read settings from a TOML file
+  --port N            TCP port [default: 6379]
+  --bind ADDRESSES    Addresses to listen on [default: 127.0.0.1]
+  --data DIR          Data directory [default: ./data]
+  --maxmemory SIZE    Memory limit, such as 2gb or 50% [default: none]
+  --backup-to TARGET  Directory or s3://bucket/path for a continuous backup
+  --join HOST:PORT    Join the cluster of another node
+
+bailiwick --help lists all settings, and -V prints the version.
+";
+
 const INTRODUCTION: &str = "\
 A Redis-compatible server that acknowledges a write when it is on disk.
 
@@ -27,7 +53,11 @@ A Redis-compatible server that acknowledges a write when it is on disk.
   $ redis-cli GET greeting
   \"hello\"
 
-To try a cluster: bailiwick demo. To run one, start each node with the cluster's file and its id:
+To try a cluster: bailiwick demo. To set one up, with TLS, a password and three copies:
+
+  $ bailiwick init shop --nodes 10.0.0.1,10.0.0.2,10.0.0.3
+
+Or write a cluster file yourself, and start each node with its id:
 
   $ bailiwick --cluster cluster.toml --node 1 --data ./data-1
 
@@ -56,8 +86,9 @@ Durability:
   If a sync fails, the node stops rather than acknowledge what may not be on disk. If the disk is
   nearly full (--disk-reserve), writes are refused and reads go on.
 
-Sizes:
-  A number of bytes, or a number with a unit: kb, mb, gb are powers of 1024, k, m, g of 1000.
+Sizes and durations:
+  A size is a number of bytes, or has a unit: kb, mb, gb and Ki, Mi, Gi are powers of 1024, and
+  k, m, g of 1000. A duration is a number in the setting's own unit, or has one, as in 10m.
 
 Configuration file (TOML); a flag wins over the file, the file over the default:
   port = 6380
@@ -116,6 +147,7 @@ pub(super) enum Asked {
 /// The command line is not understood.
 pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Asked, ConfigError> {
     match command().try_get_matches_from(arguments) {
+        Ok(given) if given.get_flag("short-help") => Ok(Asked::Print(SHORT_HELP.to_owned())),
         Ok(given) => Ok(Asked::Run(Flags {
             file: given.get_one::<PathBuf>("config").cloned(),
             given,
@@ -208,6 +240,7 @@ fn command() -> Command {
         .override_usage(
             "bailiwick [--FLAG VALUE]...\n       \
              bailiwick REDIS.CONF [--DIRECTIVE WORD...]... [-]\n       \
+             bailiwick init NAME --nodes HOST,HOST,HOST [--backup-to TARGET] [--out DIR]\n       \
              bailiwick demo [--nodes N] [--data DIR]\n       \
              bailiwick demo --regions NAMES [--nodes-per-region N] [--latency TIME] [--data DIR]\n       \
              bailiwick status [--from [HOST:]PORT] [--all] [--json]\n       \
@@ -226,11 +259,11 @@ fn command() -> Command {
         .arg(
             Arg::new("help")
                 .long("help")
-                .short('h')
-                .action(ArgAction::Help)
+                .action(ArgAction::HelpLong)
                 .help_heading("General")
-                .help("Print help: -h the flags in short, --help everything"),
+                .help("Print this help; -h prints a summary"),
         )
+        .arg(Arg::new("short-help").short('h').action(ArgAction::SetTrue).hide(true))
         .arg(
             Arg::new("version")
                 .long("version")
@@ -325,7 +358,7 @@ pub(super) fn one_line(error: &clap::Error, help: &str) -> String {
         ErrorKind::UnknownArgument => {
             // Only the node itself has other subcommands.
             let words = if help == HELP {
-                ", or as the first word a redis.conf, demo, status, follow, import or export"
+                ", or as the first word a redis.conf, init, demo, status, follow, import or export"
             } else {
                 ""
             };
@@ -417,7 +450,7 @@ mod tests {
             ),
             (
                 &["imprt"],
-                "\"imprt\": expected a flag, or as the first word a redis.conf, demo, status, follow, import or export (see bailiwick --help)",
+                "\"imprt\": expected a flag, or as the first word a redis.conf, init, demo, status, follow, import or export (see bailiwick --help)",
             ),
         ];
         for (words, line) in lines {
@@ -444,6 +477,21 @@ mod tests {
             "130 told",
         ] {
             assert!(help.contains(text), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_short_help_fits_one_screen_and_names_real_settings() {
+        let Ok(Asked::Print(help)) = parse_words(&["-h"]) else {
+            panic!("no help")
+        };
+        assert!(help.lines().count() < 24 && help.lines().all(|it| it.len() <= 80));
+        let settings = help.lines().filter_map(|it| it.strip_prefix("  --"));
+        for name in settings.filter_map(|it| it.split(' ').next()) {
+            assert!(
+                command().get_arguments().any(|it| it.get_id() == name),
+                "{name}"
+            );
         }
     }
 

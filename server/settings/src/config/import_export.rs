@@ -9,7 +9,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use super::Startup;
 use super::error::ConfigError;
-use super::import_export_tls::{self, TlsArgs};
+use super::login::{self, NodeLogin, address_flag, with_login};
 use super::subcommand::{directory, flag, subcommand, switch, text};
 
 const ABOUT_IMPORT: &str = "\
@@ -43,24 +43,15 @@ The node connects to the masters itself, with its settings masterauth, masteruse
 tls-replication. User, password and the flags for TLS here are for the connection to the node.";
 
 const EPILOGUE: &str = "\
-A password is taken from the environment variable REDISCLI_AUTH.
-
 Exit codes: 0 everything was done, 1 it was not, 2 a command line not understood, 3 something was
 left out. That is named, up to 20 of a kind, and counted.";
-
-pub(super) const HERE: &str = "127.0.0.1:6379";
 
 /// Arguments of an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImportArgs {
     /// The RDB file.
     pub file: PathBuf,
-    /// Host and port of the node.
-    pub to: String,
-    /// User on the node; `None` for the default one.
-    pub user: Option<String>,
-    /// TLS for the connection; `None` for a plain one.
-    pub tls: Option<TlsArgs>,
+    pub node: NodeLogin,
     /// Databases to import; all if empty.
     pub databases: Vec<u64>,
     /// True if existing keys are replaced.
@@ -72,12 +63,7 @@ pub struct ImportArgs {
 pub struct ExportArgs {
     /// The RDB file.
     pub file: PathBuf,
-    /// Host and port of the node.
-    pub from: String,
-    /// User on the node; `None` for the default one.
-    pub user: Option<String>,
-    /// TLS for the connection; `None` for a plain one.
-    pub tls: Option<TlsArgs>,
+    pub node: NodeLogin,
     /// Data directory of a stopped node, to read instead.
     pub from_data: Option<PathBuf>,
     /// Pattern that the keys must match; all keys if there is none.
@@ -104,14 +90,9 @@ impl ExportArgs {
 pub struct FollowArgs {
     /// Host and port of any server of the Redis Cluster.
     pub from: String,
-    /// Host and port of the node.
-    pub to: String,
+    pub node: NodeLogin,
     /// True if writes since an earlier switch from Redis may be erased.
     pub is_forced: bool,
-    /// User on the node; `None` for the default one.
-    pub user: Option<String>,
-    /// TLS for the connection to the node; `None` for a plain one.
-    pub tls: Option<TlsArgs>,
 }
 
 /// Reads the flags of [`import`].
@@ -119,9 +100,7 @@ pub(super) fn read_import(given: &ArgMatches) -> Result<Startup, ConfigError> {
     Ok(Startup::Import(ImportArgs {
         file: file(given, "import")?,
         databases: databases(given)?,
-        to: text(given, "to").unwrap_or_else(|| HERE.to_owned()),
-        user: text(given, "user"),
-        tls: TlsArgs::given(given)?,
+        node: login::read(given, "to")?,
         replace: given.get_flag("replace"),
     }))
 }
@@ -131,9 +110,7 @@ pub(super) fn read_export(given: &ArgMatches) -> Result<Startup, ConfigError> {
     Ok(Startup::Export(ExportArgs {
         file: file(given, "export")?,
         databases: databases(given)?,
-        from: text(given, "from").unwrap_or_else(|| HERE.to_owned()),
-        user: text(given, "user"),
-        tls: TlsArgs::given(given)?,
+        node: login::read(given, "from")?,
         from_data: given.get_one::<PathBuf>("from-data").cloned(),
         scans: given.get_flag("scan"),
         pattern: text(given, "match"),
@@ -144,14 +121,11 @@ pub(super) fn read_export(given: &ArgMatches) -> Result<Startup, ConfigError> {
 /// Reads the flags of [`follow`].
 pub(super) fn read_follow(given: &ArgMatches) -> Result<Startup, ConfigError> {
     // The node has no default, because its data is replaced.
-    let addresses = text(given, "REDIS").zip(text(given, "to"));
-    let (from, to) = addresses.ok_or_else(|| missing("a Redis server and --to", "follow"))?;
+    let from = text(given, "REDIS").filter(|_| login::names_node(given, "to"));
     Ok(Startup::Follow(FollowArgs {
-        from,
-        to,
+        from: from.ok_or_else(|| missing("a Redis server and --to", "follow"))?,
+        node: login::read(given, "to")?,
         is_forced: given.get_flag("force"),
-        user: text(given, "user"),
-        tls: TlsArgs::given(given)?,
     }))
 }
 
@@ -179,7 +153,7 @@ fn databases(given: &ArgMatches) -> Result<Vec<u64>, ConfigError> {
 pub(super) fn import() -> Command {
     let usage = "bailiwick import FILE [--to [HOST:]PORT] [--db N,N...] [--replace]";
     with_file(subcommand("import", ABOUT_IMPORT, usage)).args([
-        node("to"),
+        address_flag("to"),
         switch("replace", "Replaces keys that are there already"),
     ])
 }
@@ -191,7 +165,7 @@ pub(super) fn export() -> Command {
                     for Redis 8.8, with the idempotent producers of streams; 80 \
                     for Valkey 9 [default: 10, or 12 if fields expire]";
     with_file(subcommand("export", ABOUT_EXPORT, usage)).args([
-        node("from"),
+        address_flag("from"),
         switch(
             "scan",
             "Reads key by key, with little memory, but not of one instant",
@@ -201,7 +175,7 @@ pub(super) fn export() -> Command {
             "from-data",
             "Data directory of a stopped node, to be read instead",
         )
-        .conflicts_with_all(["from", "user", "tls"]),
+        .conflicts_with_all(["from", "user", "tls", "host", "port", "uri"]),
         flag(
             "match",
             "PATTERN",
@@ -224,6 +198,7 @@ pub(super) fn follow() -> Command {
             ),
         ]),
     )
+    .after_help(EPILOGUE)
 }
 
 /// Adds what import and export share.
@@ -234,25 +209,14 @@ fn with_file(command: Command) -> Command {
         file.help("The RDB file"),
         flag("db", "N,N...", databases).action(ArgAction::Append),
     ]))
-}
-
-/// Adds what a connection to a node needs.
-pub(super) fn with_login(command: Command) -> Command {
-    let user = "User on the node, whose password is in REDISCLI_AUTH [default: default]";
-    command
-        .after_help(EPILOGUE)
-        .arg(flag("user", "NAME", user))
-        .args(import_export_tls::flags())
-}
-
-pub(super) fn node(name: &'static str) -> Arg {
-    let help = "Where the node listens for clients; a port alone is one of this machine";
-    flag(name, "HOST:PORT", &format!("{help} [default: {HERE}]"))
+    .after_help(EPILOGUE)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const HERE: &str = "127.0.0.1:6379";
 
     fn asked(words: &[&str]) -> Result<Startup, String> {
         let words = ["bailiwick"].iter().chain(words).map(Into::into);
@@ -266,9 +230,12 @@ mod tests {
         };
         let mut expected = ImportArgs {
             file: "dump.rdb".into(),
-            to: HERE.to_owned(),
-            user: None,
-            tls: None,
+            node: NodeLogin {
+                address: HERE.to_owned(),
+                user: None,
+                password: None,
+                tls: None,
+            },
             databases: Vec::new(),
             replace: false,
         };
@@ -287,7 +254,7 @@ mod tests {
         let Ok(Startup::Import(args)) = asked(&line) else {
             panic!("an import")
         };
-        expected.to = "db:7000".to_owned();
+        expected.node.address = "db:7000".to_owned();
         expected.databases = vec![0, 2, 5];
         expected.replace = true;
         assert_eq!(args, expected);
@@ -299,7 +266,7 @@ mod tests {
             panic!("an export")
         };
         assert_eq!(
-            (args.from.as_str(), args.pattern.as_deref()),
+            (args.node.address.as_str(), args.pattern.as_deref()),
             (HERE, Some("a*"))
         );
         let Ok(Startup::Print(help)) = asked(&["export", "--help"]) else {

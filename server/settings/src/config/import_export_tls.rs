@@ -48,13 +48,16 @@ pub struct TlsArgs {
 }
 
 impl TlsArgs {
-    /// Reads the flags; `None` without `--tls`.
-    pub(super) fn given(given: &ArgMatches) -> Result<Option<Self>, ConfigError> {
+    /// Reads the flags; `None` without `--tls`, unless a URL `asks_for_tls`.
+    pub(super) fn given(
+        given: &ArgMatches,
+        asks_for_tls: bool,
+    ) -> Result<Option<Self>, ConfigError> {
         let text = |name: &str| text(given, name);
         let path = |name: &str| text(name).map(PathBuf::from);
         let needs =
             |flag: &str, other: &str| Err(ConfigError::Usage(format!("--{flag}: needs --{other}")));
-        if !given.get_flag("tls") {
+        if !given.get_flag("tls") && !asks_for_tls {
             // Whoever names a certificate does not want the data to travel in the clear.
             let stray = FLAGS.iter().find(|(name, value, _)| match *value {
                 "" => given.get_flag(name),

@@ -20,6 +20,7 @@ mod demo;
 mod encodings;
 mod error;
 mod file;
+mod file_keys;
 mod flags;
 mod follow;
 mod http;
@@ -27,7 +28,9 @@ mod import_export;
 mod import_export_tls;
 mod inert;
 mod inert_rows;
+mod init;
 mod joining;
+mod login;
 mod parameter;
 mod process;
 mod redis_conf;
@@ -42,6 +45,7 @@ mod table;
 mod tls;
 mod traces;
 mod tuning;
+mod units;
 mod value;
 mod words;
 
@@ -50,7 +54,7 @@ use std::fs;
 use std::path::PathBuf;
 
 pub use backup::BackupSettings;
-pub use backup_tools::{BackupArgs, BackupPlace, NodeLogin, RestoreArgs, RestoreInto};
+pub use backup_tools::{BackupArgs, BackupPlace, RestoreArgs, RestoreInto};
 pub use compare::CompareArgs;
 pub use demo::{DemoArgs, DemoShape, Regions};
 pub use encodings::Encodings;
@@ -60,7 +64,9 @@ pub use follow::{FollowSettings, master_address};
 pub use http::{HttpSettings, HttpTls};
 pub use import_export::{ExportArgs, FollowArgs, ImportArgs};
 pub use import_export_tls::TlsArgs;
+pub use init::{InitAction, InitArgs, NewCluster, NodeSpec};
 pub use joining::{JoinSettings, SECRET_VARIABLE};
+pub use login::{NodeLogin, PASSWORD_VARIABLE};
 pub use parameter::{Changes, Get, Parameter, Section, Set, all, find, is_secret};
 pub use process::ProcessSettings;
 pub use redis_conf::{Directives, Ignored, Renamed, Renames};
@@ -87,6 +93,8 @@ pub enum Startup {
     Run(Store),
     /// Run a small cluster in this process.
     Demo(DemoArgs),
+    /// Write the files of a cluster.
+    Init(InitArgs),
     /// Import a file into a running node.
     Import(ImportArgs),
     /// Make a running node follow a Redis Cluster.
@@ -115,6 +123,7 @@ pub fn load(arguments: impl IntoIterator<Item = OsString>) -> Result<Startup, Co
     let program = arguments.next();
     match arguments.peek().and_then(|word| word.to_str()) {
         Some("demo") => return subcommand::parse(demo::command(), arguments, demo::read),
+        Some("init") => return subcommand::parse(init::command(), arguments, init::read),
         Some("status") => return subcommand::parse(status::command(), arguments, status::read),
         Some("compare") => return subcommand::parse(compare::command(), arguments, compare::read),
         Some("backup") => {
@@ -162,8 +171,10 @@ pub fn load(arguments: impl IntoIterator<Item = OsString>) -> Result<Startup, Co
     let (mut settings, overruled) = (reader.settings, reader.subjects);
     let cluster_file = flags
         .cluster()
-        .map(|path| settings.directives.before_dir(path));
-    let place = cluster_flags::find(cluster_file.as_deref(), flags.node())?;
+        .map(|path| settings.directives.before_dir(path))
+        .or_else(|| settings.file_keys.cluster_file());
+    let id = flags.node().or(settings.file_keys.node.as_deref());
+    let place = cluster_flags::find(cluster_file.as_deref(), id)?;
     if let Some(node) = place.as_ref().and_then(|(cluster, id)| cluster.node(*id)) {
         let mut given = flags.given(&["port", "bind", cluster_flags::CLUSTER_PORT]);
         let mut wanted = settings.clone();
@@ -398,6 +409,26 @@ mod tests {
             start(&["--cluster", path, "--node", "1"]).unwrap_err(),
             format!("{path} line 8: node 1 is already on line 3; give each node its own id")
         );
+    }
+
+    #[test]
+    fn a_folder_with_its_file_can_be_anywhere_and_a_rewrite_keeps_it_so() {
+        let directory = tempfile::tempdir().unwrap();
+        let folder = directory.path().canonicalize().unwrap();
+        let text = "data = 'data'\naclfile = '/etc/users'\nmaxmemory = '50%'\nnode = 5\n\
+                    cluster-file = 'c.toml'\npaths-relative-to = 'this-file'\n";
+        let config = folder.join("b.toml");
+        fs::write(&config, text).unwrap();
+        fs::write(folder.join("c.toml"), CLUSTER).unwrap();
+        let store = start(&["--config", config.to_str().unwrap()]).unwrap();
+        let mut settings = Settings::clone(&store.load());
+        assert_eq!((settings.port, &*settings.aclfile), (7005, "/etc/users"));
+        assert_eq!(settings.data, folder.join("data"));
+        settings.logfile = "log".to_owned();
+        file::rewrite(&config, &settings, &["port", "bind"]).unwrap();
+        let log = std::path::absolute("log").unwrap();
+        let expected = format!("{text}logfile = {:?}\n", log.display().to_string());
+        assert_eq!(fs::read_to_string(&config).unwrap(), expected);
     }
 
     #[test]

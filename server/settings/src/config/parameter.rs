@@ -233,7 +233,8 @@ impl Parameter {
     /// # Errors
     /// The text is invalid for this parameter; `settings` are unchanged.
     pub fn apply(&self, settings: &mut Settings, text: &str) -> Result<(), Invalid> {
-        (self.set)(settings, self, text)
+        let converted = super::units::convert(self.name, text)?;
+        (self.set)(settings, self, converted.as_deref().unwrap_or(text))
     }
 }
 

@@ -18,6 +18,7 @@ use bailiwick_state_machine::acl::DefaultChannels;
 use super::backup::BackupSettings;
 use super::client_memory::ClientsLimit;
 use super::encodings::Encodings;
+use super::file_keys::FileKeys;
 use super::follow::FollowSettings;
 use super::http::HttpSettings;
 use super::joining::JoinSettings;
@@ -74,6 +75,8 @@ pub struct Settings {
     pub process: ProcessSettings,
     /// What a `redis.conf` says beyond the parameters.
     pub directives: Directives,
+    /// What a TOML file says beyond the parameters.
+    pub(crate) file_keys: FileKeys,
     /// The continuous backup.
     pub backup: BackupSettings,
     /// Clients of Redis Sentinel.
@@ -270,6 +273,7 @@ impl Settings {
             default_channels: DefaultChannels::None,
             process: ProcessSettings::default(),
             directives: Directives::default(),
+            file_keys: FileKeys::default(),
             backup: BackupSettings::default(),
             sentinel: SentinelSettings::default(),
             enable_debug_command: DebugAccess::No,

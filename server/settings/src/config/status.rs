@@ -4,16 +4,15 @@ use clap::{ArgMatches, Command};
 
 use super::Startup;
 use super::error::ConfigError;
-use super::import_export::{HERE, node, with_login};
-use super::import_export_tls::TlsArgs;
-use super::subcommand::{subcommand, switch, text};
+use super::login::{self, NodeLogin, address_flag, with_login};
+use super::subcommand::{subcommand, switch};
 
 const ABOUT: &str = "\
 Shows the nodes, groups, prefixes and plan of a cluster, and what needs attention. Any one node can
 be asked, also one that runs alone. It does not wait for groups or for nodes that are down.";
 
 const EPILOGUE: &str = "\
-A password is taken from the environment variable REDISCLI_AUTH. The user needs +cluster|status.
+The user needs +cluster|status.
 
 Exit codes: 0 all is well, 1 the node cannot be asked, 2 a command line not understood, 3 something
 needs attention (with --strict, also a notice), 4 some requests are not served.";
@@ -21,12 +20,7 @@ needs attention (with --strict, also a notice), 4 some requests are not served."
 /// Arguments of `bailiwick status`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StatusArgs {
-    /// Host and port of the node.
-    pub from: String,
-    /// User on the node; `None` for the default one.
-    pub user: Option<String>,
-    /// TLS for the connection; `None` for a plain one.
-    pub tls: Option<TlsArgs>,
+    pub node: NodeLogin,
     /// True if long tables are not shortened.
     pub shows_all: bool,
     /// True for JSON in place of tables.
@@ -38,12 +32,12 @@ pub struct StatusArgs {
 pub(super) fn command() -> Command {
     let usage = "bailiwick status [--from [HOST:]PORT] [--all] [--json] [--strict]";
     let command = subcommand("status", ABOUT, usage).args([
-        node("from"),
+        address_flag("from"),
         switch("all", "Shows all rows of long tables, and long names whole"),
         switch("json", "Prints JSON in place of tables"),
         switch(
             "strict",
-            "Exits with 3 for notices too, such as a group with only one member",
+            "Exits with 3 for notices too, such as a single copy or a missing backup",
         ),
     ]);
     with_login(command).after_help(EPILOGUE)
@@ -52,9 +46,7 @@ pub(super) fn command() -> Command {
 /// Reads the flags of [`command`].
 pub(super) fn read(given: &ArgMatches) -> Result<Startup, ConfigError> {
     Ok(Startup::Status(StatusArgs {
-        from: text(given, "from").unwrap_or_else(|| HERE.to_owned()),
-        user: text(given, "user"),
-        tls: TlsArgs::given(given)?,
+        node: login::read(given, "from")?,
         shows_all: given.get_flag("all"),
         is_json: given.get_flag("json"),
         is_strict: given.get_flag("strict"),

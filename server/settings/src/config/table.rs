@@ -196,7 +196,8 @@ pub(super) static WORKING: &[Parameter] = rows! {
     }
     Section::Memory.row() => {
         maxmemory_bytes "maxmemory": SIZE, "0", AtRunTime,
-            "Memory that all data on the node may take; 0 is no limit";
+            "Memory that all data on the node may take, also as a percentage of the memory of the \
+             machine or container; 0 is no limit";
         spill_above_bytes "spill-above": SIZE, "0", AtRunTime,
             "Memory of the data above which values with STORE disk or storage tiered go to disk, if \
              that is less than maxmemory; 0 for maxmemory";

@@ -134,6 +134,13 @@ pub fn common_name(certificate: &[u8]) -> Option<String> {
     }
 }
 
+/// Whether a certificate in a PEM text is for the public key with this encoding.
+#[must_use]
+pub fn certifies_key(pem: &str, key_info: &[u8]) -> bool {
+    let mut blocks = x509_parser::pem::Pem::iter_from_buffer(pem.as_bytes()).map_while(Result::ok);
+    blocks.any(|it| CertificateFields::of(&it.contents).is_some_and(|it| it.key_info() == key_info))
+}
+
 /// Returns the first and the last second at which a certificate is valid, since 1970.
 pub(super) fn validity(certificate: &[u8]) -> Option<(i64, i64)> {
     Some(CertificateFields::of(certificate)?.validity())

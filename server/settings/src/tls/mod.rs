@@ -9,6 +9,7 @@ mod authorities;
 mod certificate;
 mod ciphers;
 pub mod client;
+mod expiry;
 mod files;
 mod key;
 pub mod peers;
@@ -29,7 +30,8 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
-pub use certificate::common_name;
+pub use certificate::{certifies_key, common_name};
+pub use expiry::CertificateExpiry;
 pub use record_budget::RecordBudget;
 pub use refusal::PlainText;
 use sessions::Sessions;
@@ -61,6 +63,7 @@ fn shown(file: &Option<PathBuf>) -> String {
 #[derive(Default)]
 pub struct Tls {
     current: ArcSwapOption<ServerConfig>,
+    expiry: ArcSwapOption<CertificateExpiry>,
 }
 
 impl Tls {
@@ -69,9 +72,16 @@ impl Tls {
     /// # Errors
     /// Something in them cannot be used. What was in force before still is.
     pub fn reload(&self, settings: &TlsSettings) -> Result<(), TlsError> {
-        let config = server_config(settings, self.current().is_some())?;
+        let (config, expiry) = server_config(settings, self.current().is_some())?;
         self.current.store(Some(Arc::new(config)));
+        self.expiry.store(expiry.map(Arc::new));
         Ok(())
+    }
+
+    /// When the certificate in use expires.
+    #[must_use]
+    pub fn expiry(&self) -> Option<CertificateExpiry> {
+        self.expiry.load().as_deref().copied()
     }
 
     /// Returns what a new connection needs; `None` if the node does without TLS.
@@ -81,7 +91,10 @@ impl Tls {
     }
 }
 
-fn server_config(settings: &TlsSettings, is_renewal: bool) -> Result<ServerConfig, TlsError> {
+fn server_config(
+    settings: &TlsSettings,
+    is_renewal: bool,
+) -> Result<(ServerConfig, Option<CertificateExpiry>), TlsError> {
     let of = |setting| move |reason| fault(setting, reason);
     let versions = ciphers::protocols(&settings.protocols).map_err(of("tls-protocols"))?;
     let mut suites = ciphers::for_tls13(&settings.ciphersuites).map_err(of("tls-ciphersuites"))?;
@@ -95,6 +108,7 @@ fn server_config(settings: &TlsSettings, is_renewal: bool) -> Result<ServerConfi
     if let Ok(authorities) = files::authorities(settings) {
         authorities.complete(&mut key.cert);
     }
+    let expiry = CertificateExpiry::of(&key.cert);
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&versions)
         .map_err(|error| fault("tls-protocols", error.to_string()))?;
@@ -115,7 +129,7 @@ fn server_config(settings: &TlsSettings, is_renewal: bool) -> Result<ServerConfi
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
     }
-    Ok(config)
+    Ok((config, expiry))
 }
 
 /// Reads the node's certificate and its key.

@@ -11,7 +11,7 @@ use bailiwick_directory::cluster_file::{
     Cluster, GroupEntry, NodeCertificate, NodeEntry, PeerTls, Secret, SecretError, check_secret,
 };
 use bailiwick_replication::NodeId;
-use bailiwick_replication::link::Certificates;
+use bailiwick_replication::link::{Certificates, Secrets};
 use rustls::pki_types::ServerName;
 use rustls::server::ParsedCertificate;
 
@@ -56,7 +56,7 @@ pub fn cluster_of_flags(
 }
 
 /// Reads the cluster's secret, if it has one.
-pub fn secret(cluster: &Cluster) -> Result<Option<Vec<u8>>, SecretError> {
+pub fn secret(cluster: &Cluster) -> Result<Option<Secrets>, SecretError> {
     match env::var(SECRET_VARIABLE) {
         Ok(secret) => check_secret(&secret, SECRET_VARIABLE).map(Some),
         Err(_) => cluster.secret.as_ref().map(Secret::read).transpose(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Problem, Severity};
+use super::{Problem, Severity, reachability};
 use crate::status::plan::PlanReport;
 use crate::status::snapshot::{ClusterStatus, HeldUpgrade};
 use crate::status::text::list;
@@ -13,7 +13,7 @@ pub(super) fn problems(status: &ClusterStatus) -> Vec<Problem> {
     if let Some(plan) = &status.plan {
         let is_upgrading = !found.is_empty();
         found.extend(of_state(plan, is_upgrading));
-        found.extend(unmet(plan));
+        found.extend(unmet(status, plan));
         found.extend(plan.notes.iter().map(|note| {
             Severity::Notice.says(format!("Note on {}: {}.", note.subject, note.reason))
         }));
@@ -68,9 +68,13 @@ fn of_state(plan: &PlanReport, is_upgrading: bool) -> Option<Problem> {
 }
 
 /// Names each reason once: a lost region gives the same one for all of its groups.
-fn unmet(plan: &PlanReport) -> Vec<Problem> {
+fn unmet(status: &ClusterStatus, plan: &PlanReport) -> Vec<Problem> {
     let mut subjects = BTreeMap::<&str, Vec<&str>>::new();
-    for unmet in &plan.unmet {
+    for unmet in plan
+        .unmet
+        .iter()
+        .filter(|it| !reachability::explains(status, it))
+    {
         let alike = subjects.entry(&unmet.reason).or_default();
         alike.push(&unmet.subject);
     }

@@ -6,8 +6,10 @@ mod clocks;
 mod limits;
 mod maintenance;
 mod network;
+mod reachability;
 mod readers;
 mod redundancy;
+mod review;
 mod tasks;
 mod tier;
 
@@ -70,7 +72,7 @@ impl Severity {
 
 /// Fills in `problems`, `advice` and `health`. `gaps` say what could not be learned.
 pub(crate) fn judge(status: &mut ClusterStatus, gaps: Vec<Problem>) {
-    let mut found = unreachable(status);
+    let mut found = reachability::problems(status);
     found.extend(without_leader(status));
     found.extend(without_room(status));
     found.extend(without_quorum(status));
@@ -104,6 +106,7 @@ pub(crate) fn judge(status: &mut ClusterStatus, gaps: Vec<Problem>) {
     found.extend(maintenance::problems(status));
     found.extend(redundancy::problems(status));
     found.extend(network::problems(status));
+    found.extend(review::problems(status));
     found.sort_by_key(|problem| problem.severity);
     if let Some(next) = found.get(PROBLEMS_MAX) {
         let more = format!("There are {} more problems.", found.len() - PROBLEMS_MAX);
@@ -158,24 +161,13 @@ pub(super) fn missing_reports(status: &ClusterStatus) -> Vec<Problem> {
     silent.map(problem).collect()
 }
 
-fn unreachable(status: &ClusterStatus) -> Vec<Problem> {
-    let mut regions = BTreeMap::<&str, Vec<&NodeStatus>>::new();
-    for node in &status.nodes {
-        regions.entry(&node.region).or_default().push(node);
-    }
-    let mut found = Vec::new();
-    for (region, nodes) in regions {
-        let away = nodes.iter().filter(|node| !node.connected);
-        let away: Vec<u64> = away.map(|node| node.id).collect();
-        let text = match away[..] {
-            [] => continue,
-            _ if away.len() == nodes.len() => format!("Region {region} is unreachable."),
-            [id] => format!("Node {id} in {region} is unreachable."),
-            _ => format!("Nodes {} in {region} are unreachable.", list(&away)),
-        };
-        found.push(Severity::Warning.says(text));
-    }
-    found
+/// Names nodes as `node 1`, or as `nodes 1, 2`.
+fn nodes_named(ids: &[u64]) -> String {
+    format!(
+        "node{} {}",
+        if ids.len() == 1 { "" } else { "s" },
+        list(ids)
+    )
 }
 
 /// Names groups as `Group a has`, or as `Groups a, b have`.

@@ -79,6 +79,74 @@ fn a_small_group_is_a_notice_with_the_commands_that_add_members() {
 }
 
 #[test]
+fn the_review_gives_one_notice_for_each_cause() {
+    let notices = |change: fn(&mut ClusterStatus)| {
+        let mut status = cluster(&[]);
+        status.groups[0].members = vec![1, 2, 3];
+        change(&mut status);
+        let (verdict, text) = judged(status);
+        assert_eq!(
+            (verdict, text.contains('|')),
+            (Verdict::Healthy, false),
+            "{text}"
+        );
+        text
+    };
+    let text = notices(|it| {
+        it.nodes
+            .iter_mut()
+            .for_each(|it| it.zone = Some("a".to_owned()))
+    });
+    assert!(
+        text.starts_with("Group root has all copies in one zone (a in eu)"),
+        "{text}"
+    );
+    assert_eq!(notices(|it| it.nodes[0].zone = Some("a".to_owned())), "");
+    let text = notices(|it| (1..=9).for_each(|id| report(it, id).lacks_backup = true));
+    assert!(text.starts_with("There is no backup"), "{text}");
+    let text = notices(|it| {
+        for (id, left_s) in [(1, 3 * 86_400), (2, 7200)] {
+            report(it, id)
+                .expiring_certificates
+                .insert("clients".to_owned(), left_s);
+        }
+    });
+    assert!(
+        text.contains("clients get from nodes 1, 2 expires in 2h;"),
+        "{text}"
+    );
+    let text = notices(|it| {
+        it.nodes.truncate(1);
+        it.groups[0].members.truncate(1);
+        report(it, 1).disk = Some(DiskReport::default());
+    });
+    assert!(text.starts_with("The data has a single copy"), "{text}");
+}
+
+#[test]
+fn a_node_that_is_refused_for_its_secret_is_named_once() {
+    let mut status = cluster(&[4]);
+    status.node = 1;
+    report(&mut status, 1).refused_for_secret = vec![4];
+    let reason = "node 4 has been silent for 9 s, and is waited for; replace-after is 600 s";
+    let (subject, reason) = ("root".to_owned(), reason.to_owned());
+    status.plan = Some(PlanReport {
+        unmet: vec![UnmetReport { subject, reason }],
+        ..PlanReport::default()
+    });
+    let (verdict, text) = judged(status);
+    assert_eq!(
+        (verdict, text.contains('|')),
+        (Verdict::Degraded, false),
+        "{text}"
+    );
+    assert!(
+        text.starts_with("The cluster secret of node 4 differs"),
+        "{text}"
+    );
+}
+
+#[test]
 fn an_open_prefix_is_out_when_some_key_lacks_its_quorum() {
     for (away, copies, quorum, verdict) in [
         (&[7, 8, 9][..], 3, 2, Verdict::Degraded),

@@ -390,14 +390,3 @@ pub(super) fn acl_file(users: &Users) -> Option<String> {
             .collect()
     })
 }
-
-/// Quotes text for a shell, if it needs that.
-pub(super) fn shell_word(text: &str) -> String {
-    match text
-        .bytes()
-        .all(|it| it.is_ascii_alphanumeric() || b"/:._-=,".contains(&it))
-    {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', "'\\''")),
-    }
-}

@@ -103,15 +103,11 @@ impl RestoreDirectory {
             ""
         };
         let users = Some(path.join(USERS_FILE)).filter(|it| it.exists());
-        let users = users.map(|it| {
-            format!(
-                " --aclfile {}",
-                definitions::shell_word(&it.to_string_lossy())
-            )
-        });
+        let users =
+            users.map(|it| format!(" --aclfile {}", crate::shell_word(&it.to_string_lossy())));
         reading.progress.say(&format!(
             "start it with: bailiwick --data {}{}{tier}\nits backup needs a new path in --backup-to",
-            definitions::shell_word(&path.to_string_lossy()),
+            crate::shell_word(&path.to_string_lossy()),
             users.unwrap_or_default()
         ));
         Ok(())

@@ -14,7 +14,7 @@ use bailiwick_services::rdb_input::shown_key;
 use bailiwick_settings::config::{NodeLogin, RestoreArgs};
 
 use super::children::ChildHomes;
-use super::definitions::{self, RuleTime, shell_word};
+use super::definitions::{self, RuleTime};
 use super::destination::DestinationStatus;
 use super::orders::query;
 use super::staging::{self, Staging, patiently, undo_moment};
@@ -22,6 +22,7 @@ use super::{Restored, clocks, cluster_settings, groups, open_keys, spreads};
 use crate::capture::plan_of;
 use crate::reading::Reading;
 use crate::scanning::{pattern_of, scan_page, select};
+use crate::shell_word;
 
 /// If sending takes longer, the clocks are checked again, which waits for a round of reports.
 const RECHECK_AFTER: Duration = Duration::from_secs(1);

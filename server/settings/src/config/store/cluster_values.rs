@@ -100,6 +100,10 @@ impl ClusterValues {
         for at in (0..args.len()).step_by(2) {
             let (row, name) = parameter(args.arg(at)).ok_or_else(|| unknown(args.arg(at)))?;
             apply(row, args.arg(at + 1), &mut settings).map_err(|it| failed(name, &it))?;
+            if row.name == "maxmemory" && args.arg(at + 1).ends_with(b"%") {
+                let reason = "a percentage depends on the machine; set it on each node";
+                return Err(failed(name, reason));
+            }
             let stored = self.0.get(row.name).map(|it| it.text.as_bytes());
             if stored != Some(args.arg(at + 1))
                 && let Some(reason) = settings.backup.ambiguity(row.name)

@@ -1,0 +1,109 @@
+//! The review of the setup: choices that work now, and cost data or availability later. Each finding
+//! is a notice of one sentence, with its remedy.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bailiwick_backup::moment::rough_span;
+
+use super::{Problem, Severity, groups_have, nodes_named};
+use crate::status::report::NodeReport;
+use crate::status::snapshot::{ClusterStatus, GroupStatus};
+use crate::status::text::list;
+
+pub(super) fn problems(status: &ClusterStatus) -> Vec<Problem> {
+    let findings = [
+        too_few_nodes(status),
+        one_zone(status),
+        no_backup(status),
+        expiring(status, "clients", "tls-cert-file"),
+        expiring(status, "peers", "the certificate for links"),
+    ];
+    let findings = findings.into_iter().flatten().chain(rejected_files(status));
+    findings.map(|it| Severity::Notice.says(it)).collect()
+}
+
+fn reports(status: &ClusterStatus) -> impl Iterator<Item = (u64, &NodeReport)> + Clone {
+    (status.nodes.iter()).filter_map(|it| Some((it.id, it.report.as_ref()?)))
+}
+
+/// With a node to spare, `redundancy` names the commands that add it to a group.
+fn too_few_nodes(status: &ClusterStatus) -> Option<String> {
+    let count = status.nodes.len();
+    let is_cache = reports(status).all(|(_, report)| report.disk.is_none());
+    if is_cache || status.groups.iter().any(|it| it.members.len() != count) {
+        return None;
+    }
+    let text = match count {
+        1 => {
+            "The data has a single copy, so losing this node loses it; start two more nodes with --join, or set up a cluster with bailiwick init."
+        }
+        2 => {
+            "The data has only two copies, so losing either node stops requests; start a third node with --join."
+        }
+        _ => return None,
+    };
+    Some(text.to_owned())
+}
+
+fn one_zone(status: &ClusterStatus) -> Option<String> {
+    let zone_of = |id: &u64| {
+        let node = status.find_node(*id)?;
+        Some((&node.region, node.zone.as_ref()?))
+    };
+    let only_zone = |group: &GroupStatus| {
+        let (first, others) = group.members.split_first()?;
+        let is_shared = !others.is_empty() && others.iter().all(|it| zone_of(it) == zone_of(first));
+        zone_of(first).filter(|_| is_shared)
+    };
+    let groups = Vec::from_iter(status.groups.iter().filter(|it| only_zone(it).is_some()));
+    let zones = BTreeSet::from_iter(groups.iter().filter_map(|it| only_zone(it)));
+    let zones = Vec::from_iter(
+        zones
+            .iter()
+            .map(|(region, zone)| format!("{zone} in {region}")),
+    );
+    (!groups.is_empty()).then(|| {
+        format!(
+            "{} all copies in one zone ({}), so losing it loses data; start nodes in other zones, \
+             and move members there with a rule or GROUP ADD.",
+            groups_have(&groups),
+            list(&zones)
+        )
+    })
+}
+
+/// If only some nodes have a target, `backup` names the groups that are left out.
+fn no_backup(status: &ClusterStatus) -> Option<String> {
+    let lacks_backup = reports(status).any(|(_, it)| it.lacks_backup)
+        && reports(status).all(|(_, it)| it.backup.is_none());
+    lacks_backup.then(|| {
+        "There is no backup, so a mistake such as FLUSHALL cannot be undone; set backup-to."
+            .to_owned()
+    })
+}
+
+fn rejected_files(status: &ClusterStatus) -> impl Iterator<Item = String> {
+    let nodes = reports(status).filter(|(_, it)| !it.rejected_by_reload.is_empty());
+    nodes.map(|(id, report)| {
+        format!(
+            "Node {id} has rejected its new {}, and may fail at its next start; correct what its log \
+             names, and send SIGHUP again.",
+            report.rejected_by_reload.join(" and ")
+        )
+    })
+}
+
+fn expiring(status: &ClusterStatus, audience: &str, file: &str) -> Option<String> {
+    let due =
+        reports(status).filter_map(|(id, it)| Some((id, *it.expiring_certificates.get(audience)?)));
+    let left_s = due.clone().map(|(_, left_s)| left_s).min()?;
+    let state = match u64::try_from(left_s) {
+        Ok(left_s) => format!("expires in {}", rough_span(Duration::from_secs(left_s))),
+        Err(_) => "has expired".to_owned(),
+    };
+    Some(format!(
+        "The certificate that {audience} get from {} {state}; replace {file} and its key, and send SIGHUP.",
+        nodes_named(&Vec::from_iter(due.map(|(id, _)| id)))
+    ))
+}

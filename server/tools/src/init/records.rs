@@ -1,0 +1,221 @@
+//! What was chosen for a cluster and its nodes. Each node has a record of its own, so adding one
+//! changes no file, and the nodes' folders may be moved away.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use bailiwick_directory::cluster_file::DEFAULT_REGION;
+use bailiwick_settings::config::{NewCluster, NodeSpec};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::new_files::NewFiles;
+
+const CLUSTER_RECORD: &str = "records/cluster.json";
+
+/// The share of a machine's memory for data, in percent. The rest is for buffers, checkpoints and
+/// the system.
+const MEMORY_PERCENT: usize = 50;
+
+/// A cluster with all of its nodes.
+pub(super) struct Setup {
+    pub(super) cluster: ClusterRecord,
+    /// In the order of their numbers, from 1. Never empty once the founders are added.
+    pub(super) nodes: Vec<NodeRecord>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct ClusterRecord {
+    pub(super) name: String,
+    /// The number of nodes in the cluster file.
+    founders: usize,
+    pub(super) hostname: Option<String>,
+    pub(super) backup_to: Option<String>,
+    maxmemory: Option<String>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct NodeRecord {
+    /// The number of its folder, which is also the id of a founder.
+    pub(super) number: usize,
+    pub(super) host: String,
+    pub(super) port: u16,
+    pub(super) region: String,
+    pub(super) zone: Option<String>,
+}
+
+impl ClusterRecord {
+    pub(super) fn of(name: &str, cluster: &NewCluster) -> Self {
+        Self {
+            name: name.to_owned(),
+            founders: cluster.nodes.len(),
+            hostname: cluster.hostname.clone(),
+            backup_to: cluster.backup_to.clone(),
+            maxmemory: cluster.maxmemory.clone(),
+        }
+    }
+}
+
+impl Setup {
+    pub(super) fn new(cluster: ClusterRecord) -> Self {
+        let nodes = Vec::new();
+        Self { cluster, nodes }
+    }
+
+    pub(super) fn exists_in(directory: &Path) -> bool {
+        directory.join(CLUSTER_RECORD).exists()
+    }
+
+    /// Reads the records of the cluster with this name.
+    pub(super) fn read(directory: &Path, name: &str) -> Result<Self> {
+        let shown = directory.display();
+        ensure!(
+            Self::exists_in(directory),
+            "{shown} has no files of bailiwick init; name their directory with --out"
+        );
+        let mut setup = Self::new(read_record(directory, CLUSTER_RECORD)?);
+        let found = &setup.cluster.name;
+        ensure!(
+            found == name,
+            "{shown} has the files of {found}, not of {name}"
+        );
+        for number in 1.. {
+            let path = node_record_path(number);
+            if number > setup.cluster.founders.max(1) && !directory.join(&path).exists() {
+                break;
+            }
+            setup.nodes.push(read_record(directory, &path)?);
+        }
+        Ok(setup)
+    }
+
+    pub(super) fn add_cluster_record(&self, files: &mut NewFiles) -> Result<()> {
+        files.public(
+            CLUSTER_RECORD,
+            &(serde_json::to_string_pretty(&self.cluster)? + "\n"),
+        );
+        Ok(())
+    }
+
+    /// Gives these nodes the next numbers, and returns them.
+    pub(super) fn add(&mut self, specs: &[NodeSpec]) -> Result<Vec<NodeRecord>> {
+        let first = self.nodes.len();
+        for spec in specs {
+            let node = NodeRecord {
+                number: self.nodes.len() + 1,
+                host: spec.address.host().to_owned(),
+                port: spec.address.port(),
+                region: spec.region.clone().map_or_else(|| self.only_region(), Ok)?,
+                zone: spec.zone.clone(),
+            };
+            if let Some(other) = self.nodes.iter().find(|it| it.shares_port_with(&node)) {
+                bail!(
+                    "{} would use a port of node {}; nodes on one host need different ports. To \
+                     replace that node's machine, copy its folder there",
+                    spec.address,
+                    other.number
+                );
+            }
+            self.nodes.push(node);
+        }
+        Ok(self.nodes[first..].to_vec())
+    }
+
+    /// The region of a node for which none was given.
+    fn only_region(&self) -> Result<String> {
+        let first = self.nodes.first().map_or(DEFAULT_REGION, |it| &it.region);
+        ensure!(
+            self.nodes.iter().all(|it| it.region == first),
+            "the cluster has several regions; choose one with --region"
+        );
+        Ok(first.to_owned())
+    }
+
+    pub(super) fn founders(&self) -> &[NodeRecord] {
+        &self.nodes[..self.cluster.founders]
+    }
+
+    pub(super) fn is_founder(&self, node: &NodeRecord) -> bool {
+        node.number <= self.cluster.founders
+    }
+
+    /// The names under which clients may reach a node.
+    pub(super) fn names_of(&self, node: &NodeRecord) -> Vec<String> {
+        let names = [&*node.host, "localhost", "127.0.0.1", "::1"].into_iter();
+        let mut names = Vec::from_iter(names.chain(self.cluster.hostname.as_deref()));
+        names.sort_unstable();
+        names.dedup();
+        names.into_iter().map(str::to_owned).collect()
+    }
+
+    /// The value of a node's `maxmemory`. Nodes on one machine share its memory.
+    pub(super) fn maxmemory_of(&self, node: &NodeRecord) -> String {
+        let is_near = |it: &&NodeRecord| it.host == node.host || it.is_local() && node.is_local();
+        let percent = MEMORY_PERCENT / self.nodes.iter().filter(is_near).count();
+        (self.cluster.maxmemory.clone()).unwrap_or_else(|| format!("{}%", percent.max(1)))
+    }
+
+    pub(super) fn url(&self, password: &str) -> String {
+        let first = &self.nodes[0];
+        let host = self.cluster.hostname.as_ref().unwrap_or(&first.host);
+        format!("rediss://default:{password}@{}", address(host, first.port))
+    }
+}
+
+impl NodeRecord {
+    pub(super) fn folder(&self) -> PathBuf {
+        format!("node-{}", self.number).into()
+    }
+
+    pub(super) fn add_record(&self, files: &mut NewFiles) -> Result<()> {
+        files.public(
+            node_record_path(self.number),
+            &(serde_json::to_string_pretty(self)? + "\n"),
+        );
+        Ok(())
+    }
+
+    pub(super) fn http_port(&self) -> u16 {
+        self.port.saturating_add(NodeSpec::HTTP_PORT_OFFSET)
+    }
+
+    pub(super) fn peer_port(&self) -> u16 {
+        self.port.saturating_add(NodeSpec::PEER_PORT_OFFSET)
+    }
+
+    /// The address to listen on. Behind NAT or in a container, the host is no address of the machine.
+    pub(super) fn listening_host(&self) -> &str {
+        match self.host.parse::<IpAddr>() {
+            _ if self.is_local() => &self.host,
+            Ok(IpAddr::V6(_)) => "::",
+            _ => "0.0.0.0",
+        }
+    }
+
+    fn is_local(&self) -> bool {
+        self.host == "localhost" || self.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    }
+
+    fn shares_port_with(&self, other: &Self) -> bool {
+        let ports = |it: &Self| [it.port, it.http_port(), it.peer_port()];
+        self.host == other.host && ports(self).iter().any(|it| ports(other).contains(it))
+    }
+}
+
+/// `host:port`, with brackets around an IPv6 address.
+pub(super) fn address(host: &str, port: u16) -> String {
+    match host.contains(':') {
+        true => format!("[{host}]:{port}"),
+        false => format!("{host}:{port}"),
+    }
+}
+
+fn node_record_path(number: usize) -> String {
+    format!("records/node-{number}.json")
+}
+
+fn read_record<T: DeserializeOwned>(directory: &Path, name: &str) -> Result<T> {
+    serde_json::from_str(&super::read(directory, name)?)
+        .with_context(|| format!("{} is damaged", directory.join(name).display()))
+}
