@@ -1,6 +1,7 @@
 //! Figures about the continuous backup.
 
 use bailiwick_services::backup::StreamReport;
+use bailiwick_settings::config::Storage;
 
 use super::exposition::{Exposition, Metric};
 use crate::counters;
@@ -29,7 +30,18 @@ static STREAMS: &[Metric<StreamReport>] = &[
     ),
 ];
 
+static SETUP: &[Metric<Node>] = &[(
+    "bailiwick_backup_configured",
+    "1 if the node has a backup-to; absent with storage memory, unless it has one.",
+    |node| {
+        let settings = node.settings.load();
+        let has_target = !settings.backup.targets.is_empty();
+        (has_target || settings.storage != Storage::Memory).then_some(has_target.into())
+    },
+)];
+
 pub(super) fn write(node: &Node, out: &mut Exposition) {
+    out.table(SETUP, node);
     if let Some(report) = node.backups.report() {
         let streams = report
             .streams

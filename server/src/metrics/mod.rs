@@ -8,6 +8,7 @@
 //! cannot be read, during a long script or while the disk hangs, is left out.
 
 mod backup;
+mod certificates;
 mod cluster;
 mod commands;
 mod exposition;
@@ -64,6 +65,7 @@ pub fn render(node: &Node, format: ExpositionFormat) -> String {
     transactions::write(node, &mut out);
     readers::write(node, &mut out);
     backup::write(node, &mut out);
+    certificates::write(node, &mut out);
     following::write(node, &mut out);
     limits::write(node, &mut out);
     tier::write(node, &mut out);

@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering;
 
 use bailiwick_group::attention::Condition;
+use bailiwick_settings::config::EvictionPolicy;
 use bailiwick_settings::system;
 
 use super::exposition::{Exposition, Metric};
@@ -47,6 +48,15 @@ static PROCESS: &[Metric<Node>] = &[
         "redis_aof_current_size_bytes",
         "Size of the log on disk.",
         |node| Some(node.core.group()?.log_disk_bytes() as f64),
+    ),
+    (
+        "bailiwick_memory_refuses_at_limit",
+        "1 if writes fail at maxmemory, because the node neither evicts keys nor moves values to disk.",
+        |node| {
+            let spills = &node.core.group_replicas.memory().can_spill;
+            let evicts = node.settings.load().maxmemory_policy != EvictionPolicy::NoEviction;
+            Some((!evicts && !spills.load(Ordering::Relaxed)).into())
+        },
     ),
     (
         "bailiwick_client_buffers_bytes",

@@ -6,7 +6,7 @@ use std::thread;
 
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::relay::Rule;
-use bailiwick_harness::server::{Launch, Server, wait_until};
+use bailiwick_harness::server::{Launch, Server, directory, wait_until};
 use bailiwick_harness::slow_disk::SlowDisk;
 
 use super::scrape::{Scrape, check_with_parsers};
@@ -51,6 +51,7 @@ fn every_metric_of_the_dashboard_moves_with_its_cause() {
     data(&mut seen, &server, http);
     check_with_parsers(http, &[""]);
     drop(server);
+    capacity(&mut seen);
 
     let mut layout = Layout::three(1);
     layout.http = true;
@@ -126,6 +127,33 @@ fn data(seen: &mut Seen, server: &Server, http: SocketAddr) {
             &["CONFIG SET maxmemory-policy allkeys-lru maxmemory 4mb"],
         );
     });
+}
+
+fn capacity(seen: &mut Seen) {
+    let launch = Launch::unsynced().unwrap();
+    let (server, http) = start_with_http(launch.args(["--storage", "tiered"]));
+    let (mut client, backup) = (server.connect().unwrap(), directory().unwrap());
+    seen.wait_for(http, "bailiwick_disk_free_bytes", |it| it > 0.0);
+    pipeline(
+        &mut client,
+        &["CONFIG SET maxmemory 1Gi", "PREFIX SET q: MAXMEMORY 1Mi"],
+    );
+    seen.becomes(http, "redis_memory_max_bytes", f64::from(1 << 30));
+    seen.becomes(http, "bailiwick_limit_max_memory_bytes", f64::from(1 << 20));
+    seen.rise(http, &["bailiwick_limit_used_memory_bytes"], || {
+        pipeline(&mut client, &["SET q:key value"]);
+    });
+    seen.rise(http, &["bailiwick_tier_value_bytes"], || {
+        let writes = Vec::from_iter((0..40).map(|it| format!("SET {it} {}", "x".repeat(100_000))));
+        pipeline(&mut client, &Vec::from_iter(writes.iter().map(|it| &**it)));
+        pipeline(&mut client, &["CONFIG SET spill-above 1mb"]);
+    });
+    // A target below a file takes no upload.
+    let file = backup.path().join("file");
+    std::fs::write(&file, "").unwrap();
+    let order = format!("CONFIG SET backup-to {}/backup", file.display());
+    pipeline(&mut client, &[&order]);
+    seen.wait_for(http, "bailiwick_backup_age_seconds", |it| it > 0.0);
 }
 
 fn hot_prefix(seen: &mut Seen, world: &World) {

@@ -1,6 +1,7 @@
 //! Metrics and traces of real nodes, read by the libraries of Prometheus and OpenTelemetry; and
 //! `bailiwick status`, HOTKEYS and SLOWLOG.
 
+mod alerts;
 mod clock_steps;
 mod collector;
 mod dashboard;

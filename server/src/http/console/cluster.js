@@ -13,7 +13,7 @@ export function showCluster(model) {
     h("div.regions", {}, model.regions.map((region) => regionCard(region, model))));
 }
 
-function totals({ nodes, regions, groups, prefixes: listed, prefix_count: prefixes, rate, history }) {
+function totals({ nodes, regions, groups, prefixes: listed, prefix_count: prefixes, rate, history, backup }) {
   const tile = (name, value, detail) => h("div.card", {}, h("span.muted", {}, name), h("strong", {}, value), h("small", {}, detail));
   const share = (items, test) => [items.filter(test).length, h("span.muted", {}, ` / ${items.length}`)];
   const parts = [...groups.map(({ report }) => report), ...listed.map(({ open }) => open?.stage === "open" ? open : undefined)];
@@ -22,9 +22,17 @@ function totals({ nodes, regions, groups, prefixes: listed, prefix_count: prefix
   return [
     tile("Nodes up", share(nodes, (node) => node.connected), `in ${plural(regions.length, "region")}`),
     tile("Groups with a leader", share(groups, (group) => group.leader), `for ${count(prefixes)} prefix${prefixes === 1 ? "" : "es"}`),
+    tile("Backup", ...backupState(backup)),
     tile("Keys", count(sum(parts, (part) => part?.keys)), isComplete ? memory : `${memory} in groups that answer`),
     tile("Commands / s", count(rate), sparkline(history)),
   ];
+}
+
+/** Divides the status line about the backup into its state and its target. */
+function backupState(line) {
+  if (!line) return ["None", "set backup-to"];
+  const [, age, target] = line.match(/^Backup: (?:safe up to (.*) ago|not complete), (in .*)$/) ?? [];
+  return [age ? `${age} old` : "Incomplete", target];
 }
 
 /** Draws the regions on a circle, with the round trips between them. */
