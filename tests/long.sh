@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The parts of `tests/run --long`, which reads this file. The first part that fails ends the run.
 
-PARTS=(change upgrade exchange planner spreading isolation chaos injected steady seeds valgrind_keyspace valgrind_scripts parsers scripts pressure tls_records dist)
+PARTS=(change upgrade exchange planner spreading isolation chaos injected steady seeds valgrind_keyspace valgrind_scripts parsers scripts pressure tls_records kubernetes dist)
 
 # The releases to which an upgrade can be taken back.
 RELEASED_COMMITS=(226e82a ec6dd74)
@@ -172,6 +172,18 @@ long_pressure() {
     fi
     build
     step "$target/debug/pressure" --rounds 12
+}
+
+long_kubernetes() {
+    local s3=$target/tmp/python-s3
+    install_programs ip:iproute2
+    provide_from_conda helm kubernetes-helm || fail 'install helm, or micromamba'
+    provide_from_conda etcd etcd || fail 'install etcd, or micromamba'
+    provide_from_conda kube-apiserver kubernetes-server || fail 'install kube-apiserver, or micromamba'
+    build
+    [ -x "$s3/bin/python" ] || python3 -m venv "$s3"
+    step "$s3/bin/python" -m pip install --quiet --requirement tests/clients/s3.txt
+    step tests/kubernetes/run "$target/debug/bailiwick" "$s3/bin/python"
 }
 
 # What optimising in one piece or aborting on panics could break: Lua's long jumps, the allocator,

@@ -10,12 +10,18 @@ replicas=$1
 until=$(($(date +%s) + $2))
 shift 2
 
+if [ "$replicas" = 0 ]; then
+    echo 'all pods stop, and stay members of the cluster'
+    exit 0
+fi
+
 # Sends a command to the first pod that stays and executes it. Prints the reply, or the last error.
 ask() {
     for ordinal in $(seq 0 $((replicas - 1))); do
         host=$host_prefix$ordinal$host_suffix
-        reply=$(timeout 20 redis-cli -e -h "$host" -p "$client_port" "$@" 2>&1) && echo "$reply" && return
-        case $reply in ERR*) break ;; esac
+        reply=$(timeout 20 redis-cli -e -h "$host" -p "$client_port" ${ca_file:+--tls --cacert "$ca_file"} \
+            ${BAILIWICK_USER:+--user "$BAILIWICK_USER"} "$@" 2>&1) && echo "$reply" && return
+        case $reply in ERR* | *NOAUTH* | *NOPERM*) break ;; esac
     done
     echo "$*: ${reply:-no reply}"
     return 1
@@ -30,7 +36,18 @@ pause() {
     sleep 1
 }
 
+# Ends the job if a reply says that the user is refused, which no retry would change.
+check_access() {
+    case $1 in
+    *NOAUTH* | *NOPERM*)
+        printf 'cannot act as user %s; check auth.user and the Secret:\n%s\n' "${BAILIWICK_USER:-default}" "$1"
+        exit 1
+        ;;
+    esac
+}
+
 until members=$(ask CLUSTER MEMBERS); do
+    check_access "$members"
     # An upgrade may be what a broken cluster needs.
     if ! getent hosts "$host_prefix$replicas$host_suffix" >/dev/null; then
         echo "no node answers, and no pod has to go: $members"
@@ -42,7 +59,7 @@ done
 for group; do
     rule="${group%:*} REGIONS $region:${group##*:}"
     # Pods can also be upgraded while the cluster takes no rules.
-    refusal=$(ask GROUP SET $rule) || ask GROUP CREATE $rule || echo "$refusal"
+    refusal=$(ask GROUP SET $rule) || ask GROUP CREATE $rule || { check_access "$refusal" && echo "$refusal"; }
 done
 
 leaving=$(echo "$members" | awk -v prefix="$host_prefix" -v suffix="$host_suffix:$peer_port" -v replicas="$replicas" '

@@ -27,9 +27,14 @@ if [ -e data/FORGOTTEN ]; then
     mv data forgotten
 fi
 
-password=$(printf %s "$REDISCLI_AUTH" | sed 's/[\\"]/\\&/g')
 umask 077
-printf 'requirepass = "%s"\n' "$password" | cat - "$files/bailiwick.toml" >"$scratch/bailiwick.toml"
+if [ -n "${BAILIWICK_USER:-}" ]; then
+    hash=$(printf %s "$REDISCLI_AUTH" | sha256sum | cut -d' ' -f1)
+    printf 'user default off\nuser %s on #%s ~* &* +@all\n' "$BAILIWICK_USER" "$hash" >"$scratch/users.acl"
+    printf 'aclfile = "%s"\n' "$scratch/users.acl"
+else
+    printf 'requirepass = "%s"\n' "$(printf %s "$REDISCLI_AUTH" | sed 's/[\\"]/\\&/g')"
+fi | cat - "$files/bailiwick.toml" >"$scratch/bailiwick.toml"
 
 zone=${POD_ZONE:-}
 set -- $zones

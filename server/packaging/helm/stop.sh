@@ -1,12 +1,14 @@
 #!/bin/sh
 # Holds up the end of a pod while its groups would lose their majority without it.
 #
-#   stop.sh SECONDS HOST
+#   stop.sh SECONDS SERVICE
 #
-# HOST is the pod's own name. It is gone after `helm uninstall`, and then nobody is worth waiting for.
+# SERVICE is a name for the pods that are ready and not terminating. After scaling to zero or `helm
+# uninstall` there are none, so no client is served and the pods would only wait for each other.
 until=$(($(date +%s) + $1))
-while ! bailiwick-health --wait-to-stop 5 "${TMPDIR:-/tmp}/bailiwick.sock"; do
-    if [ "$(date +%s)" -ge "$until" ] || ! { getent hosts "$2" || { sleep 5 && getent hosts "$2"; }; }; then
-        exit 1
-    fi
+while :; do
+    bailiwick-health --wait-to-stop 5 "${TMPDIR:-/tmp}/bailiwick.sock"
+    status=$?
+    [ "$status" = 1 ] && [ "$(date +%s)" -lt "$until" ] || exit "$status"
+    getent hosts "$2" || { sleep 5 && getent hosts "$2"; } || exit 0
 done

@@ -9,7 +9,20 @@ image:
 # A Secret with the keys `password` and `cluster-secret`; by default, it has the name of the release.
 secretName: ""
 
-# Number of pods. Change it with `helm upgrade`, which drains the nodes of pods that go.
+auth:
+  # If set, this user has the password and all permissions, and the default user is off.
+  user: ""
+
+tls:
+  # A Secret with tls.crt, tls.key and ca.crt. If set, port 6379 accepts only TLS.
+  secretName: ""
+
+# standalone makes the cluster look like one Redis, which suits all client libraries.
+# Empty for the node's default, member.
+clientView: ""
+
+# Number of pods; 0 stops the cluster and keeps its members.
+# Change it with `helm upgrade`, which drains the nodes of pods that go.
 replicas: 3
 # Number of pods that begin the cluster; the others join it. It must never change.
 founders: 3
@@ -28,6 +41,36 @@ prefixes: []
 
 # Keys of the configuration file. For instance: {maxmemory: 2gb}
 settings: {}
+
+# Environment of the nodes, such as the credentials for backups.
+# For instance: [{name: AWS_REGION, value: eu-central-1}]
+env: []
+# For instance: [secretRef: {name: shop-s3}]
+envFrom: []
+
+serviceAccount:
+  create: false
+  # The release's name if it is created, and otherwise the namespace's default.
+  name: ""
+  # For instance, the IAM role of the backup.
+  annotations: {}
+
+metrics:
+  # The port for metrics, health checks and the console; 0 for none.
+  port: 0
+  # Both need the Prometheus Operator, and metrics.port.
+  serviceMonitor: false
+  prometheusRule: false
+  # Labels by which Prometheus selects these two objects.
+  labels: {}
+  # A Secret with the keys `username` and `password` of a user with +info. If empty, Prometheus
+  # logs in like the probes.
+  secretName: ""
+
+# The volume for /tmp, where `bailiwick export` and `restore` also keep what exceeds their memory.
+# An empty medium is the node's disk.
+tmp:
+  medium: Memory
 
 storage:
   size: 10Gi

@@ -91,6 +91,21 @@ fn nodes_form_a_cluster_with_the_rendered_files() {
 
 #[test]
 #[ignore = "needs helm; `tests/run` installs it and runs this test"]
+fn the_rules_watch_the_job_of_the_release() {
+    let values = "metrics.port=8080,metrics.serviceMonitor=true,metrics.prometheusRule=true";
+    let manifests = run(helm(["template", "shop"], values).args(["--namespace", "db"]));
+    for part in [
+        "replacement: db/shop",
+        r#"bailiwick_ready{job="db/shop"}"#,
+        "http-port = 8080",
+    ] {
+        assert!(manifests.contains(part), "{part}");
+    }
+    assert!(!manifests.contains("job!="));
+}
+
+#[test]
+#[ignore = "needs helm; `tests/run` installs it and runs this test"]
 fn scaling_restarts_no_pod() {
     let checksum = |values| {
         let manifests = run(&mut helm(["template", "shop"], values));
@@ -119,6 +134,13 @@ fn values_with_which_no_node_would_start_are_refused() {
         ),
         ("zones[0]=a b", "is not 1 to 64 letters"),
         ("settings.requirepass=x", "the chart sets this"),
+        (
+            "tls.secretName=a,settings.tls-port=1",
+            "the chart sets this",
+        ),
+        ("metrics.serviceMonitor=true", "set metrics.port"),
+        ("clientView=single", "clientView"),
+        ("tls.secret=a", "secret"),
         ("image.repository=", "where you have pushed the image"),
     ] {
         let output = helm(["template", "shop"], values).output().unwrap();

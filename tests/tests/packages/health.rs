@@ -150,6 +150,42 @@ fn a_pod_may_not_stop_while_the_majority_depends_on_it() {
 }
 
 #[test]
+fn checks_fail_when_they_cannot_authenticate() {
+    let free = free_addresses(2).unwrap();
+    let (client, peer) = (free[0], free[1]);
+    let cluster = format!(
+        "cluster = 'shop'\n[[node]]\nid = 1\nregion = 'a'\nclient = '{client}'\npeer = '{peer}'\n"
+    );
+    let pod = Pod::start(0, client, &cluster, "");
+    pod.expect_health(0, "PONG");
+    let mut admin = pod.node.connect().unwrap();
+    admin.call(["AUTH", PASSWORD]).unwrap();
+    for order in [
+        "ACL SETUSER probe on >secret +ping +info +cluster|info",
+        "ACL SETUSER pinger on >secret +ping",
+        "ACL SETUSER default off",
+    ] {
+        assert_eq!(admin.run(order).unwrap().text(), "OK");
+    }
+    pod.expect_health(1, "cannot authenticate as default");
+    for (user, codes) in [("probe", [0, 0]), ("pinger", [1, 2]), ("nobody", [1, 2])] {
+        let exit_code = |flags: &[&str]| {
+            let mut check = Command::new(packaging("container/bailiwick-health"));
+            check
+                .args(flags)
+                .arg(pod.directory.path().join("bailiwick.sock"));
+            check.envs([("BAILIWICK_USER", user), ("REDISCLI_AUTH", "secret")]);
+            check.output().unwrap().status.code().unwrap()
+        };
+        assert_eq!(
+            [&[][..], &["--wait-to-stop", "0"]].map(exit_code),
+            codes,
+            "{user}"
+        );
+    }
+}
+
+#[test]
 fn probes_get_in_when_clients_have_taken_all_places() {
     let free = free_addresses(2).unwrap();
     let (client, peer) = (free[0], free[1]);

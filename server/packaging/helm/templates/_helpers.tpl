@@ -17,6 +17,36 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 .{{ .Release.Name }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
+{{- define "bailiwick.secretName" -}}
+{{ .Values.secretName | default .Release.Name }}
+{{- end }}
+
+{{/*
+`helm upgrade --reuse-values` takes no defaults from a newer chart, so each table that an earlier
+chart lacks is read as (.Values.table).key, which allows it to be missing.
+*/}}
+{{- define "bailiwick.serviceAccountName" -}}
+{{ (.Values.serviceAccount).name | default (ternary .Release.Name "default" (not (not (.Values.serviceAccount).create))) }}
+{{- end }}
+
+{{/* The environment with which probes and hooks log in. */}}
+{{- define "bailiwick.login" -}}
+- name: REDISCLI_AUTH
+  valueFrom:
+    secretKeyRef:
+      name: {{ include "bailiwick.secretName" . }}
+      key: password
+{{- with (.Values.auth).user }}
+- name: BAILIWICK_USER
+  value: {{ quote . }}
+{{- end }}
+{{- end }}
+
+{{/* The label `job` of the metrics. */}}
+{{- define "bailiwick.job" -}}
+{{ .Release.Namespace }}/{{ .Release.Name }}
+{{- end }}
+
 {{/* The variables of the scripts. Without replicas, so that scaling restarts no pod. */}}
 {{- define "bailiwick.pods" -}}
 {{- range append .Values.zones .Values.region }}
@@ -32,6 +62,9 @@ host_suffix={{ include "bailiwick.hostSuffix" . }}
 bind=0.0.0.0
 client_port=6379
 peer_port=7379
+{{- if (.Values.tls).secretName }}
+ca_file=/etc/bailiwick-tls/ca.crt
+{{- end }}
 {{- end }}
 
 {{/* Numbers, strings and lists of them are the same in JSON and TOML. */}}
@@ -46,14 +79,31 @@ peer_port=7379
 {{- if hasKey $.Values.settings . }}
 {{- fail (printf "settings.%s: the chart sets this; leave it out" .) }}
 {{- end }}
+{{- end }}
+{{- $own := dict }}
+{{- with .Values.clientView }}
+{{- $_ := set $own "client-view" . }}
+{{- end }}
+{{- with (.Values.metrics).port }}
+{{- $_ := set $own "http-port" (int .) }}
+{{- end }}
+{{- if (.Values.tls).secretName }}
+{{- $_ := merge $own (dict "tls-port" 6379 "tls-auth-clients" "no" "tls-cert-file" "/etc/bailiwick-tls/tls.crt" "tls-key-file" "/etc/bailiwick-tls/tls.key") }}
+{{- end }}
+{{- range append (keys $own) (ternary "aclfile" "" (not (not (.Values.auth).user))) }}
+{{- if hasKey $.Values.settings . }}
+{{- fail (printf "settings.%s: the chart sets this from auth, clientView, metrics or tls; leave it out" .) }}
+{{- end }}
 {{- end -}}
 # The chart's value `settings`.
 {{- include "bailiwick.toml" .Values.settings }}
+{{- include "bailiwick.toml" $own }}
 {{- end }}
 
 {{- define "bailiwick.cluster" -}}
 {{- $name := .Release.Name -}}
-{{- if lt (int .Values.replicas) (int .Values.founders) }}
+{{- $isRunning := gt (int .Values.replicas) 0 }}
+{{- if and $isRunning (lt (int .Values.replicas) (int .Values.founders)) }}
 {{- fail "replicas: the founders have to stay; a new cluster can have fewer founders" }}
 {{- end -}}
 cluster = {{ toJson $name }}
@@ -72,7 +122,7 @@ announce = { client = "{{ $host }}:6379", peer = "{{ $host }}:7379" }
 {{- fail (printf "groups: there is no node %v among the founders; use members in place of nodes" .) }}
 {{- end }}
 {{- end }}
-{{- if gt (int .members) (int $.Values.replicas) }}
+{{- if and $isRunning (gt (int .members) (int $.Values.replicas)) }}
 {{- fail (printf "groups: %s cannot have %v members; lower that, or raise replicas" .name .members) }}
 {{- end }}
 [[group]]

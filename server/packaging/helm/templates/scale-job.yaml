@@ -50,11 +50,7 @@ spec:
             {{- end }}
             {{- end }}
           env:
-            - name: REDISCLI_AUTH
-              valueFrom:
-                secretKeyRef:
-                  name: {{ .Values.secretName | default .Release.Name }}
-                  key: password
+            {{- include "bailiwick.login" . | nindent 12 }}
           resources:
             requests: {cpu: 10m, memory: 32Mi}
             limits: {memory: 128Mi}
@@ -63,3 +59,13 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
+          {{- with (.Values.tls).secretName }}
+          volumeMounts:
+            - name: tls
+              mountPath: /etc/bailiwick-tls
+      volumes:
+        - name: tls
+          secret:
+            secretName: {{ quote . }}
+            items: [{key: ca.crt, path: ca.crt}]
+          {{- end }}

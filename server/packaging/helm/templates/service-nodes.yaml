@@ -5,6 +5,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "bailiwick.labels" . | nindent 4 }}
+    app.kubernetes.io/component: nodes
 spec:
   clusterIP: None
   # Nodes have to find each other before they can be ready.
@@ -16,3 +17,7 @@ spec:
       port: 6379
     - name: peer
       port: 7379
+    {{- with (.Values.metrics).port }}
+    - name: metrics
+      port: {{ int . }}
+    {{- end }}

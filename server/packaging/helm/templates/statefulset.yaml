@@ -32,6 +32,7 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
+      serviceAccountName: {{ include "bailiwick.serviceAccountName" . | quote }}
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ add .Values.terminationGracePeriodSeconds .Values.majorityWaitSeconds }}
@@ -82,34 +83,38 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['topology.kubernetes.io/zone']
-            - name: REDISCLI_AUTH
-              valueFrom:
-                secretKeyRef:
-                  name: {{ .Values.secretName | default .Release.Name }}
-                  key: password
+            {{- include "bailiwick.login" . | nindent 12 }}
             - name: BAILIWICK_CLUSTER_SECRET
               valueFrom:
                 secretKeyRef:
-                  name: {{ .Values.secretName | default .Release.Name }}
+                  name: {{ include "bailiwick.secretName" . }}
                   key: cluster-secret
+            {{- with .Values.env }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          envFrom: {{ toJson (.Values.envFrom | default list) }}
           ports:
             - name: client
               containerPort: 6379
             - name: peer
               containerPort: 7379
+            {{- with (.Values.metrics).port }}
+            - name: http
+              containerPort: {{ int . }}
+            {{- end }}
           lifecycle:
             preStop:
               exec:
                 command:
                   - sh
                   - -c
-                  - sh /etc/bailiwick/stop.sh {{ int .Values.majorityWaitSeconds }} "$POD_NAME.{{ .Release.Name }}-nodes"
+                  - sh /etc/bailiwick/stop.sh {{ int .Values.majorityWaitSeconds }} {{ .Release.Name }}-ready
           readinessProbe:
             exec:
               command: [bailiwick-health]
             periodSeconds: 5
             timeoutSeconds: 10
-          # Any reply will do: a restart does not help a node that loads or waits for others.
+          # Any reply will do: a restart does not help a node that loads, waits, or refuses a password.
           livenessProbe:
             exec:
               command: [redis-cli, -s, /tmp/bailiwick.sock, PING]
@@ -130,6 +135,10 @@ spec:
               mountPath: /etc/bailiwick
             - name: tmp
               mountPath: /tmp
+            {{- if (.Values.tls).secretName }}
+            - name: bailiwick-tls
+              mountPath: /etc/bailiwick-tls
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -138,8 +147,12 @@ spec:
           configMap:
             name: {{ .Release.Name }}
         - name: tmp
-          emptyDir:
-            medium: Memory
+          emptyDir: {{ toJson (.Values.tmp | default (dict "medium" "Memory")) }}
+        {{- with (.Values.tls).secretName }}
+        - name: bailiwick-tls
+          secret:
+            secretName: {{ quote . }}
+        {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
