@@ -244,8 +244,13 @@ impl Replica {
         if !is_source || tail.behind.0 != decided {
             return;
         }
-        if tail.is_whole() && tail.round > self.log.lock().meta.accepted_round.unwrap_or_default() {
-            self.log.lock().adopt(&tail);
+        {
+            let mut log = self.log.lock();
+            // Entries that were proposed behind another entry must not stand behind this one.
+            let fits = tail.entries.is_empty() || !log.mark_at(decided).contradicts(tail.mark);
+            if fits && tail.is_whole() && tail.round > log.meta.accepted_round.unwrap_or_default() {
+                log.adopt(&tail);
+            }
         }
         if tail.decided.0 > self.log.lock().decided() {
             return self.fetch();

@@ -12,7 +12,9 @@
 //!
 //! * With its promise a member sends the marks of its own last decided entry and of the
 //!   candidate's. The candidate waits for a majority, finds out whose log will be continued, and
-//!   counts a member only if that log contains its decided entries.
+//!   counts a member only if that log contains its decided entries. If that log has been trimmed
+//!   beyond the candidate's last decided entry, there is nothing to compare, and the candidate
+//!   catches up instead of continuing it.
 //! * A member that catches up is sent the mark of the entry behind which it asked, and the round in
 //!   which the source accepted its log.
 //!
@@ -67,6 +69,13 @@ impl Vote {
     fn rank(&self) -> (Ballot, u64) {
         (self.promise.n_accepted, self.promise.accepted_idx as u64)
     }
+
+    /// Whether the member no longer has the candidate's last decided entry. Its promise may still
+    /// carry all later entries: the log can be trimmed between making and sending it.
+    fn is_beyond_comparison(&self) -> bool {
+        let Marks { index, theirs, .. } = self.marks;
+        theirs == Mark::Unknown && 0 < index && index < self.promise.decided_idx as u64
+    }
 }
 
 /// Outcome of the votes so far.
@@ -77,8 +86,9 @@ struct Choice {
     round: Ballot,
     /// Members whose decided entries differ from that log.
     wrong: Vec<NodeId>,
-    /// A member with more decided entries than that log has, although they come from its round or a
-    /// later one: the members of that round have lost the end of the log.
+    /// A member to catch up with first. Either its log would be continued but cannot be compared
+    /// with this one. Or it has more decided entries than that log, although they come from its
+    /// round or a later one: the members of that round have lost the end of the log.
     ahead: Option<NodeId>,
     /// True if that log contains this node's decided entries.
     is_own_right: bool,
@@ -261,7 +271,9 @@ impl Replica {
             let chosen = chosen.unwrap_or_else(|| log.mark_at(index));
             chosen.contradicts(marks.own)
         };
-        let ahead = self.votes.iter().find(|(_, vote)| is_ahead(vote));
+        let ahead = best
+            .filter(|(_, vote)| vote.is_beyond_comparison())
+            .or_else(|| self.votes.iter().find(|(_, vote)| is_ahead(vote)));
         let wrong = self.votes.iter().filter(|(_, vote)| is_wrong(vote));
         let with_own = self.votes.values().filter(|it| goes_with_own(&it.marks));
         Choice {

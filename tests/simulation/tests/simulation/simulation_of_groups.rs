@@ -188,6 +188,14 @@ fn power_cuts_leave_only_whole_transactions() {
     assert!(!counts.contains(&0), "{total}");
 }
 
+/// In this seed, a candidate has applied an entry that the group has lost, and the member with the
+/// best log trims that index between making and sending its promise.
+#[test]
+fn a_candidate_does_not_continue_a_log_that_it_cannot_compare_with_its_own() {
+    let total = run(Scenario::PowerCuts(GROUPS), 780_229..780_230);
+    assert!(total.power_cuts > 0, "{total}");
+}
+
 #[test]
 fn the_checkers_find_steps_that_are_not_synced() {
     find(
