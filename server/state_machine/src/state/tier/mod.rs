@@ -97,6 +97,9 @@ pub struct Tier {
     page_cache: Mutex<PageCache>,
     /// Copies of damaged pages that the disk has not taken, the oldest first.
     unwritten_copies: Mutex<Vec<(PageLocator, PageBytes)>>,
+    /// Held while damage is verified and reported, and while it is repaired. Otherwise a thread
+    /// could report what it read before another thread's repair.
+    repairing: Mutex<()>,
     page_bytes_max: AtomicUsize,
     /// The memory of the pages that were thawed since the walk's last step.
     thawed_bytes: AtomicI64,
@@ -143,6 +146,7 @@ impl Tier {
             page_writes: RwLock::default(),
             page_cache: Mutex::default(),
             unwritten_copies: Mutex::default(),
+            repairing: Mutex::default(),
             page_bytes_max: PAGE_BYTES_MAX.into(),
             thawed_bytes: AtomicI64::new(0),
             saving_end: Mutex::default(),

@@ -56,6 +56,12 @@ impl Tier {
         content.extend(sealed(&mut shape, &page.fingerprint.to_le_bytes(), page.id));
         self.put(page.id, &content)
     }
+
+    fn stored_page(&self, page: PageLocator) -> io::Result<PageBytes> {
+        let stored = self.files.get(page.id)?;
+        let stored = stored.ok_or_else(|| damage("it is missing"))?;
+        split_page(stored, page).ok_or_else(|| damage("its checksum is wrong"))
+    }
 }
 
 impl PageStore for Tier {
@@ -76,11 +82,13 @@ impl PageStore for Tier {
     }
 
     fn read_page(&self, page: PageLocator) -> Result<PageBytes, Unreadable> {
-        let read = self.files.get(page.id).and_then(|stored| {
-            let stored = stored.ok_or_else(|| damage("it is missing"))?;
-            split_page(stored, page).ok_or_else(|| damage("its checksum is wrong"))
-        });
-        let read = read.or_else(|cause| self.unwritten_copy(page).ok_or(cause));
+        if let Ok(bytes) = self.stored_page(page) {
+            return Ok(bytes);
+        }
+        let _repairing = self.repairing.lock();
+        let read = self
+            .stored_page(page)
+            .or_else(|cause| self.unwritten_copy(page).ok_or(cause));
         read.map_err(|cause| {
             if cause.kind() != ErrorKind::InvalidData {
                 return Unreadable(

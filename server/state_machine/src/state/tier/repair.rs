@@ -45,7 +45,14 @@ impl Tier {
         value: Locator,
         cause: io::Error,
     ) -> Result<Entry, Unreadable> {
-        let (outcome, written) = self.replace_by_copy(stub, value).unzip();
+        let copy = self.files.fetch_copy(stub);
+        let _repairing = self.repairing.lock();
+        if let Ok(repaired_meanwhile) = self.read(stub.key(), value) {
+            return Ok(repaired_meanwhile);
+        }
+        let (outcome, written) = copy
+            .and_then(|copy| self.replace_by_copy(stub, value, copy))
+            .unzip();
         let key = stub.shown_key();
         if cause.kind() != ErrorKind::InvalidData {
             let text = format!(
@@ -72,6 +79,7 @@ impl Tier {
             .fetch_page(&page.name)
             .and_then(|it| page.restore(it));
         let has_copy = copy.is_some();
+        let _repairing = self.repairing.lock();
         let unwritten = copy.filter(|it| self.rewrite_page(locator, it.clone()).is_err());
         let is_repaired = has_copy && unwritten.is_none();
         if let Some(copy) = unwritten {
@@ -107,8 +115,12 @@ impl Tier {
     }
 
     /// The copy keeps the id, so the checkpoints that name it are mended, too.
-    fn replace_by_copy(&self, stub: &Entry, value: Locator) -> Option<(Entry, io::Result<()>)> {
-        let mut copy = self.files.fetch_copy(stub)?;
+    fn replace_by_copy(
+        &self,
+        stub: &Entry,
+        value: Locator,
+        mut copy: Vec<u8>,
+    ) -> Option<(Entry, io::Result<()>)> {
         let stored = sealed(&mut copy, stub.key(), seed_of_copy(value));
         let entry = self.decode(stored, stub.key(), value).ok()?;
         // If the disk does not take it, the next read asks again.

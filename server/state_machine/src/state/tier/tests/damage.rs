@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bailiwick_frame::RequestBuf;
 
@@ -156,6 +157,9 @@ fn a_logged_write_without_a_copy_stops_and_names_the_key() {
 struct FailingFiles {
     files: MemoryFiles,
     peer: Mutex<Option<State>>,
+    /// If set, the next read finds damage that another thread repairs right afterwards.
+    is_overtaken: AtomicBool,
+    has_reported_damage: AtomicBool,
 }
 
 impl FailingFiles {
@@ -171,6 +175,9 @@ impl ValueFiles for FailingFiles {
     }
 
     fn get(&self, id: u32) -> io::Result<Option<Vec<u8>>> {
+        if self.is_overtaken.swap(false, Relaxed) {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
         self.working()?.get(id)
     }
 
@@ -190,7 +197,9 @@ impl ValueFiles for FailingFiles {
         self.peer.lock().as_ref()?.copy_of_page(name.clone())?()
     }
 
-    fn note_damage(&self, _: &Damage) {}
+    fn note_damage(&self, _: &Damage) {
+        self.has_reported_damage.store(true, Relaxed);
+    }
 
     fn note_page_repair(&self, _: u32, failure: Option<&Unreadable>) {
         assert!(failure.is_some(), "an unwritten copy is no repair");
@@ -201,14 +210,33 @@ impl ValueFiles for FailingFiles {
     }
 }
 
-#[test]
-fn logged_writes_repair_their_pages_also_on_a_disk_that_takes_no_writes() {
-    let files = Arc::<FailingFiles>::default();
-    let (mut replica, mut peer) = (TieredReplica::new(), TieredReplica::new());
+fn filled_replica(files: &Arc<FailingFiles>) -> TieredReplica {
+    let mut replica = TieredReplica::new();
     replica.state = State::with_tier(Tier::open(files.clone(), true, Arc::default()).ok());
     replica.tier().limit_pages(PAGE_BYTES);
     replica.run("");
     fill(&mut replica);
+    replica
+}
+
+#[test]
+fn damage_that_another_thread_has_just_repaired_is_not_reported_again() {
+    let files = Arc::<FailingFiles>::default();
+    let mut replica = filled_replica(&files);
+    replica.run(&format!("SET whole {:x<5000}", 1));
+    replica.spill_all();
+    for line in ["GET whole", "LINDEX l 200"] {
+        files.is_overtaken.store(true, Relaxed);
+        assert!(!is_refused(&replica, line), "{line}");
+        assert!(!files.is_overtaken.load(Relaxed), "{line} read nothing");
+        assert!(!files.has_reported_damage.load(Relaxed), "{line}");
+    }
+}
+
+#[test]
+fn logged_writes_repair_their_pages_also_on_a_disk_that_takes_no_writes() {
+    let files = Arc::<FailingFiles>::default();
+    let (mut replica, mut peer) = (filled_replica(&files), TieredReplica::new());
     fill(&mut peer);
     replica.spill_all();
     *files.peer.lock() = Some(peer.state);
