@@ -12,6 +12,7 @@
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce};
 use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
+use aws_lc_rs::hmac;
 use lz4_flex::block;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
@@ -61,6 +62,17 @@ impl BackupKey {
     pub fn accepting(mut self, other: Self) -> Self {
         self.accepted.push(other.current);
         self
+    }
+
+    /// Numbers by which nodes compare their secrets, that for new objects first. They reveal less
+    /// of a secret than any object does.
+    #[must_use]
+    pub fn ids(&self) -> Vec<u32> {
+        let id = |secret: &Vec<u8>| {
+            let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), b"key id");
+            u32::from_le_bytes(*tag.as_ref().first_chunk().expect("a tag has 32 bytes"))
+        };
+        Vec::from_iter(std::iter::once(&self.current).chain(&self.accepted).map(id))
     }
 
     /// Decrypts a body in place, and returns the length of its content.

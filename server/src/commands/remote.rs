@@ -100,6 +100,10 @@ fn answer(node: &Node, request: RemoteRequest, out: &mut Encoder<'_>) -> Outcome
                 out.bulk(&serde_json::to_vec(&report).unwrap_or_default());
             }
         }
+        RemoteRequest::Upload => {
+            node.backups.upload_now();
+            out.ok();
+        }
         RemoteRequest::Capture(step) => super::snapshot::answer(node, &step, out)?,
         RemoteRequest::Value(id, name) => {
             if let Some(answer) =

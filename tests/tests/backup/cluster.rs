@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::server::{self, wait_until};
@@ -213,4 +214,34 @@ fn confined_keys_go_only_to_a_target_of_their_region_and_a_lost_region_holds_up_
         partial.lines().call("MGET eu:1 us:1"),
         "*2|$1|2|$9|Qz7secret"
     );
+}
+
+#[test]
+fn members_that_shut_down_have_the_last_writes_uploaded_while_there_is_a_majority() {
+    let directory = server::directory().unwrap();
+    let target = path_in(&directory, "backup");
+    let options = Options::direct(3)
+        .with("--backup-to", &target)
+        .with("--backup-interval", "10m");
+    let mut cluster = Cluster::start(&options).unwrap();
+    let uploaders = |cluster: &Cluster| {
+        let uploads = |it: &u32| cluster.lines(*it).call("INFO backup").contains("uploads=1");
+        Vec::from_iter(cluster.nodes().filter(uploads))
+    };
+    for node in cluster.nodes() {
+        await_status(&mut cluster.lines(node), "ok");
+    }
+    let mut found = Vec::new();
+    wait_until("a single uploader", || {
+        found = uploaders(&cluster);
+        found.len() == 1
+    })
+    .unwrap();
+    run_all(&mut cluster.lines(1), &["SET last 1"]);
+    for node in cluster.nodes().filter(|it| *it != found[0]) {
+        cluster.terminate(node).unwrap();
+    }
+    cluster.kill(found[0]).unwrap();
+    let restored = restored_node(&[&target], 0);
+    assert_eq!(restored.lines().call("EXISTS last"), ":1");
 }

@@ -44,6 +44,8 @@ pub enum RemoteRequest {
     Survey(SurveyOrder),
     /// The state of a node's continuous backup.
     Backup,
+    /// Uploads the latest writes to the backup now, for a node that shuts down.
+    Upload,
     /// A step of a single snapshot.
     Capture(Vec<u8>),
     /// The copy of a value, for a member.
@@ -81,6 +83,7 @@ impl RemoteRequest {
             Self::Subscribers(_) => (62, Vec::new()),
             Self::Backup => (50, Vec::new()),
             Self::Capture(_) => (51, Vec::new()),
+            Self::Upload => (52, Vec::new()),
             Self::Limits(_) => (60, Vec::new()),
             Self::Value(group, ref name) => (61, vec![group.0.into(), name.version.into()]),
             Self::Page(group, _) => (63, vec![group.0.into()]),
@@ -132,6 +135,7 @@ impl RemoteRequest {
             [62] => Self::Subscribers(reader.string()?.to_vec()),
             [50] => Self::Backup,
             [51] => Self::Capture(reader.string()?.to_vec()),
+            [52] => Self::Upload,
             [60] => Self::Limits(reader.string()?.to_vec()),
             [61] => Self::Value(
                 group(reader)?,

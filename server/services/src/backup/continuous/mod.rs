@@ -21,6 +21,7 @@ mod uploader;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -36,9 +37,12 @@ use serde::{Deserialize, Serialize};
 use super::capture::Captures;
 use crate::acl::Users;
 use supervisor::BackupSupervisor;
+use uploader::RoundWaiter;
 
 /// Time that a shutdown leaves for the last entries to reach the target.
 const LAST_UPLOAD: Duration = Duration::from_secs(3);
+/// Time that another node's shutdown is kept waiting for this node's uploads.
+const CALLED_UPLOAD: Duration = Duration::from_secs(2);
 
 /// The backups of a node.
 #[derive(Default)]
@@ -47,6 +51,8 @@ pub struct Backups {
     report: ArcSwapOption<BackupReport>,
     is_closed: AtomicBool,
     thread: Mutex<Option<JoinHandle<()>>>,
+    /// Callers that the supervisor has not yet passed on; `None` unless uploads may follow.
+    waiters: Mutex<Option<Vec<RoundWaiter>>>,
 }
 
 /// The state of a node's continuous backup. Other nodes read it, so fields may only be added.
@@ -59,6 +65,8 @@ pub struct BackupReport {
     pub written_bytes: u64,
     /// Identifies the node's data directory in the heads that it writes.
     pub(crate) directory: Option<u64>,
+    /// See [`bailiwick_backup::BackupKey::ids`]; empty without encryption.
+    pub key_ids: Vec<u32>,
     pub streams: Vec<StreamReport>,
     /// Why old objects stay in the target.
     pub prune_error: Option<String>,
@@ -118,11 +126,14 @@ impl Backups {
         settings: impl Fn() -> BackupSettings + Send + 'static,
     ) {
         let this = self.clone();
+        *self.waiters.lock() = Some(Vec::new());
         let run = move || {
             let mut supervisor = BackupSupervisor::new(core, users);
             while !this.is_closed.load(Ordering::Acquire) {
                 this.captures.expire();
+                let waiters = this.waiters.lock().replace(Vec::new());
                 let report = supervisor.look(&settings());
+                supervisor.call_round(waiters.unwrap_or_default());
                 let pause = if report.is_some() {
                     supervisor::LOOK
                 } else {
@@ -132,6 +143,9 @@ impl Backups {
                 std::thread::park_timeout(pause);
             }
             supervisor.finish();
+            // Two nodes that shut down together must not wait for each other.
+            *this.waiters.lock() = None;
+            supervisor.await_other_uploaders();
         };
         *self.thread.lock() = Some(threads::spawn_early("backup", run));
     }
@@ -158,6 +172,19 @@ impl Backups {
         })
     }
 
+    /// Uploads all writes so far without waiting for the interval, if the target is quick enough.
+    /// Blocks.
+    pub fn upload_now(&self) {
+        let (waiter, released) = mpsc::channel();
+        match &mut *self.waiters.lock() {
+            Some(waiters) => waiters.push(waiter),
+            None => return,
+        }
+        self.wake();
+        // Nothing is ever sent: the wait ends when the last copy of the sender is dropped.
+        let _ = released.recv_timeout(CALLED_UPLOAD);
+    }
+
     /// Uploads the last entries, if the target is quick enough.
     pub fn close(&self) {
         self.is_closed.store(true, Ordering::Release);
@@ -166,7 +193,7 @@ impl Backups {
         let wait = Wait::at_most(LAST_UPLOAD).every(Duration::from_millis(1));
         while thread.as_ref().is_some_and(|it| !it.is_finished()) {
             if !wait.again() {
-                return tracing::warn!("the last writes are not in the backup yet");
+                return tracing::warn!("the last writes may not be in the backup yet");
             }
         }
     }

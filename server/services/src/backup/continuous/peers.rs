@@ -102,6 +102,22 @@ impl PeerReports {
         }
     }
 
+    /// Asks the nodes that are known to upload for a round, and waits for them.
+    pub(super) fn call_uploaders(&self, core: &NodeCore) {
+        let uploads = |peer: &PeerReport| {
+            let report = peer.last.as_ref();
+            report.is_some_and(|(_, it)| it.streams.iter().any(|it| it.is_uploader))
+        };
+        let is_linked = |node| core.host().is_some_and(|it| it.linked(node).is_some());
+        let nodes = Vec::from_iter(
+            (self.0.lock().iter())
+                .filter(|(node, peer)| uploads(peer) && is_linked(**node))
+                .map(|(node, _)| *node),
+        );
+        core.remote
+            .ask_each(&nodes, &RemoteRequest::Upload, Protocol::Resp2);
+    }
+
     /// The directories that the other members of the root group have recently reported.
     pub(super) fn root_directories(&self, core: &Arc<NodeCore>) -> Option<NodeDirectories> {
         let (own, view) = (

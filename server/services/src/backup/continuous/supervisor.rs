@@ -12,7 +12,7 @@ use bailiwick_backup::audit::StreamAudit;
 use bailiwick_backup::layout::StreamId;
 use bailiwick_backup::target::list_text;
 use bailiwick_backup::upload::IDLE_REST;
-use bailiwick_backup::{Error, Repository};
+use bailiwick_backup::{BackupKey, Error, Repository};
 use bailiwick_cluster::NodeCore;
 use bailiwick_group::attention::Condition;
 use bailiwick_replication::NodeId;
@@ -24,7 +24,7 @@ use super::audits::TargetAudits;
 use super::peers::PeerReports;
 use super::read_back::ReadBack;
 use super::scans::{Inventories, TargetScans};
-use super::uploader::{UploadSetup, Uploader};
+use super::uploader::{RoundWaiter, UploadSetup, Uploader};
 use super::{BackupReport, StreamReport, pruning};
 use crate::acl::Users;
 use crate::backup::key_file::read_key;
@@ -152,6 +152,7 @@ impl BackupSupervisor {
         if let Ok(setup) = &setup {
             setup.settings.lock().clone_from(settings);
             report.written_bytes = setup.repositories().map(Repository::written_bytes).sum();
+            report.key_ids = setup.key.as_ref().map(BackupKey::ids).unwrap_or_default();
             report.directory = Some(setup.identity.directory);
             let directories = self.peers.root_directories(&self.core);
             *setup.identity.root_directories.lock() = directories.unwrap_or_default();
@@ -178,11 +179,31 @@ impl BackupSupervisor {
         Some(report)
     }
 
-    /// Waits for the last uploads.
-    pub(super) fn finish(self) {
+    /// Has all uploaders begin a round now, and release the waiters afterwards.
+    pub(super) fn call_round(&self, waiters: Vec<RoundWaiter>) {
+        if waiters.is_empty() {
+            return;
+        }
         // The last entries may be ahead of the group's time.
         undo_moment(&self.core);
-        let uploaders = Vec::from_iter(self.streams.into_values().filter_map(|it| it.uploader));
+        let uploaders = self.streams.values().filter_map(|it| it.uploader.as_ref());
+        uploaders.for_each(|it| it.call_round(&waiters));
+    }
+
+    /// Has other nodes upload the last writes. A recovery point needs a majority of each group,
+    /// which they may no longer have once this node is gone.
+    pub(super) fn await_other_uploaders(&self) {
+        if !self.settings.targets.is_empty() {
+            self.peers.call_uploaders(&self.core);
+        }
+    }
+
+    /// Waits for the last uploads.
+    pub(super) fn finish(&mut self) {
+        // The last entries may be ahead of the group's time.
+        undo_moment(&self.core);
+        let streams = std::mem::take(&mut self.streams);
+        let uploaders = Vec::from_iter(streams.into_values().filter_map(|it| it.uploader));
         uploaders.iter().for_each(Uploader::finish);
         let wait = Wait::unlimited().every(Duration::from_millis(1));
         while !uploaders.iter().all(Uploader::has_ended) && wait.again() {}

@@ -1,9 +1,11 @@
 //! [`Uploader`]: the thread that brings one stream to its target.
 
+use std::convert::Infallible;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::Sender;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -37,6 +39,9 @@ const STALLED_AFTER: Duration = Duration::from_secs(15);
 const SPARED_BYTES: u64 = 64 << 20;
 /// The longest wait for the heads of other streams. It must not make an owner seem gone.
 const HEAD_PATIENCE: Duration = Duration::from_secs(2);
+
+/// Keeps a caller waiting until all its copies are dropped.
+pub(super) type RoundWaiter = Sender<Infallible>;
 
 /// A time in which nothing has changed in the whole cluster.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -95,6 +100,15 @@ struct UploaderFlags {
     is_finishing: AtomicBool,
     is_dropped: AtomicBool,
     is_check_requested: AtomicBool,
+    /// They are released after the next round.
+    waiters: Mutex<Vec<RoundWaiter>>,
+}
+
+impl UploaderFlags {
+    /// Whether the next round is not to wait for the interval.
+    fn is_called(&self) -> bool {
+        self.is_finishing.load(Ordering::Acquire) || !self.waiters.lock().is_empty()
+    }
 }
 
 /// The thread ends soon after this is dropped.
@@ -240,6 +254,10 @@ impl Uploader {
         self.flags.is_check_requested.store(true, Ordering::Relaxed);
     }
 
+    pub(super) fn call_round(&self, waiters: &[RoundWaiter]) {
+        self.flags.waiters.lock().extend_from_slice(waiters);
+    }
+
     pub(super) fn finish(&self) {
         self.flags.is_finishing.store(true, Ordering::Release);
     }
@@ -276,10 +294,12 @@ impl UploadLoop {
                 Instant::now(),
                 self.flags.is_finishing.load(Ordering::Acquire),
             );
+            let waiters = std::mem::take(&mut *self.flags.waiters.lock());
             self.flags.outcome.lock().busy_since = Some(began);
             let idle = self.setup.idle().filter(|_| !is_last);
             let outcome = self.advance(is_last, idle);
             self.publish(&outcome, idle);
+            drop(waiters);
             // A shutdown waits for a first snapshot, without which the log is of no use.
             let awaits_snapshot = outcome.is_ok() && self.flags.outcome.lock().is_starting_over;
             if is_last && !awaits_snapshot {
@@ -309,8 +329,8 @@ impl UploadLoop {
         let until = self.setup.next_round(idle.rest);
         while Instant::now() < until {
             let is_settled = self.upload.as_ref().is_some_and(|it| it.1.is_settled());
-            let is_called = self.flags.is_finishing.load(Ordering::Acquire)
-                || self.flags.is_check_requested.load(Ordering::Relaxed);
+            let is_called =
+                self.flags.is_called() || self.flags.is_check_requested.load(Ordering::Relaxed);
             if !is_settled || is_called || self.has_ended() || self.setup.idle() != Some(idle) {
                 return false;
             }
@@ -423,7 +443,7 @@ impl UploadLoop {
                 }
                 _ => wait::throttle(look.saturating_duration_since(Instant::now())),
             }
-            if self.flags.is_finishing.load(Ordering::Acquire) {
+            if self.flags.is_called() {
                 return;
             }
         }
