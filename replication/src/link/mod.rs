@@ -75,6 +75,7 @@ pub use certificates::Certificates;
 pub use duplicates::is_refused_as_copy;
 pub use gate::{Gate, GateRules, PasswordDigest, ProofDemand};
 use hub::Hub;
+pub use hub::is_refused_for_cluster;
 pub use key::KEY_BYTES;
 pub use payload::SplitPayload;
 pub use policy::{PeerEncryption, Protection};

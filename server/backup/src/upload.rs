@@ -393,7 +393,8 @@ impl Upload {
         match self.ownership.rival() {
             None => Ok(false),
             Some(rival) => Err(Error::Refused(format!(
-                "{} is in use by {rival}, and one of the two data directories is a copy of the other; \
+                "{} is in use by {rival}. If that is a member which this node cannot reach, \
+                 reconnect them. Otherwise one of the two data directories is a copy of the other; \
                  stop the copy, or give it another backup-to",
                 self.repository.place()
             ))),

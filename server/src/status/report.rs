@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use bailiwick_authority::authority::Placement;
+use bailiwick_directory::cluster_file::NodeEntry;
 use bailiwick_group::group::{Group, MemberDescription, ROOT_GROUP};
 use bailiwick_keyspace::slot_range::prefix_of;
-use bailiwick_replication::link::{LinkState, is_refused_for_secret};
+use bailiwick_replication::link::{LinkState, is_refused_for_cluster, is_refused_for_secret};
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_services::backup::BackupReport;
 use bailiwick_settings::config::{EvictionPolicy, Storage};
@@ -85,6 +86,12 @@ pub(crate) struct NodeReport {
     /// The nodes that have no link to this one because their secrets differ.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) refused_for_secret: Vec<u64>,
+    /// The nodes in whose place it finds a node of another cluster.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) of_other_clusters: Vec<u64>,
+    /// The node that its certificate for clients is valid for, if that is not valid for itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) has_certificate_of: Option<u64>,
     /// The seconds left to certificates that are due for renewal, by `clients` or `peers`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) expiring_certificates: BTreeMap<String, i64>,
@@ -273,7 +280,9 @@ pub(super) fn of(node: &Node) -> NodeReport {
             .flat_map(|host| host.link_status())
             .filter_map(|link| Some((link.node.0, link.address_error?)))
             .collect(),
-        refused_for_secret: refused_for_secret(node),
+        refused_for_secret: refused_peers(node, is_refused_for_secret),
+        of_other_clusters: refused_peers(node, is_refused_for_cluster),
+        has_certificate_of: other_owner_of_certificate(node),
         expiring_certificates: (node.certificate_expiries().into_iter())
             .filter(|(_, expiry)| expiry.needs_renewal())
             .map(|(audience, expiry)| (audience, expiry.seconds_left()))
@@ -302,13 +311,23 @@ fn is_pinned(node: &Node) -> bool {
             .any(|it| it.has_victims())
 }
 
-fn refused_for_secret(node: &Node) -> Vec<u64> {
+/// A certificate that names no node at all may be meant for a load balancer.
+fn other_owner_of_certificate(node: &Node) -> Option<u64> {
+    let (cluster, own) = node.settings.cluster()?;
+    let is_named = |entry: &&NodeEntry| node.tls.is_valid_for(entry.client.host());
+    if cluster.node(own).as_ref().is_none_or(is_named) {
+        return None;
+    }
+    cluster.nodes.iter().find(is_named).map(|it| it.id.0)
+}
+
+fn refused_peers(node: &Node, is_reason: fn(&str) -> bool) -> Vec<u64> {
     let links = node.core.host().map(|host| host.link_status());
     let down = links
         .into_iter()
         .flatten()
         .filter(|it| it.state != LinkState::Up);
-    let refused = down.filter(|it| it.last_error.as_deref().is_some_and(is_refused_for_secret));
+    let refused = down.filter(|it| it.last_error.as_deref().is_some_and(is_reason));
     refused.map(|it| it.node.0).collect()
 }
 

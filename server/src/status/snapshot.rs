@@ -8,6 +8,7 @@ use bailiwick_cluster::routing::topology::{GroupInfo, Topology};
 use bailiwick_control::open::OpenSettings;
 use bailiwick_control::upgrade::UpgradeStatus;
 use bailiwick_directory::cluster_file::{Cluster, NodeEntry, Port};
+use bailiwick_group::attention::Condition;
 use bailiwick_replication::{Level, NodeId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -289,7 +290,9 @@ fn move_plan_and_rules(status: &mut ClusterStatus) {
 
 fn held_upgrade(node: &Node) -> Option<HeldUpgrade> {
     // The level is unknown until the data is loaded.
-    node.core.group()?;
+    if node.core.group().is_none() || node.attention.has(Condition::Loading) {
+        return None;
+    }
     let known = UpgradeStatus::known_to(&node.core);
     (known.level < Level::CURRENT).then(|| HeldUpgrade {
         level: known.level.0,

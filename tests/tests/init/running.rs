@@ -85,11 +85,17 @@ fn the_cluster_secret_and_the_certificates_are_rotated_without_a_restart() {
 
     let printed = shop.run_init(&["--renew"], 0, "renewal-");
     let renewal = &printed[printed.find("renewal-").unwrap()..][.."renewal-2000-01-01".len()];
-    for name in ["node.crt", "node.key"] {
-        let renewed = shop.path(&format!("{renewal}/node-1/{name}"));
-        fs::copy(renewed, shop.machine(1).join(name)).unwrap();
-    }
-    shop.reload(1, "new connections get the certificate");
+    let install_certificate_of = |node: u32| {
+        for name in ["node.crt", "node.key"] {
+            let renewed = shop.path(&format!("{renewal}/node-{node}/{name}"));
+            fs::copy(renewed, shop.machine(1).join(name)).unwrap();
+        }
+        shop.reload(1, "new connections get the certificate");
+    };
+    install_certificate_of(2);
+    let finding = "Node 1 has a certificate for the address of node 2";
+    shop.await_status(2, &["--strict"], 3, finding);
+    install_certificate_of(1);
     shop.await_status(1, &["--strict"], 0, "healthy");
 
     shop.kill(3);
@@ -132,6 +138,12 @@ fn the_backup_goes_on_under_a_new_key_and_keeps_its_history() {
     };
     wait_until("the new key is in use", lacks_key).unwrap();
     let after = write(&shop, "after");
+    shop.run_init(&["--add", &shop.address(4)], 0, "node-4");
+    fs::write(shop.path("node-4/backup.key"), &old).unwrap();
+    shop.start(4);
+    shop.await_status(1, &["--strict"], 3, "uses is missing on node 4");
+    fs::copy(&key_file, shop.machine(4).join("backup.key")).unwrap();
+    shop.await_status(1, &["--strict"], 0, "healthy");
 
     let (url, ca) = (shop.url(2), shop.path("ca.crt"));
     let restore = [&["restore", "-u", &url, "--cacert", &ca], &backup[..]].concat();
@@ -141,7 +153,23 @@ fn the_backup_goes_on_under_a_new_key_and_keeps_its_history() {
         "restore-protection",
     );
     for (at, value) in [(&before, "before"), (&after, "after")] {
-        expect_tool(&[&restore[..], &["--at", at, "--replace"]].concat(), 0, "");
+        let words = [&restore[..], &["--at", at, "--replace"]].concat();
+        expect_tool(&words, 0, "--replace --tls --cacert ");
         assert_eq!(shop.call(3, "GET key"), value);
+    }
+}
+
+#[test]
+fn a_node_of_another_cluster_is_named_as_that() {
+    let mut shop = Shop::init();
+    let file = shop.path("node-3/cluster.toml");
+    let renamed = fs::read_to_string(&file)
+        .unwrap()
+        .replace("\"shop\"", "\"other\"");
+    fs::write(file, renamed).unwrap();
+    (1..=3).for_each(|node| shop.start(node));
+    let status = shop.await_status(1, &[], 4, "another cluster answers in place of node 3");
+    for other in ["unreachable", "upgrade", "No node backs up"] {
+        assert!(!status.contains(other), "{status}");
     }
 }

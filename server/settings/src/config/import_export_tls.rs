@@ -48,6 +48,27 @@ pub struct TlsArgs {
 }
 
 impl TlsArgs {
+    /// The words of a command line that would give these values.
+    #[must_use]
+    pub fn words(&self) -> Vec<String> {
+        let shown = |path: Option<&PathBuf>| path.map(|it| it.to_string_lossy().into_owned());
+        let list = |text: &String| Some(text.clone()).filter(|it| !it.is_empty());
+        let mut words = vec!["--tls".to_owned()];
+        for (flag, value) in [
+            ("--cacert", shown(self.ca_cert_file.as_ref())),
+            ("--cacertdir", shown(self.ca_cert_dir.as_ref())),
+            ("--cert", shown(self.identity.as_ref().map(|it| &it.0))),
+            ("--key", shown(self.identity.as_ref().map(|it| &it.1))),
+            ("--sni", self.server_name.clone()),
+            ("--tls-ciphers", list(&self.ciphers)),
+            ("--tls-ciphersuites", list(&self.ciphersuites)),
+        ] {
+            words.extend(value.into_iter().flat_map(|it| [flag.to_owned(), it]));
+        }
+        words.extend(self.is_insecure.then(|| "--insecure".to_owned()));
+        words
+    }
+
     /// Reads the flags; `None` without `--tls`, unless a URL `asks_for_tls`.
     pub(super) fn given(
         given: &ArgMatches,

@@ -26,8 +26,9 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use rustls::ServerConfig;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 pub use certificate::{certifies_key, common_name};
@@ -63,7 +64,7 @@ fn shown(file: &Option<PathBuf>) -> String {
 #[derive(Default)]
 pub struct Tls {
     current: ArcSwapOption<ServerConfig>,
-    expiry: ArcSwapOption<CertificateExpiry>,
+    chain: ArcSwapOption<Vec<CertificateDer<'static>>>,
 }
 
 impl Tls {
@@ -72,16 +73,26 @@ impl Tls {
     /// # Errors
     /// Something in them cannot be used. What was in force before still is.
     pub fn reload(&self, settings: &TlsSettings) -> Result<(), TlsError> {
-        let (config, expiry) = server_config(settings, self.current().is_some())?;
+        let (config, chain) = server_config(settings, self.current().is_some())?;
         self.current.store(Some(Arc::new(config)));
-        self.expiry.store(expiry.map(Arc::new));
+        self.chain.store(Some(Arc::new(chain)));
         Ok(())
     }
 
     /// When the certificate in use expires.
     #[must_use]
     pub fn expiry(&self) -> Option<CertificateExpiry> {
-        self.expiry.load().as_deref().copied()
+        CertificateExpiry::of(self.chain.load().as_deref()?)
+    }
+
+    /// Whether the certificate in use is valid for a host name or IP address.
+    #[must_use]
+    pub fn is_valid_for(&self, host: &str) -> bool {
+        let chain = self.chain.load();
+        let own = chain.as_deref().and_then(|it| it.first());
+        let own = own.and_then(|it| ParsedCertificate::try_from(it).ok());
+        own.zip(ServerName::try_from(host).ok())
+            .is_some_and(|(own, name)| rustls::client::verify_server_name(&own, &name).is_ok())
     }
 
     /// Returns what a new connection needs; `None` if the node does without TLS.
@@ -94,7 +105,7 @@ impl Tls {
 fn server_config(
     settings: &TlsSettings,
     is_renewal: bool,
-) -> Result<(ServerConfig, Option<CertificateExpiry>), TlsError> {
+) -> Result<(ServerConfig, Vec<CertificateDer<'static>>), TlsError> {
     let of = |setting| move |reason| fault(setting, reason);
     let versions = ciphers::protocols(&settings.protocols).map_err(of("tls-protocols"))?;
     let mut suites = ciphers::for_tls13(&settings.ciphersuites).map_err(of("tls-ciphersuites"))?;
@@ -108,7 +119,7 @@ fn server_config(
     if let Ok(authorities) = files::authorities(settings) {
         authorities.complete(&mut key.cert);
     }
-    let expiry = CertificateExpiry::of(&key.cert);
+    let chain = key.cert.clone();
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&versions)
         .map_err(|error| fault("tls-protocols", error.to_string()))?;
@@ -129,7 +140,7 @@ fn server_config(
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
     }
-    Ok((config, expiry))
+    Ok((config, chain))
 }
 
 /// Reads the node's certificate and its key.

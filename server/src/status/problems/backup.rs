@@ -83,6 +83,7 @@ pub(super) fn problems(status: &ClusterStatus) -> Vec<Problem> {
     let delays = streams(status)
         .into_iter()
         .filter_map(|(title, best)| match best {
+            None if is_loading(status, &title) => None,
             None => Some(Severity::Warning.says(format!(
                 "No node backs up {title}: its members are down, or lack the setting backup-to."
             ))),
@@ -111,6 +112,17 @@ pub(super) fn problems(status: &ClusterStatus) -> Vec<Problem> {
         ))
     });
     failures.chain(forks).chain(delays).chain(loss).collect()
+}
+
+/// Whether a member of this stream's group will report on it once it is ready.
+fn is_loading(status: &ClusterStatus, title: &str) -> bool {
+    let groups = status.groups.iter();
+    let groups = groups.filter(|it| title.strip_prefix("group ") == Some(&it.name));
+    let mut members = groups.flat_map(|it| &it.members);
+    members.any(|id| {
+        let report = status.find_node(*id).and_then(|it| it.report.as_ref());
+        report.is_some_and(|it| it.backup.is_some() && it.not_ready.is_some())
+    })
 }
 
 fn span(ms: u64) -> String {

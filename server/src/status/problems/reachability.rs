@@ -9,7 +9,7 @@ use crate::status::snapshot::{ClusterStatus, NodeStatus};
 use crate::status::text::list;
 
 pub(super) fn problems(status: &ClusterStatus) -> Vec<Problem> {
-    let (refused, witness) = refused_for_secret(status).unwrap_or_default();
+    let (mut refused, witness) = refused_for_secret(status).unwrap_or_default();
     let mut texts = Vec::new();
     if !refused.is_empty() {
         texts.push(format!(
@@ -17,6 +17,20 @@ pub(super) fn problems(status: &ClusterStatus) -> Vec<Problem> {
              other; complete the rotation, or give all nodes the same secret and restart them.",
             nodes_named(&refused),
         ));
+    }
+    let own = status
+        .find_node(status.node)
+        .and_then(|it| it.report.as_ref());
+    if let Some(strangers) = own
+        .map(|it| &it.of_other_clusters)
+        .filter(|it| !it.is_empty())
+    {
+        texts.push(format!(
+            "A node of another cluster answers in place of {}; correct the address, or start that \
+             node with the files of this cluster.",
+            nodes_named(strangers),
+        ));
+        refused.extend(strangers);
     }
     let mut regions = BTreeMap::<&str, Vec<&NodeStatus>>::new();
     for node in &status.nodes {

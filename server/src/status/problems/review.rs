@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bailiwick_backup::moment::rough_span;
+use bailiwick_services::backup::BackupReport;
 
 use super::{Problem, Severity, groups_have, nodes_named};
 use crate::status::report::NodeReport;
@@ -16,10 +17,13 @@ pub(super) fn problems(status: &ClusterStatus) -> Vec<Problem> {
         too_few_nodes(status),
         one_zone(status),
         no_backup(status),
+        differing_backup_keys(status),
         expiring(status, "clients", "tls-cert-file"),
         expiring(status, "peers", "the certificate for links"),
     ];
-    let findings = findings.into_iter().flatten().chain(rejected_files(status));
+    let findings = (findings.into_iter().flatten())
+        .chain(rejected_files(status))
+        .chain(misplaced_certificates(status));
     findings.map(|it| Severity::Notice.says(it)).collect()
 }
 
@@ -80,6 +84,44 @@ fn no_backup(status: &ClusterStatus) -> Option<String> {
     lacks_backup.then(|| {
         "There is no backup, so a mistake such as FLUSHALL cannot be undone; set backup-to."
             .to_owned()
+    })
+}
+
+/// A node that only stands by reads no object, so nothing else shows that it could not take over.
+fn differing_backup_keys(status: &ClusterStatus) -> Option<String> {
+    let keyed = reports(status).filter_map(|(id, it)| {
+        let backup = it.backup.as_ref().filter(|it| !it.key_ids.is_empty())?;
+        Some((id, backup))
+    });
+    let uploads = |backup: &BackupReport| {
+        (backup.streams.iter()).any(|it| it.is_uploader && it.failure().is_none())
+    };
+    let mut writers = keyed.clone().filter(|(_, it)| uploads(it));
+    writers.find_map(|(writer, written)| {
+        // A node whose uploads fail is named by `backup`.
+        let lacking = keyed.clone().filter(|(_, it)| {
+            it.targets == written.targets
+                && !it.key_ids.contains(&written.key_ids[0])
+                && it.streams.iter().all(|it| it.error.is_none())
+        });
+        let lacking = Vec::from_iter(lacking.map(|(id, _)| id));
+        (!lacking.is_empty()).then(|| {
+            format!(
+                "The backup key that node {writer} uses is missing on {}, so the backup cannot \
+                 continue there; give all nodes the same backup-key-file.",
+                nodes_named(&lacking)
+            )
+        })
+    })
+}
+
+fn misplaced_certificates(status: &ClusterStatus) -> impl Iterator<Item = String> {
+    reports(status).filter_map(|(id, report)| {
+        Some(format!(
+            "Node {id} has a certificate for the address of node {}, so clients that verify it \
+             cannot connect; install its own certificate and key, and send SIGHUP.",
+            report.has_certificate_of?
+        ))
     })
 }
 

@@ -11,7 +11,7 @@ use bailiwick_keyspace::slot_range::quoted;
 use bailiwick_services::backup::capture::CapturePlan;
 use bailiwick_services::node_client::NodeClient;
 use bailiwick_services::rdb_input::shown_key;
-use bailiwick_settings::config::{NodeLogin, RestoreArgs};
+use bailiwick_settings::config::{NodeLogin, RestoreArgs, TlsArgs};
 
 use super::children::ChildHomes;
 use super::definitions::{self, RuleTime};
@@ -291,9 +291,7 @@ fn undo_advice(plan: &CapturePlan, login: &NodeLogin, prefix: &[u8], before: &st
         line.extend((!value.is_empty()).then(|| format!(" --{flag} {}", shell_word(value))));
     }
     line.extend((plan.is_protected == Some(true)).then_some(" --replace"));
-    line + if login.tls.is_some() {
-        "  # and the flags for TLS"
-    } else {
-        ""
-    }
+    let tls = login.tls.iter().flat_map(TlsArgs::words);
+    line.extend(tls.map(|it| format!(" {}", shell_word(&it))));
+    line
 }
