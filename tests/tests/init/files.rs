@@ -30,6 +30,11 @@ fn no_file_is_overwritten_and_only_the_owner_reads_secrets() {
     shop.run_init(&["--add", &shop.address(2)], 1, "a port of node 2");
     assert_eq!(contents(shop.directory.path()), before);
     shop.run_init(&["--add", "db4"], 0, "node-4");
+    let added = shop.read("node-4/bailiwick.toml");
+    assert!(
+        added.contains(&format!("tls-port = {}", shop.port)),
+        "{added}"
+    );
     shop.run_init(&["--renew"], 0, "SIGHUP");
 
     let after = contents(shop.directory.path());

@@ -19,7 +19,7 @@ It contacts no machine, and never overwrites a file.";
 
 const EPILOGUE: &str = "\
 A node listens for clients on its PORT (6379 by default), for HTTPS on PORT + 2000, and for other
-nodes on PORT + 10000.
+nodes on PORT + 10000. With --add, the default is the port of node 1.
 
 Exit codes: 0 the files were written, 1 they were not, 2 invalid arguments.";
 
@@ -69,6 +69,8 @@ pub struct NewCluster {
 pub struct NodeSpec {
     /// Where clients reach it.
     pub address: Address,
+    /// False if the port is only the default.
+    pub has_port: bool,
     pub region: Option<String>,
     pub zone: Option<String>,
 }
@@ -172,18 +174,22 @@ pub(super) fn read(given: &ArgMatches) -> Result<Startup, ConfigError> {
 
 fn nodes(given: &ArgMatches, flag: &'static str, list: &str) -> Result<Vec<NodeSpec>, ConfigError> {
     let address = |word: &str| {
-        let address = Address::of(word, DEFAULT_PORT).or_else(|| word.parse().ok());
+        let without_port = Address::of(word, DEFAULT_PORT);
+        let has_port = without_port.is_none();
+        let address = without_port.or_else(|| word.parse().ok());
         // A bare number would be taken for a host, where a count or a port was meant.
         let is_number = word.bytes().all(|it| it.is_ascii_digit());
         let port_max = u16::MAX - NodeSpec::PEER_PORT_OFFSET;
         let address = address.filter(|it| !is_number && it.port() <= port_max);
-        address.ok_or_else(|| ConfigError::Flag {
-            flag,
-            value: word.to_owned(),
-            expected: format!(
-                "a host that others can reach, optionally with a port up to {port_max}"
-            ),
-        })
+        address
+            .map(|it| (it, has_port))
+            .ok_or_else(|| ConfigError::Flag {
+                flag,
+                value: word.to_owned(),
+                expected: format!(
+                    "a host that others can reach, optionally with a port up to {port_max}"
+                ),
+            })
     };
     let addresses = words(list).map(address).collect::<Result<Vec<_>, _>>()?;
     if addresses.is_empty() {
@@ -192,8 +198,9 @@ fn nodes(given: &ArgMatches, flag: &'static str, list: &str) -> Result<Vec<NodeS
     let regions = names(given, "regions", addresses.len())?;
     let zones = names(given, "zones", addresses.len())?;
     let places = regions.into_iter().zip(zones);
-    let node = |(address, (region, zone))| NodeSpec {
+    let node = |((address, has_port), (region, zone))| NodeSpec {
         address,
+        has_port,
         region,
         zone,
     };

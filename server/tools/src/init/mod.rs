@@ -93,10 +93,11 @@ fn create(args: &InitArgs, cluster: &NewCluster) -> Result<String> {
     files.private(PASSWORD, &format!("{}\n", credentials.password));
     files.private(URL, &format!("{url}\n"));
     add_secrets(&mut files, Path::new(""), &credentials);
-    setup.add_cluster_record(&mut files)?;
     for node in &nodes {
         add_node(&mut files, &setup, node, &credentials)?;
     }
+    // It is the last file, so a run that was killed leaves nothing that passes for a cluster.
+    setup.add_cluster_record(&mut files)?;
     files.write_into(&args.out)?;
     Ok(next_steps::after_create(&setup, &args.out, &url))
 }

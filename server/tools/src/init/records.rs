@@ -101,11 +101,14 @@ impl Setup {
     /// Gives these nodes the next numbers, and returns them.
     pub(super) fn add(&mut self, specs: &[NodeSpec]) -> Result<Vec<NodeRecord>> {
         let first = self.nodes.len();
+        let usual_port = self.nodes.first().map(|it| it.port);
         for spec in specs {
             let node = NodeRecord {
                 number: self.nodes.len() + 1,
                 host: spec.address.host().to_owned(),
-                port: spec.address.port(),
+                port: usual_port
+                    .filter(|_| !spec.has_port)
+                    .unwrap_or(spec.address.port()),
                 region: spec.region.clone().map_or_else(|| self.only_region(), Ok)?,
                 zone: spec.zone.clone(),
             };
@@ -113,7 +116,7 @@ impl Setup {
                 bail!(
                     "{} would use a port of node {}; nodes on one host need different ports. To \
                      replace that node's machine, copy its folder there",
-                    spec.address,
+                    address(&node.host, node.port),
                     other.number
                 );
             }
