@@ -164,7 +164,8 @@ class Pod(threading.Thread):
     def value_of(self, variable):
         source = variable.get("valueFrom", {})
         if key := source.get("secretKeyRef"):
-            return self.secret(key["name"])[key["key"]]
+            secret = self.secret(key["name"])
+            return secret.get(key["key"], "") if key.get("optional") else secret[key["key"]]
         if field := source.get("fieldRef"):
             return self.metadata["name"] if field["fieldPath"] == "metadata.name" else ""
         return variable["value"]

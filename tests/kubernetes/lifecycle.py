@@ -1,6 +1,7 @@
 """The life of a Helm release with TLS only, the default user off and a backup in S3, while a client
 writes. `run` starts this in namespaces of its own."""
 
+import base64
 import json
 import os
 import random
@@ -90,7 +91,7 @@ class Release:
             return json.loads(run("bailiwick", "status", *flags, check=False).stdout or "null")
         return None
 
-    def connect(self, user="admin"):
+    def connect(self, user="admin", password=None):
         """Returns a function that sends a command to a ready pod, and returns the reply's first line."""
         plain = socket.create_connection((random.choice(self.kubelet.ready_addresses()), 6379), timeout=30)
         context = ssl.create_default_context(cafile=self.ca)
@@ -101,7 +102,7 @@ class Release:
             stream.flush()
             return stream.readline().strip()
 
-        if (reply := call(f"AUTH {user} {self.password}")) != "+OK":
+        if (reply := call(f"AUTH {user} {password or self.password}")) != "+OK":
             raise ConnectionError(reply)
         return call
 
@@ -171,6 +172,24 @@ def check_access(release):
     release.change_secret("password", release.password)
 
 
+def change_password(release):
+    # From this change on, the nodes share their users.
+    assert release.connect()("ACL SETUSER app on >made-up ~app:* +@read") == "+OK"
+    old, new = release.password, secrets.token_hex(16)
+    for keys in ({"password": new, "old-password": old}, {"old-password": None}):
+        data = {key: text and base64.b64encode(text.encode()).decode() for key, text in keys.items()}
+        release.api.request("PATCH", "secrets/shop", {"data": data})
+        release.restart_pods()
+        release.await_healthy(3)
+        release.password = new
+    try:
+        release.connect(password=old)
+    except ConnectionError as error:
+        assert "WRONGPASS" in str(error)
+    else:
+        raise AssertionError("the old password still works")
+
+
 def main(directory, s3_python):
     start_s3(s3_python, directory)
     release = Release(directory)
@@ -192,6 +211,9 @@ def main(directory, s3_python):
         release.restart_pods()
         release.await_healthy(3)
     writer.check("a new secret")
+
+    change_password(release)
+    writer.check("a new password")
 
     uid = release.api.request("DELETE", "persistentvolumeclaims/data-shop-0")["metadata"]["uid"]
     release.api.request("DELETE", "pods/shop-0")

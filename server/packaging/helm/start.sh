@@ -29,8 +29,12 @@ fi
 
 umask 077
 if [ -n "${BAILIWICK_USER:-}" ]; then
-    hash=$(printf %s "$REDISCLI_AUTH" | sha256sum | cut -d' ' -f1)
-    printf 'user default off\nuser %s on #%s ~* &* +@all\n' "$BAILIWICK_USER" "$hash" >"$scratch/users.acl"
+    # The line reaches all nodes at once, whose probes use the old password until they are restarted.
+    hashes=
+    for password in "$REDISCLI_AUTH" ${OLD_PASSWORD:+"$OLD_PASSWORD"}; do
+        hashes="$hashes #$(printf %s "$password" | sha256sum | cut -d' ' -f1)"
+    done
+    printf 'user default off\nuser %s on%s ~* &* +@all\n' "$BAILIWICK_USER" "$hashes" >"$scratch/users.acl"
     printf 'aclfile = "%s"\n' "$scratch/users.acl"
 else
     printf 'requirepass = "%s"\n' "$(printf %s "$REDISCLI_AUTH" | sed 's/[\\"]/\\&/g')"

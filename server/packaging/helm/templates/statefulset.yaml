@@ -84,6 +84,14 @@ spec:
                 fieldRef:
                   fieldPath: metadata.labels['topology.kubernetes.io/zone']
             {{- include "bailiwick.login" . | nindent 12 }}
+            {{- if (.Values.auth).user }}
+            - name: OLD_PASSWORD
+              valueFrom:
+                secretKeyRef:
+                  name: {{ include "bailiwick.secretName" . }}
+                  key: old-password
+                  optional: true
+            {{- end }}
             - name: BAILIWICK_CLUSTER_SECRET
               valueFrom:
                 secretKeyRef:
