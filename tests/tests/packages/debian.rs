@@ -46,6 +46,14 @@ fn the_program_of_the_tarball_keeps_a_key_through_a_kill() {
     run(Command::new("tar")
         .args(["-xf", tarball, "--strip-components", "1", "-C"])
         .arg(directory.path()));
+    let unit = directory
+        .path()
+        .join("lib/systemd/system/bailiwick.service");
+    assert!(
+        std::fs::read_to_string(unit)
+            .unwrap()
+            .contains("\nExecStart=bailiwick ")
+    );
     let program = directory.path().join("bin/bailiwick");
     // The shell replaces the program that the launch names.
     let through = [
