@@ -23,6 +23,7 @@ mod checkpoint;
 mod cluster;
 mod compare;
 mod compare_checkpoint;
+mod compare_cluster;
 mod compare_etcd;
 mod cpu;
 mod deletes;
@@ -79,6 +80,7 @@ mod timed;
 mod tls;
 mod transactions;
 mod transfers;
+mod valkey_cluster;
 mod writer;
 
 use std::ffi::OsString;
@@ -191,6 +193,8 @@ enum Compare {
     Itself(compare::SelfArgs),
     /// redis-server, by all tests of redis-benchmark
     Benchmark(benchmark::BenchmarkArgs),
+    /// Valkey Cluster: three shards with three copies each, under a cluster client
+    Cluster(compare_cluster::CompareClusterArgs),
     /// etcd: three durable nodes of either on this machine
     Etcd(compare_etcd::CompareEtcdArgs),
     /// redis-server, by latency while one BGSAVE follows the other
@@ -275,6 +279,7 @@ impl Compare {
             Self::Valkey(args) => compare::beside_peers(args, Contender::Valkey),
             Self::Itself(args) => compare::beside_itself(args),
             Self::Benchmark(args) => benchmark::measure(args),
+            Self::Cluster(args) => compare_cluster::measure(args),
             Self::Etcd(args) => compare_etcd::measure(args),
             Self::Checkpoint(args) => compare_checkpoint::measure(args),
         }

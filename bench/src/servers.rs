@@ -128,6 +128,13 @@ impl Binaries {
         }
     }
 
+    /// The same with further arguments for the peer.
+    pub(crate) fn with_peer_arguments(&self, words: &[&str]) -> Self {
+        let mut extended = self.clone();
+        (extended.redis_arg).extend(words.iter().map(ToString::to_string));
+        extended
+    }
+
     /// The directory in which the servers keep their data.
     pub(crate) fn parent_dir(&self) -> PathBuf {
         self.node.parent_dir()

@@ -90,6 +90,11 @@ impl JoinedNodes {
         })
     }
 
+    /// The first node's port for cluster clients.
+    pub(crate) fn redirecting_address(&self) -> SocketAddr {
+        self.all[0].redirecting
+    }
+
     /// A connection to the first node.
     pub(super) fn connect(&self) -> Result<Client> {
         connect(self.all[0].plain)
