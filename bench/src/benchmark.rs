@@ -86,7 +86,7 @@ pub(crate) struct BenchmarkArgs {
     /// Requests of each run; LRANGE has a tenth
     #[arg(long, default_value_t = 500_000)]
     requests: u64,
-    /// Different keys or elements [default: one, as redis-benchmark has it]
+    /// Different keys or elements [default: one, as in redis-benchmark]
     #[arg(long)]
     keyspace: Option<u64>,
     /// Tests [default: all]

@@ -44,7 +44,7 @@ pub(crate) struct CheckpointArgs {
     /// Pairs of windows
     #[arg(long, default_value_t = 3)]
     runs: usize,
-    /// Length of a window; the one with saves goes on to the end of the last save
+    /// Length of a window; the window with saves continues until the last save ends
     #[arg(long, default_value_t = 5.0)]
     seconds: f64,
     /// Requests per second [default: half of the measured maximum]

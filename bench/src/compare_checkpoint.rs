@@ -43,7 +43,7 @@ pub(crate) struct CompareCheckpointArgs {
     /// Pairs of windows
     #[arg(long, visible_alias = "runs", default_value_t = ROUNDS)]
     rounds: usize,
-    /// Length of a window, which goes on to the end of its last save
+    /// Length of a window, which continues until its last save ends
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
     /// Requests per second [default: half of the higher of the two servers' maxima]

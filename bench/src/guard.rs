@@ -52,7 +52,7 @@ pub(crate) struct GuardArgs {
     /// Measure only these tests
     #[arg(long, value_name = "TESTS", value_delimiter = ',')]
     only: Vec<String>,
-    /// Additional processor time or memory above which the exit code is 1
+    /// Additional CPU time or memory above which the exit code is 1
     #[arg(
         long,
         value_name = "PERCENT",

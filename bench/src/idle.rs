@@ -35,7 +35,7 @@ pub(crate) struct IdleArgs {
     /// Connections to the leader that wait in BRPOP, with a timeout of 2 s
     #[arg(long, default_value_t = 2000)]
     workers: usize,
-    /// Groups besides the root group
+    /// Groups in addition to the root group
     #[arg(long, default_value_t = 200)]
     groups: usize,
     /// For how long each situation is watched; quiet groups take a turn every thirty seconds

@@ -91,7 +91,7 @@ use clap::{Parser, Subcommand};
 use crate::findings::Findings;
 use crate::rounds::Contender;
 
-/// Measures bailiwick, beside other systems where that says more.
+/// Measures bailiwick, and compares it with other systems where that is useful.
 #[derive(Debug, Parser)]
 #[command(version)]
 struct Cli {
@@ -101,10 +101,10 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Throughput, latency and processor time beside another server
+    /// Throughput, latency and CPU time compared with another server
     #[command(subcommand)]
     Compare(Compare),
-    /// Resident bytes per key beside another server
+    /// Resident bytes per key compared with another server
     #[command(subcommand)]
     Memory(Memory),
     /// The comparisons with other systems, as Markdown
@@ -117,11 +117,11 @@ enum Command {
     LinkEncryption(sampling::Sampling),
     /// SET with and without a continuous backup, and the time of a restore
     Backup(backup::BackupArgs),
-    /// Latency with and without a BGSAVE going on
+    /// Latency with and without a BGSAVE in progress
     Checkpoint(checkpoint::CheckpointArgs),
     /// A redis-server follows under load, and then takes over
     Replica(replica::ReplicaArgs),
-    /// How long others wait while a large value goes, or something large grows
+    /// How long others wait while a large value is deleted, or something large grows
     LatencyOfDeletes(deletes::DeletesArgs),
     /// Memory of expiring hash fields, and how long others wait while they expire
     FieldExpiry(field_expiry::FieldExpiryArgs),
@@ -141,11 +141,11 @@ enum Command {
     Catchup(catchup::CatchupArgs),
     /// What clients notice while a single node becomes a cluster of three
     Grow(grow::GrowArgs),
-    /// Processor time of a linearizable read on the leader of three, beside a single node
+    /// CPU time of a linearizable read on the leader of three, compared with a single node
     ReadCost(sampling::Sampling),
-    /// What it costs to ask a node that has to ask another one, beside asking that one directly
+    /// The cost of a request that a node forwards, compared with a direct request
     Proxy(sampling::Sampling),
-    /// Following a Redis under load and switching over, beside its own replica
+    /// Replicating from Redis under load and switching over, compared with a Redis replica
     Migration(migration::MigrationArgs),
     /// How long clients wait while a prefix moves from one group to another
     Move(moving::MoveArgs),
@@ -169,9 +169,9 @@ enum Command {
     NearReads(near_reads::NearReadsArgs),
     /// What the children of a prefix with EACH cost: first writes, moves, FOLLOW, a million of them
     Homes(homes::HomesArgs),
-    /// Processor time and log of three nodes with waiting workers, and with many idle groups
+    /// CPU time and log of three nodes with waiting workers, and with many idle groups
     Idle(idle::IdleArgs),
-    /// Start time, links, memory and idle processor time of a demo with many nodes
+    /// Start time, links, memory and idle CPU time of a demo with many nodes
     Ring(ring::RingArgs),
     /// Prefixes created per second, and how soon running and joining nodes know them
     Directory(directory::DirectoryArgs),

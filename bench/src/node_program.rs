@@ -18,7 +18,7 @@ const RAMFS_MAGIC: u32 = 0x8584_58f6;
 /// The arguments about bailiwick itself that the commands share.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct NodeProgram {
-    /// The bailiwick program [default: beside this program, else on the PATH]
+    /// The bailiwick program [default: next to this program, else on the PATH]
     #[arg(long, value_name = "PATH")]
     bailiwick: Option<PathBuf>,
     /// One more argument for bailiwick; may be repeated

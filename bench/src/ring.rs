@@ -32,7 +32,7 @@ pub(crate) struct RingArgs {
     /// Nodes of the demo
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(8..))]
     nodes: u32,
-    /// Seconds over which the processor time is measured
+    /// Seconds over which CPU time is measured
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
     /// Write the JSON here instead of after the table

@@ -53,7 +53,7 @@ pub(crate) struct SingleArgs {
     /// Requests per second [default: as fast as replies come]
     #[arg(long)]
     rate: Option<f64>,
-    /// Process id of the server, to show its processor time
+    /// Process id of the server, to show its CPU time
     #[arg(long)]
     pid: Option<u32>,
 }

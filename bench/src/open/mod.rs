@@ -29,7 +29,7 @@ const POLL: Duration = Duration::from_millis(50);
 pub(crate) enum OpenCommand {
     /// Latency on both sides of a cut, and time and traffic until they agree again
     Cut(cut::CutArgs),
-    /// Processor time of a SET with WRITE 1 on its coordinator, beside a single node
+    /// CPU time of a SET with WRITE 1 on its coordinator, compared with a single node
     Cost(Sampling),
     /// Traffic while a fourth node takes its keys under load
     Rebalance(rebalance::RebalanceArgs),

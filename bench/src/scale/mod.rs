@@ -23,9 +23,9 @@ const VALUE_BYTES: usize = 64;
 pub(crate) enum ScaleCommand {
     /// Three nodes under load become six and three again: errors, waits, data moved
     Grow(grow::ResizeArgs),
-    /// The busiest leader's share and the processor time of a request with 1, 2 and 4 groups
+    /// The busiest leader's share and the CPU time of a request with 1, 2 and 4 groups
     Groups(groups::GroupsArgs),
-    /// The processor time of MGET and MSET over three groups, as transactions and split
+    /// The CPU time of MGET and MSET over three groups, as transactions and split
     SeveralKeys(several_keys::SeveralKeysArgs),
     /// The rate of a script that computes, on one node with one shard and with more
     Shards(shards::ShardsArgs),

@@ -119,9 +119,10 @@ impl Value for Duration {
 pub(super) static BACKUP: &[Parameter] = rows! {
     Section::Backup.row() => {
         backup.targets "backup-to": TARGETS, "", AtRunTime,
-            "Directory or s3://bucket/path to which all data goes continuously; empty for none";
+            "Directory or s3://bucket/path to which all data is backed up continuously; empty for \
+             none";
         backup.keep "backup-keep": SPAN, "7d", AtRunTime,
-            "How far back the backup reaches; what is older is removed" {
+            "Retention period of the backup; older data is removed" {
                 set: |settings, row, text| {
                     settings.backup.keep = Value::parse(text, &row.kind)?;
                     settings.backup.is_keep_ambiguous = may_mean_months(text);

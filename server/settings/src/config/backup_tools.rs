@@ -14,14 +14,14 @@ use super::subcommand::{directory, flag, subcommand, switch, text};
 use crate::clock;
 
 const ABOUT_BACKUP: &str = "\
-list shows from when to when a backup can be restored. verify reads and replays all of it, compares
+list shows the time range that a backup can restore. verify reads and replays all of it, compares
 digests, and names what is damaged. now takes a single backup of a running node or cluster; without
 a TARGET, it uses the node's backup-to.
 
 A node makes a continuous backup with --backup-to TARGET.";
 
 const ABOUT_RESTORE: &str = "\
-Brings back the data of one moment, from a backup or from the files of stopped nodes: into the data
+Restores data to a point in time, from a backup or from the files of stopped nodes: into the data
 directory of a new node, into an RDB file, or into a running node or cluster.
 
 With --to, all keys, or those that begin with --prefix, are replaced atomically while clients are
@@ -35,8 +35,8 @@ const EPILOGUE: &str = "\
 A TARGET is a directory or s3://bucket/path[?endpoint=URL], with AWS_ACCESS_KEY_ID and
 AWS_SECRET_ACCESS_KEY in the environment.
 
-Exit codes: 0 everything was done, 1 it was not, 2 a command line not understood, 3 something is
-damaged or was left out, and is named.";
+Exit codes: 0 success, 1 failure, 2 invalid arguments, 3 something is damaged or was skipped, and is
+listed.";
 
 /// A backup as the command line names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -135,7 +135,7 @@ pub(super) fn restore() -> Command {
                 .value_parser(RestoreArgs::PARTS.to_vec()),
             switch(
                 "partial",
-                "Takes groups whose backup does not reach the moment as far as it goes",
+                "Restores a group whose backup ends before --at as far as possible",
             ),
             switch(
                 "dry-run",

@@ -44,12 +44,12 @@ pub(super) fn command() -> Command {
         flag(
             "tls-ca-cert-file",
             "FILE",
-            "Authority of Redis's certificate",
+            "CA certificate for verifying Redis",
         ),
         flag(
             "tls-client-cert-file",
             "FILE",
-            "Certificate that is shown to Redis",
+            "Client certificate to present to Redis",
         ),
         flag("tls-client-key-file", "FILE", "Key of that certificate"),
         address_flag("to"),

@@ -16,10 +16,10 @@ use super::{ClientView, Startup};
 
 const ABOUT: &str = "\
 Starts a small cluster inside this process, on free ports of this machine, and prints how to
-connect to it. It is for trying things out; a crash of the process takes all nodes along.
+connect to it. It is for trying things out; a crash of the process stops all nodes.
 
-With --regions, each region has nodes of its own, a group that they form, and the keys that begin
-with the region's name and a colon. What regions say to each other is delayed.";
+With --regions, each region has its own nodes, which form a group that holds the keys that begin
+with the region's name and a colon. Traffic between regions is delayed.";
 
 /// Maximum length of a region's name.
 const NAME_BYTES_MAX: usize = 64;
@@ -170,7 +170,7 @@ pub(super) fn command() -> Command {
         flag(
             "regions",
             "NAMES",
-            "Regions, with commas between them, as in eu,us,ap [default: none]",
+            "Comma-separated regions, such as eu,us,ap [default: none]",
         ),
         flag(
             "nodes-per-region",
@@ -180,7 +180,7 @@ pub(super) fn command() -> Command {
         flag(
             "latency",
             "TIME",
-            "Time from one region to another and back [default: 80ms]",
+            "Round-trip time between regions [default: 80ms]",
         ),
         switch(
             "console",

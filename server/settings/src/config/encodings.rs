@@ -30,7 +30,7 @@ pub(super) static ENCODINGS: &[Parameter] = rows! {
         "list-max-listpack-size" or "list-max-ziplist-size": PACK, "-2", AtRunTime,
             "Elements of one block of a list; -1 to -5 are 4, 8, 16, 32 and 64 kb instead";
         "set-max-intset-entries": COUNT, "512", AtRunTime,
-            "Members up to which a set of integers is kept as such";
+            "Members up to which a set of integers is encoded as an intset";
         "set-max-listpack-entries": COUNT, "128", AtRunTime,
             "Members up to which a set is kept compact";
         "set-max-listpack-value": COUNT, "64", AtRunTime,
@@ -81,7 +81,8 @@ pub(super) static ENCODINGS: &[Parameter] = rows! {
     }
     THRESHOLD => {
         "stream-info-fields": Kind::Choice(STREAM_FIELDS), "used", AtRunTime,
-            "Which fields of Redis 8.6 and 8.8 XINFO STREAM has: those that a stream uses, or all"
+            "Which fields from Redis 8.6 and 8.8 XINFO STREAM returns: only the fields a stream \
+             uses, or all"
             {
                 get: |settings, _| {
                     let is_all = settings.encodings.thresholds.get(Threshold::StreamInfoFields) != 0;

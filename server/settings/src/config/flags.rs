@@ -61,12 +61,12 @@ Or write a cluster file yourself, and start each node with its id:
 
   $ bailiwick --cluster cluster.toml --node 1 --data ./data-1
 
-Or let new nodes join a running one, without a file:
+Or let new nodes join a running node, without a file:
 
   $ bailiwick --join 127.0.0.1:6379 --port 6380 --data ./data-2
 
-To take the place of redis-server: bailiwick /etc/redis/redis.conf.
-To bring the data of a Redis along: bailiwick import dump.rdb; and back: bailiwick export.
+To replace redis-server: bailiwick /etc/redis/redis.conf.
+To load data from Redis: bailiwick import dump.rdb. To write an RDB file: bailiwick export.
 
 Any Redis client works, and so do redis-cli and redis-benchmark. Every setting below is a flag,
 a key of the file that --config names, and a parameter of CONFIG GET; most can be changed with
@@ -75,22 +75,22 @@ CONFIG SET while the node runs, and CONFIG REWRITE puts them into the file.";
 const EPILOGUE: &str = "\
 Durability:
   Every write goes to a log in the data directory before it is acknowledged; from time to time a
-  checkpoint of all data is written beside it and the log before it is dropped. --fsync says how
-  far into the log an acknowledged write has come:
+  checkpoint of all data is written there and the older log is deleted. --fsync sets how
+  durable a write is when it is acknowledged:
     always    It is on disk. Nothing that was acknowledged is lost, whatever fails; concurrent
               clients share one sync, so this costs far less than a sync for each write.
     interval  It is in the log, which is synced every second. A crash of the process loses
-              nothing, a power failure at most about the last second.
-    never     It is in the log, which the system writes to disk when it likes. A crash of the
-              process loses nothing, a power failure whatever was not written.
+              nothing; a power failure loses at most about the last second.
+    never     It is in the log, which the operating system flushes at any time. A crash of the
+              process loses nothing; a power failure loses whatever was not flushed.
   If a sync fails, the node stops rather than acknowledge what may not be on disk. If the disk is
-  nearly full (--disk-reserve), writes are refused and reads go on.
+  nearly full (--disk-reserve), writes are refused and reads continue.
 
 Sizes and durations:
   A size is a number of bytes, or has a unit: kb, mb, gb and Ki, Mi, Gi are powers of 1024, and
   k, m, g of 1000. A duration is a number in the setting's own unit, or has one, as in 10m.
 
-Configuration file (TOML); a flag wins over the file, the file over the default:
+Configuration file (TOML); flags override the file, which overrides the defaults:
   port = 6380
   bind = [\"127.0.0.1\", \"10.0.0.5\"]
   fsync = \"interval\"
@@ -104,18 +104,18 @@ Cluster file (TOML), the same on all nodes; it also says where each node listens
   region = \"eu\"
   client = \"10.0.0.1:6379\"
   peer = \"10.0.0.1:7379\"
-  cluster = \"10.0.0.1:6479\"  # optional: for clients that know Redis Cluster
+  cluster = \"10.0.0.1:6479\"  # optional: for Redis Cluster clients
   announce = { client = \"db:6379\", peer = \"db:7379\" }  # optional: what others use instead
-  key = \"...\"                # optional: the key that it must have; its log says which
+  key = \"...\"                # optional: the node's required key, as shown in its log
   [[group]]                  # one for each log; without any, all nodes form the group \"root\"
   name = \"root\"
   nodes = [1, 2, 3]
-  priority = [2, 1]          # optional: who should lead, the best first
-  [[prefix]]                 # optional: keys that belong to another group than the first one
+  priority = [2, 1]          # optional: preferred leaders, in order
+  [[prefix]]                 # optional: keys that belong to a group other than the first
   prefix = \"eu:\"
   group = \"eu\"               # which has a [[group]] of its own
 
-Exit codes: 0 stopped as asked, 1 a fault while running, 2 a configuration not accepted, 130 told
+Exit codes: 0 normal shutdown, 1 a runtime error, 2 an invalid configuration, 130 told
 twice to stop.";
 
 /// Command that explains the flags of a node.
@@ -226,9 +226,9 @@ fn command() -> Command {
     let config = general("config", "FILE")
         .value_parser(path.clone())
         .help("Configuration file [default: none]");
-    let cluster = general("cluster", "FILE").value_parser(path).help(
-        "File that describes the cluster of which this is a node; goes with --node [default: none]",
-    );
+    let cluster = general("cluster", "FILE")
+        .value_parser(path)
+        .help("File that describes this node's cluster; requires --node [default: none]");
     let node = general("node", "N")
         .allow_negative_numbers(true)
         .help("The id of this node in the file of --cluster");

@@ -76,7 +76,7 @@ pub(super) static FOLLOW: &[Parameter] = rows! {
         follow.server_name "tls-replication-server-name": TEXT, "", AtRunTime,
             "Name that the certificate of that server must have; empty for its host";
         follow.cert_file "tls-client-cert-file": TEXT, "", AtRunTime,
-            "Certificate that is shown to that server; empty for tls-cert-file";
+            "Client certificate to present to that server; empty for tls-cert-file";
         follow.key_file "tls-client-key-file": TEXT, "", AtRunTime,
             "Key of that certificate";
         follow.key_file_pass "tls-client-key-file-pass": TEXT, "", AtRunTime,
@@ -86,9 +86,9 @@ pub(super) static FOLLOW: &[Parameter] = rows! {
         follow.aof_directory "appenddirname": TEXT, "appendonlydir", AtStart,
             "Directory of Redis's append-only files, which the first start takes over";
         follow.aof_name "appendfilename": TEXT, "appendonly.aof", AtStart,
-            "Base name of these files";
+            "Base name of the append-only files";
         follow.loads_truncated "aof-load-truncated": SWITCH, "yes", AtRunTime,
-            "Whether the last of these files may end in the middle of a command";
+            "Whether the last append-only file may end in the middle of a command";
         follow.forces_takeover "takeover-force": SWITCH, "no", AtStart,
             "Whether the node starts even though some data in Redis's files cannot be loaded";
     }

@@ -127,7 +127,7 @@ pub(super) static HTTP: &[Parameter] = rows! {
         http.port "http-port": PORT, "0", AtStart,
             "TCP port for the console, REST and health checks; 0 is none";
         http.tls "http-tls": HttpTls::WORDS.kind(), "auto", AtStart,
-            "Whether that port uses TLS; with auto, if there is a TLS port for clients";
+            "Whether the HTTP port uses TLS; with auto, it does if there is a TLS port for clients";
         http.hosts "http-hosts": HOSTS, "", AtRunTime,
             "Host names under which users without a password are served, besides localhost; * is \
              any";
@@ -139,6 +139,6 @@ pub(super) static HTTP: &[Parameter] = rows! {
         http.max_request_bytes "http-max-request": BODY_SIZE, "16777216", AtRunTime,
             "Largest body of a request";
         http.max_response_bytes "http-max-response": BODY_SIZE, "134217728", AtRunTime,
-            "Largest total of the replies to one request";
+            "Maximum total size of the replies to one request";
     }
 };

@@ -13,38 +13,38 @@ use super::login::{self, NodeLogin, address_flag, with_login};
 use super::subcommand::{directory, flag, subcommand, switch, text};
 
 const ABOUT_IMPORT: &str = "\
-Brings the keys of an RDB file, which is what Redis saves, into a running node or cluster: all
-types, with their expiries, and libraries of functions. The node is asked for nothing but SELECT,
-RESTORE and FUNCTION LOAD, so it goes on serving meanwhile, and each key appears as a whole. What
-is there already is kept and counted, unless --replace is given. A file that is damaged is imported
-up to the damage.
+Loads the keys of an RDB file, as saved by Redis, into a running node or cluster: all types, with
+their expiry times, and function libraries. The import sends only SELECT, RESTORE and FUNCTION
+LOAD, so the node continues to serve clients, and each key appears atomically. Existing keys and
+libraries are kept and counted, unless --replace is given. A damaged file is imported up to the
+damage.
 
 Files of all versions of Redis are read. Values of types that do not exist here are
-counted and left out.";
+counted and skipped.";
 
 const ABOUT_EXPORT: &str = "\
-Writes the keys of a running node or cluster, with their expiries, into an RDB file, which Redis
-7.0 and later load; libraries of functions, too, unless --match asks for some keys only. The file
-takes its name when it is complete and on disk.
+Writes the keys of a running node or cluster, with their expiry times, to an RDB file that Redis
+7.0 and later can load. Function libraries are included unless --match selects only some keys. The
+file gets its final name when it is complete and on disk.
 
-The file is of one instant, for which this program takes as much memory as all keys. With --scan, and
-with a warning if the server gives no snapshot, the keys are read one after the other while clients
-go on writing: one that is there all the time is in the file once, as it is at its turn.
+The file is a point-in-time snapshot, for which this program needs as much memory as all keys. With
+--scan, or with a warning if the server provides no snapshot, keys are read one by one while clients
+continue to write: a key that exists throughout is exported once, with its value when it is read.
 
-With --from-data, the data directory of a node is read that does not run, of a cluster or alone: for
-when too few nodes are left to answer. The file then has what this node had.";
+--from-data reads the data directory of a stopped node, standalone or in a cluster. Use it when too
+few nodes are left to answer. The file then contains that node's data.";
 
 const ABOUT_FOLLOW: &str = "\
 Makes a running node or cluster a replica of all masters of a Redis Cluster, or of a single server.
 Their data replaces all data that is there. The command ends when everything has been copied; the
-node goes on following until it gets REPLICAOF NO ONE.
+node continues to replicate until it gets REPLICAOF NO ONE.
 
 The node connects to the masters itself, with its settings masterauth, masteruser and
 tls-replication. User, password and the flags for TLS here are for the connection to the node.";
 
 const EPILOGUE: &str = "\
-Exit codes: 0 everything was done, 1 it was not, 2 a command line not understood, 3 something was
-left out. That is named, up to 20 of a kind, and counted.";
+Exit codes: 0 success, 1 failure, 2 invalid arguments, 3 something was skipped. Skipped items are
+counted, and up to 20 of each kind are listed.";
 
 /// Arguments of an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -154,7 +154,7 @@ pub(super) fn import() -> Command {
     let usage = "bailiwick import FILE [--to [HOST:]PORT] [--db N,N...] [--replace]";
     with_file(subcommand("import", ABOUT_IMPORT, usage)).args([
         address_flag("to"),
-        switch("replace", "Replaces keys that are there already"),
+        switch("replace", "Replaces existing keys"),
     ])
 }
 
@@ -168,7 +168,7 @@ pub(super) fn export() -> Command {
         address_flag("from"),
         switch(
             "scan",
-            "Reads key by key, with little memory, but not of one instant",
+            "Reads key by key, with little memory, but not as a point-in-time snapshot",
         ),
         flag("rdb-version", "VERSION", versions).value_parser(["10", "12", "14", "80"]),
         directory(
@@ -272,7 +272,7 @@ mod tests {
         let Ok(Startup::Print(help)) = asked(&["export", "--help"]) else {
             panic!("help")
         };
-        assert!(help.contains("is of one instant"), "{help}");
+        assert!(help.contains("is a point-in-time snapshot"), "{help}");
         assert!(help.contains("Exit codes"), "{help}");
     }
 

@@ -13,10 +13,10 @@ const FLAGS: [(&str, &str, &str); 9] = [
     (
         "cacert",
         "FILE",
-        "Authorities to trust [default: those of the system]",
+        "CA certificates to trust [default: the system's]",
     ),
-    ("cacertdir", "DIR", "Directory of authorities to trust"),
-    ("cert", "FILE", "Certificate to show to the node"),
+    ("cacertdir", "DIR", "Directory of CA certificates to trust"),
+    ("cert", "FILE", "Client certificate to present to the node"),
     ("key", "FILE", "Key of that certificate"),
     (
         "sni",

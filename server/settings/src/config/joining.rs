@@ -299,20 +299,22 @@ const PATH: Kind = Kind::Optional {
 pub(super) static JOINING: &[Parameter] = rows! {
     Section::Joining.row() => {
         joining.found "found": NAME, "", AtStart,
-            "Makes this node the first one of a new cluster with this name; it keeps its data";
+            "Makes this the first node of a new cluster with this name; it keeps its data";
         joining.join "join": SEEDS, "", AtStart,
             "Joins the cluster of any of these nodes, named by their ports for clients or for \
              peers";
         joining.region "region": NAME, "", AtRunTime,
             "Where this node is; nodes of one region are near each other";
         joining.zone "zone": NAME, "", AtRunTime,
-            "The part of its region that may fail by itself; members of a group go to different zones";
+            "Availability zone of this node within its region; members of a group are placed in \
+             different zones";
         joining.peer "peer": LISTENER, "", AtRunTime,
             "Where to listen for other nodes, instead of the port for clients plus 10000";
         joining.advertise "advertise": HOST, "", AtRunTime,
-            "Host by which nodes and clients reach this node, instead of the one it listens on";
+            "Host by which nodes and clients reach this node, instead of the address it listens on";
         joining.client_port "advertise-port": PORT, "0", AtRunTime,
-            "Port by which clients reach this node from outside, as behind NAT; 0 is the same one";
+            "Port by which clients reach this node from outside, such as through NAT; 0 is the \
+             listening port";
         joining.peer_port "advertise-peer-port": PORT, "0", AtRunTime,
             "The same for the port on which it listens for other nodes";
         joining.cluster_port "advertise-cluster-port": PORT, "0", AtRunTime,
@@ -326,7 +328,7 @@ pub(super) static JOINING: &[Parameter] = rows! {
         joining.secret_file "cluster-secret-file": PATH, "", AtRunTime,
             "File with the secret that all nodes of the cluster must have";
         joining.ca_cert_file "peer-tls-ca-cert-file": PATH, "", AtRunTime,
-            "Authorities that sign the certificates of all nodes, for their links";
+            "CA certificates that sign the certificates of all nodes, for their links";
         joining.cert_file "peer-tls-cert-file": PATH, "", AtRunTime,
             "This node's certificate for links, valid for the host that it advertises";
         joining.key_file "peer-tls-key-file": PATH, "", AtRunTime,

@@ -86,7 +86,7 @@ pub(super) fn with_login(command: Command) -> Command {
 /// Describes the tool's own flag for the address, such as `--from`.
 pub(super) fn address_flag(name: &'static str) -> Arg {
     let help = format!(
-        "The node's address or URL; a port alone is one of this machine [default: \
+        "The node's address or URL; a port alone means this machine [default: \
          {DEFAULT_HOST}:{DEFAULT_PORT}]"
     );
     flag(name, "HOST:PORT", &help)

@@ -22,13 +22,12 @@ pub(super) static PROCESS: &[Parameter] = rows! {
         process.daemonize "daemonize": SWITCH, "no", AtStart,
             "Go into the background as soon as the node listens; the log then needs a logfile";
         process.pidfile "pidfile": TEXT, "", AtStart,
-            "File that holds the process id while the node runs; a daemon without one tries \
+            "File that holds the process id while the node runs; if unset, a daemon tries \
              /var/run/redis.pid";
         process.supervised "supervised":
             Kind::Choice(&["no", "upstart", "systemd", "auto"]), "no", AtStart,
-            "Init system under which daemonize does not apply; systemd gets its reports in any \
-             case";
+            "Init system under which daemonize does not apply; systemd is notified regardless";
         process.unixsocketgroup "unixsocketgroup": TEXT, "", AtStart,
-            "Group that owns the Unix socket; empty for that of the process";
+            "Group that owns the Unix socket; empty for the group of the process";
     }
 };

@@ -45,7 +45,8 @@ pub(super) static SENTINEL: &[Parameter] = rows! {
         sentinel.port "sentinel-port": PORT, "0", AtStart,
             "TCP port on which the node answers like a Redis Sentinel, usually 26379; 0 is none";
         sentinel.password "sentinel-password": TEXT, "", AtRunTime,
-            "Password of that port, which only tells the addresses of nodes; empty for none";
+            "Password of the Sentinel port, which only reports the addresses of nodes; empty for \
+             none";
         sentinel.master_names "sentinel-master-names": TEXT, "mymaster", AtRunTime,
             "Names by which clients ask for the master, separated by spaces";
         sentinel.announce "sentinel-announce": ADDRESS, "", AtRunTime,

@@ -8,13 +8,13 @@ use super::login::{self, NodeLogin, address_flag, with_login};
 use super::subcommand::{subcommand, switch};
 
 const ABOUT: &str = "\
-Shows the nodes, groups, prefixes and plan of a cluster, and what needs attention. Any one node can
-be asked, also one that runs alone. It does not wait for groups or for nodes that are down.";
+Shows the nodes, groups, prefixes and plan of a cluster, and what needs attention. You can ask any
+node, including a standalone node. It does not wait for groups or for nodes that are down.";
 
 const EPILOGUE: &str = "\
 The user needs +cluster|status.
 
-Exit codes: 0 all is well, 1 the node cannot be asked, 2 a command line not understood, 3 something
+Exit codes: 0 all is well, 1 the node cannot be queried, 2 invalid arguments, 3 something
 needs attention (with --strict, also a notice), 4 some requests are not served.";
 
 /// Arguments of `bailiwick status`.
@@ -33,7 +33,10 @@ pub(super) fn command() -> Command {
     let usage = "bailiwick status [--from [HOST:]PORT] [--all] [--json] [--strict]";
     let command = subcommand("status", ABOUT, usage).args([
         address_flag("from"),
-        switch("all", "Shows all rows of long tables, and long names whole"),
+        switch(
+            "all",
+            "Shows all rows of long tables, and long names in full",
+        ),
         switch("json", "Prints JSON in place of tables"),
         switch(
             "strict",

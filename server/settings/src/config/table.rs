@@ -24,12 +24,12 @@ use super::words::{APPENDFSYNC, LOGLEVEL, Word};
 pub(super) static WORKING: &[Parameter] = rows! {
     Section::Network.row() => {
         port "port": PORT, "6379", AtStart,
-            "TCP port; 0 takes any free one and logs which";
+            "TCP port; 0 picks a free port and logs it";
         bind "bind": BIND, "127.0.0.1", AtStart,
             "Addresses to listen on, separated by spaces or commas; * is all IPv4, ::* all IPv6, \
-             and one after a - may be missing on this machine";
+             and an address prefixed with - is skipped if unavailable";
         cluster_port "cluster-port": PORT, "0", AtStart,
-            "TCP port for clients that know Redis Cluster, which are redirected there; 0 is none. \
+            "TCP port for Redis Cluster clients, which get redirections there; 0 disables it. \
              Other nodes learn of it by gossip; in a cluster's file it is the node's cluster = \
              \"host:port\"";
         cluster_redirects "cluster-redirects": ClusterRedirects::WORDS.kind(), "yes", AtRunTime,
@@ -42,7 +42,7 @@ pub(super) static WORKING: &[Parameter] = rows! {
             "What clients see on the other ports: standalone is one Redis master, which suits all \
              libraries; member shows the node's role and its cluster";
         unixsocket "unixsocket": TEXT, "", AtStart,
-            "Path of a Unix socket to listen on besides; empty for none";
+            "Path of a Unix socket to also listen on; empty for none";
         "unixsocketperm": PERMISSIONS, "0", AtStart,
             "Permissions of the Unix socket, such as 770; 0 leaves them to the umask"
             {
@@ -53,18 +53,18 @@ pub(super) static WORKING: &[Parameter] = rows! {
                 },
             };
         threads "threads": range(0, 1024), "0", AtStart,
-            "Threads that serve connections; 0 is one for each processor core but one, which is \
-             left to the log and the system";
+            "Threads that serve connections; 0 uses all CPU cores but one, which is left for the \
+             log and the system";
         joining.shards "shards": range(1, 64), "1", AtStart,
-            "Groups over which a node that runs alone divides its keys, each on a core of its own; \
-             commands with keys of several shards work, but are slower";
+            "Shards (groups) across which a standalone node divides its keys, each on its own \
+             core; commands with keys in several shards work, but are slower";
         request_linger "request-linger": SWITCH, "yes", AtRunTime,
             "Whether a thread sleeps for about 0.1 ms to gather requests, while it has many busy \
-             clients that all send pipelines or wait for syncs; saves processor time";
+             clients that all send pipelines or wait for syncs; saves CPU time";
         tcp_backlog "tcp-backlog": range(1, INT_MAX), "511", AtStart,
             "Connections that may wait to be accepted";
         tcp_keepalive_s "tcp-keepalive": INT, "300", AtRunTime,
-            "Seconds between probes of a silent connection; 0 sends none";
+            "Seconds between keepalive probes of an idle connection; 0 sends none";
         timeout_s "timeout": INT, "0", AtRunTime,
             "Seconds after which an idle client is disconnected; 0 is never";
     }
@@ -74,11 +74,11 @@ pub(super) static WORKING: &[Parameter] = rows! {
              flags: prefer the file"
             { bytes: Some(|settings| &mut settings.requirepass) };
         aclfile "aclfile": TEXT, "", AtStart,
-            "File of users and what they may do, as Redis has it; empty for none. ACL SAVE writes \
-             it";
+            "File of users and their permissions, in Redis's ACL format; empty for none. ACL SAVE \
+             writes it";
         default_channels "acl-pubsub-default":
             DefaultChannels::WORDS.kind(), "resetchannels", AtRunTime,
-            "Channels of a user or selector that is created through this node without any: all or \
+            "Default channel permissions of a user or selector created through this node: all or \
              none";
         protected_mode "protected-mode": SWITCH, "yes", AtRunTime,
             "While there is no password, serve clients on this machine only";
@@ -88,23 +88,23 @@ pub(super) static WORKING: &[Parameter] = rows! {
     Section::Data.row() => {
         storage "storage": Storage::WORDS.kind(), "disk", AtStart,
             "Where data is kept: disk; tiered, where values beyond maxmemory are only on disk; or \
-             only in memory, for a cache that needs no disk; then a \
-             restart loses all that is neither on other nodes nor in the file of SAVE";
+             memory, for a cache that needs no disk, where a restart loses all data that is \
+             neither on other nodes nor in the RDB file";
         memory_dir "memory-dir": DIRECTORY, "/dev/shm", AtStart,
             "Directory on a tmpfs where a node of a cluster with storage memory has its log and \
              checkpoints while it runs";
         data "data": DIRECTORY, "./data", AtStart,
-            "Directory of the log and the checkpoints; created if absent, one node each";
+            "Directory of the log and the checkpoints; created if absent; each node needs its own";
         data "dir": DIRECTORY, "./data", AtStart,
             "The data directory"
             { view_of: Some("data") };
         dbfilename "dbfilename": FILE_NAME, "dump.rdb", AtStart,
             "File in the data directory to which SAVE and BGSAVE write all keys, for backups";
         rdb "rdb": SWITCH, "yes", AtRunTime,
-            "Whether that file is written; with no, SAVE and BGSAVE only write a checkpoint";
+            "Whether the RDB file is written; with no, SAVE and BGSAVE only write a checkpoint";
         rdb_field_version "rdb-field-version": Kind::Choice(&["10", "12", "80"]), "12", AtRunTime,
             "RDB version if hash fields expire: 12 for Redis 7.4, 80 for Valkey 9, 10 for older \
-             servers, without the times of fields"
+             servers, without field expiry times"
             {
                 set: |settings, _, text| {
                     let version = text.parse().ok().filter(|it| matches!(it, 10 | 12 | 80));
@@ -114,23 +114,26 @@ pub(super) static WORKING: &[Parameter] = rows! {
                 },
             };
         save "save": SAVE_POINTS, "", AtRunTime,
-            "Pairs of seconds and changes after which that file is written, and at shutdown";
+            "Pairs of seconds and changes after which the RDB file is written; if set, it is also \
+             written at shutdown";
         repl_backlog_bytes "repl-backlog-size": Kind::Memory { min: 1 }, "1048576", AtRunTime,
-            "Changes that are kept so that a Redis replica can reconnect without a snapshot";
+            "Size of the backlog of changes, from which a Redis replica can reconnect without a \
+             snapshot";
         repl_backlog_ttl_s "repl-backlog-ttl": INT, "3600", AtRunTime,
-            "Seconds for which they are kept after the last replica has left; 0 is no limit";
+            "Seconds for which the backlog is kept after the last replica has left; 0 is no limit";
         repl_ping_period_s "repl-ping-replica-period" or "repl-ping-slave-period":
             range(1, INT_MAX), "10", AtRunTime,
             "Seconds between two pings to Redis replicas";
         repl_timeout_s "repl-timeout": range(1, INT_MAX), "60", AtRunTime,
-            "Seconds of silence after which replication to or from a Redis is disconnected";
+            "Seconds of silence after which replication to or from a Redis server is disconnected";
         repl_local_keys "repl-local-keys": SWITCH, "no", AtRunTime,
-            "Serves SYNC and PSYNC with the keys of this node's groups, even if there are more";
+            "Serves SYNC and PSYNC with the keys of this node's groups, even if other groups exist";
         repl_region "repl-region": super::joining::NAME, "", AtRunTime,
-            "Where the clients of SYNC and PSYNC keep their copies, for prefixes with a rule WITHIN";
+            "Region where the clients of SYNC and PSYNC keep their copies, for prefixes with a \
+             WITHIN rule";
         fsync "fsync": Fsync::WORDS.kind(), "always", AtRunTime,
             "When a write is acknowledged: always (it is on disk), interval (the disk is at most a \
-             second behind), never (the system decides)";
+             second behind), never (the operating system decides when to flush)";
         "appendfsync": APPENDFSYNC.kind(), "always", AtRunTime,
             "When a write is acknowledged"
             {
@@ -144,8 +147,8 @@ pub(super) static WORKING: &[Parameter] = rows! {
         databases "databases": range(1, 1024), "16", AtStart,
             "Logical databases that SELECT can choose from; the number can be raised, but not lowered";
         checkpoint_log_size_bytes "checkpoint-log-size": SIZE, "0", AtRunTime,
-            "Log written since the last checkpoint before the next one is begun; 0 is four times \
-             the last checkpoint, and at least 256mb"
+            "Log written since the last checkpoint before the next checkpoint starts; 0 is four \
+             times the last checkpoint, and at least 256mb"
             {
                 set: |settings, _, text| {
                     settings.checkpoint_log_size_bytes = match parse_memory(text)? {
@@ -156,76 +159,76 @@ pub(super) static WORKING: &[Parameter] = rows! {
                 },
             };
         skip_entries "skip-entries": ENTRY_NAMES, "", AtStart,
-            "Log entries that end the process at every start, and whose commands are therefore not \
-             run; the same on all members of their group";
+            "Log entries to skip because they crash the process at every start; their commands are \
+             not run. Must be the same on all members of their group";
         open_transfer_rate_bytes "open-transfer-rate":
             Kind::Memory { min: 1 << 16 }, "67108864", AtRunTime,
             "Bytes per second that an open prefix sends for repairs and rebalancing";
         disk_reserve_bytes "disk-reserve": SIZE, "67108864", AtRunTime,
-            "Free disk space below which writes are refused and reads go on; 0 is no check";
+            "Free disk space below which writes are refused and reads continue; 0 disables the \
+             check";
     }
     Section::Replication.row() => {
         election_period "election-period": range(10, 60_000), "125", AtStart,
-            "Milliseconds between checks for a leader; a crashed one is replaced after 2.4 to 3.2 \
-             periods. Unless it is set, it grows with the round trips in each group";
+            "Milliseconds between checks for a leader; a crashed leader is replaced after 2.4 to \
+             3.2 periods. Unless it is set, it grows with the round trips in each group";
         lease_duration "lease-duration": range(10, 60_000), "200", AtStart,
             "Milliseconds for which a leader may read without asking other members; the same on all \
              nodes. Unless it is set, it grows with the round trips in each group";
         clock_drift_per_mille "clock-drift": range(0, 500), "200", AtStart,
-            "Thousandths by which the clocks of two nodes may differ in speed; a leader ends its \
-             lease that much early. The default allows for time services that correct the clocks of \
-             both at their fastest";
+            "Maximum difference in clock speed between two nodes, in thousandths; a leader ends \
+             its lease that much early. The default allows for time services that correct both \
+             clocks at their maximum rate";
         lease_reads "lease-reads": SWITCH, "yes", AtRunTime,
-            "Whether this node, as a leader, reads without asking while its lease holds; if not, a \
-             majority confirms each read, which needs no clocks";
+            "Whether this node, as a leader, serves reads locally while its lease is valid; if \
+             not, a majority confirms each read, which needs no clocks";
         thrifty_replication "thrifty-replication": SWITCH, "yes", AtRunTime,
             "Whether this node, as a busy leader, sends writes at once only to the fastest \
              majority, and in batches of up to 5 ms to the other members";
         upgrade_finish_after_s "upgrade-finish-after": range(0, INT_MAX), "86400", AtRunTime,
-            "Seconds for which all nodes must have run this version before an upgrade finishes by \
-             itself, and cannot be taken back; 0 waits for CLUSTER UPGRADE FINISH";
+            "Seconds for which all nodes must have run this version before an upgrade finishes \
+             automatically and can no longer be rolled back; 0 waits for CLUSTER UPGRADE FINISH";
         peer_encryption "peer-encryption": PeerEncryption::WORDS.kind(), "preferred", AtRunTime,
             "Encryption of the links to other nodes: preferred (where both sides can), required \
              (nodes that do not encrypt are refused), off (for trusted networks)";
         request_timeout_ms "request-timeout": range(1, INT_MAX), "10000", AtStart,
             "Milliseconds that a command waits for a leader before it fails: CLUSTERDOWN if it was \
-             not done, UNCERTAIN if that is not known";
+             not executed, UNCERTAIN if the outcome is unknown";
         replace_after_s "replace-after": range(5, INT_MAX), "600", AtRunTime,
-            "Seconds after which a silent node is replaced in the groups that have a rule; the \
-             value on the root group's leader counts";
+            "Seconds after which an unresponsive node is replaced in the groups that have a rule; \
+             the value on the root group's leader applies";
     }
     Section::Memory.row() => {
         maxmemory_bytes "maxmemory": SIZE, "0", AtRunTime,
-            "Memory that all data on the node may take, also as a percentage of the memory of the \
+            "Memory limit for all data on the node, as a size or a percentage of the memory of the \
              machine or container; 0 is no limit";
         spill_above_bytes "spill-above": SIZE, "0", AtRunTime,
-            "Memory of the data above which values with STORE disk or storage tiered go to disk, if \
-             that is less than maxmemory; 0 for maxmemory";
+            "Memory use above which values with STORE disk or storage tiered go to disk, if that \
+             is less than maxmemory; 0 for maxmemory";
         maxmemory_clients "maxmemory-clients": CLIENTS_LIMIT, "auto", AtRunTime,
             "Memory for the buffers of all clients together; auto is an eighth of maxmemory plus \
-             64mb, or without it a quarter of the memory; 0 is no limit";
+             64mb, or a quarter of the memory if maxmemory is not set; 0 is no limit";
         maxmemory_policy "maxmemory-policy": EvictionPolicy::WORDS.kind(), "noeviction", AtRunTime,
-            "Which keys go when maxmemory is reached; noeviction refuses writes instead";
+            "Which keys are evicted when maxmemory is reached; noeviction refuses writes instead";
         maxmemory_samples "maxmemory-samples": range(1, 64), "5", AtRunTime,
-            "Keys compared to choose the one that goes";
+            "Keys sampled to choose a key to evict";
         activedefrag "activedefrag": SWITCH, "yes", AtRunTime,
-            "Whether values are moved together in memory, so that the process shrinks with its \
-             data";
+            "Whether memory is defragmented, so that the process shrinks with its data";
         active_defrag_ignore_bytes "active-defrag-ignore-bytes":
             Kind::Memory { min: 1 }, "16777216", AtRunTime,
-            "Wasted memory that is not worth moving values for";
+            "Fragmented memory below which defragmentation does not start";
         lfu_log_factor "lfu-log-factor": INT, "10", AtRunTime,
             "How slowly the access counter of an LFU policy grows";
         lfu_decay_time_minutes "lfu-decay-time": INT, "1", AtRunTime,
-            "Minutes for that counter to lose one; 0 is never";
+            "Minutes after which the LFU counter is decremented; 0 is never";
     }
     Section::Limits.row() => {
         max_clients "max-clients" or "maxclients": range(1, u32::MAX as i64), "10000", AtRunTime,
-            "Clients connected at one time";
+            "Maximum number of connected clients";
         "client-output-buffer-limit":
             BUFFER_LIMITS, "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60", AtRunTime,
-            "Replies that may wait for a client of a class: disconnected above the hard limit, or \
-             when above the soft one for so many seconds; 0 is no limit"
+            "Limits on pending replies for each class of client: a client is disconnected above \
+             the hard limit, or after SECONDS above the soft limit; 0 is no limit"
             {
                 get: |settings, _| settings.client_output_buffer_limit.show(),
                 set: |settings, _, text| {
@@ -235,14 +238,14 @@ pub(super) static WORKING: &[Parameter] = rows! {
                 },
             };
         notify_keyspace_events "notify-keyspace-events": EVENT_CLASSES, "", AtRunTime,
-            "Which events of keys this node tells its subscribers of, by Redis's letters; an empty \
-             value is none";
+            "Keyspace events that this node publishes to its subscribers, with the same letters as \
+             in Redis; an empty value is none";
         tracking_table_max_keys "tracking-table-max-keys": COUNT, "1000000", AtRunTime,
-            "Keys remembered for clients that keep copies of values; beyond it some are \
-             invalidated. 0 is no limit";
+            "Keys tracked for client-side caching; beyond this limit some are invalidated. 0 is no \
+             limit";
         busy_reply_threshold_ms "busy-reply-threshold" or "lua-time-limit":
             COUNT, "5000", AtRunTime,
-            "Milliseconds for which others wait for a script; then they are told -BUSY, and may \
+            "Milliseconds for which other clients wait for a script; then they get -BUSY, and may \
              call SCRIPT KILL";
         acllog_max_len "acllog-max-len": COUNT, "128", AtRunTime,
             "Entries kept in ACL LOG";
@@ -251,7 +254,7 @@ pub(super) static WORKING: &[Parameter] = rows! {
             "Bytes of an unfinished request, beyond which the client is disconnected";
         proto_max_bulk_len_bytes "proto-max-bulk-len":
             Kind::Memory { min: 1 << 20 }, "536870912", AtRunTime,
-            "Bytes of the longest argument";
+            "Maximum size of an argument";
     }
     Section::Logging.row() => {
         log_level "log-level": LogLevel::WORDS.kind(), "info", AtRunTime,
@@ -267,9 +270,9 @@ pub(super) static WORKING: &[Parameter] = rows! {
                 },
             };
         logfile "logfile": TEXT, "", AtStart,
-            "File that the log is appended to, opened anew on SIGHUP; empty for standard error";
+            "File that the log is appended to, reopened on SIGHUP; empty for standard error";
         log_format "log-format": LogFormat::WORDS.kind(), "text", AtStart,
-            "Lines for people, or one JSON object a line";
+            "Human-readable text, or one JSON object per line";
     }
     Section::Monitoring.row() => {
         slowlog_log_slower_than_us "slowlog-log-slower-than":
@@ -278,7 +281,7 @@ pub(super) static WORKING: &[Parameter] = rows! {
         slowlog_max_len "slowlog-max-len": COUNT, "128", AtRunTime,
             "Commands kept in SLOWLOG";
         latency_monitor_threshold_ms "latency-monitor-threshold": COUNT, "0", AtRunTime,
-            "Milliseconds from which an event is kept for LATENCY; 0 keeps none";
+            "Minimum duration in milliseconds of an event kept for LATENCY; 0 keeps none";
         latency_tracking "latency-tracking": SWITCH, "yes", AtRunTime,
             "Keep a histogram of each command's latencies";
         latency_tracking_info_percentiles "latency-tracking-info-percentiles":

@@ -93,25 +93,26 @@ const DIRECTORY: Kind = Kind::Text {
 pub(super) static TLS: &[Parameter] = rows! {
     Section::Tls.row() => {
         tls.port "tls-port": PORT, "0", AtStart,
-            "TCP port for clients that use TLS; 0 is none. With it, port 0 means that there is no \
-             plain port";
+            "TCP port for clients that use TLS; 0 is none. If it is set, port 0 disables the \
+             plaintext port";
         tls.cluster_port "cluster-tls-port": PORT, "0", AtStart,
-            "TCP port for clients that know Redis Cluster and use TLS; 0 is none";
+            "TCP port for Redis Cluster clients that use TLS; 0 disables it";
         tls.cert_file "tls-cert-file": FILE, "", AtRunTime,
-            "The node's certificate (PEM), followed by those between it and the authority";
+            "The node's certificate (PEM), followed by any intermediate certificates";
         tls.key_file "tls-key-file": FILE, "", AtRunTime,
             "Key of that certificate (PEM)";
         tls.key_file_pass "tls-key-file-pass": TEXT, "", AtRunTime,
             "Password of the key's file, if it is encrypted";
         tls.ca_cert_file "tls-ca-cert-file": FILE, "", AtRunTime,
-            "Certificates of the authorities that sign those of clients (PEM)";
+            "CA certificates for verifying client certificates (PEM)";
         tls.ca_cert_dir "tls-ca-cert-dir": DIRECTORY, "", AtRunTime,
-            "Directory of such files";
+            "Directory of CA certificate files";
         tls.auth_clients "tls-auth-clients": ClientAuth::WORDS.kind(), "yes", AtRunTime,
-            "Whether clients need a certificate; with optional, one that is shown must be valid";
+            "Whether clients need a certificate; with optional, a certificate must be valid if \
+             presented";
         tls.auth_clients_user "tls-auth-clients-user":
             CertificateUser::WORDS.kind(), "off", AtRunTime,
-            "CN makes a client the user whom the common name of its certificate names";
+            "CN authenticates a client as the user named by its certificate's common name";
         tls.protocols "tls-protocols": PROTOCOLS, "", AtRunTime,
             "Versions of TLS to offer, separated by spaces; empty for both";
         tls.ciphers "tls-ciphers": SUITES, "", AtRunTime,

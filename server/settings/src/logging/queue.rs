@@ -101,7 +101,7 @@ impl LineQueue {
                 MutexGuard::unlocked(&mut state, || {
                     tracing::warn!(
                         lines,
-                        "log lines were dropped because the output did not take them"
+                        "log lines were dropped because the output did not accept them"
                     );
                 });
             }
