@@ -12,7 +12,7 @@ use crate::status::report::PREFIXES_MAX;
 use crate::status::snapshot::{self, ClusterStatus, GroupStatus, NodeStatus, PrefixStatus};
 
 const GAP: &str = "The node that was asked runs version 0.1.0, so versions, memory, disks, sizes, \
-                   rules and open prefixes are unknown. An upgraded node tells them.";
+                   rules and open prefixes are unknown. An upgraded node reports them.";
 
 /// Puts the status together from the commands that such a node has.
 pub(super) fn ask(node: &mut NodeClient, address: &str) -> Result<ClusterStatus, NodeError> {

@@ -62,7 +62,7 @@ fn a_member_without_its_data_counts_neither_for_a_change_nor_in_the_status() {
     let mut await_status = |text| {
         wait_until(text, || client.call("CLUSTER STATUS").contains(text)).unwrap();
     };
-    await_status("Node 3 takes no part in group root");
+    await_status("Node 3 does not participate in group root");
     cluster.kill(if leader == 1 { 2 } else { 1 }).unwrap();
     await_status("Group root has no leader");
 }

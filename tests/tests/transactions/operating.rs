@@ -114,7 +114,7 @@ fn an_operator_sees_what_is_in_doubt_and_reclaim_ends_it() {
     for node in [1, 2] {
         await_figure(&world, node, "transactions_in_doubt:1");
     }
-    let problem = "Group us has 1 transaction in doubt, whose keys stay locked for lack of an answer \
+    let problem = "Group us has 1 transaction in doubt, whose keys stay locked until there is an answer \
                    from ap; see CLUSTER TRANSACTIONS.";
     await_part(operator, "CLUSTER STATUS", problem);
     let scrape = Scrape::of(world.cluster.http_address(2));

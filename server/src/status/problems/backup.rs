@@ -85,7 +85,7 @@ pub(super) fn problems(status: &ClusterStatus) -> Vec<Problem> {
         .filter_map(|(title, best)| match best {
             None if is_loading(status, &title) => None,
             None => Some(Severity::Warning.says(format!(
-                "No node backs up {title}: its members are down, or lack the setting backup-to."
+                "No node backs up {title}: its members are down, or lack the backup-to setting."
             ))),
             Some(it) if it.is_restorable => (it.age_ms > late_ms).then(|| {
                 Severity::Warning.says(format!("The backup of {title} is {} old.", span(it.age_ms)))
@@ -100,7 +100,7 @@ pub(super) fn problems(status: &ClusterStatus) -> Vec<Problem> {
         .filter_map(|it| it.fork.as_ref());
     let forks = BTreeSet::from_iter(forks).into_iter().map(|fork| {
         Severity::Warning.says(format!(
-            "The {fork}. If the second is the right one, delete the folder forks in the target."
+            "The {fork}. If the second is correct, delete the forks folder in the target."
         ))
     });
     let loss = reports(status)
@@ -108,7 +108,8 @@ pub(super) fn problems(status: &ClusterStatus) -> Vec<Problem> {
         .find_map(|it| it.loss.as_ref());
     let loss = loss.map(|loss| {
         Severity::Notice.says(format!(
-            "A check of the backup has found that {loss}. Earlier moments may be lost; run bailiwick backup verify, and look for a lifecycle rule."
+            "A check of the backup has found that {loss}. Earlier points in time may be lost; run \
+             bailiwick backup verify, and look for a lifecycle rule."
         ))
     });
     failures.chain(forks).chain(delays).chain(loss).collect()

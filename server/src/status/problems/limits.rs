@@ -12,8 +12,14 @@ pub(super) fn problems(status: &ClusterStatus) -> impl Iterator<Item = Problem> 
     let full = BTreeMap::from_iter(reports.flat_map(|it| &it.full_prefixes));
     let more = (full.len() > FULL_PREFIXES_MAX)
         .then(|| "More prefixes are full; INFO limits counts them.".to_owned());
-    let named = full.into_iter().take(FULL_PREFIXES_MAX).map(|(name, rule)| {
-        format!("Writes below '{name}' are refused for its {rule}. Remove keys, or raise it with PREFIX SET.")
-    });
+    let named = full
+        .into_iter()
+        .take(FULL_PREFIXES_MAX)
+        .map(|(name, rule)| {
+            format!(
+                "Writes below '{name}' are refused because of its {rule}. Remove keys, or raise it \
+            with PREFIX SET."
+            )
+        });
     named.chain(more).map(|it| Severity::Notice.says(it))
 }

@@ -44,11 +44,11 @@ fn of_versions(status: &ClusterStatus) -> Option<Problem> {
 
 fn of_upgrade(upgrade: &HeldUpgrade) -> Problem {
     let by_itself = match upgrade.finishes_in_s {
-        Some(seconds) => format!(", or by itself in {} min", seconds.div_ceil(60)),
+        Some(seconds) => format!(", or automatically in {} min", seconds.div_ceil(60)),
         None => String::new(),
     };
     Severity::Notice.says(format!(
-        "The upgrade is held at level {}, so it can be taken back. It ends with CLUSTER UPGRADE \
+        "The upgrade is held at level {}, so it can be rolled back. It ends with CLUSTER UPGRADE \
          FINISH{by_itself}.",
         upgrade.level
     ))

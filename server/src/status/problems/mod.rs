@@ -261,8 +261,8 @@ fn in_doubt(status: &ClusterStatus, group: &GroupStatus) -> Option<Problem> {
         count => format!("{count} transactions"),
     };
     Some(Severity::Outage.says(format!(
-        "Group {} has {transactions} in doubt, whose keys stay locked for lack of an answer from {}; \
-         see CLUSTER TRANSACTIONS.",
+        "Group {} has {transactions} in doubt, whose keys stay locked until there is an answer \
+         from {}; see CLUSTER TRANSACTIONS.",
         group.name,
         list(&Vec::from_iter(by_decider.keys()))
     )))
@@ -302,7 +302,7 @@ fn of_member(status: &ClusterStatus, node: &NodeStatus) -> Vec<Problem> {
     };
     let mut texts = Vec::new();
     for (verb, groups) in [
-        ("takes no part in", groups_where(|it| it.absent)),
+        ("does not participate in", groups_where(|it| it.absent)),
         (
             "is catching up with",
             groups_where(|it| it.catching_up && !it.absent),
@@ -384,7 +384,10 @@ fn of_disk(id: u64, report: &NodeReport) -> Option<Problem> {
     let text = if disk.stalled {
         format!("The disk of node {id} is stalled, so recent writes are not on it.")
     } else if disk.checkpoint_failed {
-        format!("The last checkpoint of node {id} failed, so its log grows; its own log says why.")
+        format!(
+            "The last checkpoint of node {id} failed, so its write-ahead log grows; the server \
+            log says why."
+        )
     } else if disk.free_bytes.saturating_sub(disk.reserve_bytes) < enough {
         let (free, all) = (size(disk.free_bytes), size(disk.size_bytes));
         format!("The disk of node {id} has only {free} of {all} free.")

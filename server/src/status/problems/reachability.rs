@@ -48,10 +48,15 @@ pub(super) fn problems(status: &ClusterStatus) -> Vec<Problem> {
             _ => format!("Nodes {} in {region} are unreachable.", list(&away)),
         };
         let mut unmet = status.plan.iter().flat_map(|plan| &plan.unmet);
-        texts.push(match unmet.any(|it| away.iter().any(|id| waits_for(it, *id))) {
-            true => text + " Restart or reconnect what is missing; groups with a rule replace it after replace-after.",
-            false => text,
-        });
+        texts.push(
+            match unmet.any(|it| away.iter().any(|id| waits_for(it, *id))) {
+                true => {
+                    text + " Restart or reconnect the missing nodes; groups with a rule replace \
+                them after replace-after."
+                }
+                false => text,
+            },
+        );
     }
     texts
         .into_iter()

@@ -19,8 +19,8 @@ fn of_reader(group: &str, reader: &ReaderReport) -> Option<Problem> {
     let (region, prefixes) = (&reader.region, list(&reader.prefixes));
     match (reader.node, reader.age_ms) {
         (None, _) => Some(Severity::Warning.says(format!(
-            "Group {group} has no reader in {region}: no node there is within its reach and has room \
-             below maxmemory. Reads of {prefixes} go to the group."
+            "Group {group} has no reader in {region}: no node there is reachable from it and has \
+             room below maxmemory. Reads of {prefixes} go to the group."
         ))),
         (Some(node), None) => Some(Severity::Notice.says(format!(
             "Node {node} is copying {prefixes} to become the reader of {region}."

@@ -129,8 +129,8 @@ fn rejected_files(status: &ClusterStatus) -> impl Iterator<Item = String> {
     let nodes = reports(status).filter(|(_, it)| !it.rejected_by_reload.is_empty());
     nodes.map(|(id, report)| {
         format!(
-            "Node {id} has rejected its new {}, and may fail at its next start; correct what its log \
-             names, and send SIGHUP again.",
+            "Node {id} has rejected its new {}, and may fail at its next start; correct the error \
+             in its log, and send SIGHUP again.",
             report.rejected_by_reload.join(" and ")
         )
     })

@@ -229,7 +229,7 @@ fn the_leader_tells_of_members_that_are_up_but_of_no_use() {
     group.members.entry(4).or_default().absent = true;
     group.members.entry(7).or_default().catching_up = true;
     report(&mut status, 1).groups.push(group);
-    let text = "Node 4 takes no part in group root.|Node 7 is catching up with group root.";
+    let text = "Node 4 does not participate in group root.|Node 7 is catching up with group root.";
     assert_eq!(judged(status), (Verdict::Degraded, text.to_owned()));
 }
 

@@ -19,12 +19,15 @@ pub(super) fn problems(status: &ClusterStatus) -> impl Iterator<Item = Problem> 
         });
         failure.into_iter().chain(damage)
     });
-    let repairs = reports(status).filter(|it| it.1.repairs > 0).map(|(id, it)| {
-        Severity::Notice.says(format!(
-            "Node {id} has replaced damaged values by copies of other members ({} so far). Check its disk.",
-            it.repairs
-        ))
-    });
+    let repairs = reports(status)
+        .filter(|it| it.1.repairs > 0)
+        .map(|(id, it)| {
+            Severity::Notice.says(format!(
+                "Node {id} has replaced damaged values with copies from other members ({} so far). \
+             Check its disk.",
+                it.repairs
+            ))
+        });
     texts.map(|it| Severity::Warning.says(it)).chain(repairs)
 }
 
