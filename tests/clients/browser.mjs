@@ -198,7 +198,7 @@ async function editsKeys() {
   }
   assert.ok((await call(eu, "HTTL", "eu:h", "FIELDS", 1, "f"))[0] > 0);
 
-  await change("New key", { Type: "set", Key: "eu:z", Member: "m" }, "Create", () => shows("dialog .alert", "exists already"));
+  await change("New key", { Type: "set", Key: "eu:z", Member: "m" }, "Create", () => shows("dialog .alert", "already exists"));
   await screenshot("edit");
   await button("Cancel").click();
   await change("New key", { Type: "hash", Key: "cart:new", Field: MARKUP, Value: "" }, "Create");
@@ -214,7 +214,7 @@ async function editsKeys() {
   await shows("#key-value pre", '"more": "é"');
   await screenshot("document");
   await call(eu, "JSON.SET", "eu:doc", "$.more", 1);
-  await change("Edit", {}, "Save", () => shows("dialog .alert", "Somebody else"));
+  await change("Edit", {}, "Save", () => shows("dialog .alert", "Another client"));
   await button("Cancel").click();
   await call(eu, "DEL", "eu:doc");
   await call(eu, "BF.ADD", "eu:doc", "x");
@@ -274,7 +274,7 @@ async function showsTheSlowLogAndLimits() {
 
 async function placesGroupsByRules() {
   const group = '#groups tr[data-key="safe"]';
-  await change("New group", { Name: "safe", "Members in eu": "1", "Regions of the leader, the best first": "eu" }, "Create");
+  await change("New group", { Name: "safe", "Members in eu": "1", "Preferred leader regions, in order": "eu" }, "Create");
   await shows(`${group} .rule`, "REGIONS eu:1 LEADER eu");
   await button("Pause").click();
   await shows("#alerts", "The planner is paused");

@@ -61,7 +61,7 @@ async function setField(key, field, value) {
 }
 
 function checkFresh(reply) {
-  if (reply === null) throw new Error("Somebody else has changed this meanwhile, so nothing was written. Cancel, and reload the key.");
+  if (reply === null) throw new Error("Another client has changed this value, so nothing was written. Cancel, and reload the key.");
 }
 
 /** Fields for byte strings, with one switch for whether they are written with escapes. */
@@ -122,12 +122,12 @@ export function createKey(done) {
   choice.onchange();
   ask({
     title: "New key",
-    text: "A collection begins with one element.",
+    text: "A new collection needs a first element.",
     fields: [h("label.field", {}, "Type", choice), slot],
     verb: "Create",
     async submit() {
       const [key, ...values] = fields.read();
-      if (await call("EXISTS", key)) throw new Error("This key exists already.");
+      if (await call("EXISTS", key)) throw new Error("This key already exists.");
       await TYPES[choice.value].add(key, ...values);
       done(key);
     },
@@ -162,7 +162,7 @@ export function editPath({ key }, done) {
     initial: { Path: "$.", Value: "" },
     verb: "Save",
     async submit(path, value) {
-      if ((await call("JSON.SET", key, path, value)) === null) throw new Error("The path leads to no value and to no object.");
+      if ((await call("JSON.SET", key, path, value)) === null) throw new Error("The path matches no value or object.");
       done();
     },
   });
@@ -171,7 +171,7 @@ export function editPath({ key }, done) {
 export function addElement({ key, type }, done) {
   askForBytes({
     title: `Add to ${printable(key)}`,
-    text: ["list", "stream"].includes(type) ? "It goes to the end." : "It replaces one of the same name.",
+    text: ["list", "stream"].includes(type) ? "The element is appended." : "It replaces any element with the same name.",
     initial: blank(TYPES[type].fields),
     verb: "Add",
     submit: (...values) => TYPES[type].add(key, ...values).then(done),

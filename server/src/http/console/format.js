@@ -63,7 +63,7 @@ export const escaped = (bytes) => printable(bytes.replace(/[\\\n\r\t]/g, (char) 
 export function unescaped(text) {
   return toBytes(text).replace(/\\(?:x([0-9a-fA-F]{2})|[^]?)/g, (whole, code) => {
     const char = code ? String.fromCharCode(parseInt(code, 16)) : Object.keys(SHORT_ESCAPES).find((it) => SHORT_ESCAPES[it] === whole);
-    if (char === undefined) throw new Error(`${printable(whole)} is no escape. Write \\\\ for a backslash.`);
+    if (char === undefined) throw new Error(`${printable(whole)} is not a valid escape. Write \\\\ for a backslash.`);
     return char;
   });
 }

@@ -61,7 +61,7 @@ function ruleFields({ regions }, group) {
     h("input", { name: `in ${name}`, type: "number", min: 0, value: counts.get(name) ?? (placed ? 0 : present(name)), "aria-label": `Members in ${name}` }));
   return [
     h("fieldset.counts", {}, h("legend", {}, "Members in each region"), names.map(field)),
-    h("label.field", {}, "Regions of the leader, the best first",
+    h("label.field", {}, "Preferred leader regions, in order",
       h("input", { name: "leader", value: leader, placeholder: "where most members are", autocapitalize: "off", autocomplete: "off", spellcheck: "false" })),
   ];
 }
@@ -76,7 +76,7 @@ function ruleWords({ leader, ...values }) {
 function create(model) {
   ask({
     title: "New group",
-    text: "The cluster chooses its nodes, and replaces those that fail. Give it keys with a prefix.",
+    text: "The cluster chooses its nodes, and replaces failed nodes. Create a prefix to give it keys.",
     fields: [h("label.field", {}, "Name", h("input", { name: "group", required: true, autocapitalize: "off", autocomplete: "off", spellcheck: "false" })), ruleFields(model)],
     verb: "Create",
     async submit(values) {
@@ -89,7 +89,7 @@ function create(model) {
 function setRule(group, model) {
   ask({
     title: `Rule of ${group.name}`,
-    text: "The cluster moves members and the leader until they follow it. It adds a member before it removes one.",
+    text: "The cluster moves members and the leader until they match the rule. It adds a member before it removes one.",
     fields: [
       ruleFields(model, group),
       group.rule && h("label.check", {}, h("input", { type: "checkbox", name: "manual" }), "No rule: its members stay as they are"),

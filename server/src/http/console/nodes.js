@@ -50,8 +50,8 @@ function actions({ id }, drain, mayForget) {
   const confirm = (verb, text) => () => ask({ title: `${verb} node ${id}`, text, verb, submit: () => call("CLUSTER", verb.toUpperCase(), id) });
   return [
     drain ? action("Keep", () => call("CLUSTER", "DRAIN", id, "CANCEL").catch((error) => toast(error.message)))
-      : action("Drain", confirm("Drain", "Other nodes take its place in groups and open prefixes, while clients go on. Keep takes this back.")),
-    action("Forget", confirm("Forget", "It leaves the cluster for good. Its machine can only join again as a new node."), !mayForget || drain?.remaining > 0),
+      : action("Drain", confirm("Drain", "Other nodes take its place in groups and open prefixes, while clients continue to be served. Keep cancels the drain.")),
+    action("Forget", confirm("Forget", "It leaves the cluster permanently. Its machine can only join again as a new node."), !mayForget || drain?.remaining > 0),
   ];
 }
 

@@ -11,7 +11,7 @@ import { gather, spread, spreadHome } from "./spread.js";
 const ROWS_MAX = 100;
 /** Time in ms below which a command counts as local. */
 const NEAR_MS = 10;
-const CLOSING = "It is open, and will be strong: a region that is cut off from its group can then neither read nor write it, and others pay the way there.";
+const CLOSING = "It is open, and will be strong: a region that is cut off from its group can then neither read nor write it, and other regions need a round trip to the group.";
 
 export function showPrefixes(model) {
   const filter = byId("prefix-filter");
@@ -87,11 +87,11 @@ function groupChoice({ groups, regions }, current) {
 
 function create(model) {
   const input = h("input", { name: "prefix", required: true, placeholder: "eu:orders:",
-    pattern: "(?!\\s).*[^\\s*]", title: "The beginning of keys: no * at its end, no space around it",
+    pattern: "(?!\\s).*[^\\s*]", title: "A key prefix, without a trailing * or surrounding spaces",
     autocapitalize: "off", autocomplete: "off", spellcheck: "false" });
   ask({
     title: "New prefix",
-    text: "Keys that begin with it get a home of their own. Those that exist move there.",
+    text: "Keys with this prefix get their own home. Existing keys move there.",
     fields: [h("label.field", {}, "Prefix", input), groupChoice(model)],
     verb: "Create",
     async submit({ prefix, group }) {

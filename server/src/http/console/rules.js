@@ -54,7 +54,7 @@ async function advise() {
     render(byId("advice"), h("div", {},
       moves.length > 0
         ? table(["Would move", "From", "To", "Requests", "Round trips saved", ""], moves)
-        : h("p.note", {}, "Nothing would be better off in another region."),
+        : h("p.note", {}, "No prefix would benefit from moving to another region."),
       gatherings.length > 0 ? table(["Would gather", "Transactions across groups", "Command"], gatherings) : []));
   } catch (error) {
     render(byId("advice"), h("p.note", {}, error.message));

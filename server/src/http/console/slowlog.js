@@ -22,7 +22,7 @@ export async function showSlowlog() {
     const [entries, [, micros]] = await Promise.all([call("SLOWLOG", "GET", ENTRIES_MAX), setting]);
     render(byId("slowlog"),
       entries.length > 0 ? table(["Command", "Duration", "Time", "Client"], entries.map(row)) : h("p.empty", {}, "No command has been slow."),
-      micros !== undefined && h("p.note", {}, micros < 0 ? "The slow log is off." : `Commands are logged from ${time(micros)}.`));
+      micros !== undefined && h("p.note", {}, micros < 0 ? "The slow log is off." : `Commands are logged if slower than ${time(micros)}.`));
   } catch (error) {
     render(byId("slowlog"), h("p.alert.bad", {}, error.message));
   }
