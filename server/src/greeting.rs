@@ -43,7 +43,8 @@ pub(crate) fn greet(node: &Node, settings: &Settings) {
             .then_some("save \"\" and appendonly no, in a directory that cannot be written");
         tracing::warn!(
             reason,
-            "storage memory: no log is written, so a restart loses all that is not in the RDB file"
+            "storage memory: no log is written, so a restart loses all data that is not in the RDB \
+             file"
         );
     }
     settings.log_ignored();

@@ -358,8 +358,8 @@ fn load_users(node: &Node, now: &Settings, data: Option<&DataDir>) -> Result<(),
     }
     if !now.requirepass.is_empty() && node.users.default_user().needs_no_password() {
         tracing::warn!(
-            "requirepass has no effect: the aclfile or a user line lets the user default in without \
-             a password; change it there"
+            "requirepass has no effect: the aclfile or a user line accepts the default user \
+             without a password; change it there"
         );
     }
     if let Some((cluster_users, data)) = node.cluster_users.get().zip(data) {
@@ -579,7 +579,7 @@ fn host_config(
     let certificates = peers::certificates(&cluster, node)?;
     // The node starts all the same: the clock may be about to be set, and SIGHUP mends the rest.
     if let Some(Err(reason)) = certificates.as_ref().map(|it| it.check_own(node)) {
-        tracing::warn!(reason, "other nodes will refuse this one");
+        tracing::warn!(reason, "other nodes will refuse this node");
     }
     Ok(HostConfig {
         cluster,

@@ -138,7 +138,8 @@ pub(crate) fn obey(started: Arc<Started>) -> io::Result<()> {
                 match node {
                     Some(node) if told_to_end == 1 => {
                         tracing::info!(
-                            "signal received; finishing what was accepted, again to stop at once"
+                            "signal received; finishing accepted commands; send it again to stop \
+                             at once"
                         );
                         node.order_shutdown(Shutdown::Save);
                     }

@@ -80,7 +80,7 @@ impl ThreadPool {
         if let Err(error) = crate::Task::shared("thread-pool")
             .record(crate::threads::spawn(self.name, move || pool.work()))
         {
-            tracing::error!(thread = self.name, %error, "cannot start a thread; its work waits");
+            tracing::error!(thread = self.name, %error, "cannot start a thread; its work is delayed");
             self.inner.lock().unstaffed += 1;
         }
     }

@@ -60,7 +60,7 @@ impl PeerKeys {
         let file = data.join(FILE);
         let bytes = fs::read(&file).unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
-                tracing::warn!(%error, "cannot read {FILE}; the keys of other nodes are learned anew");
+                tracing::warn!(%error, "cannot read {FILE}; the keys of other nodes are learned again");
             }
             Vec::new()
         });
@@ -68,7 +68,7 @@ impl PeerKeys {
         let text = String::from_utf8_lossy(&bytes);
         let lines = text.lines().filter(|line| !line.is_empty()).map(parse);
         if lines.clone().any(|line| line.is_none()) {
-            tracing::warn!(file = %file.display(), "ignoring damaged lines; the keys in them are learned anew");
+            tracing::warn!(file = %file.display(), "ignoring damaged lines; the keys in them are learned again");
         }
         seen.extend(lines.flatten());
         let keys = Self {

@@ -203,7 +203,7 @@ pub(super) fn shutdown(context: &mut NodeContext<'_>) -> NodeOutcome {
     tracing::info!(
         client,
         saves = order == Shutdown::Save,
-        "SHUTDOWN received; finishing what was accepted"
+        "SHUTDOWN received; finishing accepted commands"
     );
     if context.node.core.group().is_none() {
         // Nothing has been accepted yet, and a load may take long.

@@ -62,7 +62,7 @@ impl Membership {
     /// Adds the nodes that have joined to those of a file.
     fn of_file(host: HostConfig, data: &DataDir) -> Result<Self, JoinError> {
         let saved = Roster::load(data).unwrap_or_else(|error| {
-            tracing::warn!(error, "the nodes that have joined are learned anew");
+            tracing::warn!(error, "the nodes that have joined are learned again");
             None
         });
         let root = host.cluster.root();
@@ -130,7 +130,7 @@ impl Membership {
             )));
         }
         if let Err(error) = settings.note_joined(data, is_private) {
-            tracing::warn!(%error, "the next start needs the same flags as this one");
+            tracing::warn!(%error, "the next start needs the same flags as this start");
         }
         Ok(membership)
     }

@@ -95,7 +95,7 @@ impl Surroundings<'_> {
             None if client.ip().is_unspecified() => peer.with_port(client_port),
             None => SocketAddr::new(client.ip(), client_port).into(),
         };
-        tracing::info!(%peer, "other nodes reach this one here; --peer and --advertise change that");
+        tracing::info!(%peer, "other nodes reach this node at this address; --peer and --advertise change that");
         let region = Some(given.region.as_str()).filter(|region| !region.is_empty());
         let entry = NodeEntry {
             id: FIRST_NODE,
@@ -152,7 +152,7 @@ impl Surroundings<'_> {
             first_ip(&Address::of(name.trim(), port)?).filter(|ip| !ip.is_loopback())
         };
         let ip = self.outward_ip().or_else(of_machine).unwrap_or_else(|| {
-            tracing::warn!("nodes on other machines cannot reach this one without --advertise");
+            tracing::warn!("nodes on other machines cannot reach this node without --advertise");
             Ipv4Addr::LOCALHOST.into()
         });
         SocketAddr::new(ip, port).into()

@@ -142,7 +142,7 @@ fn step(core: &NodeCore, wanted: usize) -> Result<ShardProgress, CommandError> {
         tracing::info!(
             before = present,
             shards = wanted,
-            "the slots are divided anew"
+            "the slots are redistributed"
         );
         return Ok(ShardProgress::Moving);
     }

@@ -102,7 +102,7 @@ fn a_prefix_on_its_way_to_the_group_of_the_file_is_no_difference() {
     };
     let mut cluster = Cluster::start(&options).unwrap();
     cluster
-        .wait_for_output(1, "of the cluster's file are there")
+        .wait_for_output(1, "of the cluster's file exist")
         .unwrap();
     cluster.stop(2).unwrap();
     // The remaining moves stall for longer than a node waits for its directory to be calm.

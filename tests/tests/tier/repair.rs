@@ -212,7 +212,7 @@ fn two_members_that_lack_a_value_fetch_the_group_one_after_the_other() {
         wait_until("both followers", || disk.stalled_reads() == 2).unwrap();
     });
     let [second, third] = [2, 3].map(|node| {
-        ["restarting", "takes part again"].map(|text| {
+        ["restarting", "participates again"].map(|text| {
             cluster.wait_for_output(node, text).unwrap();
             let output = cluster.output(node);
             output

@@ -465,7 +465,7 @@ impl SyncWorker<'_> {
             let (tuning, hooks) = (replicas.tuning(), replicas.hooks());
             let group = Group::join(&host, group_config, tuning, hooks, &replicas.loading)
                 .map_err(|error| format!("group {name}: {error}"))?;
-            tracing::info!(group = name, "takes part in a group");
+            tracing::info!(group = name, "participating in a group");
             replicas.add(group, || {});
             Ok(())
         });

@@ -50,7 +50,7 @@ impl ReplicaStarts {
             None => {
                 let task = Task::new(TASK);
                 if let Err(error) = task.record(start()) {
-                    tracing::error!(error, "this node cannot take part in the group");
+                    tracing::error!(error, "this node cannot participate in the group");
                     let retry_at_ns = now_ns + RETRY_NS;
                     self.0.insert(
                         group,

@@ -136,7 +136,7 @@ impl Feeds {
                 tracing::warn!(
                     group = self.group.0,
                     reason,
-                    "a reader's copy cannot be made"
+                    "a reader's copy cannot be created"
                 );
                 (region.feed, region.looks_at_ns) = (None, now_ns + UNREADABLE_NS);
                 continue;

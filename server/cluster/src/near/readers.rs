@@ -176,7 +176,7 @@ impl Readers {
         tracing::warn!(
             group = stream.group.0,
             reason,
-            "this node gives up a reader's copy"
+            "this node drops a reader's copy"
         );
         self.remove(stream.group);
         decline(stream, lacks_memory)

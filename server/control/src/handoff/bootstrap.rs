@@ -43,14 +43,14 @@ pub(super) fn run(node: &NodeCore, group: &Group) -> End {
                 group = group.name(),
                 groups,
                 prefixes,
-                "the groups and prefixes of the cluster's file are there"
+                "the groups and prefixes of the cluster's file exist"
             );
             End::Done
         }
         Err(error) => {
             tracing::info!(
                 %error,
-                "the groups and prefixes of the cluster's file cannot be made yet; trying again"
+                "the groups and prefixes of the cluster's file cannot be created yet; retrying"
             );
             End::Failed(error.to_string())
         }
@@ -93,7 +93,7 @@ fn found(node: &NodeCore, root: &Group, cluster: &Cluster) -> Result<(), Command
         match order::log_decision(node, entry.prefix.as_bytes(), Decision::Create(to)) {
             Ok(()) => {}
             Err(error) if is_there(&error) => {
-                tracing::warn!(prefix = entry.prefix, %error, "a prefix was created before");
+                tracing::warn!(prefix = entry.prefix, %error, "a prefix already exists");
             }
             Err(error) => return Err(error),
         }

@@ -60,12 +60,7 @@ pub(super) fn run(handoffs: &Handoffs, node: &NodeCore, key: &Key, progress: &Pr
             if let End::Failed(reason) = &end {
                 let (group, to) = (group.name(), node.group_name(to));
                 rare::mark("handoff-batch-retried");
-                tracing::warn!(
-                    group,
-                    to,
-                    reason,
-                    "prefixes were not handed over; trying again"
-                );
+                tracing::warn!(group, to, reason, "prefixes were not handed over; retrying");
             }
             end
         }
@@ -158,7 +153,7 @@ fn tend_children(
             group = group.name(),
             ?task,
             reason,
-            "children of a prefix with EACH have not changed hands; trying again"
+            "children of a prefix with EACH were not handed over; retrying"
         );
     }
     end
@@ -221,7 +216,7 @@ fn settle(node: &NodeCore, group: &Group, other: GroupId) -> End {
         group = group.name(),
         transactions = due.len(),
         reason,
-        "transactions across groups were not settled; trying again"
+        "transactions across groups were not settled; retrying"
     );
     End::Failed(reason)
 }
@@ -392,7 +387,7 @@ fn hand_over(
                 prefix = shown,
                 slots,
                 reason,
-                "a prefix was not handed over; trying again"
+                "a prefix was not handed over; retrying"
             );
         }
     }
@@ -465,7 +460,7 @@ fn reshape(handoffs: &Handoffs, node: &NodeCore, group: &Group, mut reshaper: Re
                     tracing::warn!(
                         group = group.name(),
                         reason,
-                        "a prefix was not reshaped; trying again"
+                        "a prefix was not reshaped; retrying"
                     );
                 }
                 return end;
@@ -508,7 +503,7 @@ fn let_go(handoffs: &Handoffs, node: &NodeCore, group: &Group, prefix: &[u8]) ->
             group = cluster_node.group_name(group.id()),
             owner = cluster_node.group_name(reclaimed.group),
             epoch = reclaimed.epoch,
-            "this group was declared lost, and another one has taken the prefix over: it is not \
+            "this group was declared lost, and another group has taken the prefix over: it is not \
              served here any more, and its old keys are dropped"
         );
     }

@@ -100,7 +100,7 @@ pub(crate) fn check_reachable(
         }
         if let Err(Failure::Refused(reason)) = answer {
             let group = node.group_name(group);
-            tracing::info!(group, reason, "a group cannot take part in a move");
+            tracing::info!(group, reason, "a group cannot participate in a move");
             return Err(CommandError::composed(format!(
                 "CLUSTERDOWN Group '{group}' has to take part and cannot be reached, so nothing was \
                  done. Try again when it can be; if it is lost for good, see PREFIX RECLAIM"

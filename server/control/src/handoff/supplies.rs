@@ -70,7 +70,7 @@ impl Supplies {
         {
             if failure.code() == ErrorCode::Generic {
                 let group = node.group_name(group);
-                tracing::warn!(group, %failure, "a group does not take the cluster's functions");
+                tracing::warn!(group, %failure, "a group does not accept the cluster's functions");
             }
             return End::Failed(failure.to_string());
         }

@@ -72,7 +72,7 @@ pub(super) fn align_families(node: &NodeCore, group: &Group) -> End {
         .iter()
         .filter_map(|it| order::run(node, group.id(), it).err());
     failures.reduce(|first, _| first).map_or(End::Done, |failure| {
-        tracing::warn!(group = group.name(), %failure, "a rule EACH is not in force; trying again");
+        tracing::warn!(group = group.name(), %failure, "an EACH rule is not in force; retrying");
         End::Failed(failure.to_string())
     })
 }
@@ -198,7 +198,7 @@ pub(super) fn move_children<'a>(
         });
         let (from, to, children) = (node.group_name(from), node.group_name(to), children.len());
         match moved {
-            Ok(()) => tracing::info!(children, from, to, "children are to move"),
+            Ok(()) => tracing::info!(children, from, to, "children of a prefix will be moved"),
             Err(reason) => tracing::warn!(children, from, to, reason, "children cannot move"),
         }
     }

@@ -57,7 +57,7 @@ impl OpenJob {
     pub(super) fn give_up(&mut self, mut next: OpenRecord, error: &CommandError) -> Outcome {
         next.failure = error.to_string().chars().take(FAILURE_MAX_CHARS).collect();
         self.log(next)?;
-        tracing::warn!(prefix = %self.record.prefix.escape_ascii(), %error, "a prefix stays as it was");
+        tracing::warn!(prefix = %self.record.prefix.escape_ascii(), %error, "a prefix is unchanged");
         Ok(())
     }
 

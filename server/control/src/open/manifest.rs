@@ -121,7 +121,7 @@ impl Manifest {
         if let Err(error) =
             Task::shared("open-manifest").record(replace(&path, FORMAT, &self.encode()))
         {
-            tracing::warn!(file = %path.display(), %error, "cannot note the lengths of the files of an open prefix");
+            tracing::warn!(file = %path.display(), %error, "cannot record the lengths of the files of an open prefix");
         }
     }
 

@@ -148,7 +148,8 @@ impl OpenSupervisor {
         }
         let written = record_file::write_databases(self.cluster_node.host().data().path(), number);
         if is_new && let Err(error) = &written {
-            tracing::warn!(%error, "cannot note the number of databases; after a start without links, only the first can be selected");
+            tracing::warn!(%error, "cannot record the number of databases; after a start without \
+                links, only the first can be selected");
         }
         self.has_unsaved_databases = Task::shared("databases-file").record(written).is_err();
     }
@@ -374,10 +375,11 @@ impl RunningReplica {
         }
         match (had_warned.1, status.is_disk_stalled) {
             (false, true) => {
-                tracing::error!(%prefix, "the disk takes no writes of this open prefix; other nodes with copies serve its clients")
+                tracing::error!(%prefix, "the disk rejects writes of this open prefix; other nodes \
+                    with copies serve its clients")
             }
             (true, false) => {
-                tracing::info!(%prefix, "the disk takes the writes of this open prefix again")
+                tracing::info!(%prefix, "the disk accepts writes of this open prefix again")
             }
             _ => {}
         }
@@ -388,7 +390,8 @@ impl RunningReplica {
         }
         if counters.rollbacks > self.logged.1 {
             self.logged.1 = counters.rollbacks;
-            tracing::error!(%prefix, "this node runs on an older copy of its data directory: it has discarded its keys of this prefix, and fetches those that other nodes have");
+            tracing::error!(%prefix, "this node runs on an older copy of its data directory: it \
+                has discarded its keys of this prefix, and fetches the keys that other nodes have");
         }
     }
 

@@ -235,7 +235,7 @@ impl PlannerService {
                 Ok(()) => tracing::info!(command, "the planner's step is done"),
                 Err(error) if ChangeRefusal::of(error).is_some() => {
                     rare::mark("planner-step-put-off");
-                    tracing::info!(command, reason = error, "the planner's step is put off");
+                    tracing::info!(command, reason = error, "the planner's step is postponed");
                 }
                 Err(error) => tracing::warn!(command, error, "the planner's step has failed"),
             }

@@ -155,7 +155,7 @@ fn tell(cluster: &Cluster, view: &View, placement: &Placement, policies: &Polici
             cluster = found.cluster,
             command = found.command,
             "the cluster's file differs from what the cluster has decided, which takes precedence; \
-             correct the file, or give the command"
+             correct the file, or run the command"
         );
     }
     for entry in &cluster.prefixes {
@@ -173,7 +173,8 @@ fn tell(cluster: &Cluster, view: &View, placement: &Placement, policies: &Polici
         tracing::info!(
             count = others.len(),
             prefixes = shown.join(" "),
-            "prefixes that are not in the cluster's file stay as they are; PREFIX DROP ends one"
+            "prefixes that are not in the cluster's file stay as they are; PREFIX DROP removes a \
+             prefix"
         );
     }
 }

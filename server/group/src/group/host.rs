@@ -632,8 +632,8 @@ impl LinkEvents for FrameRouter {
         match hello.protection {
             Protection::Plain => tracing::warn!(
                 peer = peer.0,
-                "link up, not encrypted: one of the nodes has peer-encryption off or runs a version \
-                 that cannot encrypt, or somebody between them keeps them from it"
+                "link up, not encrypted: one of the nodes has peer-encryption off or runs a \
+                 version that cannot encrypt, or something between them prevents encryption"
             ),
             _ => tracing::info!(peer = peer.0, trust, "link up"),
         }
@@ -780,7 +780,7 @@ fn suspect_copy(data: &DataDir, wal: &Wal, node: NodeId) -> Result<(), RecoverEr
     tracing::warn!(
         path = %data.path().display(),
         "the data directory was copied or restored since this node last ran: it compares its data \
-         with the other members of each group before it takes part again"
+         with the other members of each group before it participates again"
     );
     for (group, _) in wal.regions() {
         let Some(mut meta) = read_meta(data, wal, group)? else {

@@ -136,7 +136,8 @@ impl Saves {
                 task.fail(&error_reason(&error.to_string()));
                 match settings.storage {
                     Storage::Disk | Storage::Tiered => tracing::error!(%error, "the RDB file was not written; the data is safe without it"),
-                    Storage::Memory => tracing::error!(%error, "the RDB file was not written; a restart loses what the last one lacks"),
+                    Storage::Memory => tracing::error!(%error, "the RDB file was not written; a \
+                        restart loses all changes since the last RDB file"),
                 }
             })?;
             task.succeed();
@@ -249,7 +250,8 @@ fn write_file(core: &NodeCore, settings: &Settings, asks: bool) -> Result<(), Co
         || matches!(verdict, ListingVerdict::Complete);
     if !has_groups || check_open_keys(core, settings).is_err() {
         tracing::warn!(
-            "the RDB file is no full backup: it lacks open prefixes or other groups; bailiwick export --from takes all keys"
+            "the RDB file is not a full backup: it lacks open prefixes or other groups; bailiwick \
+             export --from exports all keys"
         );
     }
     let accesses = || groups.iter().map(|it| it.totals().accesses()).sum();

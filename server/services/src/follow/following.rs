@@ -234,7 +234,7 @@ fn supervise(host: &Arc<dyn FollowHost>, task: &Arc<FollowTask>, mut wanted: Opt
             && let Err(error) = outcome
         {
             attempts.fail(&error);
-            tracing::warn!(%error, "following is held up; trying again");
+            tracing::warn!(%error, "following is stalled; retrying");
         }
     }
 }
@@ -298,7 +298,7 @@ fn settled_progress(client: &GroupClient) -> Result<FollowProgress, FollowError>
 fn claim(client: GroupClient) -> Result<Feeder, FollowError> {
     let mut feeder = Feeder::claim(client)?;
     if !switch::confirm(&mut feeder)? {
-        tracing::warn!(reason = switch::WOULD_ERASE, "following does not begin");
+        tracing::warn!(reason = switch::WOULD_ERASE, "following cannot start");
     }
     Ok(feeder)
 }

@@ -128,7 +128,7 @@ impl MasterSession<'_> {
     fn await_order(&self, reason: &str) {
         let error = format!("{reason}. Remove the cause, then repeat REPLICAOF");
         self.status().is_abandoned = true;
-        tracing::error!(error, "following cannot go on");
+        tracing::error!(error, "following cannot continue");
         loop {
             self.status().error.clone_from(&error);
             if !self.task.sleep(ACK_INTERVAL) || self.idle_step().is_err() {

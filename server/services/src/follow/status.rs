@@ -86,7 +86,7 @@ impl MasterStatus {
     /// Records an obstacle, and logs it unless it is the same as before.
     pub(super) fn note_obstacle(&mut self, error: &str) {
         if self.error != error {
-            tracing::warn!(master = %self.address, error, "following is held up; trying again");
+            tracing::warn!(master = %self.address, error, "following is stalled; retrying");
             error.clone_into(&mut self.error);
         }
     }

@@ -21,7 +21,7 @@ pub(crate) fn found(context: &mut NodeContext<'_>) -> NodeOutcome {
         ));
     }
     let (node, client) = (context.node.clone(), context.session.client.address.clone());
-    tracing::info!(client, "ordered to found a cluster");
+    tracing::info!(client, "received a command to found a cluster");
     context.blocking(move |out| {
         let entrance = node.entrance.get().ok_or(CommandError::Loading)?;
         entrance
@@ -53,7 +53,7 @@ pub(crate) fn meet(context: &mut NodeContext<'_>) -> NodeOutcome {
         ))
     })?;
     let (node, client) = (context.node.clone(), &context.session.client.address);
-    tracing::info!(client, %address, "ordered to meet a node");
+    tracing::info!(client, %address, "received a command to meet a node");
     context.blocking(move |out| {
         let entrance = node.entrance.get().ok_or(CommandError::Loading)?;
         let met = entrance.meet(&node, &address);
@@ -103,7 +103,7 @@ pub(crate) fn forget(context: &mut NodeContext<'_>) -> NodeOutcome {
         .cloned()
         .ok_or(CommandError::Loading)?;
     let client = &context.session.client.address;
-    tracing::info!(client, node = id.0, "ordered to forget a node");
+    tracing::info!(client, node = id.0, "received a command to forget a node");
     let node = context.node.clone();
     context.blocking(move |out| {
         roster

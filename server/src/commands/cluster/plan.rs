@@ -28,7 +28,11 @@ pub(crate) fn plan(context: &mut NodeContext<'_>) -> NodeOutcome {
     };
     context.node.settings.cluster().ok_or(NO_CLUSTER)?;
     let (node, client) = (context.node.clone(), &context.session.client.address);
-    tracing::info!(client, is_paused, "ordered to pause or resume the planner");
+    tracing::info!(
+        client,
+        is_paused,
+        "received a command to pause or resume the planner"
+    );
     context.blocking(move |out| order::set_paused(&node.core, is_paused).map(|()| out.ok()))
 }
 
@@ -116,6 +120,11 @@ pub(crate) fn drain(context: &mut NodeContext<'_>) -> NodeOutcome {
     let (cluster, _) = context.node.settings.cluster().ok_or(NO_CLUSTER)?;
     let id = named_node(&cluster, context.args.arg(2))?;
     let (node, client) = (context.node.clone(), &context.session.client.address);
-    tracing::info!(client, node = id.0, is_on, "ordered to drain a node");
+    tracing::info!(
+        client,
+        node = id.0,
+        is_on,
+        "received a command to drain a node"
+    );
     context.blocking(move |out| order::set_draining(&node.core, id, is_on).map(|()| out.ok()))
 }

@@ -28,7 +28,7 @@ pub(crate) fn upgrade(context: &mut NodeContext<'_>) -> NodeOutcome {
         });
     }
     let client = &context.session.client.address;
-    tracing::info!(client, "ordered to finish the upgrade");
+    tracing::info!(client, "received a command to finish the upgrade");
     context.blocking(move |out| {
         upgrade::finish(&node.core).map_err(CommandError::composed)?;
         out.ok();

@@ -40,7 +40,7 @@ pub(crate) fn change(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeO
         },
     };
     let client = &context.session.client.address;
-    tracing::info!(client, group = named.name, %change, "ordered to change the group");
+    tracing::info!(client, group = named.name, %change, "received a command to change the group");
     let own = context.node.clone();
     context.blocking(move |out| {
         if let Some(group) = named.as_member() {

@@ -31,7 +31,11 @@ pub(crate) fn drop_group(context: &mut NodeContext<'_>) -> NodeOutcome {
     }
     let (node, name) = (context.node.clone(), context.args.arg(2).to_vec());
     let client = &context.session.client.address;
-    tracing::info!(client, group = shown(&name), "ordered to drop a group");
+    tracing::info!(
+        client,
+        group = shown(&name),
+        "received a command to drop a group"
+    );
     context.blocking(move |out| drop_named(&node.core, &name, evacuates).map(|()| out.ok()))
 }
 

@@ -38,7 +38,7 @@ pub(crate) fn recover(context: &mut NodeContext<'_>) -> NodeOutcome {
         client,
         group = named.name,
         is_forced,
-        "ordered to recover a group"
+        "received a command to recover a group"
     );
     context.blocking(move |out| match named.as_member() {
         Some(group) => here(group, is_forced, out),

@@ -20,7 +20,7 @@ pub(crate) fn create(context: &mut NodeContext<'_>) -> NodeOutcome {
     let client = &context.session.client.address;
     if args.arg(3).eq_ignore_ascii_case(b"REGIONS") {
         let rule = parse(args.from(3))?;
-        tracing::info!(client, group = name, %rule, "ordered to create a group");
+        tracing::info!(client, group = name, %rule, "received a command to create a group");
         return context.blocking(move |out| {
             planner::order::create_group(&node.core, &name, &rule).map(|()| out.ok())
         });
@@ -34,7 +34,7 @@ pub(crate) fn create(context: &mut NodeContext<'_>) -> NodeOutcome {
         client,
         group = name,
         nodes = shown.join(" "),
-        "ordered to create a group"
+        "received a command to create a group"
     );
     context.blocking(move |out| {
         handoff::order::create_group(&node.core, &name, &nodes, None).map(|_| out.ok())
@@ -52,7 +52,7 @@ pub(crate) fn set(context: &mut NodeContext<'_>) -> NodeOutcome {
         client = &context.session.client.address,
         group = %name.escape_ascii(),
         rule = rule.as_ref().map(ToString::to_string),
-        "ordered to set the rule of a group"
+        "received a command to set the rule of a group"
     );
     let node = context.node.clone();
     context.blocking(move |out| {

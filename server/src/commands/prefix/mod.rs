@@ -484,7 +484,7 @@ pub(super) fn only_row() -> Row {
 fn close(node: &Node, prefix: &[u8], after: AfterClosing, keeps_newest: bool) -> Outcome {
     tracing::warn!(
         prefix = %prefix.escape_ascii(),
-        "an open prefix is ordered to become strong; it will need a majority of its group"
+        "received a command to make an open prefix strong; it will need a majority of its group"
     );
     open::order::close(&node.core, prefix, after, keeps_newest)
 }
@@ -498,7 +498,7 @@ fn tell(context: &NodeContext<'_>, target: &str) {
         command = what,
         prefix,
         target,
-        "ordered to change a prefix"
+        "received a command to change a prefix"
     );
 }
 

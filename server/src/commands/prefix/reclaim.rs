@@ -50,7 +50,7 @@ pub(crate) fn reclaim(context: &mut NodeContext<'_>) -> NodeOutcome {
         client,
         prefix = shown,
         is_forced,
-        "ordered to reclaim a prefix"
+        "received a command to reclaim a prefix"
     );
     let node = context.node.clone();
     context.blocking(move |out| {

@@ -71,7 +71,7 @@ pub(crate) fn purge(context: &mut NodeContext<'_>) -> NodeOutcome {
     // The argument may name the very person whose keys are to go.
     tracing::info!(
         client = &context.session.client.address,
-        "ordered to purge a prefix"
+        "received a command to purge a prefix"
     );
     context.blocking(move |out| survey::purge(&node, &head).map(|()| out.ok()))
 }

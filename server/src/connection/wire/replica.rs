@@ -119,7 +119,7 @@ impl<'a> ReplicaLink<'a> {
         tracing::info!(
             client,
             snapshot = start.is_some(),
-            "a Redis replica or a backup begins"
+            "a Redis replica or a backup starts to sync"
         );
         let dismissed = async {
             match reader {

@@ -87,7 +87,7 @@ impl ReplayRecord {
                 group,
                 entry = %name,
                 commands = commands_of(entry),
-                "the last start ended while this log entry was applied; trying again. If every start \
+                "the last start ended while this log entry was applied; retrying. If every start \
                  ends or hangs here, on all members of the group, restart all of them with \
                  --skip-entries {name}; the commands of the entry then have no effect"
             );

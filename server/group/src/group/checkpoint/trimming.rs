@@ -122,7 +122,7 @@ impl Group {
                     tracing::warn!(
                         group = self.name(),
                         %error,
-                        "the log could not be trimmed behind the checkpoint"
+                        "the log could not be trimmed up to the checkpoint"
                     );
                 }
                 self.remove_unneeded();

@@ -117,7 +117,7 @@ pub(crate) fn report(group: &str, look_after: impl FnOnce()) {
     rare::mark("disk-stalled");
     tracing::warn!(
         group,
-        "the disk is stalled: a write to the log does not end. Other members serve this node's \
+        "the disk is stalled: a write to the log does not finish. Other members serve this node's \
          clients if they can; otherwise writes fail after request-timeout"
     );
     look_after();

@@ -90,11 +90,14 @@ impl Host {
                     incarnation = self.incarnation,
                     earlier,
                     "the cluster knows an earlier run of this node by a later number, because the \
-                     data directory was replaced and a clock was wrong; restarting with a higher one"
+                     data directory was replaced and a clock was wrong; restarting with a higher \
+                     number"
                 );
                 restart_process()
             }
-            Err(error) => tracing::error!(%error, "other nodes ignore this one until it can write"),
+            Err(error) => {
+                tracing::error!(%error, "other nodes ignore this node until it can write")
+            }
         }
     }
 }

@@ -269,10 +269,10 @@ impl ValueFiles for TierFiles {
         }
         tracing::error!(
             %error,
-            "stopping, because a command cannot go on without this value. Check the disk. If other \
-             members have the group, create the file {} and start again; otherwise keep clients away, \
-             start again until the node runs or names an entry for --skip-entries, and delete or \
-             restore the key",
+            "stopping, because a command cannot continue without this value. Check the disk. If \
+             other members have the group, create the file {} and start again; otherwise keep \
+             clients away, start again until the node runs or names an entry for --skip-entries, \
+             and delete or restore the key",
             self.directory.join(REFETCH).display()
         );
         std::process::exit(1)

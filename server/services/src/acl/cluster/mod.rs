@@ -130,15 +130,15 @@ impl ClusterUsers {
         });
         if !of_cluster.contains_key(DEFAULT_USER) && self.users.default_user().needs_no_password() {
             tracing::warn!(
-                "the cluster has users, but this node lets the user default in without a password; \
+                "the cluster has users, but this node accepts the default user without a password; \
                  ACL SETUSER default off ends that on all nodes"
             );
         }
         if !own.is_empty() {
             tracing::warn!(
                 users = own.into_keys().collect::<Vec<_>>().join(" "),
-                "the cluster's users overrule this node's aclfile and requirepass; ACL SAVE updates \
-                 the file, ACL LOAD the cluster"
+                "the cluster's users override this node's aclfile and requirepass; ACL SAVE \
+                 updates the file, ACL LOAD the cluster"
             );
         }
     }

@@ -294,7 +294,7 @@ impl BackupSupervisor {
                 tracing::warn!(
                     stream = title,
                     loss,
-                    "the backup has lost an object, and is repaired"
+                    "the backup has lost an object; repairing it"
                 );
             }
             let earlier = || Some(audit?.loss(stream.now().before(keep))?.to_string());
@@ -323,12 +323,8 @@ impl BackupSupervisor {
         let failure = error.clone().or_else(|| defect.clone());
         match &failure {
             _ if failure == watched.error => {}
-            Some(error) => tracing::warn!(
-                stream = title,
-                error,
-                "the backup fails, and is tried again"
-            ),
-            None => tracing::info!(stream = title, "the backup goes on"),
+            Some(error) => tracing::warn!(stream = title, error, "the backup fails; retrying"),
+            None => tracing::info!(stream = title, "the backup has resumed"),
         }
         watched.error = failure;
         StreamReport {

@@ -114,7 +114,7 @@ impl Group {
         let refused = &self.shared.totals.refused_commits;
         if refused.fetch_add(1, Ordering::Relaxed) == 0 {
             let hindrance = hindrance(error);
-            tracing::error!(%error, "{hindrance}; writes are refused, reads and removals go on");
+            tracing::error!(%error, "{hindrance}; writes are refused, reads and deletions continue");
         }
         Appended::Refused(refusal(error))
     }

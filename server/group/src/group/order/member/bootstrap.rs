@@ -169,10 +169,10 @@ impl Member {
             tracing::error!(
                 group = self.shared.name(),
                 node = own.node.0,
-                "the data directory is new, but the group knows this node with another one, so it \
-                 may have forgotten what it promised and does not take part. Either start it with \
-                 the directory it had, or let it in as a new member: \
-                 GROUP REPLACE {} {}, on any other member",
+                "the data directory is new, but the group knows this node with a different \
+                 directory, so it may have forgotten what it promised and does not take part. \
+                 Either start it with its previous directory, or add it as a new member: GROUP \
+                 REPLACE {} {}, on any other member",
                 self.shared.name(),
                 own.node
             );
@@ -217,7 +217,7 @@ impl Member {
         tracing::info!(
             group = self.shared.name(),
             members = members.len(),
-            "all nodes are there, and new; founding the group"
+            "all nodes are present and new; founding the group"
         );
         self.adopt_first(members);
     }

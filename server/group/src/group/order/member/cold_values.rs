@@ -262,7 +262,7 @@ impl Member {
             match is_stalled {
                 true => tracing::warn!(
                     group,
-                    "the disk tier does not keep up; other members take over"
+                    "the disk tier cannot keep up; other members take over"
                 ),
                 false => tracing::info!(group, "the disk tier has caught up"),
             }

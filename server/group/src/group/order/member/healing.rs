@@ -22,15 +22,15 @@ impl Member {
         match self.healing_told_at {
             None if is_healing => tracing::error!(
                 group,
-                "this node's disk may lack writes that it had confirmed: its data directory is a copy, or \
-                 the machine lost power without fsync always. It takes no part in the group until it \
-                 has compared its data with the other members"
+                "this node's disk may lack writes that it had confirmed: its data directory is a \
+                 copy, or the machine lost power without fsync always. It does not participate in \
+                 the group until it has compared its data with the other members"
             ),
             Some(_) if !is_healing => {
                 rare::mark("member-healed");
                 tracing::info!(
                     group,
-                    "caught up with the other members, and takes part again"
+                    "caught up with the other members, and participates again"
                 );
                 self.healing_told_at = None;
                 return;
@@ -45,8 +45,8 @@ impl Member {
                 tracing::warn!(
                     group,
                     missing = missing.collect::<Vec<_>>().join(" "),
-                    "this node still waits for other members to catch up with; if they are lost for \
-                     good, GROUP RECOVER lets a surviving member continue alone"
+                    "this node still waits for other members to catch up with; if they are \
+                     permanently lost, GROUP RECOVER lets a surviving member continue alone"
                 );
             }
             _ => return,

@@ -339,8 +339,8 @@ impl Member {
             tracing::warn!(
                 group = self.shared.name(),
                 node = node.0,
-                "a member runs an older version, which cannot read the group's log; it takes no \
-                 part until it is upgraded"
+                "a member runs an older version, which cannot read the group's log; it does not \
+                 participate until it is upgraded"
             );
         }
         self.introduce(node);

@@ -131,7 +131,7 @@ impl Member {
         tracing::info!(
             group,
             keys,
-            "this node is no member; its data of the group is deleted"
+            "this node is not a member; its data of the group is deleted"
         );
         // A leader would otherwise add this node without waiting for it to catch up.
         let (decided, received) = (LogIndex::ZERO, 0);

@@ -176,7 +176,7 @@ impl Shipping {
             tracing::error!(
                 group = self.shared.name(),
                 %error,
-                "a checkpoint cannot be received; trying again"
+                "a checkpoint cannot be received; retrying"
             );
             return Some(Arrival::Failed);
         }
@@ -225,7 +225,7 @@ impl Shipping {
                 group = self.shared.name(),
                 index = index.0,
                 %error,
-                "a checkpoint cannot be stored; trying again"
+                "a checkpoint cannot be stored; retrying"
             );
             return;
         }

@@ -86,7 +86,7 @@ impl Member {
             tracing::warn!(
                 group = self.shared.name(),
                 end = self.replica.end().0,
-                "this node continues as the group's only member, as an operator ordered"
+                "this node continues as the group's only member, as an operator requested"
             );
         }
         has_begun
@@ -106,9 +106,9 @@ impl Member {
         let group = self.shared.name();
         tracing::error!(
             group,
-            "most members of the group were declared lost, and another one has continued without \
-             this node, which is no longer a member. Save what you need of its data (bailiwick \
-             export --from-data), empty its data directory, and let it in again: GROUP ADD"
+            "most members of the group were declared lost, and another member has continued \
+             without this node, which is no longer a member. Save what you need of its data \
+             (bailiwick export --from-data), empty its data directory, and add it again: GROUP ADD"
         );
         let sent = self
             .proposal_batches

@@ -334,7 +334,7 @@ impl Runtime {
                 tracing::warn!(
                     group = self.shared.name(),
                     peer = from.0,
-                    "this node did not keep up with what another one sent; closing the link"
+                    "this node did not keep up with what another node sent; closing the link"
                 );
                 self.links.cut(from);
             }
@@ -499,7 +499,7 @@ impl Runtime {
             "this node's data contradicts what its group has decided since: most members had lost \
              the last writes, by a power cut without fsync always, or because their directories \
              were replaced by older copies. The last writes on this node are not valid any more; \
-             they are set aside, and the group's data is fetched anew"
+             they are set aside, and the group's data is fetched again"
         );
         let (ticket, _) = self.checkpoints.request();
         if let Err(error) = self.checkpoints.wait(ticket) {
@@ -557,7 +557,7 @@ impl Runtime {
             Some(error) => {
                 let hindrance = hindrance(error);
                 rare::mark("disk-refused-writes");
-                tracing::error!(group, %error, "{hindrance}; this node takes no writes but removals");
+                tracing::error!(group, %error, "{hindrance}; this node refuses all writes except deletions");
             }
             None => tracing::info!(group, "the disk has room again"),
         }
