@@ -91,15 +91,16 @@ pub(super) static WORKING: &[Parameter] = rows! {
              memory, for a cache that needs no disk, where a restart loses all data that is \
              neither on other nodes nor in the RDB file";
         memory_dir "memory-dir": DIRECTORY, "/dev/shm", AtStart,
-            "Directory on a tmpfs where a node of a cluster with storage memory has its log and \
-             checkpoints while it runs";
+            "Directory on a tmpfs for the log and checkpoints of a node with storage memory that \
+             has shards or is in a cluster";
         data "data": DIRECTORY, "./data", AtStart,
             "Directory of the log and the checkpoints; created if absent; each node needs its own";
         data "dir": DIRECTORY, "./data", AtStart,
             "The data directory"
             { view_of: Some("data") };
         dbfilename "dbfilename": FILE_NAME, "dump.rdb", AtStart,
-            "File in the data directory to which SAVE and BGSAVE write all keys, for backups";
+            "RDB file in the data directory to which SAVE and BGSAVE write the keys of this node's \
+             groups";
         rdb "rdb": SWITCH, "yes", AtRunTime,
             "Whether the RDB file is written; with no, SAVE and BGSAVE only write a checkpoint";
         rdb_field_version "rdb-field-version": Kind::Choice(&["10", "12", "80"]), "12", AtRunTime,
@@ -246,7 +247,7 @@ pub(super) static WORKING: &[Parameter] = rows! {
         busy_reply_threshold_ms "busy-reply-threshold" or "lua-time-limit":
             COUNT, "5000", AtRunTime,
             "Milliseconds for which other clients wait for a script; then they get -BUSY, and may \
-             call SCRIPT KILL";
+             call SCRIPT KILL, which stops only EVAL_RO and EVALSHA_RO";
         acllog_max_len "acllog-max-len": COUNT, "128", AtRunTime,
             "Entries kept in ACL LOG";
         client_query_buffer_limit_bytes "client-query-buffer-limit":
