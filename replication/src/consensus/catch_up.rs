@@ -246,9 +246,9 @@ impl Replica {
         }
         {
             let mut log = self.log.lock();
-            // Entries that were proposed behind another entry must not stand behind this one.
-            let fits = tail.entries.is_empty() || !log.mark_at(decided).contradicts(tail.mark);
-            if fits && tail.is_whole() && tail.round > log.meta.accepted_round.unwrap_or_default() {
+            let is_newer = tail.round > log.meta.accepted_round.unwrap_or_default();
+            // Neither the entries nor the round of a different log may become this one's.
+            if is_newer && tail.is_whole() && log.agrees_with(&tail) {
                 log.adopt(&tail);
             }
         }

@@ -256,15 +256,7 @@ impl Replica {
         if tail.behind.0 != decided {
             return;
         }
-        // The other member may have less of the same log; this one then goes on with what it has.
-        let goes_together = {
-            let log = self.log.lock();
-            match tail.end.0 < decided {
-                true => !log.mark_at(tail.end.0).contradicts(tail.end_mark),
-                false => !log.mark_at(decided).contradicts(tail.mark),
-            }
-        };
-        if !goes_together {
+        if !self.log.lock().agrees_with(&tail) {
             if is_enough {
                 self.contradict(from, tail.round);
             }

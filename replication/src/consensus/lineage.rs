@@ -275,7 +275,8 @@ impl Replica {
             .filter(|(_, vote)| vote.is_beyond_comparison())
             .or_else(|| self.votes.iter().find(|(_, vote)| is_ahead(vote)));
         let wrong = self.votes.iter().filter(|(_, vote)| is_wrong(vote));
-        let with_own = self.votes.values().filter(|it| goes_with_own(&it.marks));
+        let with_own = (self.votes.values())
+            .filter(|it| goes_with_own(&it.marks) && !it.is_beyond_comparison());
         Choice {
             best: best.map(|(node, _)| *node),
             round,

@@ -116,6 +116,15 @@ impl Log {
         self.dirty = true;
     }
 
+    /// Whether another member's log, sent from this one's decided index on, has the same entry
+    /// there. That member may have less of the same log; then its last entry is compared.
+    pub(crate) fn agrees_with(&self, tail: &Tail) -> bool {
+        match tail.end.0 < self.decided() {
+            true => !self.mark_at(tail.end.0).contradicts(tail.end_mark),
+            false => !self.mark_at(self.decided()).contradicts(tail.mark),
+        }
+    }
+
     /// Replaces everything behind the decided index by another member's entries, which makes this
     /// log as good as that one.
     pub(crate) fn adopt(&mut self, tail: &Tail) {
