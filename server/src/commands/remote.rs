@@ -101,8 +101,9 @@ fn answer(node: &Node, request: RemoteRequest, out: &mut Encoder<'_>) -> Outcome
             }
         }
         RemoteRequest::Upload => {
-            node.backups.upload_now();
-            out.ok();
+            if node.backups.upload_now() {
+                out.ok();
+            }
         }
         RemoteRequest::Capture(step) => super::snapshot::answer(node, &step, out)?,
         RemoteRequest::Value(id, name) => {

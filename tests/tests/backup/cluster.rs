@@ -216,8 +216,8 @@ fn confined_keys_go_only_to_a_target_of_their_region_and_a_lost_region_holds_up_
     );
 }
 
-#[test]
-fn members_that_shut_down_have_the_last_writes_uploaded_while_there_is_a_majority() {
+/// Writes a key, shuts down the members that do not upload, and expects it in the backup.
+fn shut_down_after_a_write(kills_uploader_first: bool) {
     let directory = server::directory().unwrap();
     let target = path_in(&directory, "backup");
     let options = Options::direct(3)
@@ -237,11 +237,28 @@ fn members_that_shut_down_have_the_last_writes_uploaded_while_there_is_a_majorit
         found.len() == 1
     })
     .unwrap();
-    run_all(&mut cluster.lines(1), &["SET last 1"]);
-    for node in cluster.nodes().filter(|it| *it != found[0]) {
+    let uploader = found[0];
+    let others = Vec::from_iter(cluster.nodes().filter(|it| *it != uploader));
+    run_all(&mut cluster.lines(others[0]), &["SET last 1"]);
+    if kills_uploader_first {
+        cluster.kill(uploader).unwrap();
+    }
+    for node in others {
         cluster.terminate(node).unwrap();
     }
-    cluster.kill(found[0]).unwrap();
+    if !kills_uploader_first {
+        cluster.kill(uploader).unwrap();
+    }
     let restored = restored_node(&[&target], 0);
     assert_eq!(restored.lines().call("EXISTS last"), ":1");
+}
+
+#[test]
+fn a_member_that_shuts_down_has_the_last_writes_uploaded_while_there_is_a_majority() {
+    shut_down_after_a_write(false);
+}
+
+#[test]
+fn a_member_that_shuts_down_uploads_the_last_writes_itself_if_the_uploader_is_gone() {
+    shut_down_after_a_write(true);
 }

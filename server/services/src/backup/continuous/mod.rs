@@ -142,10 +142,10 @@ impl Backups {
                 this.report.store(report.map(Arc::new));
                 std::thread::park_timeout(pause);
             }
-            supervisor.finish();
+            supervisor.finish_own_uploads();
             // Two nodes that shut down together must not wait for each other.
             *this.waiters.lock() = None;
-            supervisor.await_other_uploaders();
+            supervisor.finish_other_uploads();
         };
         *self.thread.lock() = Some(threads::spawn_early("backup", run));
     }
@@ -173,16 +173,17 @@ impl Backups {
     }
 
     /// Uploads all writes so far without waiting for the interval, if the target is quick enough.
-    /// Blocks.
-    pub fn upload_now(&self) {
+    /// Blocks. Returns false if this node has made its last upload.
+    pub fn upload_now(&self) -> bool {
         let (waiter, released) = mpsc::channel();
         match &mut *self.waiters.lock() {
             Some(waiters) => waiters.push(waiter),
-            None => return,
+            None => return false,
         }
         self.wake();
         // Nothing is ever sent: the wait ends when the last copy of the sender is dropped.
         let _ = released.recv_timeout(CALLED_UPLOAD);
+        true
     }
 
     /// Uploads the last entries, if the target is quick enough.

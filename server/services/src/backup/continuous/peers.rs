@@ -1,6 +1,6 @@
 //! [`PeerReports`]: what other nodes say about their backups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::remote::RemoteRequest;
 use bailiwick_frame::{Protocol, ReplyRef};
 use bailiwick_group::group::ROOT_GROUP;
-use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_runtime::threads;
 use parking_lot::Mutex;
 
@@ -102,20 +102,26 @@ impl PeerReports {
         }
     }
 
-    /// Asks the nodes that are known to upload for a round, and waits for them.
-    pub(super) fn call_uploaders(&self, core: &NodeCore) {
-        let uploads = |peer: &PeerReport| {
-            let report = peer.last.as_ref();
-            report.is_some_and(|(_, it)| it.streams.iter().any(|it| it.is_uploader))
-        };
-        let is_linked = |node| core.host().is_some_and(|it| it.linked(node).is_some());
-        let nodes = Vec::from_iter(
-            (self.0.lock().iter())
-                .filter(|(node, peer)| uploads(peer) && is_linked(**node))
-                .map(|(node, _)| *node),
-        );
-        core.remote
-            .ask_each(&nodes, &RemoteRequest::Upload, Protocol::Resp2);
+    /// Asks the nodes that are known to upload for a round, and waits for them. Returns the
+    /// streams that they take care of.
+    pub(super) fn call_uploaders(&self, core: &NodeCore) -> BTreeSet<StreamId> {
+        let level_of = |node| Some(core.host()?.linked(node)?.level);
+        let mut uploads = BTreeMap::<NodeId, Vec<StreamId>>::new();
+        for (node, peer) in self.0.lock().iter() {
+            let streams = peer.last.iter().flat_map(|(_, report)| &report.streams);
+            for stream in streams.filter(|it| it.is_uploader) {
+                uploads.entry(*node).or_default().push(stream.id);
+            }
+        }
+        let nodes = Vec::from_iter(uploads.keys().copied().filter(|it| level_of(*it).is_some()));
+        let replies = (core.remote).ask_each(&nodes, &RemoteRequest::Upload, Protocol::Resp2);
+        // An earlier version does not know the request, but continues to upload.
+        let is_earlier = |node| level_of(node).is_some_and(|it| it < Level::V8);
+        let attending = (replies.iter()).filter(|(node, reply)| reply.is_ok() || is_earlier(*node));
+        attending
+            .flat_map(|(node, _)| &uploads[node])
+            .copied()
+            .collect()
     }
 
     /// The directories that the other members of the root group have recently reported.

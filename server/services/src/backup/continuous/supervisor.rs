@@ -190,23 +190,31 @@ impl BackupSupervisor {
         uploaders.for_each(|it| it.call_round(&waiters));
     }
 
-    /// Has other nodes upload the last writes. A recovery point needs a majority of each group,
-    /// which they may no longer have once this node is gone.
-    pub(super) fn await_other_uploaders(&self) {
-        if !self.settings.targets.is_empty() {
-            self.peers.call_uploaders(&self.core);
-        }
-    }
-
-    /// Waits for the last uploads.
-    pub(super) fn finish(&mut self) {
+    /// Waits for the last uploads of this node's uploaders.
+    pub(super) fn finish_own_uploads(&self) {
         // The last entries may be ahead of the group's time.
         undo_moment(&self.core);
-        let streams = std::mem::take(&mut self.streams);
-        let uploaders = Vec::from_iter(streams.into_values().filter_map(|it| it.uploader));
-        uploaders.iter().for_each(Uploader::finish);
-        let wait = Wait::unlimited().every(Duration::from_millis(1));
-        while !uploaders.iter().all(Uploader::has_ended) && wait.again() {}
+        let uploaders = self.streams.values().filter_map(|it| it.uploader.as_ref());
+        await_last_round(uploaders);
+    }
+
+    /// Has the other streams uploaded now, by this node if their uploader is gone. A recovery point
+    /// needs a majority of each group, which there may not be once this node has left.
+    pub(super) fn finish_other_uploads(&self) {
+        let Some(Ok(setup)) = self.setup.as_ref().filter(|_| !self.has_rival) else {
+            return;
+        };
+        let attended = self.peers.call_uploaders(&self.core);
+        let is_orphaned = |id: &StreamId| {
+            !attended.contains(id) && self.streams.get(id).is_some_and(|it| it.uploader.is_none())
+        };
+        let orphaned = LocalStream::all(&self.core).into_iter();
+        let uploaders = Vec::from_iter(
+            orphaned
+                .filter(|(id, _)| is_orphaned(id))
+                .filter_map(|(id, stream)| Uploader::start(setup.clone(), id, stream).ok()),
+        );
+        await_last_round(uploaders.iter());
     }
 
     fn tend(
@@ -453,4 +461,10 @@ impl BackupSupervisor {
         self.pruned_at = Instant::now();
         self.pruning = threads::spawn_with_result("backup-prune", prune).ok();
     }
+}
+
+fn await_last_round<'a>(uploaders: impl Iterator<Item = &'a Uploader> + Clone) {
+    uploaders.clone().for_each(Uploader::finish);
+    let wait = Wait::unlimited().every(Duration::from_millis(1));
+    while !uploaders.clone().all(Uploader::has_ended) && wait.again() {}
 }
