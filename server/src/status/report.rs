@@ -2,6 +2,7 @@
 //! or removed: nodes of another version read them. So a missing field has its default.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 
 use bailiwick_authority::authority::Placement;
@@ -311,14 +312,15 @@ fn is_pinned(node: &Node) -> bool {
             .any(|it| it.has_victims())
 }
 
-/// A certificate that names no node at all may be meant for a load balancer.
+/// A certificate that names no node at all may be meant for a load balancer, and a node that
+/// announces an IP address may be reached by a name that the certificate has.
 fn other_owner_of_certificate(node: &Node) -> Option<u64> {
     let (cluster, own) = node.settings.cluster()?;
     let is_named = |entry: &&NodeEntry| node.tls.is_valid_for(entry.client.host());
-    if cluster.node(own).as_ref().is_none_or(is_named) {
-        return None;
-    }
-    cluster.nodes.iter().find(is_named).map(|it| it.id.0)
+    let is_ip = |entry: &NodeEntry| entry.client.host().parse::<IpAddr>().is_ok();
+    let own = cluster.node(own).filter(|it| !is_named(it))?;
+    let alike = cluster.nodes.iter().filter(|it| is_ip(it) == is_ip(own));
+    alike.filter(is_named).map(|it| it.id.0).next()
 }
 
 fn refused_peers(node: &Node, is_reason: fn(&str) -> bool) -> Vec<u64> {

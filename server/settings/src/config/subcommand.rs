@@ -56,6 +56,14 @@ pub(super) fn parse(
     read: fn(&ArgMatches) -> Result<Startup, ConfigError>,
 ) -> Result<Startup, ConfigError> {
     let help = format!("{} --help", command.get_name());
+    let arguments = Vec::from_iter(arguments);
+    // As a health check, `status -h HOST` would otherwise print the help and always pass.
+    let names_host =
+        |pair: &[OsString]| pair[0] == "-h" && !pair[1].to_string_lossy().starts_with('-');
+    if command.get_name() == "bailiwick status" && arguments.windows(2).any(names_host) {
+        let advice = "-h prints the help; name the node with --host";
+        return Err(ConfigError::Usage(advice.to_owned()));
+    }
     match command.try_get_matches_from(arguments) {
         Ok(given) => read(&given),
         Err(error) if error.kind() == ErrorKind::DisplayHelp => {

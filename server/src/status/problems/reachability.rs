@@ -26,8 +26,8 @@ pub(super) fn problems(status: &ClusterStatus) -> Vec<Problem> {
         .filter(|it| !it.is_empty())
     {
         texts.push(format!(
-            "A node of another cluster answers in place of {}; correct the address, or start that \
-             node with the files of this cluster.",
+            "There is no link to {}, and a node of another cluster uses the same ID; start each \
+             node with the files of its own cluster, and check their peer addresses.",
             nodes_named(strangers),
         ));
         refused.extend(strangers);

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bailiwick_backup::moment::rough_span;
+use bailiwick_replication::Level;
 use bailiwick_services::backup::BackupReport;
 
 use super::{Problem, Severity, groups_have, nodes_named};
@@ -89,19 +90,19 @@ fn no_backup(status: &ClusterStatus) -> Option<String> {
 
 /// A node that only stands by reads no object, so nothing else shows that it could not take over.
 fn differing_backup_keys(status: &ClusterStatus) -> Option<String> {
-    let keyed = reports(status).filter_map(|(id, it)| {
-        let backup = it.backup.as_ref().filter(|it| !it.key_ids.is_empty())?;
-        Some((id, backup))
-    });
+    // Earlier versions do not report their keys.
+    let current = (status.nodes.iter()).filter(|it| it.level >= Some(Level::V8.0));
+    let keyed = current.filter_map(|it| Some((it.id, it.report.as_ref()?.backup.as_ref()?)));
     let uploads = |backup: &BackupReport| {
         (backup.streams.iter()).any(|it| it.is_uploader && it.failure().is_none())
     };
     let mut writers = keyed.clone().filter(|(_, it)| uploads(it));
     writers.find_map(|(writer, written)| {
+        let used = written.key_ids.first()?;
         // A node whose uploads fail is named by `backup`.
         let lacking = keyed.clone().filter(|(_, it)| {
             it.targets == written.targets
-                && !it.key_ids.contains(&written.key_ids[0])
+                && !it.key_ids.contains(used)
                 && it.streams.iter().all(|it| it.error.is_none())
         });
         let lacking = Vec::from_iter(lacking.map(|(id, _)| id));

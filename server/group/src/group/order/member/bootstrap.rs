@@ -172,7 +172,7 @@ impl Member {
                 "the data directory is new, but the group knows this node with a different \
                  directory, so it may have forgotten what it promised and does not take part. \
                  Either start it with its previous directory, or add it as a new member: GROUP \
-                 REPLACE {} {}, on any other member",
+                 REPLACE {} {}, on any other member. A group with a rule does that automatically",
                 self.shared.name(),
                 own.node
             );
