@@ -154,7 +154,11 @@ fn the_backup_goes_on_under_a_new_key_and_keeps_its_history() {
     );
     for (at, value) in [(&before, "before"), (&after, "after")] {
         let words = [&restore[..], &["--at", at, "--replace"]].concat();
-        expect_tool(&words, 0, "--replace --tls --cacert ");
+        let said = expect_tool(&words, 0, "--replace --tls --cacert ");
+        assert!(
+            said.contains(&key_file) && said.contains("REDISCLI_AUTH"),
+            "{said}"
+        );
         assert_eq!(shop.call(3, "GET key"), value);
     }
 }
@@ -168,8 +172,14 @@ fn a_node_of_another_cluster_is_named_as_that() {
         .replace("\"shop\"", "\"other\"");
     fs::write(file, renamed).unwrap();
     (1..=3).for_each(|node| shop.start(node));
-    let status = shop.await_status(1, &[], 4, "another cluster answers in place of node 3");
+    let status = shop.await_status(1, &[], 4, "node 3, and a node of another cluster");
     for other in ["unreachable", "upgrade", "No node backs up"] {
         assert!(!status.contains(other), "{status}");
     }
+}
+
+#[test]
+fn a_health_check_that_names_its_host_as_for_redis_cli_does_not_pass_by_printing_the_help() {
+    expect_tool(&["status", "-h", "127.0.0.1"], 2, "--host");
+    expect_tool(&["status", "-h"], 0, "--strict");
 }

@@ -11,7 +11,7 @@ use bailiwick_keyspace::slot_range::quoted;
 use bailiwick_services::backup::capture::CapturePlan;
 use bailiwick_services::node_client::NodeClient;
 use bailiwick_services::rdb_input::shown_key;
-use bailiwick_settings::config::{NodeLogin, RestoreArgs, TlsArgs};
+use bailiwick_settings::config::{NodeLogin, PASSWORD_VARIABLE, RestoreArgs, TlsArgs};
 
 use super::children::ChildHomes;
 use super::definitions::{self, RuleTime};
@@ -80,7 +80,7 @@ pub(super) fn restore(
         false => Vec::new(),
     };
     let outcome = match wants("keys") {
-        true => restore_keys(client, login, image, kind, reading),
+        true => restore_keys(client, login, image, kind, &args.backup.key_file, reading),
         false => Ok(()),
     };
     // The planner gets its slots back after a failure too.
@@ -166,9 +166,14 @@ fn restore_keys(
     login: &NodeLogin,
     image: &Image,
     kind: DestinationKind,
+    key_file: &str,
     reading: &mut Reading,
 ) -> Result<()> {
     let mut plan = plan_of(client)?;
+    if !kind.is_other && !plan.key_file.is_empty() && !key_file.is_empty() {
+        // The node's own path need not exist on this machine.
+        key_file.clone_into(&mut plan.key_file);
+    }
     let (nodes, checked) = (clocks::check(client, image, kind.is_other)?, Instant::now());
     // A new cluster has no keys to lose, and its nodes may share the restored ones.
     let may_evict = match nodes.check_room(image) {
@@ -293,5 +298,8 @@ fn undo_advice(plan: &CapturePlan, login: &NodeLogin, prefix: &[u8], before: &st
     line.extend((plan.is_protected == Some(true)).then_some(" --replace"));
     let tls = login.tls.iter().flat_map(TlsArgs::words);
     line.extend(tls.map(|it| format!(" {}", shell_word(&it))));
+    if login.password.is_some() {
+        line = format!("{line}  # with the password in {PASSWORD_VARIABLE}");
+    }
     line
 }
