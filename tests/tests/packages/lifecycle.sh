@@ -11,6 +11,7 @@ main() {
     upgrades_with_data_and_configuration
     keeps_data_when_removed
     starts_before_its_cluster
+    starts_from_the_files_of_init
     does_not_retry_an_invalid_configuration
     leaves_nothing_when_purged
 }
@@ -92,6 +93,19 @@ starts_before_its_cluster() {
     soon prints OK redis-cli SET replicated yes
     kill $!
     wait
+}
+
+# The commands are those of the manual's page on production.
+starts_from_the_files_of_init() {
+    systemctl stop bailiwick
+    systemctl reset-failed bailiwick
+    rm -r /var/lib/bailiwick/node
+    sed -i 's/^BAILIWICK_FLAGS/# &/' /etc/default/bailiwick
+    bailiwick init shop --nodes 127.0.0.1 --out /tmp/shop >/dev/null
+    install -o bailiwick -g bailiwick -m 0600 /tmp/shop/node-1/* /etc/bailiwick/
+    echo 'BAILIWICK_FLAGS="--data /var/lib/bailiwick/node"' >>/etc/default/bailiwick
+    systemctl restart bailiwick
+    soon prints OK redis-cli --no-auth-warning -u "$(cat /tmp/shop/url)" --cacert /tmp/shop/ca.crt SET a 1
 }
 
 does_not_retry_an_invalid_configuration() {
