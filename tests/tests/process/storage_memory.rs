@@ -98,7 +98,8 @@ fn any_number_of_shards_loads_the_file_and_saves_it_while_slots_move() {
 #[test]
 fn a_node_that_is_told_to_stop_at_once_gives_its_memory_back() {
     let holder = directory().unwrap();
-    let mut server = with_shards(&holder, "2").start().unwrap();
+    let launch = with_shards(&holder, "2").args(["--enable-debug-command", "yes"]);
+    let mut server = launch.start().unwrap();
     let directories = || {
         let names = fs::read_dir(holder.path())
             .unwrap()
@@ -108,6 +109,11 @@ fn a_node_that_is_told_to_stop_at_once_gives_its_memory_back() {
             .count()
     };
     assert_eq!(directories(), 1);
+    // The orderly shutdown waits for this command, so it cannot end before the second signal is read.
+    let mut sleeper = server.connect().unwrap();
+    sleeper.send(b"DEBUG SLEEP 600\r\n").unwrap();
+    let is_sleeping = || run(&server, "CLIENT LIST").contains("cmd=debug");
+    wait_until("the command runs", is_sleeping).unwrap();
     for signal in [libc::SIGSTOP, libc::SIGTERM, libc::SIGINT, libc::SIGCONT] {
         server.signal(signal).unwrap();
     }
