@@ -82,6 +82,7 @@ impl Replica {
             let is_running = !self.is_idle();
             self.stop_engine();
             self.log.lock().install_checkpoint(index.0, mark);
+            self.heal_from_checkpoint();
             if is_running {
                 self.start_engine();
             }
@@ -216,7 +217,8 @@ impl Replica {
             if !is_later && self.is_newer_than(origin, behind.0, &entries) {
                 return self.leave_source();
             }
-            if configuration == present {
+            // A source that lacks the last decided entry says nothing about its round.
+            if configuration == present && !mark.contradicts(origin.mark) {
                 self.log.lock().note_source(origin.round);
             }
         }

@@ -17,6 +17,9 @@
 //!   catches up instead of continuing it.
 //! * A member that catches up is sent the mark of the entry behind which it asked, and the round in
 //!   which the source accepted its log.
+//! * A member takes over the round of another log only if that log has its last decided entry, or
+//!   if its decided entries come from that round or a later one. Otherwise entries that the group
+//!   has lost would outrank those that replaced them.
 //!
 //! A member whose log is wrong discards everything and begins anew ([`Replica::contradiction`]). It
 //! is still a member, so it has to make up for votes that it does not remember (`healing`).

@@ -117,9 +117,12 @@ impl Log {
     }
 
     /// Whether another member's log, sent from this one's decided index on, has the same entry
-    /// there. That member may have less of the same log; then its last entry is compared.
+    /// there. That member may have less of the same log; then its last entry is compared. A log
+    /// from a round after this one's lineage cannot be a shorter part of it: that round would hold
+    /// all that is decided here, unless the group has lost it.
     pub(crate) fn agrees_with(&self, tail: &Tail) -> bool {
         match tail.end.0 < self.decided() {
+            true if tail.round > self.lineage() => false,
             true => !self.mark_at(tail.end.0).contradicts(tail.end_mark),
             false => !self.mark_at(self.decided()).contradicts(tail.mark),
         }

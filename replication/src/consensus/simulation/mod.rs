@@ -16,6 +16,7 @@
 //! Bugs that are injected on purpose show that the checkers can find something.
 
 mod checks;
+mod comparisons;
 mod disk;
 mod distances;
 mod faults;
