@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::server::{self, wait_until};
@@ -214,51 +213,4 @@ fn confined_keys_go_only_to_a_target_of_their_region_and_a_lost_region_holds_up_
         partial.lines().call("MGET eu:1 us:1"),
         "*2|$1|2|$9|Qz7secret"
     );
-}
-
-/// Writes a key, shuts down the members that do not upload, and expects it in the backup.
-fn shut_down_after_a_write(kills_uploader_first: bool) {
-    let directory = server::directory().unwrap();
-    let target = path_in(&directory, "backup");
-    let options = Options::direct(3)
-        .with("--backup-to", &target)
-        .with("--backup-interval", "10m");
-    let mut cluster = Cluster::start(&options).unwrap();
-    let uploaders = |cluster: &Cluster| {
-        let uploads = |it: &u32| cluster.lines(*it).call("INFO backup").contains("uploads=1");
-        Vec::from_iter(cluster.nodes().filter(uploads))
-    };
-    for node in cluster.nodes() {
-        await_status(&mut cluster.lines(node), "ok");
-    }
-    let mut found = Vec::new();
-    wait_until("a single uploader", || {
-        found = uploaders(&cluster);
-        found.len() == 1
-    })
-    .unwrap();
-    let uploader = found[0];
-    let others = Vec::from_iter(cluster.nodes().filter(|it| *it != uploader));
-    run_all(&mut cluster.lines(others[0]), &["SET last 1"]);
-    if kills_uploader_first {
-        cluster.kill(uploader).unwrap();
-    }
-    for node in others {
-        cluster.terminate(node).unwrap();
-    }
-    if !kills_uploader_first {
-        cluster.kill(uploader).unwrap();
-    }
-    let restored = restored_node(&[&target], 0);
-    assert_eq!(restored.lines().call("EXISTS last"), ":1");
-}
-
-#[test]
-fn a_member_that_shuts_down_has_the_last_writes_uploaded_while_there_is_a_majority() {
-    shut_down_after_a_write(false);
-}
-
-#[test]
-fn a_member_that_shuts_down_uploads_the_last_writes_itself_if_the_uploader_is_gone() {
-    shut_down_after_a_write(true);
 }

@@ -15,6 +15,7 @@ mod lost_root;
 mod mistakes;
 mod s3;
 mod shape;
+mod shutdown;
 mod stores;
 
 use std::path::Path;

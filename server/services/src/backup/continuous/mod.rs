@@ -21,7 +21,7 @@ mod uploader;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -37,12 +37,17 @@ use serde::{Deserialize, Serialize};
 use super::capture::Captures;
 use crate::acl::Users;
 use supervisor::BackupSupervisor;
-use uploader::RoundWaiter;
+use uploader::{RoundWaiter, fail_waiters};
 
 /// Time that a shutdown leaves for the last entries to reach the target.
 const LAST_UPLOAD: Duration = Duration::from_secs(3);
 /// Time that another node's shutdown is kept waiting for this node's uploads.
 const CALLED_UPLOAD: Duration = Duration::from_secs(2);
+/// Part of a shutdown after which a lost group no longer holds up the uploads of other nodes.
+const OWN_UPLOADS_FIRST: Duration = Duration::from_secs(1);
+/// Interval for looking whether the last uploads have ended.
+const LOOK_AT_SHUTDOWN: Duration = Duration::from_millis(1);
+const NOT_UPLOADED: &str = "the last writes may not be in the backup yet";
 
 /// The backups of a node.
 #[derive(Default)]
@@ -142,12 +147,28 @@ impl Backups {
                 this.report.store(report.map(Arc::new));
                 std::thread::park_timeout(pause);
             }
-            supervisor.finish_own_uploads();
-            // Two nodes that shut down together must not wait for each other.
-            *this.waiters.lock() = None;
-            supervisor.finish_other_uploads();
+            // A group may have been created since the last look.
+            supervisor.look(&settings());
+            if !this.upload_last_writes(&supervisor) {
+                tracing::warn!("{NOT_UPLOADED}");
+            }
         };
         *self.thread.lock() = Some(threads::spawn_early("backup", run));
+    }
+
+    /// False if an upload has failed.
+    fn upload_last_writes(&self, supervisor: &BackupSupervisor) -> bool {
+        let wait = Wait::at_most(OWN_UPLOADS_FIRST).every(LOOK_AT_SHUTDOWN);
+        let is_own_uploaded = supervisor.finish_own_uploads(&wait);
+        // Two nodes that shut down together must not wait for each other.
+        let waiters = self.waiters.lock().take().unwrap_or_default();
+        match is_own_uploaded {
+            true => drop(waiters),
+            false => fail_waiters(waiters),
+        }
+        let wait = Wait::unlimited().every(LOOK_AT_SHUTDOWN);
+        let are_others_uploaded = supervisor.finish_other_uploads(&wait);
+        (is_own_uploaded || supervisor.finish_own_uploads(&wait)) && are_others_uploaded
     }
 
     /// Has the settings looked at now.
@@ -173,7 +194,8 @@ impl Backups {
     }
 
     /// Uploads all writes so far without waiting for the interval, if the target is quick enough.
-    /// Blocks. Returns false if this node has made its last upload.
+    /// Blocks. Returns false if an upload fails or takes too long, or if this node has made its
+    /// last one.
     pub fn upload_now(&self) -> bool {
         let (waiter, released) = mpsc::channel();
         match &mut *self.waiters.lock() {
@@ -181,9 +203,8 @@ impl Backups {
             None => return false,
         }
         self.wake();
-        // Nothing is ever sent: the wait ends when the last copy of the sender is dropped.
-        let _ = released.recv_timeout(CALLED_UPLOAD);
-        true
+        let outcome = released.recv_timeout(CALLED_UPLOAD);
+        matches!(outcome, Err(RecvTimeoutError::Disconnected))
     }
 
     /// Uploads the last entries, if the target is quick enough.
@@ -191,10 +212,10 @@ impl Backups {
         self.is_closed.store(true, Ordering::Release);
         self.wake();
         let thread = self.thread.lock().take();
-        let wait = Wait::at_most(LAST_UPLOAD).every(Duration::from_millis(1));
+        let wait = Wait::at_most(LAST_UPLOAD).every(LOOK_AT_SHUTDOWN);
         while thread.as_ref().is_some_and(|it| !it.is_finished()) {
             if !wait.again() {
-                return tracing::warn!("the last writes may not be in the backup yet");
+                return tracing::warn!("{NOT_UPLOADED}");
             }
         }
     }

@@ -103,9 +103,13 @@ impl PeerReports {
     }
 
     /// Asks the nodes that are known to upload for a round, and waits for them. Returns the
-    /// streams that they take care of.
+    /// streams that they have uploaded.
     pub(super) fn call_uploaders(&self, core: &NodeCore) -> BTreeSet<StreamId> {
-        let level_of = |node| Some(core.host()?.linked(node)?.level);
+        // An earlier version does not know the request.
+        let can_be_called = |node: &NodeId| {
+            let link = core.host().and_then(|it| it.linked(*node));
+            link.is_some_and(|it| it.level >= Level::V8)
+        };
         let mut uploads = BTreeMap::<NodeId, Vec<StreamId>>::new();
         for (node, peer) in self.0.lock().iter() {
             let streams = peer.last.iter().flat_map(|(_, report)| &report.streams);
@@ -113,11 +117,9 @@ impl PeerReports {
                 uploads.entry(*node).or_default().push(stream.id);
             }
         }
-        let nodes = Vec::from_iter(uploads.keys().copied().filter(|it| level_of(*it).is_some()));
+        let nodes = Vec::from_iter(uploads.keys().copied().filter(can_be_called));
         let replies = (core.remote).ask_each(&nodes, &RemoteRequest::Upload, Protocol::Resp2);
-        // An earlier version does not know the request, but continues to upload.
-        let is_earlier = |node| level_of(node).is_some_and(|it| it < Level::V8);
-        let attending = (replies.iter()).filter(|(node, reply)| reply.is_ok() || is_earlier(*node));
+        let attending = replies.iter().filter(|(_, reply)| reply.is_ok());
         attending
             .flat_map(|(node, _)| &uploads[node])
             .copied()

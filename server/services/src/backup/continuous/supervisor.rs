@@ -190,23 +190,25 @@ impl BackupSupervisor {
         uploaders.for_each(|it| it.call_round(&waiters));
     }
 
-    /// Waits for the last uploads of this node's uploaders.
-    pub(super) fn finish_own_uploads(&self) {
+    /// Has this node's uploaders make their last round. False if one has failed, or has not ended
+    /// within the wait.
+    pub(super) fn finish_own_uploads(&self, wait: &Wait) -> bool {
         // The last entries may be ahead of the group's time.
         undo_moment(&self.core);
         let uploaders = self.streams.values().filter_map(|it| it.uploader.as_ref());
-        await_last_round(uploaders);
+        await_last_round(uploaders, wait)
     }
 
-    /// Has the other streams uploaded now, by this node if their uploader is gone. A recovery point
-    /// needs a majority of each group, which there may not be once this node has left.
-    pub(super) fn finish_other_uploads(&self) {
+    /// Has the other streams uploaded now, by this node if their uploader does not. A recovery point
+    /// needs a majority of each group, which there may not be once this node has left. False if one
+    /// of them has failed.
+    pub(super) fn finish_other_uploads(&self, wait: &Wait) -> bool {
         let Some(Ok(setup)) = self.setup.as_ref().filter(|_| !self.has_rival) else {
-            return;
+            return true;
         };
         let attended = self.peers.call_uploaders(&self.core);
         let is_orphaned = |id: &StreamId| {
-            !attended.contains(id) && self.streams.get(id).is_some_and(|it| it.uploader.is_none())
+            !attended.contains(id) && self.streams.get(id).is_none_or(|it| it.uploader.is_none())
         };
         let orphaned = LocalStream::all(&self.core).into_iter();
         let uploaders = Vec::from_iter(
@@ -214,7 +216,7 @@ impl BackupSupervisor {
                 .filter(|(id, _)| is_orphaned(id))
                 .filter_map(|(id, stream)| Uploader::start(setup.clone(), id, stream).ok()),
         );
-        await_last_round(uploaders.iter());
+        await_last_round(uploaders.iter(), wait)
     }
 
     fn tend(
@@ -463,8 +465,11 @@ impl BackupSupervisor {
     }
 }
 
-fn await_last_round<'a>(uploaders: impl Iterator<Item = &'a Uploader> + Clone) {
+fn await_last_round<'a>(
+    mut uploaders: impl Iterator<Item = &'a Uploader> + Clone,
+    wait: &Wait,
+) -> bool {
     uploaders.clone().for_each(Uploader::finish);
-    let wait = Wait::unlimited().every(Duration::from_millis(1));
     while !uploaders.clone().all(Uploader::has_ended) && wait.again() {}
+    uploaders.all(|it| it.has_ended() && it.outcome().is_uploaded())
 }

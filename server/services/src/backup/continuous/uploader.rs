@@ -1,6 +1,5 @@
 //! [`Uploader`]: the thread that brings one stream to its target.
 
-use std::convert::Infallible;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -40,8 +39,19 @@ const SPARED_BYTES: u64 = 64 << 20;
 /// The longest wait for the heads of other streams. It must not make an owner seem gone.
 const HEAD_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Keeps a caller waiting until all its copies are dropped.
-pub(super) type RoundWaiter = Sender<Infallible>;
+/// Keeps a caller waiting until all its copies are dropped, or one of them reports a failure.
+pub(super) type RoundWaiter = Sender<RoundFailed>;
+
+/// The latest writes of a stream have not reached the target.
+pub(super) struct RoundFailed;
+
+/// Tells callers that their writes have not been uploaded.
+pub(super) fn fail_waiters(waiters: Vec<RoundWaiter>) {
+    for waiter in waiters {
+        // A caller may have given up.
+        let _ = waiter.send(RoundFailed);
+    }
+}
 
 /// A time in which nothing has changed in the whole cluster.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -91,6 +101,13 @@ pub(super) struct UploadOutcome {
     busy_since: Option<Instant>,
 }
 
+impl UploadOutcome {
+    /// Whether the last round has succeeded, and the target can be restored.
+    pub(super) fn is_uploaded(&self) -> bool {
+        self.error.is_none() && self.moment.is_some()
+    }
+}
+
 #[derive(Default)]
 struct UploaderFlags {
     outcome: Mutex<UploadOutcome>,
@@ -102,6 +119,12 @@ struct UploaderFlags {
     is_check_requested: AtomicBool,
     /// They are released after the next round.
     waiters: Mutex<Vec<RoundWaiter>>,
+}
+
+impl Drop for UploaderFlags {
+    fn drop(&mut self) {
+        fail_waiters(std::mem::take(self.waiters.get_mut()));
+    }
 }
 
 impl UploaderFlags {
@@ -299,7 +322,10 @@ impl UploadLoop {
             let idle = self.setup.idle().filter(|_| !is_last);
             let outcome = self.advance(is_last, idle);
             self.publish(&outcome, idle);
-            drop(waiters);
+            match self.flags.outcome.lock().is_uploaded() {
+                true => drop(waiters),
+                false => fail_waiters(waiters),
+            }
             // A shutdown waits for a first snapshot, without which the log is of no use.
             let awaits_snapshot = outcome.is_ok() && self.flags.outcome.lock().is_starting_over;
             if is_last && !awaits_snapshot {
