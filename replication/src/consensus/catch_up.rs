@@ -8,6 +8,7 @@
 
 use bailiwick_ids::Mark;
 use bytes::Bytes;
+use omnipaxos::ballot_leader_election::Ballot;
 
 use super::Replica;
 use super::engine::Engine;
@@ -37,6 +38,8 @@ pub(crate) struct CatchUp {
     asked: Option<LogIndex>,
     /// Checkpoint at the source, set if its log does not reach back far enough.
     checkpoint: Option<LogIndex>,
+    /// The latest round in which an entry of that checkpoint can have been accepted, if known.
+    checkpoint_round: Option<Ballot>,
     /// Decided index of the source in its last answer.
     decided: Option<LogIndex>,
 }
@@ -82,7 +85,10 @@ impl Replica {
             let is_running = !self.is_idle();
             self.stop_engine();
             self.log.lock().install_checkpoint(index.0, mark);
-            self.heal_from_checkpoint();
+            if let Some(round) = self.catch_up.as_ref().and_then(|it| it.checkpoint_round) {
+                self.log.lock().set_source(round);
+            }
+            self.forget_tails();
             if is_running {
                 self.start_engine();
             }
@@ -134,6 +140,7 @@ impl Replica {
             answered_at: ticks,
             asked: None,
             checkpoint: None,
+            checkpoint_round: None,
             decided: None,
         });
         self.fetch();
@@ -214,12 +221,16 @@ impl Replica {
             if !self.is_member() && self.lacks_seal_of(configuration, [behind, decided]) {
                 return self.contradict(from, origin.round);
             }
-            if !is_later && self.is_newer_than(origin, behind.0, &entries) {
+            let marks = (behind.0 + 1..).zip(entries.iter().map(|entry| Mark::of(entry)));
+            if !is_later && self.is_newer_than(origin, marks) {
                 return self.leave_source();
             }
             // A source that lacks the last decided entry says nothing about its round.
             if configuration == present && !mark.contradicts(origin.mark) {
-                self.log.lock().note_source(origin.round);
+                match entries.is_empty() {
+                    true => self.log.lock().note_source(origin.round),
+                    false => self.log.lock().set_source(origin.round),
+                }
             }
         }
         if !entries.is_empty() {
@@ -269,12 +280,22 @@ impl Replica {
         }
     }
 
-    pub(super) fn note_checkpoint(&mut self, from: NodeId, index: LogIndex) {
+    pub(super) fn note_checkpoint(
+        &mut self,
+        from: NodeId,
+        index: LogIndex,
+        origin: Option<Origin>,
+    ) {
         let decided = self.log.lock().decided();
         let ticks = self.ticks;
+        let is_outdated = origin.is_some_and(|it| self.is_newer_than(it, [(index.0, it.mark)]));
         let catch_up = self.catch_up.as_mut();
         if let Some(catch_up) = catch_up.filter(|catch_up| catch_up.source == from) {
             catch_up.answered_at = ticks;
+            if is_outdated {
+                return self.leave_source();
+            }
+            catch_up.checkpoint_round = origin.map(|it| it.round);
             catch_up.checkpoint = (index.0 > decided).then_some(index);
             if injected_bug::is_on(InjectedBug::StartedWithoutCheckpoint) && index.0 > decided {
                 self.start_without(index);

@@ -269,14 +269,11 @@ impl Replica {
         }
     }
 
-    /// Notes the round of a fetched checkpoint, and asks everybody again. A log that was reported
-    /// before the checkpoint was made would seem to have lost the entries in it.
-    pub(super) fn heal_from_checkpoint(&mut self) {
-        let (Some(healing), Some(catch_up)) = (&mut self.healing, &self.catch_up) else {
-            return;
-        };
-        if let Some((tail, _)) = std::mem::take(&mut healing.tails).get(&catch_up.source) {
-            self.log.lock().note_source(tail.round);
+    /// Has everybody answer again after a checkpoint was fetched. A log that was reported before
+    /// the checkpoint was made would seem to have lost the entries in it.
+    pub(super) fn forget_tails(&mut self) {
+        if let Some(healing) = &mut self.healing {
+            healing.tails.clear();
         }
     }
 

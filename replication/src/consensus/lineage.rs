@@ -16,7 +16,8 @@
 //!   beyond the candidate's last decided entry, there is nothing to compare, and the candidate
 //!   catches up instead of continuing it.
 //! * A member that catches up is sent the mark of the entry behind which it asked, and the round in
-//!   which the source accepted its log.
+//!   which the source accepted its log. It takes neither entries nor a checkpoint from an older log
+//!   that differs from its own.
 //! * A member takes over the round of another log only if that log has its last decided entry, or
 //!   if its decided entries come from that round or a later one. Otherwise entries that the group
 //!   has lost would outrank those that replaced them.
@@ -31,7 +32,6 @@
 use std::collections::BTreeMap;
 
 use bailiwick_ids::Mark;
-use bytes::Bytes;
 use omnipaxos::ballot_leader_election::Ballot;
 use omnipaxos::messages::Message as CrateMessage;
 use omnipaxos::messages::sequence_paxos::{PaxosMessage, PaxosMsg, Promise};
@@ -376,15 +376,14 @@ impl Replica {
 
     /// Whether this log is newer than the source's and differs from it, so that the source's
     /// decided entries must not be taken: the source may be the one that is wrong.
-    pub(super) fn is_newer_than(&self, origin: Origin, behind: u64, entries: &[Bytes]) -> bool {
+    pub(super) fn is_newer_than(
+        &self,
+        origin: Origin,
+        marks_by_index: impl IntoIterator<Item = (u64, Mark)>,
+    ) -> bool {
         let log = self.log.lock();
-        if log.meta.accepted_round <= Some(origin.round) {
-            return false;
-        }
-        let indexes = behind + 1..;
-        indexes
-            .zip(entries)
-            .any(|(index, entry)| log.mark_at(index).contradicts(Mark::of(entry)))
+        let differs = |(index, mark)| log.mark_at(index).contradicts(mark);
+        log.meta.accepted_round > Some(origin.round) && marks_by_index.into_iter().any(differs)
     }
 }
 

@@ -24,7 +24,7 @@ pub(crate) struct Marks {
 pub(crate) struct Origin {
     /// The latest round in which any decided entry of the source can have been accepted.
     pub(crate) round: Ballot,
-    /// The source's mark at the requested index.
+    /// The source's mark at the requested index, or at that of its checkpoint.
     pub(crate) mark: Mark,
 }
 

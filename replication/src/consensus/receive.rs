@@ -72,7 +72,11 @@ impl Replica {
                     self.take_entries(from, configuration, [behind, decided], entries, origin);
                 }
             }
-            Message::CheckpointNeeded { index } => self.note_checkpoint(from, index),
+            Message::CheckpointNeeded { index, origin } => {
+                // Rounds of different configurations cannot be compared.
+                let origin = origin.filter(|_| configuration == self.configuration_id());
+                self.note_checkpoint(from, index, origin);
+            }
             Message::Application(payload) => self.received.push_back((from, payload)),
             message => self.receive_tagged(from, configuration, message, now),
         }

@@ -13,7 +13,7 @@ use super::catch_up::{LARGE_STEPS, STEP_BYTES};
 use super::message::Message;
 use super::{MAX_WINDOW_BYTES, Replica};
 use crate::link::Class;
-use crate::{LogIndex, NodeId};
+use crate::{Level, LogIndex, NodeId};
 
 /// Ticks that a step's size is given to arrive, before steps are sent again.
 const TICKS_PER_STEP: u64 = 3;
@@ -80,7 +80,14 @@ impl Replica {
         decided = decided.min(limit.unwrap_or(decided));
         if behind.0 < trimmed {
             let index = self.status.checkpoint.max(LogIndex(trimmed));
-            self.push(to, Class::Bulk, &Message::CheckpointNeeded { index });
+            let origin = self
+                .origin(to, index.0)
+                .filter(|_| self.level_of(to) >= Level::V8);
+            self.push(
+                to,
+                Class::Bulk,
+                &Message::CheckpointNeeded { index, origin },
+            );
             return;
         }
         let mut in_flight = self

@@ -318,9 +318,17 @@ impl Log {
         rounds.unwrap_or_default()
     }
 
-    /// Notes that decided entries were taken from a log that was accepted up to this round.
+    /// Notes that a log that was accepted up to this round has all entries that are decided here.
     pub(crate) fn note_source(&mut self, round: Ballot) {
         if self.meta.source_round < Some(round) {
+            self.set_source(round);
+        }
+    }
+
+    /// Notes that the last decided entries come from a log that was accepted up to this round. A
+    /// source from a later round, which gave only the entries before them, may have lost them.
+    pub(crate) fn set_source(&mut self, round: Ballot) {
+        if self.meta.source_round != Some(round) {
             self.meta.source_round = Some(round);
             self.dirty = true;
         }

@@ -37,7 +37,7 @@ impl Message {
                     round: reader.ballot()?,
                     mark: reader.mark()?,
                 });
-                kind = reader.kind_of(&[ENTRIES])?;
+                kind = reader.kind_of(&[ENTRIES, CHECKPOINT_NEEDED])?;
             }
             _ => {}
         }
@@ -94,6 +94,7 @@ impl Message {
             },
             CHECKPOINT_NEEDED => Message::CheckpointNeeded {
                 index: LogIndex(reader.u64()?),
+                origin,
             },
             QUIET => {
                 let (ballot, sent_at, end) = (reader.ballot()?, reader.u64()?, reader.u64()?);

@@ -81,7 +81,10 @@ impl Message {
                 put_indexes(&mut out, ENTRIES, &[behind.0, decided.0]);
                 put_entries(&mut out, entries);
             }
-            Message::CheckpointNeeded { index } => {
+            Message::CheckpointNeeded { index, origin } => {
+                if let Some(Origin { round, mark }) = origin {
+                    put_numbered(&mut out, ENTRIES_OF, round, mark.to_number());
+                }
                 put_indexes(&mut out, CHECKPOINT_NEEDED, &[index.0]);
             }
             Message::Quiet { terms, end } => {

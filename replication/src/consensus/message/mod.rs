@@ -68,7 +68,11 @@ pub(crate) enum Message {
         origin: Option<Origin>,
     },
     /// The log does not reach back that far, but there is a checkpoint at this index.
-    CheckpointNeeded { index: LogIndex },
+    CheckpointNeeded {
+        index: LogIndex,
+        /// Not sent below level 8.
+        origin: Option<Origin>,
+    },
     /// The sender is in a later configuration.
     Sealed,
     /// The sender's periodic report about itself.

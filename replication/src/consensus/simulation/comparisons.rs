@@ -60,6 +60,16 @@ fn accepted_round(replica: &Replica) -> Option<Ballot> {
     replica.log.lock().meta.accepted_round
 }
 
+fn offer_checkpoint(to: &mut Replica, from: u64, round: Ballot) {
+    let mark = mark_of(DECIDED);
+    let offer = Message::CheckpointNeeded {
+        index: LogIndex(DECIDED),
+        origin: Some(Origin { round, mark }),
+    };
+    to.receive(NodeId(from), three(1).id, &offer.encode(), 2 * MS)
+        .expect("a message");
+}
+
 /// Returns a healing member that has heard from both others.
 fn healed(source_round: Option<Ballot>, trimmed: u64) -> Replica {
     let meta = Meta {
@@ -106,6 +116,7 @@ fn a_healing_member_keeps_a_checkpoint_that_the_others_have_not_reached() {
         ..shorter_log()
     };
     replica.take_tail(NodeId(2), ahead);
+    offer_checkpoint(&mut replica, 2, new_round());
     replica.install_checkpoint(LogIndex(DECIDED), mark_of(DECIDED));
     let origin = Origin {
         round: new_round(),
@@ -135,6 +146,46 @@ fn catching_up_with_a_shorter_log_does_not_make_a_log_newer() {
         assert!(replica.catch_up.is_none());
         assert_eq!(replica.log.lock().lineage(), old_round());
     }
+}
+
+#[test]
+fn a_checkpoint_of_lost_entries_does_not_replace_a_later_log() {
+    let wants_checkpoint = |round| {
+        let meta = Meta {
+            promise: Some(new_round()),
+            accepted_round: Some(new_round()),
+            decided: KEPT,
+            end: KEPT + 3,
+            ..Meta::new(three(1))
+        };
+        let mut replica = open(2, meta, KEPT);
+        replica.fall_behind(NodeId(1));
+        offer_checkpoint(&mut replica, 1, round);
+        replica.wanted_checkpoint().is_some()
+    };
+    assert!(wants_checkpoint(new_round()));
+    assert!(!wants_checkpoint(old_round()));
+}
+
+/// The first source falls silent, and the next one has the entries that the group has lost.
+#[test]
+fn fetched_entries_do_not_get_the_round_of_an_earlier_source() {
+    let mut replica = open(3, Meta::new(three(1)), 0);
+    let mut fetch = |round, behind, upto| {
+        replica.catch_up = None;
+        replica.fall_behind(NodeId(1));
+        let origin = Origin {
+            round,
+            mark: mark_of(behind),
+        };
+        let entries = (behind + 1..=upto).map(|id| encode(id, &[])).collect();
+        let indexes = [behind, upto].map(LogIndex);
+        replica.take_entries(NodeId(1), three(1).id, indexes, entries, Some(origin));
+        assert_eq!(replica.decided().0, upto);
+        replica.log.lock().agrees_with(&shorter_log())
+    };
+    fetch(new_round(), 0, 3);
+    assert!(!fetch(old_round(), 3, DECIDED));
 }
 
 /// Returns a candidate that was promised a longer log, with this mark at its last decided entry.

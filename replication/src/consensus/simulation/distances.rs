@@ -100,6 +100,7 @@ impl Sim {
                 | Message::LeaseGrant(terms)
                 | Message::Quiet { terms, .. } => assert_eq!(terms.length_ns, None),
                 Message::Fetch { window_bytes, .. } => assert_eq!(window_bytes, None),
+                Message::CheckpointNeeded { origin, .. } => assert_eq!(origin, None),
                 _ => {}
             }
         }
