@@ -191,6 +191,12 @@ impl Upload {
         self.sharing = sharing;
     }
 
+    /// Whether the moment of the last head can be restored.
+    #[must_use]
+    pub fn is_head_safe(&self) -> bool {
+        self.safe.is_some() && self.safe == self.ownership.written
+    }
+
     /// Whether another round would only move the seal, unless there are new entries or users.
     #[must_use]
     pub fn is_settled(&self) -> bool {

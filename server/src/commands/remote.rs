@@ -101,9 +101,7 @@ fn answer(node: &Node, request: RemoteRequest, out: &mut Encoder<'_>) -> Outcome
             }
         }
         RemoteRequest::Upload => {
-            if node.backups.upload_now() {
-                out.ok();
-            }
+            out.bulk(&serde_json::to_vec(&node.backups.upload_now()).unwrap_or_default());
         }
         RemoteRequest::Capture(step) => super::snapshot::answer(node, &step, out)?,
         RemoteRequest::Value(id, name) => {

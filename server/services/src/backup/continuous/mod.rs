@@ -21,15 +21,15 @@ mod uploader;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::mpsc;
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
 use bailiwick_backup::layout::StreamId;
 use bailiwick_backup::upload::WrittenHead;
 use bailiwick_cluster::NodeCore;
-use bailiwick_runtime::{Wait, threads};
+use bailiwick_runtime::{Wait, threads, wait};
 use bailiwick_settings::config::BackupSettings;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -37,12 +37,14 @@ use serde::{Deserialize, Serialize};
 use super::capture::Captures;
 use crate::acl::Users;
 use supervisor::BackupSupervisor;
-use uploader::{RoundWaiter, fail_waiters};
+use uploader::RoundWaiter;
 
 /// Time that a shutdown leaves for the last entries to reach the target.
 const LAST_UPLOAD: Duration = Duration::from_secs(3);
 /// Time that another node's shutdown is kept waiting for this node's uploads.
 const CALLED_UPLOAD: Duration = Duration::from_secs(2);
+/// Time that a shutdown leaves other nodes to call for its last round.
+const CALLERS_GATHER: Duration = Duration::from_millis(100);
 /// Part of a shutdown after which a lost group no longer holds up the uploads of other nodes.
 const OWN_UPLOADS_FIRST: Duration = Duration::from_secs(1);
 /// Interval for looking whether the last uploads have ended.
@@ -133,7 +135,7 @@ impl Backups {
         let this = self.clone();
         *self.waiters.lock() = Some(Vec::new());
         let run = move || {
-            let mut supervisor = BackupSupervisor::new(core, users);
+            let mut supervisor = BackupSupervisor::new(core.clone(), users);
             while !this.is_closed.load(Ordering::Acquire) {
                 this.captures.expire();
                 let waiters = this.waiters.lock().replace(Vec::new());
@@ -147,28 +149,22 @@ impl Backups {
                 this.report.store(report.map(Arc::new));
                 std::thread::park_timeout(pause);
             }
+            // The members of a cluster often stop together. One round can serve all of them.
+            let uploads = |it: Arc<BackupReport>| it.streams.iter().any(|it| it.is_uploader);
+            if core.host().is_some() && this.report().is_some_and(uploads) {
+                wait::throttle(CALLERS_GATHER);
+            }
+            // A round does not cover the writes of later callers, so they upload by themselves.
+            let waiters = this.waiters.lock().take();
             // A group may have been created since the last look.
             supervisor.look(&settings());
-            if !this.upload_last_writes(&supervisor) {
+            let wait = Wait::at_most(OWN_UPLOADS_FIRST).every(LOOK_AT_SHUTDOWN);
+            supervisor.finish_own_uploads(waiters.unwrap_or_default(), &wait);
+            if !supervisor.finish_all_uploads(&Wait::unlimited().every(LOOK_AT_SHUTDOWN)) {
                 tracing::warn!("{NOT_UPLOADED}");
             }
         };
         *self.thread.lock() = Some(threads::spawn_early("backup", run));
-    }
-
-    /// False if an upload has failed.
-    fn upload_last_writes(&self, supervisor: &BackupSupervisor) -> bool {
-        let wait = Wait::at_most(OWN_UPLOADS_FIRST).every(LOOK_AT_SHUTDOWN);
-        let is_own_uploaded = supervisor.finish_own_uploads(&wait);
-        // Two nodes that shut down together must not wait for each other.
-        let waiters = self.waiters.lock().take().unwrap_or_default();
-        match is_own_uploaded {
-            true => drop(waiters),
-            false => fail_waiters(waiters),
-        }
-        let wait = Wait::unlimited().every(LOOK_AT_SHUTDOWN);
-        let are_others_uploaded = supervisor.finish_other_uploads(&wait);
-        (is_own_uploaded || supervisor.finish_own_uploads(&wait)) && are_others_uploaded
     }
 
     /// Has the settings looked at now.
@@ -194,17 +190,21 @@ impl Backups {
     }
 
     /// Uploads all writes so far without waiting for the interval, if the target is quick enough.
-    /// Blocks. Returns false if an upload fails or takes too long, or if this node has made its
-    /// last one.
-    pub fn upload_now(&self) -> bool {
-        let (waiter, released) = mpsc::channel();
+    /// Blocks. Returns the streams that were uploaded, for another node.
+    pub fn upload_now(&self) -> Vec<StreamId> {
+        let (waiter, uploaded) = mpsc::channel();
         match &mut *self.waiters.lock() {
             Some(waiters) => waiters.push(waiter),
-            None => return false,
+            None => return Vec::new(),
         }
         self.wake();
-        let outcome = released.recv_timeout(CALLED_UPLOAD);
-        matches!(outcome, Err(RecvTimeoutError::Disconnected))
+        let until = Instant::now() + CALLED_UPLOAD;
+        let next = || {
+            uploaded
+                .recv_timeout(until.saturating_duration_since(Instant::now()))
+                .ok()
+        };
+        std::iter::from_fn(next).collect()
     }
 
     /// Uploads the last entries, if the target is quick enough.

@@ -110,20 +110,24 @@ impl PeerReports {
             let link = core.host().and_then(|it| it.linked(*node));
             link.is_some_and(|it| it.level >= Level::V8)
         };
-        let mut uploads = BTreeMap::<NodeId, Vec<StreamId>>::new();
-        for (node, peer) in self.0.lock().iter() {
-            let streams = peer.last.iter().flat_map(|(_, report)| &report.streams);
-            for stream in streams.filter(|it| it.is_uploader) {
-                uploads.entry(*node).or_default().push(stream.id);
-            }
-        }
-        let nodes = Vec::from_iter(uploads.keys().copied().filter(can_be_called));
+        let uploads = |peer: &PeerReport| {
+            let mut streams = peer.last.iter().flat_map(|(_, report)| &report.streams);
+            streams.any(|it| it.is_uploader)
+        };
+        let nodes = {
+            let all = self.0.lock();
+            let uploaders = all.iter().filter(|(_, peer)| uploads(peer));
+            Vec::from_iter(uploaders.map(|(node, _)| *node))
+        };
+        let nodes = Vec::from_iter(nodes.into_iter().filter(can_be_called));
         let replies = (core.remote).ask_each(&nodes, &RemoteRequest::Upload, Protocol::Resp2);
-        let attending = replies.iter().filter(|(_, reply)| reply.is_ok());
-        attending
-            .flat_map(|(node, _)| &uploads[node])
-            .copied()
-            .collect()
+        let streams_in = |reply: &[u8]| -> Option<Vec<StreamId>> {
+            serde_json::from_slice(ReplyRef::bulk(reply)?).ok()
+        };
+        let answered = replies
+            .iter()
+            .filter_map(|(_, reply)| streams_in(reply.as_ref().ok()?));
+        answered.flatten().collect()
     }
 
     /// The directories that the other members of the root group have recently reported.

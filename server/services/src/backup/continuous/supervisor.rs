@@ -190,33 +190,45 @@ impl BackupSupervisor {
         uploaders.for_each(|it| it.call_round(&waiters));
     }
 
-    /// Has this node's uploaders make their last round. False if one has failed, or has not ended
-    /// within the wait.
-    pub(super) fn finish_own_uploads(&self, wait: &Wait) -> bool {
+    /// Has this node's uploaders make their last round, and waits for them.
+    pub(super) fn finish_own_uploads(&self, waiters: Vec<RoundWaiter>, wait: &Wait) {
         // The last entries may be ahead of the group's time.
         undo_moment(&self.core);
         let uploaders = self.streams.values().filter_map(|it| it.uploader.as_ref());
-        await_last_round(uploaders, wait)
+        await_last_round(uploaders, waiters, wait);
     }
 
     /// Has the other streams uploaded now, by this node if their uploader does not. A recovery point
-    /// needs a majority of each group, which there may not be once this node has left. False if one
-    /// of them has failed.
-    pub(super) fn finish_other_uploads(&self, wait: &Wait) -> bool {
-        let Some(Ok(setup)) = self.setup.as_ref().filter(|_| !self.has_rival) else {
-            return true;
+    /// needs a majority of each group, which there may not be once this node has left. Returns
+    /// whether all streams of this node have reached the target.
+    pub(super) fn finish_all_uploads(&self, wait: &Wait) -> bool {
+        let Some(Ok(setup)) = &self.setup else {
+            return self.setup.is_none();
         };
-        let attended = self.peers.call_uploaders(&self.core);
-        let is_orphaned = |id: &StreamId| {
-            !attended.contains(id) && self.streams.get(id).is_none_or(|it| it.uploader.is_none())
-        };
-        let orphaned = LocalStream::all(&self.core).into_iter();
+        let own = |id: &StreamId| self.streams.get(id)?.uploader.as_ref();
+        let mut pending = LocalStream::all(&self.core);
+        let mut substitutes = BTreeMap::new();
+        if !self.has_rival {
+            let uploaded = self.peers.call_uploaders(&self.core);
+            pending.retain(|id, _| !uploaded.contains(id));
+            let orphaned =
+                (pending.iter()).filter(|(id, _)| own(id).is_none_or(Uploader::has_resigned));
+            substitutes.extend(orphaned.filter_map(|(id, stream)| {
+                Some((
+                    *id,
+                    Uploader::start(setup.clone(), *id, stream.clone()).ok()?,
+                ))
+            }));
+        }
         let uploaders = Vec::from_iter(
-            orphaned
-                .filter(|(id, _)| is_orphaned(id))
-                .filter_map(|(id, stream)| Uploader::start(setup.clone(), id, stream).ok()),
+            pending
+                .keys()
+                .map(|id| substitutes.get(id).or_else(|| own(id))),
         );
-        await_last_round(uploaders.iter(), wait)
+        await_last_round(uploaders.iter().flatten().copied(), Vec::new(), wait);
+        uploaders
+            .iter()
+            .all(|it| it.is_some_and(Uploader::has_uploaded_all))
     }
 
     fn tend(
@@ -466,10 +478,11 @@ impl BackupSupervisor {
 }
 
 fn await_last_round<'a>(
-    mut uploaders: impl Iterator<Item = &'a Uploader> + Clone,
+    uploaders: impl Iterator<Item = &'a Uploader> + Clone,
+    waiters: Vec<RoundWaiter>,
     wait: &Wait,
-) -> bool {
-    uploaders.clone().for_each(Uploader::finish);
+) {
+    uploaders.clone().for_each(|it| it.finish(&waiters));
+    drop(waiters);
     while !uploaders.clone().all(Uploader::has_ended) && wait.again() {}
-    uploaders.all(|it| it.has_ended() && it.outcome().is_uploaded())
 }

@@ -2,9 +2,9 @@
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -39,19 +39,9 @@ const SPARED_BYTES: u64 = 64 << 20;
 /// The longest wait for the heads of other streams. It must not make an owner seem gone.
 const HEAD_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Keeps a caller waiting until all its copies are dropped, or one of them reports a failure.
-pub(super) type RoundWaiter = Sender<RoundFailed>;
-
-/// The latest writes of a stream have not reached the target.
-pub(super) struct RoundFailed;
-
-/// Tells callers that their writes have not been uploaded.
-pub(super) fn fail_waiters(waiters: Vec<RoundWaiter>) {
-    for waiter in waiters {
-        // A caller may have given up.
-        let _ = waiter.send(RoundFailed);
-    }
-}
+/// Keeps a caller waiting until all its copies are dropped. It is sent each stream whose latest
+/// writes have reached the target.
+pub(super) type RoundWaiter = Sender<StreamId>;
 
 /// A time in which nothing has changed in the whole cluster.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -101,13 +91,6 @@ pub(super) struct UploadOutcome {
     busy_since: Option<Instant>,
 }
 
-impl UploadOutcome {
-    /// Whether the last round has succeeded, and the target can be restored.
-    pub(super) fn is_uploaded(&self) -> bool {
-        self.error.is_none() && self.moment.is_some()
-    }
-}
-
 #[derive(Default)]
 struct UploaderFlags {
     outcome: Mutex<UploadOutcome>,
@@ -117,14 +100,10 @@ struct UploaderFlags {
     is_finishing: AtomicBool,
     is_dropped: AtomicBool,
     is_check_requested: AtomicBool,
+    /// Whether the last round has brought all writes to the target; unset until it has ended.
+    last_round: OnceLock<bool>,
     /// They are released after the next round.
     waiters: Mutex<Vec<RoundWaiter>>,
-}
-
-impl Drop for UploaderFlags {
-    fn drop(&mut self) {
-        fail_waiters(std::mem::take(self.waiters.get_mut()));
-    }
 }
 
 impl UploaderFlags {
@@ -281,12 +260,26 @@ impl Uploader {
         self.flags.waiters.lock().extend_from_slice(waiters);
     }
 
-    pub(super) fn finish(&self) {
+    /// Makes the next round the last. The waiters are released after that round and no earlier one,
+    /// since it may need their nodes for a majority.
+    pub(super) fn finish(&self, waiters: &[RoundWaiter]) {
+        let mut waiting = self.flags.waiters.lock();
+        waiting.extend_from_slice(waiters);
         self.flags.is_finishing.store(true, Ordering::Release);
     }
 
     pub(super) fn has_ended(&self) -> bool {
         self.thread.is_finished()
+    }
+
+    /// Whether the round after [`Uploader::finish`] has brought all writes to the target.
+    pub(super) fn has_uploaded_all(&self) -> bool {
+        self.flags.last_round.get() == Some(&true)
+    }
+
+    /// Whether the thread has ended without such a round, as it does when it is relieved.
+    pub(super) fn has_resigned(&self) -> bool {
+        self.has_ended() && self.flags.last_round.get().is_none()
     }
 
     pub(super) fn outcome(&self) -> UploadOutcome {
@@ -313,22 +306,27 @@ impl UploadLoop {
     fn run(mut self) {
         let mut last = None;
         while !self.has_ended() {
-            let (began, is_last) = (
-                Instant::now(),
-                self.flags.is_finishing.load(Ordering::Acquire),
-            );
-            let waiters = std::mem::take(&mut *self.flags.waiters.lock());
+            let began = Instant::now();
+            let (waiters, is_last) = {
+                let mut waiting = self.flags.waiters.lock();
+                let is_last = self.flags.is_finishing.load(Ordering::Acquire);
+                (std::mem::take(&mut *waiting), is_last)
+            };
             self.flags.outcome.lock().busy_since = Some(began);
             let idle = self.setup.idle().filter(|_| !is_last);
             let outcome = self.advance(is_last, idle);
             self.publish(&outcome, idle);
-            match self.flags.outcome.lock().is_uploaded() {
-                true => drop(waiters),
-                false => fail_waiters(waiters),
+            let is_safe = self.upload.as_ref().is_some_and(|it| it.1.is_head_safe());
+            let is_uploaded = outcome.is_ok() && is_safe;
+            for waiter in waiters.into_iter().filter(|_| is_uploaded) {
+                // The caller may have given up.
+                let _ = waiter.send(self.id);
             }
             // A shutdown waits for a first snapshot, without which the log is of no use.
-            let awaits_snapshot = outcome.is_ok() && self.flags.outcome.lock().is_starting_over;
+            let is_starting_over = self.flags.outcome.lock().is_starting_over;
+            let awaits_snapshot = outcome.is_ok() && (is_starting_over || is_last && !is_safe);
             if is_last && !awaits_snapshot {
+                self.flags.last_round.get_or_init(|| is_uploaded);
                 return;
             }
             let interval = self.setup.settings.lock().interval;
