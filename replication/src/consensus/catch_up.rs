@@ -85,7 +85,8 @@ impl Replica {
             let is_running = !self.is_idle();
             self.stop_engine();
             self.log.lock().install_checkpoint(index.0, mark);
-            if let Some(round) = self.catch_up.as_ref().and_then(|it| it.checkpoint_round) {
+            let round_of = |it: &CatchUp| it.checkpoint_round.or(self.reported_round(it.source));
+            if let Some(round) = self.catch_up.as_ref().and_then(round_of) {
                 self.log.lock().set_source(round);
             }
             self.forget_tails();
@@ -227,9 +228,10 @@ impl Replica {
             }
             // A source that lacks the last decided entry says nothing about its round.
             if configuration == present && !mark.contradicts(origin.mark) {
-                match entries.is_empty() {
-                    true => self.log.lock().note_source(origin.round),
-                    false => self.log.lock().set_source(origin.round),
+                let mut log = self.log.lock();
+                match behind.0 + entries.len() as u64 > log.decided() {
+                    true => log.set_source(origin.round),
+                    false => log.note_source(origin.round),
                 }
             }
         }

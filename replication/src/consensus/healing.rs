@@ -269,6 +269,12 @@ impl Replica {
         }
     }
 
+    /// The round of another member's log, if it was reported for this healing.
+    pub(super) fn reported_round(&self, node: NodeId) -> Option<Ballot> {
+        let (tail, _) = self.healing.as_ref()?.tails.get(&node)?;
+        Some(tail.round)
+    }
+
     /// Has everybody answer again after a checkpoint was fetched. A log that was reported before
     /// the checkpoint was made would seem to have lost the entries in it.
     pub(super) fn forget_tails(&mut self) {

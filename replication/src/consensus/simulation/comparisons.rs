@@ -104,8 +104,8 @@ fn a_healing_member_keeps_decided_entries_that_it_fetched_from_that_round() {
     }
 }
 
-#[test]
-fn a_healing_member_keeps_a_checkpoint_that_the_others_have_not_reached() {
+/// Only a source of level 8 names the round of its checkpoint.
+fn keeps_a_checkpoint_while_healing(is_round_named: bool) {
     let meta = Meta {
         owes: Some(Ballot::default()),
         ..Meta::new(three(1))
@@ -116,7 +116,9 @@ fn a_healing_member_keeps_a_checkpoint_that_the_others_have_not_reached() {
         ..shorter_log()
     };
     replica.take_tail(NodeId(2), ahead);
-    offer_checkpoint(&mut replica, 2, new_round());
+    if is_round_named {
+        offer_checkpoint(&mut replica, 2, new_round());
+    }
     replica.install_checkpoint(LogIndex(DECIDED), mark_of(DECIDED));
     let origin = Origin {
         round: new_round(),
@@ -129,6 +131,12 @@ fn a_healing_member_keeps_a_checkpoint_that_the_others_have_not_reached() {
     }
     assert!(!replica.is_healing() && replica.contradiction().is_none());
     assert_eq!(replica.decided().0, DECIDED);
+}
+
+#[test]
+fn a_healing_member_keeps_a_checkpoint_that_the_others_have_not_reached() {
+    keeps_a_checkpoint_while_healing(true);
+    keeps_a_checkpoint_while_healing(false);
 }
 
 #[test]
