@@ -102,17 +102,19 @@ impl PeerReports {
         }
     }
 
-    /// Asks the nodes that are known to upload for a round, and waits for them. Returns the
-    /// streams that they have uploaded.
-    pub(super) fn call_uploaders(&self, core: &NodeCore) -> BTreeSet<StreamId> {
+    /// Asks the nodes that are known to upload to these targets for a round, and waits for them.
+    /// Returns the streams that they have uploaded.
+    pub(super) fn call_uploaders(&self, core: &NodeCore, targets: &str) -> BTreeSet<StreamId> {
         // An earlier version does not know the request.
         let can_be_called = |node: &NodeId| {
             let link = core.host().and_then(|it| it.linked(*node));
             link.is_some_and(|it| it.level >= Level::V8)
         };
         let uploads = |peer: &PeerReport| {
-            let mut streams = peer.last.iter().flat_map(|(_, report)| &report.streams);
-            streams.any(|it| it.is_uploader)
+            let reports = peer.last.iter().filter(|(_, it)| it.targets == targets);
+            reports
+                .flat_map(|(_, it)| &it.streams)
+                .any(|it| it.is_uploader)
         };
         let nodes = {
             let all = self.0.lock();

@@ -209,7 +209,9 @@ impl BackupSupervisor {
         let mut pending = LocalStream::all(&self.core);
         let mut substitutes = BTreeMap::new();
         if !self.has_rival {
-            let uploaded = self.peers.call_uploaders(&self.core);
+            let uploaded = self
+                .peers
+                .call_uploaders(&self.core, &list_text(&setup.targets));
             pending.retain(|id, _| !uploaded.contains(id));
             let orphaned =
                 (pending.iter()).filter(|(id, _)| own(id).is_none_or(Uploader::has_resigned));
