@@ -231,7 +231,7 @@ impl TappedStream {
         if group.state().keyspace.databases() == 0 {
             return Err(refused(NO_ENTRY));
         }
-        let groups = (group.id() == ROOT_GROUP).then(|| all_groups(core));
+        let mut groups = (group.id() == ROOT_GROUP).then(|| all_groups(core));
         let (wall_ms, now_ms) = (clock::now_ms(), group.now_ms());
         let sealed = Moment(now_ms.max(clock.moment_at(now_ms) - 1)).max(at_least);
         let (sealed_at_ms, moments_lead_ms) =
@@ -263,6 +263,13 @@ impl TappedStream {
         }
         if state.keyspace.databases() == 0 {
             return Err(refused(NO_ENTRY));
+        }
+        // A group that the head omits counts as dropped, and the directory may lack some after a start.
+        if let Some(groups) = &mut groups {
+            for (id, record) in state.authority.groups() {
+                let name = || String::from_utf8_lossy(&record.name).into_owned();
+                groups.entry(id.0).or_insert_with(name);
+            }
         }
         Ok(Head {
             database: database_id(state.keyspace.seed()),
