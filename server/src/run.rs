@@ -617,14 +617,17 @@ fn spawn_workers(
         .collect()
 }
 
-fn finish(node: &Node) {
+fn finish(node: &Arc<Node>) {
     let settings = node.settings.load_full();
     let socket = &settings.unixsocket;
     if !socket.is_empty() {
         // A socket that stays is removed at the next start, unless it is another process's by then.
         let _ = listener::remove_socket(Path::new(socket));
     }
-    node.backups.close();
+    match node.backups.report() {
+        Some(_) => worker::keep_up_during(node, || node.backups.close()),
+        None => node.backups.close(),
+    }
     let saves = || *node.shutdown_orders().borrow() == Shutdown::Save;
     if saves() && settings.has_memory_shards() {
         // The snapshot may have to wait for the end of a move or a transaction.

@@ -35,8 +35,9 @@ use std::time::Duration;
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::clock::boot_ns;
 use bailiwick_group::proposal::{Mailbox, Proposal, Recipient};
-use bailiwick_runtime::{NodeScope, ticks};
+use bailiwick_runtime::{NodeScope, threads, ticks};
 use bailiwick_state_machine::commands::release_lua_states;
+use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, LocalSet};
 
 pub use abandoned_waiters::AbandonedWaiters;
@@ -105,6 +106,46 @@ pub fn run(
     is_first: bool,
     accept: impl FnOnce(&Rc<Worker>) -> Vec<JoinHandle<()>>,
 ) {
+    run_until(node, async |worker| {
+        tokio::task::spawn_local(socket_batch::run(worker.clone()));
+        tokio::task::spawn_local(disconnect_idle(worker.clone()));
+        tokio::task::spawn_local(release_caches(worker.clone()));
+        if is_first {
+            tokio::task::spawn_local(upkeep::run(worker.clone()));
+            tokio::task::spawn_local(tend_replicas_and_saves(worker.clone()));
+            tokio::task::spawn_local(review_shard_channels(worker.clone()));
+            tokio::task::spawn_local(sample_rates(worker.clone()));
+        }
+        let accepting = accept(&worker);
+        wait_for_shutdown(&worker).await;
+        for task in accepting {
+            task.abort();
+        }
+        drain(&worker).await;
+    });
+}
+
+/// Expires and evicts keys during a step of the shutdown. The workers have ended by then, but this
+/// node may still lead groups for the clients of other nodes.
+pub fn keep_up_during(node: &Arc<Node>, step: impl FnOnce()) {
+    let (running, ended) = oneshot::channel::<()>();
+    let keep_up = || {
+        run_until(node.clone(), async |worker| {
+            tokio::task::spawn_local(upkeep::run(worker));
+            // Nothing is sent: the wait ends when the sender is dropped.
+            let _ = ended.await;
+        });
+    };
+    std::thread::scope(|scope| {
+        // Without room for a thread, the next leader catches up.
+        let _ = threads::spawn_scoped(scope, "worker-upkeep", keep_up);
+        step();
+        drop(running);
+    });
+}
+
+/// Makes this thread a worker until `main` ends.
+fn run_until(node: Arc<Node>, main: impl AsyncFnOnce(Rc<Worker>)) {
     let worker = Rc::new(Worker::new(node));
     let (stats, scope) = (worker.stats.clone(), NodeScope::current());
     let seen_requests = AtomicU64::new(0);
@@ -125,21 +166,7 @@ pub fn run(
     let local = LocalSet::new();
     local.block_on(&runtime, async move {
         tokio::task::spawn_local(run_committer(worker.clone()));
-        tokio::task::spawn_local(socket_batch::run(worker.clone()));
-        tokio::task::spawn_local(disconnect_idle(worker.clone()));
-        tokio::task::spawn_local(release_caches(worker.clone()));
-        if is_first {
-            tokio::task::spawn_local(upkeep::run(worker.clone()));
-            tokio::task::spawn_local(tend_replicas_and_saves(worker.clone()));
-            tokio::task::spawn_local(review_shard_channels(worker.clone()));
-            tokio::task::spawn_local(sample_rates(worker.clone()));
-        }
-        let accepting = accept(&worker);
-        wait_for_shutdown(&worker).await;
-        for task in accepting {
-            task.abort();
-        }
-        drain(&worker).await;
+        main(worker).await;
     });
     drop(local);
     // Blocking work that waits for other nodes has threads of its own, which are not waited for.

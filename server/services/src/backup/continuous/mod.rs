@@ -49,7 +49,6 @@ const CALLERS_GATHER: Duration = Duration::from_millis(100);
 const OWN_UPLOADS_FIRST: Duration = Duration::from_secs(1);
 /// Interval for looking whether the last uploads have ended.
 const LOOK_AT_SHUTDOWN: Duration = Duration::from_millis(1);
-const NOT_UPLOADED: &str = "the last writes may not be in the backup yet";
 
 /// The backups of a node.
 #[derive(Default)]
@@ -57,7 +56,8 @@ pub struct Backups {
     pub captures: Captures,
     report: ArcSwapOption<BackupReport>,
     is_closed: AtomicBool,
-    thread: Mutex<Option<JoinHandle<()>>>,
+    /// It returns whether the last writes were uploaded.
+    thread: Mutex<Option<JoinHandle<bool>>>,
     /// Callers that the supervisor has not yet passed on; `None` unless uploads may follow.
     waiters: Mutex<Option<Vec<RoundWaiter>>>,
 }
@@ -160,11 +160,11 @@ impl Backups {
             supervisor.look(&settings());
             let wait = Wait::at_most(OWN_UPLOADS_FIRST).every(LOOK_AT_SHUTDOWN);
             supervisor.finish_own_uploads(waiters.unwrap_or_default(), &wait);
-            if !supervisor.finish_all_uploads(&Wait::unlimited().every(LOOK_AT_SHUTDOWN)) {
-                tracing::warn!("{NOT_UPLOADED}");
-            }
+            supervisor.finish_all_uploads(&Wait::unlimited().every(LOOK_AT_SHUTDOWN))
         };
-        *self.thread.lock() = Some(threads::spawn_early("backup", run));
+        let thread = threads::spawn_with_result("backup", run);
+        *self.thread.lock() =
+            Some(thread.expect("the system has room for a few threads at the start"));
     }
 
     /// Has the settings looked at now.
@@ -211,12 +211,13 @@ impl Backups {
     pub fn close(&self) {
         self.is_closed.store(true, Ordering::Release);
         self.wake();
-        let thread = self.thread.lock().take();
+        let Some(thread) = self.thread.lock().take() else {
+            return;
+        };
         let wait = Wait::at_most(LAST_UPLOAD).every(LOOK_AT_SHUTDOWN);
-        while thread.as_ref().is_some_and(|it| !it.is_finished()) {
-            if !wait.again() {
-                return tracing::warn!("{NOT_UPLOADED}");
-            }
+        while !thread.is_finished() && wait.again() {}
+        if !(thread.is_finished() && thread.join().expect("a panic ends the process")) {
+            tracing::warn!("the last writes may not be in the backup yet");
         }
     }
 }
