@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use arc_swap::{ArcSwap, Guard};
 use bailiwick_authority::policy::Policies;
@@ -15,6 +16,8 @@ pub struct NodePolicies {
     newest: ArcSwap<Policies>,
     /// True once there has been a prefix with limits.
     may_have_limits: AtomicBool,
+    /// Set while the node serves by its own copy, which may lack the changes since it stopped.
+    unconfirmed_since: Mutex<Option<Instant>>,
     /// The versions that groups are known to have logged.
     logged: Mutex<BTreeMap<GroupId, u64>>,
 }
@@ -39,6 +42,16 @@ impl NodePolicies {
         let policies = Arc::new(policies);
         self.newest
             .rcu(|present| std::cmp::max_by_key(present, &policies, |it| it.version()).clone());
+    }
+
+    /// Notes whether the node has yet to hear from another one that its copy is the newest.
+    pub fn set_unconfirmed(&self, is_unconfirmed: bool) {
+        let mut since = self.unconfirmed_since.lock();
+        *since = is_unconfirmed.then(|| since.unwrap_or_else(Instant::now));
+    }
+
+    pub(crate) fn unconfirmed_since(&self) -> Option<Instant> {
+        *self.unconfirmed_since.lock()
     }
 
     /// Returns the newest version that a group is known to have logged.

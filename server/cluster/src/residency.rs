@@ -4,16 +4,57 @@
 //! group's own members (`group::order::member::residency`).
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use bailiwick_authority::policy::{Policies, Within};
 use bailiwick_directory::cluster_file::{GroupRule, SpreadRule};
 use bailiwick_directory::directory::View;
 use bailiwick_group::group::Outsider;
 use bailiwick_replication::consensus::Member as MemberId;
-use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use crate::NodeCore;
+
+/// Pause between two checks for what a node has yet to hear.
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(10);
+
+/// Waits until a node that has just started has the rules of its peers, and the records by which they are
+/// checked. `adds_rule` is true for an order that brings its own. Blocks.
+pub fn await_rules_and_records(node: &NodeCore, adds_rule: bool) {
+    let Some(cluster_node) = node.cluster_node().filter(|it| !it.host().is_lone()) else {
+        return;
+    };
+    // A node that stays cut off goes by its own copy, so that its groups need no others.
+    let is_recent = |since: Instant| since.elapsed() < node.group_replicas.request_timeout();
+    // Below level 7 there are no rules, and no node to confirm that.
+    let lacks_rules = || {
+        node.policies.unconfirmed_since().is_some_and(is_recent)
+            && cluster_node.host().lowest_level() >= Level::V7
+    };
+    let has_rules = || adds_rule || Within::all(&node.policies()).next().is_some();
+    wait_while(node, || {
+        lacks_rules() || !cluster_node.directory.is_informed() && has_rules()
+    });
+}
+
+/// Waits until the directory has the members of a group that may have just been created. Blocks.
+pub fn await_members(node: &NodeCore, group: GroupId) {
+    wait_while(node, || {
+        lacks_members(node, group) && !node.is_dropped(group)
+    });
+}
+
+fn lacks_members(node: &NodeCore, group: GroupId) -> bool {
+    let directory = node.cluster_node().map(|it| &it.directory);
+    directory.is_some_and(|it| it.view().group(group).is_none())
+}
+
+fn wait_while(node: &NodeCore, holds: impl Fn() -> bool) {
+    let wait = Wait::at_most(node.group_replicas.request_timeout()).every(CATCH_UP_PAUSE);
+    while holds() && wait.again() {}
+}
 
 /// Returns one of these nodes that is outside a rule.
 pub fn outsider(
@@ -46,11 +87,17 @@ pub fn excluding<'a>(node: &NodeCore, policies: &'a Policies, key: &'a [u8]) -> 
 /// Refuses to give a group the keys of a prefix.
 ///
 /// # Errors
-/// It has a member outside the prefix's rule.
+/// It has a member outside the prefix's rule, or this node does not know its members.
 pub fn check_group(node: &NodeCore, policies: &Policies, prefix: &[u8], to: GroupId) -> Outcome {
     let Some(rule) = Within::of(policies, prefix) else {
         return Ok(());
     };
+    if lacks_members(node, to) {
+        return Err(CommandError::composed(format!(
+            "TRYAGAIN This node does not know the members of group '{}' yet, so it cannot check {rule}",
+            node.group_name(to)
+        )));
+    }
     outsider_of(node, rule, to).map_or(Ok(()), |outsider| {
         Err(CommandError::composed(format!(
             "ERR group '{}' has {outsider}, which is outside {rule}; choose a group of those regions",
@@ -97,6 +144,15 @@ pub fn check_spread(
             Within::of(policies, prefix).map_or(Ok(()), |rule| check_region(rule, region))
         }
     }
+}
+
+/// Fetches the records that [`check_group_rule`] needs, and that a partial directory may lack. Blocks.
+pub fn fetch_bound_prefixes(node: &NodeCore, wanted: &GroupRule) {
+    let policies = node.policies().clone();
+    let excludes = |rule: &Within<'_>| !wanted.regions().all(|(it, _)| rule.allows(it));
+    // A lost region must not prevent the repair of other groups. The planner obeys the rules anyway.
+    let _ = (Within::all(&policies).filter(excludes))
+        .try_for_each(|rule| node.complete_directory(rule.prefix));
 }
 
 /// Refuses to have the planner keep a group in these regions.

@@ -58,6 +58,12 @@ impl TableKeeper for ClusterPolicies {
         node.replicas.review(&node.core, &node.settings.load());
         state.exchange.set_table(table);
     }
+
+    fn tick(self: &Arc<Self>, state: &mut CopyState<Self::Local>) {
+        if let Some(node) = self.node.upgrade() {
+            node.core.policies.set_unconfirmed(!state.is_confirmed);
+        }
+    }
 }
 
 impl Node {

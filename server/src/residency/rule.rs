@@ -8,7 +8,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bailiwick_authority::policy::{Policies, Within};
-use bailiwick_cluster::residency::{check_replicaof, outsider, outsider_of};
+use bailiwick_cluster::residency::{
+    await_members, await_rules_and_records, check_replicaof, outsider, outsider_of,
+};
 use bailiwick_cluster::routing::internal_request;
 use bailiwick_control::handoff::order;
 use bailiwick_replication::{GroupId, NodeId};
@@ -33,6 +35,7 @@ pub(crate) fn check(node: &Arc<Node>, policies: &Policies, prefix: &[u8]) -> Out
     {
         check_replicaof(&node.core, policies)?;
     }
+    await_rules_and_records(&node.core, true);
     // A move into the regions ends what is in the way. One out of them may be waiting for the rule.
     let is_final = |it: &NodeHoldings| {
         obstacle(node, rule, it).is_none()
@@ -123,6 +126,7 @@ move_outside(node, rule, it)
 fn move_outside(node: &Node, rule: Within<'_>, group: &GroupHolding) -> Option<String> {
     let core = &node.core;
     group.destinations.iter().find_map(|to| {
+        await_members(core, GroupId(*to));
         let outsider = outsider_of(core, rule, GroupId(*to))?;
         Some(format!(
             "keys of it are moving to group '{}', which has {outsider}; move them back \

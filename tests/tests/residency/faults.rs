@@ -133,3 +133,34 @@ fn a_rule_that_crosses_a_move_or_a_new_member_holds_if_it_was_accepted() {
         }
     }
 }
+
+#[test]
+fn a_node_that_starts_without_records_refuses_a_move_outside() {
+    let mut layout = two_regions(1);
+    layout.root = vec![1];
+    let mut world = confined(&layout);
+    world.cluster.kill(2).unwrap();
+    // Like a node that has just been upgraded. The root group answers sooner than its records arrive.
+    fs::remove_file(world.cluster.data_path(2).join("DIRECTORY")).ok();
+    world.set_around("us", Rule::slow(100, 0));
+    world.cluster.restart(2).unwrap();
+    refused(&world, 2, "PREFIX MOVE eu: GROUP us", "outside WITHIN");
+}
+
+#[test]
+fn a_node_that_has_missed_a_rule_refuses_a_move_outside() {
+    let mut layout = two_regions(1).with("--request-timeout", "20000");
+    layout.root = vec![1];
+    let mut world = World::start(&layout).unwrap();
+    world.cluster.kill(2).unwrap();
+    order(&world, 1, &["PREFIX SET eu: WITHIN eu"]);
+    world.set_around("us", Rule::CUT);
+    world.cluster.restart(2).unwrap();
+    let mut client = world.cluster.lines(2);
+    client.send("PREFIX MOVE eu: GROUP us");
+    // The command has to begin while the node knows only its own copy of the rules.
+    thread::sleep(Duration::from_millis(500));
+    world.set_around("us", Rule::OPEN);
+    let reply = client.read();
+    assert!(reply.contains("outside WITHIN"), "{reply}");
+}

@@ -89,7 +89,7 @@ fn found(node: &NodeCore, root: &Group, cluster: &Cluster) -> Result<(), Command
     // The owner of the parent prefix decides about a prefix, so the parent comes first.
     prefixes.sort_by_key(|entry| entry.prefix.len());
     for entry in prefixes {
-        let to = order::group_named(node, entry.group.as_bytes())?;
+        let to = order::look_up_group(node, entry.group.as_bytes())?;
         match order::log_decision(node, entry.prefix.as_bytes(), Decision::Create(to)) {
             Ok(()) => {}
             Err(error) if is_there(&error) => {
@@ -133,7 +133,7 @@ fn spread(node: &NodeCore, root: &Group, cluster: &Cluster) -> Result<(), Comman
                 .home(prefix)
                 .1
                 .group;
-            if home != order::group_named(node, entry.group.as_bytes())? {
+            if home != order::look_up_group(node, entry.group.as_bytes())? {
                 // The node's own copy of the rules may be behind the entry that has just set them.
                 let policies = root.state().authority.policies().clone();
                 residency::check_group(node, &policies, prefix, home)?;

@@ -75,10 +75,13 @@ pub(crate) fn check_reachable(
         Decision::Create(to) | Decision::Move(to) => Some(to),
         Decision::Drop => None,
     };
-    let policies = node.policies().clone();
-    destination.map_or(Ok(()), |to| {
-        residency::check_group(node, &policies, prefix, to)
-    })?;
+    let check_residency = || {
+        let policies = node.policies().clone();
+        destination.map_or(Ok(()), |to| {
+            residency::check_group(node, &policies, prefix, to)
+        })
+    };
+    check_residency()?;
     let command = Order::new("_OWNS", prefix).into_command();
     let concerned = source.into_iter().chain(destination);
     // The holders of ranges take part when a prefix comes or goes below theirs, or theirs goes.
@@ -107,7 +110,8 @@ pub(crate) fn check_reachable(
             )));
         }
     }
-    Ok(())
+    // A node that was cut off may have learned of a rule while it waited for the answers.
+    check_residency()
 }
 
 /// Like [`decide`], whether or not the groups concerned can be reached at present.
@@ -185,11 +189,20 @@ pub fn create_group(
     Ok(id)
 }
 
-/// The group with this name, according to the directory or else to the root group.
+/// The group that an operator's order names. Returns when this node knows the rules and members by
+/// which the order is checked.
 ///
 /// # Errors
 /// There is no such group, or the root group cannot be asked.
 pub fn group_named(node: &NodeCore, name: &[u8]) -> Result<GroupId, CommandError> {
+    residency::await_rules_and_records(node, false);
+    let group = look_up_group(node, name)?;
+    residency::await_members(node, group);
+    Ok(group)
+}
+
+/// The group with this name, according to the directory or else to the root group.
+pub(super) fn look_up_group(node: &NodeCore, name: &[u8]) -> Result<GroupId, CommandError> {
     let cluster_node = cluster_node(node)?;
     if name == node.root_name().as_bytes() {
         return Ok(ROOT_GROUP);

@@ -127,7 +127,7 @@ pub struct CopyState<L> {
     /// True once the node is as sure of the table as it can be.
     pub(crate) is_ready: bool,
     /// True once another node or the root group has confirmed it, since the start.
-    pub(crate) is_confirmed: bool,
+    pub is_confirmed: bool,
     cache_is_damaged: bool,
     cache_is_behind: bool,
 }

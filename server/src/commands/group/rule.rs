@@ -1,5 +1,6 @@
 //! `GROUP CREATE` and `GROUP SET`: groups with named members, or with a rule for the planner.
 
+use bailiwick_cluster::residency;
 use bailiwick_control::{handoff, planner};
 use bailiwick_directory::cluster_file::GroupRule;
 use bailiwick_frame::Args;
@@ -57,6 +58,9 @@ pub(crate) fn set(context: &mut NodeContext<'_>) -> NodeOutcome {
     let node = context.node.clone();
     context.blocking(move |out| {
         let group = handoff::order::group_named(&node.core, &name)?;
+        if let Some(rule) = &rule {
+            residency::fetch_bound_prefixes(&node.core, rule);
+        }
         planner::order::set_rule(&node.core, group, rule.as_ref()).map(|()| out.ok())
     })
 }

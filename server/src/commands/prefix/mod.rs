@@ -23,7 +23,7 @@ use std::fmt;
 use bailiwick_authority::authority::{AfterClosing, Placement};
 use bailiwick_authority::policy::is_rule_name;
 use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::residency::{check_group, check_nodes};
+use bailiwick_cluster::residency::{await_rules_and_records, check_group, check_nodes};
 use bailiwick_cluster::routing::slots;
 use bailiwick_control::handoff::order::{self, Decision};
 use bailiwick_control::handoff::{ranges, room};
@@ -110,6 +110,7 @@ fn hand_out(
     rights: Rights,
 ) -> Result<GroupId, CommandError> {
     let (node, prefix) = (creation.node, creation.prefix);
+    await_rules_and_records(&node.core, false);
     rules.check_feeds(node, prefix, |feed, all| feed.check_prefix(all, prefix))?;
     let policies = rules.policies(node, prefix)?;
     let to = match target {
@@ -165,6 +166,7 @@ fn order_open(
     rules.check_open(&prefix)?;
     let rights = Rights::of(context);
     context.blocking(move |out| {
+        await_rules_and_records(&node.core, false);
         rules.check_in_place(&node, &prefix)?;
         rights.check_backups(
             &node,

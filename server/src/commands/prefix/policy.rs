@@ -11,7 +11,7 @@ use bailiwick_cluster::residency;
 use bailiwick_cluster::routing::policies;
 use bailiwick_control::handoff::order;
 use bailiwick_control::planner;
-use bailiwick_frame::Encoder;
+use bailiwick_frame::{Encoder, ErrorCode};
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
@@ -123,17 +123,20 @@ impl FirstRules {
         if !self.confines() {
             return Ok(());
         }
+        residency::await_rules_and_records(&node.core, true);
         let home = order::cluster_node(&node.core)?
             .directory
             .view()
             .home(prefix)
             .1
             .group;
+        residency::await_members(&node.core, home);
         residency::check_group(&node.core, &*self.policies(node, prefix)?, prefix, home).map_err(
-            |error| {
-                CommandError::composed(format!(
+            |error| match error.code() {
+                ErrorCode::TryAgain => error,
+                _ => CommandError::composed(format!(
                     "{error} for PREFIX CREATE with GROUP, and open or spread the prefix afterwards"
-                ))
+                )),
             },
         )
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bailiwick_cluster::residency::check_spread;
+use bailiwick_cluster::residency::{await_rules_and_records, check_spread};
 use bailiwick_control::handoff::order;
 use bailiwick_control::handoff::ranges;
 use bailiwick_control::handoff::ranges::RangeReport;
@@ -46,6 +46,7 @@ pub(super) fn set(
     let (node, prefix) = (context.node.clone(), context.args.arg(2).to_vec());
     let rights = Rights::of(context);
     context.blocking(move |out| {
+        await_rules_and_records(&node.core, false);
         let view = order::cluster_node(&node.core)?.directory.snapshot();
         if rule.is_none() && view.owner_of_prefix(&prefix).is_none() {
             return Err(super::report::no_prefix(&prefix));
