@@ -7,7 +7,7 @@ use bailiwick_cluster::NodeCore;
 use bailiwick_group::group::Host;
 use bailiwick_replication::{GroupId, Level, NodeId};
 
-use super::ClusterPeers;
+use super::{ClusterPeers, WritePath};
 use crate::pubsub::GroupRole;
 
 /// The node and its groups, as long as the node exists.
@@ -46,6 +46,24 @@ impl ClusterView {
             members: self.members(group),
             lagging: it.standing().lagging(),
         })
+    }
+
+    pub(super) fn write_path(&self, group: GroupId) -> Option<WritePath> {
+        let node = self.node.upgrade()?;
+        let replica = node.group_replicas.get(group);
+        Some(
+            match replica.and_then(|it| it.standing().serving_period()) {
+                Some(period) => WritePath::Replica(period),
+                None => WritePath::Proxy {
+                    follower_answers: node.cluster_node()?.proxy.follower_answers(group),
+                },
+            },
+        )
+    }
+
+    /// Returns the member to which this node sends a group's writes, if it knows a leader.
+    pub(super) fn leader(&self, group: GroupId) -> Option<NodeId> {
+        self.node.upgrade()?.cluster_node()?.proxy.leader(group)
     }
 
     pub(super) fn has_level_8(&self) -> bool {
@@ -93,8 +111,7 @@ impl ClusterPeers for ClusterView {
         let mut members = self.members(group);
         members.iter().for_each(|node| self.need(*node));
         members.retain(|node| self.is_linked(*node));
-        let node = self.node.upgrade();
-        let leader = node.and_then(|node| node.cluster_node()?.proxy.leader(group));
+        let leader = self.leader(group);
         // The leader first: others apply the same entries a moment later.
         members.sort_by_key(|node| Some(*node) != leader);
         members

@@ -26,6 +26,7 @@ mod publishing;
 mod recent_changes;
 mod tracking;
 mod watching;
+mod write_path;
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -48,6 +49,7 @@ pub use recent_changes::ChangeNumber;
 pub use tracking::{Mode, Tracking};
 pub use watching::ClusterPeers;
 use watching::Watching;
+pub use write_path::WritePath;
 
 use crate::clients::Clients;
 use bailiwick_settings::config::{ClientView, OutputBufferLimits, Settings};
@@ -186,13 +188,6 @@ impl Notifications {
         self.cluster_peers
             .get()
             .is_none_or(|it| it.takes_part(group))
-    }
-
-    /// Whether the report of a write arrives before its reply: the leader sends both.
-    #[must_use]
-    pub fn reports_before_replies(&self, group: GroupId) -> bool {
-        let leader = || self.cluster_peers.get()?.reachable(group).first().copied();
-        self.is_member(group) || self.watching.reporter(group) == leader()
     }
 
     /// Asks for reports of the reachable groups for which `is_meant` holds. True if all have begun.

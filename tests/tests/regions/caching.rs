@@ -1,6 +1,10 @@
 //! Clients that cache keys of other regions: no change is missed, whatever fails.
 
+use std::thread;
+use std::time::Duration;
+
 use bailiwick_harness::client::Value;
+use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::POLL;
@@ -33,6 +37,37 @@ fn a_copy_is_given_up_when_the_key_is_written_through_any_node() {
                 );
             }
         }
+    }
+}
+
+#[test]
+fn an_own_write_is_invalidated_with_its_reply_although_its_report_is_late() {
+    let mut options = Options::relayed(4).steady();
+    options.group = vec![1, 2, 3];
+    let cluster = Cluster::start(&options).unwrap();
+    let leader = cluster.wait_for_lasting_leader().unwrap();
+    let followers = Vec::from_iter(cluster.group().filter(|it| *it != leader));
+    let (answering, reporting) = (followers[0], followers[1]);
+    for member in [leader, answering] {
+        cluster.relay().set_both(4, member, Rule::CUT);
+    }
+    let mut cache = Cache::new(cluster.connect(4).unwrap(), "").unwrap();
+    cache.keep("k").unwrap();
+    cluster.relay().set_both(4, answering, Rule::OPEN);
+    cluster.wait_for_link(4, answering, "state", "up").unwrap();
+    cluster.relay().set_both(4, reporting, Rule::slow(150, 0));
+    for words in [
+        &["RPUSH", "k", "a", "b"][..],
+        &["BLPOP", "k", "0"],
+        &["FLUSHALL"],
+    ] {
+        cache.keep("k").unwrap();
+        let reply = cache.ask(words).unwrap();
+        assert!(!matches!(reply, Value::Error(_)), "{reply:?}");
+        cache.listen().unwrap();
+        assert!(!cache.copies.contains_key("k"), "{words:?}");
+        // The late report must not stand in for that of the next write.
+        thread::sleep(Duration::from_millis(400));
     }
 }
 

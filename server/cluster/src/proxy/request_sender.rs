@@ -96,6 +96,8 @@ pub struct RequestSender {
     group_queues: BTreeMap<GroupId, GroupQueue>,
     /// For each group, the last entry that any answer has shown.
     pub(super) positions: BTreeMap<GroupId, u64>,
+    /// For each group, the number of request batches of writes that another than its leader has answered.
+    pub(super) follower_answers: BTreeMap<GroupId, u64>,
     up: BTreeSet<NodeId>,
     outages: Outages,
     messages: Vec<(NodeId, ProxyMessage)>,
@@ -115,6 +117,7 @@ impl RequestSender {
             last_read: origin.incarnation << INCARNATION_SHIFT,
             group_queues: BTreeMap::new(),
             positions: BTreeMap::new(),
+            follower_answers: BTreeMap::new(),
             up: BTreeSet::new(),
             outages: Outages::default(),
             messages: Vec::new(),
@@ -185,6 +188,9 @@ impl RequestSender {
                 body,
             } => {
                 self.note_leader(from, request_batch.group, leader, now);
+                if !request_batch.reads && leader != Some(from) {
+                    *(self.follower_answers.entry(request_batch.group)).or_default() += 1;
+                }
                 self.done(from, request_batch, (applied, &body));
             }
             ProxyMessage::Elsewhere {

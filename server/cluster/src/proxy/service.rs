@@ -192,6 +192,14 @@ impl Proxy {
         self.request_sender.lock().leader(group, &*self.groups)
     }
 
+    /// The number of times that another member than a group's leader has answered writes.
+    #[must_use]
+    pub fn follower_answers(&self, group: GroupId) -> u64 {
+        let request_sender = self.request_sender.lock();
+        let answers = request_sender.follower_answers.get(&group);
+        answers.copied().unwrap_or(0)
+    }
+
     /// For each group, the last entry that another node has shown to this one's clients.
     pub(crate) fn positions(&self) -> Vec<(GroupId, u64)> {
         let request_sender = self.request_sender.lock();

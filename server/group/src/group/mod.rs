@@ -87,7 +87,7 @@ pub use order::replica::inbox_quota::{Admitted, InboxQuota};
 pub use order::replica::joint::{JointRound, RoundRun};
 pub use regions::{NodeRegions, Outsider};
 pub use script::monitor::{Kill, RunningScript};
-pub use shared::{ProposalForwarder, Shared, Standing};
+pub use shared::{ProposalForwarder, ServingPeriod, Shared, Standing};
 pub use state_lock::StateGuard;
 pub use tier::OtherMembers;
 pub use tier::{

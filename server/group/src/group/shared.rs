@@ -345,6 +345,11 @@ impl ScriptObserver for Shared {
     }
 }
 
+/// A time in which a replica serves its node's clients without interruption. A request that begins
+/// and ends in the same period was not answered by another member.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ServingPeriod(u64);
+
 /// This node's standing in the group, as reported by the replica's thread.
 #[derive(Debug, Default)]
 pub struct Standing {
@@ -359,6 +364,7 @@ pub struct Standing {
     is_stranger: AtomicBool,
     shows_copies: AtomicBool,
     is_cut_off: AtomicBool,
+    serving_changes: AtomicU64,
     is_healing: AtomicBool,
     lagging: RwLock<Vec<NodeId>>,
 }
@@ -411,7 +417,7 @@ impl Standing {
         self.leadership
             .store(leadership.unwrap_or(0), Ordering::Relaxed);
         self.leads.store(leadership.is_some(), Ordering::Release);
-        self.takes_part.store(takes_part, Ordering::Relaxed);
+        self.change_serving(&self.takes_part, takes_part);
         if takes_part {
             self.is_stranger.store(false, Ordering::Relaxed);
         }
@@ -466,7 +472,22 @@ impl Standing {
     }
 
     pub(super) fn set_cut_off(&self, is_cut_off: bool) {
-        self.is_cut_off.store(is_cut_off, Ordering::Relaxed);
+        self.change_serving(&self.is_cut_off, is_cut_off);
+    }
+
+    /// Sets one of the flags behind [`Self::serves`].
+    fn change_serving(&self, flag: &AtomicBool, value: bool) {
+        if flag.load(Ordering::Relaxed) != value {
+            flag.store(value, Ordering::Relaxed);
+            self.serving_changes.fetch_add(1, Ordering::Release);
+        }
+    }
+
+    /// The present period, if the replica [serves](Self::serves) this node's clients.
+    #[must_use]
+    pub fn serving_period(&self) -> Option<ServingPeriod> {
+        let period = ServingPeriod(self.serving_changes.load(Ordering::Acquire));
+        self.serves().then_some(period)
     }
 
     /// Whether this node's clients are served by its group replica. Clients of a member without a
@@ -514,6 +535,24 @@ mod tests {
         let standing = Standing::default();
         standing.publish(LogIndex(decided), lease_until_ns);
         Shared::new(state, Tuning::default(), standing, GroupHooks::default())
+    }
+
+    #[test]
+    fn a_serving_period_ends_with_each_interruption() {
+        let standing = Standing::alone();
+        let first = standing.serving_period();
+        standing.set_cut_off(false);
+        standing.set_leader(Some(NodeId(2)), None, true);
+        assert!(first.is_some() && standing.serving_period() == first);
+        standing.set_cut_off(true);
+        assert_eq!(standing.serving_period(), None);
+        standing.set_cut_off(false);
+        let second = standing.serving_period();
+        assert!(second.is_some() && second != first);
+        standing.set_leader(None, None, false);
+        assert_eq!(standing.serving_period(), None);
+        standing.set_leader(None, None, true);
+        assert!(![None, first, second].contains(&standing.serving_period()));
     }
 
     #[test]

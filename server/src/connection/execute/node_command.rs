@@ -167,12 +167,14 @@ impl Connection {
             }
         }
         if let Pending::Keys { has_looked } = pending {
+            self.begin_blocking_cache_checks(request);
             self.run_blocking(request, has_looked).await?;
             self.count_separate(request);
             self.carry_own_invalidations().await;
             return Ok(());
         }
         if matches!(pending, Pending::FanOut) && self.is_taking(request) {
+            self.begin_blocking_cache_checks(request);
             Box::pin(self.run_taking(request)).await?;
             self.count_separate(request);
             self.carry_own_invalidations().await;

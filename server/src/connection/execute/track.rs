@@ -11,16 +11,19 @@
 use bailiwick_frame::Args;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Target};
+use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandRef, Flag, lookup, needs_whole_groups};
 
 use crate::clients::ClientFlag;
 use crate::connection::Connection;
-use crate::notifications::{ChangeNumber, OwnWrites};
+use crate::notifications::{ChangeNumber, OwnWrites, WritePath};
 
 /// What has to be checked when the running requests of a tracking client have their replies.
 #[derive(Default)]
 pub(crate) struct CacheChecks {
     keys: Vec<(Box<[u8]>, KeyCheck)>,
+    /// The groups in which all keys may have been written, with their paths at the beginning.
+    written_groups: Vec<(GroupId, Option<WritePath>)>,
     /// The last change before the requests were sent.
     since: ChangeNumber,
     /// True if a script has read unknown keys.
@@ -37,8 +40,8 @@ enum KeyCheck {
     Unreported,
     /// A script has read the key on another node.
     ReadElsewhere(Target),
-    /// The key may have been written, and the report could arrive after the reply.
-    Written,
+    /// The key may have been written, by a request that began on this path.
+    Written(Option<WritePath>),
 }
 
 impl Connection {
@@ -168,22 +171,48 @@ impl Connection {
             if mode.broadcast && command.runs_script() {
                 keys().for_each(|key| self.check_later(key, KeyCheck::Reported));
             }
-            if is_local || !command.is_write() {
+            if !command.is_write() {
                 return;
             }
-            if needs_whole_groups(&command) {
-                own_writes.add_all_keys();
-            }
-            for key in keys() {
-                own_writes.add_key(key);
-                if !mode.no_loop {
-                    self.check_later(key, KeyCheck::Written);
+            if !is_local {
+                if needs_whole_groups(&command) {
+                    own_writes.add_all_keys();
                 }
+                keys().for_each(|key| own_writes.add_key(key));
             }
+            // Also for a local request, since its replica may pass it on to another member.
+            self.check_writes_later(command, args);
         });
         self.cache_checks.borrow_mut().since = notifications
             .tracking
             .begin_request(self.guard.client.id, own_writes);
+    }
+
+    /// Prepares the checks for a blocking request, which waits apart from all others.
+    pub(crate) fn begin_blocking_cache_checks(&self, request: usize) {
+        let proposal = self.proposal.as_ref().expect("nothing is under way");
+        let args = proposal.request.args(request);
+        if self.session.tracking.is_some()
+            && let Some(command) = lookup(args).ok().filter(|it| it.is_write())
+        {
+            self.check_writes_later(command, args);
+        }
+    }
+
+    /// Notes what a write names, so that the client hears of it with the reply.
+    fn check_writes_later(&self, command: CommandRef, args: Args<'_>) {
+        if self.session.tracking.as_ref().is_none_or(|it| it.no_loop) {
+            return;
+        }
+        let notifications = &self.guard.worker.node.notifications;
+        if needs_whole_groups(&command) {
+            self.cache_checks.borrow_mut().written_groups = notifications.reported_groups();
+        }
+        for key in command.keys.indexes(args).map(|at| args.arg(at)) {
+            let group = self.target_of_key(key).group();
+            let path = group.and_then(|it| notifications.write_path(it));
+            self.check_later(key, KeyCheck::Written(path));
+        }
     }
 
     /// Queues the invalidations that have to follow the replies. `was_overtaken` is true if any push
@@ -214,23 +243,24 @@ impl Connection {
                         || !self.remember_key(target, key)
                         || has_changed()
                 }
-                KeyCheck::Written => {
+                KeyCheck::Written(began) => {
                     is_tracked()
                         && self
                             .target_of_key(key)
                             .group()
-                            .is_some_and(|it| !notifications.reports_before_replies(it))
+                            .is_some_and(|it| !notifications.has_reported_write(it, began))
                 }
             };
             if is_invalid {
                 tracking.invalidate(client, key);
                 // The reply may already show the write that caused this.
-                if !matches!(check, KeyCheck::Written) && !mode.broadcast {
+                if !matches!(check, KeyCheck::Written(_)) && !mode.broadcast {
                     tracking.add_former(client, self.target_of_key(key), key);
                 }
             }
         }
-        if checks.has_unknown_reads {
+        let is_late = |&(group, began): &_| !notifications.has_reported_write(group, began);
+        if checks.has_unknown_reads || checks.written_groups.iter().any(is_late) {
             tracking.invalidate_all_of(client);
         }
         tracking.release_own_writes(client);

@@ -791,3 +791,17 @@ fn requests_for_keys_of_a_dropped_group_are_routed_again() {
     assert_eq!(answered.len(), 2);
     assert!(answered.iter().all(|it| it.outcome.unserved.len() == 1));
 }
+
+#[test]
+fn only_writes_that_a_follower_answers_are_counted() {
+    let mut request_sender = request_sender();
+    request_sender.link_up(NodeId(2));
+    let (write, read) = (&["SET", "a", "1"][..], &["GET", "a"][..]);
+    for (words, leader, count) in [(write, 2, 0), (read, 1, 0), (write, 1, 1), (write, 2, 1)] {
+        request_sender.submit([proposal(words)], 0);
+        let request_batch = request_batch_of(&step(&mut request_sender, 0)[0].1);
+        request_sender.receive(NodeId(2), done(request_batch, leader, &[b"+OK\r\n"]), 0);
+        let counted = request_sender.follower_answers.get(&GROUP);
+        assert_eq!(counted.copied().unwrap_or(0), count, "{words:?}");
+    }
+}
