@@ -1,8 +1,13 @@
 //! Every group has every script and function, also if it was away or did not exist.
 
+use std::thread;
+use std::time::Duration;
+
 use anyhow::ensure;
 use bailiwick_harness::client::Value;
 use bailiwick_harness::regions::{Layout, World};
+use bailiwick_harness::relay::Rule;
+use bailiwick_harness::slow_disk::SlowDisk;
 
 use super::{expect, expect_error};
 
@@ -123,6 +128,40 @@ fn a_group_that_returns_never_runs_a_function_that_was_replaced_meanwhile() {
         }
         assert_eq!(caller.read(), format!(":{version}"));
     }
+}
+
+#[test]
+fn a_call_waits_for_a_returning_group_that_is_slow_to_take_the_new_function() {
+    let disk = SlowDisk::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let layout = Layout {
+        root: vec![1],
+        through: [(3, disk.through())].into(),
+        ..Layout::three(1).with("--request-timeout", "60000")
+    };
+    let world = World::start(&layout).unwrap();
+    let mut client = world.cluster.lines(2);
+    let load = |version| {
+        format!(
+            "FUNCTION LOAD REPLACE \"#!lua name=app\\nredis.register_function{{function_name='version', \
+             flags={{'no-writes'}}, callback=function() return {version} end}}\""
+        )
+    };
+    assert_eq!(client.call(&load(1)), "$3|app");
+    world.set_around("ap", Rule::CUT);
+    let is_down = || {
+        ensure!(world.cluster.link(2, 3, "state")? != "up");
+        Ok(())
+    };
+    world.wait_for("the link is up", is_down).unwrap();
+    assert_eq!(client.call(&load(2)), "$3|app");
+    disk.while_stalled(|| {
+        world.set_around("ap", Rule::OPEN);
+        world.cluster.wait_for_link(2, 3, "state", "up").unwrap();
+        client.send("FCALL_RO version 1 ap:k");
+        // Longer than a call waits for the root group.
+        thread::sleep(Duration::from_secs(3));
+    });
+    assert_eq!(client.read(), ":2");
 }
 
 #[test]

@@ -15,7 +15,7 @@ use bailiwick_cluster::routing::{fan_out, libraries};
 use bailiwick_frame::ErrorCode;
 use bailiwick_group::group::{Continuity, ROOT_GROUP};
 use bailiwick_replication::{GroupId, Level};
-use bailiwick_state_machine::commands::{Outcome, lookup};
+use bailiwick_state_machine::commands::{CommandError, Outcome, lookup};
 use tokio::sync::OnceCell;
 
 use super::{PATIENCE, Round};
@@ -33,7 +33,7 @@ const LINK_POLL: Duration = Duration::from_millis(10);
 struct Comparisons {
     interruptions: u64,
     /// A cell is set when the comparison has ended. Connections that need the same one share it.
-    of_groups: BTreeMap<GroupId, Rc<OnceCell<()>>>,
+    of_groups: BTreeMap<GroupId, Rc<Comparison>>,
 }
 
 /// What else a batch has, besides a call in a group.
@@ -45,6 +45,12 @@ enum BatchShape {
     /// Requests that must not wait for that group.
     Mixed,
 }
+
+/// A comparison has not ended, although the root group answers.
+#[derive(Clone, Copy)]
+struct GroupIsSilent;
+
+type Comparison = OnceCell<Result<(), GroupIsSilent>>;
 
 thread_local! {
     static COMPARISONS: RefCell<Comparisons> = RefCell::default();
@@ -60,10 +66,39 @@ impl Connection {
         }
         let node = &self.guard.worker.node;
         let supplied = all(groups
-            .into_iter()
-            .map(|group| supply(node, group, self.batch_shape(group))))
+            .iter()
+            .map(|&group| supply(node, group, self.batch_shape(group))))
         .await;
-        supplied.into_iter().collect()
+        let mut outcomes = groups.into_iter().zip(supplied);
+        let refusal = outcomes.find_map(|(group, it)| self.refusal_of_call(group, it.err()?));
+        refusal.map_or(Ok(()), Err)
+    }
+
+    /// Returns the reply to the batch's only call after a group has failed, with the prefix that the
+    /// call's own error would name. `None` if the call may not need that group.
+    fn refusal_of_call(&self, group: GroupId, error: CommandError) -> Option<CommandError> {
+        let core = &self.guard.worker.node.core;
+        let (routes, args) = (core.routes()?, self.proposal.as_ref()?.request.args(0));
+        let command = lookup(args).ok()?;
+        let keys = Vec::from_iter(command.keys.indexes(args).map(|at| args.arg(at)));
+        let may_use_reader = command.name == "fcall_ro"
+            && self.session.client.reads.lock().max_age_ms.is_some()
+            && is_lost_elsewhere(core, group);
+        if may_use_reader || keys.iter().any(|it| routes.target_of(it).group().is_none()) {
+            return None;
+        }
+        if keys.is_empty() {
+            return Some(error);
+        }
+        // The keys may have moved during the wait.
+        let key = keys.into_iter().find(|it| routes.group_of(it) == group)?;
+        let view = routes.view();
+        let prefix = view.children().child_of(key).unwrap_or(view.owner(key).0);
+        let name = format!("Group '{}'", core.group_name(group));
+        let owner = format!("{name}, which owns prefix '{}',", prefix.escape_ascii());
+        Some(CommandError::composed(
+            error.to_string().replacen(&name, &owner, 1),
+        ))
     }
 
     fn batch_shape(&self, group: GroupId) -> BatchShape {
@@ -129,29 +164,60 @@ async fn supply(node: &Arc<Node>, group: GroupId, shape: BatchShape) -> Outcome 
         BatchShape::Mixed if core.seems_lost(group) => return Ok(()),
         BatchShape::Mixed => PATIENCE + 2 * core.round_trip(group).unwrap_or_default(),
     };
-    let mut probe = Round::begin(core, &BTreeSet::from([group]), &[b"SCRIPT", b"EXISTS", b""]);
-    let Some((_, reply)) = probe.next(Instant::now() + wait).await else {
-        return Ok(());
-    };
-    if let Some(error) = fan_out::error_of(&reply) {
-        // Outside a lost group, the call itself now fails immediately, and names its prefix.
-        let is_member = core
-            .group_replicas
-            .get(group)
-            .is_some_and(|it| it.standing().takes_part());
-        let would_wait_again = is_member || !core.seems_lost(group);
-        let is_final = shape == BatchShape::SingleCall
-            && would_wait_again
-            && ErrorCode::of_reply(&reply) == Some(ErrorCode::ClusterDown);
-        return if is_final { Err(error) } else { Ok(()) };
+    let deadline = Instant::now() + wait;
+    while let Some((_, reply)) = probe(core, group).next(deadline).await {
+        if let Some(error) = fan_out::error_of(&reply) {
+            // The group could return while the call is under way, so that runs only if it may yet be
+            // sent to another group.
+            let may_be_rerouted =
+                core.is_dropped(group) || core.may_lack_records() && is_lost_elsewhere(core, group);
+            let is_final = shape == BatchShape::SingleCall
+                && !may_be_rerouted
+                && ErrorCode::of_reply(&reply) == Some(ErrorCode::ClusterDown);
+            return if is_final { Err(error) } else { Ok(()) };
+        }
+        if share_comparison(node, group).await.is_ok() || shape == BatchShape::Mixed {
+            return Ok(());
+        }
+        tokio::time::sleep(LINK_POLL).await;
+        if Instant::now() >= deadline {
+            break;
+        }
     }
-    comparison_of(core, group)
-        .get_or_init(|| compare(node.clone(), group))
-        .await;
-    Ok(())
+    match shape {
+        BatchShape::SingleCall => Err(CommandError::composed(format!(
+            "CLUSTERDOWN Group '{}' has not confirmed its functions in time. Nothing was done",
+            core.group_name(group)
+        ))),
+        _ => Ok(()),
+    }
 }
 
-fn comparison_of(core: &NodeCore, group: GroupId) -> Rc<OnceCell<()>> {
+/// Whether a group seems lost, and this node is no member of it.
+fn is_lost_elsewhere(core: &NodeCore, group: GroupId) -> bool {
+    let replica = core.group_replicas.get(group);
+    core.seems_lost(group) && !replica.is_some_and(|it| it.standing().takes_part())
+}
+
+/// Asks a group something that it answers whatever keys it serves.
+fn probe(core: &NodeCore, group: GroupId) -> Round {
+    Round::begin(core, &BTreeSet::from([group]), &[b"SCRIPT", b"EXISTS", b""])
+}
+
+/// Runs or joins the comparison of a group. One that has not ended is forgotten, to be repeated.
+async fn share_comparison(node: &Arc<Node>, group: GroupId) -> Result<(), GroupIsSilent> {
+    let comparison = comparison_of(&node.core, group);
+    let run = async || {
+        let outcome = compare(node.clone(), group).await;
+        if outcome.is_err() {
+            COMPARISONS.with_borrow_mut(|all| all.of_groups.remove(&group));
+        }
+        outcome
+    };
+    *comparison.get_or_init(run).await
+}
+
+fn comparison_of(core: &NodeCore, group: GroupId) -> Rc<Comparison> {
     let interruptions = continuity(core).map_or(0, Continuity::interruptions);
     COMPARISONS.with_borrow_mut(|all| {
         if std::mem::replace(&mut all.interruptions, interruptions) != interruptions {
@@ -165,25 +231,40 @@ fn continuity(core: &NodeCore) -> Option<&Continuity> {
     core.host()?.continuity()
 }
 
-async fn compare(node: Arc<Node>, group: GroupId) {
+/// Gives a group the root group's libraries, unless the root group does not answer.
+async fn compare(node: Arc<Node>, group: GroupId) -> Result<(), GroupIsSilent> {
     let relinking = || continuity(&node.core).map_or(Duration::ZERO, Continuity::time_to_relink);
     while node.core.seems_lost(ROOT_GROUP) && !relinking().is_zero() {
         tokio::time::sleep(LINK_POLL).await;
     }
     let Some(to_root) = node.core.round_trip(ROOT_GROUP) else {
-        return;
+        return Ok(());
     };
     let to_group = node.core.round_trip(group).unwrap_or_default();
-    let patience = relinking() + PATIENCE + ROUND_TRIPS * (to_root + to_group);
-    let copy = tokio::task::spawn_blocking(move || {
+    let deadline = Instant::now() + relinking() + PATIENCE + ROUND_TRIPS * (to_root + to_group);
+    // A failed copy does not say which of the two groups has not answered.
+    let mut root_probe = probe(&node.core, ROOT_GROUP);
+    let has_ended = tokio::task::spawn_blocking(move || {
         // Earlier builds and a followed master send each change to all groups themselves.
         if node.core.lasting_level() >= Level::V7
             && !node.following.is_active(&(node.clone() as _))
             && let Err(failure) = libraries::copy_to(&node.core, group)
         {
             tracing::debug!(%group, %failure, "the root group's leader will compare the functions");
+            // A refusal, as for a full disk, would be repeated.
+            return !matches!(
+                failure.code(),
+                ErrorCode::ClusterDown | ErrorCode::Uncertain
+            );
         }
+        true
     });
     // After the timeout, the copy continues without the call.
-    let _ = tokio::time::timeout(patience, copy).await;
+    if let Ok(Ok(true)) = tokio::time::timeout_at(deadline.into(), has_ended).await {
+        return Ok(());
+    }
+    match root_probe.next(deadline).await {
+        Some((_, reply)) if fan_out::error_of(&reply).is_none() => Err(GroupIsSilent),
+        _ => Ok(()),
+    }
 }
