@@ -213,6 +213,11 @@ impl Subscriber {
                     return Ok(subscription.arrivals.len() > known);
                 }
                 [] if is_relapse_of_released(context, &push.text()) => return Ok(false),
+                [] if subscription.confirmed.is_none() && is_early(context, &push.text()) => {
+                    received = connection.read();
+                    ensure!(received.is_err(), "a refused subscriber stays connected");
+                    break;
+                }
                 ["psubscribe", ..] => subscription.confirmed = Some(context.now()),
                 ["pmessage", _, channel, "" | "set"] => {
                     let numbers = channel
@@ -241,6 +246,12 @@ impl Subscriber {
         self.leave(context.now());
         Ok(false)
     }
+}
+
+/// Whether this error may refuse a subscription at a node that has just started. The node waits two
+/// seconds for a peer that is down, which only a short `request-timeout` cuts off.
+fn is_early(context: &Context, error: &str) -> bool {
+    error.starts_with("LOADING") && context.scenario.has("impatient")
 }
 
 #[cfg(test)]
