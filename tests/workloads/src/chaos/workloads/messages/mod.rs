@@ -17,6 +17,7 @@ use super::support::{is_relapse_of_released, upgraded_at};
 use super::{Workload, WorkloadKind, some_nodes};
 use crate::chaos::caller::{Caller, TIMEOUT};
 use crate::chaos::context::Context;
+use crate::chaos::excuses::Episode;
 use crate::chaos::features::{FIXED_GROUPS, Shape};
 
 pub(super) const KIND: WorkloadKind = WorkloadKind {
@@ -213,7 +214,7 @@ impl Subscriber {
                     return Ok(subscription.arrivals.len() > known);
                 }
                 [] if is_relapse_of_released(context, &push.text()) => return Ok(false),
-                [] if subscription.confirmed.is_none() && is_early(context, &push.text()) => {
+                [] if is_early(context, subscription, &push.text()) => {
                     received = connection.read();
                     ensure!(received.is_err(), "a refused subscriber stays connected");
                     break;
@@ -250,14 +251,43 @@ impl Subscriber {
 
 /// Whether this error may refuse a subscription at a node that has just started. The node waits two
 /// seconds for a peer that is down, which only a short `request-timeout` cuts off.
-fn is_early(context: &Context, error: &str) -> bool {
-    error.starts_with("LOADING") && context.scenario.has("impatient")
+fn is_early(context: &Context, subscription: &Subscription, error: &str) -> bool {
+    let has_restarted = |episode: &Episode| {
+        episode.impact.killed.contains(&subscription.node)
+            && episode.overlaps(subscription.invoked, context.now())
+    };
+    error.starts_with("LOADING")
+        && subscription.confirmed.is_none()
+        && context.scenario.has("impatient")
+        && context.episodes.lock().iter().any(has_restarted)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::testing::{Mock, assert_fails};
+    use crate::chaos::testing::{Mock, assert_fails, episode};
+
+    #[test]
+    fn only_a_node_that_has_just_started_may_turn_a_subscriber_away() {
+        let new = |invoked, confirmed| Subscription {
+            node: 1,
+            invoked,
+            confirmed,
+            ..Subscription::default()
+        };
+        for (features, killed, subscription, is_accepted) in [
+            ("impatient", 1, new(0, None), true),
+            ("impatient", 2, new(0, None), false),
+            ("impatient", 1, new(60_000_000, None), false),
+            ("impatient", 1, new(0, Some(1)), false),
+            ("one-node", 1, new(0, None), false),
+        ] {
+            let mock = Mock::new(features, |_, _| Value::Null);
+            mock.episodes.lock().push(episode("kill", &[killed]));
+            assert_eq!(is_early(&mock, &subscription, "LOADING"), is_accepted);
+            assert!(!is_early(&mock, &subscription, "ERR"));
+        }
+    }
 
     #[test]
     fn a_silent_node_is_found() {
