@@ -12,6 +12,7 @@ use bailiwick_workloads::counting::{Count, Counting, check};
 use bailiwick_workloads::queueing::Queueing;
 
 use super::{connect, expect, expect_error, leader_and_others};
+use crate::backup::await_status;
 use crate::spreading::await_reply;
 
 /// Number of answers that each client gets before, during and after the absence of a node.
@@ -116,6 +117,32 @@ fn a_released_cluster_is_upgraded_under_load_without_a_client_error() {
         assert!(NEW_TYPES.iter().all(|it| !is_error(run(&cluster, 1, it))));
         cluster.wait_for_agreement().unwrap();
     }
+}
+
+#[test]
+#[ignore = "needs the released build, which `tests/run --long upgrade` makes"]
+fn the_last_node_to_be_upgraded_does_not_take_its_own_backup_for_that_of_an_original() {
+    // Earlier releases make no backups.
+    if !has_level_7() {
+        return;
+    }
+    let target = directory().unwrap();
+    let mut cluster = Cluster::start(&Options {
+        program: Some(released()),
+        group: vec![1],
+        ..Options::direct(2)
+            .with("--backup-to", target.path().to_str().unwrap())
+            // A clone would wait for three of these, and so outlast the test.
+            .with("--backup-interval", "25s")
+    })
+    .unwrap();
+    await_status(&mut cluster.lines(1), "ok");
+    for node in [2, 1] {
+        cluster.wait_for_links().unwrap();
+        assert_eq!(cluster.terminate(node).unwrap(), 0);
+        cluster.restart_as(node, None).unwrap();
+    }
+    await_status(&mut cluster.lines(1), "ok");
 }
 
 /// The prefixes of the root group, of a group of the released build, of one that is created during

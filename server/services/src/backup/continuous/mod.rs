@@ -72,6 +72,8 @@ pub struct BackupReport {
     pub written_bytes: u64,
     /// Identifies the node's data directory in the heads that it writes.
     pub(crate) directory: Option<u64>,
+    /// True if the node has just had a link to one of a version that writes unmarked heads.
+    pub(crate) has_met_earlier_version: bool,
     /// See [`bailiwick_backup::BackupKey::ids`]; empty without encryption.
     pub key_ids: Vec<u32>,
     pub streams: Vec<StreamReport>,

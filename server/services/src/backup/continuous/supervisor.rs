@@ -154,6 +154,12 @@ impl BackupSupervisor {
             report.written_bytes = setup.repositories().map(Repository::written_bytes).sum();
             report.key_ids = setup.key.as_ref().map(BackupKey::ids).unwrap_or_default();
             report.directory = Some(setup.identity.directory);
+            report.has_met_earlier_version = setup.identity.has_met_earlier_version();
+            for node in setup.identity.witnesses() {
+                if let Some((_, report)) = self.peers.of(&self.core, node) {
+                    setup.identity.note_report(node, &report);
+                }
+            }
             let directories = self.peers.root_directories(&self.core);
             *setup.identity.root_directories.lock() = directories.unwrap_or_default();
             let uploaders = self.streams.values().filter_map(|it| it.uploader.as_ref());
@@ -261,10 +267,8 @@ impl BackupSupervisor {
                 .peers
                 .of(&self.core, node)
                 .filter(|it| it.1.targets == targets);
-            if let (Ok(setup), Some(directory)) =
-                (setup, report.as_ref().and_then(|it| it.1.directory))
-            {
-                setup.identity.members.lock().insert(node, directory);
+            if let (Ok(setup), Some((_, report))) = (setup, &report) {
+                setup.identity.note_report(node, report);
             }
             let row = report
                 .as_ref()
