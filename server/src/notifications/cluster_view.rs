@@ -61,9 +61,14 @@ impl ClusterView {
         )
     }
 
-    /// Returns the member to which this node sends a group's writes, if it knows a leader.
-    pub(super) fn leader(&self, group: GroupId) -> Option<NodeId> {
-        self.node.upgrade()?.cluster_node()?.proxy.leader(group)
+    /// Returns the groups whose writes this node applies itself.
+    pub(super) fn served_groups(&self) -> Vec<GroupId> {
+        let Some(node) = self.node.upgrade() else {
+            return Vec::new();
+        };
+        let replicas = node.group_replicas.all();
+        let serving = replicas.values().filter(|it| it.standing().serves());
+        serving.map(|it| it.id()).collect()
     }
 
     pub(super) fn has_level_8(&self) -> bool {
@@ -105,6 +110,10 @@ impl ClusterPeers for ClusterView {
             let members = record.into_iter().flat_map(|record| &record.members);
             members.map(|member| member.node).collect()
         })
+    }
+
+    fn leader(&self, group: GroupId) -> Option<NodeId> {
+        self.node.upgrade()?.cluster_node()?.proxy.leader(group)
     }
 
     fn reachable(&self, group: GroupId) -> Vec<NodeId> {

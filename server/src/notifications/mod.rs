@@ -322,6 +322,12 @@ impl ExchangeObserver for Notifications {
                 self.pubsub.send_note(watcher, &TrackingNote::Lost(group));
             }
         }
+        for (group, follower) in self.watching.followers_to_leave(cluster_peers) {
+            self.watching.lose(follower, group);
+            self.lose(group);
+            self.pubsub
+                .send_note(follower, &TrackingNote::Unwatch(group));
+        }
         if self.tracking.broadcasts() {
             for group in cluster_peers.groups() {
                 if !cluster_peers.takes_part(group) {

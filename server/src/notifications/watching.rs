@@ -24,6 +24,10 @@ use crate::pubsub::TrackingNote;
 
 /// Time without an answer after which another member is asked.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
+/// Time for which a follower reports before the leader is asked again. Each change invalidates all copies,
+/// so the time doubles whenever the leader does not take over.
+const RETURN_TO_LEADER: Duration = Duration::from_secs(5);
+const MAX_DOUBLINGS: u32 = 8;
 
 /// A node's knowledge of its own and other groups.
 pub trait ClusterPeers: Send + Sync {
@@ -31,6 +35,8 @@ pub trait ClusterPeers: Send + Sync {
     fn groups(&self) -> Vec<GroupId>;
     /// Returns the members of a group.
     fn members(&self, group: GroupId) -> Vec<NodeId>;
+    /// Returns the member to which this node sends a group's writes, if it knows a leader.
+    fn leader(&self, group: GroupId) -> Option<NodeId>;
     /// Returns the linked members of a group, the best one to ask first.
     fn reachable(&self, group: GroupId) -> Vec<NodeId>;
     /// Keeps the link to a node open for a while.
@@ -65,6 +71,8 @@ struct Watched {
     asked: Option<(NodeId, Instant)>,
     is_confirmed: bool,
     turn: usize,
+    /// The number of times that a follower was left since the leader has last reported.
+    returns: u32,
 }
 
 impl Watching {
@@ -79,6 +87,37 @@ impl Watching {
         let state = self.state.lock();
         let watched = state.watched.get(&group).filter(|it| it.is_confirmed)?;
         watched.asked.map(|(node, _)| node)
+    }
+
+    /// The groups whose writes a member reports.
+    pub(super) fn reported_groups(&self) -> Vec<GroupId> {
+        let state = self.state.lock();
+        let confirmed = state.watched.iter().filter(|(_, it)| it.is_confirmed);
+        confirmed.map(|(group, _)| *group).collect()
+    }
+
+    /// Returns the followers that are to stop reporting, because their leader can be reached. Their
+    /// reports come after the replies, so that each script costs its client the whole cache.
+    pub(super) fn followers_to_leave(
+        &self,
+        cluster_peers: &dyn ClusterPeers,
+    ) -> Vec<(GroupId, NodeId)> {
+        let mut followers = Vec::new();
+        for (&group, watched) in &mut self.state.lock().watched {
+            let asked = watched.asked.filter(|_| watched.is_confirmed);
+            let Some(((reporter, since), leader)) = asked.zip(cluster_peers.leader(group)) else {
+                continue;
+            };
+            if reporter == leader {
+                watched.returns = 0;
+            } else if since.elapsed() > RETURN_TO_LEADER * (1 << watched.returns.min(MAX_DOUBLINGS))
+                && cluster_peers.reachable(group).contains(&leader)
+            {
+                watched.returns += 1;
+                followers.push((group, reporter));
+            }
+        }
+        followers
     }
 
     /// Notes that a member reports the group's writes from now on. True if it is the one that was

@@ -6,7 +6,7 @@
 use bailiwick_group::group::ServingPeriod;
 use bailiwick_replication::GroupId;
 
-use super::Notifications;
+use super::{ClusterPeers, ClusterView, Notifications};
 
 /// The way by which a group's writes are answered. It changes whenever one may have gone another way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,10 +39,8 @@ impl Notifications {
     /// Returns the groups of which clients can have copies, each with its path.
     #[must_use]
     pub fn reported_groups(&self) -> Vec<(GroupId, Option<WritePath>)> {
-        let groups = self.cluster_peers.get().map(super::ClusterPeers::groups);
-        let is_reported =
-            |it: &GroupId| self.is_member(*it) || self.watching.reporter(*it).is_some();
-        let reported = groups.into_iter().flatten().filter(is_reported);
+        let served = self.cluster_peers.get().map(ClusterView::served_groups);
+        let reported = (served.into_iter().flatten()).chain(self.watching.reported_groups());
         reported.map(|it| (it, self.write_path(it))).collect()
     }
 

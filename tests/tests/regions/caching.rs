@@ -7,7 +7,7 @@ use bailiwick_harness::client::Value;
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::relay::Rule;
-use bailiwick_harness::server::POLL;
+use bailiwick_harness::server::{POLL, wait_until};
 use bailiwick_workloads::caching::{Cache, Place, check_no_loop};
 
 use super::expect;
@@ -59,6 +59,7 @@ fn an_own_write_is_invalidated_with_its_reply_although_its_report_is_late() {
     for words in [
         &["RPUSH", "k", "a", "b"][..],
         &["BLPOP", "k", "0"],
+        &["EVAL", "redis.call('RPUSH', 'k', 'c')", "0"],
         &["FLUSHALL"],
     ] {
         cache.keep("k").unwrap();
@@ -69,6 +70,15 @@ fn an_own_write_is_invalidated_with_its_reply_although_its_report_is_late() {
         // The late report must not stand in for that of the next write.
         thread::sleep(Duration::from_millis(400));
     }
+    // Once the leader reports again, a script costs only the copies of the keys that it writes.
+    cluster.relay().set_both(4, leader, Rule::OPEN);
+    let keeps_other_copies = || {
+        cache.keep("k").unwrap();
+        (cache.ask(&["EVAL", "redis.call('INCR', 'n')", "0"])).unwrap();
+        cache.listen().unwrap();
+        cache.copies.contains_key("k")
+    };
+    wait_until("the leader reports", keeps_other_copies).unwrap();
 }
 
 #[test]

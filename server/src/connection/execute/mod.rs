@@ -379,6 +379,9 @@ impl Connection {
         }
         if !proposal.request.is_read_only() {
             self.session.marks.note_write(target);
+            if proposal.request.runs_script && !is_unreached {
+                self.note_written_groups(target.group());
+            }
         }
     }
 

@@ -8,11 +8,13 @@
 //! before it announces a later write. If the script ran elsewhere, they are remembered with its
 //! reply, and invalidated if they may have changed since it was sent.
 
+use std::collections::BTreeSet;
+
 use bailiwick_frame::Args;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Target};
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::{CommandRef, Flag, lookup, needs_whole_groups};
+use bailiwick_state_machine::commands::{CommandRef, Flag, Keys, lookup, needs_whole_groups};
 
 use crate::clients::ClientFlag;
 use crate::connection::Connection;
@@ -22,14 +24,22 @@ use crate::notifications::{ChangeNumber, OwnWrites, WritePath};
 #[derive(Default)]
 pub(crate) struct CacheChecks {
     keys: Vec<(Box<[u8]>, KeyCheck)>,
-    /// The groups in which all keys may have been written, with their paths at the beginning.
-    written_groups: Vec<(GroupId, Option<WritePath>)>,
+    /// `None` unless the requests may write keys that they do not name.
+    unnamed_writes: Option<UnnamedWrites>,
     /// The last change before the requests were sent.
     since: ChangeNumber,
     /// True if a script has read unknown keys.
     has_unknown_reads: bool,
     /// True if another group than the expected one may have answered.
     has_detour: bool,
+}
+
+/// The groups in which scripts or flushes may write any key.
+struct UnnamedWrites {
+    /// The groups of which the client can have copies, with their paths at the beginning.
+    reported: Vec<(GroupId, Option<WritePath>)>,
+    /// The groups that the requests have used; `None` stands for all.
+    used: Option<BTreeSet<GroupId>>,
 }
 
 #[derive(Clone, Copy)]
@@ -205,13 +215,31 @@ impl Connection {
             return;
         }
         let notifications = &self.guard.worker.node.notifications;
-        if needs_whole_groups(&command) {
-            self.cache_checks.borrow_mut().written_groups = notifications.reported_groups();
+        let is_script = command.runs_script() && command.keys != Keys::None;
+        if is_script || needs_whole_groups(&command) {
+            let mut checks = self.cache_checks.borrow_mut();
+            let writes = checks.unnamed_writes.get_or_insert_with(|| UnnamedWrites {
+                reported: notifications.reported_groups(),
+                used: Some(BTreeSet::new()),
+            });
+            writes.used.take_if(|_| !is_script);
         }
         for key in command.keys.indexes(args).map(|at| args.arg(at)) {
             let group = self.target_of_key(key).group();
             let path = group.and_then(|it| notifications.write_path(it));
             self.check_later(key, KeyCheck::Written(path));
+        }
+    }
+
+    /// Notes groups in which the running requests may have written.
+    pub(crate) fn note_written_groups(&self, groups: impl IntoIterator<Item = GroupId>) {
+        let mut checks = self.cache_checks.borrow_mut();
+        if let Some(used) = checks
+            .unnamed_writes
+            .as_mut()
+            .and_then(|it| it.used.as_mut())
+        {
+            used.extend(groups);
         }
     }
 
@@ -259,8 +287,13 @@ impl Connection {
                 }
             }
         }
-        let is_late = |&(group, began): &_| !notifications.has_reported_write(group, began);
-        if checks.has_unknown_reads || checks.written_groups.iter().any(is_late) {
+        let has_late_report = checks.unnamed_writes.is_some_and(|writes| {
+            let is_used = |group| writes.used.as_ref().is_none_or(|it| it.contains(&group));
+            (writes.reported.iter()).any(|&(group, began)| {
+                is_used(group) && !notifications.has_reported_write(group, began)
+            })
+        });
+        if checks.has_unknown_reads || has_late_report {
             tracking.invalidate_all_of(client);
         }
         tracking.release_own_writes(client);

@@ -323,6 +323,7 @@ impl Connection {
             self.session.marks.note_answer(group.into(), false);
             if has_written {
                 self.session.marks.note_write(group.into());
+                self.note_written_groups([group]);
             }
         }
     }

@@ -124,6 +124,7 @@ impl Connection {
             let is_write = proposal.request.items[lost.item].is_write();
             if is_write {
                 self.session.marks.note_write(found.request.target);
+                self.note_written_groups(found.request.target.group());
             }
             self.note_involved(&found.outcome.involved, is_write);
             if proposal.outcome.involved.is_empty() {

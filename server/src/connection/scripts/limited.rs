@@ -179,6 +179,7 @@ impl Connection {
         self.note_denied_calls(&mut answered, command);
         if command.is_write() {
             self.session.marks.note_write(answered.request.target);
+            self.note_written_groups(answered.request.target.group());
         }
         self.note_involved(&answered.outcome.involved, command.is_write());
         self.note_script_reads(&mut answered);
