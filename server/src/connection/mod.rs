@@ -167,6 +167,7 @@ fn start(worker: &Rc<Worker>, stream: Stream, session: Session, is_relayed: bool
         meter: Meter::of(worker),
         trace: None,
         throttled: None,
+        confirmed_groups: scripts::ConfirmedGroups::new(),
     };
     let task = tokio::task::spawn_local(current_span::scope(connection.run()));
     client.set_abort(task.abort_handle());
@@ -249,6 +250,8 @@ pub(crate) struct Connection {
     trace: Option<Box<BatchTrace>>,
     /// `None` if `MAXOPS` lets all requests of the batch run.
     throttled: Option<Box<execute::Throttled>>,
+    /// The group whose libraries the next request has just waited for.
+    confirmed_groups: scripts::ConfirmedGroups,
 }
 
 impl Drop for Connection {

@@ -16,6 +16,7 @@ mod children;
 mod clients;
 mod clocks;
 mod cut;
+mod functions;
 mod listings;
 mod locks;
 mod lost;

@@ -1,13 +1,8 @@
 //! Every group has every script and function, also if it was away or did not exist.
 
-use std::thread;
-use std::time::Duration;
-
 use anyhow::ensure;
 use bailiwick_harness::client::Value;
 use bailiwick_harness::regions::{Layout, World};
-use bailiwick_harness::relay::Rule;
-use bailiwick_harness::slow_disk::SlowDisk;
 
 use super::{expect, expect_error};
 
@@ -82,86 +77,6 @@ fn groups_that_were_away_or_came_later_have_the_scripts_and_functions_of_the_oth
         &format!("EVALSHA {name} 1 us:room:k"),
         "NOSCRIPT",
     );
-}
-
-#[test]
-fn a_group_that_returns_never_runs_a_function_that_was_replaced_meanwhile() {
-    let layout = Layout {
-        root: vec![1],
-        ..Layout::three(1).with("--request-timeout", "60000")
-    };
-    let mut world = World::start(&layout).unwrap();
-    for (version, caller) in [1, 2, 3, 3, 2, 3].into_iter().enumerate() {
-        // Otherwise the link of the previous round would pass for the new outage.
-        let is_up = || {
-            ensure!(world.cluster.link(2, 3, "state")? == "up");
-            Ok(())
-        };
-        world.wait_for("the link is down", is_up).unwrap();
-        match caller {
-            3 => world.cluster.signal(3, libc::SIGSTOP).unwrap(),
-            _ => world.cluster.kill(3).unwrap(),
-        }
-        let is_down = || {
-            ensure!(world.cluster.link(2, 3, "state")? != "up");
-            Ok(())
-        };
-        world.wait_for("the link is up", is_down).unwrap();
-        let mut client = world.cluster.lines(2);
-        let code = format!(
-            "#!lua name=app\\nredis.register_function('version', function() return {version} end)"
-        );
-        assert_eq!(
-            client.call(&format!("FUNCTION LOAD REPLACE \"{code}\"")),
-            "$3|app"
-        );
-        match caller {
-            3 => world.cluster.signal(3, libc::SIGCONT).unwrap(),
-            _ => world.cluster.spawn(3).unwrap(),
-        }
-        let mut caller = world.cluster.lines(caller);
-        if version < 4 {
-            caller.send("FCALL version 1 ap:k");
-        } else {
-            caller.send("SET ap:k 1\nFCALL version 1 ap:k");
-            assert_eq!(caller.read(), "+OK");
-        }
-        assert_eq!(caller.read(), format!(":{version}"));
-    }
-}
-
-#[test]
-fn a_call_waits_for_a_returning_group_that_is_slow_to_take_the_new_function() {
-    let disk = SlowDisk::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let layout = Layout {
-        root: vec![1],
-        through: [(3, disk.through())].into(),
-        ..Layout::three(1).with("--request-timeout", "60000")
-    };
-    let world = World::start(&layout).unwrap();
-    let mut client = world.cluster.lines(2);
-    let load = |version| {
-        format!(
-            "FUNCTION LOAD REPLACE \"#!lua name=app\\nredis.register_function{{function_name='version', \
-             flags={{'no-writes'}}, callback=function() return {version} end}}\""
-        )
-    };
-    assert_eq!(client.call(&load(1)), "$3|app");
-    world.set_around("ap", Rule::CUT);
-    let is_down = || {
-        ensure!(world.cluster.link(2, 3, "state")? != "up");
-        Ok(())
-    };
-    world.wait_for("the link is up", is_down).unwrap();
-    assert_eq!(client.call(&load(2)), "$3|app");
-    disk.while_stalled(|| {
-        world.set_around("ap", Rule::OPEN);
-        world.cluster.wait_for_link(2, 3, "state", "up").unwrap();
-        client.send("FCALL_RO version 1 ap:k");
-        // Longer than a call waits for the root group.
-        thread::sleep(Duration::from_secs(3));
-    });
-    assert_eq!(client.read(), ":2");
 }
 
 #[test]

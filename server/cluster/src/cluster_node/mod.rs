@@ -29,7 +29,7 @@ use bailiwick_directory::cluster_file::{Address, TlsAddresses};
 use bailiwick_directory::directory::keys::KeyPins;
 use bailiwick_directory::directory::membership::NodeFacts;
 use bailiwick_directory::directory::record::{DirectoryMember, GroupRecord};
-use bailiwick_directory::directory::{Directory, ROOT_GROUP};
+use bailiwick_directory::directory::{Directory, ROOT_GROUP, View};
 use bailiwick_directory::node_key::{NodeKey, PublicKey};
 use bailiwick_group::group::{ClusterLevel, DirectoryMode, Host, NodeServices, clock};
 use bailiwick_group::group_replicas::GroupReplicas;
@@ -371,15 +371,20 @@ impl Groups for KnownGroups {
     }
 
     fn describe(&self, group: GroupId, key: Option<&[u8]>) -> String {
-        let view = self.directory.view();
-        let name = view.group(group).map_or("?", |group| &group.name);
-        match key {
-            Some(key) => {
-                let prefix = view.children().child_of(key).unwrap_or(view.owner(key).0);
-                let prefix = prefix.escape_ascii();
-                format!("Group '{name}', which owns prefix '{prefix}',")
-            }
-            None => format!("Group '{name}'"),
+        describe_group(&self.directory.view(), group, key)
+    }
+}
+
+/// Names a group in an error, with the prefix that owns this key.
+#[must_use]
+pub fn describe_group(view: &View, group: GroupId, key: Option<&[u8]>) -> String {
+    let name = view.group(group).map_or("?", |group| &group.name);
+    match key {
+        Some(key) => {
+            let prefix = view.children().child_of(key).unwrap_or(view.owner(key).0);
+            let prefix = prefix.escape_ascii();
+            format!("Group '{name}', which owns prefix '{prefix}',")
         }
+        None => format!("Group '{name}'"),
     }
 }

@@ -11,11 +11,12 @@
 
 use std::time::Duration;
 
+use bailiwick_frame::Args;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_runtime::{Wait, rare};
-use bailiwick_state_machine::commands::{CommandError, Outcome, digest_of_dump};
+use bailiwick_state_machine::commands::{Command, CommandError, Outcome, digest_of_dump};
 
 use super::internal_request::{self, Failure, Reply, SentRequest};
 use crate::node_core::NodeCore;
@@ -31,6 +32,18 @@ struct Unsupplied {
     failed: Vec<(GroupId, Failure)>,
     /// True if later changes kept arriving. The groups then have at least the earlier ones.
     is_overtaken: bool,
+}
+
+/// Whether a request is `FCALL` or `FCALL_RO`, also behind the rights of a limited user.
+#[must_use]
+pub fn calls_function(command: &Command, args: Args<'_>) -> bool {
+    let name = match command.name {
+        // `_AS user rules`
+        "_as" => args.get(3).unwrap_or_default(),
+        name => name.as_bytes(),
+    };
+    name.get(..5)
+        .is_some_and(|it| it.eq_ignore_ascii_case(b"fcall"))
 }
 
 /// Makes the libraries of a group equal to the root group's. Blocks.

@@ -5,6 +5,7 @@
 //! it has not committed.*
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
 use std::time::Duration;
 
 use bailiwick_authority::transactions::{PartReport, TransactionId, Verdict, delivery};
@@ -19,6 +20,7 @@ use super::attempt::{AttemptResult, Setback, TransactionAttempt, release};
 use super::reply::PartAnswer;
 use super::silence::{NEAR_SILENCE, finish_before, finish_within};
 use super::{Distance, GroupAccess};
+use crate::routing::libraries::calls_function;
 
 pub(super) const UNPREPARED: CommandError = CommandError::text(
     "CLUSTERDOWN A group of the keys has not answered in time; see CLUSTER STATUS. Nothing was done",
@@ -150,10 +152,10 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
         ))
     }
 
-    /// Gives the decider the scripts that the steps call by name.
+    /// Gives the decider the scripts and functions that the steps call by name.
     pub(super) async fn supply_scripts(&self) -> Result<(), Vec<Setback>> {
-        let decider = self.plan.decider.group;
-        let names = self.request.steps.iter().flat_map(|it| it.needed_scripts());
+        let (decider, steps) = (self.plan.decider.group, &self.request.steps);
+        let names = steps.iter().flat_map(|it| it.needed_scripts());
         for name in BTreeSet::from_iter(names) {
             let supplied = self.groups.supply_script(decider, name);
             if !self.request.is_batch {
@@ -164,7 +166,18 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
                 return Err(vec![Setback::Silent(decider)]);
             }
         }
-        Ok(())
+        if !steps.iter().any(|it| calls_function(&it.command, it.args)) {
+            return Ok(());
+        }
+        let confirmed = self.groups.confirm_libraries(decider);
+        let outcome = if self.request.is_batch {
+            // The other items of the lane must not wait for the root group.
+            let at_once = finish_before(ready(()), [confirmed]).await.pop().flatten();
+            at_once.unwrap_or(Err(UNPREPARED))
+        } else {
+            confirmed.await
+        };
+        outcome.map_err(|error| vec![Setback::Failed(decider, error)])
     }
 
     /// Waits a limited time for the participants of a batch, and for a sign of life from its decider:

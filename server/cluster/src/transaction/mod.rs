@@ -40,7 +40,7 @@ use bailiwick_authority::policy::Policies;
 use bailiwick_authority::transactions::{Priority, TransactionId};
 use bailiwick_frame::RequestBuf;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::{Progress, Rehearsal};
+use bailiwick_state_machine::commands::{CommandError, Progress, Rehearsal};
 
 pub use attempt::{reservation, withdrawal};
 pub use batch::{BatchConclusion, run_batch};
@@ -134,4 +134,9 @@ pub trait GroupAccess {
 
     /// Gives a group the script with this SHA-1, if it lacks it and another group has it.
     fn supply_script(&self, group: GroupId, name: &[u8]) -> impl Future<Output = ()>;
+
+    /// Waits until a group has the changes of function libraries that it may have missed.
+    fn confirm_libraries(&self, _: GroupId) -> impl Future<Output = Result<(), CommandError>> {
+        std::future::ready(Ok(()))
+    }
 }

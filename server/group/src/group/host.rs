@@ -294,10 +294,10 @@ impl Host {
         self.router.table.read().up.get(&node).copied()
     }
 
-    /// `None` if links are opened on demand, and so say nothing about a node's absence.
+    /// The interruptions of this node.
     #[must_use]
-    pub fn continuity(&self) -> Option<&Continuity> {
-        self.links.is_mesh().then_some(&self.router.continuity)
+    pub fn continuity(&self) -> &Continuity {
+        &self.router.continuity
     }
 
     /// The last time at which the process has started, or continued after a pause.

@@ -11,6 +11,7 @@ use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Flag, Handler, NodeCommand};
 
+use super::Run;
 use crate::clients::ClientFlag;
 use crate::commands::Pending;
 use crate::connection::Connection;
@@ -25,12 +26,15 @@ pub(crate) enum Admission {
     Done,
     /// The request must be checked again after this.
     Wait(Pending),
+    /// The request must be checked again once its group has confirmed its libraries.
+    LacksLibraries,
 }
 
 impl Connection {
     /// Checks a request that needs attention.
     pub(super) fn admit(
         &mut self,
+        run: &mut Run<'_>,
         found: &Result<CommandRef, CommandError>,
         args: Args<'_>,
         out: &mut Vec<u8>,
@@ -68,6 +72,9 @@ impl Connection {
         }
         if let Some(until_ms) = self.paused_until_ms(&command, args) {
             return Admission::Wait(Pending::Pause { until_ms });
+        }
+        if self.must_confirm_libraries(run, command, args) {
+            return Admission::LacksLibraries;
         }
         // Monitors see EXEC after the commands that it runs.
         let is_exec = matches!(command.handler, Handler::Node(NodeCommand::Exec));

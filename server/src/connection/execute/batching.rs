@@ -185,7 +185,9 @@ impl Connection {
     ) -> Option<(Item, Route)> {
         let args = request.args(at);
         let command = lookup(args).ok()?;
-        if self.session.user.denies(command, args).is_some() {
+        if self.session.user.denies(command, args).is_some()
+            || self.must_confirm_libraries(run, command, args)
+        {
             return None;
         }
         let route = match self.course(run.routes.as_ref(), command, args) {

@@ -58,6 +58,7 @@ use bailiwick_state_machine::commands::{
 };
 
 use super::measure::trace::sets_traceparent;
+use super::scripts::ConfirmedGroups;
 use super::wire::foreign::{Foreign, is_http_header};
 use super::wire::push::ends_listening;
 use super::{Connection, End, FLUSH_BYTES, blocking};
@@ -91,6 +92,8 @@ enum Stop {
     Scatter(Box<Scatter>),
     /// The next request must wait for something first.
     Pending(Pending),
+    /// The next request calls a function in a group that may have missed a change of libraries.
+    Libraries,
     /// The last request has changed the trace that the following ones belong to.
     Traceparent,
     /// The connection ends after the replies so far.
@@ -131,6 +134,8 @@ enum Disposition {
     Done,
     /// It must be checked again after this.
     Held(Pending),
+    /// It must be checked again once its group has confirmed its libraries.
+    LacksLibraries,
     /// It must not overtake what has been gathered.
     Later,
     /// The client speaks HTTP.
@@ -146,6 +151,7 @@ pub(super) struct Run<'a> {
     pub(super) tied: Option<TiedKeys>,
     /// Whether commands that need memory cannot be queued; `None` until a transaction asks.
     lacks_memory: Option<bool>,
+    confirmed_groups: ConfirmedGroups,
 }
 
 impl Connection {
@@ -160,17 +166,8 @@ impl Connection {
             Box::pin(self.while_pushing(None, async |it| it.resolve_prefixes().await)).await?;
         }
         let may_lack_scripts = self.may_lack_scripts();
-        if may_lack_scripts
-            && let Err(error) =
-                Box::pin(self.while_pushing(None, async |it| it.supply_scripts().await)).await?
-        {
-            let mut proposal = self.proposal.take().expect("nothing is under way");
-            self.refuse(
-                &error,
-                proposal.request.args(0),
-                &mut proposal.outcome.replies,
-            );
-            (self.proposal, next) = (Some(proposal), 1);
+        if may_lack_scripts {
+            Box::pin(self.while_pushing(None, async |it| it.supply_scripts_from(0).await)).await?;
         }
         self.count_requests();
         self.resumption.begin_batch();
@@ -221,6 +218,10 @@ impl Connection {
                 // The last processed request asked for what is pending. A pause concerns the
                 // request behind it, and uses neither.
                 Stop::Pending(pending) => self.wait_for(pending, next.saturating_sub(1)).await?,
+                Stop::Libraries => {
+                    let may_run = Box::pin(self.await_libraries(next)).await?;
+                    next += usize::from(!may_run);
+                }
                 Stop::Traceparent => self.resample(next - 1),
                 Stop::Close => {
                     self.flush().await?;
@@ -298,11 +299,21 @@ impl Connection {
             Box::pin(self.propose_across(&mut proposal)).await;
             ended_ns = boot_ns();
         } else {
+            let mut refusal = None;
             if super::scripts::has_queued_scripts(&proposal.request) {
                 Box::pin(super::scripts::supply_proposal(&worker, &proposal.request)).await;
+                refusal = Box::pin(self.confirm_transactions(&proposal.request))
+                    .await
+                    .err();
             }
-            proposal = worker.submit(proposal).await;
-            ended_ns = worker.answered_ns();
+            if let Some(error) = refusal {
+                proposal.outcome.answered = 0;
+                proposal.fail(&error);
+                ended_ns = boot_ns();
+            } else {
+                proposal = worker.submit(proposal).await;
+                ended_ns = worker.answered_ns();
+            }
             if has_items {
                 self.note_marks(&proposal);
             }
@@ -402,6 +413,7 @@ impl Connection {
             reads: Reads::new(&worker, &group_replicas, &self.session),
             tied: worker.node.core.host().map(|_| TiedKeys::new(is_divided)),
             lacks_memory: None,
+            confirmed_groups: std::mem::take(&mut self.confirmed_groups),
         };
         let stop = loop {
             if self.session.unconfirmed.is_some()
@@ -586,6 +598,7 @@ impl Connection {
             Disposition::Refused(error) => self.refuse(&error, args, out),
             Disposition::Done => {}
             Disposition::Held(pending) => return Step::Before(Stop::Pending(pending)),
+            Disposition::LacksLibraries => return Step::Before(Stop::Libraries),
             Disposition::Later => match self.caching_hint(args) {
                 Some(command) => self.run_caching_hint(at, command, args),
                 None => return Step::Before(Stop::Propose),
@@ -620,11 +633,16 @@ impl Connection {
             if gathered.is_some() {
                 return Disposition::Later;
             }
-            match self.admit(&found, args, out) {
+            match self.admit(run, &found, args, out) {
                 Admission::Run => {}
                 Admission::Done => return Disposition::Done,
                 Admission::Wait(pending) => return Disposition::Held(pending),
+                Admission::LacksLibraries => return Disposition::LacksLibraries,
             }
+        } else if let Ok(command) = &found
+            && self.must_confirm_libraries(run, *command, args)
+        {
+            return gathered.map_or(Disposition::LacksLibraries, |_| Disposition::Later);
         }
         let disposition = match found {
             Ok(command) => match self.session.user.denies(command, args) {
@@ -650,6 +668,24 @@ impl Connection {
             // A request that another group or this node runs must not overtake the gathered ones.
             (_, Some(_)) => Disposition::Later,
         }
+    }
+
+    /// Whether a request has to wait for the libraries of its group before it runs.
+    #[inline]
+    fn must_confirm_libraries(
+        &self,
+        run: &mut Run<'_>,
+        command: CommandRef,
+        args: Args<'_>,
+    ) -> bool {
+        command.runs_script()
+            && self.call_lacks_libraries(
+                run.routes.as_ref(),
+                &mut run.confirmed_groups,
+                command,
+                args,
+            )
+            && self.session.user.denies(command, args).is_none()
     }
 
     /// Shows a command as the client's last.

@@ -20,7 +20,7 @@ use bailiwick_group::proposal::{Proposal, ProposalOutcome, ProposalRequest, Reci
 use bailiwick_replication::{CausalClock, GroupId, Level};
 use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{
-    ANONYMOUS_READER, Handler, PartCommand, Progress, Rehearsal, lookup_logged,
+    ANONYMOUS_READER, Handler, Outcome, PartCommand, Progress, Rehearsal, lookup_logged,
 };
 use tokio::sync::{oneshot, watch};
 
@@ -30,7 +30,7 @@ use super::rehearsals;
 use super::reroute::deadline;
 use crate::clients::Client;
 use crate::connection::execute::Reads;
-use crate::connection::scripts::supply_script;
+use crate::connection::scripts::{confirm_libraries, supply_script};
 use crate::node::KeyTurn;
 use crate::node::lanes::ReleaseWatch;
 use crate::worker::{ReleaseDelay, Worker};
@@ -326,5 +326,9 @@ impl GroupAccess for NodeGroups {
 
     async fn supply_script(&self, group: GroupId, name: &[u8]) {
         supply_script(&self.worker, group, name).await;
+    }
+
+    async fn confirm_libraries(&self, group: GroupId) -> Outcome {
+        confirm_libraries(&self.worker.node, group).await
     }
 }

@@ -30,6 +30,7 @@ use super::across;
 use super::lock_wait::LockWait;
 use super::resolve::bypass_silent;
 use crate::connection::Connection;
+use crate::connection::scripts::{confirm_rerouted, supply_proposal};
 use crate::session::Weights;
 use crate::worker::{Ticket, Worker};
 
@@ -336,11 +337,11 @@ async fn pursue(
             tokio::time::sleep(pause).await;
         }
         if std::mem::replace(&mut proposal.request.target, target) != target {
-            Box::pin(crate::connection::scripts::supply_proposal(
-                worker,
-                &proposal.request,
-            ))
-            .await;
+            Box::pin(supply_proposal(worker, &proposal.request)).await;
+            if let Err(error) = Box::pin(confirm_rerouted(&worker.node, &proposal.request)).await {
+                proposal.fail(&error);
+                return Ok(proposal);
+            }
         }
         if proposal.request.is_withdrawn() {
             proposal.fail(&WITHDRAWN);

@@ -1,270 +1,187 @@
 //! Keeps `FCALL` from running the libraries that a group had before it was unreachable.
 //!
-//! A change of libraries does not wait for such a group, and the root group's leader supplies it only
-//! some time after its return. So after an interruption, the first call in each group compares its
-//! libraries with the root group's. **The call runs even if the root group does not answer.**
+//! A call waits for the [`comparison`](super::comparison) of its group in its own place of a pipeline,
+//! and only the call fails with it. The group is known at one of three points: here for a command, when
+//! a transaction or a rerouted request is proposed, and when a transaction across groups has chosen its
+//! decider.
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::routing::{fan_out, libraries};
-use bailiwick_frame::ErrorCode;
-use bailiwick_group::group::{Continuity, ROOT_GROUP};
-use bailiwick_replication::{GroupId, Level};
-use bailiwick_state_machine::commands::{CommandError, Outcome, lookup};
-use tokio::sync::OnceCell;
+use bailiwick_cluster::cluster_node::describe_group;
+use bailiwick_cluster::routing::libraries::calls_function;
+use bailiwick_cluster::routing::{Route, Routes};
+use bailiwick_frame::Args;
+use bailiwick_group::proposal::{Item, ProposalRequest, Target, Transaction};
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::commands::{CommandError, CommandRef, Outcome, lookup};
 
-use super::{PATIENCE, Round};
+use super::comparison::{confirm_libraries, is_doubtful, is_lost};
 use crate::clients::ClientFlag;
-use crate::connection::Connection;
-use crate::connection::routing::join::all;
+use crate::connection::{Connection, End};
 use crate::node::Node;
 
-/// Number of requests to each of the two groups in a comparison that replaces the libraries.
-const ROUND_TRIPS: u32 = 4;
-const LINK_POLL: Duration = Duration::from_millis(10);
-
-/// The comparisons of one thread since the node's last interruption.
-#[derive(Default)]
-struct Comparisons {
-    interruptions: u64,
-    /// A cell is set when the comparison has ended. Connections that need the same one share it.
-    of_groups: BTreeMap<GroupId, Rc<Comparison>>,
-}
-
-/// What else a batch has, besides a call in a group.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum BatchShape {
-    SingleCall,
-    /// A pipeline or transaction whose keys are all in that group.
-    OneGroup,
-    /// Requests that must not wait for that group.
-    Mixed,
-}
-
-/// A comparison has not ended, although the root group answers.
-#[derive(Clone, Copy)]
-struct GroupIsSilent;
-
-type Comparison = OnceCell<Result<(), GroupIsSilent>>;
-
-thread_local! {
-    static COMPARISONS: RefCell<Comparisons> = RefCell::default();
-}
+/// The groups in which functions may be called until the connection next waits.
+pub(in crate::connection) type ConfirmedGroups = BTreeSet<GroupId>;
 
 impl Connection {
-    /// Gives the groups in which the batch calls functions the root group's libraries, as far as both
-    /// can be reached. An error is the reply to the batch's only request.
-    pub(super) async fn supply_libraries(&mut self) -> Outcome {
-        let groups = self.groups_with_doubtful_libraries();
-        if groups.is_empty() {
+    /// Whether a request has to wait for the libraries of its group.
+    #[inline(never)]
+    pub(in crate::connection) fn call_lacks_libraries(
+        &self,
+        routes: Option<&Routes>,
+        confirmed: &mut ConfirmedGroups,
+        command: CommandRef,
+        args: Args<'_>,
+    ) -> bool {
+        self.group_of_call(routes, command, args)
+            .is_some_and(|group| self.lacks_libraries(confirmed, group, !command.is_write()))
+    }
+
+    /// The same for a transaction with this route.
+    #[inline]
+    pub(in crate::connection) fn transaction_lacks_libraries(
+        &self,
+        confirmed: &mut ConfirmedGroups,
+        transaction: &Transaction,
+        route: Route,
+    ) -> bool {
+        let only_reads = || transaction.commands().all(|it| !it.0.is_write());
+        matches!(route, Route::To(Target::Group(group))
+            if has_call(transaction) && self.lacks_libraries(confirmed, group, only_reads()))
+    }
+
+    /// Waits for the libraries that the call at this index lacks. Returns false if it has been refused.
+    pub(in crate::connection) async fn await_libraries(&mut self, at: usize) -> Result<bool, End> {
+        let Some(group) = self.group_of_request(at) else {
+            return Ok(true);
+        };
+        self.flush().await?;
+        let node = self.guard.worker.node.clone();
+        let confirm = async |_: &mut Self| confirm_libraries(&node, group).await;
+        let Err(error) = self.while_pushing(None, confirm).await? else {
+            self.confirmed_groups.insert(group);
+            return Ok(true);
+        };
+        // The keys have moved during the wait, or the directory has been filled.
+        if self.group_of_request(at) != Some(group) {
+            return Ok(true);
+        }
+        let mut proposal = self.proposal.take().expect("nothing is under way");
+        let args = proposal.request.args(at);
+        let first_key = lookup(args)
+            .ok()
+            .and_then(|it| it.keys.indexes(args).next());
+        let error = with_prefix(&node, group, first_key.map(|it| args.arg(it)), &error);
+        self.refuse(&error, args, &mut proposal.outcome.replies);
+        self.proposal = Some(proposal);
+        Ok(false)
+    }
+
+    /// Waits for the libraries that the transactions of a proposal lack.
+    pub(in crate::connection) async fn confirm_transactions(
+        &self,
+        request: &ProposalRequest,
+    ) -> Outcome {
+        let Some(group) = request.target.group() else {
             return Ok(());
+        };
+        let needs_libraries = |item: &Item| {
+            matches!(item, Item::Transaction(it)
+                if has_call(it) && (item.is_write() || !self.accepts_old_functions(group)))
+        };
+        match request.items.iter().any(needs_libraries) {
+            true => confirm_target(&self.guard.worker.node, group, request).await,
+            false => Ok(()),
         }
-        let node = &self.guard.worker.node;
-        let supplied = all(groups
-            .iter()
-            .map(|&group| supply(node, group, self.batch_shape(group))))
-        .await;
-        let mut outcomes = groups.into_iter().zip(supplied);
-        let refusal = outcomes.find_map(|(group, it)| self.refusal_of_call(group, it.err()?));
-        refusal.map_or(Ok(()), Err)
     }
 
-    /// Returns the reply to the batch's only call after a group has failed, with the prefix that the
-    /// call's own error would name. `None` if the call may not need that group.
-    fn refusal_of_call(&self, group: GroupId, error: CommandError) -> Option<CommandError> {
-        let core = &self.guard.worker.node.core;
-        let (routes, args) = (core.routes()?, self.proposal.as_ref()?.request.args(0));
-        let command = lookup(args).ok()?;
-        let keys = Vec::from_iter(command.keys.indexes(args).map(|at| args.arg(at)));
-        let may_use_reader = command.name == "fcall_ro"
-            && self.session.client.reads.lock().max_age_ms.is_some()
-            && is_lost_elsewhere(core, group);
-        if may_use_reader || keys.iter().any(|it| routes.target_of(it).group().is_none()) {
-            return None;
+    fn lacks_libraries(
+        &self,
+        confirmed: &mut ConfirmedGroups,
+        group: GroupId,
+        only_reads: bool,
+    ) -> bool {
+        if confirmed.contains(&group) || only_reads && self.accepts_old_functions(group) {
+            return false;
         }
-        if keys.is_empty() {
-            return Some(error);
-        }
-        // The keys may have moved during the wait.
-        let key = keys.into_iter().find(|it| routes.group_of(it) == group)?;
-        let view = routes.view();
-        let prefix = view.children().child_of(key).unwrap_or(view.owner(key).0);
-        let name = format!("Group '{}'", core.group_name(group));
-        let owner = format!("{name}, which owns prefix '{}',", prefix.escape_ascii());
-        Some(CommandError::composed(
-            error.to_string().replacen(&name, &owner, 1),
-        ))
+        let is_doubtful = is_doubtful(&self.guard.worker.node.core, group);
+        confirmed.extend((!is_doubtful).then_some(group));
+        is_doubtful
     }
 
-    fn batch_shape(&self, group: GroupId) -> BatchShape {
+    /// Whether the client's reads accept old data, and may not need the group at all.
+    fn accepts_old_functions(&self, group: GroupId) -> bool {
+        let (core, client) = (&self.guard.worker.node.core, &self.session.client);
+        let is_member =
+            || (core.group_replicas.get(group)).is_some_and(|it| it.standing().takes_part());
+        client.has(ClientFlag::Readonly)
+            || client.reads.lock().max_age_ms.is_some() && is_lost(core, group) && !is_member()
+    }
+
+    fn group_of_request(&self, at: usize) -> Option<GroupId> {
+        let args = self.proposal.as_ref()?.request.args(at);
         let routes = self.guard.worker.node.core.routes();
-        let (Some(routes), Some(proposal), None) = (routes, &self.proposal, &self.session.queued)
-        else {
-            return BatchShape::Mixed;
+        self.group_of_call(routes.as_ref(), lookup(args).ok()?, args)
+    }
+
+    /// `None` unless the request calls a function, and this node sends it to one group.
+    fn group_of_call(
+        &self,
+        routes: Option<&Routes>,
+        command: CommandRef,
+        args: Args<'_>,
+    ) -> Option<GroupId> {
+        let routes = routes.filter(|_| calls_function(&command, args))?;
+        let Route::To(Target::Group(group)) = routes.of(&command, args) else {
+            return None;
         };
-        let stays_in_group = |request| {
-            let args = proposal.request.args(request);
-            lookup(args).is_ok_and(|command| {
-                let mut keys = command.keys.indexes(args);
-                keys.all(|at| routes.group_of(args.arg(at)) == group)
-            })
-        };
-        match proposal.request.requests.len() {
-            1 => BatchShape::SingleCall,
-            count if (0..count).all(stays_in_group) => BatchShape::OneGroup,
-            _ => BatchShape::Mixed,
-        }
-    }
-
-    /// The groups in which the batch may call a function, and which may have missed a change.
-    fn groups_with_doubtful_libraries(&self) -> BTreeSet<GroupId> {
-        let (core, mut groups) = (&self.guard.worker.node.core, BTreeSet::new());
-        let has_peers = core.host().is_some_and(|it| it.cluster().nodes.len() > 1);
-        let routes = core
-            .routes()
-            .filter(|_| has_peers && self.session.is_authenticated);
-        let (Some(routes), Some(proposal)) = (routes, &self.proposal) else {
-            return groups;
-        };
-        for request in 0..proposal.request.requests.len() {
-            let args = proposal.request.args(request);
-            let Some(command) = lookup(args).ok().filter(|it| it.name.starts_with("fcall")) else {
-                continue;
-            };
-            // Such a call accepts old data, and may not need the group at all.
-            let accepts_copy =
-                command.name == "fcall_ro" && self.session.client.has(ClientFlag::Readonly);
-            if accepts_copy || self.session.user.denies(command, args).is_some() {
-                continue;
-            }
-            let mut keys = command.keys.indexes(args).map(|at| args.arg(at));
-            groups.insert(routes.group_of(keys.next().unwrap_or_default()));
-            groups.extend(keys.map(|key| routes.group_of(key)));
-        }
-        groups.remove(&ROOT_GROUP);
-        groups
-            .retain(|group| !comparison_of(core, *group).initialized() || core.seems_lost(*group));
-        groups
+        let is_redirected = self.session.redirects() && self.redirect(&command, args).is_some();
+        (!is_redirected).then_some(group)
     }
 }
 
-/// A call waits for its group, and runs as soon as that returns. So the batch waits here instead,
-/// unless that would hold up requests for other groups.
-async fn supply(node: &Arc<Node>, group: GroupId, shape: BatchShape) -> Outcome {
-    let core = &node.core;
-    let wait = match shape {
-        BatchShape::SingleCall | BatchShape::OneGroup => {
-            Duration::from_millis(node.settings.load().request_timeout_ms) + PATIENCE
-        }
-        BatchShape::Mixed if core.seems_lost(group) => return Ok(()),
-        BatchShape::Mixed => PATIENCE + 2 * core.round_trip(group).unwrap_or_default(),
-    };
-    let deadline = Instant::now() + wait;
-    while let Some((_, reply)) = probe(core, group).next(deadline).await {
-        if let Some(error) = fan_out::error_of(&reply) {
-            // The group could return while the call is under way, so that runs only if it may yet be
-            // sent to another group.
-            let may_be_rerouted =
-                core.is_dropped(group) || core.may_lack_records() && is_lost_elsewhere(core, group);
-            let is_final = shape == BatchShape::SingleCall
-                && !may_be_rerouted
-                && ErrorCode::of_reply(&reply) == Some(ErrorCode::ClusterDown);
-            return if is_final { Err(error) } else { Ok(()) };
-        }
-        if share_comparison(node, group).await.is_ok() || shape == BatchShape::Mixed {
-            return Ok(());
-        }
-        tokio::time::sleep(LINK_POLL).await;
-        if Instant::now() >= deadline {
-            break;
-        }
-    }
-    match shape {
-        BatchShape::SingleCall => Err(CommandError::composed(format!(
-            "CLUSTERDOWN Group '{}' has not confirmed its functions in time. Nothing was done",
-            core.group_name(group)
-        ))),
-        _ => Ok(()),
-    }
-}
-
-/// Whether a group seems lost, and this node is no member of it.
-fn is_lost_elsewhere(core: &NodeCore, group: GroupId) -> bool {
-    let replica = core.group_replicas.get(group);
-    core.seems_lost(group) && !replica.is_some_and(|it| it.standing().takes_part())
-}
-
-/// Asks a group something that it answers whatever keys it serves.
-fn probe(core: &NodeCore, group: GroupId) -> Round {
-    Round::begin(core, &BTreeSet::from([group]), &[b"SCRIPT", b"EXISTS", b""])
-}
-
-/// Runs or joins the comparison of a group. One that has not ended is forgotten, to be repeated.
-async fn share_comparison(node: &Arc<Node>, group: GroupId) -> Result<(), GroupIsSilent> {
-    let comparison = comparison_of(&node.core, group);
-    let run = async || {
-        let outcome = compare(node.clone(), group).await;
-        if outcome.is_err() {
-            COMPARISONS.with_borrow_mut(|all| all.of_groups.remove(&group));
-        }
-        outcome
-    };
-    *comparison.get_or_init(run).await
-}
-
-fn comparison_of(core: &NodeCore, group: GroupId) -> Rc<Comparison> {
-    let interruptions = continuity(core).map_or(0, Continuity::interruptions);
-    COMPARISONS.with_borrow_mut(|all| {
-        if std::mem::replace(&mut all.interruptions, interruptions) != interruptions {
-            all.of_groups.clear();
-        }
-        all.of_groups.entry(group).or_default().clone()
-    })
-}
-
-fn continuity(core: &NodeCore) -> Option<&Continuity> {
-    core.host()?.continuity()
-}
-
-/// Gives a group the root group's libraries, unless the root group does not answer.
-async fn compare(node: Arc<Node>, group: GroupId) -> Result<(), GroupIsSilent> {
-    let relinking = || continuity(&node.core).map_or(Duration::ZERO, Continuity::time_to_relink);
-    while node.core.seems_lost(ROOT_GROUP) && !relinking().is_zero() {
-        tokio::time::sleep(LINK_POLL).await;
-    }
-    let Some(to_root) = node.core.round_trip(ROOT_GROUP) else {
-        return Ok(());
-    };
-    let to_group = node.core.round_trip(group).unwrap_or_default();
-    let deadline = Instant::now() + relinking() + PATIENCE + ROUND_TRIPS * (to_root + to_group);
-    // A failed copy does not say which of the two groups has not answered.
-    let mut root_probe = probe(&node.core, ROOT_GROUP);
-    let has_ended = tokio::task::spawn_blocking(move || {
-        // Earlier builds and a followed master send each change to all groups themselves.
-        if node.core.lasting_level() >= Level::V7
-            && !node.following.is_active(&(node.clone() as _))
-            && let Err(failure) = libraries::copy_to(&node.core, group)
-        {
-            tracing::debug!(%group, %failure, "the root group's leader will compare the functions");
-            // A refusal, as for a full disk, would be repeated.
-            return !matches!(
-                failure.code(),
-                ErrorCode::ClusterDown | ErrorCode::Uncertain
-            );
-        }
-        true
+/// Waits for the libraries that a proposal lacks in the group to which it has been rerouted.
+pub(in crate::connection) async fn confirm_rerouted(
+    node: &Arc<Node>,
+    request: &ProposalRequest,
+) -> Outcome {
+    let has_calls = request.items.iter().any(|item| match item {
+        Item::Command {
+            request: at,
+            command,
+            ..
+        } => calls_function(command, request.args(*at)),
+        Item::Transaction(it) => has_call(it),
+        Item::Expire(_) => false,
     });
-    // After the timeout, the copy continues without the call.
-    if let Ok(Ok(true)) = tokio::time::timeout_at(deadline.into(), has_ended).await {
-        return Ok(());
+    match request.target.group().filter(|_| has_calls) {
+        Some(group) => confirm_target(node, group, request).await,
+        None => Ok(()),
     }
-    match root_probe.next(deadline).await {
-        Some((_, reply)) if fan_out::error_of(&reply).is_none() => Err(GroupIsSilent),
-        _ => Ok(()),
-    }
+}
+
+async fn confirm_target(node: &Arc<Node>, group: GroupId, request: &ProposalRequest) -> Outcome {
+    let confirmed = confirm_libraries(node, group).await;
+    confirmed.map_err(|error| with_prefix(node, group, request.first_key(), &error))
+}
+
+#[inline]
+fn has_call(transaction: &Transaction) -> bool {
+    (transaction.commands())
+        .any(|(command, _, args)| command.runs_script() && calls_function(&command, args))
+}
+
+/// Adds the prefix of a call's key to the error of a comparison, which all calls in the group share.
+fn with_prefix(
+    node: &Node,
+    group: GroupId,
+    key: Option<&[u8]>,
+    error: &CommandError,
+) -> CommandError {
+    let Some(routes) = node.core.routes() else {
+        return error.clone();
+    };
+    let [name, owner] = [None, key].map(|key| describe_group(routes.view(), group, key));
+    CommandError::composed(error.to_string().replacen(&name, &owner, 1))
 }

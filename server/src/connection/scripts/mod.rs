@@ -9,6 +9,7 @@
 //! Libraries have names and can be replaced, so their changes need an order
 //! ([`libraries`](bailiwick_cluster::routing::libraries)).
 
+mod comparison;
 mod functions;
 mod limited;
 mod questions;
@@ -30,6 +31,8 @@ use bailiwick_group::proposal::{Item, Mailbox, Proposal, ProposalRequest, Target
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Outcome, lookup};
 
+pub(super) use comparison::confirm_libraries;
+pub(super) use functions::{ConfirmedGroups, confirm_rerouted};
 pub(super) use questions::listeners_of;
 
 use super::Connection;
@@ -148,7 +151,7 @@ impl FanOutRequest {
 }
 
 impl Connection {
-    /// Whether the batch may have an `EVALSHA` or `FCALL` that runs in one of several groups.
+    /// Whether the batch may have an `EVALSHA` that runs in one of several groups.
     #[inline]
     pub(super) fn may_lack_scripts(&mut self) -> bool {
         if self.guard.worker.node.core.host().is_none() {
@@ -157,18 +160,8 @@ impl Connection {
         let proposal = &*self.proposal();
         (0..proposal.request.requests.len()).any(|request| {
             let name = proposal.request.args(request).get(0);
-            matches!(
-                name,
-                Some([b'e' | b'E', b'v' | b'V', _, _, _, ..] | [b'f' | b'F', b'c' | b'C', ..])
-            )
+            matches!(name, Some([b'e' | b'E', b'v' | b'V', _, _, _, ..]))
         }) && self.guard.worker.node.core.routes().is_some()
-    }
-
-    /// Gives groups the scripts that the batch is going to call there, as far as they can be found.
-    /// An error is the reply to the batch's only request.
-    pub(super) async fn supply_scripts(&mut self) -> Outcome {
-        self.supply_scripts_from(0).await;
-        self.supply_libraries().await
     }
 
     /// Whether these requests of the batch may have left a script in one group only.
@@ -178,7 +171,7 @@ impl Connection {
         names.any(|it| it.eq_ignore_ascii_case(b"eval"))
     }
 
-    /// Supplies the scripts for the batch from this request on.
+    /// Gives groups the scripts that the batch calls from this request on, as far as they can be found.
     pub(super) async fn supply_scripts_from(&self, first: usize) {
         supply_all(&self.guard.worker, self.doubtful_scripts(first)).await;
     }

@@ -10,7 +10,7 @@ const PAUSE_NS: u64 = 700_000_000;
 /// Time that links to other regions take to come up after a start or a pause.
 const RELINK_NS: u64 = 3_000_000_000;
 
-/// The interruptions of a node in a mesh.
+/// The interruptions of a node.
 #[derive(Default)]
 pub struct Continuity {
     interruptions: AtomicU64,
@@ -19,7 +19,8 @@ pub struct Continuity {
 }
 
 impl Continuity {
-    /// A number that rises when a link comes up, and after the process was paused.
+    /// A number that rises when a link comes up, and after the process was paused. It says nothing
+    /// about a node's absence if links are opened on demand.
     pub fn interruptions(&self) -> u64 {
         self.note_pause(boot_ns());
         self.interruptions.load(Ordering::Acquire)
@@ -31,7 +32,8 @@ impl Continuity {
         Duration::from_nanos(until_ns.saturating_sub(boot_ns()))
     }
 
-    pub(super) fn resumed_at(&self, now_ns: u64) -> u64 {
+    /// The last time at which the process has started, or continued after a pause.
+    pub fn resumed_at(&self, now_ns: u64) -> u64 {
         self.note_pause(now_ns);
         self.resumed_ns.load(Ordering::Relaxed)
     }
