@@ -132,8 +132,8 @@ fn the_last_node_to_be_upgraded_does_not_take_its_own_backup_for_that_of_an_orig
         group: vec![1],
         ..Options::direct(2)
             .with("--backup-to", target.path().to_str().unwrap())
-            // A clone would wait for three of these, and so outlast the test.
-            .with("--backup-interval", "25s")
+            // A clone would wait for more than two of these, and so outlast the test.
+            .with("--backup-interval", "40s")
     })
     .unwrap();
     await_status(&mut cluster.lines(1), "ok");
