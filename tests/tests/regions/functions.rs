@@ -4,8 +4,10 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::ensure;
+use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::relay::Rule;
+use bailiwick_harness::server::wait_until;
 use bailiwick_harness::slow_disk::SlowDisk;
 
 /// Node 1 is the root group, node 2 has `us:` and the clients, and node 3 has `ap:`.
@@ -17,12 +19,12 @@ fn layout(request_timeout: &str) -> Layout {
 }
 
 /// Replaces the function `version` with one that returns this number.
-fn load(world: &World, version: usize) {
+fn load(cluster: &Cluster, version: usize) {
     let line = format!(
         "FUNCTION LOAD REPLACE \"#!lua name=app\\nredis.register_function{{function_name='version', \
          flags={{'no-writes'}}, callback=function() return {version} end}}\""
     );
-    assert_eq!(world.cluster.lines(2).call(&line), "$3|app");
+    assert_eq!(cluster.lines(2).call(&line), "$3|app");
 }
 
 fn await_no_link(world: &World) {
@@ -37,7 +39,7 @@ fn await_no_link(world: &World) {
 fn load_during_outage(world: &World, version: usize) {
     world.set_around("ap", Rule::CUT);
     await_no_link(world);
-    load(world, version);
+    load(&world.cluster, version);
 }
 
 fn reconnect(world: &World) {
@@ -56,7 +58,7 @@ fn a_group_that_returns_never_runs_a_function_that_was_replaced_meanwhile() {
             _ => world.cluster.kill(3).unwrap(),
         }
         await_no_link(&world);
-        load(&world, version);
+        load(&world.cluster, version);
         match caller {
             3 => world.cluster.signal(3, libc::SIGCONT).unwrap(),
             _ => world.cluster.spawn(3).unwrap(),
@@ -130,7 +132,7 @@ fn a_call_waits_for_a_returning_group_that_is_slow_to_take_the_new_function() {
     })
     .unwrap();
     let mut client = world.cluster.lines(2);
-    load(&world, 1);
+    load(&world.cluster, 1);
     load_during_outage(&world, 2);
     disk.while_stalled(|| {
         reconnect(&world);
@@ -151,7 +153,7 @@ fn only_the_calls_of_a_pipeline_fail_while_their_group_cannot_take_the_new_funct
     })
     .unwrap();
     let mut client = world.cluster.lines(2);
-    load(&world, 1);
+    load(&world.cluster, 1);
     load_during_outage(&world, 2);
     disk.while_stalled(|| {
         reconnect(&world);
@@ -170,14 +172,36 @@ fn only_the_calls_of_a_pipeline_fail_while_their_group_cannot_take_the_new_funct
 #[test]
 fn a_ring_compares_the_functions_of_a_group_that_has_regained_its_leader() {
     let mut world = World::start(&layout("2000").with("--mesh-nodes", "0")).unwrap();
-    load(&world, 1);
+    load(&world.cluster, 1);
     assert_eq!(first_result(&world), ":1");
     world.cluster.kill(3).unwrap();
     await_no_link(&world);
-    load(&world, 2);
+    load(&world.cluster, 2);
     world.cluster.relay().set_both(1, 3, Rule::CUT);
     world.cluster.spawn(3).unwrap();
     assert_eq!(first_result(&world), ":2");
+}
+
+#[test]
+fn a_ring_node_in_no_group_calls_functions_while_the_root_group_is_down() {
+    let mut options = Options::direct(3).with("--mesh-nodes", "0");
+    options.group = vec![1];
+    let mut cluster = Cluster::start(&options).unwrap();
+    let created = cluster.lines(1).call("PREFIX CREATE ap: NODES 2 AS ap");
+    assert_eq!(created, "+OK");
+    load(&cluster, 1);
+    let mut client = cluster.lines(3);
+    wait_until("the prefix", || {
+        client.call("PREFIX OWNER ap:k").contains("ap:")
+    })
+    .unwrap();
+    assert_eq!(client.call("FCALL_RO version 1 ap:k"), ":1");
+    cluster.kill(1).unwrap();
+    // Longer than the ring takes to report the failure.
+    for _ in 0..20 {
+        thread::sleep(Duration::from_millis(250));
+        assert_eq!(client.call("FCALL_RO version 1 ap:k"), ":1");
+    }
 }
 
 /// Repeats a call for as long as its group is reported to be down.

@@ -31,6 +31,8 @@ use crate::node::Node;
 const ROUND_TRIPS: u32 = 4;
 /// The round trip that is assumed before a link has been opened on demand.
 const UNMEASURED_ROUND_TRIP: Duration = Duration::from_millis(250);
+/// Time that a node in no group takes to join the ring and hear of the leaders.
+const BYSTANDER_LINKING: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(10);
 
 /// A value that changes when a group or the root group may have been out of reach.
@@ -41,7 +43,7 @@ enum Connectivity {
     },
     /// Links are opened on demand, but each node hears when a group loses or regains its leader.
     Ring {
-        resumed_ns: u64,
+        resumed_ns: Option<u64>,
         leader_ns: Option<u64>,
         root_leader_ns: Option<u64>,
     },
@@ -79,7 +81,7 @@ impl Connectivity {
     fn of(core: &NodeCore, group: GroupId) -> Self {
         match core.host() {
             Some(host) if !host.links().is_mesh() => Self::Ring {
-                resumed_ns: host.continuity().resumed_at(boot_ns()),
+                resumed_ns: notices_pauses(core).then(|| host.continuity().resumed_at(boot_ns())),
                 leader_ns: leader_heard_ns(core, group),
                 root_leader_ns: leader_heard_ns(core, ROOT_GROUP),
             },
@@ -229,6 +231,19 @@ fn with_group<T>(group: GroupId, access: impl FnOnce(&mut GroupLibraries) -> T) 
     GROUPS.with_borrow_mut(|all| access(all.entry(group).or_default()))
 }
 
+/// A bystander looks at the time so rarely that it always seems to have been paused.
+fn notices_pauses(core: &NodeCore) -> bool {
+    !core.is_bystander()
+}
+
+/// The time until which links may still be coming up, after a start or a pause.
+fn end_of_relinking(node: &Node) -> Instant {
+    match node.core.host().filter(|_| notices_pauses(&node.core)) {
+        Some(host) => Instant::now() + host.continuity().time_to_relink(),
+        None => node.started + BYSTANDER_LINKING,
+    }
+}
+
 fn leader_heard_ns(core: &NodeCore, group: GroupId) -> Option<u64> {
     let members = core.cluster_node()?.cluster_members.members_snapshot();
     Some(members.leader(group)?.heard_ns)
@@ -237,8 +252,8 @@ fn leader_heard_ns(core: &NodeCore, group: GroupId) -> Option<u64> {
 /// Gives a group the root group's libraries, unless the root group does not answer.
 async fn supply(node: &Arc<Node>, group: GroupId, deadline: Instant) -> Result<(), Unconfirmed> {
     let core = &node.core;
-    let relinking = || (core.host()).map_or(Duration::ZERO, |it| it.continuity().time_to_relink());
-    while is_lost(core, ROOT_GROUP) && !relinking().is_zero() {
+    let relinked = end_of_relinking(node);
+    while is_lost(core, ROOT_GROUP) && Instant::now() < relinked {
         sleep(POLL).await;
     }
     if is_lost(core, ROOT_GROUP) {
@@ -246,7 +261,7 @@ async fn supply(node: &Arc<Node>, group: GroupId, deadline: Instant) -> Result<(
     }
     let to_root = core.round_trip(ROOT_GROUP).unwrap_or(UNMEASURED_ROUND_TRIP);
     let round_trips = ROUND_TRIPS * (to_root + core.round_trip(group).unwrap_or_default());
-    let root_deadline = Instant::now() + relinking() + PATIENCE + round_trips;
+    let root_deadline = relinked.max(Instant::now()) + PATIENCE + round_trips;
     let copied = spawn_if_needed(node, move |core| libraries::copy_to(core, group));
     // A copy that hangs or fails does not say which of the two groups is the cause.
     let root_dump = spawn_if_needed(node, |core| libraries::root_dump(core).map(drop));
