@@ -4,7 +4,8 @@
 //! possible. Afterwards the leader hands over to a member that the cluster's file prefers
 //! (`priority`), once that member has served for [`SETTLED_MS`] and has the whole log: a member
 //! that has just come (back) has cold caches and its clients elsewhere, and may go again. If such a
-//! new member leads all the same, it hands over to one that has served that long.
+//! new member leads all the same, it hands over to one that has served that long, unless that
+//! runs an earlier release.
 //!
 //! **When members change**, the previous leader continues to lead. Consensus then holds a new
 //! election, and the first member to check could take the lead; a new member would be told that the
@@ -56,6 +57,17 @@ struct Fitness {
     priority: u32,
     durable: u64,
     node: NodeId,
+    /// False for an earlier release. That is about to be restarted, and may not keep the lead over long
+    /// distances.
+    is_upgraded: bool,
+}
+
+impl Fitness {
+    /// Whether a leader of this priority should hand over to the member.
+    fn replaces(self, priority: u32, is_new: bool) -> bool {
+        let is_ready = self.is_close && self.has_settled;
+        is_ready && (is_new && self.is_upgraded || self.priority > priority)
+    }
 }
 
 impl Member {
@@ -116,6 +128,7 @@ impl Member {
             priority,
             durable,
             node,
+            is_upgraded: self.replica.level_of(node) >= Level::V8,
         })
     }
 
@@ -164,10 +177,7 @@ impl Member {
         if self.reports.is_chosen {
             return;
         }
-        let better = self.fittest(now).filter(|fitness| {
-            let is_ready = fitness.is_close && fitness.has_settled;
-            is_ready && (is_new || fitness.priority > self.replica.priority())
-        });
+        let better = (self.fittest(now)).filter(|it| it.replaces(self.replica.priority(), is_new));
         if let Some(better) = better {
             self.gives_way_at = now + REST_NS;
             let reason = if is_new {
@@ -189,5 +199,26 @@ impl Member {
         } else if self.replica.level_of(node) >= Level::V6 {
             self.send(node, Class::Ordered, &Message::Chosen);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_leader_hands_over_to_an_earlier_release_only_for_its_priority() {
+        let member = |is_upgraded, priority| Fitness {
+            is_close: true,
+            has_settled: true,
+            priority,
+            durable: 0,
+            node: NodeId(2),
+            is_upgraded,
+        };
+        assert!(member(true, 0).replaces(0, true));
+        assert!(!member(true, 0).replaces(0, false));
+        assert!(!member(false, 0).replaces(0, true));
+        assert!(member(false, 1).replaces(0, true));
     }
 }
