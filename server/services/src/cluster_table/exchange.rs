@@ -23,6 +23,8 @@ const NEW_STATUS: u8 = 1;
 /// The status of any other node.
 const STATUS: u8 = 2;
 const TABLE: u8 = 3;
+/// Precedes a table that the sender had missed, since the receiver may have been cut off with it.
+const MISSED: u8 = 4;
 
 /// A node's table, and what it knows of those of its peers.
 ///
@@ -33,8 +35,8 @@ pub struct TableExchange {
     offer: Bytes,
     /// False on a new node: that it has no table does not mean that the cluster has none.
     is_informed: bool,
-    /// True if a peer had a newer table when its link came up.
-    has_missed: bool,
+    /// The latest version that is known to have been made while this node was out of touch.
+    missed_version: u64,
     peers: BTreeMap<NodeId, PeerTable>,
 }
 
@@ -63,7 +65,6 @@ impl TableExchange {
     pub fn set_table(&mut self, table: ClusterTable) {
         assert!(table.version > self.table.version, "tables only get newer");
         self.table = table;
-        self.has_missed = false;
         self.set_informed();
     }
 
@@ -74,12 +75,22 @@ impl TableExchange {
 
     /// Notes the root group's version, which can arrive before the first status on a new link.
     pub(crate) fn note_conflict(&mut self, version: u64) {
-        let lacks_status = self.peers.is_empty() || !self.has_spread(0);
-        self.has_missed |= lacks_status && version > self.table.version;
+        if self.peers.is_empty() || !self.has_spread(0) {
+            self.note_missed(version);
+        }
     }
 
-    pub(crate) fn has_missed(&self) -> bool {
-        self.has_missed
+    /// Notes a version from this node's replica of the root group or from the ring. Both can be
+    /// faster than the first status after an outage.
+    pub(crate) fn note_seen(&mut self, version: u64) {
+        if !self.peers.is_empty() && self.peers.values().all(|peer| peer.status.is_none()) {
+            self.note_missed(version);
+        }
+    }
+
+    /// Whether a version was made while this node was out of touch.
+    pub(crate) fn has_missed(&self, version: u64) -> bool {
+        version <= self.missed_version
     }
 
     pub(crate) fn is_informed(&self) -> bool {
@@ -103,10 +114,14 @@ impl TableExchange {
     pub(crate) fn receive(&mut self, from: NodeId, message: &[u8]) -> Option<ClusterTable> {
         let (&kind, rest) = message.split_first()?;
         let table = ClusterTable::take(&mut Reader::new(rest)).ok()?;
+        // A peer that has our status before it has sent its own begins with the table.
+        let is_first = (self.peers.get(&from)).is_some_and(|peer| peer.status.is_none());
+        if kind == MISSED || is_first && matches!(kind, NEW_STATUS | STATUS | TABLE) {
+            self.note_missed(table.version);
+        }
         if let (NEW_STATUS | STATUS, Some(peer)) = (kind, self.peers.get_mut(&from)) {
             // A node that is starting drops messages, so its first status is answered.
             peer.has_our_status &= peer.status.is_some();
-            self.has_missed |= peer.status.is_none() && table.version > self.table.version;
             peer.is_informed = kind == STATUS;
             peer.status = Some(table);
             return None;
@@ -126,11 +141,13 @@ impl TableExchange {
             },
         };
         let kind = if self.is_informed { STATUS } else { NEW_STATUS };
+        let was_missed = self.has_missed(version);
         let mut messages = Vec::new();
         for (&node, peer) in &mut self.peers {
             let is_behind = peer.version().is_some_and(|has| has < version);
             if with_tables && is_behind && peer.sent_version < version {
                 peer.sent_version = version;
+                messages.extend(was_missed.then(|| (node, encode(MISSED, &status))));
                 let table = table.get_or_insert_with(|| encode(TABLE, &self.table));
                 messages.push((node, table.clone()));
             }
@@ -158,6 +175,12 @@ impl TableExchange {
     pub(crate) fn offers(&self) -> impl Iterator<Item = &Bytes> {
         let statuses = self.peers.values().filter_map(|peer| peer.status.as_ref());
         statuses.map(|status| &status.content).chain([&self.offer])
+    }
+
+    fn note_missed(&mut self, version: u64) {
+        if version > self.table.version {
+            self.missed_version = self.missed_version.max(version);
+        }
     }
 
     fn announce(&mut self) {
@@ -283,14 +306,45 @@ mod tests {
 
     #[test]
     fn a_version_that_overtakes_the_first_status_counts_as_missed() {
-        for has_status in [false, true] {
-            let mut exchange = TableExchange::default();
-            exchange.link_up(NodeId(2));
-            if has_status {
-                exchange.receive(NodeId(2), &encode(STATUS, &ClusterTable::default()));
+        let ways: [fn(&mut TableExchange); 3] = [
+            |exchange| exchange.note_conflict(7),
+            |exchange| exchange.note_seen(7),
+            |exchange| _ = exchange.receive(NodeId(2), &encode(TABLE, &table(7))),
+        ];
+        for (way, arrive) in ways.into_iter().enumerate() {
+            for has_status in [false, true] {
+                let mut exchange = TableExchange::default();
+                exchange.link_up(NodeId(2));
+                if has_status {
+                    exchange.receive(NodeId(2), &encode(STATUS, &ClusterTable::default()));
+                }
+                arrive(&mut exchange);
+                assert_eq!(exchange.has_missed(7), !has_status, "way {way}");
             }
-            exchange.note_conflict(7);
-            assert_eq!(exchange.has_missed(), !has_status);
+        }
+    }
+
+    #[test]
+    fn a_missed_version_stays_so_when_an_earlier_one_arrives_first() {
+        let mut exchange = TableExchange::default();
+        exchange.link_up(NodeId(2));
+        exchange.receive(NodeId(2), &encode(STATUS, &table(9)));
+        exchange.set_table(table(8));
+        assert!(exchange.has_missed(9) && !exchange.has_missed(10));
+    }
+
+    #[test]
+    fn nodes_that_were_cut_off_together_have_both_missed_a_version() {
+        let mut mesh = Mesh::default();
+        mesh.link(1, 2);
+        mesh.settle();
+        mesh.nodes[0].set_table(table(7));
+        mesh.link(0, 1);
+        mesh.settle();
+        mesh.nodes[0].set_table(table(8));
+        mesh.settle();
+        for node in &mesh.nodes[1..=2] {
+            assert!(node.has_missed(7) && !node.has_missed(8));
         }
     }
 }

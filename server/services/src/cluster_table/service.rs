@@ -193,6 +193,7 @@ fn take_turn(
         handle(&**keeper, &mut state, event);
     }
     if let Some((table, _)) = &root {
+        state.exchange.note_seen(table.version);
         keeper.install(&mut state, table.clone());
     }
     check_readiness(&mut state, root.map(|(_, is_newest)| is_newest), started);
@@ -214,7 +215,10 @@ fn handle<K: TableKeeper>(keeper: &K, state: &mut CopyState<K::Local>, event: Ta
         TableEvent::Up(hello) if hello.level >= level => state.exchange.link_up(hello.node),
         // No table is made while such a node is linked, and it will never confirm that.
         TableEvent::Up(_) => set_ready(state),
-        TableEvent::Table(table, _installed) => keeper.install(state, table),
+        TableEvent::Table(table, _installed) => {
+            state.exchange.note_seen(table.version);
+            keeper.install(state, table);
+        }
         TableEvent::Down(node) => state.exchange.link_down(node),
         TableEvent::Frames(from, frames) => {
             for frame in frames {

@@ -178,7 +178,7 @@ impl TableKeeper for ClusterUsers {
         );
         // Clients may have been let in with passwords that the cluster had withdrawn already.
         let age_ms = self.age_ms(version);
-        let is_late = !state.is_confirmed || state.exchange.has_missed() || age_ms > LATE_MS;
+        let is_late = !state.is_confirmed || state.exchange.has_missed(version) || age_ms > LATE_MS;
         state.local.definitions = definitions;
         state.exchange.set_table(table);
         self.enforce(state, is_late);
