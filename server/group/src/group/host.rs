@@ -300,11 +300,6 @@ impl Host {
         &self.router.continuity
     }
 
-    /// The last time at which the process has started, or continued after a pause.
-    pub(crate) fn resumed_at(&self, now: u64) -> u64 {
-        self.router.continuity.resumed_at(now)
-    }
-
     /// Gives a group another node's answer to its roll call.
     pub fn note_absent(&self, from: NodeId, roll: Roll) {
         let group = roll.group;

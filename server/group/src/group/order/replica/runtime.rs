@@ -209,7 +209,8 @@ impl Runtime {
         let input_bytes: usize = input_bytes.chain(events.iter().map(Event::bytes)).sum();
         let announcements = self.member.announce(input_bytes as u64, now);
         self.send(announcements);
-        self.member.note_resumed(self.host.resumed_at(now));
+        self.member
+            .note_resumed(self.host.continuity().resumed_at(now));
         for event in events.drain(..) {
             self.handle(event, now);
         }
