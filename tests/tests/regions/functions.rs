@@ -18,13 +18,16 @@ fn layout(request_timeout: &str) -> Layout {
     }
 }
 
-/// Replaces the function `version` with one that returns this number.
-fn load(cluster: &Cluster, version: usize) {
-    let line = format!(
+/// The command that replaces the function `version` with one that returns this number.
+fn load_command(version: usize) -> String {
+    format!(
         "FUNCTION LOAD REPLACE \"#!lua name=app\\nredis.register_function{{function_name='version', \
          flags={{'no-writes'}}, callback=function() return {version} end}}\""
-    );
-    assert_eq!(cluster.lines(2).call(&line), "$3|app");
+    )
+}
+
+fn load(cluster: &Cluster, version: usize) {
+    assert_eq!(cluster.lines(2).call(&load_command(version)), "$3|app");
 }
 
 fn await_no_link(world: &World) {
@@ -183,6 +186,49 @@ fn a_ring_compares_the_functions_of_a_group_that_has_regained_its_leader() {
 }
 
 #[test]
+fn a_ring_changes_scripts_and_functions_without_waiting_for_a_lost_group() {
+    // The client gives up long before this timeout.
+    let mut world = World::start(&layout("600000").with("--mesh-nodes", "0")).unwrap();
+    load(&world.cluster, 1);
+    world.cluster.kill(3).unwrap();
+    let mut client = world.cluster.lines(2);
+    load(&world.cluster, 2);
+    assert_eq!(client.call("FCALL_RO version 1 us:k"), ":2");
+    assert_eq!(client.call("SCRIPT FLUSH"), "+OK");
+    world.cluster.spawn(3).unwrap();
+    assert_eq!(first_result(&world), ":2");
+}
+
+#[test]
+fn a_change_that_requires_all_groups_is_uncertain_until_the_lost_one_has_it() {
+    let world = World::start(&layout("2000")).unwrap();
+    let mut client = world.cluster.lines(2);
+    let setting = "CONFIG CLUSTER SET functions-require-all-groups yes";
+    assert_eq!(client.call(setting), "+OK");
+    load(&world.cluster, 1);
+    world.set_around("ap", Rule::CUT);
+    await_no_link(&world);
+    let reply = client.call(&load_command(2));
+    assert!(
+        reply.starts_with("-UNCERTAIN") && reply.contains("'ap'"),
+        "{reply}"
+    );
+    assert_eq!(client.call("FCALL_RO version 1 us:k"), ":2");
+    client.send(&format!("MULTI\n{}\nEXEC", load_command(3)));
+    let [.., reply] = [(); 3].map(|()| client.read());
+    assert!(
+        reply.starts_with("-UNCERTAIN") && reply.contains("'ap'"),
+        "{reply}"
+    );
+
+    reconnect(&world);
+    wait_until("the load", || client.call(&load_command(3)) == "$3|app").unwrap();
+    // Node 3 has had no link to the root group since the first version.
+    let reply = world.cluster.lines(3).call("FCALL_RO version 1 ap:k");
+    assert_eq!(reply, ":3");
+}
+
+#[test]
 fn a_ring_node_in_no_group_calls_functions_while_the_root_group_is_down() {
     let mut options = Options::direct(3).with("--mesh-nodes", "0");
     options.group = vec![1];
@@ -191,8 +237,9 @@ fn a_ring_node_in_no_group_calls_functions_while_the_root_group_is_down() {
     assert_eq!(created, "+OK");
     load(&cluster, 1);
     let mut client = cluster.lines(3);
-    wait_until("the prefix", || {
-        client.call("PREFIX OWNER ap:k").contains("ap:")
+    // The prefix exists at once, but belongs to the root group until its keys have moved.
+    wait_until("the move", || {
+        client.call("PREFIX OWNER ap:k").contains("|group|$2|ap")
     })
     .unwrap();
     assert_eq!(client.call("FCALL_RO version 1 ap:k"), ":1");

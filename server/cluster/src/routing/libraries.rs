@@ -9,6 +9,7 @@
 //! They may do so at the same time, and one may be slow. So a copy replaces only the libraries that
 //! were seen before the root group was read, and is checked afterwards.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bailiwick_frame::Args;
@@ -25,6 +26,17 @@ use crate::node_core::NodeCore;
 const ROUNDS_MAX: usize = 8;
 /// Pause before a group with a frozen prefix is asked again, below level 8.
 const FROZEN_PAUSE: Duration = Duration::from_millis(1);
+/// Pause between two checks whether the directory has arrived.
+const DIRECTORY_PAUSE: Duration = Duration::from_millis(10);
+
+/// The groups that must have a change of libraries before it is reported as done.
+#[derive(Clone, Copy)]
+pub enum RequiredGroups {
+    /// A lost group gets it when it returns.
+    Reachable,
+    /// Lost groups are awaited too.
+    All,
+}
 
 /// The groups whose libraries are not known to equal the root group's.
 #[derive(Default)]
@@ -51,7 +63,7 @@ pub fn calls_function(command: &Command, args: Args<'_>) -> bool {
 /// # Errors
 /// That is not known to be the case.
 pub fn copy_to(node: &NodeCore, group: GroupId) -> Result<(), Failure> {
-    let mut unsupplied = copy(node, vec![group])?;
+    let mut unsupplied = copy(node, vec![group], &|_| false)?;
     match unsupplied.failed.pop() {
         Some((_, failure)) => Err(failure),
         None if unsupplied.is_overtaken => Err(Failure::Refused(
@@ -61,35 +73,84 @@ pub fn copy_to(node: &NodeCore, group: GroupId) -> Result<(), Failure> {
     }
 }
 
-/// Brings a change that the root group has made to all groups that can be reached. Blocks.
+/// Brings a change that the root group has made to the other groups. Blocks.
 ///
 /// # Errors
-/// One of these may still run the previous libraries.
-pub fn distribute(node: &NodeCore) -> Outcome {
-    let incomplete = |group, failure: Failure| {
-        CommandError::composed(format!(
-            "UNCERTAIN The change is stored and will reach all groups automatically, but some may \
-             still run the previous functions (group '{}': {failure})",
-            node.group_name(group)
-        ))
-    };
-    let groups = node
-        .known_groups()
-        .into_iter()
-        .filter(|it| !node.seems_lost(*it));
-    let copied = copy(node, groups.collect());
-    if injected_bug::is_on(InjectedBug::LibraryFailureIgnored) {
-        return Ok(());
-    }
-    let unsupplied = copied.map_err(|it| incomplete(ROOT_GROUP, it))?;
+/// One of the `required` groups may still run the previous libraries.
+pub fn distribute(node: &NodeCore, required: RequiredGroups) -> Outcome {
+    // The root group has just answered. A node that takes it for lost is wrong about who is down.
+    let is_reported = |group| node.is_reported_lost(group) && !node.is_reported_lost(ROOT_GROUP);
+    // These go first, so that they do not run the previous libraries while a lost one is awaited.
+    let mut reachable = Vec::from_iter(node.known_groups());
+    reachable.retain(|group| !node.seems_lost(*group) && !is_reported(*group));
+    // A report takes a second or two, so it may arrive during the wait.
+    let failed = distribute_to(node, reachable, &is_reported)?;
     // A group may have been lost or dropped in the meantime.
-    let mut failed = unsupplied.failed.into_iter();
-    let reachable = failed.find(|(group, _)| node.round_trip(*group).is_some());
-    reachable.map_or(Ok(()), |(group, failure)| Err(incomplete(group, failure)))
+    require(node, failed, |group| node.round_trip(group).is_some())?;
+    if let RequiredGroups::All = required {
+        let failed = distribute_to(node, Vec::from_iter(all_groups(node)?), &|_| false)?;
+        require(node, failed, |group| !node.is_dropped(group))?;
+    }
+    Ok(())
 }
 
-/// Copies to all of these groups at once. An error is that of the root group.
-fn copy(node: &NodeCore, mut groups: Vec<GroupId>) -> Result<Unsupplied, Failure> {
+/// Waits until a node that has just started knows the groups that were created without it.
+fn all_groups(node: &NodeCore) -> Result<BTreeSet<GroupId>, CommandError> {
+    let leads_root =
+        || (node.group_replicas.get(ROOT_GROUP)).is_some_and(|it| it.standing().leads());
+    let is_informed = || (node.cluster_node()).is_none_or(|it| it.directory.is_informed());
+    let wait = Wait::at_most(node.group_replicas.request_timeout()).every(DIRECTORY_PAUSE);
+    while !is_informed() && !leads_root() {
+        if !wait.again() {
+            return Err(incomplete("this node has not received the directory"));
+        }
+    }
+    Ok(node.known_groups())
+}
+
+/// Returns the groups that have failed. An error is that of the root group.
+fn distribute_to(
+    node: &NodeCore,
+    groups: Vec<GroupId>,
+    gives_up: &dyn Fn(GroupId) -> bool,
+) -> Result<Vec<(GroupId, Failure)>, CommandError> {
+    let copied = copy(node, groups, gives_up);
+    if injected_bug::is_on(InjectedBug::LibraryFailureIgnored) {
+        return Ok(Vec::new());
+    }
+    let unsupplied = copied.map_err(|failure| failed_in(node, ROOT_GROUP, &failure))?;
+    Ok(unsupplied.failed)
+}
+
+fn require(
+    node: &NodeCore,
+    failed: Vec<(GroupId, Failure)>,
+    is_required: impl Fn(GroupId) -> bool,
+) -> Outcome {
+    let missing = failed.into_iter().find(|(group, _)| is_required(*group));
+    missing.map_or(Ok(()), |(group, failure)| {
+        Err(failed_in(node, group, &failure))
+    })
+}
+
+fn failed_in(node: &NodeCore, group: GroupId, failure: &Failure) -> CommandError {
+    incomplete(&format!("group '{}': {failure}", node.group_name(group)))
+}
+
+fn incomplete(reason: &str) -> CommandError {
+    CommandError::composed(format!(
+        "UNCERTAIN The change is stored and will reach all groups automatically, but some may \
+         still run the previous functions ({reason})"
+    ))
+}
+
+/// Copies to all of these groups at once, and waits for each until it `gives_up` on it. An error is that
+/// of the root group.
+fn copy(
+    node: &NodeCore,
+    mut groups: Vec<GroupId>,
+    gives_up: &dyn Fn(GroupId) -> bool,
+) -> Result<Unsupplied, Failure> {
     groups.retain(|it| *it != ROOT_GROUP);
     let mut unsupplied = Unsupplied::default();
     for _ in 0..ROUNDS_MAX {
@@ -99,7 +160,7 @@ fn copy(node: &NodeCore, mut groups: Vec<GroupId>) -> Result<Unsupplied, Failure
             .collect();
         let mut seen = Vec::new();
         for (group, sent) in asked {
-            match wait_for_dump(node, group, sent) {
+            match wait_for_dump(node, group, sent, gives_up) {
                 Ok(dump) => seen.push((group, digest_of_dump(&dump))),
                 Err(failure) => unsupplied.failed.push((group, failure)),
             }
@@ -115,12 +176,12 @@ fn copy(node: &NodeCore, mut groups: Vec<GroupId>) -> Result<Unsupplied, Failure
             .iter()
             .map(|(group, digest)| (*group, replace(node, *group, digest, &dump)));
         for (group, sent) in Vec::from_iter(sent) {
-            let answer = sent
-                .wait()
-                .or_else(|failure| match failure.is_unsupported() {
+            let answer = sent.wait_unless(|| gives_up(group)).or_else(|failure| {
+                match failure.is_unsupported() {
                     true => restore(node, group, &dump).wait(),
                     false => Err(failure),
-                });
+                }
+            });
             match answer {
                 Ok(_) => groups.push(group),
                 Err(failure) => unsupplied.failed.push((group, failure)),
@@ -136,7 +197,7 @@ fn copy(node: &NodeCore, mut groups: Vec<GroupId>) -> Result<Unsupplied, Failure
 /// # Errors
 /// The group does not answer.
 pub fn root_dump(node: &NodeCore) -> Result<Vec<u8>, Failure> {
-    wait_for_dump(node, ROOT_GROUP, ask_for_dump(node, ROOT_GROUP))
+    wait_for_dump(node, ROOT_GROUP, ask_for_dump(node, ROOT_GROUP), &|_| false)
 }
 
 fn ask_for_dump(node: &NodeCore, group: GroupId) -> SentRequest {
@@ -156,11 +217,12 @@ fn wait_for_dump(
     node: &NodeCore,
     group: GroupId,
     mut sent: SentRequest,
+    gives_up: &dyn Fn(GroupId) -> bool,
 ) -> Result<Vec<u8>, Failure> {
     let timeout = node.host().map(|host| host.config().request_timeout);
     let wait = Wait::at_most(timeout.unwrap_or_default()).every(FROZEN_PAUSE);
     loop {
-        let failure = match sent.wait() {
+        let failure = match sent.wait_unless(|| gives_up(group)) {
             Ok(Reply::Bulk(Some(dump))) => return Ok(dump),
             Ok(_) => Failure::Refused("ERR unexpected reply from a group".to_owned()),
             Err(failure) => failure,

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bailiwick_directory::directory::ROOT_GROUP;
+use bailiwick_directory::directory::membership::Liveness;
 use bailiwick_replication::link::LinkState;
 use bailiwick_replication::{GroupId, NodeId};
 
@@ -51,6 +52,27 @@ impl NodeCore {
     #[must_use]
     pub fn seems_lost(&self, group: GroupId) -> bool {
         self.host().is_some_and(|host| host.links().is_mesh()) && self.round_trip(group).is_none()
+    }
+
+    /// What a ring has instead of [`NodeCore::seems_lost`]: whether a group is reported to be down.
+    #[must_use]
+    pub fn is_reported_lost(&self, group: GroupId) -> bool {
+        let Some(node) = (self.cluster_node()).filter(|it| !it.host().links().is_mesh()) else {
+            return false;
+        };
+        // Reports can be wrong, and other nodes notice an outage only by the leader.
+        let leader = node.cluster_members.members_snapshot().leader(group);
+        if leader.is_some() || self.round_trip(group).is_some() {
+            return false;
+        }
+        // A node that has just started has not heard of all others, which does not make them down.
+        let statuses = node.cluster_members.members().into_iter();
+        let down = statuses.filter(|it| it.liveness != Liveness::Alive);
+        let down = BTreeSet::from_iter(down.map(|it| it.node));
+        node.directory.view().group(group).is_some_and(|group| {
+            let lost = group.members.iter().filter(|it| down.contains(&it.node));
+            2 * lost.count() >= group.members.len()
+        })
     }
 
     /// The `preferred` group, unless one that has a leader is clearly nearer.

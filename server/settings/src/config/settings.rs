@@ -148,6 +148,8 @@ pub struct Settings {
     pub request_timeout_ms: u64,
     /// Time after which the planner replaces a silent node, in seconds.
     pub replace_after_s: u64,
+    /// Whether a change of function libraries succeeds only when unreachable groups have it too.
+    pub functions_require_all_groups: bool,
     /// Links and directory of a large cluster.
     pub ring: RingSettings,
 
@@ -310,6 +312,7 @@ impl Settings {
             peer_encryption: PeerEncryption::Preferred,
             request_timeout_ms: 0,
             replace_after_s: 0,
+            functions_require_all_groups: false,
             ring: RingSettings::default(),
             maxmemory_bytes: 0,
             spill_above_bytes: 0,

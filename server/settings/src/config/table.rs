@@ -198,6 +198,9 @@ pub(super) static WORKING: &[Parameter] = rows! {
         replace_after_s "replace-after": range(5, INT_MAX), "600", AtRunTime,
             "Seconds after which an unresponsive node is replaced in the groups that have a rule; \
              the value on the root group's leader applies";
+        functions_require_all_groups "functions-require-all-groups": SWITCH, "no", AtRunTime,
+            "Whether FUNCTION LOAD, DELETE, FLUSH and RESTORE wait for unreachable groups, and reply \
+             UNCERTAIN unless every group has the change";
     }
     Section::Memory.row() => {
         maxmemory_bytes "maxmemory": SIZE, "0", AtRunTime,

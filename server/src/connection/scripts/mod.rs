@@ -24,7 +24,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::routing::{Route, fan_out, internal_request, libraries};
+use bailiwick_cluster::routing::libraries::{self, RequiredGroups};
+use bailiwick_cluster::routing::{Route, fan_out, internal_request};
 use bailiwick_frame::{Args, Encoder, ErrorCode, ReplyRef, RequestBuf};
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Item, Mailbox, Proposal, ProposalRequest, Target};
@@ -85,7 +86,7 @@ impl FanOutRequest {
         let round = Round::begin(core, &groups, &Vec::from_iter(args.iter()));
         let replies = if command.name == "flush" {
             PLACED.take();
-            groups.retain(|group| !core.seems_lost(*group));
+            groups.retain(|group| !core.seems_lost(*group) && !core.is_reported_lost(*group));
             self.gather(round, groups, None).await?
         } else {
             groups.retain(|group| core.round_trip(*group).is_some_and(|time| time <= NEAR));
@@ -203,7 +204,11 @@ impl Connection {
 
 async fn distribute_libraries(worker: &Worker) -> Outcome {
     let core = worker.node.core.clone();
-    let copied = tokio::task::spawn_blocking(move || libraries::distribute(&core)).await;
+    let required = match worker.node.settings.load().functions_require_all_groups {
+        true => RequiredGroups::All,
+        false => RequiredGroups::Reachable,
+    };
+    let copied = tokio::task::spawn_blocking(move || libraries::distribute(&core, required)).await;
     copied.map_err(|_| CommandError::UNCERTAIN)?
 }
 
