@@ -33,7 +33,7 @@ pub fn set(node: &NodeCore, pairs: &[(&'static str, i64)]) -> Result<(), Command
     if pairs.is_empty() {
         return Ok(());
     }
-    let mut groups = node.known_groups();
+    let mut groups = node.await_groups()?;
     groups.remove(&ROOT_GROUP);
     let words = request(pairs.iter().copied());
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();

@@ -221,6 +221,13 @@ fn a_change_that_requires_all_groups_is_uncertain_until_the_lost_one_has_it() {
         "{reply}"
     );
 
+    // The root group refuses this as it would refuse a retry.
+    let reply = client.call("FUNCTION DELETE other");
+    assert!(
+        reply.starts_with("-UNCERTAIN") && !reply.contains("Nothing was done"),
+        "{reply}"
+    );
+
     reconnect(&world);
     wait_until("the load", || client.call(&load_command(3)) == "$3|app").unwrap();
     // Node 3 has had no link to the root group since the first version.
@@ -229,19 +236,43 @@ fn a_change_that_requires_all_groups_is_uncertain_until_the_lost_one_has_it() {
 }
 
 #[test]
+fn a_ring_node_that_has_just_started_changes_scripts_and_functions_in_all_groups() {
+    let mut cluster = ring_with_bystander();
+    let mut member = cluster.lines(2);
+    for version in 0..10 {
+        let script = member.call("SCRIPT LOAD \"return 1\"");
+        let script = script.strip_prefix("$40|").unwrap();
+        cluster.kill(3).unwrap();
+        cluster.spawn(3).unwrap();
+        let (line, expected) = match version % 2 {
+            0 => (load_command(version), "$3|app"),
+            _ => ("SCRIPT FLUSH".to_owned(), "+OK"),
+        };
+        let mut reply = String::new();
+        let is_answered = || {
+            reply = match cluster.connect(3) {
+                Ok(_) => cluster.lines(3).call(&line),
+                Err(_) => return false,
+            };
+            !reply.starts_with("-LOADING")
+        };
+        wait_until("the start", is_answered).unwrap();
+        assert_eq!(reply, expected);
+        if version % 2 == 0 {
+            let reply = member.call("FCALL_RO version 1 ap:k");
+            assert_eq!(reply, format!(":{version}"));
+        } else {
+            let reply = member.call(&format!("EVALSHA {script} 1 ap:k"));
+            assert!(reply.starts_with("-NOSCRIPT"), "{reply}");
+        }
+    }
+}
+
+#[test]
 fn a_ring_node_in_no_group_calls_functions_while_the_root_group_is_down() {
-    let mut options = Options::direct(3).with("--mesh-nodes", "0");
-    options.group = vec![1];
-    let mut cluster = Cluster::start(&options).unwrap();
-    let created = cluster.lines(1).call("PREFIX CREATE ap: NODES 2 AS ap");
-    assert_eq!(created, "+OK");
+    let mut cluster = ring_with_bystander();
     load(&cluster, 1);
     let mut client = cluster.lines(3);
-    // The prefix exists at once, but belongs to the root group until its keys have moved.
-    wait_until("the move", || {
-        client.call("PREFIX OWNER ap:k").contains("|group|$2|ap")
-    })
-    .unwrap();
     assert_eq!(client.call("FCALL_RO version 1 ap:k"), ":1");
     cluster.kill(1).unwrap();
     // Longer than the ring takes to report the failure.
@@ -249,6 +280,22 @@ fn a_ring_node_in_no_group_calls_functions_while_the_root_group_is_down() {
         thread::sleep(Duration::from_millis(250));
         assert_eq!(client.call("FCALL_RO version 1 ap:k"), ":1");
     }
+}
+
+/// Node 1 is the root group, node 2 has `ap:`, and node 3 is in no group.
+fn ring_with_bystander() -> Cluster {
+    let mut options = Options::direct(3).with("--mesh-nodes", "0");
+    options.group = vec![1];
+    let cluster = Cluster::start(&options).unwrap();
+    let created = cluster.lines(1).call("PREFIX CREATE ap: NODES 2 AS ap");
+    assert_eq!(created, "+OK");
+    // The prefix exists at once, but belongs to the root group until its keys have moved.
+    for node in [2, 3] {
+        let mut client = cluster.lines(node);
+        let has_moved = || client.call("PREFIX OWNER ap:k").contains("|group|$2|ap");
+        wait_until("the move", has_moved).unwrap();
+    }
+    cluster
 }
 
 /// Repeats a call for as long as its group is reported to be down.

@@ -9,7 +9,6 @@
 //! They may do so at the same time, and one may be slow. So a copy replaces only the libraries that
 //! were seen before the root group was read, and is checked afterwards.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bailiwick_frame::Args;
@@ -26,8 +25,6 @@ use crate::node_core::NodeCore;
 const ROUNDS_MAX: usize = 8;
 /// Pause before a group with a frozen prefix is asked again, below level 8.
 const FROZEN_PAUSE: Duration = Duration::from_millis(1);
-/// Pause between two checks whether the directory has arrived.
-const DIRECTORY_PAUSE: Duration = Duration::from_millis(10);
 
 /// The groups that must have a change of libraries before it is reported as done.
 #[derive(Clone, Copy)]
@@ -78,63 +75,48 @@ pub fn copy_to(node: &NodeCore, group: GroupId) -> Result<(), Failure> {
 /// # Errors
 /// One of the `required` groups may still run the previous libraries.
 pub fn distribute(node: &NodeCore, required: RequiredGroups) -> Outcome {
+    let groups = node
+        .await_groups()
+        .map_err(|_| incomplete("this node has not received the directory"))?;
     // The root group has just answered. A node that takes it for lost is wrong about who is down.
     let is_reported = |group| node.is_reported_lost(group) && !node.is_reported_lost(ROOT_GROUP);
-    // These go first, so that they do not run the previous libraries while a lost one is awaited.
-    let mut reachable = Vec::from_iter(node.known_groups());
-    reachable.retain(|group| !node.seems_lost(*group) && !is_reported(*group));
+    let (lost, reachable) = groups
+        .into_iter()
+        .partition(|it| node.seems_lost(*it) || is_reported(*it));
     // A report takes a second or two, so it may arrive during the wait.
-    let failed = distribute_to(node, reachable, &is_reported)?;
-    // A group may have been lost or dropped in the meantime.
-    require(node, failed, |group| node.round_trip(group).is_some())?;
-    if let RequiredGroups::All = required {
-        let failed = distribute_to(node, Vec::from_iter(all_groups(node)?), &|_| false)?;
-        require(node, failed, |group| !node.is_dropped(group))?;
+    distribute_to(node, reachable, required, &is_reported)?;
+    // These come last, so that the others do not run the previous libraries during the wait.
+    match required {
+        RequiredGroups::Reachable => Ok(()),
+        RequiredGroups::All => distribute_to(node, lost, required, &|_| false),
     }
-    Ok(())
 }
 
-/// Waits until a node that has just started knows the groups that were created without it.
-fn all_groups(node: &NodeCore) -> Result<BTreeSet<GroupId>, CommandError> {
-    let leads_root =
-        || (node.group_replicas.get(ROOT_GROUP)).is_some_and(|it| it.standing().leads());
-    let is_informed = || (node.cluster_node()).is_none_or(|it| it.directory.is_informed());
-    let wait = Wait::at_most(node.group_replicas.request_timeout()).every(DIRECTORY_PAUSE);
-    while !is_informed() && !leads_root() {
-        if !wait.again() {
-            return Err(incomplete("this node has not received the directory"));
-        }
-    }
-    Ok(node.known_groups())
-}
-
-/// Returns the groups that have failed. An error is that of the root group.
 fn distribute_to(
     node: &NodeCore,
     groups: Vec<GroupId>,
+    required: RequiredGroups,
     gives_up: &dyn Fn(GroupId) -> bool,
-) -> Result<Vec<(GroupId, Failure)>, CommandError> {
+) -> Outcome {
+    let failed_in = |group, failure: Failure| {
+        let (group, failure) = (node.group_name(group), failure.to_string());
+        // That would contradict the rest of the reply.
+        let failure = failure.trim_end_matches(". Nothing was done");
+        incomplete(&format!("group '{group}': {failure}"))
+    };
     let copied = copy(node, groups, gives_up);
     if injected_bug::is_on(InjectedBug::LibraryFailureIgnored) {
-        return Ok(Vec::new());
+        return Ok(());
     }
-    let unsupplied = copied.map_err(|failure| failed_in(node, ROOT_GROUP, &failure))?;
-    Ok(unsupplied.failed)
-}
-
-fn require(
-    node: &NodeCore,
-    failed: Vec<(GroupId, Failure)>,
-    is_required: impl Fn(GroupId) -> bool,
-) -> Outcome {
-    let missing = failed.into_iter().find(|(group, _)| is_required(*group));
-    missing.map_or(Ok(()), |(group, failure)| {
-        Err(failed_in(node, group, &failure))
-    })
-}
-
-fn failed_in(node: &NodeCore, group: GroupId, failure: &Failure) -> CommandError {
-    incomplete(&format!("group '{}': {failure}", node.group_name(group)))
+    let unsupplied = copied.map_err(|it| failed_in(ROOT_GROUP, it))?;
+    // A group may have been lost or dropped in the meantime.
+    let is_required = |group: GroupId| match required {
+        RequiredGroups::Reachable => node.round_trip(group).is_some(),
+        RequiredGroups::All => !node.is_dropped(group),
+    };
+    let mut failed = unsupplied.failed.into_iter();
+    let missing = failed.find(|(group, _)| is_required(*group));
+    missing.map_or(Ok(()), |(group, failure)| Err(failed_in(group, failure)))
 }
 
 fn incomplete(reason: &str) -> CommandError {

@@ -18,9 +18,9 @@ pub const LOOKUP_TIMEOUT: Duration = Duration::from_secs(4);
 /// Pause before an incomplete listing is repeated.
 const LISTING_PAUSE: Duration = Duration::from_secs(1);
 /// Pause between two checks for missing records.
-const RECORDS_PAUSE: Duration = Duration::from_millis(20);
+pub(super) const RECORDS_PAUSE: Duration = Duration::from_millis(20);
 
-const NO_RECORDS: CommandError = CommandError::text(
+pub(super) const NO_RECORDS: CommandError = CommandError::text(
     "TRYAGAIN This node has not received the directory yet, and needs the root group or a node that \
      has it; see CLUSTER MEMBERS",
 );

@@ -7,7 +7,10 @@ use bailiwick_directory::directory::ROOT_GROUP;
 use bailiwick_directory::directory::membership::Liveness;
 use bailiwick_replication::link::LinkState;
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_runtime::Wait;
+use bailiwick_state_machine::commands::CommandError;
 
+use super::partial::{NO_RECORDS, RECORDS_PAUSE};
 use crate::node_core::NodeCore;
 
 /// Round trips below this count as equal, so that a choice does not change with each measurement.
@@ -20,6 +23,32 @@ impl NodeCore {
         let view = self.cluster_node().map(|it| it.directory.snapshot());
         let known = view.iter().flat_map(|view| view.groups().map(|it| it.id));
         known.chain([ROOT_GROUP]).collect()
+    }
+
+    /// Whether [`NodeCore::known_groups`] may be incomplete, because this node has just started.
+    #[must_use]
+    pub fn may_lack_groups(&self) -> bool {
+        let leads_root =
+            || (self.group_replicas.get(ROOT_GROUP)).is_some_and(|it| it.standing().leads());
+        (self.cluster_node()).is_some_and(|node| {
+            !node.directory.is_informed() && !node.host().is_lone() && !leads_root()
+        })
+    }
+
+    /// Returns the known groups once the directory has been filled, also if the node has started
+    /// while it was cut off. Blocks.
+    ///
+    /// # Errors
+    /// The directory has not arrived within `request-timeout`.
+    pub fn await_groups(&self) -> Result<BTreeSet<GroupId>, CommandError> {
+        let wait = Wait::at_most(self.group_replicas.request_timeout()).every(RECORDS_PAUSE);
+        while self.may_lack_groups() && wait.again() {}
+        while self.awaits_records(b"") {
+            if !wait.again() {
+                return Err(NO_RECORDS);
+            }
+        }
+        Ok(self.known_groups())
     }
 
     /// Whether a group is known to have been dropped.

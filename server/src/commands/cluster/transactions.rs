@@ -46,7 +46,8 @@ fn gather(core: &NodeCore) -> ClusterAttempts {
     if core.cluster_node().is_none() || core.lasting_level() < Level::V7 {
         return found;
     }
-    for groups in Vec::from_iter(core.known_groups()).chunks(ASKED_AT_ONCE) {
+    let groups = core.await_groups().unwrap_or_else(|_| core.known_groups());
+    for groups in Vec::from_iter(groups).chunks(ASKED_AT_ONCE) {
         let answers = order::ask_groups(core, groups, &[b"_ATTEMPTS".to_vec()]);
         for (&group, answer) in groups.iter().zip(answers) {
             let Ok(list) = attempt_list(answer) else {

@@ -142,7 +142,8 @@ fn rules_of<'k>(node: &Node, name: &'k [u8]) -> [Option<(&'k [u8], u64)>; 2] {
 fn usage(node: &Node, name: &[u8]) -> Option<[u64; USAGE_FIELDS.len()]> {
     let groups = node
         .core
-        .known_groups()
+        .await_groups()
+        .ok()?
         .into_iter()
         .filter(|it| !node.core.seems_lost(*it));
     let sent =

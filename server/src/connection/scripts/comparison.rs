@@ -24,7 +24,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, spawn_blocking, spawn_local};
 use tokio::time::{sleep, timeout_at};
 
-use super::{PATIENCE, Round};
+use super::{PATIENCE, POLL, Round};
 use crate::node::Node;
 
 /// Number of requests to each of the two groups in a comparison that replaces the libraries.
@@ -33,7 +33,6 @@ const ROUND_TRIPS: u32 = 4;
 const UNMEASURED_ROUND_TRIP: Duration = Duration::from_millis(250);
 /// Time that a node in no group takes to join the ring and hear of the leaders.
 const BYSTANDER_LINKING: Duration = Duration::from_secs(3);
-const POLL: Duration = Duration::from_millis(10);
 
 /// A value that changes when a group or the root group may have been out of reach.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -36,6 +36,7 @@ pub(super) use comparison::confirm_libraries;
 pub(super) use functions::{ConfirmedGroups, confirm_rerouted};
 pub(super) use questions::listeners_of;
 
+use self::repeats::may_be_repeat;
 use super::Connection;
 use super::routing::fan_out::FanOutRequest;
 use super::routing::join::all;
@@ -45,6 +46,8 @@ use crate::worker::Worker;
 const NEAR: Duration = Duration::from_millis(20);
 /// Maximum wait for a group whose answer is welcome, but not needed.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// Time between two checks of a condition that nothing announces.
+const POLL: Duration = Duration::from_millis(10);
 /// Maximum number of scripts that are looked for at the same time.
 const SOUGHT_MAX: usize = 64;
 /// Maximum number of scripts in [`PLACED`].
@@ -75,13 +78,20 @@ impl FanOutRequest {
         if command.parent == "function" {
             let answer = self.ask(ROOT_GROUP, &RequestBuf::of(args.iter())).await;
             let reply = match self.is_for_clusters {
-                true => self.accept_repeat(args, answer).await?,
-                false => answer?,
+                true => self.accept_repeat(args, answer).await,
+                false => answer,
             };
-            distribute_libraries(&self.worker).await?;
-            out.raw(&reply);
+            // The retry of an uncertain change must not be taken for its confirmation.
+            let settings = &self.worker.node.settings;
+            if reply.as_ref().err().is_none_or(|error| {
+                settings.load().functions_require_all_groups && may_be_repeat(error)
+            }) {
+                distribute_libraries(&self.worker).await?;
+            }
+            out.raw(&reply?);
             return Ok(());
         }
+        await_groups(core, self.deadline).await;
         let mut groups = core.known_groups();
         let round = Round::begin(core, &groups, &Vec::from_iter(args.iter()));
         let replies = if command.name == "flush" {
@@ -202,6 +212,13 @@ impl Connection {
     }
 }
 
+/// Waits until a node that has just started knows all groups.
+async fn await_groups(core: &NodeCore, until: Instant) {
+    while core.may_lack_groups() && Instant::now() < until {
+        tokio::time::sleep(POLL).await;
+    }
+}
+
 async fn distribute_libraries(worker: &Worker) -> Outcome {
     let core = worker.node.core.clone();
     let required = match worker.node.settings.load().functions_require_all_groups {
@@ -295,6 +312,7 @@ async fn supply(worker: &Worker, (group, name): ScriptPlace) -> Option<()> {
         Some(round.next(Instant::now() + PATIENCE).await?.1)
     };
     if ask(&[b"SCRIPT", b"EXISTS", &name]).await? != b"*1\r\n:1\r\n" {
+        await_groups(core, Instant::now() + PATIENCE).await;
         let mut others = core.known_groups();
         others.retain(|other| *other != group && !core.seems_lost(*other));
         let mut round = Round::begin(core, &others, &[b"_SCRIPTTEXT", &name]);

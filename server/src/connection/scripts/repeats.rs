@@ -11,6 +11,12 @@ use bailiwick_state_machine::commands::{CommandError, Scripts, is_option};
 
 use crate::connection::routing::fan_out::FanOutRequest;
 
+/// Whether the root group refuses a change of libraries in the way that it refuses a repeated one.
+pub(super) fn may_be_repeat(error: &CommandError) -> bool {
+    let text = error.to_string();
+    KnownError::LibraryExists.matches(&text) || KnownError::LibraryNotFound.matches(&text)
+}
+
 impl FanOutRequest {
     /// Turns the root group's answer to a subcommand of `FUNCTION` into that for a cluster client.
     pub(super) async fn accept_repeat(
