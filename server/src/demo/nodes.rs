@@ -15,7 +15,7 @@ use std::thread;
 use bailiwick_directory::cluster_file::{Address, Cluster, NodeEntry};
 use bailiwick_replication::NodeId;
 use bailiwick_runtime::{NodeScope, threads};
-use bailiwick_settings::config::{self, ClientView, DemoArgs, DemoShape, LogLevel};
+use bailiwick_settings::config::{self, ClientView, DemoArgs, DemoShape, LogLevel, TraceEndpoint};
 use bailiwick_settings::logging::{self, Logging};
 
 use super::relay::Relay;
@@ -42,6 +42,7 @@ pub(super) struct Demo {
     /// True if the nodes form a ring, even if they are few enough for a mesh.
     is_ring: bool,
     client_view: ClientView,
+    trace_endpoint: Option<TraceEndpoint>,
     logging: Option<Logging>,
 }
 
@@ -110,6 +111,7 @@ impl Demo {
             relay: relay.transpose()?,
             data: data.to_owned(),
             client_view: args.client_view,
+            trace_endpoint: args.trace_endpoint.clone(),
             is_ring: matches!(args.shape, DemoShape::Ring(_)),
             logging: None,
         };
@@ -145,6 +147,7 @@ impl Demo {
             settings.threads = 1;
             settings.http.port = http_port;
             settings.client_view = self.client_view;
+            settings.trace_endpoint.clone_from(&self.trace_endpoint);
             if self.is_ring {
                 settings.ring.mesh_nodes = 0;
             }
@@ -253,6 +256,7 @@ mod tests {
             data: None,
             console: false,
             client_view: ClientView::Standalone,
+            trace_endpoint: None,
         }
     }
 

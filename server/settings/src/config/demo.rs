@@ -11,6 +11,8 @@ use clap::{ArgMatches, Command};
 
 use super::error::ConfigError;
 use super::subcommand::{directory, flag, subcommand, switch};
+use super::traces::{ENDPOINT, TraceEndpoint};
+use super::value::Value;
 use super::words::Word as _;
 use super::{ClientView, Startup};
 
@@ -42,6 +44,8 @@ pub struct DemoArgs {
     pub console: bool,
     /// The setting `client-view` of all nodes.
     pub client_view: ClientView,
+    /// The setting `trace-endpoint` of all nodes.
+    pub trace_endpoint: Option<TraceEndpoint>,
 }
 
 /// Shape of the cluster to demonstrate.
@@ -81,11 +85,20 @@ pub(super) fn read(given: &ArgMatches) -> Result<Startup, ConfigError> {
     let console = given.get_flag("console");
     let view = given.get_one::<String>("client-view");
     let view = view.map_or(Ok(ClientView::Member), |it| ClientView::WORDS.value(it));
+    let url = given
+        .get_one::<String>("trace-endpoint")
+        .map_or("", String::as_str);
+    let trace_endpoint = Value::parse(url, &ENDPOINT).map_err(|_| {
+        ConfigError::Usage(
+            "--trace-endpoint: expected a URL such as http://localhost:4318".to_owned(),
+        )
+    })?;
     Ok(Startup::Demo(DemoArgs {
         shape,
         data,
         console,
         client_view: view.map_err(|it| ConfigError::Usage(format!("--client-view: {it}")))?,
+        trace_endpoint,
     }))
 }
 
@@ -191,6 +204,11 @@ pub(super) fn command() -> Command {
             "VIEW",
             "standalone makes each node look like one Redis [default: member]",
         ),
+        flag(
+            "trace-endpoint",
+            "URL",
+            "Send traces to this OTLP collector [default: none]",
+        ),
         directory(
             "data",
             "Directory of the nodes' data [default: a temporary one, removed at the end]",
@@ -220,7 +238,8 @@ mod tests {
                 shape,
                 data,
                 console: false,
-                client_view: ClientView::Member
+                client_view: ClientView::Member,
+                trace_endpoint: None,
             })
         );
         let (shape, data) = (DemoShape::Group(5), Some("d".into()));
@@ -238,7 +257,8 @@ mod tests {
                 shape,
                 data,
                 console: true,
-                client_view: ClientView::Standalone
+                client_view: ClientView::Standalone,
+                trace_endpoint: None,
             })
         );
     }
@@ -268,6 +288,17 @@ mod tests {
             ];
             assert_eq!(regions(&words), expected);
         }
+    }
+
+    #[test]
+    fn a_collector_of_traces_is_given_by_its_url() {
+        let args = asked(&["--trace-endpoint", "http://localhost:4318"]).unwrap();
+        assert_eq!(
+            args.trace_endpoint.show(),
+            "http://localhost:4318/v1/traces"
+        );
+        let error = asked(&["--trace-endpoint", "4318"]).unwrap_err();
+        assert!(error.starts_with("--trace-endpoint: expected"), "{error}");
     }
 
     #[test]

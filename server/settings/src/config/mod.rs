@@ -436,7 +436,8 @@ mod tests {
         let asked = start(&["demo", "--nodes", "5"]).unwrap_err();
         assert_eq!(
             asked,
-            "DemoArgs { shape: Group(5), data: None, console: false, client_view: Member }"
+            "DemoArgs { shape: Group(5), data: None, console: false, client_view: Member, \
+             trace_endpoint: None }"
         );
         let help = start(&["demo", "--help"]).unwrap_err();
         assert!(help.contains("--nodes"), "{help}");
