@@ -39,7 +39,7 @@ const SECTIONS: [Section; 6] = [
     },
     Section {
         name: "etcd",
-        heading: "Three nodes beside etcd",
+        heading: "Three nodes compared with etcd",
         command: "compare etcd --seconds 0.7 --warm-up 0.2",
         programs: &[Program::Etcd],
     },

@@ -55,7 +55,7 @@ pub(crate) fn run(args: &MigrationArgs) -> Result<()> {
     let lost = load.missing_in(&mut connect(&ours)?)?;
     let (compared, differing) = compare(&master, &ours)?;
 
-    let mut table = Table::new(1, &["processor time", "redis s", "bailiwick s", "ratio"]);
+    let mut table = Table::new(1, &["CPU time", "redis s", "bailiwick s", "ratio"]);
     for (name, from, to) in [
         ("snapshot", at_start, at_sync),
         ("stream", at_sync, at_end),

@@ -56,7 +56,7 @@ pub(crate) fn render(names: &[&str], lines: &[Line]) -> String {
         cells.push(times(line.kernel_over_peer()));
         table.row(cells);
     }
-    let caption = "Processor time in ns per operation, and ours over that of the others";
+    let caption = "CPU time in ns per operation, and ours over that of the others";
     format!("{caption}\n{}", table.render())
 }
 

@@ -151,7 +151,7 @@ impl<'a> Picture<'a> {
             let is_there = self.places.iter().any(|known| known.prefix == *prefix);
             if !is_there {
                 let keys = keys_of(prefix);
-                let _ = writeln!(text, "{keys} no longer lives by itself in {}", place.group);
+                let _ = writeln!(text, "{keys} is no longer assigned to {}", place.group);
             }
             is_there
         });

@@ -110,7 +110,7 @@ static UPGRADE: &[Metric<UpgradeStatus>] = &[
     ),
     (
         "bailiwick_upgrade_finishes_in_seconds",
-        "Time until the upgrade finishes by itself; -1 if it will not, or has.",
+        "Time until the upgrade finishes automatically; -1 if none is scheduled.",
         |it| Some(it.finishes_in.map_or(-1.0, |it| it.as_secs_f64())),
     ),
 ];

@@ -23,7 +23,7 @@ static PLAN: &[Metric<Plan>] = &[
     ),
     (
         "bailiwick_planner_halted",
-        "1 if the planner has stopped by itself.",
+        "1 if the planner has stopped automatically.",
         |plan| Some((plan.state == PlanState::Halted).into()),
     ),
     (

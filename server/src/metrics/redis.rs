@@ -23,16 +23,12 @@ static PROCESS: &[Metric<Node>] = &[
         "1 until the node accepts commands.",
         |node| Some(node.attention.has(Condition::Loading).into()),
     ),
-    (
-        "redis_cpu_sys_seconds_total",
-        "Processor time in the kernel.",
-        |_| Some(system::cpu_time().system_s),
-    ),
-    (
-        "redis_cpu_user_seconds_total",
-        "Processor time outside the kernel.",
-        |_| Some(system::cpu_time().user_s),
-    ),
+    ("redis_cpu_sys_seconds_total", "System CPU time.", |_| {
+        Some(system::cpu_time().system_s)
+    }),
+    ("redis_cpu_user_seconds_total", "User CPU time.", |_| {
+        Some(system::cpu_time().user_s)
+    }),
     (
         "redis_defrag_hits",
         "Blocks of memory that defragmentation has moved.",
