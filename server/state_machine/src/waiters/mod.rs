@@ -112,6 +112,12 @@ impl Waiters {
         self.queues.values().any(|it| it.contains_key(key))
     }
 
+    /// Whether all waiters of a key read a stream without a consumer group, and so change nothing.
+    pub(crate) fn has_only_readers(&self, key: &[u8]) -> bool {
+        let mut waiters = self.queues.keys().flat_map(|it| self.of_key(*it, key));
+        waiters.all(|it| it.kind == AwaitedType::Stream && !it.or_absent)
+    }
+
     /// Whether a waiter of this key moves its element on, or also waits for a key that is meant.
     pub(crate) fn ties_to_others(&self, key: &[u8], is_meant: impl Fn(&[u8]) -> bool) -> bool {
         let mut waiters = self.queues.keys().flat_map(|it| self.of_key(*it, key));

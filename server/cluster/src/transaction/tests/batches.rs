@@ -396,6 +396,43 @@ fn a_waiter_returns_only_pipelines_that_could_depend_on_it() {
 }
 
 #[test]
+fn a_reader_of_a_stream_returns_pipelined_scripts_only_if_it_would_miss_entries() {
+    let script = |call: &str| format!("EVAL return(redis.call({call})) 2 here:s near:s");
+    let add = script("'xadd',KEYS[N],'*','f','v'");
+    let (reader, consumer) = (
+        "XREAD BLOCK 0 STREAMS KEY $",
+        "XREADGROUP GROUP g c BLOCK 0 STREAMS KEY >",
+    );
+    for (waiting, second, answered) in [
+        (reader, add.clone(), 2),
+        (reader, script("'xtrim',KEYS[N],'maxlen',2"), 2),
+        (reader, script("'xtrim',KEYS[N],'maxlen',0"), 0),
+        (reader, script("'xadd',KEYS[N],'maxlen',1,'*','f','v'"), 0),
+        (reader, script("'del',KEYS[N]"), 0),
+        (reader, format!("{}; {add}", script("'del',KEYS[N]")), 0),
+        (consumer, add.clone(), 0),
+    ] {
+        // Both streams are large, so one is in the decider and the other is called.
+        for (group, key) in [(HERE, "here:s"), (NEAR, "near:s")] {
+            let groups = InstantGroups::new();
+            for key in ["here:s", "near:s"] {
+                groups.cost(&format!("XADD {key} 1 f {}", "v".repeat(5000)));
+                groups.cost(&format!("XGROUP CREATE {key} g $"));
+                groups.hints.note_large(key.as_bytes());
+            }
+            let block = format!("_BLOCK 1 1 1 2 0 {}", waiting.replace("KEY", key));
+            finish(groups.send(group, &RequestBuf::of(block.split(' ').map(str::as_bytes))));
+            let waiters = || groups.states.borrow()[group.0 as usize - 1].waiters.len();
+            assert_eq!(waiters(), 1);
+            let scripts = format!("{add}; {second}").replace('N', &group.0.to_string());
+            let ([outcome], _) = run_pipelines(&groups, [&scripts]);
+            assert_eq!(outcome.answered, answered, "{scripts}");
+            assert_eq!(waiters(), usize::from(answered == 0), "{scripts}");
+        }
+    }
+}
+
+#[test]
 fn a_returned_item_is_retried_if_the_answer_to_its_prepare_is_lost() {
     let groups = TroubledGroups::new(
         (NEAR, "_PREPARE"),

@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use bailiwick_authority::transactions::{BatchMarks, TransactionPart, WriteSet};
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Level;
-use bailiwick_keyspace::{Keyspace, LOOK_AHEAD};
+use bailiwick_keyspace::{Entry, Keyspace, LOOK_AHEAD, ObjectRef, ValueRef};
 
 use super::pages::has_steps;
 use super::part::ParsedPart;
@@ -64,7 +64,9 @@ pub(super) fn excluded<'a>(ctx: &WriteContext<'_>, part: &ParsedPart<'a>) -> Vec
     if !ctx.waiters.is_empty() {
         let named = LazyCell::new(|| part.keys.iter().collect::<HashSet<_>>());
         for (key, mark) in part.keys.iter().zip(marks.keys) {
-            if mark & BatchMarks::REUSED != 0 && ctx.waiters.is_awaited(key)
+            if mark & BatchMarks::REUSED != 0
+                && ctx.waiters.is_awaited(key)
+                && !defers_readers(ctx, part, key)
                 || mark & BatchMarks::UNPIPELINED == 0
                     && ctx
                         .waiters
@@ -91,6 +93,57 @@ pub(super) fn excluded<'a>(ctx: &WriteContext<'_>, part: &ParsedPart<'a>) -> Vec
     excluded.sort_unstable();
     excluded.dedup();
     excluded
+}
+
+/// Whether the waiters of a key can be served after a whole pipeline of scripts. No script can tell that
+/// an `XREAD` is late, and this group gets to check for [`unread_streams`] before the decision.
+fn defers_readers(ctx: &WriteContext<'_>, part: &ParsedPart<'_>, key: &[u8]) -> bool {
+    let is_called = (part.rehearsed()).is_some_and(|it| it.own.keys.iter().any(|it| **it == *key));
+    (is_called || part.steps.iter().any(|it| it.command.runs_script()))
+        && ctx.waiters.has_only_readers(key)
+}
+
+/// The keys whose deferred readers would miss entries, because these writes remove new ones.
+pub(super) fn unread_streams<'a>(
+    ctx: &WriteContext<'_>,
+    part: &ParsedPart<'a>,
+    set: &WriteSet,
+) -> Vec<&'a [u8]> {
+    let Some(marks) = part.head.batch.filter(|_| !ctx.waiters.is_empty()) else {
+        return Vec::new();
+    };
+    let loses_entries = |key: &[u8]| {
+        set.writes.iter().filter(|it| *it.key == *key).any(|write| {
+            let before = ctx.keyspace.get(write.database, key, ctx.now_ms);
+            let both = before.zip(write.entry.as_ref());
+            !both.is_some_and(|(before, after)| keeps_new_entries(before, after))
+        })
+    };
+    // A key that is created and removed again may leave no write.
+    let is_absent = |key: &[u8]| {
+        let mut entries = part.entries(std::iter::once(key), ctx.keyspace, ctx.now_ms);
+        entries.next().is_none()
+    };
+    (part.keys.iter().zip(marks.keys))
+        .filter(|(key, mark)| *mark & BatchMarks::REUSED != 0 && ctx.waiters.is_awaited(key))
+        .map(|(key, _)| key)
+        .filter(|key| is_absent(key) || loses_entries(key))
+        .collect()
+}
+
+/// Whether a stream has new entries, and still has all of them behind an older one.
+fn keeps_new_entries(before: &Entry, after: &Entry) -> bool {
+    let (before, after) = (before.detached(), after.detached());
+    let (ValueRef::Object(ObjectRef::Stream(before)), ValueRef::Object(ObjectRef::Stream(after))) =
+        (before.value(), after.value())
+    else {
+        return false;
+    };
+    let old_end = before.last_id();
+    after.last_id() > old_end
+        && after.max_deleted_id() <= old_end
+        && !after.is_empty()
+        && after.first_id() <= old_end
 }
 
 /// Runs the decider's steps on the group's keyspace. Without scripts and borrowed keys, nothing can

@@ -355,6 +355,10 @@ fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         };
         residency::check_listings(ctx.authority, &part, &replies)?;
         let writes = scratch.into_writes(&part, (ctx.keyspace, ctx.level))?.0;
+        let unread = batch::unread_streams(ctx, &part, &writes);
+        if !unread.is_empty() {
+            return part.report_only(&PartReport::Excluded(unread), start, out);
+        }
         let prepared = PreparedPart {
             priority: part.head.priority,
             decider: GroupId(part.head.decider),
@@ -443,6 +447,12 @@ fn commit(
     let Some((own, lent)) = run_decisive(ctx, part, out)? else {
         return Ok(false);
     };
+    let unread = batch::unread_streams(ctx, part, &own);
+    if !unread.is_empty() {
+        return part
+            .report_only(&PartReport::Excluded(unread), start, out)
+            .map(|()| false);
+    }
     let verdict = |(set, loan): (&WriteSet, _)| {
         let changes = set.encode(max_loan_bytes(ctx.level))?;
         Some(residency::commit_for(ctx.authority, part, loan, &changes))
