@@ -69,7 +69,8 @@ impl Connection {
         }
         let gathered = request.items.len();
         let least_items = self.add_batchable(run, request, at);
-        let Some(fit) = self.trim_to_fit(request, least_items) else {
+        let fit = self.trim_to_fit(request, least_items);
+        let Some(fit) = fit.filter(|it| self.resumption.is_batch_worthwhile(it)) else {
             request.items.truncate(gathered);
             return None;
         };

@@ -4,9 +4,11 @@
 //! is kept here bounds the work and the time if that happens over and over.
 
 use bailiwick_authority::authority::NotServed;
+use bailiwick_cluster::transaction::BatchFit;
 use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Target};
 
 use crate::node::lanes::MAX_BATCH_STEPS;
+use crate::node::payoff::Payoff;
 
 /// Number of proposals whose reads are logged after one has met a lock.
 const WARY_PROPOSALS: u16 = 256;
@@ -16,6 +18,8 @@ const NARROWING: usize = 4;
 const SLOW_SCRIPT_NS: u64 = 100_000;
 /// Number of proposals for which they are.
 const SLOW_SCRIPT_PROPOSALS: u16 = 256;
+/// A pipeline of up to so many items gains too little from a batch to risk frequent returns.
+const SHORT_PIPELINE_ITEMS: usize = 8;
 
 /// What a connection has learned from requests that were not served.
 pub(crate) struct Resumption {
@@ -32,6 +36,8 @@ pub(crate) struct Resumption {
     pub(super) look_ahead: usize,
     /// Number of proposals for which scripts of one group are still kept out.
     pub(super) slow_script_proposals: u16,
+    /// Keeps short pipelines with scripts out of batches, which return them if any key is awaited.
+    short_script_payoff: Payoff,
 }
 
 impl Resumption {
@@ -44,6 +50,7 @@ impl Resumption {
             unbatched_stretch: 1,
             look_ahead: MAX_BATCH_STEPS,
             slow_script_proposals: 0,
+            short_script_payoff: Payoff::default(),
         }
     }
 
@@ -79,8 +86,17 @@ impl Resumption {
         self.unbatched_stretch > 1
     }
 
+    /// Whether a pipeline that fits such a batch should join it.
+    pub(super) fn is_batch_worthwhile(&mut self, fit: &BatchFit) -> bool {
+        fit.scripts == 0
+            || !(2..=SHORT_PIPELINE_ITEMS).contains(&fit.items)
+            || self.short_script_payoff.is_worth_trying()
+    }
+
     /// Learns from a proposal that has been in such a batch.
     pub(crate) fn note_batch(&mut self, proposal: &Proposal, script_nanos: u64) {
+        self.short_script_payoff
+            .note(!proposal.request.items.is_empty());
         if let Some(returned) = proposal.outcome.handed_back {
             self.unbatched_until = returned + self.unbatched_stretch;
             self.unbatched_stretch *= NARROWING;
