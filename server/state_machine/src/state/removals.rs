@@ -65,7 +65,8 @@ pub fn removes(command: &Command) -> bool {
 
 /// The small entries that take keys to another group, with the orders that lead to them. `_ARRIVE`
 /// and `_IMPORT` bring data, and are left out. But a destination that has become full has to end its
-/// attempt, or the prefix would stay frozen.
+/// attempt, or the prefix would stay frozen. Copies of libraries are included because a group that
+/// lacks one runs no function, not even to read.
 fn is_handoff_step(command: &Command) -> bool {
     matches!(
         command.name,
@@ -89,6 +90,7 @@ fn is_handoff_step(command: &Command) -> bool {
             | "_spreadrule"
             | "_steer"
             | "_copypolicies"
+            | "_setlibraries"
             | "_steps"
             | "_each"
             | "_floor"
