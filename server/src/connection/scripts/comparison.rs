@@ -74,6 +74,8 @@ enum Unconfirmed {
 
 thread_local! {
     static GROUPS: RefCell<BTreeMap<GroupId, GroupLibraries>> = RefCell::default();
+    /// When the root group last let a comparison time out, and in which state of the links.
+    static ROOT_SILENCE: Cell<Option<(Instant, Connectivity)>> = const { Cell::new(None) };
 }
 
 impl Connectivity {
@@ -255,7 +257,11 @@ async fn supply(node: &Arc<Node>, group: GroupId, deadline: Instant) -> Result<(
     while is_lost(core, ROOT_GROUP) && Instant::now() < relinked {
         sleep(POLL).await;
     }
-    if is_lost(core, ROOT_GROUP) {
+    // Otherwise a pipeline would wait for a hung root group once for each group of its calls.
+    let connectivity = Connectivity::of(core, ROOT_GROUP);
+    let is_silent = (ROOT_SILENCE.get())
+        .is_some_and(|(since, then)| then == connectivity && since.elapsed() < PATIENCE);
+    if is_silent || is_lost(core, ROOT_GROUP) {
         return Ok(());
     }
     let to_root = core.round_trip(ROOT_GROUP).unwrap_or(UNMEASURED_ROUND_TRIP);
@@ -265,6 +271,7 @@ async fn supply(node: &Arc<Node>, group: GroupId, deadline: Instant) -> Result<(
     // A copy that hangs or fails does not say which of the two groups is the cause.
     let root_dump = spawn_if_needed(node, |core| libraries::root_dump(core).map(drop));
     let Ok(Ok(Ok(()))) = timeout_at(root_deadline.into(), root_dump).await else {
+        ROOT_SILENCE.set(Some((Instant::now(), connectivity)));
         return Ok(());
     };
     let Ok(Ok(copied)) = timeout_at(deadline.max(root_deadline).into(), copied).await else {
