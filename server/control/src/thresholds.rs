@@ -13,6 +13,11 @@ use bailiwick_keyspace::Thresholds;
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{CommandError, FINISH_UPGRADE, parse_thresholds};
 
+const UNLISTED: CommandError = CommandError::text(
+    "UNCERTAIN Only the root group has the new thresholds, because this node has not received the \
+     directory; set them again",
+);
+
 /// Sets thresholds in all groups. Blocks until all groups have them.
 ///
 /// # Errors
@@ -33,13 +38,13 @@ pub fn set(node: &NodeCore, pairs: &[(&'static str, i64)]) -> Result<(), Command
     if pairs.is_empty() {
         return Ok(());
     }
-    let mut groups = node.await_groups()?;
-    groups.remove(&ROOT_GROUP);
     let words = request(pairs.iter().copied());
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
     // New groups copy the root group's values, so no group changes unless that one has.
     internal_request::run(node, ROOT_GROUP, &words)
         .map_err(|failure| refused(node, ROOT_GROUP, &failure))?;
+    let mut groups = node.confirm_groups(|| false).map_err(|_| UNLISTED)?;
+    groups.remove(&ROOT_GROUP);
     let sent: Vec<_> = groups
         .into_iter()
         .map(|group| (group, internal_request::send(node, group, &words)))
@@ -90,6 +95,8 @@ fn refused(node: &NodeCore, group: GroupId, failure: &Failure) -> CommandError {
     if KnownError::UnknownCommand.matches(&failure) {
         failure = "ERR Members of an earlier version do not know thresholds".to_owned();
     }
+    // That is true only of this group.
+    let failure = failure.trim_end_matches(". Nothing was done");
     CommandError::composed(format!(
         "{failure} (group '{name}' keeps its thresholds, others may have changed; set them again \
          when all nodes of this version can be reached)"

@@ -42,6 +42,7 @@ use std::time::Instant;
 
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::node_core::Place;
+use bailiwick_cluster::routing::function_hold::HoldTurns;
 use bailiwick_cluster::transaction::ScriptHints;
 use bailiwick_control::handoff::Handoffs;
 use bailiwick_control::joining::RosterService;
@@ -157,6 +158,7 @@ pub struct Node {
     pub key_sizes: KeySizes,
     /// The deletions of libraries for which a cluster client has had its `OK` from this node.
     pub(crate) confirmed_deletions: Mutex<RecentDeletions>,
+    pub(crate) function_hold_turns: HoldTurns,
     /// Slow commands.
     pub slowlog: Mutex<Slowlog>,
     /// What the nodes have said of themselves lately.
@@ -346,6 +348,7 @@ impl Node {
         let node = Self {
             key_sizes: KeySizes::default(),
             confirmed_deletions: Mutex::default(),
+            function_hold_turns: HoldTurns::default(),
             slowlog: Mutex::default(),
             settings,
             rates: Mutex::default(),

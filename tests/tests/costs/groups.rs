@@ -83,7 +83,7 @@ impl Coordinator {
         };
         let allocated = allocated_by(|| {
             let work = pin!(async {
-                let no_census = async || Ok(transaction::Census::new());
+                let no_census = async || Ok(transaction::Census::default());
                 let conclusion = transaction::run(&groups, &mut proposal, None, no_census).await;
                 if let Some(releases) = conclusion.releases {
                     releases.finish(&groups, drop).await;

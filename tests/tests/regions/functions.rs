@@ -1,4 +1,4 @@
-//! A group that returns does not run the functions that were replaced while it was away.
+//! No group runs a function that was replaced, even if it was away at the time.
 
 use std::thread;
 use std::time::Duration;
@@ -280,6 +280,137 @@ fn a_ring_node_in_no_group_calls_functions_while_the_root_group_is_down() {
         thread::sleep(Duration::from_millis(250));
         assert_eq!(client.call("FCALL_RO version 1 ap:k"), ":1");
     }
+}
+
+#[test]
+fn all_groups_of_one_region_switch_to_a_new_function_at_one_moment() {
+    let cluster = &one_region(Options::direct(3));
+    load(cluster, 0);
+    let (mut loader, mut caller) = (cluster.lines(2), cluster.lines(3));
+    let calls = [
+        "FCALL_RO version 1 root-key",
+        "FCALL_RO version 1 ap:k",
+        "FCALL version 2 ap:k us:k",
+        "FCALL version 1 us:k",
+        "FCALL version 1 ap:k",
+    ];
+    let loads = thread::spawn(move || {
+        for version in (1..40).step_by(2) {
+            assert_eq!(loader.call(&load_command(version)), "$3|app");
+            let next = load_command(version + 1);
+            loader.send(&format!("MULTI\n{next}\nFCALL version 1 ap:k\nEXEC"));
+            let [.., reply] = [(); 4].map(|()| loader.read());
+            assert_eq!(reply, format!("*2|$3|app|:{}", version + 1));
+        }
+    });
+    let mut newest = 0;
+    for call in calls.iter().cycle().take_while(|_| !loads.is_finished()) {
+        let reply = caller.call(call);
+        let version: usize = reply[1..].parse().expect(&reply);
+        assert!(version >= newest, "{call}: {version} after {newest}");
+        newest = version;
+    }
+    loads.join().unwrap();
+    assert_eq!(calls.map(|it| caller.call(it)), [":40"; 5]);
+}
+
+#[test]
+fn functions_run_again_if_the_node_that_changes_them_is_lost() {
+    let disk = SlowDisk::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let cluster = one_region(Options {
+        through: [(1, disk.through())].into(),
+        ..Options::direct(3)
+    });
+    load(&cluster, 1);
+    let (mut loader, mut caller) = (cluster.lines(2), cluster.lines(3));
+    assert_eq!(caller.call("FCALL_RO version 1 ap:k"), ":1");
+    disk.while_stalled(|| {
+        loader.send(&load_command(2));
+        // The other groups are held by now, and the root group cannot log the change.
+        thread::sleep(Duration::from_millis(500));
+        cluster.signal(2, libc::SIGSTOP).unwrap();
+        assert_eq!(caller.call("SET ap:k 1"), "+OK");
+        assert_eq!(caller.call("FCALL_RO version 1 ap:k"), ":1");
+    });
+    cluster.signal(2, libc::SIGCONT).unwrap();
+}
+
+#[test]
+fn a_node_that_returns_does_not_skip_a_group_that_was_created_meanwhile() {
+    let mut options = Options::direct(3).with("--functions-require-all-groups", "yes");
+    options.group = vec![1];
+    let mut cluster = Cluster::start(&options.with("--request-timeout", "3000")).unwrap();
+    let mut root = cluster.lines(1);
+    assert_eq!(root.call("PREFIX CREATE us: NODES 2 AS us"), "+OK");
+    load(&cluster, 1);
+    cluster.kill(2).unwrap();
+    // The directory then takes longer to arrive than the root group's answer.
+    for prefix in 0..60 {
+        assert_eq!(
+            root.call(&format!("PREFIX CREATE p{prefix}: GROUP root")),
+            "+OK"
+        );
+    }
+    assert_eq!(root.call("PREFIX CREATE ap: NODES 3 AS ap"), "+OK");
+    cluster.kill(3).unwrap();
+    cluster.signal(1, libc::SIGSTOP).unwrap();
+    cluster.spawn(2).unwrap();
+    // Longer than a node waits for its first news.
+    thread::sleep(Duration::from_millis(2500));
+    let mut client = cluster.lines(2);
+    client.send(&load_command(2));
+    cluster.signal(1, libc::SIGCONT).unwrap();
+    let reply = client.read();
+    assert!(
+        reply.starts_with("-UNCERTAIN") && reply.contains("'ap'"),
+        "{reply}"
+    );
+}
+
+#[test]
+fn a_group_with_a_full_disk_takes_new_functions() {
+    let world = World::start(&layout("60000")).unwrap();
+    load(&world.cluster, 1);
+    let mut full = world.cluster.lines(3);
+    assert_eq!(full.call("CONFIG SET disk-reserve 100000gb"), "+OK");
+    wait_until("the refusal", || {
+        full.call("SET ap:k 1").starts_with("-MISCONF")
+    })
+    .unwrap();
+    load(&world.cluster, 2);
+    assert_eq!(full.call("FCALL_RO version 1 ap:k"), ":2");
+}
+
+#[test]
+fn a_ring_that_requires_all_groups_waits_for_one_that_has_just_failed() {
+    let ring = layout("60000").with("--mesh-nodes", "0");
+    let mut world = World::start(&ring.with("--functions-require-all-groups", "yes")).unwrap();
+    load(&world.cluster, 1);
+    world.cluster.kill(3).unwrap();
+    let mut client = world.cluster.lines(2);
+    client.send(&load_command(2));
+    // Longer than the ring takes to report the failure.
+    thread::sleep(Duration::from_secs(4));
+    world.cluster.spawn(3).unwrap();
+    assert_eq!(client.read(), "$3|app");
+}
+
+/// The groups of [`layout`], with all nodes in one region.
+fn one_region(mut options: Options) -> Cluster {
+    options.group = vec![1];
+    let cluster = Cluster::start(&options.with("--request-timeout", "60000")).unwrap();
+    for (node, name) in [(2, "us"), (3, "ap")] {
+        let order = format!("PREFIX CREATE {name}: NODES {node} AS {name}");
+        assert_eq!(cluster.lines(1).call(&order), "+OK");
+        let (mut client, owner) = (cluster.lines(3), format!("|group|$2|{name}"));
+        let has_moved = || {
+            client
+                .call(&format!("PREFIX OWNER {name}:k"))
+                .contains(&owner)
+        };
+        wait_until("the move", has_moved).unwrap();
+    }
+    cluster
 }
 
 /// Node 1 is the root group, node 2 has `ap:`, and node 3 is in no group.

@@ -1,11 +1,11 @@
 //! *Calls*: commands of central steps that run where their keys are, so that a participant lends
 //! replies instead of values. They belong to level 8.
 
-use bailiwick_ids::Level;
+use bailiwick_ids::{GroupId, Level};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 
 use super::messages::{decode, take_list};
-use super::{MAX_LOAN_BYTES, Priority, TransactionId};
+use super::{MAX_LOAN_BYTES, Priority, Rival, RivalQuestion, TransactionId};
 
 /// Size up to which lending a value is cheaper than predicting its calls.
 pub const SMALL_VALUE_BYTES: usize = 4096;
@@ -76,6 +76,8 @@ pub struct PartCalls {
     pub own: CallList,
     /// For the decider: a list for each loan.
     pub borrowed: Vec<CallList>,
+    /// For the decider: the prefixes that no listing may reach.
+    pub open_prefixes: Vec<Key>,
 }
 
 /// What a rehearsal asks of a group.
@@ -130,13 +132,20 @@ pub(super) trait CallField: Sized {
     }
 }
 
-/// Implements [`CallField`] by two expressions, or for a struct by its fields in order.
+/// Implements [`CallField`] by two expressions, or for a struct by its fields in order. A list behind
+/// a semicolon is left out if it is empty, so nothing may follow such a struct.
 macro_rules! call_field {
-    ($name:ident: $($field:ident),+) => {
+    ($name:ident: $($field:ident),+ $(; $list:ident)?) => {
         call_field!(
             $name,
-            |it, out| { $(it.$field.write(out);)+ },
-            |reader| Ok(Self { $($field: CallField::read(reader)?),+ })
+            |it, out| {
+                $(it.$field.write(out);)+
+                $(if !it.$list.is_empty() { it.$list.write(out); })?
+            },
+            |reader| Ok(Self {
+                $($field: CallField::read(reader)?,)+
+                $($list: if reader.is_done() { Vec::new() } else { CallField::read(reader)? })?
+            })
         );
     };
     ($name:ty, |$it:ident, $out:ident| $write:expr, |$reader:ident| $read:expr) => {
@@ -161,12 +170,19 @@ call_field! { Key, |it, out| put_bytes(out, it), |from| from.string().map(Self::
 call_field! { Vec<u8>, |it, out| put_bytes(out, it), |from| from.string().map(Self::from) }
 call_field! { Priority, |it, out| it.put(out), |from| Self::take(from) }
 call_field! { TransactionId, |it, out| it.put(out), |from| Self::take(from) }
+call_field! {
+    GroupId,
+    |it, out| out.extend(it.0.to_le_bytes()),
+    |from| from.array().map(u32::from_le_bytes).map(Self)
+}
+call_field! { Rival: priority, has_lock, decider, is_unreserved }
+call_field! { RivalQuestion: priority, keys }
 call_field! { KeyCall: database, is_resp3, is_scripted, seed, words }
 call_field! { CallReply: reply, work, has_changed, has_removed }
 call_field! { CallList: keys, calls, replies }
 call_field! { CallsHead: told_us, calls }
 call_field! { TimePin: steady_ms, told_us }
-call_field! { PartCalls: seed, pin, value_bytes, key_counts, own, borrowed }
+call_field! { PartCalls: seed, pin, value_bytes, key_counts, own, borrowed; open_prefixes }
 call_field! { TryRequest: priority, policies, pin, wanted, calls, verdicts }
 call_field! { TryAnswer: values, large, replies, key_counts, seed, confined }
 

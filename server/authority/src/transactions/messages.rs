@@ -122,6 +122,7 @@ pub enum PartReport<'a> {
     /// which bounds the delay of the next attempt's loans.
     UnknownDelay(i64),
     /// The items that use these keys have to run outside their batch.
+    /// Without keys, also for a lone transaction: functions are held.
     Excluded(Vec<&'a [u8]>),
     /// The values of these lent keys exceed [`PartCalls::value_bytes`].
     Large(Vec<&'a [u8]>),

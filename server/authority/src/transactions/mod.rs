@@ -14,10 +14,12 @@
 
 mod calls;
 mod codec;
+mod function_holds;
 mod ids;
 mod loan_clock;
 mod lost;
 mod messages;
+mod rivals;
 mod summary;
 mod write_set;
 
@@ -32,12 +34,14 @@ pub use calls::{
     CallList, CallReply, CallsHead, Key, KeyCall, PartCalls, SMALL_VALUE_BYTES, TimePin, TryAnswer,
     TryRequest, max_loan_bytes,
 };
+pub use function_holds::HELD_FUNCTIONS;
 pub use ids::{Priority, TransactionId};
 pub use loan_clock::LoanClock;
 pub use lost::Remnant;
 pub use messages::{
     BatchMarks, Loan, MAX_LOAN_BYTES, PartReport, TransactionPart, Verdict, delivery,
 };
+pub use rivals::{Rival, RivalAnswer, RivalQuestion};
 pub use summary::{AttemptList, AttemptState, AttemptSummary, LockCounts, MAX_LISTED_ATTEMPTS};
 pub use write_set::{DatabaseChange, KeyWrite, PreparedEffects, StageChange, WriteSet};
 

@@ -9,15 +9,16 @@
 //! They may do so at the same time, and one may be slow. So a copy replaces only the libraries that
 //! were seen before the root group was read, and is checked afterwards.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bailiwick_frame::Args;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_runtime::{Wait, rare};
-use bailiwick_state_machine::commands::{Command, CommandError, Outcome, digest_of_dump};
+use bailiwick_state_machine::commands::{CommandError, Outcome, digest_of_dump};
 
+use super::function_hold::FunctionHold;
 use super::internal_request::{self, Failure, Reply, SentRequest};
 use crate::node_core::NodeCore;
 
@@ -43,24 +44,12 @@ struct Unsupplied {
     is_overtaken: bool,
 }
 
-/// Whether a request is `FCALL` or `FCALL_RO`, also behind the rights of a limited user.
-#[must_use]
-pub fn calls_function(command: &Command, args: Args<'_>) -> bool {
-    let name = match command.name {
-        // `_AS user rules`
-        "_as" => args.get(3).unwrap_or_default(),
-        name => name.as_bytes(),
-    };
-    name.get(..5)
-        .is_some_and(|it| it.eq_ignore_ascii_case(b"fcall"))
-}
-
 /// Makes the libraries of a group equal to the root group's. Blocks.
 ///
 /// # Errors
 /// That is not known to be the case.
 pub fn copy_to(node: &NodeCore, group: GroupId) -> Result<(), Failure> {
-    let mut unsupplied = copy(node, vec![group], &|_| false)?;
+    let mut unsupplied = copy(node, vec![group], &|_| false, None)?;
     match unsupplied.failed.pop() {
         Some((_, failure)) => Err(failure),
         None if unsupplied.is_overtaken => Err(Failure::Refused(
@@ -74,39 +63,55 @@ pub fn copy_to(node: &NodeCore, group: GroupId) -> Result<(), Failure> {
 ///
 /// # Errors
 /// One of the `required` groups may still run the previous libraries.
-pub fn distribute(node: &NodeCore, required: RequiredGroups) -> Outcome {
-    let groups = node
-        .await_groups()
-        .map_err(|_| incomplete("this node has not received the directory"))?;
-    // The root group has just answered. A node that takes it for lost is wrong about who is down.
-    let is_reported = |group| node.is_reported_lost(group) && !node.is_reported_lost(ROOT_GROUP);
-    let (lost, reachable) = groups
-        .into_iter()
-        .partition(|it| node.seems_lost(*it) || is_reported(*it));
+pub fn distribute(
+    node: &NodeCore,
+    required: RequiredGroups,
+    hold: Option<FunctionHold>,
+) -> Outcome {
     // A report takes a second or two, so it may arrive during the wait.
-    distribute_to(node, reachable, required, &is_reported)?;
-    // These come last, so that the others do not run the previous libraries during the wait.
+    let is_reported = |group| node.is_reported_lost(group) && node.is_out_of_reach(group);
+    let mut supplied = BTreeSet::new();
+    let mut supply = |mut groups: Vec<GroupId>, required, hold: Option<&FunctionHold>| {
+        groups.retain(|it| !supplied.contains(it));
+        let gives_up = |group| matches!(required, RequiredGroups::Reachable) && is_reported(group);
+        let missing = distribute_to(node, groups.clone(), required, &gives_up, hold)?;
+        supplied.extend(groups.into_iter().filter(|it| !missing.contains(it)));
+        Outcome::Ok(())
+    };
+    // In this order, no group is held or runs the previous libraries during the wait for a lost one.
+    if let Some(hold) = hold {
+        supply(hold.groups(), RequiredGroups::Reachable, Some(&hold))?;
+    }
+    let groups = (node.confirm_groups(|| false))
+        .map_err(|_| incomplete("this node has not received the directory"))?;
+    let reachable = groups
+        .iter()
+        .copied()
+        .filter(|it| !node.is_out_of_reach(*it));
+    supply(reachable.collect(), RequiredGroups::Reachable, None)?;
     match required {
         RequiredGroups::Reachable => Ok(()),
-        RequiredGroups::All => distribute_to(node, lost, required, &|_| false),
+        RequiredGroups::All => supply(Vec::from_iter(groups), required, None),
     }
 }
 
+/// Returns the groups that have failed, and are not required.
 fn distribute_to(
     node: &NodeCore,
     groups: Vec<GroupId>,
     required: RequiredGroups,
     gives_up: &dyn Fn(GroupId) -> bool,
-) -> Outcome {
+    hold: Option<&FunctionHold>,
+) -> Result<Vec<GroupId>, CommandError> {
     let failed_in = |group, failure: Failure| {
         let (group, failure) = (node.group_name(group), failure.to_string());
         // That would contradict the rest of the reply.
         let failure = failure.trim_end_matches(". Nothing was done");
         incomplete(&format!("group '{group}': {failure}"))
     };
-    let copied = copy(node, groups, gives_up);
+    let copied = copy(node, groups, gives_up, hold);
     if injected_bug::is_on(InjectedBug::LibraryFailureIgnored) {
-        return Ok(());
+        return Ok(Vec::new());
     }
     let unsupplied = copied.map_err(|it| failed_in(ROOT_GROUP, it))?;
     // A group may have been lost or dropped in the meantime.
@@ -114,9 +119,11 @@ fn distribute_to(
         RequiredGroups::Reachable => node.round_trip(group).is_some(),
         RequiredGroups::All => !node.is_dropped(group),
     };
-    let mut failed = unsupplied.failed.into_iter();
-    let missing = failed.find(|(group, _)| is_required(*group));
-    missing.map_or(Ok(()), |(group, failure)| Err(failed_in(group, failure)))
+    let excuse = |(group, failure)| match is_required(group) {
+        true => Err(failed_in(group, failure)),
+        false => Ok(group),
+    };
+    unsupplied.failed.into_iter().map(excuse).collect()
 }
 
 fn incomplete(reason: &str) -> CommandError {
@@ -127,12 +134,14 @@ fn incomplete(reason: &str) -> CommandError {
 }
 
 /// Copies to all of these groups at once, and waits for each until it `gives_up` on it. An error is that
-/// of the root group.
+/// of the root group. The `hold` ends in each group as soon as that has the libraries.
 fn copy(
     node: &NodeCore,
     mut groups: Vec<GroupId>,
     gives_up: &dyn Fn(GroupId) -> bool,
+    hold: Option<&FunctionHold>,
 ) -> Result<Unsupplied, Failure> {
+    let release = |group| hold.iter().for_each(|it| it.release(group));
     groups.retain(|it| *it != ROOT_GROUP);
     let mut unsupplied = Unsupplied::default();
     for _ in 0..ROUNDS_MAX {
@@ -152,7 +161,9 @@ fn copy(
         }
         let dump = root_dump(node)?;
         let wanted = digest_of_dump(&dump);
-        seen.retain(|(_, digest)| *digest != wanted);
+        for (group, _) in seen.extract_if(.., |(_, digest)| *digest == wanted) {
+            release(group);
+        }
         rare::delay("libraries-compared");
         let sent = seen
             .iter()
@@ -164,6 +175,9 @@ fn copy(
                     false => Err(failure),
                 }
             });
+            if matches!(answer, Ok(Reply::Simple(_))) {
+                release(group);
+            }
             match answer {
                 Ok(_) => groups.push(group),
                 Err(failure) => unsupplied.failed.push((group, failure)),

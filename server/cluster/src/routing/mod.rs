@@ -12,6 +12,8 @@ pub mod abandoned_waiter;
 pub mod blocked_request;
 mod child_rules;
 pub mod fan_out;
+pub mod function_hold;
+pub mod group_state;
 pub mod internal_request;
 pub mod libraries;
 pub mod listing;

@@ -3,13 +3,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use bailiwick_authority::authority::ROOT_NAME;
 use bailiwick_directory::directory::ROOT_GROUP;
 use bailiwick_directory::directory::membership::Liveness;
 use bailiwick_replication::link::LinkState;
-use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::CommandError;
 
+use super::fan_out::UNEXPECTED_REPLY;
+use super::group_state::GroupState;
+use super::internal_request;
 use super::partial::{NO_RECORDS, RECORDS_PAUSE};
 use crate::node_core::NodeCore;
 
@@ -36,7 +40,7 @@ impl NodeCore {
     }
 
     /// Returns the known groups once the directory has been filled, also if the node has started
-    /// while it was cut off. Blocks.
+    /// while it was cut off. This needs no group, but may miss the newest ones. Blocks.
     ///
     /// # Errors
     /// The directory has not arrived within `request-timeout`.
@@ -49,6 +53,40 @@ impl NodeCore {
             }
         }
         Ok(self.known_groups())
+    }
+
+    /// Returns all groups, as the root group lists them. This node knows each of them by then, and has
+    /// had the time to link with them. Blocks.
+    ///
+    /// # Errors
+    /// The root group does not answer before the caller `gives_up` on it, or the directory does not
+    /// arrive within `request-timeout`.
+    pub fn confirm_groups(
+        &self,
+        gives_up: impl Fn() -> bool,
+    ) -> Result<BTreeSet<GroupId>, CommandError> {
+        let host = self.host().filter(|it| !it.is_lone());
+        let Some(host) = host.filter(|_| self.lasting_level() >= Level::V7) else {
+            return self.await_groups();
+        };
+        let sent =
+            internal_request::send(self, ROOT_GROUP, &[b"_GROUPSTATE", ROOT_NAME.as_bytes()]);
+        let all = match sent.wait_unless(gives_up) {
+            Ok(reply) => GroupState::read(&reply).ok_or(UNEXPECTED_REPLY)?.all,
+            Err(failure) if failure.is_unsupported() => return self.await_groups(),
+            Err(failure) => return Err(CommandError::composed(failure.to_string())),
+        };
+        let mut groups = BTreeSet::from_iter(all);
+        let wait = Wait::at_most(self.group_replicas.request_timeout()).every(RECORDS_PAUSE);
+        while !groups.is_subset(&self.known_groups()) {
+            if !wait.again() {
+                return Err(NO_RECORDS);
+            }
+            groups.retain(|it| !self.is_dropped(*it));
+        }
+        let linking = Wait::at_most(host.continuity().time_to_relink()).every(RECORDS_PAUSE);
+        while groups.iter().any(|it| self.seems_lost(*it)) && linking.again() {}
+        Ok(groups)
     }
 
     /// Whether a group is known to have been dropped.
@@ -102,6 +140,13 @@ impl NodeCore {
             let lost = group.members.iter().filter(|it| down.contains(&it.node));
             2 * lost.count() >= group.members.len()
         })
+    }
+
+    /// Whether a group seems lost or is reported to be, for a caller whom the root group has just
+    /// answered. If that one is reported as well, the reports are wrong.
+    #[must_use]
+    pub fn is_out_of_reach(&self, group: GroupId) -> bool {
+        self.seems_lost(group) || self.is_reported_lost(group) && !self.is_reported_lost(ROOT_GROUP)
     }
 
     /// The `preferred` group, unless one that has a leader is clearly nearer.

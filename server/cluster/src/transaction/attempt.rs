@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use bailiwick_authority::authority::NotServed;
 use bailiwick_authority::transactions::{
-    BatchMarks, CallList, Loan, PartReport, Priority, TransactionId, TransactionPart, Verdict,
+    BatchMarks, CallList, Key, Loan, PartReport, Priority, TransactionId, TransactionPart, Verdict,
 };
 use bailiwick_frame::RequestBuf;
 use bailiwick_group::proposal::ProposalOutcome;
@@ -33,6 +33,8 @@ pub(super) struct TransactionAttempt<'a, G> {
     /// The decider of the previous attempt and its time, after [`Setback::UnknownDelay`].
     pub(super) decider_time: Option<(GroupId, i64)>,
     pub(super) predictor: &'a Predictor,
+    /// Those of the census, if there is one.
+    pub(super) open_prefixes: &'a [Key],
     /// The limit for all values and replies that the decider borrows.
     pub(super) max_borrowed_bytes: usize,
     /// Their size, once the participants have answered.
@@ -68,6 +70,8 @@ pub(super) enum Setback {
     UnknownDelay(GroupId, i64),
     /// A batch may not use these keys.
     Excluded(BTreeSet<Box<[u8]>>),
+    /// A lone transaction calls a function while the libraries change.
+    FunctionsHeld,
     /// This group has kept a batch waiting before the decision.
     Silent(GroupId),
     /// The client's error, and the group that has reported it.
@@ -90,6 +94,9 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
         let mut part = self.head_for(to);
         let runs_script = command == PartCommand::DecideScript;
         part.calls = self.predictor.part_for(to, runs_script);
+        if let Some(calls) = &mut part.calls {
+            calls.open_prefixes = self.open_prefixes.to_vec();
+        }
         for (participant, answer) in self.plan.participants.iter().zip(answers) {
             if let PartReport::Ready {
                 values,
@@ -219,6 +226,7 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
             PartReport::Missing(keys) => {
                 Setback::Missing(keys.into_iter().map(Box::from).collect())
             }
+            PartReport::Excluded(_) if !self.request.is_batch => Setback::FunctionsHeld,
             PartReport::Excluded(keys) => {
                 Setback::Excluded(keys.into_iter().map(Box::from).collect())
             }
@@ -258,7 +266,7 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
     }
 }
 
-fn part_command<'k>(
+pub(crate) fn part_command<'k>(
     command: PartCommand,
     part: &TransactionPart<'_>,
     keys: impl Iterator<Item = &'k [u8]>,

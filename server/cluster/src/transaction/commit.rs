@@ -20,7 +20,6 @@ use super::attempt::{AttemptResult, Setback, TransactionAttempt, release};
 use super::reply::PartAnswer;
 use super::silence::{NEAR_SILENCE, finish_before, finish_within};
 use super::{Distance, GroupAccess};
-use crate::routing::libraries::calls_function;
 
 pub(super) const UNPREPARED: CommandError = CommandError::text(
     "CLUSTERDOWN A group of the keys has not answered in time; see CLUSTER STATUS. Nothing was done",
@@ -166,7 +165,7 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
                 return Err(vec![Setback::Silent(decider)]);
             }
         }
-        if !steps.iter().any(|it| calls_function(&it.command, it.args)) {
+        if !steps.iter().any(|it| it.command.calls_function(it.args)) {
             return Ok(());
         }
         let confirmed = self.groups.confirm_libraries(decider);
@@ -234,6 +233,7 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
                 Setback::Changed
                     | Setback::Outdated
                     | Setback::Excluded(_)
+                    | Setback::FunctionsHeld
                     | Setback::Silent(_)
                     | Setback::Failed(..)
                     | Setback::Uncertain(_)

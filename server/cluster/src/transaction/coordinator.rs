@@ -17,13 +17,15 @@ use bailiwick_runtime::{Backoff, rare};
 use bailiwick_state_machine::commands::CommandError;
 
 use super::attempt::{SLOW, Setback, TransactionAttempt, withdrawal};
+use super::census::{Census, HAS_OPEN_KEYS};
 use super::commit::{Releases, UNPREPARED, undecided};
 use super::fit::fit;
-use super::plan::{Census, Findings, TransactionPlan};
+use super::plan::{Findings, TransactionPlan};
 use super::predicting::{PredictionStage, Predictor};
 use super::rehearsing::RehearsalEnd;
 use super::reply::write_replies;
 use super::request::TransactionRequest;
+use super::rivals::RivalWait;
 use super::{Distance, GroupAccess};
 use crate::routing::fan_out::UNEXPECTED_REPLY;
 use crate::routing::{internal_request, locator::Locator};
@@ -280,6 +282,12 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                 // Holds must not last while the census waits for a move.
                 self.withdraw();
                 self.findings.census = take_census().await.map_err(Ending::Failed)?;
+                if self
+                    .request
+                    .reaches_any(&self.findings.census.open_prefixes)
+                {
+                    return Err(Ending::Failed(HAS_OPEN_KEYS));
+                }
             }
             if self.snapshots_left == 0 && self.priority.is_none() {
                 if self.effort.is_snapshot && joins_batch() {
@@ -325,6 +333,22 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
         let travel_ms = (sent_bytes + self.borrowed_bytes.get()) / BYTES_PER_MS;
         let work_ms = (self.findings.keys.len() + predictor.calls().count()) / USES_PER_MS;
         self.effort.is_snapshot = self.snapshots_left > 0;
+        // A wait would make a forecast wrong.
+        if let (Some(priority), Some(hints), None) =
+            (self.priority, groups.hints(), &predictor.forecast)
+            && (self.effort.conflicts > 0 || hints.expects_rival())
+        {
+            let wait = RivalWait {
+                groups,
+                plan: &plan,
+                priority,
+                is_shared: request.items.len() > 1,
+                has_met_rival: self.effort.conflicts > 0,
+            };
+            if Box::pin(wait.run(&mut self.reserved)).await {
+                hints.note_rival();
+            }
+        }
         let head = TransactionPart {
             id: groups.next_id(),
             priority: self.priority.unwrap_or_default(),
@@ -346,6 +370,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             head,
             decider_time: self.decider_time,
             predictor,
+            open_prefixes: &self.findings.census.open_prefixes,
             max_borrowed_bytes: match self.level >= Level::V8 {
                 true if request.is_batch => MAX_BATCH_BORROWED_BYTES,
                 true => max_loan_bytes(self.level).saturating_sub(sent_bytes),
@@ -494,6 +519,12 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                     self.counted_discoveries += u32::from(!is_progress || self.level < Level::V8);
                     self.effort.discoveries += 1;
                     self.findings.keys.extend(keys);
+                }
+                Setback::FunctionsHeld => {
+                    // It lines up again, so that it keeps nothing waiting that could run.
+                    self.withdraw();
+                    self.groups.end_turn();
+                    (self.priority, waits) = (None, true);
                 }
                 Setback::NeedsAllKeys => self.needs_census = true,
                 Setback::Undone { error, .. } if self.request.is_command => {

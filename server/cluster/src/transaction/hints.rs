@@ -3,7 +3,7 @@
 //! *Invariant: hints only save attempts.* So hashes can stand for names, and a full table is emptied.
 
 use std::collections::{HashMap, HashSet, VecDeque};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use bailiwick_authority::transactions::TransactionId;
 use bailiwick_frame::Args;
@@ -17,6 +17,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 const MAX_ENTRIES: usize = 50_000;
 const MAX_VERDICTS: usize = 64;
 const MAX_VERDICT_BYTES: usize = 64 << 10;
+/// Number of attempts that check for rivals after the last one was met.
+const WARY_ATTEMPTS: u32 = 64;
 
 /// How a script behaved when it was last rehearsed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -30,7 +32,7 @@ pub(super) struct ScriptHabit {
     pub(super) holds_left: u8,
 }
 
-/// The habits of scripts, the keys with large values, and the verdicts that are under way.
+/// The habits of scripts, the keys with large values, recent conflicts, and the verdicts that are under way.
 #[derive(Default)]
 pub struct ScriptHints {
     /// Saves the hashes and the lock while there are no habits.
@@ -38,6 +40,7 @@ pub struct ScriptHints {
     habits: RwLock<HashMap<u64, ScriptHabit>>,
     large: RwLock<HashSet<u64>>,
     verdicts: Mutex<VecDeque<(GroupId, TransactionId, Vec<u8>)>>,
+    wary_attempts: AtomicU32,
 }
 
 /// The hashes of a script's name or text, with and without its first key.
@@ -84,6 +87,18 @@ impl ScriptHints {
         }
         habits.extend(hashes.map(|it| (it, habit)));
         self.has_habits.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn note_rival(&self) {
+        self.wary_attempts.store(WARY_ATTEMPTS, Ordering::Relaxed);
+    }
+
+    /// Counts an attempt, and returns whether it should check for rivals.
+    pub(super) fn expects_rival(&self) -> bool {
+        let count_down = |left: u32| left.checked_sub(1);
+        (self.wary_attempts)
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_down)
+            .is_ok()
     }
 
     pub(super) fn is_large(&self, key: &[u8]) -> bool {

@@ -14,6 +14,7 @@
 
 mod attempt;
 mod batch;
+mod census;
 mod central;
 mod commit;
 mod coordinator;
@@ -26,6 +27,7 @@ mod rehearsing;
 mod reply;
 mod request;
 mod residency;
+mod rivals;
 mod shortage;
 mod silence;
 mod snapshot;
@@ -40,16 +42,17 @@ use bailiwick_authority::policy::Policies;
 use bailiwick_authority::transactions::{Priority, TransactionId};
 use bailiwick_frame::RequestBuf;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::{CommandError, Progress, Rehearsal};
+use bailiwick_state_machine::commands::{CommandError, GroupView, Progress, Rehearsal};
 
+pub(crate) use attempt::part_command;
 pub use attempt::{reservation, withdrawal};
 pub use batch::{BatchConclusion, run_batch};
+pub use census::{Census, HAS_OPEN_KEYS};
 pub use central::{answer_jointly, joint_steps, may_scatter};
 pub use commit::Releases;
 pub use coordinator::{Conclusion, Effort, MAX_DISCOVERIES, MAX_TRANSACTION_BYTES, run};
 pub use fit::{BatchClass, BatchFit, fit};
 pub use hints::ScriptHints;
-pub use plan::Census;
 pub use request::{locks_whole_groups, named_keys};
 pub use split::SplitRequest;
 
@@ -101,6 +104,14 @@ pub trait GroupAccess {
     /// Runs a rehearsal on this node's replicas, however long that takes.
     fn rehearse(&self, rehearsal: Rehearsal) -> impl Future<Output = (Rehearsal, Progress)>;
 
+    /// Shows this node's replica of a group, if it has one. The replica may lag.
+    fn visit_replica(&self, _: GroupId, _visit: &mut dyn FnMut(GroupView<'_>)) {}
+
+    /// A pause that ends early if the locks in that replica change.
+    fn await_lock_change(&self, _: GroupId, limit: Duration) -> impl Future<Output = ()> {
+        self.pause(limit)
+    }
+
     /// How far a group is.
     fn distance(&self, group: GroupId) -> Distance;
 
@@ -126,11 +137,19 @@ pub trait GroupAccess {
     /// the transaction's priority from then on.
     fn line_up(&self, keys: &[&[u8]]) -> impl Future<Output = Priority>;
 
+    /// Lets the next transactions with the same keys or lane begin.
+    fn end_turn(&self) {}
+
     /// Whether it is too late for another attempt.
     fn is_late(&self) -> bool;
 
-    /// Waits.
+    /// Waits, and lets the transactions behind this one know that it is delayed.
     fn pause(&self, pause: Duration) -> impl Future<Output = ()>;
+
+    /// Only waits.
+    fn sleep(&self, duration: Duration) -> impl Future<Output = ()> {
+        self.pause(duration)
+    }
 
     /// Gives a group the script with this SHA-1, if it lacks it and another group has it.
     fn supply_script(&self, group: GroupId, name: &[u8]) -> impl Future<Output = ()>;

@@ -29,16 +29,13 @@ use bailiwick_state_machine::commands::{
     CommandError, Keys, SourceUse, Sources, needs_whole_groups,
 };
 
+use super::census::Census;
 use super::key_table::{KeyMention, KeyTable, PlannedKey};
 use super::predicting::Predictor;
 use super::request::{RequestStep, TransactionRequest};
 use super::residency;
 use super::{Distance, GroupAccess};
 use crate::routing::retry_policy::{SCRIPT_IN_OPEN, knows_better};
-
-/// The groups that have all keys between them, each with its encoded share. The shares fit together
-/// ([`judge`](crate::routing::listing::judge)), so the set is complete while each group still has its own.
-pub type Census = BTreeMap<GroupId, Vec<u8>>;
 
 /// What earlier attempts have found out.
 #[derive(Default)]
@@ -182,7 +179,7 @@ impl<'a> PlannedStep<'a> {
 impl<'a> Assignment<'a> {
     fn new(group: GroupId, census: &'a Census, is_callable: bool) -> Self {
         Self {
-            share: census.get(&group).map(Vec::as_slice),
+            share: census.shares.get(&group).map(Vec::as_slice),
             group,
             kept: Vec::new(),
             called: 0,
@@ -251,7 +248,7 @@ impl<'a> TransactionPlan<'a> {
     ) -> Result<Self, CommandError> {
         let (mut table, mut steps) = split(groups, request, findings)?;
         let (census, predictor) = (&findings.census, &findings.predictor);
-        let mut all: BTreeMap<GroupId, usize> = census.keys().map(|it| (*it, 0)).collect();
+        let mut all: BTreeMap<GroupId, usize> = census.shares.keys().map(|it| (*it, 0)).collect();
         for key in &table.keys {
             *all.entry(key.group).or_default() += usize::from(key.is_central);
         }
@@ -275,7 +272,7 @@ impl<'a> TransactionPlan<'a> {
             }
         }
         let policies = groups.policies().filter(|_| is_logged);
-        let listed = census.keys().copied().filter(|_| predictor.lists);
+        let listed = census.shares.keys().copied().filter(|_| predictor.lists);
         let allowed = policies
             .as_ref()
             .map(|it| residency::deciders(it, &table.keys, listed));
@@ -285,7 +282,7 @@ impl<'a> TransactionPlan<'a> {
         let candidates = all.iter().map(|(group, central)| (*group, *central));
         let candidates = candidates.filter(|it| match &allowed {
             Some(allowed) => allowed.contains(&it.0),
-            None => census.is_empty() || census.contains_key(&it.0),
+            None => census.shares.is_empty() || census.shares.contains_key(&it.0),
         });
         let rehearsed = predictor.forecast.as_ref().map(|it| it.decider);
         let forced = rehearsed
@@ -499,7 +496,7 @@ fn split_step<'a>(
         .keys_at(&whole.mentions)
         .any(|it| Some(it.group) != home);
     if needs_whole_groups(&step.command) {
-        planned.extend(census.keys().map(|group| piece(0..0, *group, None)));
+        planned.extend(census.shares.keys().map(|group| piece(0..0, *group, None)));
     } else if is_spread && step.is_divisible() {
         let (keys, mentions) = (&table.keys, &mut table.mentions[whole.mentions.clone()]);
         mentions.sort_by_key(|it| keys[it.key].group);

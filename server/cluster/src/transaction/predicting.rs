@@ -206,7 +206,7 @@ impl Predictor {
             value_bytes: if lends_any_size { 0 } else { SMALL_VALUE_BYTES },
             key_counts: forecast.prediction.key_counts.clone(),
             own: self.calls_of(to.group).cloned().unwrap_or_default(),
-            borrowed: Vec::new(),
+            ..PartCalls::default()
         })
     }
 

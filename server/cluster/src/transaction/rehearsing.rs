@@ -16,6 +16,7 @@ use bailiwick_state_machine::commands::{PartCommand, Progress, Rehearsal, Rehear
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::attempt::{SLOW, Setback, TransactionAttempt};
+use super::census::HAS_OPEN_KEYS;
 use super::hints::ScriptHints;
 use super::predicting::{Forecast, PredictionStage};
 use super::silence::finish_within;
@@ -97,6 +98,12 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
                 Progress::Ask(requests) => self.answer(&mut rehearsal, &requests).await?,
                 Progress::Replan(key) => return Ok(RehearsalEnd::Found(key)),
                 Progress::NeedsAllKeys => return Err(vec![Setback::NeedsAllKeys]),
+                Progress::ListsOpenKeys => {
+                    return Err(vec![Setback::Failed(
+                        self.plan.decider.group,
+                        HAS_OPEN_KEYS,
+                    )]);
+                }
                 // With no key to blame, a batch cuts its scripts.
                 Progress::Slow if self.request.is_batch => {
                     return Err(vec![Setback::Excluded(BTreeSet::new())]);
@@ -157,6 +164,7 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
                 _ => plan.callable.clone(),
             },
             census: census.map(|it| it.group).collect(),
+            open_prefixes: self.open_prefixes.to_vec(),
             large: keys
                 .filter(|it| it.is_large)
                 .map(|it| it.name.into())

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use bailiwick_authority::transactions::Key;
 use bailiwick_frame::{Args, Protocol};
 use bailiwick_group::proposal::{Item, ProposalRequest};
 use bailiwick_keyspace::WatchState;
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{
-    CommandRef, FanOut, Keys, Sources, finds_keys, is_listing, needs_whole_groups,
+    CommandRef, FanOut, Keys, Sources, finds_keys, is_listing, listed_head, needs_whole_groups,
+    reaches_any,
 };
 use bailiwick_state_machine::state::{Watched, is_removal};
 
@@ -244,6 +246,15 @@ impl<'a> TransactionRequest<'a> {
 
     pub(super) fn concerns_all_keys(&self) -> bool {
         self.steps.iter().any(|it| it.command.concerns_all_keys())
+    }
+
+    /// Whether a step about all keys may concern those of these prefixes. Scripts are checked as they run.
+    pub(super) fn reaches_any(&self, prefixes: &[Key]) -> bool {
+        let mut steps = self
+            .steps
+            .iter()
+            .filter(|it| it.command.concerns_all_keys());
+        steps.any(|it| reaches_any(listed_head(&it.command, it.args), prefixes))
     }
 
     /// Whether calls can take the place of loans, or are needed for listings.

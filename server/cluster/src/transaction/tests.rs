@@ -3,6 +3,7 @@
 mod batches;
 mod loan_times;
 mod rehearsals;
+mod rivals;
 
 use std::cell::{Cell, RefCell};
 use std::pin::{Pin, pin};
@@ -51,6 +52,8 @@ struct InstantGroups {
     bytes: Cell<usize>,
     /// That of the last command.
     effort: Cell<Effort>,
+    /// What another node sends during the waits for its locks, in reverse order.
+    rival_commands: RefCell<Vec<Option<RequestBuf>>>,
 }
 
 /// The node has replicas of the groups that are not far.
@@ -124,6 +127,7 @@ impl InstantGroups {
             hints: ScriptHints::default(),
             bytes: Cell::new(0),
             effort: Cell::default(),
+            rival_commands: RefCell::default(),
         }
     }
 
@@ -239,7 +243,24 @@ impl GroupAccess for InstantGroups {
     }
 
     async fn pause(&self, _: Duration) {
-        unreachable!("there are no conflicts");
+        assert!(
+            !self.rival_commands.borrow().is_empty(),
+            "there are no conflicts"
+        );
+    }
+
+    fn visit_replica(&self, group: GroupId, visit: &mut dyn FnMut(GroupView<'_>)) {
+        let at = group.0 as usize - 1;
+        // The others have to be asked.
+        if self.distance(group) == Distance::Here {
+            visit(self.states.borrow()[at].view(self.times_ms.get()[at]));
+        }
+    }
+
+    async fn await_lock_change(&self, group: GroupId, _: Duration) {
+        if let Some(words) = self.rival_commands.borrow_mut().pop().expect("a rival") {
+            drop(self.send(group, &words));
+        }
     }
 
     async fn supply_script(&self, _: GroupId, _: &[u8]) {}

@@ -17,10 +17,10 @@
 //! it is not cordoned off (`order::decide`).
 
 use bailiwick_authority::authority::{GroupUse, UseKind};
+use bailiwick_cluster::routing::group_state::GroupState;
 use bailiwick_cluster::routing::internal_request::{Failure, Reply};
 use bailiwick_frame::ErrorCode;
 use bailiwick_group::group::ROOT_GROUP;
-use bailiwick_keyspace::codec::Reader;
 use bailiwick_replication::GroupId;
 
 use super::step::{Answer, Order};
@@ -68,9 +68,13 @@ pub fn drop_evacuated(
     name: &[u8],
     evacuate: Option<&mut Evacuate<'_>>,
 ) -> Result<GroupId, DropError> {
-    let (group, stamp, mut others) = match ask_root(ask, Order::new("_GROUPSTATE", name))? {
+    let GroupState {
+        group,
+        stamp,
+        all: mut others,
+    } = match ask_root(ask, Order::new("_GROUPSTATE", name))? {
         Reply::Bulk(None) => return Err(DropError::Unknown),
-        reply => read_state(&reply).ok_or_else(|| unexpected(ROOT_GROUP))?,
+        reply => GroupState::read(&reply).ok_or_else(|| unexpected(ROOT_GROUP))?,
     };
     if group == ROOT_GROUP {
         return Err(DropError::Root);
@@ -206,22 +210,6 @@ fn ask_root(ask: &mut AskGroups<'_>, order: Order) -> Result<Reply, DropError> {
     let answer = ask(&[ROOT_GROUP], &order.into_command()).pop();
     let answer = answer.ok_or_else(|| unexpected(ROOT_GROUP))?;
     answer.map_err(|failure| DropError::Failed(ROOT_GROUP, failure))
-}
-
-/// The group, the stamp of its cordon, and all groups, from the reply to `_GROUPSTATE`.
-fn read_state(reply: &Reply) -> Option<(GroupId, u64, Vec<GroupId>)> {
-    let Reply::Bulk(Some(bytes)) = reply else {
-        return None;
-    };
-    let take_group =
-        |reader: &mut Reader<'_>| Some(GroupId(reader.varint().ok()?.try_into().ok()?));
-    let mut reader = Reader::new(bytes);
-    let (group, stamp) = (take_group(&mut reader)?, reader.varint().ok()?);
-    let mut groups = Vec::new();
-    while !reader.is_done() {
-        groups.push(take_group(&mut reader)?);
-    }
-    Some((group, stamp, groups))
 }
 
 fn is_silence(failure: &Failure) -> bool {

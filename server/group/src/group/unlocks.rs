@@ -45,8 +45,13 @@ impl Group {
         until_ns > 0 && boot_ns() < until_ns
     }
 
+    /// Waits until this node has applied another change of the locks.
+    pub async fn locks_changed(&self) {
+        self.shared.locks.changed.notified().await;
+    }
+
     /// Waits until a key that was found locked is worth another try. It can miss that moment, so the
-    /// caller needs a time-out.
+    /// caller needs a time-out. The empty key also stands for the functions.
     pub async fn unlocked(&self, key: &[u8]) {
         let changed = &self.shared.locks.changed;
         if !self.standing().leads() {
@@ -55,7 +60,11 @@ impl Group {
         }
         let is_available = || {
             let state = self.state_unless_held();
-            state.is_some_and(|it| !it.authority.transactions.is_locked(key))
+            state.is_some_and(|it| {
+                let transactions = &it.authority.transactions;
+                !(transactions.is_locked(key)
+                    || key.is_empty() && transactions.are_functions_held())
+            })
         };
         loop {
             let next_change = changed.notified();

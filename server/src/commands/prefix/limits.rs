@@ -140,12 +140,15 @@ fn rules_of<'k>(node: &Node, name: &'k [u8]) -> [Option<(&'k [u8], u64)>; 2] {
 
 /// The sums over the groups that are not lost; `None` if one does not answer. Children can be in any.
 fn usage(node: &Node, name: &[u8]) -> Option<[u64; USAGE_FIELDS.len()]> {
+    if node.core.awaits_records(b"") {
+        return None;
+    }
     let groups = node
         .core
         .await_groups()
         .ok()?
         .into_iter()
-        .filter(|it| !node.core.seems_lost(*it));
+        .filter(|it| !node.core.is_out_of_reach(*it));
     let sent =
         Vec::from_iter(groups.map(|it| internal_request::send(&node.core, it, &[b"_USAGE", name])));
     let mut sums = [0; USAGE_FIELDS.len()];

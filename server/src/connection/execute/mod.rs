@@ -294,6 +294,12 @@ impl Connection {
         let worker = self.guard.worker.clone();
         let before = proposal.outcome.replies.len();
         let (has_items, began_ns) = (!proposal.request.items.is_empty(), worker.batch_began_ns());
+        let mut hold = None;
+        if super::scripts::has_queued_scripts(&proposal.request)
+            && worker.node.core.routes().is_some()
+        {
+            hold = Box::pin(self.hold_changed_functions(&proposal.request)).await;
+        }
         let mut ended_ns;
         if self.is_across(&proposal.request) {
             Box::pin(self.propose_across(&mut proposal)).await;
@@ -331,7 +337,7 @@ impl Connection {
         if super::scripts::has_queued_scripts(&proposal.request)
             && worker.node.core.routes().is_some()
         {
-            Box::pin(self.share_script_changes(&mut proposal, before)).await;
+            Box::pin(self.share_script_changes(&mut proposal, before, hold)).await;
         }
         if proposal.request.times_each {
             self.count_item_keys(&mut proposal, before);

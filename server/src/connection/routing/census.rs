@@ -9,7 +9,9 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Instant;
 
-use bailiwick_cluster::transaction::{self, Census, Conclusion, Distance, GroupAccess};
+use bailiwick_cluster::transaction::{
+    self, Census, Conclusion, Distance, GroupAccess, HAS_OPEN_KEYS,
+};
 use bailiwick_frame::RequestBuf;
 use bailiwick_group::proposal::{Item, Proposal};
 use bailiwick_state_machine::commands::{CommandError, CommandRef, FanOut};
@@ -17,11 +19,6 @@ use bailiwick_state_machine::commands::{CommandError, CommandRef, FanOut};
 use super::fan_out::FanOutRequest;
 use super::listing::{LONGEST_PAUSE, flush_words};
 use crate::worker::Worker;
-
-const HAS_OPEN_KEYS: CommandError = CommandError::text(
-    "CROSSSLOT The request concerns all keys, and those of open prefixes cannot be part of a \
-     transaction. Nothing was done",
-);
 
 /// Calls [`transaction::run`] with a way to take a census, which any script may turn out to need.
 pub(super) async fn run<G: GroupAccess>(
@@ -76,7 +73,7 @@ pub(super) async fn run<G: GroupAccess>(
 
 impl FanOutRequest {
     /// Takes a census. Open prefixes have no locks: a `flush` is done in them now, and any other
-    /// request is refused. A prefix that is closed afterwards changes the share of its home group.
+    /// request has to avoid them. A prefix that is closed afterwards changes the share of its home group.
     async fn census(
         &self,
         flush: Option<CommandRef>,
@@ -87,8 +84,7 @@ impl FanOutRequest {
             let answers = self.listing(b"", count).await?;
             let open = answers.keys().copied().filter(|it| it.group().is_none());
             let open: BTreeSet<_> = open.collect();
-            if !open.is_empty() {
-                let flush = flush.ok_or(HAS_OPEN_KEYS)?;
+            if let Some(flush) = flush.filter(|_| !open.is_empty()) {
                 has_flushed.set(true);
                 let words = |_: &_, _| flush_words(flush);
                 let flushed = self.ask_all(&open, b"", &words).await?;
@@ -106,7 +102,12 @@ impl FanOutRequest {
             }
             let shares = answers.iter();
             let shares = shares.filter_map(|(of, it)| Some((of.group()?, it.share.encode())));
-            return Ok(shares.collect());
+            let avoided = open.into_iter().filter(|_| flush.is_none());
+            let open_prefixes: Option<_> = avoided.map(|it| self.open_prefix(it)).collect();
+            return Ok(Census {
+                shares: shares.collect(),
+                open_prefixes: open_prefixes.ok_or(HAS_OPEN_KEYS)?,
+            });
         }
     }
 }

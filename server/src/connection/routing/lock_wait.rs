@@ -49,6 +49,10 @@ impl LockWait {
     /// Notes that the request's group has found this key locked.
     pub(super) fn note_locked(&mut self, request: &ProposalRequest, key: Vec<u8>) {
         self.tries += 1;
+        // Functions are held. The change may be a step of a MULTI that needs the same keys.
+        if key.is_empty() && request.runs_script {
+            return;
+        }
         self.met.insert(key);
         if let Some(group) = request.target.group()
             && self.tries % TRIES_PER_RESERVATION == 2

@@ -20,7 +20,8 @@ use bailiwick_group::proposal::{Proposal, ProposalOutcome, ProposalRequest, Reci
 use bailiwick_replication::{CausalClock, GroupId, Level};
 use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{
-    ANONYMOUS_READER, Handler, Outcome, PartCommand, Progress, Rehearsal, lookup_logged,
+    ANONYMOUS_READER, GroupView, Handler, LocalGroups, Outcome, PartCommand, Progress, Rehearsal,
+    lookup_logged,
 };
 use tokio::sync::{oneshot, watch};
 
@@ -85,12 +86,6 @@ impl NodeGroups {
         }
     }
 
-    /// Lets the next transactions with the same keys or lane begin.
-    pub(super) fn end_turn(&self) {
-        self.turn.take();
-        self.lane_turn.take();
-    }
-
     /// Finishes a commit in the background; WAIT of these clients waits for that.
     pub(super) fn release(
         self,
@@ -125,6 +120,12 @@ impl NodeGroups {
         if has_peers && proposal.outcome.involved.iter().all(is_near) {
             ReleaseDelay::await_client(&self.worker);
         }
+    }
+
+    fn note_delay(&self) {
+        ReleaseDelay::note_contention(&self.worker);
+        self.turn.borrow().iter().for_each(KeyTurn::note_stuck);
+        self.lane_turn.take();
     }
 
     fn send_deferred(&self, group: GroupId) {
@@ -259,6 +260,18 @@ impl GroupAccess for NodeGroups {
         (rehearsal, progress)
     }
 
+    fn visit_replica(&self, group: GroupId, visit: &mut dyn FnMut(GroupView<'_>)) {
+        self.worker.node.visit(group, visit);
+    }
+
+    async fn await_lock_change(&self, group: GroupId, limit: Duration) {
+        self.note_delay();
+        match self.worker.node.core.group_replicas.get(group) {
+            Some(replica) => drop(tokio::time::timeout(limit, replica.locks_changed()).await),
+            None => tokio::time::sleep(limit).await,
+        }
+    }
+
     fn name_in_errors(&self, group: GroupId) -> Option<String> {
         let core = &self.worker.node.core;
         (core.host()?.cluster().nodes.len() > 1).then(|| core.group_name(group))
@@ -312,16 +325,23 @@ impl GroupAccess for NodeGroups {
         priority
     }
 
+    fn end_turn(&self) {
+        self.turn.take();
+        self.lane_turn.take();
+    }
+
     fn is_late(&self) -> bool {
         Instant::now() >= self.deadline.get()
             || self.recipient.as_ref().is_some_and(|it| it.has_left())
     }
 
     async fn pause(&self, pause: Duration) {
-        ReleaseDelay::note_contention(&self.worker);
-        self.turn.borrow().iter().for_each(KeyTurn::note_stuck);
-        self.lane_turn.take();
+        self.note_delay();
         tokio::time::sleep(pause).await;
+    }
+
+    async fn sleep(&self, duration: Duration) {
+        tokio::time::sleep(duration).await;
     }
 
     async fn supply_script(&self, group: GroupId, name: &[u8]) {

@@ -47,6 +47,16 @@ impl FanOutRequest {
         parts
     }
 
+    /// The prefix of a part of a listing, if it is open.
+    pub(super) fn open_prefix(&self, part: Target) -> Option<Box<[u8]>> {
+        let view = self.worker.node.core.cluster_node()?.directory.view();
+        let (_, record) = view
+            .open()
+            .records()
+            .find(|(id, _)| Target::Open(*id) == part)?;
+        Some(record.prefix[..].into())
+    }
+
     /// Has an open prefix answer what a group is asked by `_SCAN`, `_COUNT` or `_FLUSH`.
     pub(super) async fn ask_open(
         &self,

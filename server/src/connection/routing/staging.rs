@@ -60,14 +60,14 @@ impl FanOutRequest {
         combine: fn(u64, u64) -> u64,
     ) -> Result<(u64, Census), CommandError> {
         let words = |_: &_, _| RequestBuf::of([&b"_STAGED"[..], prefix, what]);
-        let (mut number, mut census) = (0, Census::new());
+        let (mut number, mut census) = (0, Census::default());
         for (target, answer) in self.listing(prefix, words).await? {
             if let Some(group) = target.group() {
                 number = combine(number, answer.count().ok_or(UNEXPECTED_REPLY)?);
-                census.insert(group, answer.share.encode());
+                census.shares.insert(group, answer.share.encode());
             }
         }
-        match census.is_empty() {
+        match census.shares.is_empty() {
             true => Err(IS_OPEN),
             false => Ok((number, census)),
         }

@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bailiwick_cluster::cluster_node::describe_group;
-use bailiwick_cluster::routing::libraries::calls_function;
 use bailiwick_cluster::routing::{Route, Routes};
 use bailiwick_frame::Args;
 use bailiwick_group::proposal::{Item, ProposalRequest, Target, Transaction};
@@ -132,7 +131,7 @@ impl Connection {
         command: CommandRef,
         args: Args<'_>,
     ) -> Option<GroupId> {
-        let routes = routes.filter(|_| calls_function(&command, args))?;
+        let routes = routes.filter(|_| command.calls_function(args))?;
         let Route::To(Target::Group(group)) = routes.of(&command, args) else {
             return None;
         };
@@ -151,7 +150,7 @@ pub(in crate::connection) async fn confirm_rerouted(
             request: at,
             command,
             ..
-        } => calls_function(command, request.args(*at)),
+        } => command.calls_function(request.args(*at)),
         Item::Transaction(it) => has_call(it),
         Item::Expire(_) => false,
     });
@@ -169,7 +168,7 @@ async fn confirm_target(node: &Arc<Node>, group: GroupId, request: &ProposalRequ
 #[inline]
 fn has_call(transaction: &Transaction) -> bool {
     (transaction.commands())
-        .any(|(command, _, args)| command.runs_script() && calls_function(&command, args))
+        .any(|(command, _, args)| command.runs_script() && command.calls_function(args))
 }
 
 /// Adds the prefix of a call's key to the error of a comparison, which all calls in the group share.

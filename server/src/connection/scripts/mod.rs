@@ -11,6 +11,7 @@
 
 mod comparison;
 mod functions;
+mod libraries;
 mod limited;
 mod questions;
 mod repeats;
@@ -24,9 +25,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::routing::libraries::{self, RequiredGroups};
 use bailiwick_cluster::routing::{Route, fan_out, internal_request};
-use bailiwick_frame::{Args, Encoder, ErrorCode, ReplyRef, RequestBuf};
+use bailiwick_frame::{Args, Encoder, ErrorCode, ReplyRef};
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Item, Mailbox, Proposal, ProposalRequest, Target};
 use bailiwick_replication::GroupId;
@@ -36,7 +36,6 @@ pub(super) use comparison::confirm_libraries;
 pub(super) use functions::{ConfirmedGroups, confirm_rerouted};
 pub(super) use questions::listeners_of;
 
-use self::repeats::may_be_repeat;
 use super::Connection;
 use super::routing::fan_out::FanOutRequest;
 use super::routing::join::all;
@@ -76,32 +75,21 @@ impl FanOutRequest {
     ) -> Outcome {
         let core = &self.worker.node.core;
         if command.parent == "function" {
-            let answer = self.ask(ROOT_GROUP, &RequestBuf::of(args.iter())).await;
-            let reply = match self.is_for_clusters {
-                true => self.accept_repeat(args, answer).await,
-                false => answer,
-            };
-            // The retry of an uncertain change must not be taken for its confirmation.
-            let settings = &self.worker.node.settings;
-            if reply.as_ref().err().is_none_or(|error| {
-                settings.load().functions_require_all_groups && may_be_repeat(error)
-            }) {
-                distribute_libraries(&self.worker).await?;
-            }
-            out.raw(&reply?);
+            out.raw(&self.change_libraries(args).await?);
             return Ok(());
         }
-        await_groups(core, self.deadline).await;
+        let words = Vec::from_iter(args.iter());
+        if command.name == "flush" {
+            return self.flush_scripts(&words).await.map(|()| out.ok());
+        }
+        // A group that is missed gets the script before its first call.
+        while core.may_lack_groups() && core.awaits_records(b"") && Instant::now() < self.deadline {
+            tokio::time::sleep(POLL).await;
+        }
         let mut groups = core.known_groups();
-        let round = Round::begin(core, &groups, &Vec::from_iter(args.iter()));
-        let replies = if command.name == "flush" {
-            PLACED.take();
-            groups.retain(|group| !core.seems_lost(*group) && !core.is_reported_lost(*group));
-            self.gather(round, groups, None).await?
-        } else {
-            groups.retain(|group| core.round_trip(*group).is_some_and(|time| time <= NEAR));
-            self.gather(round, groups, Some(PATIENCE)).await?
-        };
+        let round = Round::begin(core, &groups, &words);
+        groups.retain(|group| core.round_trip(*group).is_some_and(|time| time <= NEAR));
+        let replies = self.gather(round, groups, Some(PATIENCE)).await?;
         if command.name != "exists" {
             out.raw(&replies[0].1);
             return Ok(());
@@ -121,6 +109,31 @@ impl FanOutRequest {
                 }
             }
             out.integer(exists.into());
+        }
+        Ok(())
+    }
+
+    /// Runs `SCRIPT FLUSH` in all groups that can be reached.
+    async fn flush_scripts(&self, words: &[&[u8]]) -> Outcome {
+        let core = self.worker.node.core.clone();
+        await_groups(&core, self.deadline).await;
+        let mut flushed = core.known_groups();
+        let round = Round::begin(&core, &flushed, words);
+        PLACED.take();
+        flushed.retain(|group| !core.seems_lost(*group) && !core.is_reported_lost(*group));
+        let replies = self.gather(round, flushed.clone(), None).await?;
+        if replies.iter().all(|(group, _)| *group != ROOT_GROUP) {
+            return Ok(());
+        }
+        // This node may not have known all groups, or had links to them.
+        let confirmed = tokio::task::spawn_blocking(move || core.confirm_groups(|| false)).await;
+        let mut missed = (confirmed.ok().and_then(Result::ok)).ok_or(CommandError::UNCERTAIN)?;
+        let core = &self.worker.node.core;
+        missed.retain(|group| !flushed.contains(group));
+        let round = Round::begin(core, &missed, words);
+        missed.retain(|group| !core.is_out_of_reach(*group));
+        if !missed.is_empty() {
+            self.gather(round, missed, None).await?;
         }
         Ok(())
     }
@@ -217,16 +230,6 @@ async fn await_groups(core: &NodeCore, until: Instant) {
     while core.may_lack_groups() && Instant::now() < until {
         tokio::time::sleep(POLL).await;
     }
-}
-
-async fn distribute_libraries(worker: &Worker) -> Outcome {
-    let core = worker.node.core.clone();
-    let required = match worker.node.settings.load().functions_require_all_groups {
-        true => RequiredGroups::All,
-        false => RequiredGroups::Reachable,
-    };
-    let copied = tokio::task::spawn_blocking(move || libraries::distribute(&core, required)).await;
-    copied.map_err(|_| CommandError::UNCERTAIN)?
 }
 
 /// Whether a group is known to have a script.

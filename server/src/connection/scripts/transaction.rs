@@ -3,24 +3,49 @@
 //! They are steps in the group that runs the transaction's scripts, so these see them in order. The
 //! other groups get the changes after the commit, and before the client gets its reply.
 
+use bailiwick_cluster::routing::function_hold::FunctionHold;
 use bailiwick_frame::{Args, Encoder, ErrorCode, RequestBuf};
-use bailiwick_group::proposal::{Item, Proposal, Transaction};
+use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Transaction};
 use bailiwick_replication::Level;
 use bailiwick_state_machine::commands::{Outcome, lookup};
 
-use super::distribute_libraries;
+use super::libraries::{distribute_libraries, hold_functions};
 use crate::connection::Connection;
 use crate::connection::routing::fan_out::FanOutRequest;
 
+fn changes_libraries(transaction: &Transaction) -> bool {
+    transaction.commands().any(|it| it.0.changes_libraries())
+}
+
 impl Connection {
+    /// Holds the functions of the other groups if an EXEC is going to change libraries.
+    pub(crate) async fn hold_changed_functions(
+        &self,
+        request: &ProposalRequest,
+    ) -> Option<FunctionHold> {
+        match &request.items[..] {
+            [Item::Transaction(it)]
+                if changes_libraries(it) && FunctionHold::is_used(&self.guard.worker.node.core) =>
+            {
+                hold_functions(&self.guard.worker).await
+            }
+            _ => None,
+        }
+    }
+
     /// Gives all groups what an answered EXEC has changed. Its reply begins at `start`.
-    pub(crate) async fn share_script_changes(&self, proposal: &mut Proposal, start: usize) {
+    pub(crate) async fn share_script_changes(
+        &self,
+        proposal: &mut Proposal,
+        start: usize,
+        hold: Option<FunctionHold>,
+    ) {
         let (worker, outcome) = (&self.guard.worker, &mut proposal.outcome);
         if let [Item::Transaction(transaction)] = &proposal.request.items[..]
             && transaction.commands().any(|it| it.0.changes_scripts())
             && matches!(outcome.replies.get(start..), Some([b'*', b'1'..=b'9', ..]))
             && worker.node.core.lasting_level() >= Level::V8
-            && let Err(error) = self.share_steps(transaction).await
+            && let Err(error) = self.share_steps(transaction, hold).await
         {
             outcome.replies.truncate(start);
             Encoder::new(&mut outcome.replies, self.session.protocol).error(&format!(
@@ -30,10 +55,14 @@ impl Connection {
         }
     }
 
-    async fn share_steps(&self, transaction: &Transaction) -> Outcome {
-        let (mut has_flushed, mut changes_libraries) = (false, false);
+    async fn share_steps(&self, transaction: &Transaction, hold: Option<FunctionHold>) -> Outcome {
+        // The libraries come first, since calls wait for them.
+        let distributed = match changes_libraries(transaction) {
+            true => distribute_libraries(&self.guard.worker, hold).await,
+            false => Ok(()),
+        };
+        let mut has_flushed = false;
         for (command, _, args) in transaction.commands() {
-            changes_libraries |= command.changes_libraries();
             match (command.parent, command.name) {
                 ("script", name @ ("load" | "flush")) => {
                     has_flushed |= name == "flush";
@@ -47,10 +76,7 @@ impl Connection {
                 _ => {}
             }
         }
-        match changes_libraries {
-            true => distribute_libraries(&self.guard.worker).await,
-            false => Ok(()),
-        }
+        distributed
     }
 
     async fn repeat_everywhere(&self, args: Args<'_>) -> Outcome {

@@ -139,8 +139,8 @@ pub use context::{Counters, Published, ReadContext};
 pub(crate) use counters_mark::CountersMark;
 pub use cross_group::{
     GroupView, JointResult, JointStep, JointSteps, LocalGroups, PartCommand, Prediction, Progress,
-    Rehearsal, RehearsalSetup, ShardCalls, WaitingShard, finds_keys, is_listing,
-    needs_whole_groups, reply_extent,
+    Rehearsal, RehearsalSetup, ShardCalls, WaitingShard, finds_keys, is_listing, listed_head,
+    needs_whole_groups, reaches_any, reply_extent,
 };
 pub(crate) use cross_group::{
     carries_batch, finds_keys_to_read, needs_level_8, overwritten_keys, visit_batch_steps,

@@ -30,6 +30,12 @@ fn locked_key(authority: &Authority, command: &Command, args: Args<'_>) -> Optio
     {
         return None;
     }
+    if command.runs_script()
+        && authority.transactions.are_functions_held()
+        && command.calls_function(args)
+    {
+        return Some(NotServed::Locked { key: Vec::new() });
+    }
     let mut keys = command.keys.indexes(args);
     keys.find_map(|index| authority.lock_on(args.arg(index)))
 }

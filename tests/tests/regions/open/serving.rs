@@ -100,6 +100,43 @@ fn any_node_answers_in_order_and_explains_what_it_refuses() {
 }
 
 #[test]
+fn scripts_and_transactions_list_keys_unless_the_pattern_can_match_open_ones() {
+    let world = start(Layout::three(1), "c:", STRICT);
+    let keys = |pattern| {
+        format!("EVAL \"redis.call('INCR', 'eu:n') return #redis.call('KEYS', '{pattern}')\" 0")
+    };
+    let refusal = "those of open prefixes";
+    for node in [1, 3] {
+        let steps = [
+            ("SET c:a 1", "+OK"),
+            ("MSET us:a 1 us:b 2 user 3 eu:n 0", "+OK"),
+            (&keys("us*"), ":3|"),
+            (&keys("*"), refusal),
+            (&keys("c*"), refusal),
+            (&keys("c:a*"), refusal),
+            (&keys("[cu]:*"), refusal),
+            (&keys("cart*"), ":0|"),
+            ("GET eu:n", "$1|2|"),
+            ("EVAL \"return redis.call('DBSIZE')\" 0", refusal),
+        ];
+        let mut client = world.cluster.lines(node);
+        check(&mut client, &steps);
+        for (step, reply) in [
+            ("KEYS us*", "*1|*3|"),
+            ("SCAN 0 MATCH us* COUNT 1000", "|0|*3|"),
+            ("KEYS c*", refusal),
+            ("SCAN 0", refusal),
+            ("FLUSHALL", refusal),
+        ] {
+            check(
+                &mut client,
+                &[("MULTI", "+OK"), (step, "+QUEUED"), ("EXEC", reply)],
+            );
+        }
+    }
+}
+
+#[test]
 fn listings_and_exports_have_open_and_strong_keys_once() {
     let mut world = start(Layout::three(1), "c:", STRICT);
     let mut client = world.cluster.lines(3);

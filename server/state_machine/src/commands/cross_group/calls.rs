@@ -46,8 +46,8 @@ pub(super) trait CallSource {
     /// A command cannot run while these keys have their present places.
     fn needs_values(&self, keys: &[&[u8]]) -> Stop;
 
-    /// All groups, and the number of their keys in a database.
-    fn listing(&self, database: usize) -> Result<(Vec<GroupId>, u64), Stop>;
+    /// All groups, and the number of their keys in a database, for a listing of the keys with this head.
+    fn listing(&self, database: usize, head: &[u8]) -> Result<(Vec<GroupId>, u64), Stop>;
 
     /// The position in the sequence of calls.
     fn mark(&self) -> usize;

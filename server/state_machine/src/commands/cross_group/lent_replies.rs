@@ -10,9 +10,9 @@ use bailiwick_ids::GroupId;
 use bailiwick_keyspace::Keyspace;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 
-use super::KeyScope;
 use super::calls::{CallSource, KeyPlace, Stop, parse_call, run_listing};
 use super::scope::Deviation;
+use super::{KeyScope, reaches_any};
 use crate::commands::CommandError;
 
 /// The participants' replies, and how far one run of the steps has used them.
@@ -75,10 +75,14 @@ impl CallSource for LentReplies<'_> {
         self.stop(Deviation::Mismatch)
     }
 
-    fn listing(&self, database: usize) -> Result<(Vec<GroupId>, u64), Stop> {
+    fn listing(&self, database: usize, head: &[u8]) -> Result<(Vec<GroupId>, u64), Stop> {
         let counts = &self.calls.key_counts;
         if counts.is_empty() {
             return Err(self.stop(Deviation::NeedsAllKeys));
+        }
+        // The rehearsal would have refused this pattern.
+        if reaches_any(head, &self.calls.open_prefixes) {
+            return Err(self.stop(Deviation::Mismatch));
         }
         let groups = self.loans.iter().map(|it| it.group).chain([self.group]);
         Ok((groups.collect(), counts.get(database).copied().unwrap_or(0)))

@@ -16,6 +16,7 @@ use bailiwick_keyspace::Keyspace;
 
 use super::router::{RoutedCommand, RoutedReply};
 use crate::commands::authority::{MALFORMED, number};
+use crate::commands::glob::Glob;
 use crate::commands::scan::{POSITIONS, ScanOptions, Walk, parse_cursor, write_head};
 use crate::commands::{Command, CommandError, Keys};
 
@@ -36,6 +37,22 @@ pub fn is_listing(command: &Command) -> bool {
     command.keys == Keys::None
         && command.parent.is_empty()
         && matches!(command.name, "keys" | "scan" | "dbsize" | "randomkey")
+}
+
+/// What all keys begin with that a command about all keys can concern.
+#[must_use]
+pub fn listed_head<'a>(command: &Command, args: Args<'a>) -> &'a [u8] {
+    match command.name {
+        "keys" => Glob::new(args.arg(1)).head(),
+        "scan" => ScanOptions::parse(args, 2, Walk::Keys).map_or(b"", |it| it.head()),
+        _ => b"",
+    }
+}
+
+/// Whether a key that begins with `head` can be under one of these prefixes.
+#[must_use]
+pub fn reaches_any(head: &[u8], prefixes: &[Key]) -> bool {
+    (prefixes.iter()).any(|it| it.starts_with(head) || head.starts_with(it))
 }
 
 pub(super) fn is_listing_call(call: &KeyCall) -> bool {
@@ -107,7 +124,10 @@ fn width_for(wanted: usize, all: u64) -> u64 {
 
 impl RoutedCommand<'_, '_> {
     pub(super) fn list(&mut self, command: &Command, args: Args<'_>) -> RoutedReply {
-        let census = self.router.source.listing(self.template.database);
+        let census = self
+            .router
+            .source
+            .listing(self.template.database, listed_head(command, args));
         let (groups, all) = census.map_err(|it| self.router.stop(it))?;
         let (cursor, found) = match command.name {
             "dbsize" => return self.count_keys(&groups),

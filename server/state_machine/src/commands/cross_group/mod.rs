@@ -7,7 +7,9 @@
 //! - `_RELEASE id verdict` applies a verdict, ends the locks, and keeps the verdicts for the others.
 //! - `_RESOLVE id group` returns the verdict for a participant, and aborts if there is none.
 //! - `_RESERVE part numkeys key..` keeps younger transactions away, for a request that has waited.
+//! - `_RIVALS question` reports the transactions that an attempt would conflict with.
 //! - `_HOLD part numkeys key..` reserves the keys firmly, and reports the group's time.
+//! - `_HOLD part 0 FUNCTIONS` makes calls of functions wait, for the part's patience at most.
 //! - `_TRY request numkeys key..` answers the calls of a rehearsal, without any effect.
 //! - `_CALLS head numkeys key.. word..` runs a shard's calls in a joint commit.
 //! - `_FORGET [id group..]` drops verdicts that were applied, and reservations that are over.
@@ -48,7 +50,7 @@ pub(crate) use batch::{carries_batch, visit_batch_steps};
 pub(super) use joint::visit_logged_calls;
 pub use joint::{JointResult, JointStep, JointSteps, ShardCalls, WaitingShard};
 pub(crate) use levels::needs_level_8;
-pub use listings::is_listing;
+pub use listings::{is_listing, listed_head, reaches_any};
 pub(crate) use overwrites::overwritten_keys;
 pub use rehearsal::{GroupView, LocalGroups, Prediction, Progress, Rehearsal, RehearsalSetup};
 pub use reply_estimate::reply_extent;
@@ -65,8 +67,8 @@ use super::{
 };
 use bailiwick_authority::authority::Share;
 use bailiwick_authority::transactions::{
-    CommitRecord, PartReport, PreparedPart, Priority, TimePin, TransactionId, Verdict, WriteSet,
-    max_loan_bytes,
+    CommitRecord, HELD_FUNCTIONS, PartReport, PreparedPart, Priority, RivalQuestion, TimePin,
+    TransactionId, Verdict, WriteSet, max_loan_bytes,
 };
 use discovery::run_decisive;
 use install::{highest_database, install};
@@ -120,6 +122,14 @@ pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "_reserve",
         handler: Handler::Write(reserve),
+        ..PART
+    },
+    Command {
+        name: "_rivals",
+        arity: 2,
+        keys: Keys::None,
+        flags: READONLY | INTERNAL | Flag::Level8 as u32,
+        handler: Handler::Read(rivals),
         ..PART
     },
     Command {
@@ -298,6 +308,12 @@ fn obstacle<'a>(
     let (transactions, priority) = (&mut ctx.authority.transactions, part.head.priority);
     if part.has_changed(ctx.keyspace, ctx.now_ms) {
         return Ok(Some(PartReport::Changed));
+    }
+    if transactions.are_functions_held()
+        && (part.steps.iter()).any(|it| it.command.calls_function(it.args))
+    {
+        // Unlike a conflict, this reserves nothing: the change may be a step of a MULTI with these keys.
+        return Ok(Some(PartReport::Excluded(Vec::new())));
     }
     if share.is_some() && transactions.conflicts_with_any(priority, takes_locks) {
         transactions.reserve_whole_group(priority, false, ctx.now_ms);
@@ -500,6 +516,13 @@ fn reserve(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     })
 }
 
+fn rivals(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let question = RivalQuestion::decode(args.arg(1)).ok_or(MALFORMED)?;
+    let answer = ctx.authority.transactions.rivals(&question, ctx.now_ms);
+    out.bulk(&answer.encode());
+    Ok(())
+}
+
 fn hold(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let (part, start) = (
         ParsedPart::parse(args, ctx.keyspace, ctx.level)?,
@@ -507,6 +530,12 @@ fn hold(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
     );
     ctx.keyspace.raise_databases(part.database_count);
     with_locks(ctx, |ctx| {
+        if part.keys.is_empty() && args.get(part::KEYS_AT) == Some(HELD_FUNCTIONS) {
+            let until_ms = due_ms(ctx, &part);
+            (ctx.authority.transactions).hold_functions(part.head.priority, until_ms);
+            out.ok();
+            return Ok(());
+        }
         if let Some(report) = obstacle(ctx, &part, true)? {
             return part.report_only(&report, start, out);
         }

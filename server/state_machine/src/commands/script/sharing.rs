@@ -10,7 +10,8 @@ use super::store::Scripts;
 use super::{flags, payload};
 use crate::commands::flags::{INTERNAL, READONLY, WRITE};
 use crate::commands::{
-    Command, DEFAULT, FanOut, Flag, Group, Handler, Outcome, ReadContext, WriteContext, is_option,
+    Command, DEFAULT, FanOut, Flag, Group, Handler, Keys, Outcome, ReadContext, WriteContext,
+    is_option, lookup_logged,
 };
 
 /// Size of the version and the checksum with which a dump ends.
@@ -77,6 +78,16 @@ impl Command {
         args.get(1).filter(|_| is_called)
     }
 
+    /// Whether a request is `FCALL` or `FCALL_RO`, also within an internal command.
+    #[must_use]
+    pub fn calls_function(&self, args: Args<'_>) -> bool {
+        let Keys::Inner { at } = self.keys else {
+            return self.name.starts_with("fcall");
+        };
+        let inner = args.from(at.into());
+        !inner.is_empty() && lookup_logged(inner).is_ok_and(|it| it.calls_function(inner))
+    }
+
     /// The SHA-1s of the scripts that a request calls or asks about.
     pub fn needed_scripts<'a>(&self, args: Args<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let asks = (self.parent, self.name) == ("script", "exists");
@@ -107,9 +118,10 @@ impl Scripts {
         let mut reply = Vec::new();
         let mut out = Encoder::new(&mut reply, Protocol::Resp2);
         let wanted = if is_option(args, 1, "load") {
-            let (_, name) = flags::of_library(args.arg(2)).ok()?;
+            let code = args.arg(args.len() - 1);
+            let (_, name) = flags::of_library(code).ok()?;
             out.bulk(name.as_bytes());
-            vec![args.arg(2).to_vec()]
+            vec![code.to_vec()]
         } else {
             out.ok();
             payload::read(args.arg(2), Level::CURRENT).ok()?
@@ -118,6 +130,17 @@ impl Scripts {
             .iter()
             .all(|it| present.contains(it))
             .then_some(reply)
+    }
+
+    /// Whether a request is a FUNCTION LOAD without REPLACE, of a library whose name is in this dump.
+    #[must_use]
+    pub fn is_name_taken(args: Args<'_>, dump: &[u8]) -> bool {
+        if args.len() != 3 || !is_option(args, 1, "load") {
+            return false;
+        }
+        let present = payload::read(dump, Level::CURRENT).unwrap_or_default();
+        let mut headers = present.iter().filter_map(|it| flags::of_library(it).ok());
+        flags::of_library(args.arg(2)).is_ok_and(|(_, name)| headers.any(|it| it.1 == name))
     }
 
     /// A number that changes with each SCRIPT FLUSH, and means nothing to other replicas.

@@ -147,12 +147,14 @@ impl JointSteps {
     /// Copies the scripts of the steps. No shard notes their use, so none may be about to evict them.
     fn scripts(&self, shards: &[WaitingShard<'_>]) -> Option<Scripts> {
         let mut scripts = Scripts::default();
+        let is_held = (shards.iter()).any(|it| it.view.authority.transactions.are_functions_held());
         for (index, step) in self.steps.iter().enumerate() {
             let args = self.requests.get(index);
             let copy =
                 |it: &WaitingShard<'_>| scripts.copy_fresh(it.view.scripts, &step.command, args);
             // A command without keys, such as FUNCTION LIST, needs more of a shard than a sandbox has.
             if step.command.keys == Keys::None
+                || is_held && step.command.calls_function(args)
                 || step.command.runs_script() && !shards.iter().any(copy)
             {
                 return None;

@@ -190,7 +190,7 @@ impl CallSource for ShardSource<'_> {
         Stop
     }
 
-    fn listing(&self, _: usize) -> Result<(Vec<GroupId>, u64), Stop> {
+    fn listing(&self, _: usize, _: &[u8]) -> Result<(Vec<GroupId>, u64), Stop> {
         Err(Stop)
     }
 

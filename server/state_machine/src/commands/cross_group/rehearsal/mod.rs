@@ -91,6 +91,8 @@ pub struct RehearsalSetup {
     pub callable: Option<BTreeSet<GroupId>>,
     /// All groups if listings are calls, and otherwise empty.
     pub census: Vec<GroupId>,
+    /// The prefixes that no listing may reach.
+    pub open_prefixes: Vec<Key>,
     /// Keys that were large recently.
     pub large: BTreeSet<Key>,
     /// Encoded verdicts that their participants may not have applied yet.
@@ -122,6 +124,8 @@ pub enum Progress {
     Replan(Key),
     /// A step lists keys, which takes a census.
     NeedsAllKeys,
+    /// A listing may match keys of an open prefix.
+    ListsOpenKeys,
     /// It has to go on where it may take long.
     Slow,
     /// The keys change too fast, or a group has refused.

@@ -15,6 +15,7 @@ use crate::commands::cross_group::KeyScope;
 use crate::commands::cross_group::calls::{
     CallSource, KeyPlace, Stop, is_listing_call, run_listing,
 };
+use crate::commands::cross_group::reaches_any;
 use crate::commands::cross_group::sandbox::{Sandbox, load};
 
 /// Number of calls on one key for whose replies a run waits. Each request repeats the earlier ones, so
@@ -305,10 +306,13 @@ impl CallSource for RehearsedSource<'_> {
         self.0.borrow_mut().stop(Interruption::NeedsValues(keys))
     }
 
-    fn listing(&self, database: usize) -> Result<(Vec<GroupId>, u64), Stop> {
+    fn listing(&self, database: usize, head: &[u8]) -> Result<(Vec<GroupId>, u64), Stop> {
         let mut state = self.0.borrow_mut();
         if state.rehearsal.setup.census.is_empty() {
             return Err(state.stop(Interruption::Report(Progress::NeedsAllKeys)));
+        }
+        if reaches_any(head, &state.rehearsal.setup.open_prefixes) {
+            return Err(state.stop(Interruption::Report(Progress::ListsOpenKeys)));
         }
         let count = state.rehearsal.key_counts().get(database).copied();
         Ok((state.rehearsal.setup.census.clone(), count.unwrap_or(0)))

@@ -81,6 +81,7 @@ impl TwoGroups {
             is_batch: false,
             callable: None,
             census: Vec::new(),
+            open_prefixes: Vec::new(),
             large: BTreeSet::new(),
             verdicts,
         });

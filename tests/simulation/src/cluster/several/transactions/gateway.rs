@@ -147,6 +147,14 @@ impl GroupAccess for Gateway {
         (rehearsal, progress)
     }
 
+    fn visit_replica(&self, group: GroupId, visit: &mut dyn FnMut(GroupView<'_>)) {
+        let local = self.local.borrow();
+        local
+            .as_ref()
+            .expect("the task is being polled")
+            .visit(group, visit);
+    }
+
     fn distance(&self, group: GroupId) -> Distance {
         self.distances[group.0 as usize]
     }
