@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use bailiwick_authority::transactions::{HELD_FUNCTIONS, Priority, TransactionId, TransactionPart};
+use bailiwick_authority::transactions::{
+    HELD_FUNCTIONS, Priority, TransactionId, TransactionPart, Verdict,
+};
 use bailiwick_frame::RequestBuf;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::{GroupId, Level};
@@ -19,7 +21,6 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::internal_request::{self, SentRequest};
 use crate::node_core::NodeCore;
-use crate::transaction::{part_command, withdrawal};
 
 /// Time after which a group that has not answered is left out.
 const SILENCE: Duration = Duration::from_millis(1500);
@@ -96,16 +97,16 @@ impl FunctionHold {
             patience_ms: DURATION_MS,
             ..TransactionPart::default()
         };
-        let words = part_command(
-            PartCommand::Hold,
-            &part,
-            std::iter::empty(),
-            &[HELD_FUNCTIONS],
-        );
+        let words = RequestBuf::of([
+            PartCommand::Hold.name(),
+            &part.encode(),
+            b"0",
+            HELD_FUNCTIONS,
+        ]);
         let since = Instant::now();
         let held = answering(node, &groups, &words);
         for silent in groups.difference(&held) {
-            drop(send(node, *silent, &withdrawal(priority)));
+            end_hold(node, *silent, priority);
         }
         Some(Self {
             node: node.clone(),
@@ -124,7 +125,7 @@ impl FunctionHold {
     /// Lets a group run functions again.
     pub(super) fn release(&self, group: GroupId) {
         if self.groups.borrow_mut().remove(&group) {
-            drop(send(&self.node, group, &withdrawal(self.priority)));
+            end_hold(&self.node, group, self.priority);
         }
     }
 }
@@ -139,6 +140,15 @@ impl Drop for FunctionHold {
         let pause = self.since.elapsed() * (2 * nodes - 1);
         *self.turn.0 = Some(Instant::now() + pause.min(LONGEST_PAUSE));
     }
+}
+
+fn end_hold(node: &NodeCore, group: GroupId, priority: Priority) {
+    let (no_attempt, verdict) = (
+        TransactionId::default().to_string(),
+        Verdict::Abort(priority),
+    );
+    let words: [&[u8]; 3] = [b"_RELEASE", no_attempt.as_bytes(), &verdict.encode()];
+    drop(internal_request::send(node, group, &words));
 }
 
 fn send(node: &NodeCore, group: GroupId, words: &RequestBuf) -> SentRequest {

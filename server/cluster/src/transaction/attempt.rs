@@ -266,7 +266,7 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
     }
 }
 
-pub(crate) fn part_command<'k>(
+pub(super) fn part_command<'k>(
     command: PartCommand,
     part: &TransactionPart<'_>,
     keys: impl Iterator<Item = &'k [u8]>,

@@ -44,7 +44,6 @@ use bailiwick_frame::RequestBuf;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandError, GroupView, Progress, Rehearsal};
 
-pub(crate) use attempt::part_command;
 pub use attempt::{reservation, withdrawal};
 pub use batch::{BatchConclusion, run_batch};
 pub use census::{Census, HAS_OPEN_KEYS};

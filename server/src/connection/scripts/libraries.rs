@@ -27,7 +27,7 @@ impl FanOutRequest {
             // Each instance of an application loads its libraries at its start. That must delay no calls.
             if is_replacement(args)
                 && let Some(reply) = Scripts::reply_if_loaded(args, &dump)
-                && !self.follows_master().await
+                && !self.has_master().await
             {
                 // It is not executed, since without a hold it must not undo a concurrent change.
                 return distribute_libraries(worker, None).await.map(|()| reply);
@@ -61,7 +61,7 @@ impl FanOutRequest {
         }
     }
 
-    async fn follows_master(&self) -> bool {
+    async fn has_master(&self) -> bool {
         let node = self.worker.node.clone();
         let follows = spawn_blocking(move || node.following.is_active(&(node.clone() as _)));
         follows.await.unwrap_or(true)

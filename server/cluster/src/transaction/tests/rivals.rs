@@ -3,7 +3,7 @@
 use bailiwick_authority::transactions::{TransactionPart, Verdict};
 use bailiwick_state_machine::commands::PartCommand;
 
-use super::super::attempt::release;
+use super::super::attempt::{part_command, release};
 use super::*;
 
 const NEAR: GroupId = GroupId(2);
