@@ -3,6 +3,7 @@
 use anyhow::ensure;
 use bailiwick_harness::client::Value;
 use bailiwick_harness::regions::{Layout, World};
+use bailiwick_harness::relay::Rule;
 
 use super::{expect, expect_error};
 
@@ -160,6 +161,26 @@ fn a_script_that_eval_has_left_in_one_group_runs_in_the_others() {
         let replies = Vec::from_iter(lines.lines().map(|_| client.read()));
         assert_eq!(replies.join(" "), wanted, "{lines}");
     }
+}
+
+#[test]
+fn script_exists_finds_a_script_that_only_a_far_group_has() {
+    let world = World::start(&Layout::three(1)).unwrap();
+    let (eu, us) = (world.node_in("eu"), world.node_in("us"));
+    world.set_around("eu", Rule::slow(40, 0));
+    let is_far = || {
+        let round_trip_us: u64 = world.cluster.link(eu, us, "round-trip-us")?.parse()?;
+        ensure!(round_trip_us > 40_000);
+        Ok(())
+    };
+    world.wait_for("the link seems short", is_far).unwrap();
+    let mut client = world.cluster.lines(eu);
+    let name = client.call("EVAL return(redis.sha1hex(ARGV[1])) 1 eu:k return(5)");
+    let (name, unknown) = (name.replace("$40|", ""), "0".repeat(40));
+    assert_eq!(client.call(&format!("SCRIPT EXISTS {name}")), "*1|:0");
+    assert_eq!(client.call("EVAL return(5) 1 us:k"), ":5");
+    let reply = client.call(&format!("SCRIPT EXISTS {unknown} {name}"));
+    assert_eq!(reply, "*2|:0|:1");
 }
 
 #[test]

@@ -86,30 +86,30 @@ impl FanOutRequest {
         while core.may_lack_groups() && core.awaits_records(b"") && Instant::now() < self.deadline {
             tokio::time::sleep(POLL).await;
         }
-        let mut groups = core.known_groups();
-        let round = Round::begin(core, &groups, &words);
-        groups.retain(|group| core.round_trip(*group).is_some_and(|time| time <= NEAR));
-        let replies = self.gather(round, groups, Some(PATIENCE)).await?;
+        let groups = core.known_groups();
+        let mut round = Round::begin(core, &groups, &words);
+        let is_near = |group: &GroupId| core.round_trip(*group).is_some_and(|time| time <= NEAR);
+        let near = groups.into_iter().filter(is_near).collect();
+        let began = Instant::now();
+        let replies = self.gather(&mut round, near, Some(PATIENCE)).await?;
         if command.name != "exists" {
             out.raw(&replies[0].1);
             return Ok(());
         }
-        let lists: Vec<_> = replies
-            .iter()
-            .filter_map(|(group, reply)| Some((*group, ReplyRef::elements(reply)?)))
-            .collect();
-        out.array(args.len() - 2);
-        for (at, name) in args.from(2).iter().enumerate() {
-            let mut exists = false;
-            for (group, list) in &lists {
-                if list.get(at).and_then(|it| ReplyRef::integer(it)) == Some(1) {
-                    exists = true;
-                } else if let Ok(name) = name.try_into() {
-                    PLACED.with_borrow_mut(|placed| placed.remove(&(*group, name)));
-                }
-            }
-            out.integer(exists.into());
+        let names = args.from(2);
+        let mut found = vec![false; names.len()];
+        for (group, reply) in &replies {
+            note_existing(*group, reply, names, &mut found);
         }
+        // An EVAL leaves its script in one group only, which may be far or slow.
+        while found.contains(&false)
+            && round.pending.iter().any(|it| !core.is_out_of_reach(*it))
+            && let Some((group, reply)) = round.next(began + PATIENCE).await
+        {
+            note_existing(group, &reply, names, &mut found);
+        }
+        out.array(found.len());
+        found.into_iter().for_each(|it| out.integer(it.into()));
         Ok(())
     }
 
@@ -118,10 +118,10 @@ impl FanOutRequest {
         let core = self.worker.node.core.clone();
         await_groups(&core, self.deadline).await;
         let mut flushed = core.known_groups();
-        let round = Round::begin(&core, &flushed, words);
+        let mut round = Round::begin(&core, &flushed, words);
         PLACED.take();
         flushed.retain(|group| !core.seems_lost(*group) && !core.is_reported_lost(*group));
-        let replies = self.gather(round, flushed.clone(), None).await?;
+        let replies = self.gather(&mut round, flushed.clone(), None).await?;
         if replies.iter().all(|(group, _)| *group != ROOT_GROUP) {
             return Ok(());
         }
@@ -130,10 +130,10 @@ impl FanOutRequest {
         let mut missed = (confirmed.ok().and_then(Result::ok)).ok_or(CommandError::UNCERTAIN)?;
         let core = &self.worker.node.core;
         missed.retain(|group| !flushed.contains(group));
-        let round = Round::begin(core, &missed, words);
+        let mut round = Round::begin(core, &missed, words);
         missed.retain(|group| !core.is_out_of_reach(*group));
         if !missed.is_empty() {
-            self.gather(round, missed, None).await?;
+            self.gather(&mut round, missed, None).await?;
         }
         Ok(())
     }
@@ -142,7 +142,7 @@ impl FanOutRequest {
     /// answered. With `patience` these get only so much longer, and may fail.
     async fn gather(
         &self,
-        mut round: Round,
+        round: &mut Round,
         mut awaited: BTreeSet<GroupId>,
         patience: Option<Duration>,
     ) -> Result<Vec<(GroupId, Vec<u8>)>, CommandError> {
@@ -229,6 +229,18 @@ impl Connection {
 async fn await_groups(core: &NodeCore, until: Instant) {
     while core.may_lack_groups() && Instant::now() < until {
         tokio::time::sleep(POLL).await;
+    }
+}
+
+/// Marks the `names` that a group has as `found`, according to its reply to `SCRIPT EXISTS`.
+fn note_existing(group: GroupId, reply: &[u8], names: Args<'_>, found: &mut [bool]) {
+    let answers = ReplyRef::elements(reply).unwrap_or_default();
+    for ((answer, name), is_found) in answers.into_iter().zip(names.iter()).zip(found) {
+        if ReplyRef::integer(answer) == Some(1) {
+            *is_found = true;
+        } else if let Ok(name) = name.try_into() {
+            PLACED.with_borrow_mut(|placed| placed.remove(&(group, name)));
+        }
     }
 }
 
@@ -340,7 +352,8 @@ async fn supply(worker: &Worker, (group, name): ScriptPlace) -> Option<()> {
 struct Round {
     mailbox: Arc<Mailbox>,
     answered: Vec<Box<Proposal>>,
-    pending: usize,
+    /// The groups whose replies have not been taken yet.
+    pending: BTreeSet<GroupId>,
 }
 
 impl Round {
@@ -352,7 +365,7 @@ impl Round {
         proposals
             .iter_mut()
             .for_each(|it| it.request.note_scripts());
-        let pending = proposals.len();
+        let pending = proposals.iter().map(|it| it.request.group()).collect();
         core.submit(&mut proposals);
         Self {
             mailbox,
@@ -363,15 +376,14 @@ impl Round {
 
     /// The next group that answers, with its reply; `None` if none is left, or no time.
     async fn next(&mut self, until: Instant) -> Option<(GroupId, Vec<u8>)> {
-        self.pending = self.pending.checked_sub(1)?;
+        self.pending.first()?;
         if self.answered.is_empty() {
             let filled = poll_fn(|context| self.mailbox.poll_take(context, &mut self.answered));
             tokio::time::timeout_at(until.into(), filled).await.ok()?;
         }
         let mut proposal = self.answered.pop()?;
-        Some((
-            proposal.request.group(),
-            std::mem::take(&mut proposal.outcome.replies),
-        ))
+        let group = proposal.request.group();
+        self.pending.remove(&group);
+        Some((group, std::mem::take(&mut proposal.outcome.replies)))
     }
 }
