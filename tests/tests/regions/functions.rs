@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::ensure;
-use bailiwick_harness::cluster::{Cluster, Options};
+use bailiwick_harness::cluster::{Cluster, Options, field};
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::wait_until;
@@ -312,6 +312,29 @@ fn all_groups_of_one_region_switch_to_a_new_function_at_one_moment() {
     }
     loads.join().unwrap();
     assert_eq!(calls.map(|it| caller.call(it)), [":40"; 5]);
+}
+
+#[test]
+fn concurrent_loads_of_the_same_new_code_share_one_hold() {
+    const INSTANCES: usize = 50;
+    let cluster = one_region(Options::direct(3));
+    load(&cluster, 1);
+    let logged_entries = || -> usize {
+        let info = cluster.connect(3).unwrap().run("GROUP INFO ap").unwrap();
+        field(&info.text(), "applied").unwrap().parse().unwrap()
+    };
+    let mut instances = [(); INSTANCES].map(|()| cluster.lines(2));
+    let before = logged_entries();
+    for instance in &mut instances {
+        instance.send(&load_command(2));
+    }
+    for instance in &mut instances {
+        assert_eq!(instance.read(), "$3|app");
+    }
+    // Each hold is logged, and so is its end.
+    let entries = logged_entries() - before;
+    assert!((2..INSTANCES).contains(&entries), "{entries} entries");
+    assert_eq!(cluster.lines(3).call("FCALL_RO version 1 ap:k"), ":2");
 }
 
 #[test]

@@ -51,6 +51,7 @@ impl LockWait {
         self.tries += 1;
         // Functions are held. The change may be a step of a MULTI that needs the same keys.
         if key.is_empty() && request.runs_script {
+            self.withdraw();
             return;
         }
         self.met.insert(key);
@@ -75,12 +76,16 @@ impl LockWait {
             None => tokio::time::sleep(pause).await,
         }
     }
+
+    fn withdraw(&mut self) {
+        for group in std::mem::take(&mut self.reserved_in) {
+            drop(self.groups.send(group, &withdrawal(self.priority)));
+        }
+    }
 }
 
 impl Drop for LockWait {
     fn drop(&mut self) {
-        for group in &self.reserved_in {
-            drop(self.groups.send(*group, &withdrawal(self.priority)));
-        }
+        self.withdraw();
     }
 }

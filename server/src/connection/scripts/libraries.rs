@@ -3,7 +3,7 @@
 //! The root group runs the command, and then the others get its libraries. Within one region, their
 //! functions are held meanwhile.
 
-use bailiwick_cluster::routing::function_hold::FunctionHold;
+use bailiwick_cluster::routing::function_hold::{FunctionHold, HoldTurn};
 use bailiwick_cluster::routing::libraries::{self, RequiredGroups};
 use bailiwick_frame::{Args, ErrorCode, ReplyRef, RequestBuf};
 use bailiwick_group::group::ROOT_GROUP;
@@ -16,24 +16,36 @@ use crate::connection::routing::fan_out::FanOutRequest;
 use crate::connection::routing::reroute::deadline;
 use crate::worker::Worker;
 
+/// What a command would do to the root group's libraries. Each instance of an application loads its
+/// libraries at its start, and that must delay no calls.
+enum LoadOutlook {
+    /// It may change them.
+    Change,
+    /// It would replace a library by the same code.
+    Loaded { reply: Vec<u8> },
+    /// It will be refused, because the name is taken.
+    Refusal,
+}
+
 impl FanOutRequest {
     /// Runs such a command, and returns its reply.
     pub(super) async fn change_libraries(&self, args: Args<'_>) -> Result<Vec<u8>, CommandError> {
         let worker = &self.worker;
         let mut hold = None;
         if FunctionHold::is_used(&worker.node.core) {
-            // For any subcommand, since this waits for the root group's leader before a group is held.
-            let dump = self.root_libraries().await?;
-            // Each instance of an application loads its libraries at its start. That must delay no calls.
-            if is_replacement(args)
-                && let Some(reply) = Scripts::reply_if_loaded(args, &dump)
-                && !self.has_master().await
+            let mut outlook = self.outlook(args).await?;
+            if matches!(outlook, LoadOutlook::Change)
+                && let Some(turn) = next_turn(worker).await
             {
+                // After a deployment, the earlier turns are those of instances with the same code.
+                outlook = self.outlook(args).await?;
+                if matches!(outlook, LoadOutlook::Change) {
+                    hold = begin_hold(worker, turn).await;
+                }
+            }
+            if let LoadOutlook::Loaded { reply } = outlook {
                 // It is not executed, since without a hold it must not undo a concurrent change.
                 return distribute_libraries(worker, None).await.map(|()| reply);
-            }
-            if !Scripts::is_name_taken(args, &dump) {
-                hold = hold_functions(worker).await;
             }
         }
         let answer = self.ask(ROOT_GROUP, &RequestBuf::of(args.iter())).await;
@@ -47,6 +59,21 @@ impl FanOutRequest {
             distribute_libraries(worker, hold).await?;
         }
         reply
+    }
+
+    async fn outlook(&self, args: Args<'_>) -> Result<LoadOutlook, CommandError> {
+        // For any subcommand, since this waits for the root group's leader before a group is held.
+        let dump = self.root_libraries().await?;
+        if is_replacement(args)
+            && let Some(reply) = Scripts::reply_if_loaded(args, &dump)
+            && !self.has_master().await
+        {
+            return Ok(LoadOutlook::Loaded { reply });
+        }
+        Ok(match Scripts::is_name_taken(args, &dump) {
+            true => LoadOutlook::Refusal,
+            false => LoadOutlook::Change,
+        })
     }
 
     /// The dump of the root group; empty if it refuses for a reason that the change will meet, too.
@@ -74,10 +101,17 @@ fn is_replacement(args: Args<'_>) -> bool {
 }
 
 pub(super) async fn hold_functions(worker: &Worker) -> Option<FunctionHold> {
-    let core = worker.node.core.clone();
-    // Behind changes that wait for a stalled group, it goes ahead without a hold.
+    begin_hold(worker, next_turn(worker).await?).await
+}
+
+/// Returns `None` behind changes that wait for a stalled group. The command then runs without a hold.
+async fn next_turn(worker: &Worker) -> Option<HoldTurn> {
     let turn = worker.node.function_hold_turns.next();
-    let turn = timeout_at(deadline(worker).into(), turn).await.ok()?;
+    timeout_at(deadline(worker).into(), turn).await.ok()
+}
+
+async fn begin_hold(worker: &Worker, turn: HoldTurn) -> Option<FunctionHold> {
+    let core = worker.node.core.clone();
     spawn_blocking(move || FunctionHold::begin(&core, turn))
         .await
         .ok()?
