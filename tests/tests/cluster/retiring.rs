@@ -214,6 +214,31 @@ fn a_group_without_prefixes_is_dropped_everywhere_and_its_name_is_free() {
 }
 
 #[test]
+fn a_node_that_was_down_while_its_groups_were_dropped_becomes_ready() {
+    let mut cluster = start();
+    let groups = ["a", "b", "c", "d"];
+    for group in groups {
+        let create = format!("PREFIX CREATE {group}: NODES 1 2 3 AS {group}");
+        insist(&cluster, 1, &create, &Value::ok());
+        let has_moved = || {
+            let owner = cluster.lines(3).call(&format!("PREFIX OWNER {group}:k"));
+            owner.contains(&format!("|group|$1|{group}"))
+        };
+        wait_until("the move", has_moved).unwrap();
+        order(&cluster, 3, &format!("SET {group}:k 1"));
+    }
+    cluster.kill(3).unwrap();
+    for group in groups {
+        insist(&cluster, 1, &format!("PREFIX DROP {group}:"), &Value::ok());
+        insist(&cluster, 1, &format!("GROUP DROP {group}"), &Value::ok());
+    }
+    cluster.spawn(3).unwrap();
+    insist(&cluster, 3, "GET d:k", &Value::bytes("1"));
+    let is_ready = || (cluster.lines(3).call("CLUSTER INFO")).contains("node_ready:1");
+    wait_until("readiness", is_ready).unwrap();
+}
+
+#[test]
 fn lost_groups_are_dropped_once_their_prefixes_are_reclaimed_and_their_members_forgotten() {
     let options = Options {
         group: vec![1],

@@ -98,6 +98,7 @@ impl Member {
         self.replica.retire(record);
         self.retiring.allowed = None;
         self.note_retired();
+        self.withdraw_health();
         self.publish();
         let shared = self.shared.clone();
         shared.standing.set_shows_copies(false);

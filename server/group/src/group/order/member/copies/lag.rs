@@ -81,6 +81,11 @@ impl Member {
         }));
     }
 
+    /// Withdraws the verdict of a replica that retires. It may be removed before its next look.
+    pub(crate) fn withdraw_health(&self) {
+        self.publish_health(None);
+    }
+
     fn publish_health(&self, health: Option<Health>) {
         if let Some(observer) = &self.shared.hooks.observer {
             observer.health().set(self.options.group, health);
