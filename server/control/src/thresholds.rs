@@ -4,6 +4,8 @@
 //! A new group gets those of the root group. A group that cannot be reached, or has members that do
 //! not know the command yet, keeps its old ones, and the caller who set them is told so.
 
+use std::time::{Duration, Instant};
+
 use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::routing::fan_out::UNEXPECTED_REPLY;
 use bailiwick_cluster::routing::internal_request::{self, Failure, Reply};
@@ -12,6 +14,9 @@ use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_keyspace::Thresholds;
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{CommandError, FINISH_UPGRADE, parse_thresholds};
+
+/// Maximum wait of [`fetch`]. A node must be able to show its settings while groups are lost.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 const UNLISTED: CommandError = CommandError::text(
     "UNCERTAIN Only the root group has the new thresholds, because this node has not received the \
@@ -57,6 +62,21 @@ pub fn set(node: &NodeCore, pairs: &[(&'static str, i64)]) -> Result<(), Command
         answer.map_err(|failure| refused(node, group, &failure))?;
     }
     Ok(())
+}
+
+/// Asks a near group for its thresholds; `None` if it does not answer within a second. Blocks.
+#[must_use]
+pub fn fetch(node: &NodeCore) -> Option<Thresholds> {
+    let group = node.nearby_group(ROOT_GROUP);
+    if node.seems_lost(group) {
+        return None;
+    }
+    let began = Instant::now();
+    let sent = internal_request::send(node, group, &[b"_THRESHOLDS"]);
+    match sent.wait_unless(|| began.elapsed() > FETCH_TIMEOUT) {
+        Ok(Reply::Bulk(Some(text))) => parse_thresholds(&text),
+        _ => None,
+    }
 }
 
 /// Gives a new group the thresholds of the root group.

@@ -19,10 +19,18 @@ const SECRET_FILE: &str = "cluster-secret-file";
 
 pub(super) fn get(context: &mut NodeContext<'_>) -> NodeOutcome {
     let (node, patterns) = (context.node, context.args.from(2));
-    thresholds::refresh(node);
     node.settings
         .note_databases(databases::in_force(&node.core));
     node.settings.note_shards(shards_in_force(node));
+    if thresholds::are_remote(node) && thresholds::are_matched(patterns) {
+        let (node, patterns) = (node.clone(), RequestBuf::of(patterns.iter()));
+        return context.blocking(move |out| {
+            thresholds::refresh_by_asking(&node);
+            node.settings.write_get(patterns.get(0), out, glob_matches);
+            Ok(())
+        });
+    }
+    thresholds::refresh(node);
     node.settings
         .write_get(patterns, &mut context.encoder(), glob_matches);
     Ok(Flow::Continue)
@@ -179,7 +187,7 @@ fn check_rights(context: &NodeContext<'_>, subcommand: &str) -> Result<(), Comma
 pub(super) fn rewrite(context: &mut NodeContext<'_>) -> NodeOutcome {
     let node: Arc<Node> = context.node.clone();
     context.blocking(move |out| {
-        thresholds::refresh(&node);
+        thresholds::refresh_by_asking(&node);
         let users = node.users.all().into_iter();
         let users = users.map(|user| (user.name.clone(), (*user.rules()).clone()));
         node.settings.rewrite(&users.collect())?;

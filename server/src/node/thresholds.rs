@@ -6,11 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bailiwick_control::thresholds::set;
+use bailiwick_control::thresholds::{fetch, set};
+use bailiwick_frame::Args;
+use bailiwick_group::attention::Condition;
 use bailiwick_keyspace::Thresholds;
 use bailiwick_replication::Level;
 use bailiwick_runtime::{NextTurn, Task};
-use bailiwick_state_machine::commands::{CommandError, Outcome};
+use bailiwick_settings::config::{Parameter, all};
+use bailiwick_state_machine::commands::{CommandError, Outcome, glob_matches};
 
 use super::Node;
 
@@ -63,18 +66,47 @@ pub fn refresh(node: &Node) {
             (state.keyspace.databases() > 0).then_some(state.keyspace.thresholds)
         })
     };
-    if let Some(mut thresholds) = current.or_else(applied) {
-        if node.core.lasting_level() < Level::V8 {
-            // These wait for the upgrade, and CONFIG REWRITE must not replace them with the defaults.
-            for (name, value) in node.settings.load().encodings.given() {
-                if Thresholds::is_extended(name) {
-                    let is_known = thresholds.set(name, value);
-                    debug_assert!(is_known);
-                }
+    if let Some(thresholds) = current.or_else(applied) {
+        note(node, thresholds);
+    }
+}
+
+/// Whether the node is in no group, so that only other nodes know the thresholds.
+pub fn are_remote(node: &Node) -> bool {
+    let group_replicas = node.core.group_replicas.all();
+    node.core.host().is_some()
+        && !node.attention.has(Condition::Loading)
+        && !group_replicas.values().any(|it| it.standing().serves())
+}
+
+/// Like [`refresh`], but asks a group if the thresholds [are remote](are_remote). Blocks.
+pub fn refresh_by_asking(node: &Node) {
+    if !are_remote(node) {
+        refresh(node);
+    } else if let Some(thresholds) = fetch(&node.core) {
+        note(node, thresholds);
+    }
+}
+
+/// Whether any of these patterns of CONFIG GET matches a threshold.
+pub fn are_matched(patterns: Args<'_>) -> bool {
+    let patterns = Vec::from_iter(patterns.iter().map(<[u8]>::to_ascii_lowercase));
+    let rows = all().filter(|row| Thresholds::DEFAULT.iter().any(|(name, _)| name == row.name));
+    rows.flat_map(Parameter::names)
+        .any(|name| patterns.iter().any(|it| glob_matches(it, name.as_bytes())))
+}
+
+fn note(node: &Node, mut thresholds: Thresholds) {
+    if node.core.lasting_level() < Level::V8 {
+        // These wait for the upgrade, and CONFIG REWRITE must not replace them with the defaults.
+        for (name, value) in node.settings.load().encodings.given() {
+            if Thresholds::is_extended(name) {
+                let is_known = thresholds.set(name, value);
+                debug_assert!(is_known);
             }
         }
-        node.settings.note_thresholds(thresholds);
     }
+    node.settings.note_thresholds(thresholds);
 }
 
 /// Proposes the thresholds that the node was given at its start, if others are in force. A node

@@ -64,3 +64,23 @@ fn what_one_node_sets_holds_in_all_groups_and_in_those_to_come() {
         assert_eq!(client.call("CONFIG GET hash-max-listpack-entries"), shown);
     }
 }
+
+#[test]
+fn a_node_in_no_group_shows_the_thresholds_of_the_groups() {
+    let options = Options {
+        group: vec![1],
+        ..Options::direct(2)
+    };
+    let cluster = Cluster::start(&options).unwrap();
+    let (mut member, mut bystander) = (cluster.lines(1), cluster.lines(2));
+    assert_eq!(
+        bystander.call("CONFIG SET hash-max-listpack-entries 2"),
+        "+OK"
+    );
+    assert_eq!(member.call("CONFIG SET hash-max-listpack-entries 3"), "+OK");
+    let shown = bystander.call("CONFIG GET HASH-MAX-ZIPLIST-ENTRIES");
+    assert_eq!(shown, "*2|$24|HASH-MAX-ZIPLIST-ENTRIES|$1|3");
+    assert_eq!(member.call("CONFIG SET hash-max-listpack-entries 4"), "+OK");
+    let shown = bystander.resp3().call("CONFIG GET hash-max-listpack-e*");
+    assert_eq!(shown, "%1|$25|hash-max-listpack-entries|$1|4");
+}
