@@ -184,6 +184,31 @@ fn script_exists_finds_a_script_that_only_a_far_group_has() {
 }
 
 #[test]
+fn a_script_flush_that_requires_all_groups_fails_until_they_are_back() {
+    let layout = Layout {
+        root: vec![1],
+        ..Layout::three(1).with("--functions-require-all-groups", "yes")
+    };
+    let mut world = World::start(&layout.with("--request-timeout", "3000")).unwrap();
+    let (us, ap) = (world.node_in("us"), world.node_in("ap"));
+    let mut client = world.cluster.lines(us);
+    let name = client.call("SCRIPT LOAD return(5)").replace("$40|", "");
+    let call = format!("EVALSHA {name} 1 ap:k");
+    assert_eq!(client.call(&call), ":5");
+    world.cluster.kill(ap).unwrap();
+    let is_down = || {
+        ensure!(world.cluster.link(us, ap, "state")? != "up");
+        Ok(())
+    };
+    world.wait_for("the link is up", is_down).unwrap();
+    expect_error(&world, "us", "SCRIPT FLUSH", "UNCERTAIN");
+    world.cluster.spawn(ap).unwrap();
+    world.wait_until_serving().unwrap();
+    assert_eq!(client.call("SCRIPT FLUSH"), "+OK");
+    expect_error(&world, "ap", &call, "NOSCRIPT");
+}
+
+#[test]
 fn loading_a_library_does_not_run_the_others_again() {
     let cluster = crate::spreading::three_groups();
     let mut client = cluster.lines(1);

@@ -199,8 +199,8 @@ pub(super) static WORKING: &[Parameter] = rows! {
             "Seconds after which an unresponsive node is replaced in the groups that have a rule; \
              the value on the root group's leader applies";
         functions_require_all_groups "functions-require-all-groups": SWITCH, "no", AtRunTime,
-            "Whether FUNCTION LOAD, DELETE, FLUSH and RESTORE wait for unreachable groups, and reply \
-             UNCERTAIN unless every group has the change";
+            "Whether FUNCTION LOAD, DELETE, FLUSH and RESTORE, and SCRIPT FLUSH, wait for unreachable \
+             groups, and reply UNCERTAIN unless every group has the change";
     }
     Section::Memory.row() => {
         maxmemory_bytes "maxmemory": SIZE, "0", AtRunTime,

@@ -54,6 +54,10 @@ const REMEMBERED_MAX: usize = 4096;
 /// Length of a SHA-1 in hexadecimal digits.
 const DIGITS: usize = 40;
 
+const PARTLY_FLUSHED: CommandError = CommandError::text(
+    "UNCERTAIN Some groups may still have the scripts; see CLUSTER STATUS, and retry SCRIPT FLUSH",
+);
+
 /// A group, and the name of a script.
 type ScriptPlace = (GroupId, [u8; DIGITS]);
 
@@ -113,27 +117,29 @@ impl FanOutRequest {
         Ok(())
     }
 
-    /// Runs `SCRIPT FLUSH` in all groups that can be reached.
+    /// Runs `SCRIPT FLUSH` in all groups that can be reached, or that the settings require.
     async fn flush_scripts(&self, words: &[&[u8]]) -> Outcome {
         let core = self.worker.node.core.clone();
+        let requires_all = (self.worker.node.settings.load()).functions_require_all_groups;
         await_groups(&core, self.deadline).await;
         let mut flushed = core.known_groups();
         let mut round = Round::begin(&core, &flushed, words);
         PLACED.take();
         flushed.retain(|group| !core.seems_lost(*group) && !core.is_reported_lost(*group));
         let replies = self.gather(&mut round, flushed.clone(), None).await?;
-        if replies.iter().all(|(group, _)| *group != ROOT_GROUP) {
+        if !requires_all && replies.iter().all(|(group, _)| *group != ROOT_GROUP) {
             return Ok(());
         }
         // This node may not have known all groups, or had links to them.
         let confirmed = tokio::task::spawn_blocking(move || core.confirm_groups(|| false)).await;
-        let mut missed = (confirmed.ok().and_then(Result::ok)).ok_or(CommandError::UNCERTAIN)?;
+        let mut missed = (confirmed.ok().and_then(Result::ok)).ok_or(PARTLY_FLUSHED)?;
         let core = &self.worker.node.core;
         missed.retain(|group| !flushed.contains(group));
         let mut round = Round::begin(core, &missed, words);
-        missed.retain(|group| !core.is_out_of_reach(*group));
+        missed.retain(|group| requires_all || !core.is_out_of_reach(*group));
         if !missed.is_empty() {
-            self.gather(&mut round, missed, None).await?;
+            let replies = self.gather(&mut round, missed, None).await;
+            replies.map_err(|_| PARTLY_FLUSHED)?;
         }
         Ok(())
     }
