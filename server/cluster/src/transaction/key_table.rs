@@ -64,11 +64,11 @@ impl PlannedKey<'_> {
 }
 
 impl<'a> KeyTable<'a> {
-    pub(super) fn with_capacity(mentions: usize) -> Self {
+    pub(super) fn with_capacity(mentions: usize, found_keys: usize) -> Self {
         Self {
-            keys: Vec::with_capacity(mentions),
+            keys: Vec::with_capacity(mentions + found_keys),
             mentions: Vec::with_capacity(mentions),
-            index: HashTable::with_capacity(mentions),
+            index: HashTable::with_capacity(mentions + found_keys),
             seed: RandomState::new().hash_one(0_u8),
         }
     }

@@ -333,10 +333,10 @@ impl<'a> TransactionPlan<'a> {
         let pipeline_finds_keys = finds_keys && request.has_pipeline_that_finds_keys();
         let is_foreign = |key: &PlannedKey<'_>| key.group != decider && key.is_central;
         let is_lent = |key: &PlannedKey<'_>| is_foreign(key) && !predictor.is_called(key);
-        let kept = table.keys.iter().filter(|it| !is_lent(it));
-        for key in kept.chain(table.keys.iter().filter(|it| is_lent(it))) {
+        let (lent, kept): (Vec<_>, Vec<_>) = table.keys.iter().partition(|it| is_lent(it));
+        for (at, key) in kept.iter().chain(&lent).enumerate() {
             let assignment = all.get_mut(&key.group).expect("each group was counted");
-            match is_lent(key) {
+            match at >= kept.len() {
                 true => assignment.lent.push(key.name),
                 false => {
                     assignment.kept.push(key.name);
@@ -438,7 +438,7 @@ fn split<'a>(
         })
     };
     let named = request.steps.iter().map(|it| it.keys().size_hint().0);
-    let mut table = KeyTable::with_capacity(named.sum());
+    let mut table = KeyTable::with_capacity(named.sum(), findings.keys.len());
     for &(group, watched) in &request.watched {
         table.add(&watched.key, || Some(group));
     }

@@ -22,6 +22,7 @@ mod calls;
 mod discovery;
 mod install;
 mod joint;
+mod key_hashing;
 mod lent_replies;
 mod levels;
 mod listings;

@@ -34,6 +34,8 @@ pub struct CallRouter<'a> {
     commands: Cell<u64>,
     /// The keys that writing commands have named, by position, numbered in the order of their arrival.
     written: RefCell<BTreeMap<(u64, Key), usize>>,
+    /// True if there is a census. Only listings need the written keys.
+    may_list: bool,
     is_stopped: Cell<bool>,
 }
 
@@ -70,6 +72,7 @@ impl<'a> CallRouter<'a> {
             step_seed: Cell::new(0),
             commands: Cell::new(0),
             written: RefCell::default(),
+            may_list: !calls.key_counts.is_empty(),
             is_stopped: Cell::new(false),
         }
     }
@@ -111,7 +114,8 @@ impl<'a> CallRouter<'a> {
     /// Notes a command, and returns its seed.
     fn begin(&self, scratch: &Keyspace, command: &Command, args: Args<'_>) -> u64 {
         let mut written = self.written.borrow_mut();
-        for at in command.keys.indexes(args).filter(|_| command.is_write()) {
+        let is_noted = self.may_list && command.is_write();
+        for at in command.keys.indexes(args).filter(|_| is_noted) {
             let (key, number) = (args.arg(at), written.len());
             let position = scratch.position_of(key);
             written.entry((position, key.into())).or_insert(number);

@@ -1,11 +1,12 @@
 //! [`KeyScope`]: notices the keys that a transaction's steps use without having named them.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::BTreeSet;
 
 use bailiwick_frame::Args;
 use bailiwick_ids::GroupId;
 
+use super::key_hashing::{MapByKey, SetOfKeys};
 use crate::commands::{Command, Keys, lookup_logged, sort_patterns};
 
 /// Number of uses of keys after the first missing one, and bytes of missing keys, at which a step is
@@ -19,9 +20,9 @@ const MAX_MISSING_BYTES: usize = 4 << 20;
 /// Nothing of such an attempt counts.
 #[derive(Default)]
 pub struct KeyScope<'a> {
-    known: HashSet<&'a [u8]>,
+    known: SetOfKeys<&'a [u8]>,
     /// The keys that are used through calls, and their groups.
-    pub(super) called: HashMap<&'a [u8], GroupId>,
+    pub(super) called: MapByKey<&'a [u8], GroupId>,
     /// True in a rehearsal, which can get any key that a command names.
     is_open: bool,
     /// True if another attempt can give scripts the keys of all groups.

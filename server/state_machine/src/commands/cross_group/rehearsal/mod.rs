@@ -19,7 +19,7 @@ mod try_command;
 mod view;
 
 use std::cell::LazyCell;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bailiwick_authority::policy::Policies;
@@ -33,6 +33,7 @@ pub(super) use try_command::try_calls;
 pub use view::GroupView;
 
 use super::KeyScope;
+use super::key_hashing::MapByKey;
 use super::part::PartStep;
 use super::sandbox::{INPUT, Sandbox};
 use super::scratch::run_steps;
@@ -136,7 +137,7 @@ pub enum Progress {
 pub struct Rehearsal {
     setup: RehearsalSetup,
     /// Whatever is sent has to be sorted, so that simulations repeat.
-    keys: HashMap<Key, KnownKey>,
+    keys: MapByKey<Key, KnownKey>,
     groups: BTreeMap<GroupId, KnownGroup>,
     /// Only grows.
     whole: BTreeSet<Key>,
@@ -184,7 +185,7 @@ impl Rehearsal {
         }
         Self {
             setup,
-            keys: HashMap::new(),
+            keys: MapByKey::default(),
             groups,
             whole: BTreeSet::new(),
             regroupings: 0,

@@ -1,7 +1,7 @@
 //! [`RehearsedSource`]: gives one run of the steps their values and replies, or guesses.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 use bailiwick_authority::transactions::{CallReply, Key, KeyCall};
 use bailiwick_ids::GroupId;
@@ -15,6 +15,7 @@ use crate::commands::cross_group::KeyScope;
 use crate::commands::cross_group::calls::{
     CallSource, KeyPlace, Stop, is_listing_call, run_listing,
 };
+use crate::commands::cross_group::key_hashing::{MapByKey, SetOfKeys};
 use crate::commands::cross_group::reaches_any;
 use crate::commands::cross_group::sandbox::{Sandbox, load};
 
@@ -50,7 +51,7 @@ pub(super) struct RunRecord {
 
 impl RunRecord {
     /// The keys of all steps.
-    pub(super) fn used_keys(&self) -> HashSet<&Key> {
+    pub(super) fn used_keys(&self) -> SetOfKeys<&Key> {
         self.used.iter().flatten().collect()
     }
 }
@@ -63,15 +64,15 @@ struct RunState<'a> {
     scope: &'a KeyScope<'static>,
     record: RunRecord,
     /// The keys in the decider's scratch, each with the value of `marks` when it got there.
-    loaded: HashMap<Key, usize>,
+    loaded: MapByKey<Key, usize>,
     marks: usize,
     /// The called keys whose values are here.
-    sandboxes: BTreeMap<GroupId, (Sandbox, HashSet<Key>)>,
+    sandboxes: BTreeMap<GroupId, (Sandbox, SetOfKeys<Key>)>,
     /// The groups and seeds of the listings that were guessed.
     guessed_listings: BTreeSet<(GroupId, u64)>,
     /// In a run that waits: the indexes of the calls on each key. `None` once they are too many, or
     /// one has had further keys.
-    histories: HashMap<Key, Option<Vec<usize>>>,
+    histories: MapByKey<Key, Option<Vec<usize>>>,
 }
 
 impl<'a> RehearsedSource<'a> {
@@ -87,11 +88,11 @@ impl<'a> RehearsedSource<'a> {
             local,
             scope,
             record: RunRecord::default(),
-            loaded: HashMap::new(),
+            loaded: MapByKey::default(),
             marks: 0,
             sandboxes: BTreeMap::new(),
             guessed_listings: BTreeSet::new(),
-            histories: HashMap::new(),
+            histories: MapByKey::default(),
         };
         for key in state.rehearsal.whole.clone() {
             state.load(&key, scratch);
@@ -259,7 +260,7 @@ impl RunState<'_> {
         let (sandbox, loaded) = self
             .sandboxes
             .entry(group)
-            .or_insert_with(|| (Sandbox::new(basis.scratch()), HashSet::new()));
+            .or_insert_with(|| (Sandbox::new(basis.scratch()), SetOfKeys::default()));
         for key in keys_of(call) {
             if loaded.insert(key.into())
                 && let Some(entries) = rehearsal.keys.get(key).and_then(|it| it.entries.as_ref())
