@@ -56,6 +56,9 @@ const MAX_DOUBLINGS: u32 = 3;
 const BYTES_PER_MS: usize = 2048;
 /// It is also longer by a millisecond for so many found keys and calls.
 const USES_PER_MS: usize = 32;
+/// Time that a lone transaction gets for each found key, beyond `request-timeout`. That limit is meant
+/// for waits, and a retry would not make the work shorter.
+const TIME_PER_FOUND_KEY: Duration = Duration::from_micros(500);
 
 const TOO_LONG: CommandError = CommandError::text(
     "CROSSSLOT The keys belong to different groups, and a transaction across groups has at most 256 \
@@ -442,7 +445,15 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             }
         };
         self.effort.discoveries += u32::from(has_new_keys);
+        self.allow_for_found_keys();
         AttemptEnd::Rehearsed
+    }
+
+    fn allow_for_found_keys(&self) {
+        if !self.request.is_batch {
+            let keys = u32::try_from(self.findings.keys.len()).unwrap_or(u32::MAX);
+            self.groups.set_extra_time(TIME_PER_FOUND_KEY * keys);
+        }
     }
 
     /// Prepares the next attempt, and waits if that is of use.
@@ -452,10 +463,12 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
         outline: &PlanOutline,
     ) -> Result<(), Ending> {
         let involved = &outline.involved;
-        let was_wrong = self
-            .findings
-            .predictor
-            .learn(&mut setbacks, self.groups.hints());
+        let predictor = &mut self.findings.predictor;
+        // The loans of a large attempt are often late. That says nothing against its forecast.
+        let keeps_forecast = !self.request.is_batch
+            && predictor.stage < PredictionStage::Held
+            && matches!(setbacks[..], [Setback::UnknownDelay(..)]);
+        let was_wrong = !keeps_forecast && predictor.learn(&mut setbacks, self.groups.hints());
         self.effort.mismatches += u32::from(was_wrong);
         let ending = setbacks.iter().find_map(|setback| match setback {
             Setback::Changed => Some(Ending::Changed),
@@ -560,6 +573,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
         if self.counted_discoveries > MAX_DISCOVERIES {
             return Err(Ending::Failed(ELUSIVE));
         }
+        self.allow_for_found_keys();
         if self.groups.is_late() {
             return Err(Ending::Failed(reason));
         }

@@ -139,6 +139,9 @@ pub trait GroupAccess {
     /// Lets the next transactions with the same keys or lane begin.
     fn end_turn(&self) {}
 
+    /// Sets the time that the transaction gets in addition to `request-timeout`.
+    fn set_extra_time(&self, _: Duration) {}
+
     /// Whether it is too late for another attempt.
     fn is_late(&self) -> bool;
 

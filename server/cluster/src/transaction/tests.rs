@@ -47,6 +47,9 @@ struct InstantGroups {
     times_ms: Cell<[i64; PLACES.len()]>,
     /// The time that passes before each command.
     delay_ms: i64,
+    /// The time after the start at which a transaction is late, if there is a limit.
+    timeout: Option<Duration>,
+    extra_time: Cell<Duration>,
     hints: ScriptHints,
     /// The size of all commands and their replies.
     bytes: Cell<usize>,
@@ -124,6 +127,8 @@ impl InstantGroups {
             entries: Cell::new(0),
             times_ms: Cell::new([START_MS; PLACES.len()]),
             delay_ms: 0,
+            timeout: None,
+            extra_time: Cell::default(),
             hints: ScriptHints::default(),
             bytes: Cell::new(0),
             effort: Cell::default(),
@@ -238,8 +243,13 @@ impl GroupAccess for InstantGroups {
         }
     }
 
+    fn set_extra_time(&self, extra_time: Duration) {
+        self.extra_time.set(extra_time);
+    }
+
     fn is_late(&self) -> bool {
-        false
+        let elapsed = Duration::from_millis(self.times_ms.get()[0].abs_diff(START_MS));
+        (self.timeout).is_some_and(|it| elapsed >= it + self.extra_time.get())
     }
 
     async fn pause(&self, _: Duration) {

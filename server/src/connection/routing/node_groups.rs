@@ -62,6 +62,8 @@ pub(super) struct NodeGroups {
     /// See [`GroupAccess::batches_reads`].
     pub(super) batches_reads: bool,
     deadline: Cell<Instant>,
+    /// Time beyond the deadline; see [`GroupAccess::set_extra_time`].
+    extra_time: Cell<Duration>,
     turn: RefCell<Option<KeyTurn>>,
     /// Keeps the lane of a lone transaction waiting, but not for a lock.
     pub(super) lane_turn: RefCell<Option<oneshot::Sender<()>>>,
@@ -80,6 +82,7 @@ impl NodeGroups {
             is_tracked: request.reader > 0,
             batches_reads: false,
             deadline: Cell::new(deadline(worker)),
+            extra_time: Cell::default(),
             turn: RefCell::new(None),
             lane_turn: RefCell::new(None),
             memory: worker.node.clients.memory.account(),
@@ -120,6 +123,10 @@ impl NodeGroups {
         if has_peers && proposal.outcome.involved.iter().all(is_near) {
             ReleaseDelay::await_client(&self.worker);
         }
+    }
+
+    fn last_moment(&self) -> Instant {
+        self.deadline.get() + self.extra_time.get()
     }
 
     fn note_delay(&self) {
@@ -252,7 +259,7 @@ impl GroupAccess for NodeGroups {
             Progress::Done(_) => {}
             Progress::Slow if rehearsal.may_be_slow() => {
                 self.lane_turn.take();
-                return rehearsals::run_slow((node, self), rehearsal, self.deadline.get()).await;
+                return rehearsals::run_slow((node, self), rehearsal, self.last_moment()).await;
             }
             // With local groups, nothing else lets other clients in before the next run.
             _ => tokio::task::yield_now().await,
@@ -330,8 +337,12 @@ impl GroupAccess for NodeGroups {
         self.lane_turn.take();
     }
 
+    fn set_extra_time(&self, extra_time: Duration) {
+        self.extra_time.set(extra_time);
+    }
+
     fn is_late(&self) -> bool {
-        Instant::now() >= self.deadline.get()
+        Instant::now() >= self.last_moment()
             || self.recipient.as_ref().is_some_and(|it| it.has_left())
     }
 
