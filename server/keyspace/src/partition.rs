@@ -51,6 +51,8 @@ pub(super) struct Partition {
 #[derive(Default)]
 pub(crate) struct Tracked {
     restart: bool,
+    /// True if the owner of the keyspace bounds the number of keys.
+    is_unbounded: bool,
     keys: BTreeSet<(usize, Box<[u8]>)>,
     renames: Vec<KeyRename>,
     rename_bytes: usize,
@@ -93,8 +95,8 @@ impl Partition {
         self.visibility != Visibility::Staged
     }
 
-    pub(super) fn track(&self) {
-        *self.tracked.lock() = Some(Box::default());
+    pub(super) fn track(&self, tracked: Tracked) {
+        *self.tracked.lock() = Some(Box::new(tracked));
     }
 
     pub(super) fn untrack(&self) {
@@ -130,6 +132,14 @@ impl Partition {
 }
 
 impl Tracked {
+    /// One that never restarts because of the number of keys.
+    pub(crate) fn unbounded() -> Self {
+        Self {
+            is_unbounded: true,
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn take(&mut self, max: usize) -> Changes {
         let restart = std::mem::take(&mut self.restart);
         let keys = std::iter::from_fn(|| self.keys.pop_first()).take(max);
@@ -144,7 +154,7 @@ impl Tracked {
         if self.restart {
             return;
         }
-        if self.keys.len() >= MAX_TRACKED_KEYS {
+        if self.keys.len() >= MAX_TRACKED_KEYS && !self.is_unbounded {
             return self.note_all();
         }
         self.keys.insert((database, key.into()));

@@ -13,6 +13,7 @@ mod flush;
 mod joint_scripts;
 mod large_scripts;
 mod loading;
+mod many_keys;
 mod observers;
 mod operating;
 mod order;

@@ -10,6 +10,9 @@ use super::{MAX_LOAN_BYTES, Priority, Rival, RivalQuestion, TransactionId};
 /// Size up to which lending a value is cheaper than predicting its calls.
 pub const SMALL_VALUE_BYTES: usize = 4096;
 
+/// Number of keys from which a run or an attempt costs far more than a round trip.
+pub const MANY_KEYS: usize = 4096;
+
 /// The longest loan, and the longest change of a group's lent keys.
 #[must_use]
 pub fn max_loan_bytes(level: Level) -> usize {

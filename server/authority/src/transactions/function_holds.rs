@@ -5,7 +5,7 @@
 
 use std::ops::Bound;
 
-use super::{Priority, RESERVED_MS, Transactions};
+use super::{Priority, Transactions};
 
 /// The last word of a `_HOLD` that is meant for functions instead of keys.
 pub const HELD_FUNCTIONS: &[u8] = b"FUNCTIONS";
@@ -18,7 +18,7 @@ impl Transactions {
     pub fn hold_functions(&mut self, priority: Priority, until_ms: i64) {
         let name = [NAME_HEAD, priority.first.to_string().as_bytes()].concat();
         let names = std::iter::once(&name[..]);
-        self.reserve(names, priority, true, until_ms - RESERVED_MS);
+        self.reserve(names, priority, true, until_ms);
     }
 
     /// Whether calls of functions have to wait.

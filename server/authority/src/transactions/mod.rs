@@ -31,8 +31,8 @@ use bailiwick_keyspace::slot_range::covers;
 use bytes::Bytes;
 
 pub use calls::{
-    CallList, CallReply, CallsHead, Key, KeyCall, PartCalls, SMALL_VALUE_BYTES, TimePin, TryAnswer,
-    TryRequest, max_loan_bytes,
+    CallList, CallReply, CallsHead, Key, KeyCall, MANY_KEYS, PartCalls, SMALL_VALUE_BYTES, TimePin,
+    TryAnswer, TryRequest, max_loan_bytes,
 };
 pub use function_holds::HELD_FUNCTIONS;
 pub use ids::{Priority, TransactionId};
@@ -45,9 +45,9 @@ pub use rivals::{Rival, RivalAnswer, RivalQuestion};
 pub use summary::{AttemptList, AttemptState, AttemptSummary, LockCounts, MAX_LISTED_ATTEMPTS};
 pub use write_set::{DatabaseChange, KeyWrite, PreparedEffects, StageChange, WriteSet};
 
-/// Time for which a reservation outlasts the attempt that made it. It exceeds two round trips
-/// between any regions, within which the next attempt comes.
-const RESERVED_MS: i64 = 1000;
+/// Least time for which a reservation outlasts the attempt that made it. It exceeds two round trips
+/// between any regions, within which the next attempt of a small transaction comes.
+pub const RESERVED_MS: i64 = 1000;
 
 /// An attempt is *in doubt* when it is this late although leaders try to settle it.
 const IN_DOUBT_MS: i64 = 2000;
@@ -306,7 +306,7 @@ impl Transactions {
     }
 
     /// Keeps younger transactions from taking any lock, so that the present ones are the last.
-    pub fn reserve_whole_group(&mut self, priority: Priority, is_firm: bool, now_ms: i64) {
+    pub fn reserve_whole_group(&mut self, priority: Priority, is_firm: bool, until_ms: i64) {
         let present = self.whole_reservation;
         if present.is_none_or(|it| priority <= it.priority) {
             let is_firm =
@@ -314,7 +314,7 @@ impl Transactions {
             self.lock_changes += u64::from(is_firm != self.is_whole_group_held());
             self.whole_reservation = Some(KeyReservation {
                 priority,
-                until_ms: now_ms + RESERVED_MS,
+                until_ms,
                 is_firm,
             });
         }
@@ -326,7 +326,7 @@ impl Transactions {
         keys: impl Iterator<Item = &'k [u8]>,
         priority: Priority,
         is_firm: bool,
-        now_ms: i64,
+        until_ms: i64,
     ) {
         for key in keys {
             let present = self.reservations.get(key);
@@ -337,7 +337,7 @@ impl Transactions {
                 is_firm || present.is_some_and(|it| it.priority == priority && it.is_firm);
             let reservation = KeyReservation {
                 priority,
-                until_ms: now_ms + RESERVED_MS,
+                until_ms,
                 is_firm,
             };
             let replaced = self.reservations.insert(key.into(), reservation);
@@ -364,6 +364,7 @@ impl Transactions {
             self.prepared.is_empty() || !part.is_whole_group,
             "the whole group is locked beside a key"
         );
+        self.locks.reserve(part.keys.len());
         for key in &part.keys {
             let other = self.locks.insert(key.clone(), id);
             assert!(other.is_none_or(|it| it == id), "a key is locked twice");

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use bailiwick_authority::authority::NotServed;
 use bailiwick_authority::transactions::{
-    BatchMarks, CallList, Key, Loan, PartReport, Priority, TransactionId, TransactionPart, Verdict,
+    BatchMarks, CallList, Key, Loan, MANY_KEYS, PartReport, Priority, TransactionId,
+    TransactionPart, Verdict,
 };
 use bailiwick_frame::RequestBuf;
 use bailiwick_group::proposal::ProposalOutcome;
@@ -30,7 +31,7 @@ pub(super) struct TransactionAttempt<'a, G> {
     pub(super) plan: &'a TransactionPlan<'a>,
     /// What the parts of all groups have in common.
     pub(super) head: TransactionPart<'a>,
-    /// The decider of the previous attempt and its time, after [`Setback::UnknownDelay`].
+    /// A decider, and a time of it that precedes the loans; see [`Setback::UnknownDelay`].
     pub(super) decider_time: Option<(GroupId, i64)>,
     pub(super) predictor: &'a Predictor,
     /// Those of the census, if there is one.
@@ -141,6 +142,25 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
         });
         self.groups
             .send(to.group, &part_command(command, &part, to.keys(), &words))
+    }
+
+    /// Whether it is so large that the decider would probably answer with [`Setback::UnknownDelay`].
+    pub(super) fn expects_late_loans(&self) -> bool {
+        self.plan.table.keys.len() >= MANY_KEYS
+            && !self.request.is_batch
+            && !self.predictor.only_lends()
+            && self.plan.participants.iter().any(|it| !it.lent.is_empty())
+    }
+
+    /// Learns the decider's time from a hold without keys.
+    pub(super) async fn ask_decider_time(&self) -> Result<i64, Setback> {
+        let decider = &self.plan.decider;
+        let words = part_command(PartCommand::Hold, &self.head, std::iter::empty(), &[]);
+        let answer = self.judge(decider, self.groups.send(decider.group, &words).await)?;
+        match answer.report() {
+            PartReport::Held(pin) => Ok(pin.steady_ms),
+            _ => Err(Setback::Failed(decider.group, UNEXPECTED_REPLY)),
+        }
     }
 
     /// Asks a group only for the versions of its keys.

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bailiwick_authority::authority::NotServed;
-use bailiwick_authority::transactions::{Priority, TransactionPart, max_loan_bytes};
+use bailiwick_authority::transactions::{MANY_KEYS, Priority, TransactionPart, max_loan_bytes};
 use bailiwick_frame::Encoder;
 use bailiwick_frame::RequestBuf;
 use bailiwick_group::proposal::{Proposal, ProposalOutcome, Unserved};
@@ -19,10 +19,11 @@ use bailiwick_state_machine::commands::CommandError;
 use super::attempt::{SLOW, Setback, TransactionAttempt, withdrawal};
 use super::census::{Census, HAS_OPEN_KEYS};
 use super::commit::{Releases, UNPREPARED, undecided};
+use super::extra_time::ExtraTime;
 use super::fit::fit;
 use super::plan::{Findings, TransactionPlan};
 use super::predicting::{PredictionStage, Predictor};
-use super::rehearsing::RehearsalEnd;
+use super::rehearsing::{RehearsalEnd, RehearsalTerms};
 use super::reply::write_replies;
 use super::request::TransactionRequest;
 use super::rivals::RivalWait;
@@ -56,9 +57,6 @@ const MAX_DOUBLINGS: u32 = 3;
 const BYTES_PER_MS: usize = 2048;
 /// It is also longer by a millisecond for so many found keys and calls.
 const USES_PER_MS: usize = 32;
-/// Time that a lone transaction gets for each found key, beyond `request-timeout`. That limit is meant
-/// for waits, and a retry would not make the work shorter.
-const TIME_PER_FOUND_KEY: Duration = Duration::from_micros(500);
 
 const TOO_LONG: CommandError = CommandError::text(
     "CROSSSLOT The keys belong to different groups, and a transaction across groups has at most 256 \
@@ -164,6 +162,7 @@ pub(super) struct Coordinator<'a, G> {
     doublings: u32,
     /// Only for the next attempt, since an older time bounds the delay of loans less tightly.
     decider_time: Option<(GroupId, i64)>,
+    extra_time: ExtraTime,
     backoff: Backoff,
 }
 
@@ -231,6 +230,10 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             expects_lock: request.only_reads() && groups.has_unreleased(),
             needs_census: request.concerns_all_keys(),
             bytes: request.bytes(),
+            extra_time: match request.is_batch {
+                true => ExtraTime::NONE,
+                false => ExtraTime::FULL,
+            },
             findings: Findings {
                 predictor: Predictor::new(groups.hints(), &request),
                 ..Findings::default()
@@ -366,7 +369,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             policies: plan.policies,
             ..TransactionPart::default()
         };
-        let attempt = TransactionAttempt {
+        let mut attempt = TransactionAttempt {
             groups,
             request,
             plan: &plan,
@@ -385,13 +388,24 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             if predictor.stage >= PredictionStage::Held {
                 self.reserved.extend(&outline.involved);
             }
-            let end = Box::pin(attempt.rehearse(&self.findings.hints)).await;
+            let terms = RehearsalTerms {
+                moved: &self.findings.hints,
+                has_met_move: self.effort.detours > 0,
+                extra_time: self.extra_time,
+            };
+            let end = Box::pin(attempt.rehearse(terms)).await;
             drop(attempt);
             drop(plan);
             return Ok(self.note_rehearsal(end, outline));
         }
         self.effort.attempts += 1;
         self.decider_time = None;
+        if attempt.expects_late_loans() && !self.effort.is_snapshot {
+            match Box::pin(attempt.ask_decider_time()).await {
+                Ok(time_ms) => attempt.decider_time = Some((plan.decider.group, time_ms)),
+                Err(setback) => return Ok(AttemptEnd::SetBack(vec![undecided(setback)], outline)),
+            }
+        }
         let tried = match self.effort.is_snapshot {
             true => attempt.snapshot().await.map(|it| (it, None)),
             false => {
@@ -445,15 +459,30 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             }
         };
         self.effort.discoveries += u32::from(has_new_keys);
-        self.allow_for_found_keys();
+        self.extra_time.grant(self.groups, keys.len());
         AttemptEnd::Rehearsed
     }
 
-    fn allow_for_found_keys(&self) {
-        if !self.request.is_batch {
-            let keys = u32::try_from(self.findings.keys.len()).unwrap_or(u32::MAX);
-            self.groups.set_extra_time(TIME_PER_FOUND_KEY * keys);
+    /// Whether the forecast is worth another attempt after these setbacks.
+    fn keeps_forecast(&self, setbacks: &[Setback]) -> bool {
+        let predictor = &self.findings.predictor;
+        if self.has_many_keys() && !predictor.lists {
+            // During a rebalance, some of its keys would move in every new rehearsal.
+            return setbacks.iter().all(|it| {
+                matches!(
+                    it,
+                    Setback::UnknownDelay(..) | Setback::Overtaken | Setback::NotServed(..)
+                )
+            });
         }
+        // A late loan says nothing against it.
+        !self.request.is_batch
+            && predictor.stage < PredictionStage::Held
+            && matches!(setbacks, [Setback::UnknownDelay(..)])
+    }
+
+    fn has_many_keys(&self) -> bool {
+        !self.request.is_batch && self.findings.keys.len() >= MANY_KEYS
     }
 
     /// Prepares the next attempt, and waits if that is of use.
@@ -463,12 +492,8 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
         outline: &PlanOutline,
     ) -> Result<(), Ending> {
         let involved = &outline.involved;
-        let predictor = &mut self.findings.predictor;
-        // The loans of a large attempt are often late. That says nothing against its forecast.
-        let keeps_forecast = !self.request.is_batch
-            && predictor.stage < PredictionStage::Held
-            && matches!(setbacks[..], [Setback::UnknownDelay(..)]);
-        let was_wrong = !keeps_forecast && predictor.learn(&mut setbacks, self.groups.hints());
+        let was_wrong = !self.keeps_forecast(&setbacks)
+            && (self.findings.predictor).learn(&mut setbacks, self.groups.hints());
         self.effort.mismatches += u32::from(was_wrong);
         let ending = setbacks.iter().find_map(|setback| match setback {
             Setback::Changed => Some(Ending::Changed),
@@ -492,6 +517,10 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             match setback {
                 Setback::Conflict(key) => {
                     rare::mark("transaction-met-lock");
+                    if self.has_many_keys() {
+                        // Its keys are in use, so they would change during so long a rehearsal.
+                        self.findings.predictor.reach(PredictionStage::Held);
+                    }
                     (self.effort.conflicts, waits) = (before.conflicts + 1, true);
                     reason =
                         CommandError::composed(NotServed::Locked { key: key.into() }.to_string());
@@ -548,7 +577,9 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                 Setback::TooLarge(group) => large.push(group),
                 Setback::UnknownDelay(group, time_ms) => self.decider_time = Some((group, time_ms)),
                 // A healthy group's answer is lost, too, if this node catches up from a checkpoint.
-                Setback::Failed(_, unprepared) => (waits, reason) = (true, unprepared),
+                Setback::Failed(_, unprepared) => {
+                    (waits, reason, self.extra_time) = (true, unprepared, ExtraTime::NONE);
+                }
                 Setback::Changed
                 | Setback::Excluded(_)
                 | Setback::Silent(_)
@@ -573,7 +604,10 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
         if self.counted_discoveries > MAX_DISCOVERIES {
             return Err(Ending::Failed(ELUSIVE));
         }
-        self.allow_for_found_keys();
+        if waits {
+            self.extra_time.note_wait();
+        }
+        self.extra_time.grant(self.groups, self.findings.keys.len());
         if self.groups.is_late() {
             return Err(Ending::Failed(reason));
         }

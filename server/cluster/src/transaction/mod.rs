@@ -18,6 +18,7 @@ mod census;
 mod central;
 mod commit;
 mod coordinator;
+mod extra_time;
 mod fit;
 mod hints;
 mod key_table;

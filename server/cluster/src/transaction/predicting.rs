@@ -62,8 +62,10 @@ pub(super) struct Predictor {
     pub(super) forecast: Option<Forecast>,
     /// True if the forecast has changed the keys of the plan, and so perhaps its own conditions.
     pub(super) has_changed_keys: bool,
-    /// The unnamed keys that the decider has reported, and those of the next attempt's rehearsals.
+    /// The unnamed keys that the next forecast has to keep, such as those that the decider has reported.
     pub(super) needed: BTreeSet<Key>,
+    /// True once the next attempt has had a forecast. Its further rehearsals only add keys.
+    has_adopted: bool,
     was_mispredicted: bool,
     held_failures: u32,
 }
@@ -143,15 +145,19 @@ impl Predictor {
         found: &mut BTreeSet<Key>,
     ) -> bool {
         let by_step = forecast.found_by_step(request).into_iter();
-        self.needed
-            .extend(by_step.flat_map(|it| it.1).map(Key::from));
+        let used = by_step.flat_map(|it| it.1).map(Key::from);
         // Large keys are called even if they are no longer used.
         let called = forecast.prediction.calls.values().flat_map(|it| &it.keys);
-        self.needed
-            .extend(called.filter(|key| found.contains(*key)).cloned());
-        let has_new_keys = !self.needed.is_subset(found);
-        self.has_changed_keys = self.needed != *found;
-        found.clone_from(&self.needed);
+        let called = called.filter(|key| found.contains(*key));
+        let kept = match std::mem::replace(&mut self.has_adopted, true) {
+            true => &*found,
+            false => &self.needed,
+        };
+        // Sorting them at once is far faster than inserting each.
+        let keys = BTreeSet::from_iter(used.chain(called.chain(kept).cloned()));
+        let has_new_keys = !keys.is_subset(found);
+        self.has_changed_keys = has_new_keys || keys.len() != found.len();
+        *found = keys;
         self.forecast = Some(forecast);
         has_new_keys
     }
@@ -219,6 +225,7 @@ impl Predictor {
     ) -> bool {
         let (was_rehearsed, mut was_wrong) = (self.forecast.take().is_some(), false);
         self.needed.clear();
+        self.has_adopted = false;
         let may_fall_back = self.may_make_calls && !self.lists;
         setbacks.retain(|setback| {
             match setback {

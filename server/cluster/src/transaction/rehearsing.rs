@@ -7,27 +7,48 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bailiwick_authority::authority::NotServed;
-use bailiwick_authority::transactions::{Key, PartReport, TimePin};
+use bailiwick_authority::transactions::{Key, MANY_KEYS, PartReport, TimePin};
 use bailiwick_frame::RequestBuf;
 use bailiwick_group::proposal::ProposalOutcome;
 use bailiwick_keyspace::slot_range::covers;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::{PartCommand, Progress, Rehearsal, RehearsalSetup};
+use bailiwick_state_machine::commands::{
+    CommandError, PartCommand, Progress, Rehearsal, RehearsalSetup,
+};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::attempt::{SLOW, Setback, TransactionAttempt};
 use super::census::HAS_OPEN_KEYS;
+use super::extra_time::ExtraTime;
 use super::hints::ScriptHints;
 use super::predicting::{Forecast, PredictionStage};
 use super::silence::finish_within;
 use super::{Distance, GroupAccess};
 use crate::routing::fan_out::error_of;
 
-/// Time after which holds are renewed. They last for a second.
-const HOLD_RENEWAL: Duration = Duration::from_millis(400);
+/// Holds last for the attempt's patience, and are renewed after this share of it.
+const HOLD_RENEWAL_PERCENT: u64 = 40;
 /// Number of renewals within one run or round of requests. A lost group or an endless script must not
 /// keep the keys of other groups held.
 const MAX_RENEWALS: u32 = 2;
+/// Number of rounds in a row that a rehearsal of many keys repeats because some of them are moving.
+const MAX_REPEATED_ROUNDS: u32 = 4;
+/// Time in which a move usually ends, and the directory learns of that.
+const MOVE_PAUSE: Duration = Duration::from_millis(50);
+
+const TOO_MANY_KEYS: CommandError = CommandError::text(
+    "ERR The script uses millions of keys of different groups; give them one prefix or hash tag, or \
+     work in smaller steps. Nothing was done",
+);
+
+/// What the coordinator tells a rehearsal.
+#[derive(Clone, Copy)]
+pub(super) struct RehearsalTerms<'a> {
+    /// Keys that are not where the directory has them.
+    pub(super) moved: &'a BTreeMap<Key, GroupId>,
+    pub(super) has_met_move: bool,
+    pub(super) extra_time: ExtraTime,
+}
 
 /// What a rehearsal has come to.
 pub(super) enum RehearsalEnd {
@@ -45,7 +66,7 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
     /// Predicts the calls of the plan. The caller has to end the holds.
     pub(super) async fn rehearse(
         &self,
-        moved: &BTreeMap<Key, GroupId>,
+        terms: RehearsalTerms<'_>,
     ) -> Result<RehearsalEnd, Vec<Setback>> {
         if self.predictor.forecast.is_some() && !self.predictor.has_changed_keys {
             // Keys have moved since the last rehearsal.
@@ -55,7 +76,7 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
         self.supply_scripts().await?;
         let (mut pins, renewals) = (BTreeMap::new(), Cell::new(0));
         if self.predictor.stage < PredictionStage::Held {
-            return self.run_rehearsal(pins, moved, &renewals).await;
+            return self.run_rehearsal(pins, terms, &renewals).await;
         }
         let hold = || {
             let all = self.plan.assignments();
@@ -68,9 +89,10 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
                 pins.insert(from.group, pin);
             }
         }
-        let mut running = pin!(self.run_rehearsal(pins, moved, &renewals));
+        let mut running = pin!(self.run_rehearsal(pins, terms, &renewals));
+        let renewal = Duration::from_millis(self.head.patience_ms * HOLD_RENEWAL_PERCENT / 100);
         loop {
-            let mut ends = finish_within(self.groups, HOLD_RENEWAL, [running.as_mut()]).await;
+            let mut ends = finish_within(self.groups, renewal, [running.as_mut()]).await;
             match ends.remove(0) {
                 Some(end) => return end,
                 None if renewals.replace(renewals.get() + 1) < MAX_RENEWALS => drop(hold()),
@@ -82,12 +104,13 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
     async fn run_rehearsal(
         &self,
         pins: BTreeMap<GroupId, TimePin>,
-        moved: &BTreeMap<Key, GroupId>,
+        terms: RehearsalTerms<'_>,
         renewals: &Cell<u32>,
     ) -> Result<RehearsalEnd, Vec<Setback>> {
-        let setup = self.rehearsal_setup(pins.clone(), moved.clone());
+        let setup = self.rehearsal_setup(pins.clone(), terms);
         let (seed, hinted) = (setup.seed, setup.large.clone());
         let mut rehearsal = Rehearsal::new(setup);
+        let (planned, mut repeated_rounds) = (self.plan.table.keys.len(), 0);
         let prediction = loop {
             renewals.set(0);
             let progress;
@@ -95,13 +118,30 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
             renewals.set(0);
             match progress {
                 Progress::Done(prediction) => break prediction,
-                Progress::Ask(requests) => self.answer(&mut rehearsal, &requests).await?,
+                Progress::Ask(requests) => {
+                    (terms.extra_time).grant(self.groups, rehearsal.key_count().max(planned));
+                    let may_repeat = repeated_rounds < MAX_REPEATED_ROUNDS
+                        && !self.request.is_batch
+                        && rehearsal.key_count() >= MANY_KEYS;
+                    if self.answer(&mut rehearsal, &requests, may_repeat).await? {
+                        repeated_rounds = 0;
+                    } else {
+                        repeated_rounds += 1;
+                        self.groups.sleep(MOVE_PAUSE).await;
+                    }
+                }
                 Progress::Replan(key) => return Ok(RehearsalEnd::Found(key)),
                 Progress::NeedsAllKeys => return Err(vec![Setback::NeedsAllKeys]),
                 Progress::ListsOpenKeys => {
                     return Err(vec![Setback::Failed(
                         self.plan.decider.group,
                         HAS_OPEN_KEYS,
+                    )]);
+                }
+                Progress::TooManyKeys => {
+                    return Err(vec![Setback::Failed(
+                        self.plan.decider.group,
+                        TOO_MANY_KEYS,
                     )]);
                 }
                 // With no key to blame, a batch cuts its scripts.
@@ -128,7 +168,7 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
     fn rehearsal_setup(
         &self,
         pins: BTreeMap<GroupId, TimePin>,
-        moved: BTreeMap<Key, GroupId>,
+        terms: RehearsalTerms<'_>,
     ) -> RehearsalSetup {
         let (plan, priority) = (self.plan, self.head.priority);
         let steps = plan.decider.steps.iter().map(|planned| {
@@ -157,7 +197,8 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
             lacks_memory: self.predictor.lacks_memory,
             pins,
             homes: keys.clone().map(|it| (it.name.into(), it.group)).collect(),
-            moved,
+            moved: terms.moved.clone(),
+            has_met_move: terms.has_met_move && plan.table.keys.len() >= MANY_KEYS,
             is_batch: self.request.is_batch,
             callable: match self.predictor.stage {
                 PredictionStage::Lending => Some(BTreeSet::new()),
@@ -176,12 +217,14 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
         }
     }
 
-    /// Sends the requests of a rehearsal, and gives it the replies.
+    /// Sends the requests of a rehearsal, and gives it the replies. With `may_repeat`, it keeps what it
+    /// has read if other keys are moving, and the result is false.
     async fn answer(
         &self,
         rehearsal: &mut Rehearsal,
         requests: &[(GroupId, RequestBuf)],
-    ) -> Result<(), Vec<Setback>> {
+        may_repeat: bool,
+    ) -> Result<bool, Vec<Setback>> {
         self.check_deadline()?;
         let groups = self.groups;
         let is_unplanned = |group| self.plan.assignments().all(|it| it.group != group);
@@ -201,8 +244,13 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
             .iter()
             .map(|(_, (to, words))| (*to, groups.send(*to, words)));
         let outcomes = self.await_groups(sent.collect()).await?;
+        let mut is_answered = true;
         for ((at, (group, words)), mut outcome) in asked.into_iter().zip(outcomes) {
             if let Some(refusal) = outcome.unserved.pop().map(|it| it.not_served) {
+                if may_repeat && rehearsal.forget_unread(*group) {
+                    is_answered = false;
+                    continue;
+                }
                 let is_gone = matches!(refusal, NotServed::Gone { .. });
                 let gone = keys_of(words).filter(|key| is_gone && covers(refusal.prefix(), key));
                 let gone = gone.collect();
@@ -213,7 +261,7 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
             }
             rehearsal.answered(at, &outcome.replies);
         }
-        Ok(())
+        Ok(is_answered)
     }
 
     /// Waits for all answers; a batch does so for a limited time.

@@ -2,6 +2,7 @@
 
 mod batches;
 mod loan_times;
+mod many_keys;
 mod rehearsals;
 mod rivals;
 

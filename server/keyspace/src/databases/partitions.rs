@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::Keyspace;
-use crate::partition::Partition;
+use crate::partition::{Partition, Tracked};
 use crate::slot_range::prefix_of;
 use crate::{Changes, Entry, Expiry, Garbage, NewValue, SlotRange, Stamp, Table, Visibility};
 
@@ -173,8 +173,18 @@ impl Keyspace {
 
     /// Starts to track the changed keys of a partition; false if there is no such partition.
     pub fn track_changes(&self, prefix: &[u8]) -> bool {
+        self.track(prefix, Tracked::default())
+    }
+
+    /// The same for a keyspace with one partition, without a limit on the number of keys.
+    pub fn track_all_changes(&self) {
+        self.track(b"", Tracked::unbounded());
+    }
+
+    fn track(&self, prefix: &[u8], tracked: Tracked) -> bool {
         let slot = self.find_partition(prefix);
-        slot.map(|slot| self.partitions[slot].track()).is_some()
+        slot.map(|slot| self.partitions[slot].track(tracked))
+            .is_some()
     }
 
     /// Stops tracking changes.

@@ -1,7 +1,5 @@
 //! Scripts on large values, with a replica of the participant (`near:`) and without (`x:`).
 
-use std::time::Duration;
-
 use super::InstantGroups;
 use super::batches::run_pipelines;
 
@@ -45,22 +43,6 @@ fn a_wrong_prediction_commits_nothing_and_leads_to_holds() {
     for (length, mismatches) in [(1001, 1), (1002, 1), (1003, 0)] {
         assert_eq!(groups.cost(line).0, format!(":{length}|"));
         assert_eq!(groups.effort.get().mismatches, mismatches);
-    }
-}
-
-#[test]
-fn a_slow_script_gets_time_for_its_keys_and_is_rehearsed_once() {
-    for (keys, reply) in [(20_000, ":1|"), (2, "-TRYAGAIN")] {
-        let mut groups = InstantGroups::new();
-        groups.cost("SET near:1 v");
-        // The first loan is so late that the decider refuses it.
-        (groups.delay_ms, groups.timeout) = (1500, Some(Duration::from_secs(1)));
-        let script = "n=0;for\ti=1,ARGV[1]\tdo\tn=n+redis.call('del','near:'..i)end;return(n)";
-        let line = format!("EVAL local\t{script} 2 here:a here:b {keys}");
-        let answer = groups.cost_after(&line, Some("near:1")).0;
-        assert!(answer.starts_with(reply), "{answer}");
-        let effort = groups.effort.get();
-        assert_eq!((effort.rehearsals, effort.mismatches), (1, 0));
     }
 }
 

@@ -337,3 +337,19 @@ fn empty_partitions_take_little_memory() {
     assert_eq!(keyspace.memory_bytes(), size_of::<Keyspace>());
     keyspace.check_invariants();
 }
+
+#[test]
+fn changes_can_be_tracked_without_a_limit() {
+    const KEYS: u32 = (1 << 20) + 1;
+    let mut keyspace = Keyspace::new(1, 0);
+    assert!(keyspace.restore(0, b"k", NewValue::Int(1), Expiry::None, Stamp::default()));
+    keyspace.track_all_changes();
+    for number in 0..KEYS {
+        keyspace.remove(0, &number.to_be_bytes());
+    }
+    let changes = keyspace.take_changes(b"", usize::MAX).unwrap();
+    assert_eq!(
+        (changes.restart, changes.keys.len()),
+        (false, KEYS as usize)
+    );
+}

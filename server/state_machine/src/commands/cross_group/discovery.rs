@@ -12,7 +12,7 @@ use bailiwick_frame::{Encoder, RequestBuf};
 use super::part::ParsedPart;
 use super::scope::Deviation;
 use super::scratch::Scratch;
-use super::{batch, report_missing};
+use super::{batch, report_missing, reserved_until_ms};
 use crate::commands::{CommandError, CountersMark, WriteContext};
 
 /// Maximum number of runs in one entry. Each may take as long as a script can.
@@ -92,9 +92,14 @@ pub(super) fn run_decisive(
                 && (authority.transactions.conflict(once(key), priority, false)).is_none()
         };
         found.extend(missing.iter().filter(|key| is_free(key)).cloned());
-        if found.len() == known || runs == MAX_RUNS {
+        // A further run could only find more keys, and a rehearsal does that outside the log.
+        let is_futile = found.len() - known < missing.len()
+            && part.rehearsed().is_some()
+            && part.has_many_keys();
+        if found.len() == known || runs == MAX_RUNS || is_futile {
             // The names of the missing keys may follow from these, so they must not change meanwhile.
-            (authority.transactions).reserve(keys.iter(), priority, true, ctx.now_ms);
+            let until_ms = reserved_until_ms(ctx, part.head.patience_ms);
+            (ctx.authority.transactions).reserve(keys.iter(), priority, true, until_ms);
             missing.append(&mut found);
             return report_missing(part, &missing, start, out).map(|()| None);
         }

@@ -68,8 +68,8 @@ use super::{
 };
 use bailiwick_authority::authority::Share;
 use bailiwick_authority::transactions::{
-    CommitRecord, HELD_FUNCTIONS, PartReport, PreparedPart, Priority, RivalQuestion, TimePin,
-    TransactionId, Verdict, WriteSet, max_loan_bytes,
+    CommitRecord, HELD_FUNCTIONS, PartReport, PreparedPart, Priority, RESERVED_MS, RivalQuestion,
+    TimePin, TransactionId, Verdict, WriteSet, max_loan_bytes,
 };
 use discovery::run_decisive;
 use install::{highest_database, install};
@@ -306,6 +306,7 @@ fn obstacle<'a>(
     if share.is_some_and(|it| it != Share::of(ctx.authority, part.census_head()).encode()) {
         return Ok(Some(PartReport::Outdated));
     }
+    let until_ms = reserved_until_ms(ctx, part.head.patience_ms);
     let (transactions, priority) = (&mut ctx.authority.transactions, part.head.priority);
     if part.has_changed(ctx.keyspace, ctx.now_ms) {
         return Ok(Some(PartReport::Changed));
@@ -317,11 +318,11 @@ fn obstacle<'a>(
         return Ok(Some(PartReport::Excluded(Vec::new())));
     }
     if share.is_some() && transactions.conflicts_with_any(priority, takes_locks) {
-        transactions.reserve_whole_group(priority, false, ctx.now_ms);
+        transactions.reserve_whole_group(priority, false, until_ms);
         return Ok(Some(PartReport::Conflict(b"")));
     }
     if let Some(key) = transactions.conflict(part.keys.iter(), priority, takes_locks) {
-        transactions.reserve(part.keys.iter(), priority, false, ctx.now_ms);
+        transactions.reserve(part.keys.iter(), priority, false, until_ms);
         return Ok(Some(PartReport::Conflict(key)));
     }
     if part.lacks_shift(&ctx.reader()) {
@@ -336,6 +337,15 @@ fn obstacle<'a>(
 
 fn due_ms(ctx: &WriteContext<'_>, part: &ParsedPart<'_>) -> i64 {
     ctx.now_ms.saturating_add_unsigned(part.head.patience_ms)
+}
+
+/// The end of a reservation that is made now. An attempt with more patience takes longer to come back.
+fn reserved_until_ms(ctx: &WriteContext<'_>, patience_ms: u64) -> i64 {
+    let usual_ms = ctx.now_ms + RESERVED_MS;
+    match ctx.level >= Level::V8 {
+        true => usual_ms.max(ctx.now_ms.saturating_add_unsigned(patience_ms)),
+        false => usual_ms,
+    }
 }
 
 fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
@@ -425,6 +435,13 @@ fn decide(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
         ParsedPart::parse(args, ctx.keyspace, ctx.level)?,
         out.position(),
     );
+    // Such a script is going to exceed its budget, and its keys would be copied twice.
+    if ctx.script.step_budget.is_some()
+        && part.has_many_keys()
+        && part.steps.iter().any(|it| it.command.runs_script())
+    {
+        return Err(CommandError::StepBudget);
+    }
     ctx.keyspace.raise_databases(part.database_count);
     residency::note_loans(ctx.authority, &part, ctx.now_ms);
     if !part.head.loans.is_empty() && !ctx.authority.transactions.may_commit(part.head.id) {
@@ -512,7 +529,7 @@ fn reserve(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     out.ok();
     with_locks(ctx, |ctx| {
         let (keys, priority) = (part.keys.iter(), part.head.priority);
-        (ctx.authority.transactions).reserve(keys, priority, false, ctx.now_ms);
+        (ctx.authority.transactions).reserve(keys, priority, false, ctx.now_ms + RESERVED_MS);
         Ok(())
     })
 }
@@ -540,10 +557,11 @@ fn hold(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
         if let Some(report) = obstacle(ctx, &part, true)? {
             return part.report_only(&report, start, out);
         }
+        let until_ms = reserved_until_ms(ctx, part.head.patience_ms);
         let (transactions, priority) = (&mut ctx.authority.transactions, part.head.priority);
-        transactions.reserve(part.keys.iter(), priority, true, ctx.now_ms);
+        transactions.reserve(part.keys.iter(), priority, true, until_ms);
         if part.head.whole_group.is_some() {
-            transactions.reserve_whole_group(priority, true, ctx.now_ms);
+            transactions.reserve_whole_group(priority, true, until_ms);
         }
         let pin = TimePin {
             steady_ms: ctx.now_ms,
@@ -616,9 +634,11 @@ fn apply_verdict(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'
             }
             (Verdict::Retry { is_firm }, Some(part)) => {
                 let keys = part.keys.iter().map(|key| &**key);
-                transactions.reserve(keys, part.priority, is_firm, ctx.now_ms);
+                let until_ms = reserved_until_ms(ctx, part.due_ms.abs_diff(part.since_ms));
+                let transactions = &mut ctx.authority.transactions;
+                transactions.reserve(keys, part.priority, is_firm, until_ms);
                 if part.is_whole_group {
-                    transactions.reserve_whole_group(part.priority, false, ctx.now_ms);
+                    transactions.reserve_whole_group(part.priority, false, until_ms);
                 }
             }
             (Verdict::Abort(priority), _) => transactions.withdraw(priority),

@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use bailiwick_authority::record::put_record_within;
 use bailiwick_authority::transactions::{
-    BatchMarks, KeyCall, KeyWrite, Loan, LoanClock, PartCalls, PartReport, TransactionPart,
-    WriteSet, max_loan_bytes,
+    BatchMarks, KeyCall, KeyWrite, Loan, LoanClock, MANY_KEYS, PartCalls, PartReport,
+    TransactionPart, WriteSet, max_loan_bytes,
 };
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Level;
@@ -136,6 +136,13 @@ impl<'a> ParsedPart<'a> {
     /// Whether its steps load or remove scripts or libraries, which have no scratch copy.
     pub(super) fn changes_scripts(&self, level: Level) -> bool {
         level >= Level::V8 && self.steps.iter().any(|it| it.command.changes_scripts())
+    }
+
+    /// Whether it is part of a lone transaction, and has [many keys](MANY_KEYS) of any groups.
+    pub(super) fn has_many_keys(&self) -> bool {
+        let loans = self.head.loans.iter().enumerate();
+        let foreign = loans.map(|(at, loan)| loan.keys.len() + self.called_in(at).len());
+        self.head.batch.is_none() && self.keys.len() + foreign.sum::<usize>() >= MANY_KEYS
     }
 
     /// The keys that stay in this group.

@@ -1,4 +1,4 @@
-//! Divides a command whose keys have different places into commands with one key each.
+//! Divides a command whose keys have different places into commands whose keys have one place.
 //!
 //! *Invariant: a piece that can fail precedes all pieces that write.* In a rehearsal, the reply of a
 //! piece may be a guess of any type.
@@ -7,6 +7,7 @@ use bailiwick_authority::transactions::max_loan_bytes;
 use bailiwick_frame::{Args, ReplyRef};
 use bailiwick_keyspace::list::End;
 
+use super::calls::KeyPlace;
 use super::router::{RoutedCommand, RoutedReply};
 use crate::commands::stream::no_group_to_read;
 use crate::commands::{Command, CommandError, SourceUse, Sources};
@@ -56,7 +57,18 @@ impl RoutedCommand<'_, '_> {
     }
 
     fn sum(&mut self, name: &[u8], keys: &[&[u8]]) -> Result<i64, CommandError> {
-        keys.iter().map(|key| self.count(&[name, *key])).sum()
+        let (mut at_hand, mut total) = (vec![name], 0);
+        for &key in keys {
+            let place = self.router.source.place(key, self.ctx.keyspace);
+            match place.map_err(|it| self.router.stop(it))? {
+                KeyPlace::AtHand => at_hand.push(key),
+                KeyPlace::Called(_) => total += self.count(&[name, key])?,
+            }
+        }
+        if at_hand.len() > 1 {
+            total += self.count(&at_hand)?;
+        }
+        Ok(total)
     }
 
     /// Bounds a joined reply, since a key may be named any number of times.

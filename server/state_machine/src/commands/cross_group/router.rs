@@ -220,7 +220,7 @@ impl RoutedCommand<'_, '_> {
         }
     }
 
-    /// Runs a command with one key.
+    /// Runs a command whose keys have one place.
     pub(super) fn piece(&mut self, words: &[&[u8]]) -> RoutedReply {
         let request = RequestBuf::of(words.iter().copied());
         let command = lookup_logged(request.get(0))?;

@@ -63,7 +63,8 @@ pub(crate) fn finds_keys_to_read(command: &Command, args: Args<'_>) -> bool {
 impl<'a> KeyScope<'a> {
     pub(super) fn new(known: impl Iterator<Item = &'a [u8]>) -> Self {
         Self {
-            known: known.collect(),
+            // A vector knows its length, so the table is allocated once.
+            known: SetOfKeys::from_iter(Vec::from_iter(known)),
             ..Self::default()
         }
     }
@@ -96,7 +97,7 @@ impl<'a> KeyScope<'a> {
     /// Notes the use of the keys that a command names. False if the step has to end.
     pub(in crate::commands) fn admits_keys(&self, command: &Command, args: Args<'_>) -> bool {
         let mut keys = command.keys.indexes(args).map(|at| args.arg(at));
-        self.is_open || keys.all(|key| self.called.contains_key(key) || self.admits(key))
+        self.is_open || keys.all(|key| self.called.contains_key(key) || self.admits_uncalled(key))
     }
 
     /// Notes the use of a key's value. False if the key is called, or the step has guessed for long
@@ -106,6 +107,10 @@ impl<'a> KeyScope<'a> {
             self.deviate(Deviation::Mismatch);
             return false;
         }
+        self.admits_uncalled(key)
+    }
+
+    fn admits_uncalled(&self, key: &[u8]) -> bool {
         let mut missing = self.missing.borrow_mut();
         if !self.known.contains(key) && missing.insert(key.into()) {
             self.missing_bytes.set(self.missing_bytes.get() + key.len());

@@ -4,7 +4,7 @@
 //! does during a checkpoint.
 
 use std::cell::{Cell, LazyCell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bailiwick_authority::authority::Authority;
 use bailiwick_authority::transactions::{
@@ -18,12 +18,13 @@ use bailiwick_keyspace::{
 
 use super::calls::{CallSource, run_calls, with_pin};
 use super::install::put_event;
+use super::key_hashing::{MapByKey, SetOfKeys};
 use super::lent_replies::LentReplies;
 use super::levels::TOO_NEW;
 use super::part::{ParsedPart, PartStep, usable_databases};
 use super::router::CallRouter;
 use super::scope::Deviation;
-use super::whole_group::{WholeGroup, take_written};
+use super::whole_group::{WholeGroup, take_written, track_written};
 use super::{KeyScope, add_databases, is_listing, needs_whole_groups};
 use crate::commands::authority::MALFORMED;
 use crate::commands::effects::EffectsBasis;
@@ -147,7 +148,7 @@ impl<'a> Scratch<'a> {
             }
             scratch.borrowed.push(values.writes);
         }
-        scratch.keyspace.track_changes(b"");
+        track_written(&mut scratch.keyspace, ctx.level);
         Ok(scratch)
     }
 
@@ -347,10 +348,10 @@ impl<'a> Scratch<'a> {
                 .clone_from(&self.keyspace.ledger.claimed);
             group.raise_fence(self.keyspace.fence());
         }
-        let loans = part.head.loans.iter().enumerate();
-        let lenders: BTreeMap<&[u8], usize> = loans
-            .flat_map(|(at, loan)| loan.keys.iter().map(move |key| (*key, at)))
-            .collect();
+        let mut lenders = MapByKey::default();
+        for (at, loan) in part.head.loans.iter().enumerate() {
+            lenders.extend(loan.keys.iter().map(|key| (*key, at)));
+        }
         let mut own = WriteSet {
             fence: self.keyspace.fence(),
             ..WriteSet::default()
@@ -366,13 +367,14 @@ impl<'a> Scratch<'a> {
         if level >= Level::V8 && !has_swap {
             // The removal of an absent key then says that it was created, which its watchers have to notice.
             let lent = self.borrowed.iter().flatten();
-            let lent =
-                LazyCell::new(|| BTreeSet::from_iter(lent.map(|it| (it.database, &*it.key))));
+            let lent = LazyCell::new(|| {
+                SetOfKeys::from_iter(lent.map(|it| (&*it.key, it.database as u64)))
+            });
             written.retain(|(database, key)| {
                 self.keyspace.entry(*database, key).is_some()
                     || self.keyspace.may_have_created(*database, key)
                     || group.entry(*database, key).is_some()
-                    || lent.contains(&(*database, &**key))
+                    || lent.contains(&(&**key, *database as u64))
             });
         }
         for (database, key) in written {

@@ -28,6 +28,14 @@ pub fn needs_whole_groups(command: &Command) -> bool {
         )
 }
 
+/// Begins to note the keys that are written in a scratch keyspace. The part bounds their number.
+pub(super) fn track_written(scratch: &mut Keyspace, level: Level) {
+    match level >= Level::V8 {
+        true => scratch.track_all_changes(),
+        false => drop(scratch.track_changes(b"")),
+    }
+}
+
 /// The keys that were written in a scratch keyspace since the last call; `None` if they are too many.
 pub(super) fn take_written(scratch: &Keyspace) -> Option<WrittenKeys> {
     let changes = scratch.take_changes(b"", usize::MAX);
@@ -78,7 +86,7 @@ impl<'a> WholeGroup<'a> {
                 let change = flush::change_of(name, ctx, step.args)?;
                 self.note(change.clone(), take_written(ctx.keyspace), ctx.level);
                 flush::apply(ctx, change);
-                ctx.keyspace.track_changes(b"");
+                track_written(ctx.keyspace, ctx.level);
                 out.ok();
             }
         }

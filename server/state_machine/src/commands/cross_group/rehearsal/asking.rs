@@ -10,7 +10,7 @@ use bailiwick_ids::GroupId;
 use bailiwick_keyspace::{Keyspace, Thresholds};
 
 use super::guesses::TriedCalls;
-use super::keys::KeyMeasure;
+use super::keys::{KeyMeasure, KnownKey};
 use super::source::RunRecord;
 use super::try_command::{ANY_SIZE, keys_of};
 use super::view::{GroupBasis, KeyEntries};
@@ -181,6 +181,8 @@ impl Rehearsal {
                 let answer = bulk.and_then(TryAnswer::decode);
                 let taken = answer.and_then(|it| self.take_answer(group, request, it));
                 self.has_failed |= taken.is_none();
+                let is_remote = self.remote_keys(group).next().is_some();
+                self.groups.entry(group).or_default().is_remote = is_remote;
                 return;
             }
             Inquiry::ScriptText => bulk.map(|text| RequestBuf::of([&b"SCRIPT"[..], b"LOAD", text])),
@@ -233,9 +235,13 @@ impl Rehearsal {
         }
         let listed = listed_keys(&request.calls, &answer.replies).count();
         self.max_guesses += GUESSES_PER_LISTED_KEY * listed;
-        let is_remote = self.remote_keys(group).next().is_some();
+        // A run may wait for each of its keys, so an answer must not cost a look at all of them.
+        let is_remote = request.wanted.iter().any(|(key, _)| {
+            let is_called = |it: &KnownKey| it.is_called && it.entries.is_none();
+            self.keys.get(key).is_some_and(is_called) && !self.whole.contains(key)
+        });
         let known = self.groups.get_mut(&group)?;
-        known.is_remote = is_remote;
+        known.is_remote |= is_remote;
         // The first time and counts stay, or calls that depend on them would never settle.
         let basis = known.basis.get_or_insert(GroupBasis {
             seed: answer.seed,

@@ -10,8 +10,14 @@ use super::{LocalGroups, Rehearsal, RehearsalSetup};
 use crate::commands::cross_group::listings::names_in;
 use crate::commands::cross_group::part::PartStep;
 
-/// Beyond this size of a group's small values, its further keys are called too.
+/// Beyond this size of a group's small values, its further keys are called too, unless they are cheap.
 const MAX_SMALL_BYTES: usize = 256 << 10;
+/// Size up to which lending a value costs less than a single call. That includes absent keys.
+const CHEAP_VALUE_BYTES: usize = 1024;
+/// Maximum size of the cheap values of all groups.
+const MAX_CHEAP_BYTES: usize = 128 << 20;
+/// The memory that a known key takes beside its name and value.
+const KEY_OVERHEAD_BYTES: usize = 128;
 /// Each regrouping takes a run. From this number on, it makes all keys of a like size whole, as long
 /// as that size is moderate.
 const MANY_REGROUPINGS: usize = 16;
@@ -29,6 +35,10 @@ pub(super) struct KnownKey {
     pub(super) is_called: bool,
     /// It has a rule `WITHIN`, and the plan does not know it.
     pub(super) needs_plan: bool,
+    /// The [tick](Rehearsal::tick) of the last step that has used it; 0 if none has.
+    pub(super) used_at: u64,
+    /// That of the run or script that has last put it into the decider's scratch.
+    pub(super) loaded_at: u64,
 }
 
 /// What a replica or an answer says about a key.
@@ -116,7 +126,10 @@ impl Rehearsal {
                 is_large: false,
                 is_called,
                 needs_plan: false,
+                used_at: 0,
+                loaded_at: 0,
             };
+            self.key_bytes += KEY_OVERHEAD_BYTES + key.len();
             self.keys.insert(key.into(), known);
             if let Some(measure) = measure {
                 self.learn(group, key, measure);
@@ -171,7 +184,12 @@ impl Rehearsal {
         if group == self.setup.decider {
             known.is_called |= measure.entries.is_none();
         } else if is_callable {
-            known.is_called |= measure.is_large || *small_bytes > MAX_SMALL_BYTES;
+            // Calls are bound to the groups of their keys, so loans suit keys that keep moving.
+            let is_cheap = !measure.is_large
+                && (measure.bytes <= CHEAP_VALUE_BYTES || self.setup.has_met_move)
+                && self.cheap_bytes + measure.bytes <= MAX_CHEAP_BYTES;
+            self.cheap_bytes += if is_cheap { measure.bytes } else { 0 };
+            known.is_called |= measure.is_large || *small_bytes > MAX_SMALL_BYTES && !is_cheap;
         } else if measure.is_large {
             self.whole.insert(key.into());
         }
@@ -181,6 +199,29 @@ impl Rehearsal {
         known.needs_plan = measure.is_confined && !self.setup.homes.contains_key(key);
         (known.bytes, known.is_large) = (Some(measure.bytes), measure.is_large);
         known.entries = measure.entries;
+    }
+
+    /// The number of keys that it has met.
+    #[must_use]
+    pub fn key_count(&self) -> usize {
+        self.keys.len()
+    }
+
+    /// Forgets the keys that a group has refused to tell of, so that the next run looks for their
+    /// groups again. False if there are none.
+    pub fn forget_unread(&mut self, group: GroupId) -> bool {
+        let count = self.keys.len();
+        self.keys.retain(|key, known| {
+            let is_unread = known.group == group
+                && known.bytes.is_none()
+                && !known.is_called
+                && !self.whole.contains(key);
+            if is_unread {
+                self.setup.homes.remove(key);
+            }
+            !is_unread
+        });
+        self.keys.len() < count
     }
 
     fn is_callable(&self, group: GroupId) -> bool {

@@ -18,7 +18,6 @@ mod tests;
 mod try_command;
 mod view;
 
-use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -51,6 +50,8 @@ const FIRST_GUESSES: usize = 256;
 const RUNS_PER_TURN: usize = 8;
 /// Maximum memory for the calls of one run. Beyond it, values are lent.
 const MAX_CALL_BYTES: usize = 128 << 20;
+/// Maximum memory for the names of the keys, and for what is known about them beside values.
+const MAX_KEY_BYTES: usize = 512 << 20;
 /// Further growth of the decider's keyspace in steps that list keys, since no loan replaces a listing.
 const LISTING_GROWTH_BYTES: usize = 128 << 20;
 
@@ -86,6 +87,8 @@ pub struct RehearsalSetup {
     pub homes: BTreeMap<Key, GroupId>,
     /// Keys that are not where the directory has them.
     pub moved: BTreeMap<Key, GroupId>,
+    /// True if keys have moved away from an earlier attempt or rehearsal.
+    pub has_met_move: bool,
     /// True if the steps are those of a batch.
     pub is_batch: bool,
     /// The participants that may receive calls; `None` if all may.
@@ -111,8 +114,8 @@ pub struct Prediction {
     pub large: BTreeSet<Key>,
     /// The keys of all groups, by database. Empty without a census.
     pub key_counts: Vec<u64>,
-    /// The keys of each step.
-    pub used: Vec<BTreeSet<Key>>,
+    /// The keys of each step, in the order of their first use.
+    pub used: Vec<Vec<Key>>,
 }
 
 /// The result of [`Rehearsal::run`].
@@ -127,6 +130,8 @@ pub enum Progress {
     NeedsAllKeys,
     /// A listing may match keys of an open prefix.
     ListsOpenKeys,
+    /// The steps use more keys than a transaction can have.
+    TooManyKeys,
     /// It has to go on where it may take long.
     Slow,
     /// The keys change too fast, or a group has refused.
@@ -138,6 +143,11 @@ pub struct Rehearsal {
     setup: RehearsalSetup,
     /// Whatever is sent has to be sorted, so that simulations repeat.
     keys: MapByKey<Key, KnownKey>,
+    /// The memory of all keys that were met, without their values.
+    key_bytes: usize,
+    /// The size of the values that are lent because that is cheap.
+    cheap_bytes: usize,
+    ticks: u64,
     groups: BTreeMap<GroupId, KnownGroup>,
     /// Only grows.
     whole: BTreeSet<Key>,
@@ -186,6 +196,9 @@ impl Rehearsal {
         Self {
             setup,
             keys: MapByKey::default(),
+            key_bytes: 0,
+            cheap_bytes: 0,
+            ticks: 0,
             groups,
             whole: BTreeSet::new(),
             regroupings: 0,
@@ -269,6 +282,13 @@ impl Rehearsal {
             true => Progress::Slow,
             false => Progress::Ask(Vec::new()),
         }
+    }
+
+    /// Numbers the beginning of a run, step or script. A key keeps the number of its last use, which
+    /// is cheaper than a set of keys for each.
+    fn tick(&mut self) -> u64 {
+        self.ticks += 1;
+        self.ticks
     }
 
     fn lacks_basis(&self, group: GroupId) -> bool {
@@ -432,21 +452,21 @@ impl Rehearsal {
 
     /// The group of a key that only a wrong guess has led to need not answer.
     fn forget_unused(&mut self, record: &RunRecord) {
-        let used = LazyCell::new(|| record.used_keys());
         self.keys.retain(|key, known| {
             known.bytes.is_some()
                 || known.is_called
                 || self.setup.homes.contains_key(key)
                 || self.whole.contains(key)
-                || used.contains(key)
+                || known.used_at >= record.began
         });
     }
 
     fn prediction(&self, record: RunRecord) -> Prediction {
         let mut calls = BTreeMap::<GroupId, CallList>::new();
-        let used = record.used_keys();
-        let is_used = |key: &Key| self.setup.homes.contains_key(key) || used.contains(key);
-        for (key, known) in self.called_keys().filter(|it| is_used(it.0)) {
+        let is_used = |(key, known): &(&Key, &KnownKey)| {
+            known.used_at >= record.began || self.setup.homes.contains_key(*key)
+        };
+        for (key, known) in self.called_keys().filter(is_used) {
             calls.entry(known.group).or_default().keys.push(key.clone());
         }
         calls.values_mut().for_each(|it| it.keys.sort_unstable());

@@ -9,7 +9,7 @@ use bailiwick_keyspace::{Keyspace, TimeShift, catch_damage};
 
 use super::guesses::{TriedCursor, first_guess};
 use super::try_command::keys_of;
-use super::{LocalGroups, MAX_CALL_BYTES, Progress, Rehearsal};
+use super::{LocalGroups, MAX_CALL_BYTES, MAX_KEY_BYTES, Progress, Rehearsal};
 use crate::commands::CommandError;
 use crate::commands::cross_group::KeyScope;
 use crate::commands::cross_group::calls::{
@@ -38,8 +38,10 @@ pub(super) struct RunRecord {
     pub(super) call_bytes: usize,
     /// For the groups that answer calls themselves.
     pub(super) cursors: BTreeMap<GroupId, TriedCursor>,
-    /// By step.
-    pub(super) used: Vec<BTreeSet<Key>>,
+    /// The [tick](Rehearsal::tick) at which it began.
+    pub(super) began: u64,
+    /// By step, in the order of their first use.
+    pub(super) used: Vec<Vec<Key>>,
     /// The keys that patterns of SORT have not found at hand.
     pub(super) missed: BTreeSet<Key>,
     /// Number of guessed replies, and of uses of keys that only looked absent.
@@ -49,13 +51,6 @@ pub(super) struct RunRecord {
     pub(super) interruption: Option<Interruption>,
 }
 
-impl RunRecord {
-    /// The keys of all steps.
-    pub(super) fn used_keys(&self) -> SetOfKeys<&Key> {
-        self.used.iter().flatten().collect()
-    }
-}
-
 pub(super) struct RehearsedSource<'a>(RefCell<RunState<'a>>);
 
 struct RunState<'a> {
@@ -63,9 +58,9 @@ struct RunState<'a> {
     local: &'a dyn LocalGroups,
     scope: &'a KeyScope<'static>,
     record: RunRecord,
-    /// The keys in the decider's scratch, each with the value of `marks` when it got there.
-    loaded: MapByKey<Key, usize>,
-    marks: usize,
+    /// The ticks at which the present step began, and the present script.
+    step_began: u64,
+    script_began: u64,
     /// The called keys whose values are here.
     sandboxes: BTreeMap<GroupId, (Sandbox, SetOfKeys<Key>)>,
     /// The groups and seeds of the listings that were guessed.
@@ -83,13 +78,17 @@ impl<'a> RehearsedSource<'a> {
         scope: &'a KeyScope<'static>,
         scratch: &mut Keyspace,
     ) -> Self {
+        let began = rehearsal.tick();
         let mut state = RunState {
             rehearsal,
             local,
             scope,
-            record: RunRecord::default(),
-            loaded: MapByKey::default(),
-            marks: 0,
+            record: RunRecord {
+                began,
+                ..RunRecord::default()
+            },
+            step_began: began,
+            script_began: began,
             sandboxes: BTreeMap::new(),
             guessed_listings: BTreeSet::new(),
             histories: MapByKey::default(),
@@ -103,7 +102,7 @@ impl<'a> RehearsedSource<'a> {
     pub(super) fn finish(self, steps: usize) -> RunRecord {
         let mut state = self.0.into_inner();
         state.end_step();
-        state.record.used.resize_with(steps, BTreeSet::new);
+        state.record.used.resize_with(steps, Vec::new);
         state.record
     }
 }
@@ -124,16 +123,29 @@ impl RunState<'_> {
     /// Notes the keys of the step's patterns. The scope reports all of them as missing.
     fn end_step(&mut self) {
         for key in self.scope.take_missing() {
-            self.note_use(&key);
-            if !self.loaded.contains_key(&key) || !self.rehearsal.whole.contains(&key) {
+            let is_loaded = self.note_use(&key).unwrap_or_else(|| {
+                self.note_first_use(&key);
+                false
+            });
+            if !is_loaded || !self.rehearsal.whole.contains(&key) {
                 self.record.missed.insert(key);
             }
         }
     }
 
-    fn note_use(&mut self, key: &[u8]) {
-        if let Some(used) = self.record.used.last_mut().filter(|it| !it.contains(key)) {
-            used.insert(key.into());
+    /// Returns whether the key is in the decider's scratch; `None` if it has not been met.
+    fn note_use(&mut self, key: &[u8]) -> Option<bool> {
+        let known = self.rehearsal.keys.get_mut(key)?;
+        let is_loaded = known.loaded_at >= self.record.began;
+        if std::mem::replace(&mut known.used_at, self.step_began) != self.step_began {
+            self.note_first_use(key);
+        }
+        Some(is_loaded)
+    }
+
+    fn note_first_use(&mut self, key: &[u8]) {
+        if let Some(used) = self.record.used.last_mut() {
+            used.push(key.into());
         }
     }
 
@@ -148,19 +160,28 @@ impl RunState<'_> {
         let decider = rehearsal.basis(rehearsal.setup.decider).clock;
         let shift = rehearsal.basis(group).clock.shift_to(decider, None);
         load(scratch, entries, shift.unwrap_or(TimeShift::ZERO));
-        self.loaded.insert(key.into(), self.marks);
+        if let Some(known) = self.rehearsal.keys.get_mut(key) {
+            known.loaded_at = self.script_began;
+        }
         true
     }
 
     /// An undo also removes the entries that were loaded since the last mark.
     fn unload(&mut self) {
-        self.loaded.retain(|_, marks| *marks < self.marks);
+        let keys = self.rehearsal.keys.values_mut();
+        for known in keys.filter(|it| it.loaded_at == self.script_began) {
+            known.loaded_at = 0;
+        }
     }
 
     fn place(&mut self, key: &[u8], scratch: &mut Keyspace) -> Result<KeyPlace, Stop> {
-        self.note_use(key);
-        if self.loaded.contains_key(key) {
-            return Ok(KeyPlace::AtHand);
+        let is_loaded = self.note_use(key);
+        match is_loaded {
+            Some(true) => return Ok(KeyPlace::AtHand),
+            None if self.rehearsal.key_bytes > MAX_KEY_BYTES => {
+                return Err(self.stop(Interruption::Report(Progress::TooManyKeys)));
+            }
+            _ => {}
         }
         let Some(known) = self
             .rehearsal
@@ -170,6 +191,9 @@ impl RunState<'_> {
             return Err(self.stop(Interruption::Report(Progress::Replan(key.into()))));
         };
         let (group, is_called, is_measured) = (known.group, known.is_called, known.bytes.is_some());
+        if is_loaded.is_none() {
+            self.note_use(key);
+        }
         self.rehearsal.basis(group).lend_marks(scratch);
         if is_called && !self.rehearsal.whole.contains(key) {
             Ok(KeyPlace::Called(group))
@@ -280,7 +304,8 @@ impl CallSource for RehearsedSource<'_> {
     fn begin_step(&self) {
         let mut state = self.0.borrow_mut();
         state.end_step();
-        state.record.used.push(BTreeSet::new());
+        state.step_began = state.rehearsal.tick();
+        state.record.used.push(Vec::new());
     }
 
     fn place(&self, key: &[u8], scratch: &mut Keyspace) -> Result<KeyPlace, Stop> {
@@ -321,7 +346,7 @@ impl CallSource for RehearsedSource<'_> {
 
     fn mark(&self) -> usize {
         let mut state = self.0.borrow_mut();
-        state.marks += 1;
+        state.script_began = state.rehearsal.tick();
         state.record.calls.len()
     }
 

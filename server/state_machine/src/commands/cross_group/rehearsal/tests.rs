@@ -78,6 +78,7 @@ impl TwoGroups {
             pins: BTreeMap::new(),
             homes: [(Key::from(&b"pidle"[..]), PARTICIPANT)].into(),
             moved: BTreeMap::new(),
+            has_met_move: false,
             is_batch: false,
             callable: None,
             census: Vec::new(),
@@ -133,7 +134,7 @@ fn large_keys_are_called_wherever_the_replicas_are() {
         assert_eq!(shown(&prediction.calls[&PARTICIPANT].keys), "pidle pqueue");
         assert_eq!(
             Vec::from_iter(prediction.used.iter().map(shown)),
-            ["own", "pjob pqueue"]
+            ["own", "pqueue pjob"]
         );
         assert_eq!(rounds == 0, groups.local.len() == 2);
     }
@@ -161,6 +162,23 @@ fn many_renamed_values_do_not_take_a_run_each() {
         let (prediction, rounds) = groups.predict(&[script], Vec::new());
         assert!(prediction.whole.contains(&b"p120"[..]));
         assert!(rounds < 40, "{rounds}");
+    }
+}
+
+#[test]
+fn absent_keys_and_cheap_values_are_lent_however_many_they_are() {
+    let script = "EVAL \"for i = 1, 1000 do redis.call('del', 'p' .. i, 'pnone' .. i) end \
+                  redis.call('del', 'pwide', 'p1')\" 0";
+    for groups in TwoGroups::all() {
+        let mut fixture = Fixture::default();
+        for number in 1..=1000 {
+            run(&mut fixture, &format!("SET p{number} {}", "x".repeat(900)));
+        }
+        run(&mut fixture, &format!("SET pwide {}", "x".repeat(2000)));
+        groups.state.lock().unwrap().keyspace = fixture.keyspace;
+        let (prediction, _) = groups.predict(&[script], Vec::new());
+        assert_eq!(calls_in(&prediction), ["del pwide"]);
+        assert_eq!(prediction.used[0].len(), 2001);
     }
 }
 
