@@ -7,7 +7,7 @@
 //! **Invariant: only such a cluster is changed, only while it has one node, and only if the empty
 //! prefix has no rule or one that this module could have set.**
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -114,9 +114,10 @@ fn step(core: &NodeCore, wanted: usize) -> Result<ShardProgress, CommandError> {
     // This waits for the root group, so that its rules are not those of an old checkpoint.
     let home = RangeReport::ask(core, ROOT_GROUP, b"").map_err(|it| order::explain(core, &it))?;
     let placement = planner::order::placement(core).ok_or(CommandError::Loading)?;
+    let existing = order::existing_groups(core).map_err(|it| order::explain(core, &it))?;
     let view = cluster_node.directory.snapshot();
-    let is_known = |id: &GroupId| view.group(*id).is_some() || view.is_dropped(*id);
-    if !core.group_replicas.all().keys().all(is_known) {
+    // After a start, the directory may show the groups of an earlier part of the root group's log.
+    if !view.groups().map(|it| it.id).eq(existing.iter().copied()) {
         return Err(CommandError::Loading);
     }
     let shards = view
@@ -124,9 +125,10 @@ fn step(core: &NodeCore, wanted: usize) -> Result<ShardProgress, CommandError> {
         .filter_map(|it| Some((number_of(&it.name)?, it.id)));
     let shards = BTreeMap::from_iter(shards);
     let rule = placement.spreads.get(&b""[..]);
-    let present = match rule.map(groups_of) {
+    let named = rule.map(groups_of);
+    let present = match &named {
         None => 1,
-        Some(groups) if is_first_of(&shards, &groups) => groups.len(),
+        Some(groups) if is_first_of(&shards, groups, &existing) => groups.len(),
         Some(_) => {
             tracing::warn!(
                 "the setting shards has no effect, because the empty prefix is spread by a rule of \
@@ -137,7 +139,8 @@ fn step(core: &NodeCore, wanted: usize) -> Result<ShardProgress, CommandError> {
     };
     // A crash may have come between the ranges and their rule.
     let is_stray = rule.is_none() && !home.delegated.is_empty() && home.reshaping.is_none();
-    if present != wanted || is_stray {
+    let names_dropped = named.iter().flatten().any(|id| !existing.contains(id));
+    if present != wanted || is_stray || names_dropped {
         set_rule(core, wanted)?;
         tracing::info!(
             before = present,
@@ -174,10 +177,15 @@ fn groups_of(order: &SpreadOrder) -> Vec<GroupId> {
     }
 }
 
-/// Whether the groups are `shard-1`, `shard-2` and so on.
-fn is_first_of(shards: &BTreeMap<usize, GroupId>, groups: &[GroupId]) -> bool {
-    let mut numbered = groups.iter().zip(1..);
-    groups.len() > 1 && numbered.all(|(id, number)| shards.get(&number) == Some(id))
+/// Whether the groups are `shard-1`, `shard-2` and so on. A dropped group may have been any of them.
+fn is_first_of(
+    shards: &BTreeMap<usize, GroupId>,
+    groups: &[GroupId],
+    existing: &BTreeSet<GroupId>,
+) -> bool {
+    let fits =
+        |(id, number): (&GroupId, usize)| shards.get(&number) == Some(id) || !existing.contains(id);
+    groups.len() > 1 && groups.iter().zip(1..).all(fits)
 }
 
 fn set_rule(core: &NodeCore, wanted: usize) -> Result<(), CommandError> {

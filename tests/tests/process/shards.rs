@@ -81,6 +81,48 @@ fn the_keys_follow_the_number_of_shards_from_start_to_start() {
     assert_eq!(run(&plain, "CLUSTER FOUND"), "OK");
 }
 
+/// Starts a node, and waits until it has these shards and no others, and they have all slots.
+fn start_with_shards(launch: &Launch, count: usize) -> Server {
+    let launch = launch.clone().args(["--shards", &count.to_string()]);
+    let server = launch.start().unwrap();
+    let numbers = (1..=count).filter(|_| count > 1);
+    let shards = Vec::from_iter(numbers.map(|it| format!("shard-{it}")));
+    wait_until("the groups are as the setting says", || {
+        let (all, holders) = groups(&server);
+        all.get(1..) == Some(&shards[..]) && holders == shards
+    })
+    .unwrap();
+    server
+}
+
+#[test]
+fn shards_that_were_dropped_just_before_a_crash_are_made_again() {
+    let launch = Launch::unsynced().unwrap();
+    let mut server = start_with_shards(&launch, 2);
+    fill(&server);
+    // Without a checkpoint, the last start replays a log in which the first shards still exist.
+    for count in [1, 2] {
+        server.kill().unwrap();
+        server = start_with_shards(&launch, count);
+    }
+    assert_has_all_keys(&server);
+}
+
+#[test]
+fn a_rule_that_names_dropped_shards_is_replaced() {
+    let launch = Launch::unsynced().unwrap();
+    let mut server = start_with_shards(&launch, 2);
+    fill(&server);
+    for order in [
+        "PREFIX MOVE \"\" SLOTS 0-16383 GROUP shard-1",
+        "GROUP DROP shard-2",
+    ] {
+        wait_until(order, || server.lines().call(order) == "+OK").unwrap();
+    }
+    server.kill().unwrap();
+    assert_has_all_keys(&start_with_shards(&launch, 2));
+}
+
 #[test]
 fn a_replaced_library_is_in_effect_at_once_while_slots_move() {
     let server = Launch::unsynced()

@@ -9,10 +9,12 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use bailiwick_authority::authority::NotServed;
+use bailiwick_authority::authority::{NotServed, ROOT_NAME};
 use bailiwick_cluster::cluster_node::ClusterNode;
 use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::residency;
+use bailiwick_cluster::routing::fan_out::UNEXPECTED_REPLY;
+use bailiwick_cluster::routing::group_state::GroupState;
 use bailiwick_cluster::routing::internal_request::{self, Failure, Reply};
 use bailiwick_directory::cluster_file::{GROUP_MEMBERS_MAX, GroupRule};
 use bailiwick_directory::directory::View;
@@ -222,6 +224,18 @@ pub(super) fn look_up_group(node: &NodeCore, name: &[u8]) -> Result<GroupId, Com
             name.escape_ascii()
         ))),
     }
+}
+
+/// The groups that exist, according to the root group. The directory may still show dropped ones,
+/// even on a node alone: it is filled while the root group replays its log.
+///
+/// # Errors
+/// The root group cannot be asked.
+pub fn existing_groups(node: &NodeCore) -> Result<BTreeSet<GroupId>, Failure> {
+    let reply = internal_request::run(node, ROOT_GROUP, &[b"_GROUPSTATE", ROOT_NAME.as_bytes()])?;
+    let state = GroupState::read(&reply);
+    let state = state.ok_or_else(|| Failure::Refused(UNEXPECTED_REPLY.to_string()))?;
+    Ok(BTreeSet::from_iter(state.all))
 }
 
 /// A name for a group that is created for a prefix: the prefix, as far as it is printable.

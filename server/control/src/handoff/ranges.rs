@@ -98,12 +98,33 @@ impl RangeReport {
 /// A group does not exist, the prefix cannot be spread, or a group cannot be asked.
 pub fn spread_by(node: &NodeCore, prefix: &[u8], rule: SpreadRule<String>) -> Outcome {
     let rule = numbered(node, rule)?;
+    if let SpreadRule::Groups(groups) = &rule {
+        refuse_dropped(node, groups)?;
+    }
     residency::check_spread(node, &node.policies(), prefix, &rule.clone().map(GroupId))?;
     spread(node, prefix)?;
     let rule = rule.to_string();
     let logged =
         internal_request::run(node, ROOT_GROUP, &[b"_SPREADRULE", prefix, rule.as_bytes()]);
     logged.map(drop).map_err(|failure| explain(node, &failure))
+}
+
+/// Refuses groups that only an outdated directory knows. A rule keeps numbers, so it would not apply
+/// to later groups of the same names.
+fn refuse_dropped(node: &NodeCore, groups: &[u32]) -> Outcome {
+    let existing = match order::existing_groups(node) {
+        // Such a root group drops no groups, and the next step says what it lacks.
+        Err(failure) if failure.is_unsupported() => return Ok(()),
+        answer => answer.map_err(|failure| explain(node, &failure))?,
+    };
+    let mut groups = groups.iter().copied().map(GroupId);
+    match groups.find(|it| !existing.contains(it)) {
+        None => Ok(()),
+        Some(dropped) => Err(CommandError::composed(format!(
+            "ERR group '{}' was dropped; see GROUP LIST, or create it with GROUP CREATE",
+            node.group_name(dropped)
+        ))),
+    }
 }
 
 /// Replaces the names of groups by their numbers.
