@@ -64,7 +64,8 @@ pub fn set(node: &NodeCore, pairs: &[(&'static str, i64)]) -> Result<(), Command
     Ok(())
 }
 
-/// Asks a near group for its thresholds; `None` if it does not answer within a second. Blocks.
+/// Asks a near group for its thresholds, which may have missed a change; `None` if it does not answer
+/// within a second. Blocks.
 #[must_use]
 pub fn fetch(node: &NodeCore) -> Option<Thresholds> {
     let group = node.nearby_group(ROOT_GROUP);
@@ -72,8 +73,22 @@ pub fn fetch(node: &NodeCore) -> Option<Thresholds> {
         return None;
     }
     let began = Instant::now();
+    ask(node, group, || began.elapsed() > FETCH_TIMEOUT)
+}
+
+/// Asks the root group, which is the first to get every change; `None` if it is lost, or does not
+/// answer within `request-timeout`. Blocks.
+#[must_use]
+pub fn fetch_newest(node: &NodeCore) -> Option<Thresholds> {
+    if node.seems_lost(ROOT_GROUP) || node.is_reported_lost(ROOT_GROUP) {
+        return None;
+    }
+    ask(node, ROOT_GROUP, || false)
+}
+
+fn ask(node: &NodeCore, group: GroupId, gives_up: impl Fn() -> bool) -> Option<Thresholds> {
     let sent = internal_request::send(node, group, &[b"_THRESHOLDS"]);
-    match sent.wait_unless(|| began.elapsed() > FETCH_TIMEOUT) {
+    match sent.wait_unless(gives_up) {
         Ok(Reply::Bulk(Some(text))) => parse_thresholds(&text),
         _ => None,
     }

@@ -187,10 +187,10 @@ fn check_rights(context: &NodeContext<'_>, subcommand: &str) -> Result<(), Comma
 pub(super) fn rewrite(context: &mut NodeContext<'_>) -> NodeOutcome {
     let node: Arc<Node> = context.node.clone();
     context.blocking(move |out| {
-        thresholds::refresh_by_asking(&node);
+        let thresholds = thresholds::to_store(&node);
         let users = node.users.all().into_iter();
         let users = users.map(|user| (user.name.clone(), (*user.rules()).clone()));
-        node.settings.rewrite(&users.collect())?;
+        node.settings.rewrite(&users.collect(), &thresholds)?;
         out.ok();
         Ok(())
     })

@@ -3,10 +3,11 @@
 //! A node that is given thresholds at its start, by flags or its file, proposes them as CONFIG SET
 //! does. So nodes whose files differ would undo each other's.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bailiwick_control::thresholds::{fetch, set};
+use bailiwick_control::thresholds::{fetch, fetch_newest, set};
 use bailiwick_frame::Args;
 use bailiwick_group::attention::Condition;
 use bailiwick_keyspace::Thresholds;
@@ -71,7 +72,8 @@ pub fn refresh(node: &Node) {
     }
 }
 
-/// Whether the node is in no group, so that only other nodes know the thresholds.
+/// Whether only other nodes know the thresholds: this one is in no group, or none of its group
+/// replicas serves, because it is joining, leaving or cut off.
 pub fn are_remote(node: &Node) -> bool {
     let group_replicas = node.core.group_replicas.all();
     node.core.host().is_some()
@@ -88,6 +90,29 @@ pub fn refresh_by_asking(node: &Node) {
     }
 }
 
+/// The thresholds that CONFIG REWRITE may store. The next start sets them in all groups, so these are
+/// only values that the root group confirms, or that this node is about to set. Blocks.
+pub fn to_store(node: &Node) -> BTreeMap<&'static str, i64> {
+    // These come first, so that one that is set meanwhile is either here or in the answer.
+    let pending = node.settings.pending_thresholds.lock().clone();
+    let confirmed = if node.core.host().is_none() {
+        refresh(node);
+        Some(node.settings.load().encodings.thresholds)
+    } else if node.attention.has(Condition::Loading) {
+        None
+    } else {
+        fetch_newest(&node.core).map(|newest| note(node, newest))
+    };
+    if confirmed.is_none() {
+        tracing::warn!(
+            "CONFIG REWRITE leaves the thresholds of encodings in the file as they are, because \
+             the root group does not confirm them"
+        );
+    }
+    let confirmed = confirmed.iter().flat_map(Thresholds::iter);
+    confirmed.chain(pending).collect()
+}
+
 /// Whether any of these patterns of CONFIG GET matches a threshold.
 pub fn are_matched(patterns: Args<'_>) -> bool {
     let patterns = Vec::from_iter(patterns.iter().map(<[u8]>::to_ascii_lowercase));
@@ -96,7 +121,8 @@ pub fn are_matched(patterns: Args<'_>) -> bool {
         .any(|name| patterns.iter().any(|it| glob_matches(it, name.as_bytes())))
 }
 
-fn note(node: &Node, mut thresholds: Thresholds) {
+/// Puts the thresholds of a group into the settings, and returns them as they are shown.
+fn note(node: &Node, mut thresholds: Thresholds) -> Thresholds {
     if node.core.lasting_level() < Level::V8 {
         // These wait for the upgrade, and CONFIG REWRITE must not replace them with the defaults.
         for (name, value) in node.settings.load().encodings.given() {
@@ -107,6 +133,7 @@ fn note(node: &Node, mut thresholds: Thresholds) {
         }
     }
     node.settings.note_thresholds(thresholds);
+    thresholds
 }
 
 /// Proposes the thresholds that the node was given at its start, if others are in force. A node

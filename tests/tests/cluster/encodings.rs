@@ -1,5 +1,8 @@
 //! Thresholds of encodings: settings of all groups, which any node changes.
 
+use std::fs;
+use std::path::{Path, PathBuf};
+
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::server::{Launch, wait_until};
@@ -83,4 +86,89 @@ fn a_node_in_no_group_shows_the_thresholds_of_the_groups() {
     assert_eq!(member.call("CONFIG SET hash-max-listpack-entries 4"), "+OK");
     let shown = bystander.resp3().call("CONFIG GET hash-max-listpack-e*");
     assert_eq!(shown, "%1|$25|hash-max-listpack-entries|$1|4");
+}
+
+/// Starts two nodes, of which only the first is in the root group. The second has a configuration
+/// file, whose path is returned.
+fn cluster_with_file() -> (Cluster, PathBuf) {
+    let options = Options {
+        group: vec![1],
+        ..Options::direct(2).with("--request-timeout", "3000")
+    };
+    let mut cluster = Cluster::start(&options).unwrap();
+    let file = cluster.data_path(2).with_file_name("node.toml");
+    fs::write(&file, "").unwrap();
+    cluster.kill(2).unwrap();
+    let arguments = ["--config", file.to_str().unwrap()];
+    cluster.restart_with(2, &arguments).unwrap();
+    (cluster, file)
+}
+
+/// Runs CONFIG REWRITE, and returns the lines of the file as CONFIG SET takes them.
+fn rewritten(client: &mut Lines, file: &Path) -> Vec<String> {
+    assert_eq!(client.call("CONFIG REWRITE"), "+OK");
+    let text = fs::read_to_string(file).unwrap();
+    text.lines().map(|it| it.replace(" = ", " ")).collect()
+}
+
+fn has(lines: &[String], start: &str) -> bool {
+    lines.iter().any(|it| it.starts_with(start))
+}
+
+#[test]
+fn a_node_in_no_group_rewrites_only_thresholds_that_are_confirmed() {
+    let (mut cluster, file) = cluster_with_file();
+    let (mut member, mut bystander) = (cluster.lines(1), cluster.lines(2));
+    let stored = "hash-max-listpack-entries 2";
+    assert_eq!(member.call(&format!("CONFIG SET {stored}")), "+OK");
+    let is_stored = || has(&rewritten(&mut bystander, &file), stored);
+    wait_until("the threshold is stored", is_stored).unwrap();
+
+    // The node sees the first of these changes, and misses the second.
+    let set = |it| format!("CONFIG SET hash-max-listpack-entries {it} set-max-intset-entries {it}");
+    assert_eq!(member.call(&set(3)), "+OK");
+    let has_seen = || {
+        bystander
+            .call("CONFIG GET set-max-intset-entries")
+            .ends_with("|3")
+    };
+    wait_until("the change is shown", has_seen).unwrap();
+    assert_eq!(member.call(&set(4)), "+OK");
+    cluster.kill(1).unwrap();
+    assert_eq!(bystander.call("CONFIG SET timeout 777"), "+OK");
+    let lines = rewritten(&mut bystander, &file);
+    assert!(
+        has(&lines, "timeout 777") && has(&lines, stored),
+        "{lines:?}"
+    );
+    assert!(!has(&lines, "set-max-intset-entries"), "{lines:?}");
+    let warning = "leaves the thresholds of encodings";
+    cluster.wait_for_output(2, warning).unwrap();
+
+    cluster.restart(1).unwrap();
+    wait_until("the newest thresholds are stored", || {
+        let lines = rewritten(&mut bystander, &file);
+        has(&lines, "hash-max-listpack-entries 4") && has(&lines, "set-max-intset-entries 4")
+    })
+    .unwrap();
+}
+
+#[test]
+fn the_thresholds_of_a_group_that_has_missed_a_change_are_not_rewritten() {
+    let (mut cluster, file) = cluster_with_file();
+    let mut client = cluster.lines(1);
+    let is_created = || client.call("GROUP CREATE eu NODES 2") == "+OK";
+    wait_until("the group is created", is_created).unwrap();
+    assert_eq!(client.call("CONFIG SET hash-max-listpack-entries 2"), "+OK");
+    cluster.kill(2).unwrap();
+    let refused = client.call("CONFIG SET hash-max-listpack-entries 3");
+    assert!(refused.contains("'eu' keeps its thresholds"), "{refused}");
+    cluster.restart(2).unwrap();
+    let mut member = cluster.lines(2);
+    wait_until("the threshold of the root group is stored", || {
+        let lines = rewritten(&mut member, &file);
+        assert!(!has(&lines, "hash-max-listpack-entries 2"), "{lines:?}");
+        has(&lines, "hash-max-listpack-entries 3")
+    })
+    .unwrap();
 }

@@ -101,12 +101,17 @@ pub(super) fn apply(text: &str, file: &Path, settings: &mut Settings) -> Result<
 }
 
 /// Writes all settings that differ from the defaults, and those already in the file, into the file
-/// at `path`.
+/// at `path`, except for those that are to stay `untouched`.
 ///
 /// # Errors
 /// The file cannot be read or written, is no longer valid TOML, or cannot hold a value; it is
 /// unchanged.
-pub(super) fn rewrite(path: &Path, settings: &Settings, is_elsewhere: &[&str]) -> io::Result<()> {
+pub(super) fn rewrite(
+    path: &Path,
+    settings: &Settings,
+    is_elsewhere: &[&str],
+    untouched: &[&str],
+) -> io::Result<()> {
     let mut copy = settings.clone();
     if let Some(row) = all().find(|row| str::from_utf8(&row.value_bytes(&mut copy)).is_err()) {
         let text = format!(
@@ -123,7 +128,10 @@ pub(super) fn rewrite(path: &Path, settings: &Settings, is_elsewhere: &[&str]) -
             io::Error::new(io::ErrorKind::InvalidData, text)
         })?,
     };
-    replace(path, rewritten(&before, settings, is_elsewhere)?.as_bytes())
+    replace(
+        path,
+        rewritten(&before, settings, is_elsewhere, untouched)?.as_bytes(),
+    )
 }
 
 /// Replaces the contents of the file at `path`, durably. The file keeps its permissions; only its
@@ -144,8 +152,13 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Returns the file's text with the values of `settings`. Parameters named in `is_elsewhere` are
-/// not added: another file has them.
-fn rewritten(before: &str, settings: &Settings, is_elsewhere: &[&str]) -> io::Result<String> {
+/// not added: another file has them. Those in `untouched` are neither added nor changed.
+fn rewritten(
+    before: &str,
+    settings: &Settings,
+    is_elsewhere: &[&str],
+    untouched: &[&str],
+) -> io::Result<String> {
     let invalid = |error: TomlError| {
         let line = line_of(before, error.span().map_or(0, |span| span.start));
         io::Error::new(
@@ -154,9 +167,10 @@ fn rewritten(before: &str, settings: &Settings, is_elsewhere: &[&str]) -> io::Re
         )
     };
     let mut document: DocumentMut = before.parse().map_err(invalid)?;
-    let mut written: Vec<&str> = Vec::new();
+    let mut written = untouched.to_vec();
     for (key, item) in document.iter_mut() {
-        let Some(parameter) = find_key(key.get()) else {
+        let Some(parameter) = find_key(key.get()).filter(|it| !untouched.contains(&it.subject()))
+        else {
             continue;
         };
         written.push(parameter.subject());

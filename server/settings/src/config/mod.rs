@@ -425,7 +425,7 @@ mod tests {
         assert_eq!((settings.port, &*settings.aclfile), (7005, "/etc/users"));
         assert_eq!(settings.data, folder.join("data"));
         settings.logfile = "log".to_owned();
-        file::rewrite(&config, &settings, &["port", "bind"]).unwrap();
+        file::rewrite(&config, &settings, &["port", "bind"], &[]).unwrap();
         let log = std::path::absolute("log").unwrap();
         let expected = format!("{text}logfile = {:?}\n", log.display().to_string());
         assert_eq!(fs::read_to_string(&config).unwrap(), expected);

@@ -364,7 +364,7 @@ impl Store {
             || find(name).is_some_and(|(row, _)| row.value(&self.load()) != row.default)
     }
 
-    /// Notes the thresholds that are in force, so that they are shown and rewritten.
+    /// Notes the thresholds that are in force, so that they are shown.
     pub fn note_thresholds(&self, thresholds: Thresholds) {
         if self.load().encodings.thresholds == thresholds {
             return;
@@ -399,11 +399,16 @@ impl Store {
     }
 
     /// `CONFIG REWRITE`. Does disk I/O, so it must not run on a thread that serves connections.
-    /// `users` go into a `redis.conf`, unless a cluster or an `aclfile` keeps them.
+    /// `users` go into a `redis.conf`, unless a cluster or an `aclfile` keeps them. Of the thresholds
+    /// of encodings, only these `thresholds` are written; the others stay as the file has them.
     ///
     /// # Errors
     /// There is no file, or it cannot be written.
-    pub fn rewrite(&self, users: &BTreeMap<String, Rules>) -> Result<(), CommandError> {
+    pub fn rewrite(
+        &self,
+        users: &BTreeMap<String, Rules>,
+        thresholds: &BTreeMap<&str, i64>,
+    ) -> Result<(), CommandError> {
         let Some(path) = &self.file else {
             return Err(CommandError::text(
                 "ERR The server is running without a config file",
@@ -411,7 +416,17 @@ impl Store {
         };
         let _writer = self.writer.lock();
         // A value of the cluster would outlast its UNSET in the file.
-        let settings = self.layer.lock().own_settings(&self.load());
+        let mut settings = self.layer.lock().own_settings(&self.load());
+        let mut untouched = Vec::new();
+        for (name, _) in Thresholds::DEFAULT.iter() {
+            match thresholds.get(name) {
+                Some(&value) => {
+                    let is_known = settings.encodings.thresholds.set(name, value);
+                    debug_assert!(is_known);
+                }
+                None => untouched.push(name),
+            }
+        }
         let is_toml = !settings.directives.is_redis_conf;
         // A node of a cluster listens where the cluster's file says, also when that changes.
         let is_elsewhere: &[&str] = match self.cluster_file() {
@@ -420,8 +435,10 @@ impl Store {
         };
         let users = (self.cluster().is_none() && settings.aclfile.is_empty()).then_some(users);
         let written = match is_toml {
-            true => file::rewrite(path, &settings, is_elsewhere),
-            false => redis_conf::rewrite(path, &settings, users, is_elsewhere),
+            true => file::rewrite(path, &settings, is_elsewhere, &untouched),
+            false => {
+                redis_conf::rewrite(path, &settings, users, &[is_elsewhere, &untouched].concat())
+            }
         };
         written
             .map_err(|error| CommandError::composed(format!("ERR Rewriting config file: {error}")))

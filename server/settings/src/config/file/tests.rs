@@ -77,13 +77,13 @@ fn a_rewrite_keeps_comments_order_and_spelling() {
                   # Sync now and then.\nappendfsync = \"everysec\" # why not\nhz = 20\n\
                   bind = [\"127.0.0.1\"]\n";
     let mut settings = read(before).unwrap();
-    assert_eq!(rewritten(before, &settings, &[]).unwrap(), before);
+    assert_eq!(rewritten(before, &settings, &[], &[]).unwrap(), before);
 
     settings.port = 7001;
     settings.fsync = Fsync::Never;
     settings.log_level = LogLevel::Debug;
     settings.protected_mode = false;
-    let after = rewritten(before, &settings, &[]).unwrap();
+    let after = rewritten(before, &settings, &[], &[]).unwrap();
     let expected = "# Mine.\n\nport = 7001 # not the usual\nmaxmemory = \"1gb\"\n\
                     # Sync now and then.\nappendfsync = \"no\" # why not\nhz = 20\n\
                     bind = [\"127.0.0.1\"]\nprotected-mode = false\nlog-level = \"debug\"\n";
@@ -96,7 +96,7 @@ fn a_value_back_at_its_default_is_rewritten_where_it_stands() {
     let mut settings = read("port = 7000\n").unwrap();
     settings.port = 6379;
     assert_eq!(
-        rewritten("port = 7000\n", &settings, &[]).unwrap(),
+        rewritten("port = 7000\n", &settings, &[], &[]).unwrap(),
         "port = 6379\n"
     );
 }
@@ -112,7 +112,7 @@ fn a_rewrite_on_disk_keeps_permissions_and_leaves_no_other_file() {
         requirepass: b"b".to_vec(),
         ..Settings::default()
     };
-    rewrite(&path, &settings, &[]).unwrap();
+    rewrite(&path, &settings, &[], &[]).unwrap();
     assert_eq!(fs::read_to_string(&path).unwrap(), "requirepass = \"b\"\n");
     assert_eq!(
         fs::metadata(&path).unwrap().permissions().mode() & 0o777,
@@ -129,11 +129,11 @@ fn a_file_that_is_gone_is_written_anew_and_a_broken_one_is_left_alone() {
         port: 1,
         ..Settings::default()
     };
-    rewrite(&path, &settings, &[]).unwrap();
+    rewrite(&path, &settings, &[], &[]).unwrap();
     assert_eq!(fs::read_to_string(&path).unwrap(), "port = 1\n");
 
     fs::write(&path, "port = \n").unwrap();
-    assert!(rewrite(&path, &settings, &[]).is_err());
+    assert!(rewrite(&path, &settings, &[], &[]).is_err());
     assert_eq!(fs::read_to_string(&path).unwrap(), "port = \n");
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
 }
@@ -145,6 +145,6 @@ fn what_another_file_decides_is_not_added() {
         max_clients: 7,
         ..Settings::default()
     };
-    let after = rewritten("", &settings, &["port"]).unwrap();
+    let after = rewritten("", &settings, &["port"], &[]).unwrap();
     assert_eq!(after, "max-clients = 7\n");
 }

@@ -31,20 +31,20 @@ struct ConfText {
     line_end: &'static [u8],
 }
 
-/// Makes the file give these settings, except those in `is_elsewhere`; and these users, if it is
+/// Makes the file give these settings, except those that are `skipped`; and these users, if it is
 /// their place.
 pub(in crate::config) fn rewrite(
     path: &Path,
     settings: &Settings,
     users: Option<&BTreeMap<String, Rules>>,
-    is_elsewhere: &[&str],
+    skipped: &[&str],
 ) -> io::Result<()> {
     let missing = |text: &ConfText| -> io::Result<Vec<Edit>> {
         let mut reader = settings.directives.reader();
         reader
             .read(&mut &*text.bytes(), path)
             .map_err(io::Error::other)?;
-        let mut edits = changed_settings(&mut reader.settings, settings.clone(), is_elsewhere);
+        let mut edits = changed_settings(&mut reader.settings, settings.clone(), skipped);
         if let Some(users) = users {
             let written = reader.settings.directives.users;
             edits.extend(changed_users(written, users, &settings.requirepass));

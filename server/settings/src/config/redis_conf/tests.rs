@@ -200,13 +200,29 @@ fn a_rewrite_overrules_includes_and_spares_a_broken_file() {
     folder.write("more", "timeout 2\nsave 9 1\nuser old on nopass +@all");
     let store = folder.start("").unwrap();
     set(&store, "timeout 0 save '1 2'");
-    store.rewrite(&BTreeMap::new()).unwrap();
+    store.rewrite(&BTreeMap::new(), &BTreeMap::new()).unwrap();
     let again = folder.start("").unwrap();
     assert_eq!(values(&again, "timeout save"), "0|1 2");
     assert!(!again.load().directives.users["old"].admits(b""));
     folder.write("redis.conf", "nonsense");
-    store.rewrite(&BTreeMap::new()).unwrap_err();
+    store
+        .rewrite(&BTreeMap::new(), &BTreeMap::new())
+        .unwrap_err();
     assert_eq!(folder.text(), "nonsense");
+}
+
+#[test]
+fn a_rewrite_changes_only_the_thresholds_that_it_is_given() {
+    let folder = Folder::with("hash-max-ziplist-entries 1\nset-max-intset-entries 1\n");
+    let store = folder.start("").unwrap();
+    set(
+        &store,
+        "hash-max-listpack-entries 2 set-max-intset-entries 2 list-max-listpack-size 2",
+    );
+    let confirmed = BTreeMap::from([("set-max-intset-entries", 3)]);
+    store.rewrite(&BTreeMap::new(), &confirmed).unwrap();
+    let names = "hash-max-listpack-entries set-max-intset-entries list-max-listpack-size";
+    assert_eq!(values(&folder.start("").unwrap(), names), "1|3|-2");
 }
 
 #[test]
@@ -237,7 +253,10 @@ fn a_rewrite_keeps_every_byte_of_a_value_or_refuses() {
         folder.write("b.toml", "");
         let store = start(&format!("bailiwick --config {}/b.toml", folder.path())).unwrap();
         set(&store, &format!(r#"{name} "a\xff""#));
-        let refused = store.rewrite(&BTreeMap::new()).unwrap_err().to_string();
+        let refused = store
+            .rewrite(&BTreeMap::new(), &BTreeMap::new())
+            .unwrap_err()
+            .to_string();
         assert!(
             refused.contains(&format!("{name} is not UTF-8")),
             "{refused}"

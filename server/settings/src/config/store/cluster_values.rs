@@ -398,7 +398,7 @@ mod tests {
         )
         .unwrap();
         assert_eq!(store.reload(|_| Ok(())).unwrap().hidden, ["timeout"]);
-        store.rewrite(&BTreeMap::new()).unwrap();
+        store.rewrite(&BTreeMap::new(), &BTreeMap::new()).unwrap();
         let file = fs::read_to_string(&path).unwrap();
         assert!(
             file.contains("timeout = 2") && !file.contains("maxmemory"),

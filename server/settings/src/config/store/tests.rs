@@ -177,7 +177,9 @@ fn a_change_by_one_name_is_seen_by_all() {
 
 #[test]
 fn a_rewrite_needs_a_file() {
-    let refused = store().rewrite(&BTreeMap::new()).unwrap_err();
+    let refused = store()
+        .rewrite(&BTreeMap::new(), &BTreeMap::new())
+        .unwrap_err();
     assert_eq!(
         refused.to_string(),
         "ERR The server is running without a config file"
@@ -193,7 +195,7 @@ fn a_rewrite_puts_changes_into_the_file() {
     file::apply("hz = 20", &path, &mut settings).unwrap();
     let store = Store::new(settings, Some(path.clone()));
     set(&store, &["maxmemory", "1gb"]).unwrap();
-    store.rewrite(&BTreeMap::new()).unwrap();
+    store.rewrite(&BTreeMap::new(), &BTreeMap::new()).unwrap();
     let after = std::fs::read_to_string(&path).unwrap();
     assert_eq!(after, "# mine\nhz = 20\nmaxmemory = 1073741824\n");
 }
