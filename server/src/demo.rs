@@ -39,9 +39,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bailiwick_group::attention::Condition;
 use bailiwick_group::group::Description;
 use bailiwick_replication::NodeId;
-use bailiwick_runtime::wait;
+use bailiwick_runtime::{Wait, wait};
 use bailiwick_settings::config::{ConfigError, DemoArgs, DemoShape};
 use bailiwick_settings::logging;
 
@@ -53,6 +54,9 @@ use picture::Picture;
 
 /// Interval between two updates of the display.
 const LOOK: Duration = Duration::from_millis(250);
+/// Maximum wait for the nodes to serve before their ports are shown, and the interval between looks.
+const START_PATIENCE: Duration = Duration::from_secs(30);
+const START_LOOK: Duration = Duration::from_millis(10);
 
 /// Reason why the demo did not start.
 #[derive(Debug, thiserror::Error)]
@@ -105,6 +109,7 @@ fn run_in(args: &DemoArgs, data: &Path) -> Result<(), DemoError> {
         noted.store(true, Ordering::Release);
         ControlFlow::Break(())
     })?;
+    demo.await_service(&interrupted);
     match regions {
         None if matches!(args.shape, DemoShape::Ring(_)) => {
             say!("{}", greeting::of_ring(&demo.cluster, data));
@@ -131,6 +136,16 @@ fn run_in(args: &DemoArgs, data: &Path) -> Result<(), DemoError> {
 }
 
 impl Demo {
+    /// Waits until the nodes take commands, so that a port works as soon as it is shown.
+    fn await_service(&self, interrupted: &AtomicBool) {
+        let is_loading = |node: &&Arc<Node>| node.attention.has(Condition::Loading);
+        let wait = Wait::at_most(START_PATIENCE).every(START_LOOK);
+        while self.running().iter().any(is_loading)
+            && !interrupted.load(Ordering::Acquire)
+            && wait.again()
+        {}
+    }
+
     /// Prints the address of one console in each region.
     fn tell_consoles(&self) {
         let mut nodes: Vec<_> = self.cluster.nodes.iter().zip(&self.http_ports).collect();

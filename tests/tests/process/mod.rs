@@ -2,6 +2,7 @@
 
 mod blocked_log;
 mod databases;
+mod demo;
 mod memory;
 mod networks;
 mod redis_conf;
