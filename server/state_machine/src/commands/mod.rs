@@ -169,10 +169,10 @@ pub use registry::{
 pub(crate) use script::LOOK_STEPS;
 pub use script::sharing::digest_of_dump;
 pub use script::{
-    Answers, GivenAnswers, Listening, QUICK_STEPS, Question, RunningFunction, ScriptInput,
-    ScriptObserver, ScriptView, Scripts, StepBudget, dump_libraries, is_question, is_worth_trying,
-    release_lua_states, testing_script_view, text_may_ask, trial_of,
-    write_stats as write_function_stats,
+    Answers, FoundScripts, GivenAnswers, Listening, QUICK_STEPS, Question, RunningFunction,
+    ScriptInput, ScriptObserver, ScriptView, Scripts, StepBudget, check_script_flush,
+    dump_libraries, is_question, is_worth_trying, release_lua_states, testing_script_view,
+    text_may_ask, trial_of, write_stats as write_function_stats,
 };
 pub use share::{ListingLocks, Page, ScanRequest, scan_request};
 pub use shortage::Shortage;

@@ -94,6 +94,7 @@ static TABLES: &[&[Command]] = &[
     super::script::limited::COMMANDS,
     super::script::answers::COMMANDS,
     super::script::sharing::COMMANDS,
+    super::script::generations::COMMANDS,
     super::acl::COMMANDS,
     super::server::COMMANDS,
     super::introspection::COMMANDS,

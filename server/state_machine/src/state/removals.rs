@@ -22,6 +22,7 @@ pub fn removes(command: &Command) -> bool {
             | "flushdb"
             | "flushall"
             | "_flush"
+            | "_flushscripts"
             | "stagebegin"
             | "stagecommit"
             | "_prepareremoval"

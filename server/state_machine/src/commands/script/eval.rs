@@ -1,7 +1,7 @@
 //! EVAL, EVALSHA, their read-only forms, and SCRIPT.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::{GroupId, Level};
 use bailiwick_lua::Call;
 use bailiwick_lua::Job;
 use bailiwick_lua::flags::{ALLOW_OOM, NO_WRITES};
@@ -336,13 +336,25 @@ fn exists(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outco
     Ok(())
 }
 
-fn flush(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+/// Checks the options of SCRIPT FLUSH.
+///
+/// # Errors
+/// They are not those of Redis.
+pub fn check_script_flush(args: Args<'_>) -> Outcome {
     match args.len() {
-        2 => {}
-        3 if is_option(args, 2, "async") || is_option(args, 2, "sync") => {}
-        _ => return Err(FLUSH_OPTIONS),
+        2 => Ok(()),
+        3 if is_option(args, 2, "async") || is_option(args, 2, "sync") => Ok(()),
+        _ => Err(FLUSH_OPTIONS),
     }
-    ctx.scripts.flush();
+}
+
+fn flush(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    check_script_flush(args)?;
+    // While the root group has all keys, only it gets the command. Its leader passes the generation on.
+    match ctx.level >= Level::V8 && ctx.authority.groups().any(|(id, _)| id != GroupId(0)) {
+        true => ctx.scripts.raise_generation(ctx.scripts.generation() + 1),
+        false => ctx.scripts.flush(),
+    }
     out.ok();
     Ok(())
 }

@@ -6,7 +6,8 @@
 //! `call.rs` for commands). Read-only scripts (EVAL_RO,
 //! EVALSHA_RO, FCALL_RO) run as reads, and so do others as long as they only read (`trial.rs`).
 //!
-//! * `store`: which scripts and libraries a group knows; replicated.
+//! * `store`: which scripts and libraries a group knows; replicated. `generations`: flushes that
+//!   a group hears of late.
 //! * `eval`, `functions`: the commands. `flags`: shebang lines. `payload`: what FUNCTION DUMP
 //!   writes.
 //! * `limited`: scripts of restricted users. `answers`: what only the client's node
@@ -35,6 +36,7 @@ mod context;
 pub(super) mod eval;
 mod flags;
 pub(super) mod functions;
+pub(super) mod generations;
 mod input;
 pub(super) mod limited;
 mod listing;
@@ -56,7 +58,9 @@ pub use answers::{Answers, GivenAnswers, Listening, Question, is_question};
 pub(crate) use bailiwick_lua::LOOK_STEPS;
 pub use bailiwick_lua::release_lua_states;
 pub(super) use call::{CALL_REPLY_TOO_LONG, bound_reply, claim_words};
+pub use eval::check_script_flush;
 pub use functions::{RunningFunction, dump_libraries, write_stats};
+pub use generations::FoundScripts;
 pub(super) use input::TOO_LONG_FOR_BATCH;
 pub use input::{QUICK_STEPS, ScriptInput, StepBudget};
 pub use observer::{ScriptObserver, ScriptView, testing_script_view};

@@ -31,6 +31,8 @@ const MAX_EVALUATED: usize = 500;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scripts {
     scripts: BTreeMap<Digest, Script>,
+    /// See [`generations`](super::generations); 0 below level 8.
+    generation: u64,
     /// Counts uses, to order them.
     uses: u64,
     /// The latest time given to a logged script, in microseconds; 0 before the first.
@@ -249,6 +251,20 @@ impl Scripts {
         self.removals.script_flushes += 1;
     }
 
+    /// The latest flush of the cluster that this group has heard of.
+    #[must_use]
+    pub fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    /// Forgets all scripts if they are of a lower generation.
+    pub(super) fn raise_generation(&mut self, generation: u64) {
+        if generation > self.generation {
+            self.generation = generation;
+            self.flush();
+        }
+    }
+
     /// The names of the scripts.
     pub fn names(&self) -> impl Iterator<Item = Digest> {
         self.scripts.keys().copied()
@@ -373,9 +389,12 @@ impl Scripts {
         for library in self.libraries.values() {
             library.put(out);
         }
-        // Omitted until a script reads the time, which keeps the encoding of earlier versions.
-        if self.told_us != 0 {
+        // Both are omitted until they are used, which keeps the encoding of earlier versions.
+        if self.told_us != 0 || self.generation != 0 {
             put_varint(out, self.told_us as u64);
+        }
+        if self.generation != 0 {
+            put_varint(out, self.generation);
         }
     }
 
@@ -402,6 +421,9 @@ impl Scripts {
         if !reader.is_done() {
             let malformed = DecodeError::Malformed(reader.at());
             scripts.told_us = i64::try_from(reader.varint()?).map_err(|_| malformed)?;
+        }
+        if !reader.is_done() {
+            scripts.generation = reader.varint()?;
         }
         Ok(scripts)
     }
