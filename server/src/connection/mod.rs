@@ -250,7 +250,7 @@ pub(crate) struct Connection {
     trace: Option<Box<BatchTrace>>,
     /// `None` if `MAXOPS` lets all requests of the batch run.
     throttled: Option<Box<execute::Throttled>>,
-    /// The group whose libraries the next request has just waited for.
+    /// The comparison that the next request has just waited for.
     confirmed_groups: scripts::ConfirmedGroups,
 }
 

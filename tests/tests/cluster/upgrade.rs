@@ -424,3 +424,41 @@ fn scripts_borrow_large_values_and_list_no_keys_while_level_7_is_held() {
     await_reply(client, list, ":2");
     assert_eq!(client.call(grow), ":50000");
 }
+
+#[test]
+#[ignore = "needs the released build, which `tests/run --long upgrade` makes"]
+fn scripts_are_loaded_copied_and_flushed_while_level_7_is_held() {
+    if !has_level_7() {
+        return;
+    }
+    let mut options = Options::direct(2);
+    (options.program, options.group) = (Some(released()), vec![1]);
+    options.tables += "\n[[group]]\nname = \"b\"\nnodes = [2]\n\
+        [[prefix]]\nprefix = \"b:\"\ngroup = \"b\"\n";
+    let mut cluster = Cluster::start(&options).unwrap();
+    let has_moved = || cluster.lines(1).call("PREFIX OWNER b:").ends_with("|b");
+    wait_until("the prefix is in its group", has_moved).unwrap();
+    let check = |cluster: &Cluster| {
+        for node in [1, 2] {
+            let client = &mut cluster.lines(node);
+            await_reply(client, "DEL none b:none", ":0");
+            let name = client.call("SCRIPT LOAD return(5)").replace("$40|", "");
+            let (call, exists) = (
+                format!("EVALSHA {name} 1 b:k"),
+                format!("SCRIPT EXISTS {name}"),
+            );
+            assert_eq!(client.call(&call), ":5");
+            assert_eq!(client.call("SCRIPT FLUSH"), "+OK");
+            assert_eq!(client.call(&exists), "*1|:0");
+            assert_eq!(client.call("EVAL return(5) 1 k"), ":5");
+            assert_eq!(client.call(&call), ":5");
+        }
+    };
+    for (node, program) in [(1, None), (2, None), (2, Some(released())), (2, None)] {
+        cluster.kill(node).unwrap();
+        cluster.restart_as(node, program).unwrap();
+        check(&cluster);
+    }
+    await_reply(&mut cluster.lines(1), "CLUSTER UPGRADE FINISH", "+OK");
+    check(&cluster);
+}

@@ -6,7 +6,8 @@
 //! under load while leaders die, `membership` what nodes know of each other, `clients` client
 //! libraries, `locks` tokens of locks that move, `blocking` clients that wait for keys, `pubsub`
 //! messages between clients, `caching` clients that cache, `replies` requests whose keys are
-//! separated meanwhile, `scripts` scripts and functions in all groups, `pipelines` what the
+//! separated meanwhile, `scripts` scripts and functions in all groups, `script_flushes`
+//! flushes that a group misses, `pipelines` what the
 //! requests of a pipeline share, `open` open prefixes, `near` reads from copies, `children`
 //! homes by first use, `transfers` what travels with a key, `clocks` steps of wall clocks.
 
@@ -29,6 +30,7 @@ mod pipelines;
 mod prefixes;
 mod pubsub;
 mod replies;
+mod script_flushes;
 mod scripts;
 mod serving;
 mod transfers;

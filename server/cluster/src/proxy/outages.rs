@@ -79,7 +79,11 @@ pub(super) fn is_of_client(proposal: &Proposal) -> bool {
                 command.name,
                 "_scan" | "_count" | "_randomkey" | "_flush" | "_staged" | "_held"
             );
-            !command.has(Flag::Internal) || command.keys != Keys::None || is_listing
+            let is_for_scripts = matches!(command.name, "_findscripts" | "_loadscript");
+            !command.has(Flag::Internal)
+                || command.keys != Keys::None
+                || is_listing
+                || is_for_scripts
         }
         _ => true,
     })

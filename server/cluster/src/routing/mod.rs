@@ -23,6 +23,7 @@ pub mod policies;
 mod reachability;
 pub mod redirect;
 pub mod retry_policy;
+pub mod script_generations;
 pub mod slots;
 pub mod steps;
 pub mod topology;

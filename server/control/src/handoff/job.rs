@@ -7,7 +7,7 @@ use bailiwick_authority::authority::Phase;
 use bailiwick_authority::policy::Within;
 use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::routing::internal_request::{self, Failure, SentRequest};
-use bailiwick_cluster::routing::{libraries, policies};
+use bailiwick_cluster::routing::{libraries, policies, script_generations};
 use bailiwick_frame::ErrorCode;
 use bailiwick_group::group::{Group, ROOT_GROUP};
 use bailiwick_keyspace::slot_range::{prefix_of, slots_of};
@@ -224,6 +224,14 @@ fn settle(node: &NodeCore, group: &Group, other: GroupId) -> End {
 /// Has the functions arrive before the keys: the destination may have been created a moment ago. A
 /// move does not depend on the root group, whose leader makes up for a failure here.
 pub(super) fn send_libraries(node: &NodeCore, source: &Group, to: GroupId) {
+    // If the destination heard of an old flush later, it would drop the scripts of its new clients.
+    let generation = source.state().scripts.generation();
+    if generation > 0
+        && let Err(failure) = script_generations::align(node, (source.id(), generation), to)
+    {
+        let group = node.group_name(to);
+        tracing::debug!(group, %failure, "the destination of a move hears of SCRIPT FLUSH later");
+    }
     let is_needed = source.state().scripts.library_count() > 0;
     if is_needed
         && !node.seems_down(ROOT_GROUP)

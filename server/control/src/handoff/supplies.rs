@@ -1,5 +1,5 @@
-//! [`Supplies`]: the groups that the root group's leader has yet to give its function libraries and
-//! its number of databases.
+//! [`Supplies`]: the groups that the root group's leader has yet to give its function libraries,
+//! its number of databases and the latest `SCRIPT FLUSH`.
 //!
 //! Nothing of this is in a log. A new leader compares once with every group.
 
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::node_core::NodeCore;
-use bailiwick_cluster::routing::libraries;
+use bailiwick_cluster::routing::{libraries, script_generations};
 use bailiwick_frame::ErrorCode;
 use bailiwick_group::group::{Group, ROOT_GROUP};
 use bailiwick_replication::{GroupId, Level};
@@ -29,6 +29,7 @@ struct SupplyVersion {
     /// The digest of the libraries; `None` while a followed master sends them to all groups.
     libraries: Option<u64>,
     databases: usize,
+    script_generation: u64,
     /// The configuration of the supplied group.
     configuration: u32,
 }
@@ -62,7 +63,10 @@ impl Supplies {
         let Some(version) = root.and_then(|root| versions(&root).remove(&group)) else {
             return End::Done;
         };
-        if let Err(failure) = databases::align(node, group, version.databases) {
+        let root = (ROOT_GROUP, version.script_generation);
+        if let Err(failure) = databases::align(node, group, version.databases)
+            .and_then(|()| script_generations::align(node, root, group))
+        {
             return End::Failed(failure.to_string());
         }
         if version.libraries.is_some()
@@ -83,10 +87,12 @@ fn versions(root: &Group) -> BTreeMap<GroupId, SupplyVersion> {
     let (leadership, state) = (root.standing().leadership().unwrap_or(0), root.state());
     let libraries = (!state.upstream.is_following()).then(|| state.scripts.libraries_digest());
     let databases = state.keyspace.databases();
+    let script_generation = state.scripts.generation();
     let version = |configuration| SupplyVersion {
         leadership,
         libraries,
         databases,
+        script_generation,
         configuration,
     };
     let others = state.authority.groups().filter(|(id, _)| *id != ROOT_GROUP);

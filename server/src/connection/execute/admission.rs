@@ -26,8 +26,8 @@ pub(crate) enum Admission {
     Done,
     /// The request must be checked again after this.
     Wait(Pending),
-    /// The request must be checked again once its group has confirmed its libraries.
-    LacksLibraries,
+    /// The request must be checked again once its group has confirmed its libraries or scripts.
+    NeedsComparison,
 }
 
 impl Connection {
@@ -73,8 +73,8 @@ impl Connection {
         if let Some(until_ms) = self.paused_until_ms(&command, args) {
             return Admission::Wait(Pending::Pause { until_ms });
         }
-        if self.must_confirm_libraries(run, command, args) {
-            return Admission::LacksLibraries;
+        if self.must_await_comparison(run, command, args) {
+            return Admission::NeedsComparison;
         }
         // Monitors see EXEC after the commands that it runs.
         let is_exec = matches!(command.handler, Handler::Node(NodeCommand::Exec));

@@ -187,7 +187,7 @@ impl Connection {
         let args = request.args(at);
         let command = lookup(args).ok()?;
         if self.session.user.denies(command, args).is_some()
-            || self.must_confirm_libraries(run, command, args)
+            || self.must_await_comparison(run, command, args)
         {
             return None;
         }

@@ -92,8 +92,8 @@ enum Stop {
     Scatter(Box<Scatter>),
     /// The next request must wait for something first.
     Pending(Pending),
-    /// The next request calls a function in a group that may have missed a change of libraries.
-    Libraries,
+    /// The next request calls a function or script in a group that may have missed a change of them.
+    Comparison,
     /// The last request has changed the trace that the following ones belong to.
     Traceparent,
     /// The connection ends after the replies so far.
@@ -135,7 +135,7 @@ enum Disposition {
     /// It must be checked again after this.
     Held(Pending),
     /// It must be checked again once its group has confirmed its libraries.
-    LacksLibraries,
+    NeedsComparison,
     /// It must not overtake what has been gathered.
     Later,
     /// The client speaks HTTP.
@@ -213,14 +213,16 @@ impl Connection {
                     return Err(End::Closed);
                 }
             }
+            let mut has_compared = false;
             match stop {
                 Stop::End | Stop::Propose | Stop::Scatter(_) => {}
                 // The last processed request asked for what is pending. A pause concerns the
                 // request behind it, and uses neither.
                 Stop::Pending(pending) => self.wait_for(pending, next.saturating_sub(1)).await?,
-                Stop::Libraries => {
-                    let may_run = Box::pin(self.await_libraries(next)).await?;
+                Stop::Comparison => {
+                    let may_run = Box::pin(self.await_comparison(next)).await?;
                     next += usize::from(!may_run);
+                    has_compared = may_run;
                 }
                 Stop::Traceparent => self.resample(next - 1),
                 Stop::Close => {
@@ -228,8 +230,11 @@ impl Connection {
                     return Err(End::Closed);
                 }
             }
-            // Requests that were handed back may go to another group now.
-            if may_lack_scripts && (next < reached || self.may_change_scripts(first..next)) {
+            // Requests that were handed back may go to another group now. After a comparison, a group
+            // may be back or have dropped its scripts.
+            if may_lack_scripts
+                && (has_compared || next < reached || self.may_change_scripts(first..next))
+            {
                 let supply = async |it: &mut Self| it.supply_scripts_from(next).await;
                 Box::pin(self.while_pushing(None, supply)).await?;
             }
@@ -307,10 +312,10 @@ impl Connection {
         } else {
             let mut refusal = None;
             if super::scripts::has_queued_scripts(&proposal.request) {
-                Box::pin(super::scripts::supply_proposal(&worker, &proposal.request)).await;
                 refusal = Box::pin(self.confirm_transactions(&proposal.request))
                     .await
                     .err();
+                Box::pin(super::scripts::supply_proposal(&worker, &proposal.request)).await;
             }
             if let Some(error) = refusal {
                 proposal.outcome.answered = 0;
@@ -604,7 +609,7 @@ impl Connection {
             Disposition::Refused(error) => self.refuse(&error, args, out),
             Disposition::Done => {}
             Disposition::Held(pending) => return Step::Before(Stop::Pending(pending)),
-            Disposition::LacksLibraries => return Step::Before(Stop::Libraries),
+            Disposition::NeedsComparison => return Step::Before(Stop::Comparison),
             Disposition::Later => match self.caching_hint(args) {
                 Some(command) => self.run_caching_hint(at, command, args),
                 None => return Step::Before(Stop::Propose),
@@ -643,12 +648,12 @@ impl Connection {
                 Admission::Run => {}
                 Admission::Done => return Disposition::Done,
                 Admission::Wait(pending) => return Disposition::Held(pending),
-                Admission::LacksLibraries => return Disposition::LacksLibraries,
+                Admission::NeedsComparison => return Disposition::NeedsComparison,
             }
         } else if let Ok(command) = &found
-            && self.must_confirm_libraries(run, *command, args)
+            && self.must_await_comparison(run, *command, args)
         {
-            return gathered.map_or(Disposition::LacksLibraries, |_| Disposition::Later);
+            return gathered.map_or(Disposition::NeedsComparison, |_| Disposition::Later);
         }
         let disposition = match found {
             Ok(command) => match self.session.user.denies(command, args) {
@@ -676,16 +681,16 @@ impl Connection {
         }
     }
 
-    /// Whether a request has to wait for the libraries of its group before it runs.
+    /// Whether a request has to wait for a comparison of its group before it runs.
     #[inline]
-    fn must_confirm_libraries(
+    fn must_await_comparison(
         &self,
         run: &mut Run<'_>,
         command: CommandRef,
         args: Args<'_>,
     ) -> bool {
         command.runs_script()
-            && self.call_lacks_libraries(
+            && self.call_needs_comparison(
                 run.routes.as_ref(),
                 &mut run.confirmed_groups,
                 command,

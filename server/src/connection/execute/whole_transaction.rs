@@ -92,9 +92,9 @@ impl Connection {
         let mut transaction = Transaction::spare();
         let found = self.read_steps(run, request, at, &mut transaction);
         let routed = found.and_then(|exec| Some((exec, route_of(run, &transaction)?)));
-        // Once queued, it waits for the libraries in a proposal of its own.
+        // Once queued, it waits for the comparison in a proposal of its own.
         let Some((exec, route)) = routed.filter(|(_, route)| {
-            !self.transaction_lacks_libraries(&mut run.confirmed_groups, &transaction, *route)
+            !self.transaction_needs_comparison(&mut run.confirmed_groups, &transaction, *route)
         }) else {
             transaction.recycle();
             return None;

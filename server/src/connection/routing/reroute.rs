@@ -337,11 +337,11 @@ async fn pursue(
             tokio::time::sleep(pause).await;
         }
         if std::mem::replace(&mut proposal.request.target, target) != target {
-            Box::pin(supply_proposal(worker, &proposal.request)).await;
             if let Err(error) = Box::pin(confirm_rerouted(&worker.node, &proposal.request)).await {
                 proposal.fail(&error);
                 return Ok(proposal);
             }
+            Box::pin(supply_proposal(worker, &proposal.request)).await;
         }
         if proposal.request.is_withdrawn() {
             proposal.fail(&WITHDRAWN);

@@ -1,13 +1,14 @@
-//! Gives a group the libraries that it has missed, before a function is called there.
+//! Gives a group the libraries or the `SCRIPT FLUSH` that it has missed, before a call there.
 //!
 //! A change of libraries does not wait for a lost group, and the root group's leader supplies that only
 //! some time after its return. So after an interruption, the first call in each group compares its
-//! libraries with the root group's. The calls of a thread share that comparison.
+//! libraries with the root group's. The calls of a thread share that comparison. `EVALSHA` waits in
+//! the same way for a comparison of [`generations`].
 //!
-//! *Invariant: a call runs only after such a comparison, unless the root group does not answer.*
+//! *Invariant: a call runs only after such a comparison, which leaves out other groups that do not answer.*
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,19 +25,25 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, spawn_blocking, spawn_local};
 use tokio::time::{sleep, timeout_at};
 
-use super::{PATIENCE, POLL, Round};
+use super::round::{Round, end_of_relinking, notices_pauses};
+use super::{PATIENCE, POLL, generations};
 use crate::node::Node;
 
 /// Number of requests to each of the two groups in a comparison that replaces the libraries.
 const ROUND_TRIPS: u32 = 4;
 /// The round trip that is assumed before a link has been opened on demand.
 const UNMEASURED_ROUND_TRIP: Duration = Duration::from_millis(250);
-/// Time that a node in no group takes to join the ring and hear of the leaders.
-const BYSTANDER_LINKING: Duration = Duration::from_secs(3);
+
+/// What a request calls by name.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::connection) enum Callee {
+    Function,
+    Script,
+}
 
 /// A value that changes when a group or the root group may have been out of reach.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Connectivity {
+pub(super) enum Connectivity {
     Mesh {
         interruptions: u64,
     },
@@ -48,14 +55,15 @@ enum Connectivity {
     },
 }
 
-/// What one thread knows about the libraries of a group.
+/// What one thread knows about the libraries or the scripts of a group.
 #[derive(Default)]
-struct GroupLibraries {
+struct GroupStanding {
     confirmed: Option<Connectivity>,
     running: Option<Rc<Comparison>>,
 }
 
 struct Comparison {
+    callee: Callee,
     began_with: Connectivity,
     /// Set if the group has just let a comparison time out. Calls then fail without waiting.
     earlier_failure: RefCell<Option<Unconfirmed>>,
@@ -63,9 +71,9 @@ struct Comparison {
     outcome: watch::Receiver<Option<Result<(), Unconfirmed>>>,
 }
 
-/// Why libraries have not been confirmed.
+/// Why libraries or scripts have not been confirmed.
 #[derive(Clone)]
-enum Unconfirmed {
+pub(super) enum Unconfirmed {
     /// The group has not taken them so far; another attempt may succeed at once.
     Unfinished,
     /// The group is down, or has turned them down.
@@ -73,13 +81,13 @@ enum Unconfirmed {
 }
 
 thread_local! {
-    static GROUPS: RefCell<BTreeMap<GroupId, GroupLibraries>> = RefCell::default();
+    static GROUPS: RefCell<BTreeMap<(GroupId, Callee), GroupStanding>> = RefCell::default();
     /// When the root group last let a comparison time out, and in which state of the links.
     static ROOT_SILENCE: Cell<Option<(Instant, Connectivity)>> = const { Cell::new(None) };
 }
 
 impl Connectivity {
-    fn of(core: &NodeCore, group: GroupId) -> Self {
+    pub(super) fn of(core: &NodeCore, group: GroupId) -> Self {
         match core.host() {
             Some(host) if !host.links().is_mesh() => Self::Ring {
                 resumed_ns: notices_pauses(core).then(|| host.continuity().resumed_at(boot_ns())),
@@ -95,28 +103,34 @@ impl Connectivity {
 
 impl Comparison {
     /// Starts a comparison, which continues if its calls are dropped.
-    fn begin(node: &Arc<Node>, group: GroupId, earlier_failure: Option<Unconfirmed>) -> Rc<Self> {
+    fn begin(
+        node: &Arc<Node>,
+        group: GroupId,
+        callee: Callee,
+        earlier_failure: Option<Unconfirmed>,
+    ) -> Rc<Self> {
         let (sender, outcome) = watch::channel(None);
         let comparison = Rc::new(Self {
+            callee,
             began_with: Connectivity::of(&node.core, group),
             earlier_failure: RefCell::new(earlier_failure),
             has_calls: Cell::new(false),
             outcome,
         });
-        with_group(group, |it| it.running = Some(comparison.clone()));
+        with_group(group, callee, |it| it.running = Some(comparison.clone()));
         let (node, this) = (node.clone(), comparison.clone());
         spawn_local(async move {
             let timeout = Duration::from_millis(node.settings.load().request_timeout_ms);
             let began = Instant::now();
             let outcome = this.run(&node, group, began + timeout + PATIENCE).await;
-            with_group(group, |it| it.running = None);
+            with_group(group, callee, |it| it.running = None);
             // A request batch that others have begun may time out a little earlier.
             let has_timed_out = began.elapsed() > timeout / 2;
             if let Err(failure) = &outcome
                 && has_timed_out
                 && this.has_calls.get()
             {
-                Self::begin(&node, group, Some(failure.clone()));
+                Self::begin(&node, group, callee, Some(failure.clone()));
             }
             sender.send_replace(Some(outcome));
         });
@@ -156,8 +170,10 @@ impl Comparison {
     ) -> Result<(), Unconfirmed> {
         // A group answers this whatever keys it serves.
         let probe: [&[u8]; 3] = [b"SCRIPT", b"EXISTS", b""];
-        let mut round = Round::begin(&node.core, &BTreeSet::from([group]), &probe);
-        let (_, reply) = round.next(deadline).await.ok_or(Unconfirmed::Unfinished)?;
+        let reply = Round::new(&node.core, &probe)
+            .reply_of(group, deadline)
+            .await;
+        let (reply, callee) = (reply.ok_or(Unconfirmed::Unfinished)?, self.callee);
         if let Some(error) =
             fan_out::error_of(&reply).filter(|it| it.code() == ErrorCode::ClusterDown)
         {
@@ -166,23 +182,39 @@ impl Comparison {
         // The group is back, so calls wait for it again.
         (self.earlier_failure.borrow_mut()).take_if(|it| matches!(it, Unconfirmed::Refused(_)));
         let connectivity = Some(Connectivity::of(&node.core, group));
-        if with_group(group, |it| it.confirmed) != connectivity {
-            supply(node, group, deadline).await?;
-            with_group(group, |it| it.confirmed = connectivity);
+        if with_group(group, callee, |it| it.confirmed) != connectivity {
+            match callee {
+                Callee::Function => supply(node, group, deadline).await?,
+                Callee::Script => generations::catch_up(node, group, deadline).await?,
+            }
+            with_group(group, callee, |it| it.confirmed = connectivity);
         }
         Ok(())
     }
 }
 
-/// Whether a group may have missed a change of libraries. A lost one may still do so while a call waits
+/// Whether a group may have missed a change of libraries, or a flush. A lost one may still do so while a call waits
 /// for it.
-pub(super) fn is_doubtful(core: &NodeCore, group: GroupId) -> bool {
+pub(super) fn is_doubtful(core: &NodeCore, group: GroupId, callee: Callee) -> bool {
     let is_confirmed =
-        || with_group(group, |it| it.confirmed) == Some(Connectivity::of(core, group));
-    group != ROOT_GROUP
-        && core.host().is_some_and(|it| it.cluster().nodes.len() > 1)
+        || with_group(group, callee, |it| it.confirmed) == Some(Connectivity::of(core, group));
+    (group != ROOT_GROUP || callee == Callee::Script)
+        && has_peers(core)
         && (!is_confirmed() || is_lost(core, group))
         && !core.is_dropped(group)
+}
+
+/// Whether there are other nodes. The shards of one node miss nothing.
+pub(super) fn has_peers(core: &NodeCore) -> bool {
+    core.host().is_some_and(|it| !it.is_lone())
+}
+
+/// Has the next `EVALSHA` in each group compare again.
+pub(super) fn doubt_all_scripts() {
+    GROUPS.with_borrow_mut(|all| {
+        let of_scripts = all.iter_mut().filter(|(key, _)| key.1 == Callee::Script);
+        of_scripts.for_each(|(_, it)| it.confirmed = None);
+    });
 }
 
 /// Whether a group is out of reach, as far as this node can tell without asking.
@@ -196,23 +228,36 @@ pub(super) fn is_lost(core: &NodeCore, group: GroupId) -> bool {
 
 /// Waits until a function may be called in a group.
 pub(in crate::connection) async fn confirm_libraries(node: &Arc<Node>, group: GroupId) -> Outcome {
-    if !is_doubtful(&node.core, group) {
+    confirm(node, group, Callee::Function).await
+}
+
+/// Waits until a function or a script may be called in a group.
+pub(super) async fn confirm(node: &Arc<Node>, group: GroupId, callee: Callee) -> Outcome {
+    if !is_doubtful(&node.core, group, callee) {
         return Ok(());
     }
-    join_comparison(node, group)
+    let subject = match callee {
+        Callee::Function => "functions",
+        Callee::Script => "scripts",
+    };
+    join_comparison(node, group, callee)
         .await
         .map_err(|reason| match reason {
             Unconfirmed::Refused(error) => error,
             Unconfirmed::Unfinished => CommandError::composed(format!(
-                "CLUSTERDOWN Group '{}' has not confirmed its functions in time. Nothing was done",
+                "CLUSTERDOWN Group '{}' has not confirmed its {subject} in time. Nothing was done",
                 node.core.group_name(group)
             )),
         })
 }
 
 /// Waits for a comparison that has begun after the last interruption.
-async fn join_comparison(node: &Arc<Node>, group: GroupId) -> Result<(), Unconfirmed> {
-    let running = || with_group(group, |it| it.running.clone());
+async fn join_comparison(
+    node: &Arc<Node>,
+    group: GroupId,
+    callee: Callee,
+) -> Result<(), Unconfirmed> {
+    let running = || with_group(group, callee, |it| it.running.clone());
     if let Some(earlier) = running() {
         if earlier.began_with == Connectivity::of(&node.core, group) {
             earlier.has_calls.set(true);
@@ -220,29 +265,20 @@ async fn join_comparison(node: &Arc<Node>, group: GroupId) -> Result<(), Unconfi
             failure.map_or(Ok(()), Err)?;
             return earlier.wait().await;
         }
-        if earlier.wait().await.is_ok() && !is_doubtful(&node.core, group) {
+        if earlier.wait().await.is_ok() && !is_doubtful(&node.core, group, callee) {
             return Ok(());
         }
     }
-    let comparison = running().unwrap_or_else(|| Comparison::begin(node, group, None));
+    let comparison = running().unwrap_or_else(|| Comparison::begin(node, group, callee, None));
     comparison.wait().await
 }
 
-fn with_group<T>(group: GroupId, access: impl FnOnce(&mut GroupLibraries) -> T) -> T {
-    GROUPS.with_borrow_mut(|all| access(all.entry(group).or_default()))
-}
-
-/// A bystander looks at the time so rarely that it always seems to have been paused.
-fn notices_pauses(core: &NodeCore) -> bool {
-    !core.is_bystander()
-}
-
-/// The time until which links may still be coming up, after a start or a pause.
-fn end_of_relinking(node: &Node) -> Instant {
-    match node.core.host().filter(|_| notices_pauses(&node.core)) {
-        Some(host) => Instant::now() + host.continuity().time_to_relink(),
-        None => node.started + BYSTANDER_LINKING,
-    }
+fn with_group<T>(
+    group: GroupId,
+    callee: Callee,
+    access: impl FnOnce(&mut GroupStanding) -> T,
+) -> T {
+    GROUPS.with_borrow_mut(|all| access(all.entry((group, callee)).or_default()))
 }
 
 fn leader_heard_ns(core: &NodeCore, group: GroupId) -> Option<u64> {

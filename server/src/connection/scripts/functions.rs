@@ -1,4 +1,4 @@
-//! Keeps `FCALL` from running the libraries that a group had before it was unreachable.
+//! Keeps `FCALL` and `EVALSHA` from running what was replaced or flushed while a group was unreachable.
 //!
 //! A call waits for the [`comparison`](super::comparison) of its group in its own place of a pipeline,
 //! and only the call fails with it. The group is known at one of three points: here for a command, when
@@ -15,18 +15,18 @@ use bailiwick_group::proposal::{Item, ProposalRequest, Target, Transaction};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Outcome, lookup};
 
-use super::comparison::{confirm_libraries, is_doubtful, is_lost};
+use super::comparison::{Callee, confirm, is_doubtful, is_lost};
 use crate::clients::ClientFlag;
 use crate::connection::{Connection, End};
 use crate::node::Node;
 
-/// The groups in which functions may be called until the connection next waits.
-pub(in crate::connection) type ConfirmedGroups = BTreeSet<GroupId>;
+/// The groups in which functions or scripts may be called until the connection next waits.
+pub(in crate::connection) type ConfirmedGroups = BTreeSet<(GroupId, Callee)>;
 
 impl Connection {
-    /// Whether a request has to wait for the libraries of its group.
+    /// Whether a request has to wait for a comparison of its group.
     #[inline(never)]
-    pub(in crate::connection) fn call_lacks_libraries(
+    pub(in crate::connection) fn call_needs_comparison(
         &self,
         routes: Option<&Routes>,
         confirmed: &mut ConfirmedGroups,
@@ -34,12 +34,12 @@ impl Connection {
         args: Args<'_>,
     ) -> bool {
         self.group_of_call(routes, command, args)
-            .is_some_and(|group| self.lacks_libraries(confirmed, group, !command.is_write()))
+            .is_some_and(|call| self.needs_comparison(confirmed, call, !command.is_write()))
     }
 
     /// The same for a transaction with this route.
     #[inline]
-    pub(in crate::connection) fn transaction_lacks_libraries(
+    pub(in crate::connection) fn transaction_needs_comparison(
         &self,
         confirmed: &mut ConfirmedGroups,
         transaction: &Transaction,
@@ -47,23 +47,23 @@ impl Connection {
     ) -> bool {
         let only_reads = || transaction.commands().all(|it| !it.0.is_write());
         matches!(route, Route::To(Target::Group(group))
-            if has_call(transaction) && self.lacks_libraries(confirmed, group, only_reads()))
+            if callees(transaction).any(|it| self.needs_comparison(confirmed, (group, it), only_reads())))
     }
 
-    /// Waits for the libraries that the call at this index lacks. Returns false if it has been refused.
-    pub(in crate::connection) async fn await_libraries(&mut self, at: usize) -> Result<bool, End> {
-        let Some(group) = self.group_of_request(at) else {
+    /// Waits for the comparison that the call at this index needs. Returns false if it has been refused.
+    pub(in crate::connection) async fn await_comparison(&mut self, at: usize) -> Result<bool, End> {
+        let Some((group, callee)) = self.group_of_request(at) else {
             return Ok(true);
         };
         self.flush().await?;
         let node = self.guard.worker.node.clone();
-        let confirm = async |_: &mut Self| confirm_libraries(&node, group).await;
-        let Err(error) = self.while_pushing(None, confirm).await? else {
-            self.confirmed_groups.insert(group);
+        let wait = async |_: &mut Self| confirm(&node, group, callee).await;
+        let Err(error) = self.while_pushing(None, wait).await? else {
+            self.confirmed_groups.insert((group, callee));
             return Ok(true);
         };
         // The keys have moved during the wait, or the directory has been filled.
-        if self.group_of_request(at) != Some(group) {
+        if self.group_of_request(at) != Some((group, callee)) {
             return Ok(true);
         }
         let mut proposal = self.proposal.take().expect("nothing is under way");
@@ -77,7 +77,7 @@ impl Connection {
         Ok(false)
     }
 
-    /// Waits for the libraries that the transactions of a proposal lack.
+    /// Waits for the comparisons that the transactions of a proposal need.
     pub(in crate::connection) async fn confirm_transactions(
         &self,
         request: &ProposalRequest,
@@ -85,27 +85,28 @@ impl Connection {
         let Some(group) = request.target.group() else {
             return Ok(());
         };
-        let needs_libraries = |item: &Item| {
-            matches!(item, Item::Transaction(it)
-                if has_call(it) && (item.is_write() || !self.accepts_old_functions(group)))
-        };
-        match request.items.iter().any(needs_libraries) {
-            true => confirm_target(&self.guard.worker.node, group, request).await,
-            false => Ok(()),
+        let mut needed = BTreeSet::new();
+        for item in &request.items {
+            if let Item::Transaction(it) = item
+                && (item.is_write() || !self.accepts_old_functions(group))
+            {
+                needed.extend(callees(it));
+            }
         }
+        confirm_target(&self.guard.worker.node, group, needed, request).await
     }
 
-    fn lacks_libraries(
+    fn needs_comparison(
         &self,
         confirmed: &mut ConfirmedGroups,
-        group: GroupId,
+        (group, callee): (GroupId, Callee),
         only_reads: bool,
     ) -> bool {
-        if confirmed.contains(&group) || only_reads && self.accepts_old_functions(group) {
+        if confirmed.contains(&(group, callee)) || only_reads && self.accepts_old_functions(group) {
             return false;
         }
-        let is_doubtful = is_doubtful(&self.guard.worker.node.core, group);
-        confirmed.extend((!is_doubtful).then_some(group));
+        let is_doubtful = is_doubtful(&self.guard.worker.node.core, group, callee);
+        confirmed.extend((!is_doubtful).then_some((group, callee)));
         is_doubtful
     }
 
@@ -118,57 +119,81 @@ impl Connection {
             || client.reads.lock().max_age_ms.is_some() && is_lost(core, group) && !is_member()
     }
 
-    fn group_of_request(&self, at: usize) -> Option<GroupId> {
+    fn group_of_request(&self, at: usize) -> Option<(GroupId, Callee)> {
         let args = self.proposal.as_ref()?.request.args(at);
         let routes = self.guard.worker.node.core.routes();
         self.group_of_call(routes.as_ref(), lookup(args).ok()?, args)
     }
 
-    /// `None` unless the request calls a function, and this node sends it to one group.
+    /// `None` unless the request calls something by name, and this node sends it to one group.
     fn group_of_call(
         &self,
         routes: Option<&Routes>,
         command: CommandRef,
         args: Args<'_>,
-    ) -> Option<GroupId> {
-        let routes = routes.filter(|_| command.calls_function(args))?;
+    ) -> Option<(GroupId, Callee)> {
+        let (routes, callee) = (routes?, callee_of(command, args)?);
         let Route::To(Target::Group(group)) = routes.of(&command, args) else {
             return None;
         };
         let is_redirected = self.session.redirects() && self.redirect(&command, args).is_some();
-        (!is_redirected).then_some(group)
+        (!is_redirected).then_some((group, callee))
     }
 }
 
-/// Waits for the libraries that a proposal lacks in the group to which it has been rerouted.
+/// Waits for the comparisons that a proposal needs in the group to which it has been rerouted.
 pub(in crate::connection) async fn confirm_rerouted(
     node: &Arc<Node>,
     request: &ProposalRequest,
 ) -> Outcome {
-    let has_calls = request.items.iter().any(|item| match item {
-        Item::Command {
-            request: at,
-            command,
-            ..
-        } => command.calls_function(request.args(*at)),
-        Item::Transaction(it) => has_call(it),
-        Item::Expire(_) => false,
-    });
-    match request.target.group().filter(|_| has_calls) {
-        Some(group) => confirm_target(node, group, request).await,
+    let mut needed = BTreeSet::new();
+    for item in &request.items {
+        match item {
+            Item::Command {
+                request: at,
+                command,
+                ..
+            } => needed.extend(callee_of(*command, request.args(*at))),
+            Item::Transaction(it) => needed.extend(callees(it)),
+            Item::Expire(_) => {}
+        }
+    }
+    match request.target.group() {
+        Some(group) => confirm_target(node, group, needed, request).await,
         None => Ok(()),
     }
 }
 
-async fn confirm_target(node: &Arc<Node>, group: GroupId, request: &ProposalRequest) -> Outcome {
-    let confirmed = confirm_libraries(node, group).await;
-    confirmed.map_err(|error| with_prefix(node, group, request.first_key(), &error))
+async fn confirm_target(
+    node: &Arc<Node>,
+    group: GroupId,
+    callees: BTreeSet<Callee>,
+    request: &ProposalRequest,
+) -> Outcome {
+    // While the root group has all keys, each flush goes through its log.
+    let is_divided = node.core.routes().is_some();
+    for callee in callees
+        .into_iter()
+        .filter(|it| is_divided || *it == Callee::Function)
+    {
+        let confirmed = confirm(node, group, callee).await;
+        confirmed.map_err(|error| with_prefix(node, group, request.first_key(), &error))?;
+    }
+    Ok(())
 }
 
 #[inline]
-fn has_call(transaction: &Transaction) -> bool {
-    (transaction.commands())
-        .any(|(command, _, args)| command.runs_script() && command.calls_function(args))
+fn callees(transaction: &Transaction) -> impl Iterator<Item = Callee> {
+    (transaction.commands()).filter_map(|(command, _, args)| callee_of(command, args))
+}
+
+#[inline]
+fn callee_of(command: CommandRef, args: Args<'_>) -> Option<Callee> {
+    match () {
+        () if !command.runs_script() => None,
+        () if command.calls_function(args) => Some(Callee::Function),
+        () => command.needed_scripts(args).next().map(|_| Callee::Script),
+    }
 }
 
 /// Adds the prefix of a call's key to the error of a comparison, which all calls in the group share.

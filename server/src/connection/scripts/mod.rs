@@ -4,38 +4,43 @@
 //! waits for no group that is far or lost.** A script is named by its content, so groups need not
 //! agree on anything. `SCRIPT LOAD` goes to all of them, and is answered when the near ones have
 //! it. Before a batch with `EVALSHA` runs, a group that lacks the script gets it from any other.
-//! That covers groups that were slow, away, or not yet created.
+//! That covers groups that were slow, away, or not yet created. [`generations`] keep it from
+//! undoing a flush.
 //!
 //! Libraries have names and can be replaced, so their changes need an order
 //! ([`libraries`](bailiwick_cluster::routing::libraries)).
 
 mod comparison;
 mod functions;
+mod generations;
 mod libraries;
 mod limited;
 mod questions;
 mod repeats;
+mod round;
 mod transaction;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
-use std::future::poll_fn;
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::routing::{Route, fan_out, internal_request};
+use bailiwick_cluster::routing::{Route, fan_out};
 use bailiwick_frame::{Args, Encoder, ErrorCode, ReplyRef};
 use bailiwick_group::group::ROOT_GROUP;
-use bailiwick_group::proposal::{Item, Mailbox, Proposal, ProposalRequest, Target};
+use bailiwick_group::proposal::{Item, ProposalRequest, Target};
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::{CommandError, CommandRef, Outcome, lookup};
+use bailiwick_state_machine::commands::{
+    CommandError, CommandRef, FoundScripts, Outcome, check_script_flush, lookup,
+};
 
 pub(super) use comparison::confirm_libraries;
 pub(super) use functions::{ConfirmedGroups, confirm_rerouted};
 pub(super) use questions::listeners_of;
 
+use self::comparison::{Callee, confirm};
+use self::round::{Round, Search};
 use super::Connection;
 use super::routing::fan_out::FanOutRequest;
 use super::routing::join::all;
@@ -84,50 +89,109 @@ impl FanOutRequest {
         }
         let words = Vec::from_iter(args.iter());
         if command.name == "flush" {
+            check_script_flush(args)?;
             return self.flush_scripts(&words).await.map(|()| out.ok());
         }
         // A group that is missed gets the script before its first call.
         while core.may_lack_groups() && core.awaits_records(b"") && Instant::now() < self.deadline {
             tokio::time::sleep(POLL).await;
         }
-        let groups = core.known_groups();
-        let mut round = Round::begin(core, &groups, &words);
-        let is_near = |group: &GroupId| core.round_trip(*group).is_some_and(|time| time <= NEAR);
-        let near = groups.into_iter().filter(is_near).collect();
-        let began = Instant::now();
-        let replies = self.gather(&mut round, near, Some(PATIENCE)).await?;
-        if command.name != "exists" {
-            out.raw(&replies[0].1);
-            return Ok(());
+        // Near groups may have missed a flush, and would drop a new script when they hear of it.
+        generations::survey(&self.worker.node, ROOT_GROUP).await;
+        if command.name == "exists" {
+            let found = self.find_scripts(&words[2..]).await?;
+            out.array(found.len());
+            found.into_iter().for_each(|it| out.integer(it.into()));
+        } else {
+            out.raw(&self.load_script(args.arg(2)).await?);
         }
-        let names = args.from(2);
-        let mut found = vec![false; names.len()];
-        for (group, reply) in &replies {
-            note_existing(*group, reply, names, &mut found);
-        }
-        // An EVAL leaves its script in one group only, which may be far or slow.
-        while found.contains(&false)
-            && round.pending.iter().any(|it| !core.is_out_of_reach(*it))
-            && let Some((group, reply)) = round.next(began + PATIENCE).await
-        {
-            note_existing(group, &reply, names, &mut found);
-        }
-        out.array(found.len());
-        found.into_iter().for_each(|it| out.integer(it.into()));
         Ok(())
     }
 
-    /// Runs `SCRIPT FLUSH` in all groups that can be reached, or that the settings require.
+    /// Runs `SCRIPT LOAD`, and returns its reply.
+    async fn load_script(&self, text: &[u8]) -> Result<Vec<u8>, CommandError> {
+        loop {
+            let generation = generations::latest().to_string();
+            let mut round = loading(&self.worker.node.core, &generation, text);
+            let mut replies = self.ask_near(&mut round).await?;
+            // Groups refuse it if they know of a later flush.
+            let refusals = replies.iter().filter(|it| generations::hear_reply(&it.1));
+            if refusals.count() == 0 {
+                return Ok(replies.swap_remove(0).1);
+            }
+            if Instant::now() >= self.deadline {
+                return Err(CommandError::UNCERTAIN);
+            }
+        }
+    }
+
+    /// Whether each of these scripts exists in some group.
+    async fn find_scripts(&self, names: &[&[u8]]) -> Result<Vec<bool>, CommandError> {
+        let node = &self.worker.node;
+        let mut search = Search::new(node, generations::finding(&node.core, names), &|_| true);
+        let mut newest = vec![None; names.len()];
+        for (group, reply) in self.ask_near(&mut search.round).await? {
+            note_existing(group, &reply, names, &mut newest);
+        }
+        let exists = |newest: &Option<u64>| *newest >= Some(generations::latest());
+        // An EVAL leaves its script in one group only, which may be far or slow.
+        while !newest.iter().all(exists)
+            && let Some((group, reply)) = search.next().await
+        {
+            note_existing(group, &reply, names, &mut newest);
+        }
+        Ok(newest.iter().map(exists).collect())
+    }
+
+    /// Asks all groups, and returns at least one reply, and those of the near groups.
+    async fn ask_near(
+        &self,
+        round: &mut Round<'_>,
+    ) -> Result<Vec<(GroupId, Vec<u8>)>, CommandError> {
+        let core = &self.worker.node.core;
+        let mut groups = core.known_groups();
+        round.ask(groups.iter().copied());
+        groups.retain(|group| core.round_trip(*group).is_some_and(|time| time <= NEAR));
+        self.gather(round, groups, Some(PATIENCE)).await
+    }
+
+    /// Runs `SCRIPT FLUSH`.
     async fn flush_scripts(&self, words: &[&[u8]]) -> Outcome {
+        let core = &self.worker.node.core;
+        while core.may_lack_groups() && Instant::now() < self.deadline {
+            tokio::time::sleep(POLL).await;
+        }
+        // A group with a higher generation ignores the first attempt. One that ignores the second has
+        // been flushed in between.
+        for _ in 0..2 {
+            let generation = generations::next();
+            let digits = generation.to_string();
+            let round = Round::new(core, words).at_level_8(&[b"_FLUSHSCRIPTS", digits.as_bytes()]);
+            self.flush_groups(round).await?;
+            if generations::latest() <= generation {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends a flush to all groups, and waits for those that can be reached, or that the settings require.
+    async fn flush_groups(&self, mut round: Round<'_>) -> Outcome {
         let core = self.worker.node.core.clone();
         let requires_all = (self.worker.node.settings.load()).functions_require_all_groups;
-        await_groups(&core, self.deadline).await;
-        let mut flushed = core.known_groups();
-        let mut round = Round::begin(&core, &flushed, words);
+        let hear = |replies: &[(GroupId, Vec<u8>)]| {
+            for (_, reply) in replies {
+                generations::hear_reply(reply);
+            }
+        };
+        let mut awaited = core.known_groups();
+        round.ask(awaited.iter().copied());
         PLACED.take();
-        flushed.retain(|group| !core.seems_lost(*group) && !core.is_reported_lost(*group));
-        let replies = self.gather(&mut round, flushed.clone(), None).await?;
-        if !requires_all && replies.iter().all(|(group, _)| *group != ROOT_GROUP) {
+        awaited.retain(|group| !core.seems_lost(*group) && !core.is_reported_lost(*group));
+        let replies = self.gather(&mut round, awaited, None).await?;
+        hear(&replies);
+        let flushed = BTreeSet::from_iter(replies.iter().map(|(group, _)| *group));
+        if !requires_all && !flushed.contains(&ROOT_GROUP) {
             return Ok(());
         }
         // This node may not have known all groups, or had links to them.
@@ -135,11 +199,12 @@ impl FanOutRequest {
         let mut missed = (confirmed.ok().and_then(Result::ok)).ok_or(PARTLY_FLUSHED)?;
         let core = &self.worker.node.core;
         missed.retain(|group| !flushed.contains(group));
-        let mut round = Round::begin(core, &missed, words);
+        let mut round = round.anew();
+        round.ask(missed.iter().copied());
         missed.retain(|group| requires_all || !core.is_out_of_reach(*group));
         if !missed.is_empty() {
             let replies = self.gather(&mut round, missed, None).await;
-            replies.map_err(|_| PARTLY_FLUSHED)?;
+            hear(&replies.map_err(|_| PARTLY_FLUSHED)?);
         }
         Ok(())
     }
@@ -148,7 +213,7 @@ impl FanOutRequest {
     /// answered. With `patience` these get only so much longer, and may fail.
     async fn gather(
         &self,
-        round: &mut Round,
+        round: &mut Round<'_>,
         mut awaited: BTreeSet<GroupId>,
         patience: Option<Duration>,
     ) -> Result<Vec<(GroupId, Vec<u8>)>, CommandError> {
@@ -231,19 +296,20 @@ impl Connection {
     }
 }
 
-/// Waits until a node that has just started knows all groups.
-async fn await_groups(core: &NodeCore, until: Instant) {
-    while core.may_lack_groups() && Instant::now() < until {
-        tokio::time::sleep(POLL).await;
-    }
+/// A round that loads a script, except in groups that are beyond this generation.
+fn loading<'a>(core: &'a NodeCore, generation: &'a str, text: &'a [u8]) -> Round<'a> {
+    let round = Round::new(core, &[b"SCRIPT", b"LOAD", text]);
+    round.at_level_8(&[b"_LOADSCRIPT", generation.as_bytes(), text])
 }
 
-/// Marks the `names` that a group has as `found`, according to its reply to `SCRIPT EXISTS`.
-fn note_existing(group: GroupId, reply: &[u8], names: Args<'_>, found: &mut [bool]) {
-    let answers = ReplyRef::elements(reply).unwrap_or_default();
-    for ((answer, name), is_found) in answers.into_iter().zip(names.iter()).zip(found) {
-        if ReplyRef::integer(answer) == Some(1) {
-            *is_found = true;
+/// Takes a group's reply about these `names`, and notes the `newest` generation in which each exists.
+fn note_existing(group: GroupId, reply: &[u8], names: &[&[u8]], newest: &mut [Option<u64>]) {
+    let Some(FoundScripts { generation, exist }) = generations::found_in(reply) else {
+        return;
+    };
+    for ((exists, &name), newest) in exist.into_iter().zip(names).zip(newest) {
+        if exists {
+            *newest = Some(generation).max(*newest);
         } else if let Ok(name) = name.try_into() {
             PLACED.with_borrow_mut(|placed| placed.remove(&(group, name)));
         }
@@ -258,7 +324,10 @@ fn is_placed(core: &NodeCore, place: &ScriptPlace) -> bool {
         return state.scripts.script_may_ask(&place.1).is_some();
     }
     let first = core.group().and_then(|it| it.state_unless_held());
-    let flushes = first.map(|state| state.scripts.flushes());
+    let flushes = first.map(|state| {
+        generations::hear(state.scripts.generation());
+        state.scripts.flushes()
+    });
     if flushes.is_some_and(|it| FLUSHES.replace(it) != it) {
         PLACED.take();
     }
@@ -313,8 +382,10 @@ async fn supply_all(worker: &Worker, places: BTreeSet<ScriptPlace>) {
     }
 }
 
-/// Gives a group the script with this name, unless it is known to have it.
+/// Gives the decider of a transaction the script with this name, unless it is known to have it.
 pub(super) async fn supply_script(worker: &Worker, group: GroupId, name: &[u8]) {
+    // If the group does not answer, the transaction fails by itself.
+    confirm(&worker.node, group, Callee::Script).await.ok();
     if let Ok(name) = name.try_into()
         && !is_placed(&worker.node.core, &(group, name))
     {
@@ -328,22 +399,10 @@ async fn supply(worker: &Worker, (group, name): ScriptPlace) -> Option<()> {
     if core.seems_lost(group) {
         return None;
     }
-    let ask = async |words: &[&[u8]]| {
-        let mut round = Round::begin(core, &BTreeSet::from([group]), words);
-        Some(round.next(Instant::now() + PATIENCE).await?.1)
-    };
-    if ask(&[b"SCRIPT", b"EXISTS", &name]).await? != b"*1\r\n:1\r\n" {
-        await_groups(core, Instant::now() + PATIENCE).await;
-        let mut others = core.known_groups();
-        others.retain(|other| *other != group && !core.seems_lost(*other));
-        let mut round = Round::begin(core, &others, &[b"_SCRIPTTEXT", &name]);
-        let until = Instant::now() + PATIENCE;
-        let text = loop {
-            if let Some(text) = ReplyRef::bulk(&round.next(until).await?.1) {
-                break text.to_vec();
-            }
-        };
-        ReplyRef::bulk(&ask(&[b"SCRIPT", b"LOAD", &text]).await?)?;
+    let finding = generations::finding(core, &[&name]);
+    let reply = finding.reply_of(group, Instant::now() + PATIENCE).await?;
+    if generation_of_script(&reply).is_none() {
+        copy_script(worker, group, &name).await?;
     }
     PLACED.with_borrow_mut(|placed| {
         if placed.len() >= REMEMBERED_MAX {
@@ -354,42 +413,29 @@ async fn supply(worker: &Worker, (group, name): ScriptPlace) -> Option<()> {
     Some(())
 }
 
-/// One request to several groups. Those that have not answered when it is dropped still execute it.
-struct Round {
-    mailbox: Arc<Mailbox>,
-    answered: Vec<Box<Proposal>>,
-    /// The groups whose replies have not been taken yet.
-    pending: BTreeSet<GroupId>,
+/// Gives a group a script from the first other group that has it.
+async fn copy_script(worker: &Worker, group: GroupId, name: &[u8]) -> Option<()> {
+    let (core, is_other) = (&worker.node.core, |other| other != group);
+    let mut search = Search::new(&worker.node, generations::finding(core, &[name]), &is_other);
+    loop {
+        let (source, reply) = search.next().await?;
+        let Some(generation) = generation_of_script(&reply).map(|it| it.to_string()) else {
+            continue;
+        };
+        let asking = Round::new(core, &[b"_SCRIPTTEXT", name]);
+        let reply = asking.reply_of(source, Instant::now() + PATIENCE).await;
+        if let Some(text) = reply.as_deref().and_then(ReplyRef::bulk) {
+            let loading = loading(core, &generation, text);
+            let reply = loading.reply_of(group, Instant::now() + PATIENCE).await?;
+            if !generations::hear_reply(&reply) {
+                return ReplyRef::bulk(&reply).map(drop);
+            }
+        }
+    }
 }
 
-impl Round {
-    fn begin(core: &NodeCore, groups: &BTreeSet<GroupId>, words: &[&[u8]]) -> Self {
-        let mailbox = Arc::<Mailbox>::default();
-        let propose =
-            |group: &GroupId| internal_request::proposal(*group, words, mailbox.clone(), 0);
-        let mut proposals: Vec<_> = groups.iter().flat_map(propose).collect();
-        proposals
-            .iter_mut()
-            .for_each(|it| it.request.note_scripts());
-        let pending = proposals.iter().map(|it| it.request.group()).collect();
-        core.submit(&mut proposals);
-        Self {
-            mailbox,
-            answered: Vec::new(),
-            pending,
-        }
-    }
-
-    /// The next group that answers, with its reply; `None` if none is left, or no time.
-    async fn next(&mut self, until: Instant) -> Option<(GroupId, Vec<u8>)> {
-        self.pending.first()?;
-        if self.answered.is_empty() {
-            let filled = poll_fn(|context| self.mailbox.poll_take(context, &mut self.answered));
-            tokio::time::timeout_at(until.into(), filled).await.ok()?;
-        }
-        let mut proposal = self.answered.pop()?;
-        let group = proposal.request.group();
-        self.pending.remove(&group);
-        Some((group, std::mem::take(&mut proposal.outcome.replies)))
-    }
+/// The generation of the one script that a group was asked about, unless it is missing or flushed.
+fn generation_of_script(reply: &[u8]) -> Option<u64> {
+    let FoundScripts { generation, exist } = generations::found_in(reply)?;
+    (exist == [true] && generation >= generations::latest()).then_some(generation)
 }
