@@ -6,6 +6,8 @@ use bailiwick_harness::cluster::field;
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::relay::Rule;
 
+use crate::spreading::await_reply;
+
 const NO_SCRIPT: &str = "-NOSCRIPT No matching script. Please use EVAL.";
 
 /// Node 1 has the root group and `eu:`, node 2 has `us:`, and node 3 has `ap:`.
@@ -122,14 +124,15 @@ fn the_root_group_hears_of_a_flush_from_the_others() {
 }
 
 #[test]
-fn a_node_that_returns_hears_of_the_flush_before_its_first_call_also_without_the_root_group() {
+fn a_node_that_returns_hears_of_the_flush_also_without_the_root_group() {
     let mut world = World::start(&layout()).unwrap();
     let name = load_for(&world, "ap:k");
     flush_without(&mut world, 3);
     world.cluster.kill(1).unwrap();
     world.cluster.spawn(3).unwrap();
-    let reply = first_reply(&world, 3, &format!("EVALSHA {name} 1 ap:k"));
-    assert_eq!(reply, Value::Error(NO_SCRIPT[1..].to_owned()));
+    assert_eq!(first_reply(&world, 3, "GET ap:k"), Value::Null);
+    let call = format!("EVALSHA {name} 1 ap:k");
+    await_reply(&mut world.cluster.lines(3), &call, NO_SCRIPT);
     // Alone, it still loads and runs scripts.
     world.cluster.kill(2).unwrap();
     let mut client = world.cluster.lines(3);

@@ -3,7 +3,7 @@
 //! A change of libraries does not wait for a lost group, and the root group's leader supplies that only
 //! some time after its return. So after an interruption, the first call in each group compares its
 //! libraries with the root group's. The calls of a thread share that comparison. `EVALSHA` waits in
-//! the same way for a comparison of [`generations`].
+//! the same way until its own group has the latest of the [`generations`] that the thread knows.
 //!
 //! *Invariant: a call runs only after such a comparison, which leaves out other groups that do not answer.*
 

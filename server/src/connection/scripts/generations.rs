@@ -4,9 +4,9 @@
 //! hears of one. Each thread remembers the latest that it has heard of.
 //!
 //! *Invariant: a thread calls, reports and copies no script of a lower generation than that.* After an
-//! interruption it first asks the groups that it can reach.
+//! interruption it asks the other groups, but no request waits for these: they may be lost or busy.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -16,7 +16,6 @@ use bailiwick_frame::{ErrorCode, ReplyRef};
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::FoundScripts;
-use tokio::sync::watch;
 use tokio::task::spawn_local;
 
 use super::PLACED;
@@ -29,8 +28,8 @@ const CLOCK_MAX_NS: u128 = 1 << 62;
 
 thread_local! {
     static LATEST: Cell<u64> = const { Cell::new(0) };
-    /// The state of the links when the last survey began, and a channel that closes at its end.
-    static SURVEY: RefCell<Option<(Connectivity, watch::Receiver<()>)>> = const { RefCell::new(None) };
+    /// The state of the links when the last survey began.
+    static SURVEYED: Cell<Option<Connectivity>> = const { Cell::new(None) };
 }
 
 /// The highest generation that this thread has heard of.
@@ -80,24 +79,22 @@ pub(super) fn found_in(reply: &[u8]) -> Option<FoundScripts> {
     })
 }
 
-/// Hears of the flushes that this node may have missed, once after each interruption that concerns a group.
-pub(super) async fn survey(node: &Arc<Node>, group: GroupId) {
+/// Hears of the flushes that this node may have missed, once after each interruption that concerns a
+/// group. Its own replicas tell at once, and the other groups in the background.
+pub(super) fn survey(node: &Arc<Node>, group: GroupId) {
     if !has_peers(&node.core) || node.core.lasting_level() < Level::V8 {
         return;
     }
-    let connectivity = Connectivity::of(&node.core, group);
-    let mut end = SURVEY.with_borrow_mut(|last| match last {
-        Some((began_with, end)) if *began_with == connectivity => end.clone(),
-        _ => {
-            let (node, (running, end)) = (node.clone(), watch::channel(()));
-            spawn_local(async move {
-                ask_all(&node).await;
-                drop(running);
-            });
-            last.insert((connectivity, end)).1.clone()
-        }
-    });
-    end.changed().await.ok();
+    let connectivity = Some(Connectivity::of(&node.core, group));
+    if SURVEYED.replace(connectivity) == connectivity {
+        return;
+    }
+    for replica in node.core.group_replicas.all().values() {
+        let generation = (replica.state_unless_held()).map(|it| it.scripts.generation());
+        hear(generation.unwrap_or(0));
+    }
+    let node = node.clone();
+    spawn_local(async move { ask_all(&node).await });
 }
 
 async fn ask_all(node: &Node) {
@@ -106,13 +103,8 @@ async fn ask_all(node: &Node) {
     let is_mesh = core.host().is_some_and(|it| it.links().is_mesh());
     let includes = |group| is_mesh || group == ROOT_GROUP || core.round_trip(group).is_some();
     let mut search = Search::new(node, Round::new(core, &[b"_FINDSCRIPTS"]), &includes);
-    while let Some((group, reply)) = search.next().await {
-        let is_member =
-            (core.group_replicas.get(group)).is_some_and(|it| it.standing().takes_part());
-        // This node is back in the cluster, and a lost group must not hold up its calls.
-        if found_in(&reply).is_some() && !is_member {
-            search.stop_awaiting_links();
-        }
+    while let Some((_, reply)) = search.next().await {
+        found_in(&reply);
     }
 }
 
@@ -122,7 +114,7 @@ pub(super) async fn catch_up(
     group: GroupId,
     deadline: Instant,
 ) -> Result<(), Unconfirmed> {
-    survey(node, group).await;
+    survey(node, group);
     let mut generation = 0;
     let mut has_asked = false;
     while generation < latest() && node.core.lasting_level() >= Level::V8 {

@@ -97,7 +97,7 @@ impl FanOutRequest {
             tokio::time::sleep(POLL).await;
         }
         // Near groups may have missed a flush, and would drop a new script when they hear of it.
-        generations::survey(&self.worker.node, ROOT_GROUP).await;
+        generations::survey(&self.worker.node, ROOT_GROUP);
         if command.name == "exists" {
             let found = self.find_scripts(&words[2..]).await?;
             out.array(found.len());

@@ -132,12 +132,6 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// From now on, groups without links count as lost.
-    pub(super) fn stop_awaiting_links(&mut self) {
-        self.relinked = Instant::now();
-        self.until = self.until.min(self.relinked + PATIENCE);
-    }
-
     /// The next group that answers, with its reply; `None` if no other is expected to.
     pub(super) async fn next(&mut self) -> Option<(GroupId, Vec<u8>)> {
         loop {
