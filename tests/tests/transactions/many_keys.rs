@@ -1,4 +1,4 @@
-//! Scripts on thousands of keys that they do not name, while these keys change or move.
+//! Scripts on many keys that they do not name, while these keys change, move or get their homes.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -6,6 +6,7 @@ use std::thread;
 use bailiwick_harness::lines::Lines;
 
 use super::three_regions;
+use crate::spreading::await_reply;
 
 const JOBS: u64 = 2000;
 /// Adds `ARGV[1]` jobs to the queue `KEYS[1]`. Every 100th is too large to be lent cheaply.
@@ -72,4 +73,22 @@ fn a_long_queue_is_drained_while_its_jobs_move() {
         }
     });
     assert_eq!(client.call("DBSIZE"), ":1");
+}
+
+#[test]
+fn a_script_gives_homes_to_several_children() {
+    let world = three_regions();
+    await_reply(
+        &mut world.cluster.lines(1),
+        "PREFIX SET room: EACH :",
+        "+OK",
+    );
+    let script = "local n = 0 for i = 1, ARGV[2] do n = n + redis.call('incr', 'us:' .. ARGV[1] .. i) \
+        + redis.call('incr', 'room:' .. ARGV[1] .. i % 20 .. ':' .. i) end return n";
+    for (node, name, rounds) in [(3, "a", 2), (1, "b", 40), (3, "c", 600)] {
+        let client = &mut world.cluster.lines(node);
+        let reply = client.call(&format!("EVAL \"{script}\" 0 {name} {rounds}"));
+        assert_eq!(reply, format!(":{}", 2 * rounds));
+        assert_eq!(client.call(&format!("GET room:{name}2:2")), "$1|1");
+    }
 }

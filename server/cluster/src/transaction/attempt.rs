@@ -165,12 +165,15 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
 
     /// Asks a group only for the versions of its keys.
     pub(super) fn send_probe(&self, to: &Assignment<'a>) -> G::Sent {
-        self.send_keys(PartCommand::Peek, to)
+        let words = part_command(PartCommand::Peek, &self.head_for(to), to.keys(), &[]);
+        self.groups.send(to.group, &words)
     }
 
-    /// Sends a group a part without steps.
-    pub(super) fn send_keys(&self, command: PartCommand, to: &Assignment<'a>) -> G::Sent {
-        let words = part_command(command, &self.head_for(to), to.keys(), &[]);
+    /// Holds a group's keys for the attempt's patience, and so much longer.
+    pub(super) fn send_hold(&self, to: &Assignment<'a>, further_ms: u64) -> G::Sent {
+        let mut part = self.head_for(to);
+        part.patience_ms += further_ms;
+        let words = part_command(PartCommand::Hold, &part, to.keys(), &[]);
         self.groups.send(to.group, &words)
     }
 

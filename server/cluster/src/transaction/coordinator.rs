@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bailiwick_authority::authority::NotServed;
-use bailiwick_authority::transactions::{MANY_KEYS, Priority, TransactionPart, max_loan_bytes};
+use bailiwick_authority::transactions::{Priority, TransactionPart, max_loan_bytes};
 use bailiwick_frame::Encoder;
 use bailiwick_frame::RequestBuf;
 use bailiwick_group::proposal::{Proposal, ProposalOutcome, Unserved};
@@ -56,7 +56,7 @@ const PATIENCE_MS: u64 = 1000;
 const MAX_DOUBLINGS: u32 = 3;
 const BYTES_PER_MS: usize = 2048;
 /// It is also longer by a millisecond for so many found keys and calls.
-const USES_PER_MS: usize = 32;
+pub(super) const USES_PER_MS: usize = 32;
 
 const TOO_LONG: CommandError = CommandError::text(
     "CROSSSLOT The keys belong to different groups, and a transaction across groups has at most 256 \
@@ -390,6 +390,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             }
             let terms = RehearsalTerms {
                 moved: &self.findings.hints,
+                child_homes: &self.findings.child_homes,
                 has_met_move: self.effort.detours > 0,
                 extra_time: self.extra_time,
             };
@@ -453,6 +454,11 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                 predictor.needed.insert(key.clone());
                 keys.insert(key)
             }
+            Ok(RehearsalEnd::ManyKeys) => {
+                predictor.forecast = None;
+                predictor.expect_many_keys();
+                false
+            }
             Err(setbacks) => {
                 self.effort.attempts += 1;
                 return AttemptEnd::SetBack(setbacks.into_iter().map(undecided).collect(), outline);
@@ -466,7 +472,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
     /// Whether the forecast is worth another attempt after these setbacks.
     fn keeps_forecast(&self, setbacks: &[Setback]) -> bool {
         let predictor = &self.findings.predictor;
-        if self.has_many_keys() && !predictor.lists {
+        if predictor.expects_many_keys && !predictor.lists {
             // During a rebalance, some of its keys would move in every new rehearsal.
             return setbacks.iter().all(|it| {
                 matches!(
@@ -479,10 +485,6 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
         !self.request.is_batch
             && predictor.stage < PredictionStage::Held
             && matches!(setbacks, [Setback::UnknownDelay(..)])
-    }
-
-    fn has_many_keys(&self) -> bool {
-        !self.request.is_batch && self.findings.keys.len() >= MANY_KEYS
     }
 
     /// Prepares the next attempt, and waits if that is of use.
@@ -517,10 +519,6 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             match setback {
                 Setback::Conflict(key) => {
                     rare::mark("transaction-met-lock");
-                    if self.has_many_keys() {
-                        // Its keys are in use, so they would change during so long a rehearsal.
-                        self.findings.predictor.reach(PredictionStage::Held);
-                    }
                     (self.effort.conflicts, waits) = (before.conflicts + 1, true);
                     reason =
                         CommandError::composed(NotServed::Locked { key: key.into() }.to_string());
@@ -605,7 +603,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             return Err(Ending::Failed(ELUSIVE));
         }
         if waits {
-            self.extra_time.note_wait();
+            self.extra_time.note_wait(self.groups);
         }
         self.extra_time.grant(self.groups, self.findings.keys.len());
         if self.groups.is_late() {
@@ -631,6 +629,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
         // Groups with outdated knowledge could name each other for long.
         if self.effort.detours.is_multiple_of(MAX_HOPS) {
             self.findings.hints.clear();
+            self.findings.child_homes.clear();
         }
         let children = self.children_among(&keys, not_served);
         let mut is_known = self.findings.relocate(self.groups, keys, not_served);
@@ -704,6 +703,8 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                 .hints
                 .extend(home.map(|home| (key.into(), *home)));
         }
+        let homes = locator.homes.iter();
+        (self.findings.child_homes).extend(homes.map(|(child, home)| (child[..].into(), *home)));
         Ok(!locator.homes.is_empty())
     }
 

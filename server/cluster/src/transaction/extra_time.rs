@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::GroupAccess;
 
 const TIME_PER_FOUND_KEY: Duration = Duration::from_micros(500);
-/// Number of attempts that may meet a lock or a moving prefix. Passing ones take only a few.
+/// Number of attempts in the extra time that may meet a lock or a moving prefix.
 const MAX_WAITS: u32 = 16;
 
 #[derive(Clone, Copy)]
@@ -23,8 +23,10 @@ impl ExtraTime {
     /// For batches, and after a group has not answered.
     pub(super) const NONE: Self = Self { waits_left: 0 };
 
-    pub(super) fn note_wait(&mut self) {
-        self.waits_left = self.waits_left.saturating_sub(1);
+    /// Counts a wait if `request-timeout` is over. The caller grants the time again.
+    pub(super) fn note_wait(&mut self, groups: &impl GroupAccess) {
+        groups.set_extra_time(Duration::ZERO);
+        self.waits_left = self.waits_left.saturating_sub(groups.is_late().into());
     }
 
     /// Moves the deadline of a transaction that has found so many keys.

@@ -44,6 +44,8 @@ pub(super) struct Findings {
     pub(super) keys: BTreeSet<Box<[u8]>>,
     /// Keys that are not where the directory has them.
     pub(super) hints: BTreeMap<Box<[u8]>, GroupId>,
+    /// The groups that serve children, for keys that only a rehearsal meets.
+    pub(super) child_homes: BTreeMap<Box<[u8]>, GroupId>,
     /// A group whose keys are too large to be lent.
     pub(super) decider: Option<GroupId>,
     /// Empty unless a step is about all keys.

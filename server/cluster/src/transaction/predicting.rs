@@ -66,6 +66,8 @@ pub(super) struct Predictor {
     pub(super) needed: BTreeSet<Key>,
     /// True once the next attempt has had a forecast. Its further rehearsals only add keys.
     has_adopted: bool,
+    /// True once a script is known to use many keys that it does not name.
+    pub(super) expects_many_keys: bool,
     was_mispredicted: bool,
     held_failures: u32,
 }
@@ -118,6 +120,12 @@ impl Predictor {
 
     pub(super) fn reach(&mut self, stage: PredictionStage) {
         self.stage = self.stage.max(stage);
+    }
+
+    /// Has the known keys held, as Redis would keep them from other clients during so long a script.
+    pub(super) fn expect_many_keys(&mut self) {
+        self.expects_many_keys = true;
+        self.reach(PredictionStage::Held);
     }
 
     /// Whether attempts do without anything that calls need.

@@ -12,13 +12,12 @@ use bailiwick_frame::RequestBuf;
 use bailiwick_group::proposal::ProposalOutcome;
 use bailiwick_keyspace::slot_range::covers;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::{
-    CommandError, PartCommand, Progress, Rehearsal, RehearsalSetup,
-};
+use bailiwick_state_machine::commands::{Progress, Rehearsal, RehearsalSetup};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::attempt::{SLOW, Setback, TransactionAttempt};
 use super::census::HAS_OPEN_KEYS;
+use super::coordinator::USES_PER_MS;
 use super::extra_time::ExtraTime;
 use super::hints::ScriptHints;
 use super::predicting::{Forecast, PredictionStage};
@@ -31,21 +30,19 @@ const HOLD_RENEWAL_PERCENT: u64 = 40;
 /// Number of renewals within one run or round of requests. A lost group or an endless script must not
 /// keep the keys of other groups held.
 const MAX_RENEWALS: u32 = 2;
+/// The same within a run on many keys. The limits of steps and of keys end it earlier.
+const MAX_RENEWALS_OF_LONG_RUN: u32 = 150;
 /// Number of rounds in a row that a rehearsal of many keys repeats because some of them are moving.
 const MAX_REPEATED_ROUNDS: u32 = 4;
 /// Time in which a move usually ends, and the directory learns of that.
 const MOVE_PAUSE: Duration = Duration::from_millis(50);
-
-const TOO_MANY_KEYS: CommandError = CommandError::text(
-    "ERR The script uses millions of keys of different groups; give them one prefix or hash tag, or \
-     work in smaller steps. Nothing was done",
-);
 
 /// What the coordinator tells a rehearsal.
 #[derive(Clone, Copy)]
 pub(super) struct RehearsalTerms<'a> {
     /// Keys that are not where the directory has them.
     pub(super) moved: &'a BTreeMap<Key, GroupId>,
+    pub(super) child_homes: &'a BTreeMap<Key, GroupId>,
     pub(super) has_met_move: bool,
     pub(super) extra_time: ExtraTime,
 }
@@ -55,6 +52,8 @@ pub(super) enum RehearsalEnd {
     Predicted(Box<Forecast>),
     /// The plan has to consider this key before its value may be used.
     Found(Key),
+    /// It has stopped, and has to begin again under a hold.
+    ManyKeys,
 }
 
 /// The keys of a rehearsal's request. Only `_TRY request numkeys key..` has any.
@@ -74,28 +73,37 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
         }
         self.check_deadline()?;
         self.supply_scripts().await?;
-        let (mut pins, renewals) = (BTreeMap::new(), Cell::new(0));
+        let (mut pins, renewals_left) = (BTreeMap::new(), Cell::new(0));
         if self.predictor.stage < PredictionStage::Held {
-            return self.run_rehearsal(pins, terms, &renewals).await;
+            return self.run_rehearsal(pins, terms, &renewals_left).await;
         }
-        let hold = || {
+        let hold = |further_ms| {
             let all = self.plan.assignments();
-            Vec::from_iter(all.map(|it| (it.group, self.send_keys(PartCommand::Hold, it))))
+            Vec::from_iter(all.map(|it| (it.group, self.send_hold(it, further_ms))))
         };
-        let outcomes = self.await_groups(hold()).await?;
+        let outcomes = self.await_groups(hold(0)).await?;
         for (from, outcome) in self.plan.assignments().zip(outcomes) {
             let answer = self.judge(from, outcome).map_err(|it| vec![it])?;
             if let PartReport::Held(pin) = answer.report() {
                 pins.insert(from.group, pin);
             }
         }
-        let mut running = pin!(self.run_rehearsal(pins, terms, &renewals));
+        let mut running = pin!(self.run_rehearsal(pins, terms, &renewals_left));
         let renewal = Duration::from_millis(self.head.patience_ms * HOLD_RENEWAL_PERCENT / 100);
         loop {
             let mut ends = finish_within(self.groups, renewal, [running.as_mut()]).await;
             match ends.remove(0) {
+                Some(Ok(RehearsalEnd::Predicted(forecast))) if self.predictor.expects_many_keys => {
+                    // The holds have to last until so large an attempt has reached the decider.
+                    let keys: usize = forecast.prediction.used.iter().map(Vec::len).sum();
+                    drop(hold((keys / USES_PER_MS) as u64));
+                    return Ok(RehearsalEnd::Predicted(forecast));
+                }
                 Some(end) => return end,
-                None if renewals.replace(renewals.get() + 1) < MAX_RENEWALS => drop(hold()),
+                None if renewals_left.get() > 0 => {
+                    renewals_left.set(renewals_left.get() - 1);
+                    drop(hold(0));
+                }
                 None => {}
             }
         }
@@ -105,17 +113,20 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
         &self,
         pins: BTreeMap<GroupId, TimePin>,
         terms: RehearsalTerms<'_>,
-        renewals: &Cell<u32>,
+        renewals_left: &Cell<u32>,
     ) -> Result<RehearsalEnd, Vec<Setback>> {
         let setup = self.rehearsal_setup(pins.clone(), terms);
         let (seed, hinted) = (setup.seed, setup.large.clone());
         let mut rehearsal = Rehearsal::new(setup);
         let (planned, mut repeated_rounds) = (self.plan.table.keys.len(), 0);
         let prediction = loop {
-            renewals.set(0);
+            renewals_left.set(match self.predictor.expects_many_keys {
+                true => MAX_RENEWALS_OF_LONG_RUN,
+                false => MAX_RENEWALS,
+            });
             let progress;
             (rehearsal, progress) = self.groups.rehearse(rehearsal).await;
-            renewals.set(0);
+            renewals_left.set(MAX_RENEWALS);
             match progress {
                 Progress::Done(prediction) => break prediction,
                 Progress::Ask(requests) => {
@@ -131,6 +142,7 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
                     }
                 }
                 Progress::Replan(key) => return Ok(RehearsalEnd::Found(key)),
+                Progress::ManyKeys => return Ok(RehearsalEnd::ManyKeys),
                 Progress::NeedsAllKeys => return Err(vec![Setback::NeedsAllKeys]),
                 Progress::ListsOpenKeys => {
                     return Err(vec![Setback::Failed(
@@ -138,11 +150,8 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
                         HAS_OPEN_KEYS,
                     )]);
                 }
-                Progress::TooManyKeys => {
-                    return Err(vec![Setback::Failed(
-                        self.plan.decider.group,
-                        TOO_MANY_KEYS,
-                    )]);
+                Progress::Fail(error) => {
+                    return Err(vec![Setback::Failed(self.plan.decider.group, error)]);
                 }
                 // With no key to blame, a batch cuts its scripts.
                 Progress::Slow if self.request.is_batch => {
@@ -198,8 +207,14 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
             pins,
             homes: keys.clone().map(|it| (it.name.into(), it.group)).collect(),
             moved: terms.moved.clone(),
-            has_met_move: terms.has_met_move && plan.table.keys.len() >= MANY_KEYS,
+            child_homes: terms.child_homes.clone(),
+            // The hold of a script that lists keys would stop whole groups.
+            stops_at_many_keys: !self.request.is_batch
+                && !self.predictor.lists
+                && !self.predictor.expects_many_keys,
+            has_met_move: terms.has_met_move && self.predictor.expects_many_keys,
             is_batch: self.request.is_batch,
+            is_command: self.request.is_command,
             callable: match self.predictor.stage {
                 PredictionStage::Lending => Some(BTreeSet::new()),
                 _ => plan.callable.clone(),

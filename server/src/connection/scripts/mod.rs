@@ -5,7 +5,7 @@
 //! agree on anything. `SCRIPT LOAD` goes to all of them, and is answered when the near ones have
 //! it. Before a batch with `EVALSHA` runs, a group that lacks the script gets it from any other.
 //! That covers groups that were slow, away, or not yet created. [`generations`] keep it from
-//! undoing a flush.
+//! undoing a flush; as the one exception, they drop a script that only groups without that flush have.
 //!
 //! Libraries have names and can be replaced, so their changes need an order
 //! ([`libraries`](bailiwick_cluster::routing::libraries)).

@@ -15,15 +15,15 @@ fn remove_keys(groups: &InstantGroups, count: usize) -> String {
 }
 
 #[test]
-fn a_slow_script_gets_time_for_its_keys_and_is_rehearsed_once() {
-    for (keys, reply) in [(20_000, ":1|"), (2, "-TRYAGAIN")] {
+fn a_slow_script_gets_time_for_its_keys() {
+    for (keys, reply, rehearsals) in [(40_000, ":1|", 2), (2, "-TRYAGAIN", 1)] {
         let mut groups = InstantGroups::new();
         groups.cost("SET near:1 v");
         (groups.delay_ms, groups.timeout) = (1500, Some(Duration::from_secs(1)));
         let answer = remove_keys(&groups, keys);
         assert!(answer.starts_with(reply), "{answer}");
         let effort = groups.effort.get();
-        assert_eq!((effort.rehearsals, effort.mismatches), (1, 0));
+        assert_eq!((effort.rehearsals, effort.mismatches), (rehearsals, 0));
     }
 }
 
@@ -56,10 +56,31 @@ fn a_hold_lasts_as_long_as_the_patience_of_its_attempt() {
 
 #[test]
 fn a_script_that_keeps_waiting_loses_its_extra_time() {
-    let (groups, mut extra_time) = (InstantGroups::new(), ExtraTime::FULL);
-    for (waits, seconds) in [(0, 50), (4, 50), (20, 0)] {
-        (0..waits).for_each(|_| extra_time.note_wait());
+    let (mut groups, mut extra_time) = (InstantGroups::new(), ExtraTime::FULL);
+    let is_over = Some(Duration::ZERO);
+    for (timeout, waits, seconds) in [(None, 100, 50), (is_over, 4, 50), (is_over, 20, 0)] {
+        groups.timeout = timeout;
+        (0..waits).for_each(|_| extra_time.note_wait(&groups));
         extra_time.grant(&groups, 100_000);
         assert_eq!(groups.extra_time.get().as_secs(), seconds);
     }
+}
+
+#[test]
+fn a_script_that_creates_many_keys_needs_one_attempt() {
+    let groups = InstantGroups::new();
+    let script = "for\ti=1,20000\tdo\tredis.call('set','near:'..i,ARGV[1])end;return(1)";
+    let line = format!("EVAL {script} 2 here:a here:b {}", "v".repeat(600));
+    assert_eq!(groups.cost_after(&line, Some("near:1")).0, ":1|");
+    assert_eq!(groups.effort.get().attempts, 1);
+    assert_eq!(groups.cost("EXISTS here:a near:1 near:20000").0, ":2|");
+}
+
+#[test]
+fn an_endless_script_on_many_keys_is_not_logged() {
+    let groups = InstantGroups::new();
+    let script = "for\ti=1,5000\tdo\tredis.call('set','near:'..i,1)end;while(true)do\tend";
+    let (reply, _, entries) = groups.cost_after(&format!("EVAL {script} 1 here:a"), Some("near:1"));
+    assert!(reply.starts_with("-ERR the script was ended"), "{reply}");
+    assert_eq!(entries, 2, "a hold and its end");
 }

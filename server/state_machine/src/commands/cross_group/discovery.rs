@@ -94,8 +94,8 @@ pub(super) fn run_decisive(
         found.extend(missing.iter().filter(|key| is_free(key)).cloned());
         // A further run could only find more keys, and a rehearsal does that outside the log.
         let is_futile = found.len() - known < missing.len()
-            && part.rehearsed().is_some()
-            && part.has_many_keys();
+            && part.head.calls.is_some()
+            && (part.has_many_keys() || scratch.is_exhausted());
         if found.len() == known || runs == MAX_RUNS || is_futile {
             // The names of the missing keys may follow from these, so they must not change meanwhile.
             let until_ms = reserved_until_ms(ctx, part.head.patience_ms);

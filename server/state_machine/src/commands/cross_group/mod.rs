@@ -355,8 +355,7 @@ fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     );
     ctx.keyspace.raise_databases(part.database_count);
     // What a script does beside its keys could not wait for the verdict.
-    let has_script = part.steps.iter().any(|it| it.command.runs_script());
-    if has_script || ctx.authority.transactions.is_prepared(part.head.id) {
+    if part.runs_script() || ctx.authority.transactions.is_prepared(part.head.id) {
         return Err(MALFORMED);
     }
     residency::note_calls(ctx.authority, &part, ctx.now_ms);
@@ -436,10 +435,7 @@ fn decide(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
         out.position(),
     );
     // Such a script is going to exceed its budget, and its keys would be copied twice.
-    if ctx.script.step_budget.is_some()
-        && part.has_many_keys()
-        && part.steps.iter().any(|it| it.command.runs_script())
-    {
+    if ctx.script.step_budget.is_some() && part.has_many_keys() && part.runs_script() {
         return Err(CommandError::StepBudget);
     }
     ctx.keyspace.raise_databases(part.database_count);

@@ -145,6 +145,10 @@ impl<'a> ParsedPart<'a> {
         self.head.batch.is_none() && self.keys.len() + foreign.sum::<usize>() >= MANY_KEYS
     }
 
+    pub(super) fn runs_script(&self) -> bool {
+        self.steps.iter().any(|it| it.command.runs_script())
+    }
+
     /// The keys that stay in this group.
     pub(super) fn kept(&self) -> Args<'a> {
         self.keys.before(self.keys.len() - self.head.lent)

@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
+use bailiwick_authority::transactions::MANY_KEYS;
 use bailiwick_frame::Args;
 use bailiwick_ids::GroupId;
 
@@ -13,6 +14,9 @@ use crate::commands::{Command, Keys, lookup_logged, sort_patterns};
 /// ended.
 const MAX_GUESSES: usize = 100_000;
 const MAX_MISSING_BYTES: usize = 4 << 20;
+/// Where a rehearsal can find the keys, a run guesses only this often, and for each key that it has.
+const FEW_GUESSES: usize = 2 * MANY_KEYS;
+const GUESSES_PER_KEY: usize = 4;
 
 /// The keys whose values are at hand.
 ///
@@ -27,6 +31,8 @@ pub struct KeyScope<'a> {
     is_open: bool,
     /// True if another attempt can give scripts the keys of all groups.
     pub(super) may_list: bool,
+    /// True if the steps are scripts, whose next attempt can be rehearsed.
+    pub(super) may_rehearse: bool,
     deviation: RefCell<Option<Deviation>>,
     missing: RefCell<BTreeSet<Box<[u8]>>>,
     guesses: Cell<usize>,
@@ -117,7 +123,16 @@ impl<'a> KeyScope<'a> {
         }
         self.guesses
             .set(self.guesses.get() + usize::from(!missing.is_empty()));
-        self.guesses.get() <= MAX_GUESSES && self.missing_bytes.get() <= MAX_MISSING_BYTES
+        !self.is_exhausted()
+    }
+
+    /// Whether the steps have guessed for long enough.
+    pub(super) fn is_exhausted(&self) -> bool {
+        let max_guesses = match self.may_rehearse {
+            true => MAX_GUESSES.min(FEW_GUESSES + GUESSES_PER_KEY * self.known.len()),
+            false => MAX_GUESSES,
+        };
+        self.guesses.get() > max_guesses || self.missing_bytes.get() > MAX_MISSING_BYTES
     }
 
     pub(super) fn take_missing(&self) -> BTreeSet<Box<[u8]>> {

@@ -84,6 +84,7 @@ impl<'a> Scratch<'a> {
         if let Some(scope) = &mut scratch.scope {
             // A transaction that locks whole groups without a rehearsal flushes or swaps.
             scope.may_list = part.head.calls.is_some() && part.head.whole_group.is_none();
+            scope.may_rehearse = part.head.calls.is_some() && part.runs_script();
             for (at, loan) in loans.iter().enumerate() {
                 scope
                     .called
@@ -324,6 +325,11 @@ impl<'a> Scratch<'a> {
 
     pub(super) fn take_deviation(&self) -> Option<Deviation> {
         self.scope.as_ref()?.take_deviation()
+    }
+
+    /// Whether a step was ended because it has used too many keys without having them.
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.scope.as_ref().is_some_and(KeyScope::is_exhausted)
     }
 
     /// The keys that the steps have used without having them.

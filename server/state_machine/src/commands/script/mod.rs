@@ -64,6 +64,7 @@ pub use generations::FoundScripts;
 pub(super) use input::TOO_LONG_FOR_BATCH;
 pub use input::{QUICK_STEPS, ScriptInput, StepBudget};
 pub use observer::{ScriptObserver, ScriptView, testing_script_view};
+pub(super) use run::too_many_steps;
 pub use store::Scripts;
 pub use texts::text_may_ask;
 pub use trial::{is_worth_trying, trial_of};

@@ -276,6 +276,13 @@ fn explained(raised: &RaisedError, name: Name<'_>) -> CommandError {
     })
 }
 
+/// The error of a script that is ended at the limit for logged ones.
+pub(in crate::commands) fn too_many_steps() -> CommandError {
+    CommandError::composed(format!(
+        "ERR the script was ended after {MAX_STEPS} steps, and nothing that it did stays"
+    ))
+}
+
 fn error_of(ended: Ended, name: Name<'_>, input: &ScriptInput<'_>) -> CommandError {
     match ended {
         Ended::NotServed(not_served) => CommandError::NotServed(Box::new(not_served)),
@@ -287,9 +294,7 @@ fn error_of(ended: Ended, name: Name<'_>, input: &ScriptInput<'_>) -> CommandErr
             question: question.bytes().to_vec(),
         })),
         Ended::Steps if input.is_batched => TOO_LONG_FOR_BATCH,
-        Ended::Steps => CommandError::composed(format!(
-            "ERR the script was ended after {MAX_STEPS} steps, and nothing that it did stays"
-        )),
+        Ended::Steps => too_many_steps(),
         Ended::Budget => CommandError::StepBudget,
         Ended::Killed(place) => {
             let order = match name {

@@ -1,5 +1,7 @@
 //! Decides which keys are at hand, and which are called.
 
+use std::ops::Bound;
+
 use bailiwick_authority::authority::Place;
 use bailiwick_authority::policy::Policies;
 use bailiwick_authority::transactions::{Key, SMALL_VALUE_BYTES};
@@ -51,6 +53,14 @@ pub(super) struct KeyMeasure {
 }
 
 impl RehearsalSetup {
+    /// The group of a key, if earlier attempts know better than the directory.
+    fn known_group(&self, key: &[u8]) -> Option<GroupId> {
+        let up_to_key = (Bound::Unbounded, Bound::Included(key));
+        let child = self.child_homes.range::<[u8], _>(up_to_key).next_back();
+        let home = child.filter(|it| key.starts_with(it.0)).map(|it| it.1);
+        self.moved.get(key).or(home).copied()
+    }
+
     /// Whether the key has a rule `WITHIN`, and would not change what the plan allows.
     pub(super) fn has_planned_rule(&self, policies: &Policies, group: GroupId, key: &[u8]) -> bool {
         let rule = policies.within(key);
@@ -110,7 +120,7 @@ impl Rehearsal {
     pub(super) fn meet(&mut self, key: &[u8], local: &dyn LocalGroups) -> Option<&KnownKey> {
         if !self.keys.contains_key(key) {
             let planned = self.setup.homes.get(key).copied();
-            let moved = self.setup.moved.get(key).copied();
+            let moved = self.setup.known_group(key);
             let group = planned.or(moved).or_else(|| local.home(key))?;
             let measure = self.read_locally(group, key, local);
             // That saves a round, but is only for keys whose rules the plan respects.

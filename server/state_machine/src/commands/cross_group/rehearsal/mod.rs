@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use bailiwick_authority::policy::Policies;
 use bailiwick_authority::transactions::{
-    CallList, Key, PartCalls, Priority, TimePin, TransactionId,
+    CallList, Key, MANY_KEYS, PartCalls, Priority, TimePin, TransactionId,
 };
 use bailiwick_frame::{Encoder, Protocol, RequestBuf};
 use bailiwick_ids::GroupId;
@@ -36,6 +36,7 @@ use super::key_hashing::MapByKey;
 use super::part::PartStep;
 use super::sandbox::{INPUT, Sandbox};
 use super::scratch::run_steps;
+use crate::commands::script::too_many_steps;
 use crate::commands::{
     CommandError, Handler, QUICK_STEPS, ScriptInput, Scripts, StepBudget, lookup_logged,
 };
@@ -52,8 +53,9 @@ const RUNS_PER_TURN: usize = 8;
 const MAX_CALL_BYTES: usize = 128 << 20;
 /// Maximum memory for the names of the keys, and for what is known about them beside values.
 const MAX_KEY_BYTES: usize = 512 << 20;
-/// Further growth of the decider's keyspace in steps that list keys, since no loan replaces a listing.
-const LISTING_GROWTH_BYTES: usize = 128 << 20;
+/// Further growth of the decider's keyspace in slow runs, which may create many keys, and in steps that
+/// list keys, since no loan replaces a listing.
+const FURTHER_GROWTH_BYTES: usize = 128 << 20;
 
 /// What the coordinator's node knows without asking.
 pub trait LocalGroups: Send + Sync {
@@ -87,10 +89,16 @@ pub struct RehearsalSetup {
     pub homes: BTreeMap<Key, GroupId>,
     /// Keys that are not where the directory has them.
     pub moved: BTreeMap<Key, GroupId>,
+    /// The groups that serve children, by their prefixes. The directory can only guess these.
+    pub child_homes: BTreeMap<Key, GroupId>,
+    /// True if it is to report [`Progress::ManyKeys`].
+    pub stops_at_many_keys: bool,
     /// True if keys have moved away from an earlier attempt or rehearsal.
     pub has_met_move: bool,
     /// True if the steps are those of a batch.
     pub is_batch: bool,
+    /// True if the only step is the whole request, so that its error is the client's.
+    pub is_command: bool,
     /// The participants that may receive calls; `None` if all may.
     pub callable: Option<BTreeSet<GroupId>>,
     /// All groups if listings are calls, and otherwise empty.
@@ -130,8 +138,10 @@ pub enum Progress {
     NeedsAllKeys,
     /// A listing may match keys of an open prefix.
     ListsOpenKeys,
-    /// The steps use more keys than a transaction can have.
-    TooManyKeys,
+    /// The steps use so many keys that some would change before the attempt, unless they are held.
+    ManyKeys,
+    /// The transaction ends with this error.
+    Fail(CommandError),
     /// It has to go on where it may take long.
     Slow,
     /// The keys change too fast, or a group has refused.
@@ -339,14 +349,14 @@ impl Rehearsal {
     }
 
     /// The decider's surroundings, without keys.
-    fn sandbox(&mut self, steps: &[PartStep<'_>]) -> Sandbox {
+    fn sandbox(&mut self, steps: &[PartStep<'_>], is_quick: bool) -> Sandbox {
         let mut sandbox = Sandbox::new(self.basis(self.setup.decider).scratch());
         for step in steps {
             sandbox.keyspace.raise_databases(step.database + 1);
             sandbox.allow_for(step.args.iter());
         }
-        if !self.setup.census.is_empty() {
-            sandbox.allow(LISTING_GROWTH_BYTES);
+        if !self.setup.census.is_empty() || !is_quick && self.may_be_slow() {
+            sandbox.allow(FURTHER_GROWTH_BYTES);
         }
         for basis in self.groups.values().filter_map(|it| it.basis.as_ref()) {
             basis.lend_marks(&mut sandbox.keyspace);
@@ -370,7 +380,7 @@ impl Rehearsal {
         local: &dyn LocalGroups,
         is_quick: bool,
     ) -> Option<RunRecord> {
-        let (mut sandbox, decider) = (self.sandbox(steps), self.setup.decider);
+        let (mut sandbox, decider) = (self.sandbox(steps, is_quick), self.setup.decider);
         let calls = PartCalls {
             seed: Some(self.setup.seed),
             pin: self.setup.pins.get(&decider).copied(),
@@ -403,6 +413,14 @@ impl Rehearsal {
     ) -> Option<Progress> {
         if record.call_bytes > MAX_CALL_BYTES {
             return Some(Progress::GiveUp);
+        }
+        // The decider would only repeat that, and keep all these keys locked meanwhile.
+        if record.has_runaway
+            && record.guesses == 0
+            && self.setup.is_command
+            && self.keys.len() >= MANY_KEYS
+        {
+            return Some(Progress::Fail(too_many_steps()));
         }
         self.forget_unused(&record);
         if record.guesses > self.max_guesses {

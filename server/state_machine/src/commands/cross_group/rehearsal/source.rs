@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use bailiwick_authority::transactions::{CallReply, Key, KeyCall};
+use bailiwick_authority::transactions::{CallReply, Key, KeyCall, MANY_KEYS};
 use bailiwick_ids::GroupId;
 use bailiwick_keyspace::{Keyspace, TimeShift, catch_damage};
 
@@ -18,10 +18,16 @@ use crate::commands::cross_group::calls::{
 use crate::commands::cross_group::key_hashing::{MapByKey, SetOfKeys};
 use crate::commands::cross_group::reaches_any;
 use crate::commands::cross_group::sandbox::{Sandbox, load};
+use crate::commands::script::too_many_steps;
 
 /// Number of calls on one key for whose replies a run waits. Each request repeats the earlier ones, so
 /// further calls are cheaper in rounds.
 const MAX_AWAITED_CALLS: usize = 8;
+
+const TOO_MANY_KEYS: CommandError = CommandError::text(
+    "ERR The script uses millions of keys of different groups; give them one prefix or hash tag, or \
+     work in smaller steps. Nothing was done",
+);
 
 /// Why a run has ended early.
 pub(super) enum Interruption {
@@ -48,6 +54,8 @@ pub(super) struct RunRecord {
     pub(super) guesses: usize,
     /// True if it needed the value of a whole key, which is not here.
     pub(super) lacks_whole: bool,
+    /// True if a script was ended at the limit of steps.
+    pub(super) has_runaway: bool,
     pub(super) interruption: Option<Interruption>,
 }
 
@@ -179,7 +187,12 @@ impl RunState<'_> {
         match is_loaded {
             Some(true) => return Ok(KeyPlace::AtHand),
             None if self.rehearsal.key_bytes > MAX_KEY_BYTES => {
-                return Err(self.stop(Interruption::Report(Progress::TooManyKeys)));
+                return Err(self.stop(Interruption::Report(Progress::Fail(TOO_MANY_KEYS))));
+            }
+            None if self.rehearsal.setup.stops_at_many_keys
+                && self.rehearsal.key_count() >= MANY_KEYS =>
+            {
+                return Err(self.stop(Interruption::Report(Progress::ManyKeys)));
             }
             _ => {}
         }
@@ -368,7 +381,9 @@ impl CallSource for RehearsedSource<'_> {
         }
     }
 
-    fn undone(&self, _: usize, _: &CommandError) {
-        self.0.borrow_mut().unload();
+    fn undone(&self, _: usize, error: &CommandError) {
+        let mut state = self.0.borrow_mut();
+        state.unload();
+        state.record.has_runaway |= *error == too_many_steps();
     }
 }
