@@ -143,12 +143,22 @@ fn a_node_that_returns_hears_of_the_flush_also_without_the_root_group() {
 #[test]
 fn a_node_that_has_just_started_finds_the_scripts_of_other_groups() {
     let mut world = World::start(&layout()).unwrap();
-    for result in 0..4 {
+    for result in 0..10 {
         world.cluster.kill(3).unwrap();
         let mut client = world.cluster.lines(2);
+        // The saved directory of node 3 lacks this group.
+        let create = format!("PREFIX CREATE g{result}: NODES 2 AS g{result}");
+        assert_eq!(client.call(&create), "+OK");
+        let has_moved = || {
+            ensure!(world.owner(2, &format!("g{result}:k"))?.group == format!("g{result}"));
+            Ok(())
+        };
+        world
+            .wait_for("the prefix has not moved", has_moved)
+            .unwrap();
         let hash = format!("EVAL return(redis.sha1hex(ARGV[1])) 1 us:k return({result})");
         let name = client.call(&hash).replace("$40|", "");
-        let reply = client.call(&format!("EVAL return({result}) 1 us:k"));
+        let reply = client.call(&format!("EVAL return({result}) 1 g{result}:k"));
         assert_eq!(reply, format!(":{result}"));
         world.cluster.spawn(3).unwrap();
         let (line, wanted) = match result % 2 {
