@@ -82,5 +82,5 @@ fn an_endless_script_on_many_keys_is_not_logged() {
     let script = "for\ti=1,5000\tdo\tredis.call('set','near:'..i,1)end;while(true)do\tend";
     let (reply, _, entries) = groups.cost_after(&format!("EVAL {script} 1 here:a"), Some("near:1"));
     assert!(reply.starts_with("-ERR the script was ended"), "{reply}");
-    assert_eq!(entries, 2, "a hold and its end");
+    assert_eq!(entries, 4, "a hold and its end, in two groups");
 }
