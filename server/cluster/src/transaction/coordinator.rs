@@ -231,8 +231,8 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             needs_census: request.concerns_all_keys(),
             bytes: request.bytes(),
             extra_time: match request.is_batch {
-                true => ExtraTime::NONE,
-                false => ExtraTime::FULL,
+                true => ExtraTime::none(),
+                false => ExtraTime::full(),
             },
             findings: Findings {
                 predictor: Predictor::new(groups.hints(), &request),
@@ -392,7 +392,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                 moved: &self.findings.hints,
                 child_homes: &self.findings.child_homes,
                 has_met_move: self.effort.detours > 0,
-                extra_time: self.extra_time,
+                extra_time: &self.extra_time,
             };
             let end = Box::pin(attempt.rehearse(terms)).await;
             drop(attempt);
@@ -576,7 +576,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                 Setback::UnknownDelay(group, time_ms) => self.decider_time = Some((group, time_ms)),
                 // A healthy group's answer is lost, too, if this node catches up from a checkpoint.
                 Setback::Failed(_, unprepared) => {
-                    (waits, reason, self.extra_time) = (true, unprepared, ExtraTime::NONE);
+                    (waits, reason, self.extra_time) = (true, unprepared, ExtraTime::none());
                 }
                 Setback::Changed
                 | Setback::Excluded(_)

@@ -15,7 +15,7 @@ use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{Progress, Rehearsal, RehearsalSetup};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::attempt::{SLOW, Setback, TransactionAttempt};
+use super::attempt::{SLOW, Setback, TransactionAttempt, withdrawal};
 use super::census::HAS_OPEN_KEYS;
 use super::coordinator::USES_PER_MS;
 use super::extra_time::ExtraTime;
@@ -44,7 +44,7 @@ pub(super) struct RehearsalTerms<'a> {
     pub(super) moved: &'a BTreeMap<Key, GroupId>,
     pub(super) child_homes: &'a BTreeMap<Key, GroupId>,
     pub(super) has_met_move: bool,
-    pub(super) extra_time: ExtraTime,
+    pub(super) extra_time: &'a ExtraTime,
 }
 
 /// What a rehearsal has come to.
@@ -76,6 +76,13 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
         let (mut pins, renewals_left) = (BTreeMap::new(), Cell::new(0));
         if self.predictor.stage < PredictionStage::Held {
             return self.run_rehearsal(pins, terms, &renewals_left).await;
+        }
+        let lost = (self.plan.assignments()).find(|it| self.groups.seems_lost(it.group));
+        if let Some(lost) = lost.filter(|_| !self.request.is_batch) {
+            // No other keys are held until it answers.
+            self.groups.end_turn();
+            let outcome = self.send_hold(lost, 0).await;
+            self.judge(lost, outcome).map_err(|it| vec![it])?;
         }
         let hold = |further_ms| {
             let all = self.plan.assignments();
@@ -134,6 +141,10 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
                     let may_repeat = repeated_rounds < MAX_REPEATED_ROUNDS
                         && !self.request.is_batch
                         && rehearsal.key_count() >= MANY_KEYS;
+                    if self.awaits_lost_group(&requests) {
+                        renewals_left.set(0);
+                        self.let_others_pass();
+                    }
                     if self.answer(&mut rehearsal, &requests, may_repeat).await? {
                         repeated_rounds = 0;
                     } else {
@@ -229,6 +240,25 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
                 .groups
                 .hints()
                 .map_or_else(Vec::new, ScriptHints::verdicts),
+        }
+    }
+
+    /// Whether [`Self::answer`] would have a lone transaction wait for a group that seems lost.
+    fn awaits_lost_group(&self, requests: &[(GroupId, RequestBuf)]) -> bool {
+        let lost = (requests.iter().map(|it| it.0)).filter(|to| self.groups.seems_lost(*to));
+        let lost = Vec::from_iter(lost);
+        let has_lost_part = (self.plan.assignments()).any(|it| lost.contains(&it.group));
+        !self.request.is_batch
+            && !lost.is_empty()
+            && (has_lost_part || lost.len() == requests.len())
+    }
+
+    /// Ends the turn and the holds. That can only spoil the prediction, which the decider checks.
+    fn let_others_pass(&self) {
+        self.groups.end_turn();
+        if self.predictor.stage >= PredictionStage::Held {
+            let words = withdrawal(self.head.priority);
+            (self.plan.assignments()).for_each(|it| drop(self.groups.send(it.group, &words)));
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod batches;
 mod loan_times;
+mod lost_groups;
 mod many_keys;
 mod rehearsals;
 mod rivals;
@@ -58,6 +59,11 @@ struct InstantGroups {
     effort: Cell<Effort>,
     /// What another node sends during the waits for its locks, in reverse order.
     rival_commands: RefCell<Vec<Option<RequestBuf>>>,
+    /// The prefix of a group that seems lost, and of one that is.
+    suspected: Option<&'static str>,
+    down: Option<&'static str>,
+    /// The names of all commands with the prefixes of their groups, and the ends of turns.
+    events: RefCell<Vec<String>>,
 }
 
 /// The node has replicas of the groups that are not far.
@@ -134,6 +140,9 @@ impl InstantGroups {
             bytes: Cell::new(0),
             effort: Cell::default(),
             rival_commands: RefCell::default(),
+            suspected: None,
+            down: None,
+            events: RefCell::default(),
         }
     }
 
@@ -184,11 +193,19 @@ impl GroupAccess for InstantGroups {
     type Sent = Pin<Box<dyn Future<Output = ProposalOutcome>>>;
 
     fn send(&self, group: GroupId, words: &RequestBuf) -> Self::Sent {
+        let at = group.0 as usize - 1;
+        let event = format!("{} {}", words.get(0).arg(0).escape_ascii(), PLACES[at].0);
+        self.events.borrow_mut().push(event);
+        if self.down == Some(PLACES[at].0) {
+            return Box::pin(std::future::ready(ProposalOutcome {
+                replies: b"-CLUSTERDOWN No leader\r\n".to_vec(),
+                ..ProposalOutcome::default()
+            }));
+        }
         let is_write = lookup_logged(words.get(0)).unwrap().is_write();
         self.entries.set(self.entries.get() + u32::from(is_write));
         let times_ms = self.times_ms.get().map(|it| it + self.delay_ms);
         self.times_ms.set(times_ms);
-        let at = group.0 as usize - 1;
         let state = &mut self.states.borrow_mut()[at];
         let replies = execute(state, times_ms[at], |entry| entry.command(0, words.get(0)));
         let sent: usize = words.get(0).iter().map(<[u8]>::len).sum();
@@ -226,6 +243,14 @@ impl GroupAccess for InstantGroups {
 
     fn distance(&self, group: GroupId) -> Distance {
         PLACES[group.0 as usize - 1].1
+    }
+
+    fn seems_lost(&self, group: GroupId) -> bool {
+        self.suspected == Some(PLACES[group.0 as usize - 1].0)
+    }
+
+    fn end_turn(&self) {
+        self.events.borrow_mut().push("end of turn".to_owned());
     }
 
     fn next_id(&self) -> TransactionId {

@@ -56,7 +56,7 @@ fn a_hold_lasts_as_long_as_the_patience_of_its_attempt() {
 
 #[test]
 fn a_script_that_keeps_waiting_loses_its_extra_time() {
-    let (mut groups, mut extra_time) = (InstantGroups::new(), ExtraTime::FULL);
+    let (mut groups, mut extra_time) = (InstantGroups::new(), ExtraTime::full());
     let is_over = Some(Duration::ZERO);
     for (timeout, waits, seconds) in [(None, 100, 50), (is_over, 4, 50), (is_over, 20, 0)] {
         groups.timeout = timeout;
@@ -64,6 +64,14 @@ fn a_script_that_keeps_waiting_loses_its_extra_time() {
         extra_time.grant(&groups, 100_000);
         assert_eq!(groups.extra_time.get().as_secs(), seconds);
     }
+}
+
+#[test]
+fn a_script_keeps_the_time_for_keys_that_a_setback_has_made_it_forget() {
+    let (groups, extra_time) = (InstantGroups::new(), ExtraTime::full());
+    extra_time.grant(&groups, 100_000);
+    extra_time.grant(&groups, 1);
+    assert_eq!(groups.extra_time.get().as_secs(), 50);
 }
 
 #[test]
