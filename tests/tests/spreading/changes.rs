@@ -134,6 +134,8 @@ fn orders_that_do_not_fit_are_refused_with_their_reason() {
         ),
         ("PREFIX MOVE s: OPEN NODES 1 2 3", "is spread"),
         ("PREFIX MOVE own: SLOTS 0-63 GROUP a", "is not spread"),
+        ("PREFIX MOVE none: SLOTS 0-63 GROUP a", "is not spread"),
+        ("PREFIX SET none: SPREAD NO", "there is no prefix"),
         ("PREFIX MOVE s: SLOTS 0-100 GROUP a", "write SLOTS 0-127"),
         ("PREFIX SET s: SPREAD GROUPS a nobody", "unknown group"),
         ("PREFIX SET s: SPREAD REGION nowhere", "nowhere"),
@@ -144,6 +146,24 @@ fn orders_that_do_not_fit_are_refused_with_their_reason() {
             reply.starts_with('-') && reply.contains(told),
             "{line}: {reply}"
         );
+    }
+}
+
+#[test]
+fn any_node_changes_a_prefix_that_was_spread_a_moment_ago() {
+    let cluster = three_groups();
+    order(&cluster, "PREFIX SET s: SPREAD GROUPS a b");
+    let mut clients = [1, 2, 3].map(|node| cluster.lines(node));
+    for (at, parent) in (0..3).flat_map(|at| [(at, "s:"), (at, "t:")]) {
+        let (gathered, steered) = (format!("{parent}g{at}:"), format!("{parent}m{at}:"));
+        for (client, line) in [
+            (0, format!("PREFIX SET {gathered} SPREAD GROUPS a b")),
+            (at, format!("PREFIX SET {gathered} SPREAD NO")),
+            (0, format!("PREFIX SET {steered} SPREAD GROUPS a b")),
+            (at, format!("PREFIX MOVE {steered} SLOTS 0-63 GROUP a")),
+        ] {
+            assert_eq!(clients[client].call(&line), "+OK", "{line}");
+        }
     }
 }
 

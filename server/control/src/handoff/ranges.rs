@@ -145,7 +145,7 @@ pub fn numbered(
 }
 
 /// Divides a prefix into ranges, which stay where its keys are. It is created if it does not exist.
-/// Returns when this node's directory knows the ranges.
+/// Returns when this node's directory knows the prefix and its ranges.
 ///
 /// # Errors
 /// The prefix is open or is being changed, or its home cannot be asked.
@@ -162,7 +162,11 @@ pub fn spread(node: &NodeCore, prefix: &[u8]) -> Outcome {
         outcome => outcome?,
     }
     let wait = Wait::until(deadline(node)).on(directory.changes());
-    while directory.view().ranges_of(prefix).count() < RANGES && wait.again() {}
+    // Below a spread prefix, the ranges of a new one exist before it does.
+    let is_known = |view: &View| {
+        view.ranges_of(prefix).count() == RANGES && view.owner_of_prefix(prefix).is_some()
+    };
+    while !is_known(&directory.view()) && wait.again() {}
     Ok(())
 }
 

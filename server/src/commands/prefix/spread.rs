@@ -12,14 +12,14 @@ use bailiwick_frame::Encoder;
 use bailiwick_keyspace::hash_slot::SLOTS;
 use bailiwick_keyspace::slot_range::{RANGE_SLOTS, SlotRange, runs};
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::CommandError;
+use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use super::creation::Creation;
 use super::open_info::text;
 use super::policy::FirstRules;
-use super::report::number;
+use super::report::{self, number};
 use super::rights::{Destination, Rights};
-use super::tell;
+use super::{children, is_prefix, is_spread, tell};
 use crate::commands::{NodeContext, NodeOutcome};
 use crate::node::Node;
 
@@ -47,10 +47,10 @@ pub(super) fn set(
     let rights = Rights::of(context);
     context.blocking(move |out| {
         await_rules_and_records(&node.core, false);
-        let view = order::cluster_node(&node.core)?.directory.snapshot();
-        if rule.is_none() && view.owner_of_prefix(&prefix).is_none() {
-            return Err(super::report::no_prefix(&prefix));
+        if rule.is_none() {
+            await_prefix(&node, &prefix)?;
         }
+        let view = order::cluster_node(&node.core)?.directory.snapshot();
         if let Some(rule) = rule.as_ref().filter(|_| rules.confines()) {
             rules.check_in_place(&node, &prefix)?;
             let over = ranges::numbered(&node.core, rule.clone())?.map(GroupId);
@@ -116,11 +116,7 @@ pub(super) fn steer(context: &mut NodeContext<'_>, words: &[&[u8]]) -> NodeOutco
     let (node, prefix) = (context.node.clone(), context.args.arg(2).to_vec());
     let rights = Rights::of(context);
     context.blocking(move |out| {
-        if !order::cluster_node(&node.core)?
-            .directory
-            .view()
-            .is_spread(&prefix)
-        {
+        if !await_ranges(&node, &prefix)? {
             return Err(CommandError::composed(format!(
                 "ERR prefix '{}' is not spread, so it has no slots; see PREFIX SET with SPREAD",
                 prefix.escape_ascii()
@@ -133,6 +129,32 @@ pub(super) fn steer(context: &mut NodeContext<'_>, words: &[&[u8]]) -> NodeOutco
         out.ok();
         Ok(())
     })
+}
+
+/// Waits until this node's directory has a prefix, which may have been created a moment ago.
+/// Fails if the owner of its parent knows of none.
+fn await_prefix(node: &Node, prefix: &[u8]) -> Outcome {
+    if !is_prefix(node, prefix) {
+        report::delegation(node, prefix)?;
+        node.core.complete_directory(prefix)?;
+        children::wait(node, || is_prefix(node, prefix));
+    }
+    Ok(())
+}
+
+/// Like [`await_prefix`], for its ranges. False if it has none.
+fn await_ranges(node: &Node, prefix: &[u8]) -> Result<bool, CommandError> {
+    let (core, directory) = (&node.core, &order::cluster_node(&node.core)?.directory);
+    match await_prefix(node, prefix) {
+        Err(error) if error == report::no_prefix(prefix) => return Ok(false),
+        outcome => outcome?,
+    }
+    if is_spread(node, prefix) {
+        return Ok(true);
+    }
+    let home = directory.view().home(prefix).1.group;
+    let ranges = RangeReport::ask(core, home, prefix).map_err(|it| order::explain(core, &it))?;
+    Ok(!ranges.delegated.is_empty() && children::wait(node, || is_spread(node, prefix)))
 }
 
 fn parse_slots(word: &[u8]) -> Result<(SlotRange, SlotRange), CommandError> {
