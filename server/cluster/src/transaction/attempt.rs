@@ -73,6 +73,9 @@ pub(super) enum Setback {
     Excluded(BTreeSet<Box<[u8]>>),
     /// A lone transaction calls a function while the libraries change.
     FunctionsHeld,
+    /// A lone transaction needs this group, which seems lost and has not answered it yet. The key
+    /// is one of those that it needs there.
+    SeemsLost { group: GroupId, key: Option<Key> },
     /// This group has kept a batch waiting before the decision.
     Silent(GroupId),
     /// The client's error, and the group that has reported it.

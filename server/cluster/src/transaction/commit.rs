@@ -20,7 +20,6 @@ use super::attempt::{AttemptResult, Setback, TransactionAttempt, release};
 use super::reply::PartAnswer;
 use super::silence::{NEAR_SILENCE, finish_before, finish_within};
 use super::{Distance, GroupAccess};
-use crate::routing::fan_out::error_of;
 
 pub(super) const UNPREPARED: CommandError = CommandError::text(
     "CLUSTERDOWN A group of the keys has not answered in time; see CLUSTER STATUS. Nothing was done",
@@ -91,7 +90,8 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
         let prepared = if self.request.is_batch {
             self.prepare_batch(prepare).await
         } else {
-            self.prepare_alone(prepare).await
+            let sent = participants.iter().map(|it| self.send(prepare, it, &[]));
+            self.gather(participants, Vec::from_iter(sent)).await
         };
         let mut answers = match prepared {
             Ok(answers) => answers,
@@ -177,31 +177,6 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
             confirmed.await
         };
         outcome.map_err(|error| vec![Setback::Failed(decider, error)])
-    }
-
-    /// Prepares the participants of a lone transaction. One that seems lost has to answer first, so that
-    /// neither the locks nor the turn of this transaction keep others waiting for it.
-    async fn prepare_alone(&self, prepare: PartCommand) -> AttemptResult {
-        let participants = &self.plan.participants;
-        let lost = (participants.iter()).position(|it| self.groups.seems_lost(it.group));
-        let Some(lost) = lost else {
-            let sent = participants.iter().map(|it| self.send(prepare, it, &[]));
-            return self.gather(participants, Vec::from_iter(sent)).await;
-        };
-        self.groups.end_turn();
-        let of_lost = self.send(prepare, &participants[lost], &[]).await;
-        if error_of(&of_lost.replies).is_some() {
-            let asked = &participants[lost..=lost];
-            return self.gather(asked, vec![ready(of_lost)]).await;
-        }
-        let others = participants.iter().enumerate().filter(|it| it.0 != lost);
-        let sent = Vec::from_iter(others.map(|(_, it)| self.send(prepare, it, &[])));
-        let mut outcomes = Vec::new();
-        for sent in sent {
-            outcomes.push(ready(sent.await));
-        }
-        outcomes.insert(lost, ready(of_lost));
-        self.gather(participants, outcomes).await
     }
 
     /// Waits a limited time for the participants of a batch, and for a sign of life from its decider:

@@ -16,11 +16,12 @@ use bailiwick_replication::{GroupId, Level};
 use bailiwick_runtime::{Backoff, rare};
 use bailiwick_state_machine::commands::CommandError;
 
-use super::attempt::{SLOW, Setback, TransactionAttempt, withdrawal};
+use super::attempt::{SLOW, Setback, TransactionAttempt, reservation, withdrawal};
 use super::census::{Census, HAS_OPEN_KEYS};
 use super::commit::{Releases, UNPREPARED, undecided};
 use super::extra_time::ExtraTime;
 use super::fit::fit;
+use super::lost_groups::LostGroups;
 use super::plan::{Findings, TransactionPlan};
 use super::predicting::{PredictionStage, Predictor};
 use super::rehearsing::{RehearsalEnd, RehearsalTerms};
@@ -163,6 +164,7 @@ pub(super) struct Coordinator<'a, G> {
     /// Only for the next attempt, since an older time bounds the delay of loans less tightly.
     decider_time: Option<(GroupId, i64)>,
     extra_time: ExtraTime,
+    lost_groups: LostGroups,
     backoff: Backoff,
 }
 
@@ -249,6 +251,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             reserved: BTreeSet::new(),
             doublings: 0,
             decider_time: None,
+            lost_groups: LostGroups::default(),
             backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
         }
     }
@@ -339,6 +342,18 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
         let travel_ms = (sent_bytes + self.borrowed_bytes.get()) / BYTES_PER_MS;
         let work_ms = (self.findings.keys.len() + predictor.calls().count()) / USES_PER_MS;
         self.effort.is_snapshot = self.snapshots_left > 0;
+        if !request.is_batch
+            && !self.effort.is_snapshot
+            && let Some(lost) =
+                (plan.assignments()).find(|it| self.lost_groups.must_await(groups, it.group))
+        {
+            let (group, key) = (lost.group, lost.keys().next().map(Box::from));
+            self.effort.attempts += 1;
+            return Ok(AttemptEnd::SetBack(
+                vec![Setback::SeemsLost { group, key }],
+                outline,
+            ));
+        }
         // A wait would make a forecast wrong.
         if let (Some(priority), Some(hints), None) =
             (self.priority, groups.hints(), &predictor.forecast)
@@ -393,6 +408,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                 child_homes: &self.findings.child_homes,
                 has_met_move: self.effort.detours > 0,
                 extra_time: &self.extra_time,
+                lost_groups: &self.lost_groups,
             };
             let end = Box::pin(attempt.rehearse(terms)).await;
             drop(attempt);
@@ -566,6 +582,19 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                     self.groups.end_turn();
                     (self.priority, waits) = (None, true);
                 }
+                // The predictor has dropped the forecast, whose pinned times end with the holds.
+                Setback::SeemsLost { group, key } => {
+                    self.withdraw();
+                    self.groups.end_turn();
+                    // With a key, a dropped group says that it has moved, and an error names its prefix.
+                    let priority = self.priority.unwrap_or_default();
+                    let write = reservation(priority, key.as_deref().into_iter());
+                    self.reserved.insert(group);
+                    let answer = self.lost_groups.await_answer(self.groups, group, &write);
+                    if !Box::pin(answer).await.map_err(Ending::Failed)? {
+                        (waits, reason, self.extra_time) = (true, UNPREPARED, ExtraTime::none());
+                    }
+                }
                 Setback::NeedsAllKeys => self.needs_census = true,
                 Setback::Undone { error, .. } if self.request.is_command => {
                     return Err(Ending::Failed(error));
@@ -575,7 +604,8 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                 Setback::TooLarge(group) => large.push(group),
                 Setback::UnknownDelay(group, time_ms) => self.decider_time = Some((group, time_ms)),
                 // A healthy group's answer is lost, too, if this node catches up from a checkpoint.
-                Setback::Failed(_, unprepared) => {
+                Setback::Failed(group, unprepared) => {
+                    self.lost_groups.note_silence(group);
                     (waits, reason, self.extra_time) = (true, unprepared, ExtraTime::none());
                 }
                 Setback::Changed

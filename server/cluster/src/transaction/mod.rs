@@ -22,6 +22,7 @@ mod extra_time;
 mod fit;
 mod hints;
 mod key_table;
+mod lost_groups;
 mod plan;
 mod predicting;
 mod rehearsing;

@@ -15,11 +15,12 @@ use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{Progress, Rehearsal, RehearsalSetup};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::attempt::{SLOW, Setback, TransactionAttempt, withdrawal};
+use super::attempt::{SLOW, Setback, TransactionAttempt};
 use super::census::HAS_OPEN_KEYS;
 use super::coordinator::USES_PER_MS;
 use super::extra_time::ExtraTime;
 use super::hints::ScriptHints;
+use super::lost_groups::LostGroups;
 use super::predicting::{Forecast, PredictionStage};
 use super::silence::finish_within;
 use super::{Distance, GroupAccess};
@@ -45,6 +46,7 @@ pub(super) struct RehearsalTerms<'a> {
     pub(super) child_homes: &'a BTreeMap<Key, GroupId>,
     pub(super) has_met_move: bool,
     pub(super) extra_time: &'a ExtraTime,
+    pub(super) lost_groups: &'a LostGroups,
 }
 
 /// What a rehearsal has come to.
@@ -76,13 +78,6 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
         let (mut pins, renewals_left) = (BTreeMap::new(), Cell::new(0));
         if self.predictor.stage < PredictionStage::Held {
             return self.run_rehearsal(pins, terms, &renewals_left).await;
-        }
-        let lost = (self.plan.assignments()).find(|it| self.groups.seems_lost(it.group));
-        if let Some(lost) = lost.filter(|_| !self.request.is_batch) {
-            // No other keys are held until it answers.
-            self.groups.end_turn();
-            let outcome = self.send_hold(lost, 0).await;
-            self.judge(lost, outcome).map_err(|it| vec![it])?;
         }
         let hold = |further_ms| {
             let all = self.plan.assignments();
@@ -141,9 +136,8 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
                     let may_repeat = repeated_rounds < MAX_REPEATED_ROUNDS
                         && !self.request.is_batch
                         && rehearsal.key_count() >= MANY_KEYS;
-                    if self.awaits_lost_group(&requests) {
-                        renewals_left.set(0);
-                        self.let_others_pass();
+                    if let Some(lost) = self.lost_group_setback(&requests, terms.lost_groups) {
+                        return Err(vec![lost]);
                     }
                     if self.answer(&mut rehearsal, &requests, may_repeat).await? {
                         repeated_rounds = 0;
@@ -243,23 +237,22 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
         }
     }
 
-    /// Whether [`Self::answer`] would have a lone transaction wait for a group that seems lost.
-    fn awaits_lost_group(&self, requests: &[(GroupId, RequestBuf)]) -> bool {
-        let lost = (requests.iter().map(|it| it.0)).filter(|to| self.groups.seems_lost(*to));
-        let lost = Vec::from_iter(lost);
-        let has_lost_part = (self.plan.assignments()).any(|it| lost.contains(&it.group));
-        !self.request.is_batch
-            && !lost.is_empty()
-            && (has_lost_part || lost.len() == requests.len())
-    }
-
-    /// Ends the turn and the holds. That can only spoil the prediction, which the decider checks.
-    fn let_others_pass(&self) {
-        self.groups.end_turn();
-        if self.predictor.stage >= PredictionStage::Held {
-            let words = withdrawal(self.head.priority);
-            (self.plan.assignments()).for_each(|it| drop(self.groups.send(it.group, &words)));
+    /// The setback if [`Self::answer`] would have a lone transaction wait for a group that seems lost.
+    fn lost_group_setback(
+        &self,
+        requests: &[(GroupId, RequestBuf)],
+        lost_groups: &LostGroups,
+    ) -> Option<Setback> {
+        if self.request.is_batch {
+            return None;
         }
+        let is_planned = |group| self.plan.assignments().any(|it| it.group == group);
+        let is_asked_last = |group| !is_planned(group) && self.groups.seems_lost(group);
+        let asks_all = requests.iter().all(|it| is_asked_last(it.0));
+        let mut asked = requests.iter().filter(|it| asks_all || is_planned(it.0));
+        let (group, words) = asked.find(|it| lost_groups.must_await(self.groups, it.0))?;
+        let (group, key) = (*group, keys_of(words).next());
+        Some(Setback::SeemsLost { group, key })
     }
 
     /// Sends the requests of a rehearsal, and gives it the replies. With `may_repeat`, it keeps what it

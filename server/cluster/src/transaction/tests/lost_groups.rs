@@ -18,20 +18,32 @@ fn events_of_failure(groups: &InstantGroups, line: &str, met: Option<&str>) -> V
     groups.events.take()
 }
 
-#[test]
-fn no_healthy_key_is_locked_while_a_lost_participant_is_awaited() {
-    let line = "MSET here:k 1 near:k 1 x:k 1";
-    let events = events_of_failure(&without_group("x:"), line, None);
-    assert_eq!(events[..2], ["end of turn", "_PREPARE x:"]);
-    assert!(
-        events[2..].iter().all(|it| it.starts_with("_RELEASE")),
-        "{events:?}"
-    );
+/// A script on so many keys that it is rehearsed under a hold. It ends by reading `last`.
+fn script_on_many_keys(last: &str) -> String {
+    let script = "for\ti=1,5000\tdo\tredis.call('set','near:'..i,1)end";
+    format!("EVAL {script};redis.call('get','{last}');return(1) 1 here:a")
 }
 
 #[test]
-fn a_participant_that_only_seems_lost_takes_part() {
-    for suspected in ["near:", "x:", "y:"] {
+fn no_healthy_key_is_locked_while_a_lost_group_is_awaited() {
+    // The destination of a move has to decide.
+    for line in [
+        "MSET here:k 1 near:k 1 x:k 1",
+        "LMOVE here:k x:k LEFT RIGHT",
+    ] {
+        let events = events_of_failure(&without_group("x:"), line, None);
+        let (withdrawals, wait) = events.split_at(events.len() - 3);
+        assert_eq!(wait, ["end of turn", "_RESERVE x:", "_RELEASE x:"]);
+        assert!(
+            withdrawals.iter().all(|it| it.starts_with("_RELEASE")),
+            "{events:?}"
+        );
+    }
+}
+
+#[test]
+fn a_group_that_only_seems_lost_takes_part() {
+    for suspected in ["here:", "near:", "x:", "y:"] {
         let groups = InstantGroups {
             suspected: Some(suspected),
             ..InstantGroups::new()
@@ -44,20 +56,30 @@ fn a_participant_that_only_seems_lost_takes_part() {
 }
 
 #[test]
-fn a_script_ends_its_holds_before_it_asks_a_lost_group() {
-    let script = "for\ti=1,5000\tdo\tredis.call('set','near:'..i,1)end;redis.call('get','x:k')";
-    let line = format!("EVAL {script} 1 here:a");
-    let events = events_of_failure(&without_group("x:"), &line, Some("near:1"));
-    let position = |event: &str| events.iter().position(|it| it == event).expect(event);
-    let order = ["_HOLD here:", "end of turn", "_RELEASE here:", "_TRY x:"].map(position);
-    assert!(order.is_sorted(), "{events:?}");
+fn a_script_ends_its_holds_before_it_waits_for_a_lost_group() {
+    // The rehearsal has to ask the far group, and reads a replica of the near one.
+    for (lost, last) in [("x:", "x:k"), ("near:", "here:k")] {
+        let line = script_on_many_keys(last);
+        let events = events_of_failure(&without_group(lost), &line, Some("here:k"));
+        let position = |event: &str| events.iter().rposition(|it| it == event).expect(event);
+        let probe = format!("_RESERVE {lost}");
+        let order = ["_HOLD here:", "_RELEASE here:", "end of turn", &probe].map(position);
+        assert!(order.is_sorted(), "{events:?}");
+        let is_attempt = |it: &String| it.starts_with("_PREPARE") || it.starts_with("_TRY");
+        assert!(!events.iter().any(is_attempt), "{events:?}");
+    }
 }
 
 #[test]
-fn a_script_holds_no_healthy_key_while_it_waits_to_hold_a_lost_one() {
-    let script = "for\ti=1,5000\tdo\tredis.call('set','near:'..i,1)end";
-    let line = format!("EVAL {script} 1 here:a");
-    let events = events_of_failure(&without_group("near:"), &line, Some("near:1"));
-    assert_eq!(events[..2], ["end of turn", "_HOLD near:"]);
-    assert!(!events.contains(&"_HOLD here:".to_owned()), "{events:?}");
+fn a_script_that_has_ended_its_holds_pins_its_time_again() {
+    let groups = InstantGroups {
+        suspected: Some("x:"),
+        ..InstantGroups::new()
+    };
+    let (reply, ..) = groups.cost_after(&script_on_many_keys("x:k"), Some("here:k"));
+    assert_eq!(reply, ":1|");
+    let events = groups.events.take();
+    let after_wait = events.iter().skip_while(|it| *it != "_RESERVE x:");
+    let mut before_attempt = after_wait.take_while(|it| !it.starts_with("_PREPARE"));
+    assert!(before_attempt.any(|it| it == "_HOLD here:"), "{events:?}");
 }
