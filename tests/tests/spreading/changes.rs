@@ -126,8 +126,14 @@ fn orders_that_do_not_fit_are_refused_with_their_reason() {
     order(&cluster, "PREFIX CREATE open: OPEN NODES 1 2 3");
     order(&cluster, "PREFIX SET s: SPREAD GROUPS a b");
     move_range(&cluster, "s:", "s:key", "a");
+    order(&cluster, "PREFIX CREATE room: GROUP b");
+    await_owner(&cluster, "room:", "b");
     let mut client = cluster.lines(2);
+    await_reply(&mut client, "PREFIX SET room: EACH :", "+OK");
+    await_reply(&mut client, "SET room:7:topic cats", "+OK");
     for (line, told) in [
+        ("PREFIX SET room:7: SPREAD NO", "there is no prefix"),
+        ("PREFIX MOVE room:7: SLOTS 0-63 GROUP a", "is not spread"),
         (
             "PREFIX SET open: SPREAD GROUPS a b",
             "an open prefix is on all of its nodes",

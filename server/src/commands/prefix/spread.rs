@@ -134,12 +134,20 @@ pub(super) fn steer(context: &mut NodeContext<'_>, words: &[&[u8]]) -> NodeOutco
 /// Waits until this node's directory has a prefix, which may have been created a moment ago.
 /// Fails if the owner of its parent knows of none.
 fn await_prefix(node: &Node, prefix: &[u8]) -> Outcome {
-    if !is_prefix(node, prefix) {
-        report::delegation(node, prefix)?;
-        node.core.complete_directory(prefix)?;
-        children::wait(node, || is_prefix(node, prefix));
+    if is_prefix(node, prefix) {
+        return Ok(());
     }
-    Ok(())
+    // Its parent's owner knows a child of `EACH`, but the directory never does.
+    let directory = &order::cluster_node(&node.core)?.directory;
+    if directory.view().children().child_of(prefix) == Some(prefix) {
+        return Err(report::no_prefix(prefix));
+    }
+    report::delegation(node, prefix)?;
+    node.core.complete_directory(prefix)?;
+    match children::wait(node, || is_prefix(node, prefix)) {
+        true => Ok(()),
+        false => Err(report::no_prefix(prefix)),
+    }
 }
 
 /// Like [`await_prefix`], for its ranges. False if it has none.
