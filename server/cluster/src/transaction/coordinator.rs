@@ -591,7 +591,11 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                     let write = reservation(priority, key.as_deref().into_iter());
                     self.reserved.insert(group);
                     let answer = self.lost_groups.await_answer(self.groups, group, &write);
-                    if !Box::pin(answer).await.map_err(Ending::Failed)? {
+                    if Box::pin(answer).await.map_err(Ending::Failed)? {
+                        // It lines up again, or all that have waited for a hot key would conflict.
+                        self.withdraw();
+                        self.priority = None;
+                    } else {
                         (waits, reason, self.extra_time) = (true, UNPREPARED, ExtraTime::none());
                     }
                 }

@@ -64,6 +64,7 @@ struct InstantGroups {
     down: Option<&'static str>,
     /// The names of all commands with the prefixes of their groups, and the ends of turns.
     events: RefCell<Vec<String>>,
+    has_turn: Cell<bool>,
 }
 
 /// The node has replicas of the groups that are not far.
@@ -143,6 +144,7 @@ impl InstantGroups {
             suspected: None,
             down: None,
             events: RefCell::default(),
+            has_turn: Cell::new(false),
         }
     }
 
@@ -250,6 +252,7 @@ impl GroupAccess for InstantGroups {
     }
 
     fn end_turn(&self) {
+        self.has_turn.set(false);
         self.events.borrow_mut().push("end of turn".to_owned());
     }
 
@@ -263,6 +266,7 @@ impl GroupAccess for InstantGroups {
     }
 
     async fn line_up(&self, _: &[&[u8]]) -> Priority {
+        self.has_turn.set(true);
         Priority {
             since_us: 1,
             first: self.next_id(),

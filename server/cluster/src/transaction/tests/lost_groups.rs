@@ -49,6 +49,7 @@ fn a_group_that_only_seems_lost_takes_part() {
             ..InstantGroups::new()
         };
         assert_eq!(groups.cost("MSET here:k a near:k b x:k c y:k d").0, "+OK|");
+        assert!(groups.has_turn.get(), "it has lined up again");
         let script = "return(table.concat(redis.call('mget',unpack(KEYS))))";
         let line = format!("EVAL {script} 4 here:k near:k x:k y:k");
         assert_eq!(groups.cost(&line).0, "$4|abcd|");
