@@ -160,6 +160,41 @@ fn write_error(cluster: &Cluster, node: u32) -> String {
 }
 
 #[test]
+fn a_write_through_a_follower_gets_its_reply_after_checkpoints_during_an_outage() {
+    let options = Options::relayed(3).with("--request-timeout", NEVER_MS);
+    let cluster = Cluster::start(&options).unwrap();
+    let (leader, others) = leader_and_others(&cluster);
+    let (away, staying) = (others[0], [leader, others[1]]);
+    let mut client = cluster.lines(away);
+    // After a stall, the silent links may have been closed before the request.
+    let write_is_applied = || {
+        wait_until("the follower serves", || client.call("SET n 0") == "+OK").unwrap();
+        (staying.iter()).for_each(|node| cluster.relay().hold_one_way(*node, away));
+        client.send("INCR n");
+        let until = Instant::now() + Duration::from_secs(5);
+        let is_applied = || cluster.lines(leader).call("GET n") == "$1|1";
+        wait_until("it is applied", || is_applied() || Instant::now() > until).unwrap();
+        let was_applied = is_applied();
+        if !was_applied {
+            cluster.relay().heal();
+            client.read();
+        }
+        was_applied
+    };
+    wait_until("the leader has applied the write", write_is_applied).unwrap();
+    cluster.wait_for_output(away, "link down").unwrap();
+    for node in staying {
+        for line in ["SET other 1", "SAVE", "SET other 2", "SAVE"] {
+            expect(&cluster, node, line, &Value::ok());
+        }
+    }
+    cluster.relay().heal();
+    assert_eq!(client.read(), ":1");
+    let has_trimmed = || cluster.group_info::<u64>(leader, "trimmed") > Some(0);
+    wait_until("the log is trimmed after all", has_trimmed).unwrap();
+}
+
+#[test]
 fn slow_links_make_slow_answers_and_no_errors() {
     let cluster = Cluster::start(&Options::relayed(3)).unwrap();
     let load = Counting::start(&cluster, "slow", cluster.nodes(), 3).unwrap();

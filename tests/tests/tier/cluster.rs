@@ -14,14 +14,25 @@ pub(super) fn start(flag: &str, size: &str) -> Cluster {
     cluster
 }
 
+/// Returns when the other nodes have stopped keeping their logs for node 3, which is down.
+pub(super) fn trim_without_node_3(cluster: &Cluster) {
+    let decided: u64 = cluster.group_info(1, "decided").unwrap();
+    for node in [1, 2] {
+        accepts(
+            &mut cluster.lines(node),
+            &["SET b 0", "SAVE", "SET b 1", "SAVE"],
+        );
+    }
+    let has_trimmed = |node| cluster.group_info(node, "trimmed") >= Some(decided);
+    wait_until("the logs are trimmed", || has_trimmed(1) && has_trimmed(2)).unwrap();
+}
+
 #[test]
 fn a_member_that_is_far_behind_gets_the_values_as_a_stream() {
     let mut cluster = start("--maxmemory", MAXMEMORY);
     cluster.terminate(3).unwrap();
     fill(&mut cluster.lines(1), 0..KEYS);
-    for node in [1, 2] {
-        accepts(&mut cluster.lines(node), &["SAVE", "SET b 1", "SAVE"]);
-    }
+    trim_without_node_3(&cluster);
     cluster.restart(3).unwrap();
     cluster
         .wait_for_output(3, "installed a checkpoint")

@@ -8,7 +8,7 @@ use bailiwick_harness::server::{Launch, directory, wait_until};
 
 use self::Collection::{Hash, List, Set, SortedSet, Stream};
 use super::alone::small;
-use super::cluster::start;
+use super::cluster::{start, trim_without_node_3};
 use super::{MAXMEMORY, accepts, await_flush, damage, each, figure, order_move, places_of, value};
 use crate::backup::{await_moment, moment, restored_node};
 
@@ -207,9 +207,7 @@ fn a_member_that_is_far_behind_makes_its_own_pages_of_a_checkpoint() {
     let mut cluster = start("--maxmemory", MAXMEMORY);
     cluster.terminate(3).unwrap();
     let mut held = fill(&mut cluster.lines(1), &ALL, ELEMENTS);
-    for node in [1, 2] {
-        accepts(&mut cluster.lines(node), &["SAVE", "SET b 1", "SAVE"]);
-    }
+    trim_without_node_3(&cluster);
     cluster.restart(3).unwrap();
     cluster
         .wait_for_output(3, "installed a checkpoint")

@@ -465,7 +465,7 @@ impl Group {
         let previous = status.last_index.fetch_max(index.0, Ordering::AcqRel);
         let covered = previous.min(index.0);
         if covered == 0 || covered > status.trimmed.load(Ordering::Acquire) {
-            self.compact_log(LogIndex(covered));
+            self.compact_log(LogIndex(covered), self.urgency_after_checkpoint());
         }
         let duration_ms = started.elapsed().as_millis() as u64;
         status.last_time_ms.store(created_at_ms, Ordering::Release);

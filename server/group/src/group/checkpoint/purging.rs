@@ -11,6 +11,7 @@ use std::time::Duration;
 use bailiwick_replication::{LogIndex, checkpoint};
 use bailiwick_runtime::Wait;
 
+use super::trimming::TrimUrgency;
 use crate::group::{FIRST_CONFIGURATION, Group};
 
 /// Maximum wait for a replica's thread, and the interval between looks at its log.
@@ -54,7 +55,7 @@ impl Group {
         }
         checkpoint::remove_before(&directory, newest).map_err(|error| error.to_string())?;
         checkpoints.trimmed.store(newest.0, Ordering::Release);
-        self.compact_log(newest);
+        self.compact_log(newest, TrimUrgency::Immediate);
         drop(writing);
         let wait = Wait::at_most(PATIENCE).every(LOOK_AGAIN);
         let first = || self.wal().first_index(self.id, FIRST_CONFIGURATION);

@@ -31,6 +31,16 @@ const SHRUNK_BYTES: u64 = 4 << 20;
 /// A checkpoint is tried if one part in this many of its expected size is free. The first estimate
 /// is the memory of the keys, which is much more than their file if they are small.
 const HOPEFUL_PART: u64 = 3;
+/// A larger log is not kept for members that are away, because each of its files takes a descriptor.
+const MAX_KEPT_LOG_BYTES: u64 = 1 << 30;
+
+/// Whether a trim may wait for members that lack its entries.
+#[derive(Clone, Copy)]
+pub(crate) enum TrimUrgency {
+    Routine,
+    /// Space is short, the log is very large, or its entries are purged.
+    Immediate,
+}
 
 impl Group {
     /// The free space of this node.
@@ -75,7 +85,7 @@ impl Group {
         // A node that has joined a cluster meanwhile has another log.
         let newest = newest.min(checkpoints.newest().load(Ordering::Acquire));
         checkpoints.trimmed.store(newest, Ordering::Release);
-        self.compact_log(LogIndex(newest));
+        self.compact_log(LogIndex(newest), TrimUrgency::Immediate);
         drop(writing);
         if let Engine::Member(group_replica) = self.engine() {
             let (waiting, written) = mpsc::channel();
@@ -110,9 +120,16 @@ impl Group {
         self.trim_to_newest_checkpoint()
     }
 
+    pub(crate) fn urgency_after_checkpoint(&self) -> TrimUrgency {
+        match self.wal().size_bytes() > MAX_KEPT_LOG_BYTES {
+            true => TrimUrgency::Immediate,
+            false => TrimUrgency::Routine,
+        }
+    }
+
     /// Trims the log up to `index`. If that fails the log only grows, and the next checkpoint tries
     /// again.
-    pub(crate) fn compact_log(&self, index: LogIndex) {
+    pub(crate) fn compact_log(&self, index: LogIndex, urgency: TrimUrgency) {
         match self.engine() {
             Engine::Alone(_) => {
                 if let Err(error) =
@@ -127,7 +144,9 @@ impl Group {
                 }
                 self.remove_unneeded();
             }
-            Engine::Member(group_replica) => group_replica.inbox.push(Event::Covered(index)),
+            Engine::Member(group_replica) => {
+                group_replica.inbox.push(Event::Covered(index, urgency))
+            }
         }
     }
 

@@ -14,6 +14,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::inbox_quota::{Admitted, InboxQuota};
 use super::joint::RoundShare;
+use crate::group::checkpoint::trimming::TrimUrgency;
 use crate::group::order::member::Member;
 use crate::proposal::Proposal;
 use crate::trace::TraceNotice;
@@ -29,7 +30,7 @@ pub(crate) enum Event {
     /// Frames of this node were dropped; its session has to end.
     Overrun(NodeId),
     /// Entries up to this one are no longer needed.
-    Covered(LogIndex),
+    Covered(LogIndex, TrimUrgency),
     /// Old entries of the group keep files of the log alive that no other group needs.
     KeepsFiles,
     /// A node asks for this proposal to be executed.

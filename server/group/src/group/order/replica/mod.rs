@@ -1,5 +1,6 @@
 //! The I/O around a [`member`](super::member): its thread, its inbox, and the handle of its node.
 
+mod delayed_trims;
 pub(crate) mod handle;
 pub(crate) mod inbox;
 pub(crate) mod inbox_quota;

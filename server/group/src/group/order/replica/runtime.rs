@@ -27,10 +27,12 @@ use bailiwick_runtime::rare;
 use bailiwick_state_machine::state::Durability;
 use parking_lot::MutexGuard;
 
+use super::delayed_trims::DelayedTrims;
 use super::inbox::{Event, Inbox};
 use super::joint::RoundShare;
 use super::pace::Pace;
 use crate::group::checkpoint::checkpointer::Checkpoints;
+use crate::group::checkpoint::trimming::TrimUrgency;
 use crate::group::clock::boot_ns;
 use crate::group::disk::space::RoomWait;
 use crate::group::disk::stall;
@@ -75,6 +77,7 @@ pub(crate) struct Runtime {
     /// Index up to which the log is to be trimmed, and up to which that has been written.
     covered: LogIndex,
     trimmed: LogIndex,
+    delayed_trims: DelayedTrims,
     request_timeout: Duration,
     /// Time after which a write is stalled.
     pub(super) patience: Duration,
@@ -101,6 +104,7 @@ impl Runtime {
             room_wait: RoomWait::None,
             covered: LogIndex::ZERO,
             trimmed: member.replica().trimmed(),
+            delayed_trims: DelayedTrims::default(),
             request_timeout,
             patience: periods.min(request_timeout / 2),
             member,
@@ -246,11 +250,30 @@ impl Runtime {
             );
             restart_process();
         }
+        if !self.delayed_trims.is_empty() {
+            let received = self.received_by_recent_members(now);
+            let index = self.delayed_trims.take(now, received);
+            self.covered = self.covered.max(index);
+        }
         // A checkpoint may be ahead of what is written, so this can take several steps.
         if self.covered > self.trimmed {
             self.member.trim(self.covered);
         }
         self.look_for_room();
+    }
+
+    /// The last decided entry that all other members have whose clients may still be waiting.
+    fn received_by_recent_members(&self, now: u64) -> LogIndex {
+        let replica = self.member.replica();
+        let members = replica.configuration().members;
+        let reports = members.iter().filter_map(|it| replica.status_of(it.node));
+        let recent = reports.filter(|(_, heard_at)| now < self.timeout_after(*heard_at));
+        let least = recent.map(|(status, _)| status.decided).min();
+        least.unwrap_or(LogIndex(u64::MAX))
+    }
+
+    fn timeout_after(&self, start_ns: u64) -> u64 {
+        start_ns.saturating_add(u64::try_from(self.request_timeout.as_nanos()).unwrap_or(u64::MAX))
     }
 
     /// Deletes the group's data, unless a checkpoint is being written or the disk has no room for
@@ -266,6 +289,7 @@ impl Runtime {
             Err(error) => stop_process(&error.to_string()),
         }
         (self.stuck, self.covered, self.trimmed) = (None, LogIndex::ZERO, LogIndex::ZERO);
+        self.delayed_trims = DelayedTrims::default();
         self.member.retire(record);
         checkpoints.forget();
         checkpoints.request_purge();
@@ -339,10 +363,14 @@ impl Runtime {
                 );
                 self.links.cut(from);
             }
-            Event::Covered(index) => {
+            Event::Covered(index, urgency) => {
                 // The replica may have retired since, and removed that checkpoint.
                 let newest = LogIndex(self.checkpoints.newest().load(Ordering::Acquire));
-                self.covered = self.covered.max(index.min(newest));
+                let index = index.min(newest);
+                match urgency {
+                    TrimUrgency::Immediate => self.covered = self.covered.max(index),
+                    TrimUrgency::Routine => self.delayed_trims.push(index, self.timeout_after(now)),
+                }
             }
             Event::KeepsFiles => self.checkpoints.request_for_others(),
             Event::Proxied(from, proposal) => {
