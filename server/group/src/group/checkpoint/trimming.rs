@@ -31,7 +31,7 @@ const SHRUNK_BYTES: u64 = 4 << 20;
 /// A checkpoint is tried if one part in this many of its expected size is free. The first estimate
 /// is the memory of the keys, which is much more than their file if they are small.
 const HOPEFUL_PART: u64 = 3;
-/// A larger log is not kept for members that are away, because each of its files takes a descriptor.
+/// A larger log is not kept for members that are away.
 const MAX_KEPT_LOG_BYTES: u64 = 1 << 30;
 
 /// Whether a trim may wait for members that lack its entries.
@@ -121,7 +121,11 @@ impl Group {
     }
 
     pub(crate) fn urgency_after_checkpoint(&self) -> TrimUrgency {
-        match self.wal().size_bytes() > MAX_KEPT_LOG_BYTES {
+        // The log has file descriptors for two of the longest intervals, and grows by one more.
+        let tuning = self.shared.tuning();
+        let interval_bytes =
+            (tuning.checkpoint_log_bytes).saturating_add(tuning.checkpoint_log_extra_bytes);
+        match self.wal().size_bytes() > interval_bytes.min(MAX_KEPT_LOG_BYTES) {
             true => TrimUrgency::Immediate,
             false => TrimUrgency::Routine,
         }
