@@ -31,10 +31,6 @@ fn a_follower_that_was_down_for_longer_than_the_log_reaches_back_gets_a_checkpoi
         let words = [b"SET".as_slice(), key.as_bytes(), &value];
         assert_eq!(client.call(words).unwrap(), Value::ok());
         written += 1;
-        // The others keep their logs for the victim until the request timeout.
-        if written > 1000 {
-            std::thread::sleep(Duration::from_millis(20));
-        }
     }
     println!(
         "{written} values written, log trimmed to {}",
