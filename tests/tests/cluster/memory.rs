@@ -157,6 +157,13 @@ fn reads_through_any_node_count_on_every_member() {
     for reader in cluster.nodes() {
         let mut client = cluster.lines(reader);
         assert_eq!(client.call(&format!("SET key{reader} v")), "+OK");
+        // A member ignores the reads of a key that it does not have yet.
+        for member in cluster.group() {
+            let frequency = cluster
+                .lines(member)
+                .call(&format!("OBJECT FREQ key{reader}"));
+            assert_eq!(frequency, ":5");
+        }
         for _ in 0..20 {
             assert_eq!(client.call(&format!("GET key{reader}")), "$1|v");
         }
