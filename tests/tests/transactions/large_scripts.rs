@@ -1,5 +1,9 @@
 //! Scripts on values that are too large to be lent, and listings in scripts and transactions.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
+
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::World;
@@ -9,7 +13,7 @@ use super::shards::key_of_each_shard;
 use super::{exec, expect_all, layout, three_regions};
 use crate::http::client::Http;
 use crate::monitoring::scrape::Scrape;
-use crate::spreading::await_reply;
+use crate::spreading::{await_reply, await_shares, three_groups};
 
 /// Adds 10 KB to a value of each type under the prefix `KEYS[1]`.
 const FILL: &str = "local p = KEYS[1] for i = 1, 50 do local v = p .. i .. string.rep('.', 200) \
@@ -97,6 +101,71 @@ fn shards_reply_like_one_group() {
     let [a, b] = key_of_each_shard(client).map(|tag| format!("{{{tag}}}:"));
     fill(client, [&a, &b]);
     compare_with_one_group(client, [&a, &b]);
+}
+
+#[test]
+fn time_does_not_go_back_on_a_key_while_a_group_is_slow() {
+    /// Stamps its keys, and returns the microseconds since the previous stamp of the first one.
+    const STAMP: &str = "local time = redis.call('time') local now = time[1] * 1e6 + time[2] \
+        local previous = redis.call('hget', KEYS[1], 'stamp') or 0 \
+        for _, key in ipairs(KEYS) do redis.call('hset', key, 'stamp', now) end \
+        return now - previous";
+    /// Longer than a hold lasts.
+    const STALL: Duration = Duration::from_millis(1500);
+
+    let cluster = &mut three_regions().cluster;
+    fill(&mut cluster.lines(1), ["eu:", "ap:"]);
+    let is_done = &AtomicBool::new(false);
+    thread::scope(|scope| {
+        for keys in ["2 eu:hash ap:hash", "1 eu:hash"] {
+            let mut client = cluster.lines(1);
+            scope.spawn(move || {
+                while !is_done.load(Ordering::Relaxed) {
+                    let reply = client.call(&format!("EVAL \"{STAMP}\" {keys}"));
+                    let step = reply
+                        .strip_prefix(':')
+                        .and_then(|it| it.parse::<i64>().ok());
+                    assert!(step.is_some_and(|it| it > 0), "{keys}: {reply}");
+                }
+            });
+        }
+        let stalled = (0..4).try_for_each(|_| {
+            thread::sleep(STALL / 3);
+            cluster.stop(3)?;
+            thread::sleep(STALL);
+            cluster.cont(3)
+        });
+        is_done.store(true, Ordering::Relaxed);
+        stalled.unwrap();
+    });
+}
+
+#[test]
+fn names_of_keys_can_follow_from_the_time() {
+    const RECORD: &str = "local now = table.concat(redis.call('time'), '.') \
+        for i = 1, 3 do redis.call('set', 'event:' .. now .. ':' .. i, 1) end \
+        return redis.call('incr', KEYS[1])";
+
+    let cluster = three_groups();
+    let client = &mut cluster.lines(1);
+    // With so many groups, each run finds some that the previous one has not used.
+    for (group, node) in ["c", "d", "e", "f", "g", "h"]
+        .into_iter()
+        .zip((1..=3).cycle())
+    {
+        await_reply(client, &format!("GROUP CREATE {group} NODES {node}"), "+OK");
+    }
+    await_reply(client, "CLUSTER PLAN RESUME", "+OK");
+    await_reply(
+        client,
+        "PREFIX SET event: SPREAD GROUPS a b c d e f g h",
+        "+OK",
+    );
+    await_shares(&cluster, "event:", 8);
+    for count in 1..=40 {
+        let reply = client.call(&format!("EVAL \"{RECORD}\" 1 count"));
+        assert_eq!(reply, format!(":{count}"));
+    }
 }
 
 #[test]

@@ -62,6 +62,8 @@ pub struct TimePin {
     pub steady_ms: i64,
     /// The last time that a script of the group had read.
     pub told_us: i64,
+    /// The version of the group's latest write.
+    pub last_write: u32,
 }
 
 /// What a part needs to know about calls.
@@ -71,6 +73,8 @@ pub struct PartCalls {
     pub seed: Option<u64>,
     /// The pin of this group.
     pub pin: Option<TimePin>,
+    /// True if scripts may read the pinned time. No other request may then have written a key since.
+    pub reads_time: bool,
     /// The limit for each lent value; 0 if there is none.
     pub value_bytes: usize,
     /// The keys of all groups, by database. Empty unless listings are calls.
@@ -166,6 +170,7 @@ macro_rules! call_field {
 }
 
 call_field! { bool, |it, out| out.push(u8::from(*it)), |from| Ok(from.array()? == [1]) }
+call_field! { u32, |it, out| out.extend(it.to_le_bytes()), |from| from.array().map(u32::from_le_bytes) }
 call_field! { u64, |it, out| put_varint(out, *it), |from| from.varint() }
 call_field! { i64, |it, out| put_varint(out, *it as u64), |from| Ok(from.varint()? as i64) }
 call_field! { usize, |it, out| put_varint(out, *it as u64), |from| from.length() }
@@ -173,19 +178,17 @@ call_field! { Key, |it, out| put_bytes(out, it), |from| from.string().map(Self::
 call_field! { Vec<u8>, |it, out| put_bytes(out, it), |from| from.string().map(Self::from) }
 call_field! { Priority, |it, out| it.put(out), |from| Self::take(from) }
 call_field! { TransactionId, |it, out| it.put(out), |from| Self::take(from) }
-call_field! {
-    GroupId,
-    |it, out| out.extend(it.0.to_le_bytes()),
-    |from| from.array().map(u32::from_le_bytes).map(Self)
-}
+call_field! { GroupId, |it, out| it.0.write(out), |from| u32::read(from).map(Self) }
 call_field! { Rival: priority, has_lock, decider, is_unreserved }
 call_field! { RivalQuestion: priority, keys }
 call_field! { KeyCall: database, is_resp3, is_scripted, seed, words }
 call_field! { CallReply: reply, work, has_changed, has_removed }
 call_field! { CallList: keys, calls, replies }
 call_field! { CallsHead: told_us, calls }
-call_field! { TimePin: steady_ms, told_us }
-call_field! { PartCalls: seed, pin, value_bytes, key_counts, own, borrowed; open_prefixes }
+call_field! { TimePin: steady_ms, told_us, last_write }
+call_field! {
+    PartCalls: seed, pin, reads_time, value_bytes, key_counts, own, borrowed; open_prefixes
+}
 call_field! { TryRequest: priority, policies, pin, wanted, calls, verdicts }
 call_field! { TryAnswer: values, large, replies, key_counts, seed, confined }
 

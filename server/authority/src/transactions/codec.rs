@@ -9,6 +9,9 @@ use super::{
     CommitRecord, KeyReservation, PreparedPart, Priority, TransactionId, Transactions, WriteSet,
 };
 
+/// The state of a firm reservation that was overtaken. Other firm ones have 1, and the rest 0.
+const OVERTAKEN: u8 = 2;
+
 fn put_time(out: &mut Vec<u8>, time_ms: i64) {
     out.extend_from_slice(&time_ms.to_le_bytes());
 }
@@ -20,7 +23,10 @@ fn take_time(reader: &mut Reader<'_>) -> Result<i64, DecodeError> {
 fn put_reservation(out: &mut Vec<u8>, reservation: &KeyReservation) {
     reservation.priority.put(out);
     put_time(out, reservation.until_ms);
-    out.push(reservation.is_firm.into());
+    out.push(match reservation.is_overtaken {
+        true => OVERTAKEN,
+        false => reservation.is_firm.into(),
+    });
 }
 
 fn take_key(reader: &mut Reader<'_>) -> Result<Box<[u8]>, DecodeError> {
@@ -142,10 +148,13 @@ impl Transactions {
             })
         };
         let take_reservation = |reader: &mut Reader<'_>| {
+            let (priority, until_ms) = (Priority::take(reader)?, take_time(reader)?);
+            let [state] = reader.array()?;
             Ok(KeyReservation {
-                priority: Priority::take(reader)?,
-                until_ms: take_time(reader)?,
-                is_firm: reader.array()? == [1],
+                priority,
+                until_ms,
+                is_firm: state != 0,
+                is_overtaken: state == OVERTAKEN,
             })
         };
         let take_commit = |reader: &mut Reader<'_>| {

@@ -114,7 +114,8 @@ pub enum PartReport<'a> {
     Missing(Vec<&'a [u8]>),
     /// The lent keys, or what the steps make of them, exceed the limit.
     TooLarge,
-    /// A participant has given up waiting for this attempt.
+    /// A participant has given up waiting for this attempt, or a key was written after the time that
+    /// its scripts would read.
     Aborted,
     /// The group no longer has the share that a part about all its keys expects.
     Outdated,

@@ -117,6 +117,8 @@ struct KeyReservation {
     priority: Priority,
     until_ms: i64,
     is_firm: bool,
+    /// True if it is firm, but an older transaction has used the key. Only from level 8.
+    is_overtaken: bool,
 }
 
 impl PreparedPart {
@@ -316,6 +318,7 @@ impl Transactions {
                 priority,
                 until_ms,
                 is_firm,
+                is_overtaken: false,
             });
         }
     }
@@ -339,6 +342,7 @@ impl Transactions {
                 priority,
                 until_ms,
                 is_firm,
+                is_overtaken: false,
             };
             let replaced = self.reservations.insert(key.into(), reservation);
             self.firm += usize::from(is_firm);
@@ -350,6 +354,25 @@ impl Transactions {
                     .extend((!is_firm).then(|| Bytes::copy_from_slice(key)));
             }
         }
+    }
+
+    /// Notes that a transaction uses these keys, although younger ones may hold them. Only from level 8.
+    pub fn overtake<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>, priority: Priority) {
+        if self.firm == 0 {
+            return;
+        }
+        for key in keys {
+            if let Some(present) = self.reservations.get_mut(key) {
+                present.is_overtaken |= present.is_firm && present.priority != priority;
+            }
+        }
+    }
+
+    /// Whether no other request has used a key since this transaction last reserved it.
+    #[must_use]
+    pub fn is_hold_intact(&self, key: &[u8], priority: Priority) -> bool {
+        let present = self.reservations.get(key);
+        present.is_some_and(|it| it.priority == priority && it.is_firm && !it.is_overtaken)
     }
 
     /// Whether this attempt holds locks.

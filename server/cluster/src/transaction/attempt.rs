@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use bailiwick_authority::authority::NotServed;
 use bailiwick_authority::transactions::{
-    BatchMarks, CallList, Key, Loan, MANY_KEYS, PartReport, Priority, TransactionId,
-    TransactionPart, Verdict,
+    BatchMarks, CallList, Key, Loan, MANY_KEYS, PartCalls, PartReport, Priority, TimePin,
+    TransactionId, TransactionPart, Verdict,
 };
 use bailiwick_frame::RequestBuf;
 use bailiwick_group::proposal::ProposalOutcome;
@@ -47,7 +47,8 @@ pub(super) struct TransactionAttempt<'a, G> {
 pub(super) enum Setback {
     /// This key is locked, or reserved for an older transaction.
     Conflict(Box<[u8]>),
-    /// A key was written between the rounds of a snapshot, or a participant has given up waiting.
+    /// A key was written between the rounds of a snapshot, or after a pinned `TIME`; or a participant
+    /// has given up waiting.
     Overtaken,
     /// Keys are moving or elsewhere; these are the ones that may be meant.
     NotServed(NotServed, BTreeSet<Box<[u8]>>),
@@ -172,9 +173,20 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
         self.groups.send(to.group, &words)
     }
 
-    /// Holds a group's keys for the attempt's patience, and so much longer.
-    pub(super) fn send_hold(&self, to: &Assignment<'a>, further_ms: u64) -> G::Sent {
+    /// Holds a group's keys for the attempt's patience, and so much longer. A renewal has the pin, so
+    /// that it cannot hide a write during a gap in the hold.
+    pub(super) fn send_hold(
+        &self,
+        to: &Assignment<'a>,
+        pin: Option<TimePin>,
+        further_ms: u64,
+    ) -> G::Sent {
         let mut part = self.head_for(to);
+        part.calls = (pin.is_some() && self.predictor.reads_time).then(|| PartCalls {
+            pin,
+            reads_time: true,
+            ..PartCalls::default()
+        });
         part.patience_ms += further_ms;
         let words = part_command(PartCommand::Hold, &part, to.keys(), &[]);
         self.groups.send(to.group, &words)

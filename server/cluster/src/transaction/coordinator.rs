@@ -510,6 +510,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
         outline: &PlanOutline,
     ) -> Result<(), Ending> {
         let involved = &outline.involved;
+        self.findings.predictor.drop_refused_pins(&setbacks);
         let was_wrong = !self.keeps_forecast(&setbacks)
             && (self.findings.predictor).learn(&mut setbacks, self.groups.hints());
         self.effort.mismatches += u32::from(was_wrong);

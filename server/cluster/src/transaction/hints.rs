@@ -27,6 +27,8 @@ pub(super) struct ScriptHabit {
     pub(super) scatters_left: u8,
     /// True if it listed the keys of all groups.
     pub(super) lists: bool,
+    /// True if it called `TIME`.
+    pub(super) reads_time: bool,
     pub(super) was_mispredicted: bool,
     /// The number of transactions that are still to begin with a hold.
     pub(super) holds_left: u8,

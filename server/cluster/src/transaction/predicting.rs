@@ -2,6 +2,9 @@
 //!
 //! *Invariant: an attempt carries calls only if its plan locks each called key in the group that gets
 //! the calls, and the rules allow them there.* Whether they are the right ones is up to the decider.
+//!
+//! *Invariant: scripts read a pinned time only if the decider's pin was taken last.* Each group with a
+//! pin refuses values that other requests have written since.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -56,6 +59,8 @@ pub(super) struct Predictor {
     may_make_calls: bool,
     /// True if listings are calls, which makes all steps central.
     pub(super) lists: bool,
+    /// True once a script is expected to call `TIME`.
+    pub(super) reads_time: bool,
     /// What the decider has last said about the memory of the groups.
     pub(super) lacks_memory: bool,
     /// For the next attempt only. Its lists of keys are sorted.
@@ -68,6 +73,8 @@ pub(super) struct Predictor {
     has_adopted: bool,
     /// True once a script is known to use many keys that it does not name.
     pub(super) expects_many_keys: bool,
+    /// True once a rehearsal was repeated in order to hold the keys that it has found.
+    has_extended_holds: bool,
     was_mispredicted: bool,
     held_failures: u32,
 }
@@ -109,6 +116,7 @@ impl Predictor {
         predictor.lists = request.concerns_all_keys();
         for step in &request.steps {
             let habit = hints.habit(&step.command, step.args);
+            predictor.reads_time |= habit.reads_time;
             if habit.holds_left > 0 {
                 predictor.reach(PredictionStage::Held);
             } else if habit.scatters_left > 0 || habit.lists {
@@ -148,7 +156,7 @@ impl Predictor {
     /// rehearsals by its own. True if some are new.
     pub(super) fn adopt(
         &mut self,
-        forecast: Forecast,
+        mut forecast: Forecast,
         request: &TransactionRequest<'_>,
         found: &mut BTreeSet<Key>,
     ) -> bool {
@@ -166,8 +174,34 @@ impl Predictor {
         let has_new_keys = !keys.is_subset(found);
         self.has_changed_keys = has_new_keys || keys.len() != found.len();
         *found = keys;
-        self.forecast = Some(forecast);
+        let expected_time = self.reads_time;
+        self.reads_time |= forecast.prediction.reads_time;
+        let mut needs_new_pins = false;
+        if forecast.prediction.reads_time && !forecast.pins.is_empty() {
+            if self.expects_many_keys && self.held_failures == 0 {
+                // Some of so many keys are likely to be written, so it first tries without pins.
+                forecast.pins.clear();
+            } else {
+                // The groups of new keys may lack pins. Once is enough, unless names follow from the time.
+                let lacks_holds = has_new_keys
+                    && !self.expects_many_keys
+                    && !std::mem::replace(&mut self.has_extended_holds, true);
+                needs_new_pins = lacks_holds || !expected_time;
+            }
+        }
+        self.forecast = (!needs_new_pins).then_some(forecast);
         has_new_keys
+    }
+
+    /// Lets a forecast of many keys go on without its pins, if the groups may have refused these. During
+    /// a rebalance they would refuse new ones, too, since the arrival of a key counts as a write.
+    pub(super) fn drop_refused_pins(&mut self, setbacks: &[Setback]) {
+        if let Some(forecast) = &mut self.forecast
+            && self.reads_time
+            && setbacks.iter().any(|it| matches!(it, Setback::Overtaken))
+        {
+            forecast.pins.clear();
+        }
     }
 
     /// Whether predictions were wrong too often.
@@ -217,6 +251,7 @@ impl Predictor {
         Some(PartCalls {
             seed: Some(forecast.seed),
             pin: forecast.pins.get(&to.group).copied(),
+            reads_time: self.reads_time,
             value_bytes: if lends_any_size { 0 } else { SMALL_VALUE_BYTES },
             key_counts: forecast.prediction.key_counts.clone(),
             own: self.calls_of(to.group).cloned().unwrap_or_default(),
@@ -307,6 +342,7 @@ impl Predictor {
                     false => 0,
                 },
                 lists: self.lists,
+                reads_time: forecast.prediction.reads_time,
                 was_mispredicted: self.was_mispredicted,
                 holds_left: match old.was_mispredicted && self.was_mispredicted {
                     true => HELD_TRANSACTIONS,

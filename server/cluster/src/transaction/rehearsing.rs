@@ -75,22 +75,17 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
         }
         self.check_deadline()?;
         self.supply_scripts().await?;
-        let (mut pins, renewals_left) = (BTreeMap::new(), Cell::new(0));
+        let renewals_left = Cell::new(0);
         if self.predictor.stage < PredictionStage::Held {
-            return self.run_rehearsal(pins, terms, &renewals_left).await;
+            return (self.run_rehearsal(BTreeMap::new(), terms, &renewals_left)).await;
         }
-        let hold = |further_ms| {
-            let all = self.plan.assignments();
-            Vec::from_iter(all.map(|it| (it.group, self.send_hold(it, further_ms))))
-        };
-        let outcomes = self.await_groups(hold(0)).await?;
-        for (from, outcome) in self.plan.assignments().zip(outcomes) {
-            let answer = self.judge(from, outcome).map_err(|it| vec![it])?;
-            if let PartReport::Held(pin) = answer.report() {
-                pins.insert(from.group, pin);
+        let pins = self.take_holds().await?;
+        let renew = |further_ms| {
+            for to in self.plan.assignments() {
+                drop(self.send_hold(to, pins.get(&to.group).copied(), further_ms));
             }
-        }
-        let mut running = pin!(self.run_rehearsal(pins, terms, &renewals_left));
+        };
+        let mut running = pin!(self.run_rehearsal(pins.clone(), terms, &renewals_left));
         let renewal = Duration::from_millis(self.head.patience_ms * HOLD_RENEWAL_PERCENT / 100);
         loop {
             let mut ends = finish_within(self.groups, renewal, [running.as_mut()]).await;
@@ -98,17 +93,37 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
                 Some(Ok(RehearsalEnd::Predicted(forecast))) if self.predictor.expects_many_keys => {
                     // The holds have to last until so large an attempt has reached the decider.
                     let keys: usize = forecast.prediction.used.iter().map(Vec::len).sum();
-                    drop(hold((keys / USES_PER_MS) as u64));
+                    renew((keys / USES_PER_MS) as u64);
                     return Ok(RehearsalEnd::Predicted(forecast));
                 }
                 Some(end) => return end,
                 None if renewals_left.get() > 0 => {
                     renewals_left.set(renewals_left.get() - 1);
-                    drop(hold(0));
+                    renew(0);
                 }
                 None => {}
             }
         }
+    }
+
+    /// Holds the keys of the plan, and returns the pins of its groups.
+    async fn take_holds(&self) -> Result<BTreeMap<GroupId, TimePin>, Vec<Setback>> {
+        let (all, mut pins) = (Vec::from_iter(self.plan.assignments()), BTreeMap::new());
+        // The decider comes first in the list. `TIME` is its pin, which has to follow the others.
+        let (last_round, first_round) = all.split_at(usize::from(self.predictor.reads_time));
+        for round in [first_round, last_round] {
+            let sent = round
+                .iter()
+                .map(|it| (it.group, self.send_hold(it, None, 0)));
+            let outcomes = self.await_groups(sent.collect()).await?;
+            for (from, outcome) in round.iter().zip(outcomes) {
+                let answer = self.judge(from, outcome).map_err(|it| vec![it])?;
+                if let PartReport::Held(pin) = answer.report() {
+                    pins.insert(from.group, pin);
+                }
+            }
+        }
+        Ok(pins)
     }
 
     async fn run_rehearsal(

@@ -11,7 +11,7 @@
 //! its database was swapped.
 
 use super::Keyspace;
-use crate::{Stamp, Table};
+use crate::{Entry, Stamp, Table};
 
 /// Number of slots for the creation counter; they take 16 KiB for the whole keyspace.
 pub const CREATION_SLOTS: usize = 4096;
@@ -45,6 +45,19 @@ impl Keyspace {
                 arrival | u64::from(self.creations[self.creation_slot(database, key)])
             }
         })
+    }
+
+    /// The stamp of the latest write.
+    #[must_use]
+    pub fn last_write(&self) -> u32 {
+        self.version
+    }
+
+    /// Whether an entry was written after [`Keyspace::last_write`] had this value. Stamps wrap
+    /// around, so this can also hold for an entry that is four billion writes older.
+    #[must_use]
+    pub fn is_written_after(&self, entry: &Entry, last_write: u32) -> bool {
+        self.version.wrapping_sub(entry.version()) < self.version.wrapping_sub(last_write)
     }
 
     /// Returns the counters that a checkpoint must contain so that WATCH has the same result on

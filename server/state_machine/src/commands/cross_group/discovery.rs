@@ -8,6 +8,7 @@ use std::iter::once;
 use bailiwick_authority::authority::Place;
 use bailiwick_authority::transactions::{PartReport, WriteSet};
 use bailiwick_frame::{Encoder, RequestBuf};
+use bailiwick_ids::Level;
 
 use super::part::ParsedPart;
 use super::scope::Deviation;
@@ -90,8 +91,17 @@ pub(super) fn run_decisive(
                 && !authority.policies().is_fresh(key)
                 && authority.homeless(key).is_none()
                 && (authority.transactions.conflict(once(key), priority, false)).is_none()
+                && !part.is_written_after_pin(
+                    once(key),
+                    &authority.transactions,
+                    ctx.keyspace,
+                    ctx.now_ms,
+                )
         };
         found.extend(missing.iter().filter(|key| is_free(key)).cloned());
+        if ctx.level >= Level::V8 {
+            (authority.transactions).overtake(found.iter().map(|key| &**key), priority);
+        }
         // A further run could only find more keys, and a rehearsal does that outside the log.
         let is_futile = found.len() - known < missing.len()
             && part.head.calls.is_some()

@@ -33,10 +33,12 @@ pub(super) struct LentReplies<'a> {
 }
 
 impl LentReplies<'_> {
-    /// Notes a mismatch if calls are left over after the last step.
-    pub(super) fn finish(&self) {
+    /// Notes a mismatch if calls are left over after the last step, or if a script has read a pinned
+    /// time against which the groups have not checked their keys.
+    pub(super) fn finish(&self, has_read_time: bool) {
+        let is_time_unchecked = has_read_time && self.calls.pin.is_some() && !self.calls.reads_time;
         let prepared = self.calls.borrowed.iter().map(|it| it.calls.len());
-        if self.made.borrow().len() != prepared.sum::<usize>() {
+        if self.made.borrow().len() != prepared.sum::<usize>() || is_time_unchecked {
             self.stop(Deviation::Mismatch);
         }
     }

@@ -325,6 +325,13 @@ fn obstacle<'a>(
         transactions.reserve(part.keys.iter(), priority, false, until_ms);
         return Ok(Some(PartReport::Conflict(key)));
     }
+    // The hold may have lapsed, yielded to an older transaction, or lacked a key.
+    if part.is_written_after_pin(part.keys.iter(), transactions, ctx.keyspace, ctx.now_ms) {
+        return Ok(Some(PartReport::Aborted));
+    }
+    if ctx.level >= Level::V8 {
+        transactions.overtake(part.keys.iter(), priority);
+    }
     if part.lacks_shift(&ctx.reader()) {
         return Ok(Some(PartReport::UnknownDelay(ctx.now_ms)));
     }
@@ -562,6 +569,7 @@ fn hold(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
         let pin = TimePin {
             steady_ms: ctx.now_ms,
             told_us: ctx.scripts.told_us(),
+            last_write: ctx.keyspace.last_write(),
         };
         part.report_only(&PartReport::Held(pin), start, out)
     })

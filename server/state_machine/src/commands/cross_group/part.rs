@@ -5,7 +5,7 @@ use std::ops::Range;
 use bailiwick_authority::record::put_record_within;
 use bailiwick_authority::transactions::{
     BatchMarks, KeyCall, KeyWrite, Loan, LoanClock, MANY_KEYS, PartCalls, PartReport,
-    TransactionPart, WriteSet, max_loan_bytes,
+    TransactionPart, Transactions, WriteSet, max_loan_bytes,
 };
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Level;
@@ -232,6 +232,23 @@ impl<'a> ParsedPart<'a> {
     pub(super) fn has_changed(&self, keyspace: &Keyspace, now_ms: i64) -> bool {
         let mut watched = self.head.watched.iter();
         watched.any(|(database, key, state)| keyspace.watch_state(*database, key, now_ms) != *state)
+    }
+
+    /// Whether a script would see one of these keys with a write that is later than its pinned `TIME`.
+    /// Feeds and the expiry of fields do not count under a hold, which cannot keep them away.
+    pub(super) fn is_written_after_pin<'n>(
+        &self,
+        keys: impl Iterator<Item = &'n [u8]> + Clone,
+        transactions: &Transactions,
+        keyspace: &Keyspace,
+        now_ms: i64,
+    ) -> bool {
+        let calls = self.head.calls.as_ref().filter(|it| it.reads_time);
+        calls.and_then(|it| it.pin).is_some_and(|pin| {
+            let unheld = keys.filter(|key| !transactions.is_hold_intact(key, self.head.priority));
+            self.entries(unheld, keyspace, now_ms)
+                .any(|(_, entry)| keyspace.is_written_after(entry, pin.last_write))
+        })
     }
 
     /// The entries of these keys in the databases that the transaction may use.

@@ -29,6 +29,8 @@ pub struct CallRouter<'a> {
     is_resp3: Option<bool>,
     /// The steady time that TIME reports under a hold.
     pub(in crate::commands) pinned_ms: Option<i64>,
+    /// True once a script has called TIME.
+    pub(in crate::commands) has_read_time: Cell<bool>,
     step_seed: Cell<u64>,
     /// The number of commands that the present step has run.
     commands: Cell<u64>,
@@ -69,6 +71,7 @@ impl<'a> CallRouter<'a> {
             seed: calls.seed.unwrap_or_default(),
             is_resp3: prepared.find(|it| !it.is_scripted).map(|it| it.is_resp3),
             pinned_ms: calls.pin.map(|it| it.steady_ms),
+            has_read_time: Cell::new(false),
             step_seed: Cell::new(0),
             commands: Cell::new(0),
             written: RefCell::default(),

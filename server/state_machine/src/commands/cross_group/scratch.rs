@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use bailiwick_authority::authority::Authority;
 use bailiwick_authority::transactions::{
-    BatchMarks, CallReply, DatabaseChange, KeyWrite, PartCalls, PreparedEffects, WriteSet,
+    BatchMarks, CallReply, DatabaseChange, KeyWrite, PreparedEffects, TimePin, WriteSet,
 };
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::{GroupId, Level};
@@ -16,7 +16,7 @@ use bailiwick_keyspace::{
     AccessClock, Entry, Expiry, Keyspace, LOOK_AHEAD, NewValue, Object, Stamp, TimeShift,
 };
 
-use super::calls::{CallSource, run_calls, with_pin};
+use super::calls::{run_calls, with_pin};
 use super::install::put_event;
 use super::key_hashing::{MapByKey, SetOfKeys};
 use super::lent_replies::LentReplies;
@@ -308,7 +308,7 @@ impl<'a> Scratch<'a> {
                 outcome
             })?;
             if let Some(lent) = &lent {
-                lent.finish();
+                lent.finish(router.as_ref().is_some_and(|it| it.has_read_time.get()));
             }
             run_calls(inner, group, now_ms, part.own_calls())
         };
@@ -445,21 +445,20 @@ pub(super) fn run_steps(
     ctx: &mut WriteContext<'_>,
     steps: &[PartStep<'_>],
     scope: &KeyScope<'_>,
-    source: &dyn CallSource,
-    calls: &PartCalls,
+    router: &CallRouter<'_>,
+    pin: Option<TimePin>,
     out: &mut Encoder<'_>,
 ) -> Outcome {
-    let router = CallRouter::new(source, calls);
     let script = ScriptInput {
         scope: Some(scope),
-        calls: Some(&router),
+        calls: Some(router),
         is_step: true,
         is_rehearsal: true,
         ..*ctx.script
     };
     let run = |ctx: &mut WriteContext<'_>| {
         for (index, step) in steps.iter().enumerate() {
-            source.begin_step();
+            router.source.begin_step();
             let start = out.position();
             match router.run_step(ctx, WriteCaller::CrossGroup, index, step, out) {
                 Err(error @ (CommandError::StepBudget | CommandError::NotServed(_))) => {
@@ -471,7 +470,7 @@ pub(super) fn run_steps(
         }
         Ok(())
     };
-    ctx.with_script(&script, |ctx| with_pin(ctx, calls.pin, run))
+    ctx.with_script(&script, |ctx| with_pin(ctx, pin, run))
 }
 
 /// Runs a step that only reads, and is no script.

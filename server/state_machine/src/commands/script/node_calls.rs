@@ -168,6 +168,9 @@ impl ScriptContext<'_, '_> {
         if let Some(told_us) = self.told_us {
             return told_us;
         }
+        if let Some(router) = self.input.calls {
+            router.has_read_time.set(true);
+        }
         let told_us = match &mut self.access {
             Access::Write(context) if context.level < Level::V6 => context.now_ms * 1000,
             Access::Write(context) => {

@@ -3,7 +3,7 @@
 use bailiwick_authority::authority::Share;
 use bailiwick_authority::policy::PolicyChange;
 use bailiwick_authority::transactions::{
-    BatchMarks, CallList, Loan, PartCalls, PartReport, TransactionPart,
+    BatchMarks, CallList, Loan, PartCalls, PartReport, TransactionPart, Transactions,
 };
 use bailiwick_frame::{ReplyRef, reply};
 use bailiwick_keyspace::Fullness;
@@ -316,4 +316,72 @@ fn calls_obey_the_rules_of_their_prefixes() {
         error.to_string().contains("far beyond MAXMEMORY"),
         "{error}"
     );
+}
+
+/// What happens to a hold before the decision.
+#[derive(Clone, Copy, Debug)]
+enum HoldFate {
+    Intact,
+    Lapsed,
+    /// It lapses, and is renewed after the write.
+    Renewed,
+    /// An older transaction uses the keys.
+    Overtaken,
+}
+
+/// Holds the keys at hand, runs `between`, and then decides a script at the pinned time.
+fn decide_at_pin(fate: HoldFate, between: &str, reads_time: bool) -> String {
+    let fixture = &mut filled(&["h", "o"], Protocol::Resp2);
+    let (older, mut part) = (TransactionPart::default(), TransactionPart::default());
+    part.priority.since_us += 1;
+    let (_, held) = send_part(fixture, "_HOLD", &part, AT_HAND, &[]);
+    let Some(PartReport::Held(pin)) = PartReport::decode(&held) else {
+        panic!("the keys are not held");
+    };
+    part.calls = Some(PartCalls {
+        pin: Some(pin),
+        reads_time,
+        ..PartCalls::default()
+    });
+    match fate {
+        HoldFate::Intact => {}
+        HoldFate::Lapsed | HoldFate::Renewed => fixture.authority.transactions.lapse(i64::MAX),
+        HoldFate::Overtaken => drop(send_part(fixture, "_DECIDE", &older, AT_HAND, &[])),
+    }
+    fixture.authority.transactions.take_unlocked();
+    // Like a feed, this write does not wait for holds.
+    let transactions = std::mem::take(&mut fixture.authority.transactions).encode();
+    run(fixture, between);
+    fixture.authority.transactions = Transactions::decode(&transactions, 0, 1).unwrap();
+    if matches!(fate, HoldFate::Renewed) {
+        send_part(fixture, "_HOLD", &part, AT_HAND, &[]);
+    }
+    part.calls.as_mut().unwrap().seed = Some(1);
+    part.steps.push((0, 3));
+    let script = b"redis.call('time') return redis.call('exists', 'hv', 'on')";
+    let (_, report) = send_part(fixture, "_DECIDE", &part, AT_HAND, &[b"EVAL", script, b"0"]);
+    format!("{:?}", PartReport::decode(&report).unwrap())
+}
+
+#[test]
+fn a_script_sees_no_write_that_follows_its_pinned_time() {
+    for (fate, between, reads_time, report) in [
+        (HoldFate::Intact, "SET hv 2", true, "Committed"),
+        (HoldFate::Lapsed, "SET ov 2", true, "Committed"),
+        (HoldFate::Lapsed, "SET hv 2", true, "Aborted"),
+        (HoldFate::Lapsed, "SET hn 2", true, "Aborted"),
+        (HoldFate::Renewed, "GET hv", true, "Committed"),
+        (HoldFate::Renewed, "SET hv 2", true, "Aborted"),
+        (HoldFate::Overtaken, "GET hv", true, "Committed"),
+        (HoldFate::Overtaken, "SET hv 2", true, "Aborted"),
+        // The script uses this key without naming it.
+        (HoldFate::Intact, "SET on 2", true, "Missing"),
+        (HoldFate::Intact, "GET hv", false, "Mismatch"),
+    ] {
+        let decided = decide_at_pin(fate, between, reads_time);
+        assert!(
+            decided.starts_with(report),
+            "{fate:?}, {between}: {decided}"
+        );
+    }
 }

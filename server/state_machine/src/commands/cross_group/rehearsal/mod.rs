@@ -34,6 +34,7 @@ pub use view::GroupView;
 use super::KeyScope;
 use super::key_hashing::MapByKey;
 use super::part::PartStep;
+use super::router::CallRouter;
 use super::sandbox::{INPUT, Sandbox};
 use super::scratch::run_steps;
 use crate::commands::script::too_many_steps;
@@ -124,6 +125,8 @@ pub struct Prediction {
     pub key_counts: Vec<u64>,
     /// The keys of each step, in the order of their first use.
     pub used: Vec<Vec<Key>>,
+    /// True if a script may call `TIME`.
+    pub reads_time: bool,
 }
 
 /// The result of [`Rehearsal::run`].
@@ -398,8 +401,12 @@ impl Rehearsal {
         let out = &mut Encoder::new(&mut replies, self.setup.protocol);
         let source = RehearsedSource::new(self, local, &scope, ctx.keyspace);
         // The decider meets any other error itself, after the same calls.
-        let outcome = run_steps(&mut ctx, steps, &scope, &source, &calls, out);
-        let record = source.finish(steps.len());
+        let router = CallRouter::new(&source, &calls);
+        let outcome = run_steps(&mut ctx, steps, &scope, &router, calls.pin, out);
+        let record = RunRecord {
+            reads_time: router.has_read_time.get(),
+            ..source.finish(steps.len())
+        };
         // A loop may be endless only because of a guess.
         (outcome != Err(CommandError::StepBudget) || record.guesses > 0).then_some(record)
     }
@@ -499,6 +506,8 @@ impl Rehearsal {
             large: large.map(|it| it.0.clone()).collect(),
             key_counts: self.key_counts(),
             used: record.used,
+            // A run that lacks a value has stopped early.
+            reads_time: record.reads_time || record.lacks_whole,
         }
     }
 }

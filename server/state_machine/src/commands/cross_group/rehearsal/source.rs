@@ -56,6 +56,8 @@ pub(super) struct RunRecord {
     pub(super) lacks_whole: bool,
     /// True if a script was ended at the limit of steps.
     pub(super) has_runaway: bool,
+    /// True if a script has called `TIME`.
+    pub(super) reads_time: bool,
     pub(super) interruption: Option<Interruption>,
 }
 
