@@ -196,6 +196,13 @@ fn a_candidate_does_not_continue_a_log_that_it_cannot_compare_with_its_own() {
     assert!(total.power_cuts > 0, "{total}");
 }
 
+/// In this seed, a removal waits for the first leader of a new group.
+#[test]
+fn a_change_of_members_does_not_replace_the_genesis() {
+    let total = run(Scenario::PowerCuts(GROUPS), 503_532..503_533);
+    assert!(total.handoffs > 0, "{total}");
+}
+
 #[test]
 fn the_checkers_find_steps_that_are_not_synced() {
     find(

@@ -411,6 +411,8 @@ impl Member {
         // There is no digest in between, and none of this node's proposals, which would have to be
         // proposed again.
         if self.replica.applied() < end
+            // Only the first entry can be the genesis, without which the group has no databases.
+            || self.replica.end() == LogIndex::ZERO
             || !self.replica.has_room()
             || self.tier_waits.holds_entries()
         {
