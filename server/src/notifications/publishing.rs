@@ -31,16 +31,20 @@ impl Notifications {
         } else {
             0
         };
+        let id = |is_events| SeriesId {
+            group: events.group,
+            is_events,
+        };
+        if let Some(entry) = events.early_entry {
+            self.pubsub
+                .with_series(id(true), self, |series| series.pass_early_entry(entry));
+        }
         let Some(entry) = events.entry else {
             self.report_changes(events, if events.leads { theirs } else { 0 }, None);
             if events.leads {
                 self.publish(&events.published);
             }
             return;
-        };
-        let id = |is_events| SeriesId {
-            group: events.group,
-            is_events,
         };
         self.pubsub.with_series(id(true), self, |series| {
             series.begin_entry(entry, events.leads);

@@ -183,6 +183,12 @@ impl SeriesRelay<'_> {
         self.advance_here(SeriesPlace::end_of(entry));
     }
 
+    /// Moves the cursor over an entry from before the series began. Otherwise a member that replays
+    /// such entries would join its leader's events at their end, and drop those in between.
+    pub fn pass_early_entry(&mut self, entry: EntryStamp) {
+        self.advance_here(SeriesPlace::end_of(entry));
+    }
+
     /// Members take events from their own log. Messages of scripts come from the leader, which
     /// keeps them in order with those that its clients publish.
     fn advance_here(&mut self, place: SeriesPlace) -> bool {
@@ -378,3 +384,6 @@ fn read_back(kept: &KeptMessage) -> LoggedMessage<'_> {
         _ => unreachable!("a history has only messages"),
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -51,6 +51,8 @@ pub struct GroupEvents {
     pub leads: bool,
     /// `None` for reads, on a single node, and below level 8.
     pub entry: Option<AppliedEntry>,
+    /// In place of that, for an entry of a replicated log below level 8.
+    pub early_entry: Option<EntryStamp>,
     pub key_changes: Vec<KeyChange>,
     /// The messages of scripts.
     pub published: Vec<Published>,
@@ -125,7 +127,7 @@ impl Shared {
     /// Hands over everything that was collected. Call it while holding the lock of the state: the
     /// observer must know what scripts have read before others can write to it.
     pub(super) fn publish_events(&self, group: GroupId, counters: &Counters) {
-        self.report_events(group, counters, None);
+        self.report_events(group, counters, None, None);
     }
 
     /// The same after each entry of a replicated log; `previous` is the one before it.
@@ -148,23 +150,34 @@ impl Shared {
             has_changes: counts.iter().any(|it| it.get() > 0),
             reporter: counters.reporter.take(),
         };
-        self.report_events(group, counters, (state.level >= Level::V8).then_some(entry));
+        match state.level >= Level::V8 {
+            true => self.report_events(group, counters, Some(entry), None),
+            false => self.report_events(group, counters, None, Some(entry.stamp)),
+        }
     }
 
-    fn report_events(&self, group: GroupId, counters: &Counters, entry: Option<AppliedEntry>) {
+    fn report_events(
+        &self,
+        group: GroupId,
+        counters: &Counters,
+        entry: Option<AppliedEntry>,
+        early_entry: Option<EntryStamp>,
+    ) {
         if let Some(called) = counters.calls.take()
             && let Some(observer) = &self.hooks.observer
         {
             observer.called(group, &called);
         }
         let (key_changes, published) = (counters.key_changes.take(), counters.published.take());
-        if (entry.is_some() || !key_changes.is_empty() || !published.is_empty())
+        let is_entry = entry.is_some() || early_entry.is_some();
+        if (is_entry || !key_changes.is_empty() || !published.is_empty())
             && let Some(observer) = &self.hooks.observer
         {
             observer.touched(&GroupEvents {
                 group,
                 leads: self.standing.leads(),
                 entry,
+                early_entry,
                 key_changes,
                 published,
             });
