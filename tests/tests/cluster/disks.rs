@@ -403,3 +403,21 @@ fn keys_expire_for_reads_while_one_disk_is_full_and_another_member_is_down() {
     })
     .unwrap();
 }
+
+#[test]
+fn a_group_that_is_created_on_a_full_disk_can_get_a_member_with_space() {
+    let cluster = Cluster::start(&Options {
+        group: vec![1],
+        ..Options::direct(2)
+    })
+    .unwrap();
+    expect(&cluster, 1, "PREFIX CREATE old: NODES 2", &Value::ok());
+    expect(&cluster, 2, "SET old:a 1", &Value::ok());
+    let fill = "CONFIG SET disk-reserve 1000000gb";
+    expect(&cluster, 2, fill, &Value::ok());
+    let mut lines = cluster.lines(2);
+    let is_refused = || lines.call("SET old:a 1").starts_with("-MISCONF");
+    wait_until("the node is full", is_refused).unwrap();
+    expect(&cluster, 1, "GROUP CREATE new NODES 2", &Value::ok());
+    expect(&cluster, 1, "GROUP ADD new 1", &Value::ok());
+}

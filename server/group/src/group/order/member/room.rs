@@ -17,7 +17,7 @@
 //!   which names the disks.
 
 use bailiwick_replication::consensus::QueueLimits;
-use bailiwick_replication::{Level, NodeId};
+use bailiwick_replication::{Level, LogIndex, NodeId};
 use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::only_removes;
 
@@ -112,7 +112,11 @@ impl Member {
         // Members of older builds would not write them.
         let spares_removals = self.next_level() >= Level::V7;
         self.refuse_for_want_of_room(spares_removals, now);
-        self.waiting.is_empty() && self.forwarded.is_empty() || !spares_removals
+        // The genesis uses the reserve too, because members with space can only be added after it.
+        let is_idle = self.waiting.is_empty()
+            && self.forwarded.is_empty()
+            && self.replica.end() != LogIndex::ZERO;
+        is_idle || !spares_removals
     }
 
     /// Like [`Member::refuse_if_full`], for a follower. The leader could only refuse a proposal
