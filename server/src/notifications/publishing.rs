@@ -35,12 +35,16 @@ impl Notifications {
             group: events.group,
             is_events,
         };
+        let mut own = self.own_classes();
         if let Some(entry) = events.early_entry {
-            self.pubsub
-                .with_series(id(true), self, |series| series.pass_early_entry(entry));
+            self.pubsub.with_series(id(true), self, |series| {
+                if !series.pass_early_entry(entry) {
+                    own = 0;
+                }
+            });
         }
         let Some(entry) = events.entry else {
-            self.report_changes(events, if events.leads { theirs } else { 0 }, None);
+            self.report_changes(events, own, if events.leads { theirs } else { 0 }, None);
             if events.leads {
                 self.publish(&events.published);
             }
@@ -48,7 +52,7 @@ impl Notifications {
         };
         self.pubsub.with_series(id(true), self, |series| {
             series.begin_entry(entry, events.leads);
-            self.report_changes(events, theirs, Some((series, entry)));
+            self.report_changes(events, own, theirs, Some((series, entry)));
             series.end_entry(entry.stamp, entry.has_changes && theirs == 0);
         });
         self.pubsub.with_series(id(false), self, |series| {
@@ -74,14 +78,16 @@ impl Notifications {
         series.end_entry(entry.stamp, !is_wanted && !events.published.is_empty());
     }
 
-    /// Tells everybody who is interested of key changes. Other nodes want the classes `theirs`.
+    /// Tells everybody who is interested of key changes. This node's subscribers are to get the
+    /// classes `own`, and other nodes want `theirs`.
     fn report_changes(
         &self,
         events: &GroupEvents,
+        own: u32,
         theirs: u32,
         mut series: Option<(&mut SeriesRelay<'_>, AppliedEntry)>,
     ) {
-        let (group, own, mut count) = (events.group, self.own_classes(), 0);
+        let (group, mut count) = (events.group, 0);
         let members = std::cell::LazyCell::new(|| self.role(group).members);
         let mut tell = |number, classes: u32, message: &Message<'_>| {
             // Key misses are reported on this node only.

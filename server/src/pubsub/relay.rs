@@ -91,6 +91,10 @@ impl PubSub {
                 audience.iter().for_each(|node| {
                     series.report_progress(*node, series.state.history.range.through)
                 });
+            } else if !observer.has_series() && !observer.role(series.id.group).takes_part {
+                // A former member now gets its events outside the series, so its cursor stands still.
+                let cursor = &mut series.state.cursor;
+                (cursor.source, cursor.period) = (SeriesSource::Nobody, None);
             }
         });
     }
@@ -184,9 +188,19 @@ impl SeriesRelay<'_> {
     }
 
     /// Moves the cursor over an entry from before the series began. Otherwise a member that replays
-    /// such entries would join its leader's events at their end, and drop those in between.
-    pub fn pass_early_entry(&mut self, entry: EntryStamp) {
-        self.advance_here(SeriesPlace::end_of(entry));
+    /// such entries would join its leader's events at their end, and drop those in between. Returns
+    /// whether this node's subscribers are to get the entry's events.
+    pub fn pass_early_entry(&mut self, entry: AppliedEntry) -> bool {
+        if entry.previous == entry.stamp {
+            // A checkpoint leaves a gap.
+            let range = SeriesRange {
+                after: entry.stamp,
+                through: entry.stamp,
+                has_dropped: true,
+            };
+            self.receive(SeriesSource::ThisNode, SeriesNote::Repeats(range));
+        }
+        self.advance_here(SeriesPlace::end_of(entry.stamp))
     }
 
     /// Members take events from their own log. Messages of scripts come from the leader, which

@@ -226,3 +226,23 @@ fn settings_of_the_new_level_are_accepted_and_rewritten_and_take_effect_with_it(
     .unwrap();
     assert!(client.call("CONFIG GET bf-initial-size").ends_with("|66"));
 }
+
+#[test]
+fn a_new_member_repeats_no_events_from_before_the_upgrade() {
+    let events = ["--notify-keyspace-events", "EA"];
+    let first = released_node().args(events).start().unwrap();
+    let second = joining(&first).args(events).start().unwrap();
+    let (mut writer, mut subscriber) = (first.lines(), second.lines());
+    assert_eq!(writer.call("SET held 1"), "+OK");
+    eventually(&first, "CLUSTER UPGRADE FINISH", "+OK");
+    assert!(is_new(&second, "k"));
+    subscriber.call("SUBSCRIBE __keyevent@0__:set");
+    let mut check = |key: &str| {
+        assert_eq!(writer.call(&format!("SET {key} 1")), "+OK");
+        let event = subscriber.read();
+        assert!(event.ends_with(key), "{event} instead of {key}");
+    };
+    check("finished");
+    eventually(&first, "GROUP ADD root 2", "+OK");
+    check("added");
+}

@@ -52,7 +52,7 @@ pub struct GroupEvents {
     /// `None` for reads, on a single node, and below level 8.
     pub entry: Option<AppliedEntry>,
     /// In place of that, for an entry of a replicated log below level 8.
-    pub early_entry: Option<EntryStamp>,
+    pub early_entry: Option<AppliedEntry>,
     pub key_changes: Vec<KeyChange>,
     /// The messages of scripts.
     pub published: Vec<Published>,
@@ -152,7 +152,7 @@ impl Shared {
         };
         match state.level >= Level::V8 {
             true => self.report_events(group, counters, Some(entry), None),
-            false => self.report_events(group, counters, None, Some(entry.stamp)),
+            false => self.report_events(group, counters, None, Some(entry)),
         }
     }
 
@@ -161,7 +161,7 @@ impl Shared {
         group: GroupId,
         counters: &Counters,
         entry: Option<AppliedEntry>,
-        early_entry: Option<EntryStamp>,
+        early_entry: Option<AppliedEntry>,
     ) {
         if let Some(called) = counters.calls.take()
             && let Some(observer) = &self.hooks.observer
