@@ -40,6 +40,15 @@ fn advice_joins_prefixes_that_clients_of_another_node_use_together() {
 }
 
 #[test]
+fn advice_takes_no_replicas_from_keys() {
+    let world = three_regions();
+    let (mut operator, client) = (world.cluster.lines(1), world.cluster.lines(2));
+    assert_eq!(operator.call("GROUP ADD ap 1"), "+OK");
+    let command = take_advice(operator, client, "MSET us:a 1 ap:a 1");
+    assert_eq!(command, "PREFIX MOVE us: GROUP ap");
+}
+
+#[test]
 fn advice_gives_keys_of_several_shards_a_prefix() {
     let launch = Launch::unsynced().unwrap().args(["--shards", "2"]);
     let server = launch.start().unwrap();

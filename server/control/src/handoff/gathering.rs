@@ -60,7 +60,9 @@ impl GatherPlanner<'_> {
             {
                 continue;
             }
-            if self.requests(stem) > crossings.saturating_mul(REQUESTS_PER_CROSSING_MAX) {
+            if self.requests(stem) > crossings.saturating_mul(REQUESTS_PER_CROSSING_MAX)
+                || self.loses_replicas(stem, to)
+            {
                 return None;
             }
             check_group(self.node, &self.node.policies(), stem, to).ok()?;
@@ -84,6 +86,13 @@ impl GatherPlanner<'_> {
             });
         }
         Some(plan)
+    }
+
+    /// Whether some keys of a stem have more replicas now than they would have in `to`.
+    fn loses_replicas(&self, stem: &[u8], to: GroupId) -> bool {
+        let size = |group| Some(self.view.group(group)?.members.len());
+        let largest = self.groups_of(stem).into_iter().filter_map(size).max();
+        largest.zip(size(to)).is_some_and(|(now, then)| then < now)
     }
 
     /// The groups that have keys of a stem; none for a child without a home.
