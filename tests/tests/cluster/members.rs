@@ -251,6 +251,19 @@ fn changes_that_make_no_sense_are_refused_with_a_reason() {
     expect(&cluster, 1, "SET x 1", &Value::ok());
 }
 
+#[test]
+fn a_group_is_not_confirmed_with_members_that_it_no_longer_has() {
+    let cluster = Cluster::start(&Options::direct(3)).unwrap();
+    let create = "GROUP CREATE g NODES 1 2 3";
+    for line in [create, create, "GROUP REMOVE g 1", "GROUP REMOVE g 2"] {
+        expect(&cluster, 1, line, &Value::ok());
+    }
+    let mut lines = cluster.lines(1);
+    let is_refused = || lines.call(create) == "-EXISTS Group 'g' has other members";
+    wait_until("the directory has the new members", is_refused).unwrap();
+    expect_error(&cluster, 1, "PREFIX CREATE p: NODES 1 2 3 AS g", "EXISTS");
+}
+
 /// Election period of the tests of who leads: so long that a busy machine causes no election.
 const PERIOD: Duration = Duration::from_millis(750);
 

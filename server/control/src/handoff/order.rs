@@ -191,6 +191,28 @@ pub fn create_group(
     Ok(id)
 }
 
+/// Like [`create_group`], for an operator who names the members. The root group knows only those
+/// that a group began with.
+///
+/// # Errors
+/// As for `create_group`, and if an existing group has changed its members since.
+pub fn create_group_of(
+    node: &NodeCore,
+    name: &str,
+    nodes: &[NodeId],
+) -> Result<GroupId, CommandError> {
+    let id = create_group(node, name, nodes, None)?;
+    let record = cluster_node(node)?.directory.view().group(id).cloned();
+    let has_others = record.is_some_and(|record| {
+        let members = BTreeSet::from_iter(record.members.iter().map(|it| it.node));
+        members != nodes.iter().copied().collect()
+    });
+    match has_others {
+        true => Err(taken(name)),
+        false => Ok(id),
+    }
+}
+
 /// The group that an operator's order names. Returns when this node knows the rules and members by
 /// which the order is checked.
 ///

@@ -44,7 +44,11 @@ pub(crate) fn change(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeO
     let own = context.node.clone();
     context.blocking(move |out| {
         if let Some(group) = named.as_member() {
-            return carry_out(&own, group, change, None).map(|()| out.ok());
+            match carry_out(&own, group, change, None) {
+                // This node was removed meanwhile, so the remaining members have to be asked.
+                Err(_) if named.as_member().is_none() => {}
+                outcome => return outcome.map(|()| out.ok()),
+            }
         }
         let request = RemoteRequest::Change(named.id, change, None);
         let ask = || {

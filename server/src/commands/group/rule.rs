@@ -38,7 +38,7 @@ pub(crate) fn create(context: &mut NodeContext<'_>) -> NodeOutcome {
         "received a command to create a group"
     );
     context.blocking(move |out| {
-        handoff::order::create_group(&node.core, &name, &nodes, None).map(|_| out.ok())
+        handoff::order::create_group_of(&node.core, &name, &nodes).map(|_| out.ok())
     })
 }
 

@@ -68,7 +68,7 @@ impl<'a> Creation<'a> {
         nodes: &[NodeId],
     ) -> Result<GroupId, CommandError> {
         if existing_group(self.node, name)?.is_some() {
-            return order::create_group(&self.node.core, name, nodes, None);
+            return order::create_group_of(&self.node.core, name, nodes);
         }
         self.check_vacant()?;
         let group = order::create_group(&self.node.core, name, nodes, None)?;
