@@ -412,10 +412,13 @@ fn a_group_that_is_created_on_a_full_disk_can_get_a_member_with_space() {
     })
     .unwrap();
     expect(&cluster, 1, "PREFIX CREATE old: NODES 2", &Value::ok());
-    expect(&cluster, 2, "SET old:a 1", &Value::ok());
-    let fill = "CONFIG SET disk-reserve 1000000gb";
-    expect(&cluster, 2, fill, &Value::ok());
     let mut lines = cluster.lines(2);
+    let has_arrived = || {
+        let info = lines.call("PREFIX INFO old:");
+        info.contains("|group|$4|old:|") && info.contains("|handoff|$-1")
+    };
+    wait_until("the prefix has arrived", has_arrived).unwrap();
+    assert_eq!(lines.call("CONFIG SET disk-reserve 1000000gb"), "+OK");
     let is_refused = || lines.call("SET old:a 1").starts_with("-MISCONF");
     wait_until("the node is full", is_refused).unwrap();
     expect(&cluster, 1, "GROUP CREATE new NODES 2", &Value::ok());
