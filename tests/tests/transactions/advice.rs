@@ -44,6 +44,8 @@ fn advice_takes_no_replicas_from_keys() {
     let world = three_regions();
     let (mut operator, client) = (world.cluster.lines(1), world.cluster.lines(2));
     assert_eq!(operator.call("GROUP ADD ap 1"), "+OK");
+    let is_listed = || operator.call("GROUP LIST").contains("|members|*2|");
+    wait_until("the directory has the new member", is_listed).unwrap();
     let command = take_advice(operator, client, "MSET us:a 1 ap:a 1");
     assert_eq!(command, "PREFIX MOVE us: GROUP ap");
 }
