@@ -4,7 +4,7 @@
 PARTS=(change upgrade exchange planner spreading isolation chaos injected steady seeds valgrind_keyspace valgrind_scripts parsers scripts pressure tls_records kubernetes dist)
 
 # The releases to which an upgrade can be taken back.
-RELEASED_COMMITS=(226e82a ec6dd74)
+RELEASED_COMMITS=(ec6dd74 5b16809)
 
 long_run() {
     local part

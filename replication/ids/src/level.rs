@@ -22,9 +22,11 @@ impl Level {
     pub const V7: Level = Level(7);
     /// The level of version 0.3.0.
     pub const V8: Level = Level(8);
+    /// The level of version 0.4.0.
+    pub const V9: Level = Level(9);
     /// The level of this build. A rule names the level that introduced it, never this one, or it
     /// would change for old logs and old nodes with the next level.
-    pub const CURRENT: Level = Level::V8;
+    pub const CURRENT: Level = Level::V9;
 }
 
 impl fmt::Display for Level {

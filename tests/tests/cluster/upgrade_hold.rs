@@ -124,7 +124,7 @@ fn nodes_and_groups_that_are_added_keep_the_level_until_any_node_finishes() {
     assert_eq!(second.lines().call("CONFIG GET zone"), "*2|$4|zone|$1|a");
     let joined = fs::read_to_string(second_launch.data_path().join("JOINED")).unwrap();
     assert!(!joined.contains("zone"), "the old build reads {joined}");
-    let held = "*12|$5|state|$4|held|$5|level|:6|$12|newest-level|:8|$11|finishes-in|:-1|\
+    let held = "*12|$5|state|$4|held|$5|level|:6|$12|newest-level|:9|$11|finishes-in|:-1|\
                 $9|old-nodes|*0|$17|unreachable-nodes|*0";
     eventually(&third, "CLUSTER UPGRADE STATUS", held);
     assert!(!is_new(&second, "k") && !is_new(&second, "eu:k"));
@@ -159,7 +159,7 @@ fn a_cluster_finishes_by_itself_and_raises_its_idle_groups() {
             eventually(server, "CONFIG SET upgrade-finish-after 1", "+OK");
         }
         eventually(&second, read, "*0");
-        assert_eq!(second.lines().info("server", "upgrade_level"), "8");
+        assert_eq!(second.lines().info("server", "upgrade_level"), "9");
     }
 }
 

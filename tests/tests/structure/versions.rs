@@ -14,11 +14,12 @@ const PAGE: &str = "../docs/reference/versions.md";
 ///
 /// A line never changes. For another level or format, raise the version in `Cargo.toml`, and add a
 /// line here and a column to the table.
-const WRITTEN: [(&str, &str); 4] = [
+const WRITTEN: [(&str, &str); 5] = [
     ("0.1.0", "5 5 5 1 1 2 1 1 1 1 1 1"),
     ("0.1.0", "6 6 6 1 2 2 1 1 1 1 1 1 1 1 1 1 1 1 1"),
     ("0.2.0", "7 7 7 1 3 2 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1"),
     ("0.3.0", "8 8 8 1 4 2 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1"),
+    ("0.4.0", "9 9 9 1 4 2 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1"),
 ];
 
 /// The rows of the table behind the level, with the module and the name of their constants.

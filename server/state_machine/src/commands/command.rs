@@ -59,6 +59,8 @@ pub enum Flag {
     Level7 = 1 << 29,
     /// The same for [`Level::V8`].
     Level8 = 1 << 28,
+    /// The same for [`Level::V9`].
+    Level9 = 1 << 27,
     /// Only occurs in logs: nodes submit it by themselves, and for clients it does not exist.
     Internal = 1 << 31,
 }
@@ -312,6 +314,7 @@ impl Command {
     #[must_use]
     pub fn since(&self) -> Level {
         match () {
+            () if self.has(Flag::Level9) => Level::V9,
             () if self.has(Flag::Level8) => Level::V8,
             () if self.has(Flag::Level7) => Level::V7,
             () if self.has(Flag::Level6) => Level::V6,

@@ -10,6 +10,7 @@ pub(super) const BLOCKING: u32 = Flag::Blocking as u32;
 pub(super) const LEVEL_6: u32 = Flag::Level6 as u32;
 pub(super) const LEVEL_7: u32 = Flag::Level7 as u32;
 pub(super) const LEVEL_8: u32 = Flag::Level8 as u32;
+pub(super) const LEVEL_9: u32 = Flag::Level9 as u32;
 pub(super) const INTERNAL: u32 = Flag::Internal as u32;
 
 /// Flags of commands that also run while the data is loading or stale.

@@ -4,7 +4,7 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Level;
 
 use super::categories::is_module_category;
-use super::flags::{INTERNAL, LEVEL_7, LEVEL_8, WRITE};
+use super::flags::{INTERNAL, LEVEL_7, LEVEL_8, LEVEL_9, WRITE};
 use super::registry::find;
 use super::{Command, CommandError, CommandRef, DEFAULT, Handler, Outcome, WriteContext};
 
@@ -28,14 +28,23 @@ pub(super) static COMMANDS: &[Command] = &[
         handler: Handler::Write(level),
         ..DEFAULT
     },
+    // -> OK. The same for level 9.
+    Command {
+        name: "_level9",
+        arity: 1,
+        flags: INTERNAL | WRITE | LEVEL_9,
+        handler: Handler::Write(level),
+        ..DEFAULT
+    },
 ];
 
 /// The internal command that succeeds only in an entry of at least this level, which is 7 or above.
 #[must_use]
 pub fn level_command(level: Level) -> &'static [u8] {
-    match level >= Level::V8 {
-        true => b"_LEVEL8",
-        false => b"_LEVEL",
+    match level {
+        _ if level >= Level::V9 => b"_LEVEL9",
+        Level::V8 => b"_LEVEL8",
+        _ => b"_LEVEL",
     }
 }
 

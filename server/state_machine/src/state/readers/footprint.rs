@@ -41,6 +41,7 @@ static HARMLESS: &[&str] = &[
     "_leave",
     "_level",
     "_level8",
+    "_level9",
     "_loadscript",
     "_look",
     "_members",

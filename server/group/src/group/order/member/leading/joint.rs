@@ -54,7 +54,7 @@ impl Member {
             return None;
         }
         let state = self.shared.state.read();
-        let is_refused = state.level < Level::CURRENT
+        let is_refused = state.level < Level::V8
             || state.upstream.is_following()
             || !state.keyspace.ledger.full().is_empty()
             || self.shared.has_policies() && self.may_break_rule(&state, parts)
