@@ -37,6 +37,14 @@ pub(super) fn is_portable() -> bool {
     current::with(|running| running.level >= Level::V8)
 }
 
+/// `math.pow` of the running script, which is the operator `^` from [`Level::V9`].
+pub(super) fn math_pow(base: f64, exponent: f64) -> f64 {
+    match current::with(|running| running.level >= Level::V9) {
+        true => power(base, exponent),
+        false => libm::pow(base, exponent),
+    }
+}
+
 /// A result for the running script, with defined bits if it is NaN.
 #[inline]
 pub(super) fn settled(result: f64, operands: &[f64], invalid: f64) -> f64 {

@@ -28,7 +28,7 @@ use mlua::ffi::{self, lua_State};
 use mlua::{Function, Lua, Result, Table};
 
 use super::hook::leave_if_over;
-use super::portable::{INVALID, settled};
+use super::portable::{INVALID, math_pow, settled};
 
 use super::raw::{check_order, is_ours, look_through, raise, refuse_stand_in, text_at};
 use super::{counted, current, matching, memory, snapshot, sorting};
@@ -416,7 +416,7 @@ math_functions! {
     log = libm::log[1], INVALID;
     log10 = libm::log10[1], -INVALID;
     atan2 = libm::atan2[1, 2], INVALID;
-    pow = libm::pow[1, 2], INVALID;
+    pow = math_pow[1, 2], INVALID;
 }
 
 fn math(lua: &Lua) -> Result<Table> {

@@ -132,6 +132,9 @@ fn the_power_operator_follows_the_level() {
     }
     let list = format!("('%.17g'):format(math.pow(0.3, {y}))");
     assert_eq!(values(Level::V8, &list).parse(), Ok(of_libm));
+    assert_eq!(values(Level::V9, &list).parse(), Ok(ours));
+    let literal = "tostring(math.pow(10, -5) == 1e-5), math.pow(-1, 0.5)";
+    assert_eq!(values(Level::V9, literal), "true -nan");
 }
 
 #[test]
