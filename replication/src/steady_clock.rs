@@ -24,11 +24,29 @@ pub fn wall_ms() -> i64 {
     now.map_or(0, |since| since.as_millis() as i64)
 }
 
-/// Identifies the boot to which [`boot_ns`] refers; `None` if `/proc` is not mounted.
+/// Identifies the instant from which [`boot_ns`] counts; `None` if `/proc` is not mounted.
+///
+/// A time namespace shifts the boot clock and keeps the kernel's id, so another shift is another boot.
 #[must_use]
 pub fn boot_id() -> Option<String> {
     let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-    Some(id.trim().to_owned())
+    let offsets = std::fs::read_to_string("/proc/self/timens_offsets").unwrap_or_default();
+    Some(match boot_clock_shift(&offsets) {
+        Some([seconds, nanos]) => format!("{} {seconds} {nanos}", id.trim()),
+        None => id.trim().to_owned(),
+    })
+}
+
+/// The seconds and nanoseconds by which a time namespace shifts the boot clock, unless both are 0.
+fn boot_clock_shift(offsets: &str) -> Option<[&str; 2]> {
+    offsets.lines().find_map(|line| {
+        match Vec::from_iter(line.split_whitespace())[..] {
+            [_, "0", "0"] => None,
+            // Linux 5.6 has the number of the clock.
+            ["boottime" | "7", seconds, nanos] => Some([seconds, nanos]),
+            _ => None,
+        }
+    })
 }
 
 /// The steady time of this process, in milliseconds. It takes a lock, and can move by up to
@@ -143,6 +161,14 @@ mod tests {
             clock.observe(readings, preferred_ms);
             (clock.offset_ms, clock.anchor_ms)
         })
+    }
+
+    #[test]
+    fn only_a_shift_of_the_boot_clock_changes_the_id() {
+        let shift = boot_clock_shift;
+        assert_eq!(shift(""), None);
+        assert_eq!(shift("monotonic   5   0\nboottime   0   0\n"), None);
+        assert_eq!(shift("monotonic 0 0\nboottime  -9  2\n"), Some(["-9", "2"]));
     }
 
     #[test]
