@@ -15,20 +15,24 @@ pub enum Edition {
     /// Adds hash templates, dumps without a checksum, JSON documents as CBOR, Valkey's Bloom filters
     /// and the new form of listpacks. Keeps the producers and the unowned entries of streams.
     Templates,
+    /// Adds dumps of any later version that hold a type of Redis 7.2. Redis and Valkey give every new
+    /// encoding a new code, so these codes keep their meaning.
+    LaterVersions,
 }
 
 impl Edition {
     /// Everything that this program can read.
-    pub const LATEST: Self = Self::Templates;
+    pub const LATEST: Self = Self::LaterVersions;
 
-    /// Whether dumps of this RDB version can be read.
+    /// Whether a dump of this RDB version can be read. `is_common` says that Redis 7.2 has its content.
     #[must_use]
-    pub fn has_version(self, version: u16) -> bool {
+    pub fn has_version(self, version: u16, is_common: bool) -> bool {
         match self {
+            Self::LaterVersions if is_common => true,
             Self::Basic => version <= VALUE_VERSION,
             _ if version == VALKEY_VERSION => true,
             Self::FieldExpiry | Self::Modules => version <= VERSION_OF_8_8,
-            Self::Templates => version <= READ_VERSION,
+            Self::Templates | Self::LaterVersions => version <= READ_VERSION,
         }
     }
 

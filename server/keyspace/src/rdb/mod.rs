@@ -62,7 +62,7 @@ use crate::{Entry, Layout, Object, ObjectRef, ValueRef};
 use input::Input;
 use sink::FlushingSink;
 
-/// Newest version whose dumps can be read: that of Redis 8.10.
+/// Newest version whose types are all known: that of Redis 8.10.
 pub const READ_VERSION: u16 = 15;
 
 const VERSION_OF_8_8: u16 = 14;
@@ -258,8 +258,9 @@ fn checked_value(edition: Edition, dump: &[u8]) -> Result<&[u8], RestoreError> {
     // Redis 8 omits the checksum in some RESTORE commands for its replicas, such as for HIMPORT.
     let is_omitted = footer[2..] == [0; 8]
         && edition >= Edition::Templates
-        && (FIELD_EXPIRY_VERSION..=READ_VERSION).contains(&version);
-    if !edition.has_version(version) || (footer[2..] != crc && !is_omitted) {
+        && (FIELD_EXPIRY_VERSION..VALKEY_VERSION).contains(&version);
+    let is_common = value.first().is_some_and(|code| *code <= kind::STREAM_3);
+    if !edition.has_version(version, is_common) || (footer[2..] != crc && !is_omitted) {
         return Err(RestoreError::Footer);
     }
     Ok(value)

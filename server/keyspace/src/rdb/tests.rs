@@ -390,7 +390,9 @@ fn a_footer_that_is_not_ours_is_refused_first() {
     good.extend_from_slice(&(super::READ_VERSION + 1).to_le_bytes());
     let crc = super::Crc::of(&good).to_le_bytes();
     good.extend_from_slice(&crc);
-    assert_eq!(restore(&good, &LAYOUT).unwrap_err(), RestoreError::Footer);
+    let restored = super::restore_as(super::Edition::Templates, &good, &LAYOUT);
+    assert_eq!(restored.unwrap_err(), RestoreError::Footer);
+    assert!(restore(&good, &LAYOUT).is_ok());
 }
 
 fn sample_stream() -> stream::RdbStream {

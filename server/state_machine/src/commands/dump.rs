@@ -178,7 +178,8 @@ fn restore(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
 /// Returns the formats that all members of a group at this level can read.
 pub(super) fn edition_at(level: Level) -> Edition {
     match level {
-        level if level >= Level::V8 => Edition::Templates,
+        level if level >= Level::V9 => Edition::LaterVersions,
+        Level::V8 => Edition::Templates,
         Level::V7 => Edition::Modules,
         Level::V6 => Edition::FieldExpiry,
         _ => Edition::Basic,

@@ -43,7 +43,8 @@ pub(super) fn read(payload: &[u8], level: Level) -> Result<Vec<Vec<u8>>, Command
     let (checked, crc) = payload.split_last_chunk::<8>().ok_or(DAMAGED)?;
     let (mut rest, version) = checked.split_last_chunk::<2>().ok_or(DAMAGED)?;
     let version = u16::from_le_bytes(*version);
-    let is_known = edition_at(level).has_version(version);
+    // Anything but the libraries of Redis 7.2 is refused below.
+    let is_known = edition_at(level).has_version(version, true);
     if !is_known || Crc::of(checked) != u64::from_le_bytes(*crc) {
         return Err(DAMAGED);
     }

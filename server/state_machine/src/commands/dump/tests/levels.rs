@@ -1,4 +1,4 @@
-//! Formats that entries of level 8 accept, and those of level 7 refuse.
+//! Formats that entries of one level accept, and those of the level before it refuse.
 
 use bailiwick_ids::Level;
 use bailiwick_keyspace::rdb::{self, ListpackForm, portable};
@@ -31,6 +31,37 @@ fn after_new(request: &str, refusal: &str) -> Fixture {
     let reply = run(&mut fixture, request);
     assert!(!reply.starts_with('-'), "{reply}");
     fixture
+}
+
+#[test]
+fn later_versions_are_restored_from_level_9_if_redis_and_valkey_share_the_type() {
+    let dump = |value: &[u8], version: u16| {
+        let body = [value, &version.to_le_bytes()].concat();
+        [&body[..], &rdb::Crc::of(&body).to_le_bytes()].concat()
+    };
+    for version in [16, 17, 79, 81, 200] {
+        let string = dump(b"\0\x02hi", version);
+        let mut fixture = Fixture {
+            level: Level::V8,
+            ..Fixture::default()
+        };
+        assert_eq!(run(&mut fixture, &restore(&string)), BAD_FOOTER);
+        fixture.level = Level::V9;
+        check(
+            &mut fixture,
+            &[
+                (&restore(&string), "+OK"),
+                ("GET k", "\"hi\""),
+                (&restore(&dump(b"\x04\x01\x01f\x01v", version)), "+OK"),
+                ("HGET k f", "\"v\""),
+                (
+                    &restore(&dump(b"\x16\x01\0\x01f\x01v", version)),
+                    BAD_FOOTER,
+                ),
+                (&restore(&[b"\0\x02ho", &string[4..]].concat()), BAD_FOOTER),
+            ],
+        );
+    }
 }
 
 #[test]
