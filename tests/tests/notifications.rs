@@ -3,8 +3,10 @@
 
 use bailiwick_frame::Protocol;
 use bailiwick_harness::client::{Value, request};
+use bailiwick_harness::seeds::seeds;
 use bailiwick_harness::server::{Launch, Server};
 use bailiwick_workloads::audience::Audience;
+use bailiwick_workloads::differential::{Step, sequence};
 
 const CONNECTIONS: usize = 3;
 
@@ -52,6 +54,7 @@ const WRITES: &str = "SET a 1|SET a 2 EX 100|SET a 3 NX|SET b 1 NX|SETNX a 1|SET
     ZREMRANGEBYLEX z [c [c|ZADD z 1 a 2 b 3 c|ZPOPMIN z|ZPOPMAX z|ZMPOP 1 z MIN|ZADD z 1 a 2 b|\
     ZADD y 1 a|ZUNIONSTORE x 2 z y|ZINTERSTORE x 2 z y|ZDIFFSTORE x 2 z y|ZDIFFSTORE x 1 nope|\
     ZRANGESTORE x z 0 -1|ZRANGESTORE x z 9 10|ZMPOP 1 y MAX|ZPOPMIN z 10|\
+    ZADD z 1 a|ZREMRANGEBYRANK z 0 -1|ZADD z 1 a|ZREMRANGEBYSCORE z 0 1|ZADD z 1 a|ZREMRANGEBYLEX z - +|\
     GEOADD geo 13.36 38.11 p 15.08 37.50 q|GEOADD geo 13.36 38.11 p|\
     GEOSEARCHSTORE g2 geo FROMLONLAT 15 37 BYRADIUS 200 km|\
     GEORADIUS geo 15 37 200 km STORE g3|GEORADIUS geo 15 37 1 m STORE g3|\
@@ -79,6 +82,56 @@ fn every_write_is_told_of_with_the_events_of_redis() {
         let writes = writes().map(|(number, line)| (number, line.to_owned()));
         compare(&[], begin.into_iter().chain(writes));
     }
+}
+
+/// The commands of the comparison of replies reach every type and option.
+#[test]
+fn random_commands_are_told_of_with_the_events_of_redis() {
+    let (redis, ours) = (
+        Launch::redis().unwrap().start().unwrap(),
+        Launch::unsynced().unwrap().start().unwrap(),
+    );
+    let version = redis.lines().info("server", "redis_version");
+    let mut sides = [&redis, &ours].map(|it| Audience::connect(it, 2, &[]).unwrap());
+    for side in &mut sides {
+        side.play(1, "PSUBSCRIBE __keyspace*").unwrap();
+        side.play(0, "CONFIG SET notify-keyspace-events KAn")
+            .unwrap();
+    }
+    for seed in seeds(4, 300) {
+        for side in &mut sides {
+            side.play(0, "FLUSHALL\nSELECT 0").unwrap();
+        }
+        for step in sequence(seed, 1000) {
+            if !has_comparable_events(&step, &version) {
+                continue;
+            }
+            let [(is_refused, wanted), (is_refused_here, received)] =
+                sides.each_mut().map(|side| {
+                    side.client(0).send(&request(&step.words)).unwrap();
+                    let reply = side.client(0).read_raw().unwrap();
+                    (reply.starts_with(b"-"), side.gather(1).unwrap())
+                });
+            // The comparison of replies judges that. The keys may differ from here on.
+            if is_refused != is_refused_here {
+                break;
+            }
+            assert_eq!(received, wanted, "seed {seed}: {step}");
+        }
+    }
+}
+
+fn has_comparable_events(step: &Step, redis_version: &str) -> bool {
+    let is = |word: &[u8], names: &str| {
+        let mut names = names.split(' ');
+        names.any(|name| word.eq_ignore_ascii_case(name.as_bytes()))
+    };
+    // Older versions store a value that has expired, and create only consumers that get an entry.
+    let has_changed = is(&step.words[0], "XREADGROUP XCLAIM XAUTOCLAIM")
+        || is(&step.words[0], "SET") && step.words.iter().any(|it| is(it, "EXAT PXAT"));
+    step.pause_ms == 0
+        && !is(&step.words[0], "MULTI RESET HELLO QUIT")
+        && (redis_version.starts_with("8.8") || !has_changed)
 }
 
 #[test]

@@ -311,6 +311,11 @@ mod tests {
             ("PFCOUNT p nope", "keymiss:nope"),
             ("PFMERGE q p", "keymiss:q new:q pfadd:q"),
             ("PFDEBUG TODENSE p", ""),
+            ("ZADD z 1 x", "new:z zadd:z"),
+            ("ZREMRANGEBYSCORE z 0 5", "zremrangebyscore:z del:z"),
+            ("SET a 2 PXAT 1", "del:a"),
+            ("SET a 2 EXAT 1", ""),
+            ("BITFIELD a OVERFLOW FAIL INCRBY u1 0 9", "new:a"),
         ] {
             run(&mut fixture, line);
             assert_eq!(events(&fixture), expected, "{line}");
@@ -330,6 +335,20 @@ mod tests {
             run(&mut fixture, line);
         }
         assert_eq!(events(&fixture), "pfcount:p new:a set:a expire:a");
+    }
+
+    #[test]
+    fn entries_of_level_8_keep_their_events() {
+        let mut fixture = Fixture {
+            level: bailiwick_ids::Level::V8,
+            ..Fixture::default()
+        };
+        run(&mut fixture, "ZADD z 1 x");
+        fixture.counters.key_changes.switch_on();
+        for line in ["ZREMRANGEBYRANK z 0 -1", "SET a 1 PXAT 1"] {
+            run(&mut fixture, line);
+        }
+        assert_eq!(events(&fixture), "del:z new:a set:a expire:a");
     }
 
     #[test]

@@ -202,7 +202,7 @@ fn store(ctx: &mut WriteContext<'_>, key: &[u8], value: NewValue<'_>, options: &
         .expiry
         .filter(|_| !(expires && options.keeps_expiry))
         .unwrap_or(Expiry::Keep);
-    if matches!(expiry, Expiry::At(at_ms) if at_ms <= ctx.now_ms) && !ctx.keyspace.ignores_expiry {
+    if ctx.has_passed(expiry) {
         ctx.remove(key);
         return;
     }

@@ -7,7 +7,6 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{Elements, Member, Set};
 
 use super::flags::{FAST, READONLY, WRITE};
-use super::key_change::ChangeKind;
 use super::parse::integer;
 use super::random::{self, SampleSize};
 use super::set::{ROW, write_member, write_set};
@@ -148,13 +147,7 @@ fn pop_several(
     let len = set.len();
     if count >= len {
         write_set(set, out);
-        // SPOP has an event of its own, followed by the removal of the key.
-        let popped = ChangeKind::Changed {
-            is_new: false,
-            expires: false,
-        };
-        ctx.note(ctx.database, key, popped);
-        ctx.remove(key);
+        ctx.remove_emptied(key);
         // One change has been counted already.
         ctx.note_changes(len as u64 - 1);
         return Ok(());

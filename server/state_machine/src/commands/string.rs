@@ -196,7 +196,10 @@ fn set(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
         }))),
         None => NewValue::from_arg(args, 2),
     };
-    ctx.set(key, value, expiry);
+    match ctx.has_passed(expiry) && ctx.level >= Level::V9 {
+        true => _ = ctx.remove(key),
+        false => ctx.set(key, value, expiry),
+    }
     match token {
         Some(token) if options.fence => out.integer(token as i64),
         _ if options.get => {}

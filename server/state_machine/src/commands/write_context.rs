@@ -212,6 +212,20 @@ impl WriteContext<'_> {
         self.take(key).is_some()
     }
 
+    /// Removes a collection whose elements a command takes all at once. The command's own event
+    /// precedes that of the removal, as if it had taken them one by one.
+    pub(super) fn remove_emptied(&mut self, key: &[u8]) {
+        let (is_new, expires) = (false, false);
+        self.note(self.database, key, ChangeKind::Changed { is_new, expires });
+        self.remove(key);
+    }
+
+    /// Whether a key that gets this expiry is removed at once. A master sends a DEL instead.
+    #[inline]
+    pub(super) fn has_passed(&self, expiry: Expiry) -> bool {
+        matches!(expiry, Expiry::At(at_ms) if at_ms <= self.now_ms) && !self.keyspace.ignores_expiry
+    }
+
     /// Removes `key` and returns its entry unless it had expired.
     pub fn take(&mut self, key: &[u8]) -> Option<Entry> {
         let entry = self.keyspace.remove(self.database, key)?;
@@ -237,7 +251,7 @@ impl WriteContext<'_> {
         if !entry.is_some_and(|entry| allows(entry.expires_at_ms())) {
             return false;
         }
-        if at_ms.is_some_and(|at_ms| at_ms <= self.now_ms) && !self.keyspace.ignores_expiry {
+        if at_ms.is_some_and(|at_ms| self.has_passed(Expiry::At(at_ms))) {
             return self.remove(key);
         }
         Counters::add(&self.counters.changes, 1);
@@ -297,6 +311,8 @@ impl WriteContext<'_> {
             self.note(self.database, key, ChangeKind::Changed { is_new, expires });
         } else if is_reencoded {
             self.note_unwatched_edit(key);
+        } else if is_new && self.level >= Level::V9 {
+            (self.counters.key_changes).announce(self.database, key, (class::NEW, "new"));
         }
         Ok(result)
     }

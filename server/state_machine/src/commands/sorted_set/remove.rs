@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use bailiwick_frame::{Args, Encoder, Protocol};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::{Elements, SortedSet, SortedSetRef};
 
 use super::range_query::{By, RangeBounds};
@@ -157,7 +158,10 @@ fn remove_range(
     let removed = ranks.len();
     if removed == len {
         // Removes the key with the whole set: the members of a large one are not freed here.
-        ctx.remove(key);
+        match ctx.level >= Level::V9 {
+            true => ctx.remove_emptied(key),
+            false => _ = ctx.remove(key),
+        }
         ctx.note_changes(removed as u64 - 1);
     } else if removed > 0 {
         if ctx.prepare_member_undo(key) {
