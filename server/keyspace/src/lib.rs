@@ -86,7 +86,8 @@ pub use chunked_string::{ChunkedString, RawString};
 pub use clock_offset::ClockOffset;
 pub use cold::{ColdStore, ColdValue, Locator};
 pub use databases::{
-    CREATION_SLOTS, KeyTap, Keyspace, ReadLog, SORT_STEP_KEYS, SegmentCursor, TierMove, WatchState,
+    CREATION_SLOTS, KeyTap, Keyspace, ReadLog, SORT_STEP_KEYS, SegmentCursor, SweepCursor,
+    TierMove, WatchState,
 };
 pub use defrag::{DefragCursor, DefragStep, Placement};
 pub use elements::{Elements, Restore};

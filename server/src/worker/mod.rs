@@ -13,6 +13,7 @@ mod blocking_lanes;
 mod buffer_pool;
 pub mod current_span;
 pub mod linger;
+mod record_expiry;
 mod release_delay;
 mod slots;
 mod socket_batch;
@@ -112,6 +113,7 @@ pub fn run(
         tokio::task::spawn_local(release_caches(worker.clone()));
         if is_first {
             tokio::task::spawn_local(upkeep::run(worker.clone()));
+            tokio::task::spawn_local(record_expiry::run(worker.clone()));
             tokio::task::spawn_local(tend_replicas_and_saves(worker.clone()));
             tokio::task::spawn_local(review_shard_channels(worker.clone()));
             tokio::task::spawn_local(sample_rates(worker.clone()));

@@ -63,7 +63,8 @@ pub(super) async fn run(worker: Rc<Worker>) {
     }
 }
 
-fn is_enabled(worker: &Worker) -> bool {
+/// Whether the node may remove anything by itself.
+pub(super) fn is_enabled(worker: &Worker) -> bool {
     worker.node.active_expire.load(Ordering::Relaxed)
         && worker
             .node

@@ -3,11 +3,13 @@
 mod blocked_log;
 mod databases;
 mod demo;
+mod idle_streams;
 mod memory;
 mod networks;
 mod redis_conf;
 pub(crate) mod shards;
 mod storage_memory;
+mod time_namespace;
 
 use std::fs;
 

@@ -24,6 +24,7 @@ mod revisions;
 mod shadows;
 mod shares;
 mod sorting;
+mod sweep;
 mod taps;
 mod tiering;
 mod undo;
@@ -34,6 +35,7 @@ use std::collections::BTreeMap;
 
 pub use read_log::ReadLog;
 pub use sorting::SORT_STEP_KEYS;
+pub use sweep::SweepCursor;
 pub use taps::KeyTap;
 pub use tiering::{SegmentCursor, TierMove};
 pub use watch::{CREATION_SLOTS, WatchState};

@@ -1,12 +1,13 @@
 //! The records by which a stream recognizes a message that its producer sends again.
 //!
-//! A record expires in steady time. Invariant: expired records are removed only by writes,
+//! A record expires in steady time. Invariant: expired records are removed only by logged commands,
 //! so replicas hold the same ones, and commands treat them as absent until then.
 
 use std::collections::BTreeMap;
 use std::mem::size_of;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bailiwick_tree::{PageNeeds, PageUsage, PagedTree};
 use xxhash_rust::xxh3::xxh3_128;
@@ -17,8 +18,7 @@ use super::id_map::IdMap;
 use super::part::{StreamPart, part_of_fields};
 use crate::{ClockOffset, Threshold, Thresholds, TimeShift};
 
-/// Maximum number of expired records that one command removes.
-const EXPIRED_AT_ONCE: usize = 256;
+static ARE_USED: AtomicBool = AtomicBool::new(false);
 
 /// How long, and how many, messages of each producer are remembered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -198,6 +198,31 @@ pub struct Producers {
 }
 
 impl Producers {
+    /// Maximum number of expired records that one command removes.
+    pub const EXPIRED_AT_ONCE: usize = 256;
+
+    /// Whether any stream of this process has ever had a record.
+    #[must_use]
+    pub fn are_used() -> bool {
+        ARE_USED.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn note_use() {
+        ARE_USED.store(true, Ordering::Relaxed);
+    }
+
+    /// Counts expired records, up to `limit`. Reads no pages: while some records are on disk, the
+    /// count is 0, since the tier then bounds their memory.
+    #[must_use]
+    pub fn expired_len(&self, now_ms: i64, limit: usize) -> usize {
+        if self.usage().pages > 0 {
+            return 0;
+        }
+        let ages = self.by_age.skip(0).take(limit);
+        ages.take_while(|((since_ms, _), ())| self.head.limits.has_expired(*since_ms, now_ms))
+            .count()
+    }
+
     /// Returns the entry that a message became, if that is still remembered.
     #[must_use]
     pub fn find(&self, producer: &[u8], message: &[u8], now_ms: i64) -> Option<StreamId> {
@@ -276,7 +301,7 @@ impl Producers {
     }
 
     pub(super) fn remove_expired(&mut self, now_ms: i64) {
-        for _ in 0..EXPIRED_AT_ONCE {
+        for _ in 0..Self::EXPIRED_AT_ONCE {
             match self.by_age.ends() {
                 Some(((since_ms, key), _)) if self.head.limits.has_expired(since_ms, now_ms) => {
                     self.remove(key)
@@ -297,6 +322,7 @@ impl Producers {
 
     /// Adds a record in place of any other for its message, whatever the limits are.
     pub(super) fn insert(&mut self, record: ProducerRecord) {
+        Self::note_use();
         let (key, producer) = (record.key(), xxh3_128(&record.producer));
         if let Some(id) = self.by_message.get(key.digest) {
             self.remove(ProducerKey { id, ..key });
@@ -383,7 +409,7 @@ impl Producers {
         if self.usage().pages > 0
             && let Some((_, key)) = self
                 .by_age
-                .need_range(all, count.min(EXPIRED_AT_ONCE), needs)
+                .need_range(all, count.min(Self::EXPIRED_AT_ONCE), needs)
                 .pop()
         {
             self.need_removal(key, needs);

@@ -101,6 +101,7 @@ fn need_named(
             stream.need_range(range, count, if is_at_end { 0 } else { AHEAD_BYTES }, needs);
         }
         "xread" | "xreadgroup" | "_recheck" => need_read(stream, request, consumed, needs)?,
+        "_expirerecords" => stream.producers()?.need_expiry(usize::MAX, needs),
         "xidmprecord" => {
             let id = id::strict(args.arg(4), 0).ok()?;
             stream.need_entry(id, needs);

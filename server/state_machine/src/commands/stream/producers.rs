@@ -5,13 +5,13 @@
 use std::ops::RangeInclusive;
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::{Pairs, ProducerLimits, ProducerRecord, Producers, Stream};
+use bailiwick_keyspace::{Entry, StreamId};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::ROW;
 use super::id::{self, NewId};
-use crate::commands::flags::{DENYOOM, FAST, LEVEL_8, WRITE};
+use crate::commands::flags::{DENYOOM, FAST, INTERNAL, LEVEL_8, LEVEL_9, WRITE};
 use crate::commands::parse::integer;
 use crate::commands::{Command, CommandError, Handler, Outcome, WriteContext, is_option, key_uses};
 
@@ -42,6 +42,14 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         syntax: "key pid iid stream-id",
         handler: Handler::Write(xidmprecord),
         key_uses: &[key_uses::UPDATE],
+        ..ROW
+    },
+    // key -> OK. Removes some expired records, if the key holds a stream.
+    Command {
+        name: "_expirerecords",
+        arity: 2,
+        flags: INTERNAL | WRITE | LEVEL_9,
+        handler: Handler::Write(expire_records),
         ..ROW
     },
 ];
@@ -141,6 +149,21 @@ fn edit(ctx: &mut WriteContext<'_>, key: &[u8], change: impl FnOnce(&mut Produce
         stream.remove_expired_records(now_ms);
         (change(stream.producers_mut(&settings)), 0)
     })?;
+    Ok(())
+}
+
+fn expire_records(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let key = args.arg(1);
+    let producers = ctx.peek_object::<Stream>(key)?.and_then(Stream::producers);
+    if producers.is_some() {
+        // Expiry is not an access, and must not affect eviction.
+        let access = ctx.peek(key).map_or(0, Entry::access);
+        edit(ctx, key, |_| {})?;
+        if let Some(entry) = ctx.peek(key) {
+            entry.set_access(access);
+        }
+    }
+    out.ok();
     Ok(())
 }
 

@@ -355,6 +355,13 @@ fn records_of_producers_take_memory_until_they_expire() {
     fixture.now_ms += 2000;
     run(&mut fixture, "XADD s * f v");
     assert!(bytes(&mut fixture) < 9000);
+
+    run(&mut fixture, &add);
+    for (elapsed_ms, is_kept) in [(1999, true), (1, false)] {
+        fixture.now_ms += elapsed_ms;
+        assert_eq!(run(&mut fixture, "_EXPIRERECORDS s"), "+OK");
+        assert_eq!(bytes(&mut fixture) > 9000, is_kept);
+    }
 }
 
 #[test]
