@@ -50,6 +50,9 @@ pub struct Receipt {
     pub error: String,
     /// The commands that were not run, from the first one whose keys the group does not serve.
     pub rest: Bytes,
+    /// The keys of JSON commands whose path is missing here, as a batch with one word in each command.
+    /// The master may have created the path. Always empty below level 9.
+    pub unmatched: Vec<u8>,
 }
 
 /// The master's time when a request was sent to a group.
@@ -225,23 +228,35 @@ impl Upstream {
 }
 
 impl Receipt {
+    /// Set in the encoded number of failures if unmatched keys follow the rest.
+    const HAS_UNMATCHED: u64 = 1 << 62;
+
     /// Appends the encoded receipt.
     pub fn put(&self, out: &mut Vec<u8>) {
-        for number in [self.sequence, self.previous, self.failed] {
+        let flag = Self::HAS_UNMATCHED * u64::from(!self.unmatched.is_empty());
+        for number in [self.sequence, self.previous, self.failed | flag] {
             put_varint(out, number);
         }
         put_bytes(out, self.error.as_bytes());
         put_bytes(out, &self.rest);
+        if flag != 0 {
+            put_bytes(out, &self.unmatched);
+        }
     }
 
     /// Reads what [`Receipt::put`] wrote.
     pub fn take(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let [sequence, previous, failed] = [reader.varint()?, reader.varint()?, reader.varint()?];
         Ok(Self {
-            sequence: reader.varint()?,
-            previous: reader.varint()?,
-            failed: reader.varint()?,
+            sequence,
+            previous,
+            failed: failed & !Self::HAS_UNMATCHED,
             error: String::from_utf8_lossy(reader.string()?).into_owned(),
             rest: Bytes::copy_from_slice(reader.string()?),
+            unmatched: match failed & Self::HAS_UNMATCHED {
+                0 => Vec::new(),
+                _ => reader.string()?.to_vec(),
+            },
         })
     }
 }

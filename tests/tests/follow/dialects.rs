@@ -42,6 +42,48 @@ fn a_fetched_key_takes_effect_at_its_offset_even_after_a_restart() {
 }
 
 #[test]
+fn paths_that_the_master_creates_are_fetched_and_others_are_not() {
+    let documents = [
+        ("set", r#"{"a":{"b":5}}"#),
+        ("absent", r#"{"a":1}"#),
+        ("count", r#"{"n":3}"#),
+        ("list", r#"{"l":[]}"#),
+        ("moved", r#"{"a":{"b":1}}"#),
+        ("one", r#"{"a":1}"#),
+        ("two", r#"{"a":{"b":2}}"#),
+        ("each", r#"[{"n":2},{"n":1}]"#),
+    ];
+    for shards in ["1", "3"] {
+        let master = ScriptedMaster::start("ReJSON", b"");
+        master.script.lock().version = 81200;
+        master.script.lock().documents.extend(documents);
+        let ours = node().args(["--shards", shards]).start().unwrap();
+        let mut client = ours.lines();
+        master.lead(&mut client);
+        let ordinary =
+            r#"JSON.SET doc $ {"a":{}}; JSON.SET doc $.a.n 1; JSON.NUMINCRBY doc $.a.n 1"#;
+        master.send(master.append(ordinary), &mut client);
+        assert_eq!(client.info("replication", "master_stale_keys"), "0");
+        assert_eq!(master.script.lock().fetches, 0);
+
+        let creating = r#"JSON.MSET set $ {} count $ {} list $ {} old $ {} one $ {} two $ {}; "#
+            .to_owned()
+            + "JSON.SET set $.a.b 5; JSON.SET absent $.a 1; JSON.NUMINCRBY count $.n 3; \
+               JSON.ARRAPPEND list .l 7; JSON.ARRPOP list .l; JSON.SET old $.a.b 1; \
+               RENAME old moved; JSON.MSET one $.a 1 two $.a.b 2; "
+            + r#"JSON.SET each $ [{"n":1},{}]; JSON.NUMINCRBY each $[*].n 1"#;
+        master.send(master.append(&creating), &mut client);
+        wait_for_info(&mut client, "master_stale_keys:0");
+        run(&mut client, "REPLICAOF NO ONE");
+        for (key, text) in documents {
+            let expected = format!("${}|{text}", text.len());
+            assert_eq!(client.call(&format!("JSON.GET {key}")), expected);
+        }
+        assert_eq!(client.call("DBSIZE"), ":10");
+    }
+}
+
+#[test]
 fn ordinary_commands_need_no_fetch_and_treat_the_expiry_like_the_master() {
     for (module, expiry) in [("json", ":-1"), ("ReJSON", ":4000000000")] {
         let (master, ours) = (ScriptedMaster::start(module, b""), node().start().unwrap());

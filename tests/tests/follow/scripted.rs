@@ -31,6 +31,8 @@ pub(super) struct MasterScript {
     pub(super) refusal: Option<&'static str>,
     pub(super) full_syncs: usize,
     pub(super) fetches: usize,
+    /// The version of the module.
+    pub(super) version: u32,
     module: &'static str,
     stream: Vec<u8>,
     sent: usize,
@@ -115,7 +117,9 @@ fn serve(mut link: &TcpStream, script: &Mutex<MasterScript>) -> Option<()> {
         let mut script = script.lock();
         let reply = match &Vec::from_iter(words.iter().map(String::as_str))[..] {
             ["REPLCONF", "ACK", ..] => continue,
-            ["INFO", "modules"] => bulk(format!("module:name={},ver=1", script.module).as_bytes()),
+            ["INFO", "modules"] => {
+                bulk(format!("module:name={},ver={}", script.module, script.version).as_bytes())
+            }
             ["PSYNC", _, next] => {
                 script.replica = link.try_clone().ok();
                 script.synchronize(next.parse().ok())

@@ -1,12 +1,15 @@
 //! [`StreamDecoder`]: turns the bytes of a replication stream or an append-only file into batches.
 
+use std::collections::BTreeSet;
+
 use bailiwick_frame::{Args, Limits, Parser, RequestBuf, Requests};
 use bailiwick_settings::config::{Renamed, Renames};
 use bailiwick_state_machine::commands::Published;
+use bailiwick_state_machine::commands::may_create_path;
 use bailiwick_state_machine::upstream::put_command;
 
-use super::dialect::Dialect;
-use super::stale_keys::StaleKeys;
+use super::dialect::{Dialect, json_writes};
+use super::stale_keys::{DatabaseKey, StaleKeys};
 use super::{FollowError, RESHARDING, Result, UNIT_MAX_BYTES};
 use crate::rdb_input::{LOSES_PRODUCERS, loss_of, shown_key};
 
@@ -51,6 +54,8 @@ pub(super) struct StreamDecoder {
     pub(super) renames: Renames,
     pub(super) dialect: Dialect,
     pub(super) stale: StaleKeys,
+    /// The keys of JSON commands that may yet prove stale, when the groups run them.
+    unconfirmed: BTreeSet<DatabaseKey>,
     shard: Shard,
     parser: Parser,
     transaction: Option<Decoded>,
@@ -120,6 +125,14 @@ impl StreamDecoder {
         }
         input.drain(..taken);
         Ok(())
+    }
+
+    /// Takes note of the keys that are stale now that the groups have run all that was `ready`.
+    pub(super) fn confirm(&mut self, stale: &StaleKeys) {
+        stale.iter().for_each(|key| self.stale.insert(key.clone()));
+        if self.transaction.is_none() {
+            self.unconfirmed.clear();
+        }
     }
 
     /// Returns a complaint if what is incomplete, with the rest of the `input`, is too much to keep.
@@ -207,10 +220,28 @@ impl StreamDecoder {
                 }
             }
             _ if name.starts_with(b"json.") => {
+                if self.dialect == Dialect::RedisWithDeepPaths && may_create_path(name, args) {
+                    let keys = json_writes(name, args).map(|it| DatabaseKey::new(database, it.key));
+                    self.unconfirmed.extend(keys);
+                }
                 self.stale
                     .put_json(&mut into.batch, self.dialect, database, name, args)
             }
-            _ => self.stale.put_other(&mut into.batch, database, name, args),
+            _ => {
+                // A receipt names a key as it was called before such a command.
+                if matches!(
+                    name,
+                    b"rename" | b"renamenx" | b"copy" | b"move" | b"swapdb"
+                ) {
+                    let source = DatabaseKey::new(database, args.get(1).unwrap_or_default());
+                    let moved = match name {
+                        b"swapdb" => std::mem::take(&mut self.unconfirmed),
+                        _ => BTreeSet::from_iter(self.unconfirmed.take(&source)),
+                    };
+                    moved.into_iter().for_each(|key| self.stale.insert(key));
+                }
+                self.stale.put_other(&mut into.batch, database, name, args)
+            }
         }
         Ok(())
     }

@@ -8,16 +8,22 @@ use std::collections::BTreeSet;
 use bailiwick_frame::Args;
 use bailiwick_frame::reply::Resp2Frame;
 use bailiwick_json::Path;
+use bailiwick_state_machine::commands::may_create_path;
 
 use super::Result;
 use super::link::MasterLink;
 use crate::rdb_input::has_long_number;
+
+/// The first version of Redis's module with `json-auto-create-deep-paths`: that of Redis 8.12.
+const DEEP_PATHS_VERSION: i64 = 81200;
 
 /// The JSON module of a master.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Dialect {
     #[default]
     Redis,
+    /// Redis's, if it may create the missing objects of a path.
+    RedisWithDeepPaths,
     Valkey,
 }
 
@@ -30,14 +36,32 @@ pub(super) struct JsonWrite<'a> {
 impl Dialect {
     /// Asks a master for its module. Either server can load the module of the other.
     pub(super) fn of(link: &mut MasterLink<'_>) -> Result<Self> {
-        let is_valkey = match link.call(&[b"INFO", b"modules"])? {
+        let (is_valkey, version) = match link.call(&[b"INFO", b"modules"])? {
             Resp2Frame::BulkString(info) => {
-                String::from_utf8_lossy(&info).contains("module:name=json,")
+                let info = String::from_utf8_lossy(&info);
+                (
+                    info.contains("module:name=json,"),
+                    redis_json_version(&info),
+                )
             }
             // HELLO lists the modules too, and needs no permission.
-            _ => contains_word(&link.call(&[b"HELLO", b"2"])?, b"json"),
+            _ => {
+                let hello = link.call(&[b"HELLO", b"2"])?;
+                (contains_word(&hello, b"json"), version_in(&hello))
+            }
         };
-        Ok(if is_valkey { Self::Valkey } else { Self::Redis })
+        if is_valkey {
+            return Ok(Self::Valkey);
+        }
+        // The setting is fixed at the start. It may be on unless the master says otherwise.
+        let has_deep_paths = version >= Some(DEEP_PATHS_VERSION) && {
+            let setting = link.call(&[b"CONFIG", b"GET", b"json-auto-create-deep-paths"])?;
+            !contains_word(&setting, b"no")
+        };
+        Ok(match has_deep_paths {
+            true => Self::RedisWithDeepPaths,
+            false => Self::Redis,
+        })
     }
 
     /// Whether a JSON command that succeeded on the master has the same result here, for every
@@ -45,15 +69,19 @@ impl Dialect {
     pub(super) fn agrees_on(self, name: &[u8], args: Args<'_>) -> bool {
         let mut keys = BTreeSet::new();
         let agrees = |write: JsonWrite<'_>| match self {
-            Self::Redis => {
-                name != b"json.numpowby" && Path::parse(write.path).is_ok_and(|it| it.is_portable())
-            }
+            Self::Redis | Self::RedisWithDeepPaths => Path::parse(write.path).is_ok_and(|path| {
+                // A group notices that a path matches nothing, but not that it matches too little.
+                let may_match_more = self == Self::RedisWithDeepPaths
+                    && !path.is_singular()
+                    && may_create_path(name, args);
+                name != b"json.numpowby" && path.is_portable() && !may_match_more
+            }),
             Self::Valkey => valkey_agrees(name, write.path, args.len()),
         };
         let stride = if name == b"json.mset" { 3 } else { 1 };
         let mut values = args.iter().skip(3).step_by(stride);
         json_writes(name, args).all(|write| keys.insert(write.key) && agrees(write))
-            && (self == Self::Redis || !values.any(has_long_number))
+            && (self != Self::Valkey || !values.any(has_long_number))
     }
 
     /// Whether the master removes the key's expiry, which the same command keeps here.
@@ -109,6 +137,24 @@ fn depth_of_simple_path(path: &[u8]) -> Option<usize> {
     let ([b'$', b'.' | b'[', steps @ ..] | [b'.' | b'[', steps @ ..] | steps) = path;
     let mut steps = steps.split(|it| matches!(it, b'.' | b'['));
     steps.try_fold(0, |depth, step| is_simple(step).then_some(depth + 1))
+}
+
+fn redis_json_version(info: &str) -> Option<i64> {
+    let (_, rest) = info.split_once("module:name=ReJSON,ver=")?;
+    rest.split([',', '\r', '\n']).next()?.parse().ok()
+}
+
+/// The version of Redis's module in a reply to HELLO, where it is `name ReJSON ver N`.
+fn version_in(reply: &Resp2Frame) -> Option<i64> {
+    let Resp2Frame::Array(parts) = reply else {
+        return None;
+    };
+    match &parts[..] {
+        [_, name, _, Resp2Frame::Integer(version), ..] if contains_word(name, b"ReJSON") => {
+            Some(*version)
+        }
+        _ => parts.iter().find_map(version_in),
+    }
 }
 
 fn contains_word(reply: &Resp2Frame, word: &[u8]) -> bool {

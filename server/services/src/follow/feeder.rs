@@ -159,7 +159,7 @@ impl Feeder {
         receipts.push(of_root);
         let mut rests = Vec::new();
         for receipt in &receipts {
-            self.progress.note_failures(receipt.failed, &receipt.error);
+            self.progress.note_receipt(receipt);
             rests.extend(Some(&receipt.rest[..]).filter(|rest| !rest.is_empty()));
         }
         // A command for all groups may come back from several, and is repeated in all.

@@ -191,6 +191,5 @@ fn run_on(scratch: &mut State, batch: &[u8], progress: &mut FollowProgress) {
         entry.command(0, request.get(0));
     });
     ran.expect("the request is well-formed, and this state has no token");
-    let receipt = &scratch.upstream.receipt;
-    progress.note_failures(receipt.failed, &receipt.error);
+    progress.note_receipt(&scratch.upstream.receipt);
 }

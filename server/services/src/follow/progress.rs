@@ -6,6 +6,7 @@ use bailiwick_directory::cluster_file::Address;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bailiwick_keyspace::hash_slot::slot_of;
 use bailiwick_replication::GroupId;
+use bailiwick_state_machine::upstream::{BatchReader, Receipt};
 
 use super::stale_keys::{DatabaseKey, StaleKeys};
 use crate::rdb_input::shown_key;
@@ -111,10 +112,14 @@ impl FollowProgress {
             || self.masters.iter().any(|it| it.addresses.contains(address))
     }
 
-    /// Counts failed commands of the sender.
-    pub(super) fn note_failures(&mut self, count: u64, first: &str) {
+    /// Notes the commands of the sender that have failed, or whose keys have to be fetched again.
+    pub(super) fn note_receipt(&mut self, receipt: &Receipt) {
         if let Some(master) = self.masters.get_mut(self.sender) {
-            master.note_failures(count, first);
+            master.note_failures(receipt.failed, &receipt.error);
+            let mut keys = BatchReader::new(&receipt.unmatched);
+            while let Ok(Some(key)) = keys.read() {
+                (master.stale).insert(DatabaseKey::new(key.database, key.args.arg(0)));
+            }
         }
     }
 

@@ -359,8 +359,10 @@ impl MasterSession<'_> {
                 .iter()
                 .for_each(|it| master.note_failures(1, it));
         })?;
+        // The groups may have added keys.
+        decoder.confirm(&self.master().stale);
         let mut status = self.status();
-        (status.offset, status.stale) = (position.offset, stale.iter().len());
+        (status.offset, status.stale) = (position.offset, decoder.stale.iter().len());
         drop(status);
         if !ready.messages.is_empty() {
             self.host.publish(ready.messages);

@@ -127,7 +127,7 @@ impl StaleKeys {
         !self.is_empty() && self.keys.contains(&DatabaseKey::new(database, name))
     }
 
-    fn insert(&mut self, key: DatabaseKey) {
+    pub(super) fn insert(&mut self, key: DatabaseKey) {
         let bytes = KEY_OVERHEAD_BYTES + key.name.len();
         if self.keys.insert(key) {
             self.bytes += bytes;

@@ -3,6 +3,8 @@
 //! Invariants: a batch is run at most once, as its sequence must exceed all earlier ones. For the
 //! master's commands no key has expired: the master sends a DEL when one does.
 
+use std::collections::BTreeSet;
+
 use bailiwick_frame::{Args, Encoder, Protocol, ReplyRef};
 use bailiwick_ids::Level;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_varint};
@@ -13,7 +15,7 @@ use bytes::Bytes;
 use super::levels::known_at;
 use super::{
     Command, CommandError, DEFAULT, Flag, Group, Handler, Keys, Outcome, ReadContext, WriteCaller,
-    WriteContext, events, is_option, lookup_logged, not_served_of, parse,
+    WriteContext, events, is_option, lookup_logged, may_create_path, not_served_of, parse,
 };
 use crate::upstream::{BatchReader, FollowMode, MasterTime, Receipt, likely_keys, put_command};
 
@@ -170,6 +172,7 @@ fn run_batch(
 ) -> Result<(), DecodeError> {
     let (mut commands, mut reply) = (BatchReader::new(batch), Vec::new());
     let (databases, mut done) = (ctx.keyspace.databases(), 0usize);
+    let mut unmatched = BTreeSet::new();
     while let Some(next) = commands.read()? {
         if done.is_multiple_of(LOOK_AHEAD) {
             let keys = likely_keys(&batch[next.range.start..]).take(LOOK_AHEAD);
@@ -186,11 +189,41 @@ fn run_batch(
             break;
         }
         ctx.database = next.database;
-        if let Err(error) = found.and_then(|command| run(ctx, &command, next.args, &mut reply)) {
+        let outcome = found.and_then(|command| {
+            let changes_before = ctx.counters.changes.get();
+            let outcome = run(ctx, &command, next.args, &mut reply);
+            if command.group != Group::Json || ctx.level < Level::V9 {
+                return outcome;
+            }
+            let changes = ctx.counters.changes.get() - changes_before;
+            let keys = unmatched_keys(&command, next.args, changes);
+            unmatched.extend(keys.iter().map(|key| (next.database, key.to_vec())));
+            for key in keys {
+                put_command(&mut receipt.unmatched, next.database, [key]);
+            }
+            // The master's value replaces whatever the commands make of such a key.
+            let key = next.args.get(1).unwrap_or_default();
+            outcome.or_else(|error| {
+                let is_replaced = unmatched.contains(&(next.database, key.to_vec()));
+                if is_replaced { Ok(()) } else { Err(error) }
+            })
+        });
+        if let Err(error) = outcome {
             note_failure(receipt, next.args, &error);
         }
     }
     Ok(())
+}
+
+/// A master sends only commands that have changed something. So if a JSON command has left one of its
+/// keys as it was, the master may have created the path, and all its keys have to be fetched again.
+fn unmatched_keys<'a>(command: &Command, args: Args<'a>, changes: u64) -> Vec<&'a [u8]> {
+    let is_creating = may_create_path(command.name.as_bytes(), args);
+    let keys = Vec::from_iter(command.keys.indexes(args).map(|at| args.arg(at)));
+    match is_creating && changes < keys.len() as u64 {
+        true => keys,
+        false => Vec::new(),
+    }
 }
 
 fn must_wait(ctx: &mut WriteContext<'_>, command: &Command, args: Args<'_>) -> bool {

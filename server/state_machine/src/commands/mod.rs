@@ -153,6 +153,7 @@ pub use follow::put_restore;
 pub use glob::matches as matches_pattern;
 pub use growth::{MemoryBudget, may_claim};
 pub use hyperloglog::self_test as self_test_sketches;
+pub use json::may_create_path;
 pub use key_positions::{Keys, sort_patterns};
 pub use levels::{FINISH_UPGRADE, level_command, names_new_command};
 pub use migrate::MigrateOptions;

@@ -83,6 +83,21 @@ pub(super) fn has_same_effect_in_redis(command: &Command, args: Args<'_>) -> boo
     }
 }
 
+/// Whether a Redis with `json-auto-create-deep-paths` creates the missing objects of this command's
+/// path. `name` is in lower case.
+#[must_use]
+pub fn may_create_path(name: &[u8], args: Args<'_>) -> bool {
+    let count = match name {
+        b"json.mset" => usize::MAX,
+        b"json.strappend" => usize::from(args.len() > 3),
+        b"json.set" | b"json.merge" | b"json.numincrby" => 1,
+        b"json.arrappend" | b"json.arrinsert" => 1,
+        _ => 0,
+    };
+    let mut paths = args.iter().skip(2).step_by(3).take(count);
+    paths.any(|path| !Path::is_root(path))
+}
+
 /// The text that a successful write has left at its path, if that is below the root, and `JSON.SET`
 /// with the same path has the same effect in Redis.
 pub(super) fn written_value(
