@@ -75,3 +75,12 @@ fn bash_completes_commands_flags_values_and_files() {
         );
     }
 }
+
+#[test]
+fn help_is_also_a_subcommand() {
+    let print =
+        |words: &str| run(Command::new(bailiwick_program().unwrap()).args(words.split(' ')));
+    assert_eq!(print("help"), print("--help"));
+    assert_eq!(print("help init"), print("init --help"));
+    assert_ne!(print("help init"), print("help"));
+}

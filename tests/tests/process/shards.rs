@@ -148,6 +148,17 @@ fn a_replaced_library_is_in_effect_at_once_while_slots_move() {
 }
 
 #[test]
+fn a_script_is_told_why_it_cannot_flush_several_shards() {
+    let server = start_with_shards(&Launch::unsynced().unwrap(), 2);
+    let refusal = server
+        .lines()
+        .call("EVAL \"return redis.call('FLUSHDB')\" 0");
+    let expected = "-ERR 'flushdb' is not allowed in scripts while keys are in several groups; \
+                    send it as a command of its own, or in MULTI. script: ";
+    assert!(refusal.starts_with(expected), "{refusal}");
+}
+
+#[test]
 fn shards_are_refused_where_they_cannot_work() {
     let holder = directory().unwrap();
     let refusal = |more: &[&str]| {

@@ -71,6 +71,12 @@ pub struct OpenOptions {
 }
 
 impl OpenOptions {
+    /// Whether an option begins with this word.
+    #[must_use]
+    pub fn is_keyword(word: &[u8]) -> bool {
+        (KEYWORDS.iter()).any(|it| word.eq_ignore_ascii_case(it.as_bytes()))
+    }
+
     /// The options that name nodes with their weights, and one to forget.
     pub(super) fn of_nodes(weights: BTreeMap<NodeId, u32>, forgotten: Option<NodeId>) -> Self {
         Self {
@@ -99,9 +105,8 @@ impl OpenOptions {
             .map(|word| String::from_utf8_lossy(word))
             .collect();
         let words: Vec<&str> = words.iter().map(|word| &**word).collect();
-        let is_keyword = |word: &str| KEYWORDS.iter().any(|it| it.eq_ignore_ascii_case(word));
         let mut options = Self::default();
-        for option in words.chunk_by(|_, next| !is_keyword(next)) {
+        for option in words.chunk_by(|_, next| !Self::is_keyword(next.as_bytes())) {
             options.take(&option[0].to_ascii_uppercase(), &option[1..])?;
         }
         if !options.weights.is_empty() && !options.regions.is_empty() {

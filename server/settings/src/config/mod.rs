@@ -119,6 +119,12 @@ pub enum Startup {
 /// # Errors
 /// The first argument or value that is invalid.
 pub fn load(arguments: impl IntoIterator<Item = OsString>) -> Result<Startup, ConfigError> {
+    let mut arguments = Vec::from_iter(arguments);
+    // `help [SUBCOMMAND]` stands for `[SUBCOMMAND] --help`.
+    if arguments.get(1).is_some_and(|word| word == "help") {
+        arguments.remove(1);
+        arguments.push("--help".into());
+    }
     let mut arguments = arguments.into_iter().peekable();
     let program = arguments.next();
     match arguments.peek().and_then(|word| word.to_str()) {

@@ -21,7 +21,6 @@ pub(super) mod spread;
 use std::fmt;
 
 use bailiwick_authority::authority::{AfterClosing, Placement};
-use bailiwick_authority::policy::is_rule_name;
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::residency::{await_rules_and_records, check_group, check_nodes};
 use bailiwick_cluster::routing::slots;
@@ -137,9 +136,6 @@ fn hand_out(
 /// `PREFIX SET prefix options`.
 pub(super) fn set(context: &mut NodeContext<'_>) -> NodeOutcome {
     let words: Vec<&[u8]> = context.args.from(3).iter().collect();
-    if is_rule_name(words[0]) {
-        return policy::set(context);
-    }
     if is_option(context.args, 3, "spread") {
         // It creates a prefix that does not exist.
         if !is_prefix(context.node, context.args.arg(2)) {
@@ -147,7 +143,11 @@ pub(super) fn set(context: &mut NodeContext<'_>) -> NodeOutcome {
         }
         return spread::set(context, &words[1..], FirstRules::NONE);
     }
-    order_open(context, &words, open::order::set, FirstRules::NONE)
+    match OpenOptions::is_keyword(words[0]) {
+        true => order_open(context, &words, open::order::set, FirstRules::NONE),
+        // Also a mistyped word, whose error lists the rules that any prefix can have.
+        false => policy::set(context),
+    }
 }
 
 /// Carries out an order that takes the options of an open prefix.

@@ -58,6 +58,7 @@ const ORDERS: &[(&str, &str)] = &[
     ),
     ("PREFIX SET c: READ 3", "cannot exceed COPIES"),
     ("PREFIX SET eu: READ 1", "is not open"),
+    ("PREFIX SET eu: MAXMEM 1mb", "MAXMEMORY, MAXMEMORY-POLICY"),
     ("PREFIX SET c: READ 2", "+OK"),
     ("PREFIX INFO c:", "read|:2|"),
     ("SYNC", "open prefix"),

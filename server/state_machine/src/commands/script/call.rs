@@ -305,10 +305,17 @@ fn end_by_keys(
         }
     }
     if command.keys == Keys::None {
-        return Err(CommandError::composed(format!(
-            "ERR '{}' concerns the keys of all groups, of which a script sees one",
-            command.name
-        )));
+        // A script can store the text, so it belongs to the level. " script: ..." is appended to it.
+        let name = command.name;
+        return Err(CommandError::composed(match running.level >= Level::V9 {
+            true => format!(
+                "ERR '{name}' is not allowed in scripts while keys are in several groups; send it as a \
+                 command of its own, or in MULTI."
+            ),
+            false => {
+                format!("ERR '{name}' concerns the keys of all groups, of which a script sees one")
+            }
+        }));
     }
     let mut keys = command.keys.indexes(args).map(|index| args.arg(index));
     if let Some(scope) = scope {
