@@ -5,6 +5,7 @@
 //! the comparison, and `pages` all set-up and exceptions.
 
 mod pages;
+mod pasted;
 mod plan;
 mod replies;
 mod session;

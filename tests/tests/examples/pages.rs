@@ -11,10 +11,7 @@ const LIBRARY: &str = "needs a client library";
 /// The plan for a page, by its file name.
 pub(super) fn plan(page: &str) -> Plan {
     match page {
-        "README.md" => Plan::own_nodes()
-            .skip_line("cargo install", BUILDS)
-            .skip_line("cargo run --release", BUILDS)
-            .skip_line("./tests/run", "runs this test"),
+        "README.md" => Plan::standalone().skip_block("cargo run --release &", BUILDS),
         "concepts.md" => Plan::own_nodes().skip_block("key ", "is a table"),
         "getting-started.md" => Plan::own_nodes()
             .skip_line("cargo install", BUILDS)
