@@ -4,7 +4,7 @@
 PARTS=(change upgrade exchange planner spreading isolation chaos injected steady seeds valgrind_keyspace valgrind_scripts parsers scripts pressure tls_records kubernetes dist)
 
 # The releases to which an upgrade can be taken back.
-RELEASED_COMMITS=(ec6dd74 5b16809)
+RELEASED_COMMITS=(226e82a ec6dd74 5b16809)
 
 long_run() {
     local part
@@ -69,6 +69,9 @@ long_exchange() {
     for peer in "${peers[@]}"; do
         step "$peer/redis-server" --version
         PATH=$(realpath "$peer"):$PATH step cargo_test --test system -- --include-ignored rdb::exchange:: rdb::ambiguous::
+        if [[ $("$peer/redis-server" --version) == 'Redis server v=8.8'* ]]; then
+            SIMULATION_SEEDS=many PATH=$(realpath "$peer"):$PATH step cargo_test --test system -- notifications::random_
+        fi
     done
 }
 

@@ -40,15 +40,27 @@ pub(super) const NEW_COMMAND: [&str; 4] = [
     "new",
 ];
 
+/// A logged command that replies 1 only from level 9 on.
+const LEVEL_9_PROBE: &str = "EVAL redis.call('SET',KEYS[1],1);return(math.pow(10,-5)==1e-5) 1 new";
+
 fn released() -> PathBuf {
     let path = std::env::var_os("BAILIWICK_RELEASED_BIN");
     path.expect("BAILIWICK_RELEASED_BIN").into()
 }
 
-/// Whether the released build has level 7, all of which has to work while the upgrade is held.
-fn has_level_7() -> bool {
+/// The level of the released build, all of which has to work while the upgrade is held.
+fn released_level() -> u8 {
     let version = Command::new(released()).arg("--version").output().unwrap();
-    String::from_utf8_lossy(&version.stdout).contains("(level 7)")
+    let version = String::from_utf8_lossy(&version.stdout);
+    // Version 0.1.0 does not name it.
+    let named = version
+        .split_once("(level ")
+        .map(|it| it.1.trim_end_matches([')', '\n']));
+    named.map_or(6, |it| it.parse().unwrap())
+}
+
+fn has_level_7() -> bool {
+    released_level() >= 7
 }
 
 #[test]
@@ -112,7 +124,10 @@ fn a_released_cluster_is_upgraded_under_load_without_a_client_error() {
         assert_eq!(is_new(&cluster, 1), has_level_7());
         let status = cluster.lines(1).call("CLUSTER UPGRADE");
         assert!(status.contains("|held|"), "{status}");
+        let is_level_9 = |node| run(&cluster, node, LEVEL_9_PROBE) == Value::Integer(1);
+        assert!(!cluster.nodes().any(is_level_9));
         expect(&cluster, 2, "CLUSTER UPGRADE FINISH", &Value::ok());
+        assert!(cluster.nodes().all(is_level_9));
         assert!(is_new(&cluster, 1));
         assert!(NEW_TYPES.iter().all(|it| !is_error(run(&cluster, 1, it))));
         cluster.wait_for_agreement().unwrap();
@@ -256,7 +271,9 @@ fn an_upgrade_is_taken_back_and_done_again() {
         let mut piped = it.cluster.lines(1);
         piped.send("INCR piped\nINCR eu:piped\nINCR piped");
         assert_eq!([(); 3].map(|()| piped.read()), [":1", ":1", ":2"]);
-        assert_eq!(piped.info("transactions", "transaction_batches"), "0");
+        if released_level() < 8 {
+            assert_eq!(piped.info("transactions", "transaction_batches"), "0");
+        }
 
         it.order(2, "GROUP CREATE late NODES 1 2 3");
         it.order(2, "PREFIX CREATE late: GROUP late");
@@ -395,7 +412,7 @@ fn a_purge_is_not_confirmed_for_a_node_that_was_forgotten_during_the_hold() {
 #[test]
 #[ignore = "needs the released build, which `tests/run --long upgrade` makes"]
 fn scripts_borrow_large_values_and_list_no_keys_while_level_7_is_held() {
-    if !has_level_7() {
+    if released_level() != 7 {
         return;
     }
     let mut options = Options::direct(2);
@@ -428,7 +445,7 @@ fn scripts_borrow_large_values_and_list_no_keys_while_level_7_is_held() {
 #[test]
 #[ignore = "needs the released build, which `tests/run --long upgrade` makes"]
 fn scripts_are_loaded_copied_and_flushed_while_level_7_is_held() {
-    if !has_level_7() {
+    if released_level() != 7 {
         return;
     }
     let mut options = Options::direct(2);
