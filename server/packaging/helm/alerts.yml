@@ -2,25 +2,40 @@
 #
 # Each selector has job!="", which matches any job. The chart puts its own job there. Do the same if
 # these rules are to cover only some of your jobs.
+#
+# Every alert keeps the labels job and namespace, by which Alertmanager routes. An alert about a node
+# ends with that node, and NodeDown or NodeUnreachable follows. Any other alert must outlast the node
+# that reports it: it has no label instance, and looks back far enough for another node to take over.
 groups:
   - name: bailiwick-availability
     rules:
       - alert: BailiwickClusterDown
         expr: |
-          (group by (job) (last_over_time(bailiwick_ready{job!=""}[1d])) unless on (job) bailiwick_ready{job!=""})
-          or (absent(bailiwick_ready{job!=""}) unless on () last_over_time(bailiwick_ready{job!=""}[1d]))
+          (group by (job, namespace) (
+            last_over_time(bailiwick_ready{job!=""}[1d])
+            or (up{job!=""} and on (job, namespace) last_over_time(ALERTS{job!="", alertname="BailiwickClusterDown"}[1h]))
+          ) unless on (job, namespace) bailiwick_ready{job!=""})
+          or (absent(bailiwick_ready{job!=""}) unless on () last_over_time(bailiwick_ready{job!=""}[1d])
+            unless on () (up{job!=""} and on (job, namespace) last_over_time(ALERTS{job!="", alertname="BailiwickClusterDown"}[1h])))
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: >-
             No node of {{ or $labels.job "Bailiwick" }} can be scraped. Start the nodes, or check the scraper's password.
       - alert: BailiwickNodeDown
-        expr: up{job!=""} == 0 and on (job) bailiwick_ready{job!=""}
+        expr: up{job!=""} == 0 and on (job, namespace) bailiwick_ready{job!=""}
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: >-
             Node {{ $labels.instance }} cannot be scraped. Start it, or check its network.
+      - alert: BailiwickNodeUnreachable
+        expr: max by (job, namespace, peer) (bailiwick_link_up{job!=""}) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            No other node reaches node {{ $labels.peer }}. Start it, or check its network.
       - alert: BailiwickNodeNotReady
         expr: bailiwick_ready{job!=""} == 0
         for: 10m
@@ -29,21 +44,24 @@ groups:
           summary: >-
             Node {{ $labels.instance }} is not ready. bailiwick status shows why.
       - alert: BailiwickGroupWithoutLeader
-        expr: max by (job, group) (bailiwick_group_has_leader{job!=""}) == 0
+        expr: max by (job, namespace, group) (bailiwick_group_has_leader{job!=""} or 1 - bailiwick_group_unreachable{job!=""}) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: >-
             Group {{ $labels.group }} has no leader, so its keys are unavailable. Bring back a majority of its members.
       - alert: BailiwickMemberUnreachable
-        expr: max by (job, group) (bailiwick_group_members{job!=""} - bailiwick_group_members_connected{job!=""}) > 0
+        expr: |
+          max by (job, namespace, group) (bailiwick_group_members{job!=""} - bailiwick_group_members_connected{job!=""}) > 0
+          or (group by (job, namespace, group) (bailiwick_group_unreachable{job!=""})
+            unless on (job, namespace, group) bailiwick_group_members{job!=""})
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: >-
             Group {{ $labels.group }} tolerates fewer failures, because a member is unreachable. Restart or replace it.
       - alert: BailiwickTransactionsInDoubt
-        expr: max by (job, group) (bailiwick_group_transactions_in_doubt{job!=""}) > 0
+        expr: max by (job, namespace, group) (bailiwick_group_transactions_in_doubt{job!=""}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -66,35 +84,37 @@ groups:
   - name: bailiwick-placement
     rules:
       - alert: BailiwickRuleUnmet
-        expr: bailiwick_planner_unmet{job!=""} > 0
+        expr: max by (job, namespace) (max_over_time(bailiwick_planner_unmet{job!=""}[2m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: >-
             A placement rule cannot be satisfied, or a node cannot be drained. See CLUSTER PLAN.
       - alert: BailiwickResidencyBreached
-        expr: bailiwick_residency_breaches{job!=""} > 0
+        expr: max by (job, namespace) (max_over_time(bailiwick_residency_breaches{job!=""}[2m])) > 0
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: >-
             A WITHIN rule is violated, or blocks a move. See bailiwick status.
       - alert: BailiwickPlannerHalted
-        expr: bailiwick_planner_halted{job!=""} == 1
+        expr: max by (job, namespace) (max_over_time(bailiwick_planner_halted{job!=""}[2m])) == 1
         for: 30m
         labels: {severity: warning}
         annotations:
           summary: >-
             Lost members are not replaced, because many nodes are down or versions differ. See CLUSTER PLAN.
       - alert: BailiwickPlannerPaused
-        expr: bailiwick_planner_paused{job!=""} == 1
+        expr: max by (job, namespace) (max_over_time(bailiwick_planner_paused{job!=""}[2m])) == 1
         for: 2h
         labels: {severity: warning}
         annotations:
           summary: >-
             Lost members are not replaced while the planner is paused. Run CLUSTER PLAN RESUME.
       - alert: BailiwickPlannerStuck
-        expr: bailiwick_planner_steps{job!=""} > 0 and on (job, instance) increase(bailiwick_planner_steps_done_total{job!=""}[15m]) == 0
+        expr: |
+          max by (job, namespace) (max_over_time(bailiwick_planner_steps{job!=""}[2m])) > 0
+          and sum by (job, namespace) (increase(bailiwick_planner_steps_done_total{job!=""}[15m])) == 0
         for: 2h
         labels: {severity: warning}
         annotations:
@@ -105,21 +125,21 @@ groups:
       - alert: BailiwickMemoryNearlyFull
         expr: |
           redis_memory_used_bytes{job!=""} / (redis_memory_max_bytes{job!=""} > 0) > 0.9
-          and on (job, instance) bailiwick_memory_refuses_at_limit{job!=""} == 1
+          and on (job, namespace, instance) bailiwick_memory_refuses_at_limit{job!=""} == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: >-
             Node {{ $labels.instance }} uses {{ $value | humanizePercentage }} of maxmemory, and refuses writes at that limit. Raise it, or delete data.
       - alert: BailiwickQuotaFull
-        expr: max by (job, prefix) (bailiwick_limit_full{job!=""}) > 0
+        expr: max by (job, namespace, prefix) (bailiwick_limit_full{job!=""}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: >-
             Prefix {{ $labels.prefix }} has reached its quota, and refuses writes. Raise the quota, or delete data.
       - alert: BailiwickRateLimitRefusing
-        expr: sum by (job, prefix) (rate(bailiwick_limit_refused_requests_total{job!=""}[5m])) > 0
+        expr: sum by (job, namespace, prefix) (rate(bailiwick_limit_refused_requests_total{job!=""}[5m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -178,7 +198,7 @@ groups:
   - name: bailiwick-backup
     rules:
       - alert: BailiwickBackupMissing
-        expr: max by (job) (bailiwick_backup_configured{job!=""}) == 0
+        expr: max by (job, namespace) (bailiwick_backup_configured{job!=""}) == 0
         for: 1h
         labels: {severity: warning}
         annotations:
@@ -186,37 +206,42 @@ groups:
             {{ $labels.job }} has no backup. Set backup-to.
       - alert: BailiwickGroupNotBackedUp
         expr: |
-          (group by (job, stream) (label_replace(bailiwick_group_members{job!=""}, "stream", "group $1", "group", "(.*)"))
-            unless on (job, stream) bailiwick_backup_age_seconds{job!=""})
-          and on (job) bailiwick_backup_configured{job!=""} == 1
+          (group by (job, namespace, stream) (label_replace(bailiwick_group_members{job!=""}, "stream", "group $1", "group", "(.*)"))
+            unless on (job, namespace, stream) bailiwick_backup_age_seconds{job!=""})
+          and on (job, namespace) bailiwick_backup_configured{job!=""} == 1
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: >-
             No node backs up {{ $labels.stream }}. Set backup-to on its members.
       - alert: BailiwickBackupLate
-        expr: min by (job, stream) (bailiwick_backup_age_seconds{job!=""}) > 300
+        expr: |
+          min by (job, namespace, stream) (bailiwick_backup_age_seconds{job!=""}) > 300
+          or (group by (job, namespace, stream) (label_replace(bailiwick_group_unreachable{job!=""}, "stream", "group $1", "group", "(.*)"))
+            unless on (job, namespace, stream) bailiwick_backup_age_seconds{job!=""}
+            and on (job, namespace) bailiwick_backup_configured{job!=""} == 1)
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: >-
-            The backup of {{ $labels.stream }} is {{ $value | humanizeDuration }} old. See bailiwick status.
+            The backup of {{ $labels.stream }} {{ if gt $value 1.0 }}is {{ $value | humanizeDuration }} old{{ else }}has stopped with its members{{ end }}.
+            See bailiwick status.
       - alert: BailiwickBackupFailing
-        expr: max by (job, stream) (bailiwick_backup_failing{job!=""}) == 1
+        expr: max by (job, namespace, stream) (last_over_time(bailiwick_backup_failing{job!=""}[5m])) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: >-
             The backup of {{ $labels.stream }} cannot be uploaded or restored. bailiwick status shows the error.
       - alert: BailiwickBackupDamaged
-        expr: max by (job, stream) (bailiwick_backup_damaged{job!=""}) == 1
+        expr: max by (job, namespace, stream) (last_over_time(bailiwick_backup_damaged{job!=""}[5m])) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: >-
             The backup of {{ $labels.stream }} has lost an object. Run bailiwick backup verify.
       - alert: BailiwickBackupForked
-        expr: max by (job) (bailiwick_backup_forked{job!=""}) == 1
+        expr: max by (job, namespace) (last_over_time(bailiwick_backup_forked{job!=""}[5m])) == 1
         for: 5m
         labels: {severity: warning}
         annotations:

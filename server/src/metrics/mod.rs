@@ -17,6 +17,7 @@ mod groups;
 mod limits;
 mod open;
 mod planner;
+mod reach;
 mod readers;
 mod redis;
 mod tasks;
@@ -61,6 +62,7 @@ pub fn render(node: &Node, format: ExpositionFormat) -> String {
     redis::write(node, &groups, &mut out);
     commands::write(node, &mut out);
     groups::write(node, &groups, &mut out);
+    reach::write(node, &mut out);
     cluster::write(node, &mut out);
     transactions::write(node, &mut out);
     readers::write(node, &mut out);

@@ -6,6 +6,7 @@ mod clock_steps;
 mod collector;
 mod dashboard;
 mod hotkeys;
+mod lost_groups;
 mod metrics;
 pub(crate) mod scrape;
 mod slowlog;

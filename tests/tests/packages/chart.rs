@@ -102,6 +102,8 @@ fn the_rules_watch_the_job_of_the_release() {
         assert!(manifests.contains(part), "{part}");
     }
     assert!(!manifests.contains("job!="));
+    let labelled = manifests.matches("namespace: db\n        severity:");
+    assert_eq!(labelled.count(), manifests.matches("- alert: ").count());
 }
 
 #[test]

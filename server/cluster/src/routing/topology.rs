@@ -111,14 +111,20 @@ impl Topology {
     /// believe for long that it still leads.
     #[must_use]
     pub fn working_leader(&self, group: &GroupInfo) -> Option<NodeId> {
-        let is_reached = |id: &NodeId| {
-            !group.strangers.contains(id)
-                && self.nodes.get(id).is_some_and(|node| node.is_connected)
-        };
-        let reached = group.members.iter().filter(|id| is_reached(id)).count();
-        group
-            .leader
-            .filter(|leader| is_reached(leader) && reached > group.members.len() / 2)
+        let is_working = |id: &NodeId| self.reaches(group, *id) && self.reaches_majority(group);
+        group.leader.filter(is_working)
+    }
+
+    /// Whether this node reaches most members of a group.
+    #[must_use]
+    pub fn reaches_majority(&self, group: &GroupInfo) -> bool {
+        let reached = group.members.iter().filter(|id| self.reaches(group, **id));
+        reached.count() > group.members.len() / 2
+    }
+
+    fn reaches(&self, group: &GroupInfo, member: NodeId) -> bool {
+        !group.strangers.contains(&member)
+            && self.nodes.get(&member).is_some_and(|it| it.is_connected)
     }
 
     /// A node's address for clients that came in by this port. If it has none, this node's address

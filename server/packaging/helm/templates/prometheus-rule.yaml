@@ -13,5 +13,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  {{- .Files.Get "alerts.yml" | replace `job!=""` (printf "job=%q" (include "bailiwick.job" .)) | fromYaml | toYaml | nindent 2 }}
+  {{- $rules := .Files.Get "alerts.yml" | replace `job!=""` (printf "job=%q" (include "bailiwick.job" .)) }}
+  {{- /* An alert about absent series has none from which it could take the namespace. */}}
+  {{- $rules | replace "labels: {" (printf "labels: {namespace: %q, " .Release.Namespace) | fromYaml | toYaml | nindent 2 }}
 {{- end }}
