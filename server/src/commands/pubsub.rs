@@ -16,6 +16,11 @@ use crate::pubsub::{
     UnconfirmedSubscriptions,
 };
 
+const CUT_OFF: CommandError = CommandError::text(
+    "CLUSTERDOWN This node is cut off from its cluster, and cannot count subscribers; see CLUSTER \
+     LINKS",
+);
+
 pub(super) fn subscribe(kind: SubscriptionKind, context: &mut NodeContext<'_>) -> NodeOutcome {
     if kind == SubscriptionKind::Shard && context.session.runs_transaction {
         return Err(CommandError::text(
@@ -159,10 +164,14 @@ pub(super) fn look(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOut
     };
     let node = context.node.clone();
     let mut counts = query.count_in(node.pubsub.subscription_table());
-    let unknown = match is_cluster_wide(context) {
-        true => node.pubsub.count_elsewhere(&query, &mut counts),
-        false => Vec::new(),
-    };
+    let mut unknown = Vec::new();
+    if is_cluster_wide(context) {
+        check_reach(&node)?;
+        let linked = node.core.host().map(|host| host.all_linked());
+        let linked = linked.iter().flatten().map(|it| it.node);
+        unknown = node.pubsub.count_elsewhere(&query, linked, &mut counts);
+        check_reach(&node)?;
+    }
     if unknown.is_empty() {
         write_counts(&query, &asked, &counts, &mut context.encoder());
         return Ok(Flow::Continue);
@@ -188,9 +197,22 @@ pub(super) fn look(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOut
                 _ => {}
             }
         }
+        check_reach(&node)?;
         write_counts(&query, &asked, &counts, out);
         Ok(())
     })
+}
+
+/// Fails if this node would take a part of the cluster's subscribers for all. Links come and go, so
+/// it has to pass both before and after counting.
+fn check_reach(node: &Node) -> Result<(), CommandError> {
+    if node.core.cluster_node().is_none() && node.pubsub.is_starting() {
+        Err(node.why_not_ready())
+    } else if node.is_cut_off() {
+        Err(CUT_OFF)
+    } else {
+        Ok(())
+    }
 }
 
 fn write_counts(

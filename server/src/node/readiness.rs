@@ -80,6 +80,22 @@ impl Node {
         }
     }
 
+    /// Whether this node reaches the majority of none of its groups; if it has none, of no group at
+    /// all. The rest of the cluster may then be going on without it.
+    #[must_use]
+    pub fn is_cut_off(&self) -> bool {
+        if self.core.host().is_none_or(|host| host.is_lone()) {
+            return false;
+        }
+        let groups = self.core.group_replicas.all();
+        let own = || groups.values().filter(|it| it.standing().takes_part());
+        if own().next().is_some() {
+            return own().all(|group| self.core.round_trip(group.id()).is_none());
+        }
+        self.topology()
+            .is_some_and(|all| !all.groups.values().any(|it| all.reaches_majority(it)))
+    }
+
     /// Whether this node can stop without taking the majority from a group that has another member
     /// missing or behind.
     #[must_use]

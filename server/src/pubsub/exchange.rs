@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bailiwick_keyspace::codec::DecodeError;
 use bailiwick_replication::NodeId;
@@ -79,6 +79,8 @@ struct ExchangeState {
     /// Classes of events that this node wants.
     classes: u32,
     peers: BTreeMap<NodeId, Peer>,
+    /// The last time at which a peer was lost.
+    link_ended_at: Option<Instant>,
     correspondents: BTreeMap<NodeId, Correspondent>,
     publishers: PublishingNodes,
     /// The hard limit of a subscriber's output buffer.
@@ -294,6 +296,7 @@ impl Exchange {
             LinkEvent::Barrier(sender) => drop(sender),
             LinkEvent::Down(node) => {
                 let mut state = self.state.lock();
+                state.link_ended_at = Some(Instant::now());
                 self.suspend(&mut state, node);
                 self.note_interest(&state);
                 self.release(&mut state);

@@ -286,6 +286,40 @@ fn the_standalone_view_counts_the_subscribers_of_all_nodes() {
 }
 
 #[test]
+fn a_node_that_is_cut_off_refuses_to_count_subscribers() {
+    let mut options = Options::relayed(4).with("--client-view", "standalone");
+    options.group = vec![1, 2, 3];
+    let cluster = Cluster::start(&options).unwrap();
+    let mut holder = cluster.lines(1);
+    holder.call("SUBSCRIBE lock");
+    let (count, held) = ("PUBSUB NUMSUB lock", "*2|$4|lock|:1");
+    // A member, and a node without a group.
+    for node in [3, 4] {
+        let mut client = cluster.lines(node);
+        cluster.wait_for_links().unwrap();
+        wait_until("the holder counts", || client.call(count) == held).unwrap();
+        // The link to the holder ends at once, and the others only when they have been silent.
+        cluster.relay().set_all_of(node, Rule::HELD);
+        cluster.relay().set_both(node, 1, Rule::CUT);
+        wait_until("the refusal", || {
+            let reply = client.call(count);
+            assert!(reply == held || reply.starts_with('-'), "{reply}");
+            reply.starts_with("-CLUSTERDOWN")
+        })
+        .unwrap();
+        for question in ["CHANNELS", "NUMPAT", "SHARDCHANNELS", "SHARDNUMSUB lock"] {
+            let reply = client.call(&format!("PUBSUB {question}"));
+            assert!(reply.starts_with("-CLUSTERDOWN"), "{question}: {reply}");
+        }
+        assert_eq!(client.call("PUBLISH news x"), ":0");
+        let mut other = cluster.lines(2);
+        wait_until("the majority counts", || other.call(count) == held).unwrap();
+        cluster.relay().heal();
+        wait_until("the holder counts again", || client.call(count) == held).unwrap();
+    }
+}
+
+#[test]
 fn messages_overtake_the_confirmation_of_another_subscription() {
     let cluster = crate::cluster::distance::far_apart(&Options::relayed(3), 200);
     let mut publisher = cluster.lines(1);

@@ -2,8 +2,12 @@
 //!
 //! Linked nodes announce their counts, so nobody waits for them. A node has to be asked only if it
 //! has too many names to announce, or no link on a ring.
+//!
+//! The links of a node that is cut off end one by one, and in between it seems to have a majority.
+//! So for a moment after any link has ended, the other nodes are asked, too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bailiwick_keyspace::codec::{Reader, put_bytes, put_varint};
 use bailiwick_replication::NodeId;
@@ -13,6 +17,9 @@ use super::Exchange;
 use crate::pubsub::subscriptions::{SubscriberCount, SubscriptionKind, SubscriptionTable};
 use crate::pubsub::summary::hashes_of;
 use crate::pubsub::{Message, PubSub};
+
+/// The longest silence that a link between members outlasts.
+const LINKS_END_WITHIN: Duration = Duration::from_secs(3);
 
 /// A question of `PUBSUB`.
 pub struct SubscriberQuery {
@@ -111,20 +118,27 @@ impl PubSub {
     pub fn count_elsewhere(
         &self,
         query: &SubscriberQuery,
+        linked: impl Iterator<Item = NodeId>,
         counts: &mut SubscriberCounts,
     ) -> Vec<NodeId> {
-        let (state, mut unknown) = (self.exchange.state.lock(), Vec::new());
+        let state = self.exchange.state.lock();
+        // The exchange hears of a new link a moment late.
+        let mut unknown = BTreeSet::from_iter(linked.filter(|it| !state.peers.contains_key(it)));
+        let is_settled = (state.link_ended_at).is_none_or(|at| at.elapsed() > LINKS_END_WITHIN);
         let is_sharded = query.kind == SubscriptionKind::Shard;
         for node in state.correspondents.keys() {
             match (state.peers.get(node), state.distant.summaries.get(node)) {
                 (Some(peer), _)
-                    if !peer.has_level_8 || peer.is_ready && !peer.wants.is_unlisted() =>
+                    if !peer.has_level_8
+                        || is_settled && peer.is_ready && !peer.wants.is_unlisted() =>
                 {
                     let names = peer.wants.names(query.kind);
                     let count = |name: &[u8]| names.get(name).copied().unwrap_or(0);
                     query.add_to(counts, names.keys().map(|it| &**it), count);
                 }
-                (Some(_), _) => unknown.push(*node),
+                (Some(_), _) => {
+                    unknown.insert(*node);
+                }
                 (None, Some(summary)) => {
                     let may_have = |channel: &[u8]| {
                         summary.has_any(&hashes_of(&Message {
@@ -134,13 +148,13 @@ impl PubSub {
                         }))
                     };
                     if query.is_listing || query.words.iter().any(|it| may_have(it)) {
-                        unknown.push(*node);
+                        unknown.insert(*node);
                     }
                 }
                 (None, None) => {}
             }
         }
-        unknown
+        Vec::from_iter(unknown)
     }
 }
 
