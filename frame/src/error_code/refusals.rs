@@ -9,6 +9,8 @@ pub enum ChangeRefusal {
     Outdated,
     #[error("a member is missing, behind or full, or has only just started")]
     TooEarly,
+    #[error("the member keeps losing the lead or falling silent")]
+    Unreliable,
     #[error("another change of this group is under way; see GROUP INFO")]
     Busy,
     #[error(
@@ -24,8 +26,10 @@ impl ChangeRefusal {
     /// Recognises the error of a change. Between members, errors are texts.
     #[must_use]
     pub fn of(error: &str) -> Option<Self> {
-        use ChangeRefusal::{Busy, Chosen, Outdated, TooEarly, Unled, Unreached};
-        let all = [Chosen, Outdated, TooEarly, Busy, Unled, Unreached];
+        use ChangeRefusal::{Busy, Chosen, Outdated, TooEarly, Unled, Unreached, Unreliable};
+        let all = [
+            Chosen, Outdated, TooEarly, Unreliable, Busy, Unled, Unreached,
+        ];
         all.into_iter().find(|known| known.to_string() == error)
     }
 }

@@ -77,6 +77,7 @@ impl Replica {
             return;
         }
         self.lease.given_up_at = Some(now);
+        self.lease.released = epoch.ballot.n;
         self.lease.forget_received();
         let release = Message::LeaseRelease {
             ballot: epoch.ballot,
@@ -86,6 +87,24 @@ impl Replica {
         }
         let above = epoch.ballot.n;
         self.push(to, Class::Ordered, &Message::Lead { above });
+    }
+
+    /// Number of the highest ballot in this configuration whose leader has begun to hand over, as far
+    /// as this node knows; 0 if there is none.
+    pub fn released_ballot(&self) -> u32 {
+        self.lease.released
+    }
+
+    /// The leader whose proposals this node accepts, and the number of its ballot. Unlike
+    /// [`Replica::leader`], it is never a mere candidate.
+    pub fn established_leader(&self) -> Option<(NodeId, u32)> {
+        let Engine::Paxos(instance) = &self.engine else {
+            return None;
+        };
+        let (number, _) = instance
+            .get_current_leader()
+            .filter(|(_, accepts)| *accepts)?;
+        Some((self.node_of(number)?, instance.get_promise().n))
     }
 
     /// Notices that this node has become leader or has ceased to be.

@@ -39,6 +39,8 @@ pub(crate) struct Lease {
     /// Time at which the leader gave up its lease. It gets no other one in the same ballot: the
     /// release may reach a follower late, and would revoke what was granted after it.
     pub(crate) given_up_at: Option<u64>,
+    /// Number of the highest ballot whose leader is known to have given up its lease.
+    pub(crate) released: u32,
 }
 
 impl Lease {
@@ -71,6 +73,7 @@ impl Lease {
 
     /// Ends the grant to this ballot, whose holder gave its lease up.
     pub(crate) fn release(&mut self, ballot: Ballot) {
+        self.released = self.released.max(ballot.n);
         if self.granted.is_some_and(|(granted, _)| granted == ballot) {
             self.granted = None;
         }

@@ -202,6 +202,9 @@ pub(crate) struct MemberReport {
     pub(crate) absent: bool,
     pub(crate) catching_up: bool,
     pub(crate) disk_full: bool,
+    /// True if it is not handed the lead, because it keeps losing that or falling silent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) unreliable: bool,
 }
 
 /// What a group knows of a prefix: as its owner, as the owner of its parent, or as the destination
@@ -476,6 +479,7 @@ fn of_members(members: &[MemberDescription]) -> BTreeMap<u64, MemberReport> {
         absent: !member.is_connected,
         catching_up: member.is_catching_up,
         disk_full: member.is_full,
+        unreliable: member.is_unreliable,
     };
     members.iter().map(|it| (it.node.0, report(it))).collect()
 }

@@ -7,6 +7,7 @@ mod collector;
 mod dashboard;
 mod hotkeys;
 mod lost_groups;
+mod lost_leads;
 mod metrics;
 pub(crate) mod scrape;
 mod slowlog;

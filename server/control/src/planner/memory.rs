@@ -229,7 +229,8 @@ impl PlannerMemory {
         let kind = BackoffScope::of_kind(&step);
         let put_off = self.backoffs.get(&(subject.clone(), kind));
         let is_worn_out = put_off.is_some_and(|it| it.retries + 1 >= RETRIES);
-        let (scope, is_failure) = match (ChangeRefusal::of(&error), step) {
+        let refusal = ChangeRefusal::of(&error);
+        let (scope, is_failure) = match (refusal, step) {
             (Some(ChangeRefusal::Chosen), PlannerStep::Group { group, guard, .. }) => {
                 let is_firm = guard.overrides_choice;
                 let pinned = PinnedLeader {
@@ -247,6 +248,9 @@ impl PlannerMemory {
                     ..
                 },
             ) if is_worn_out => (BackoffScope::Node(node), true),
+            (Some(ChangeRefusal::Unreliable), PlannerStep::Group { change, .. }) => {
+                (BackoffScope::Node(change.node()), true)
+            }
             (Some(_), _) => (kind, false),
             (None, PlannerStep::Group { change, .. }) => match change {
                 Change::Remove(_) | Change::Replace(_) => (kind, true),
@@ -260,7 +264,8 @@ impl PlannerMemory {
             true => delay_ms(self.timing.failure_ms, backoff.failures),
             false => delay_ms(self.timing.retry_ms, backoff.retries / RETRIES),
         };
-        backoff.failures += u32::from(is_failure);
+        // The group's leader backs off from an unreliable member, and asking it costs nothing.
+        backoff.failures += u32::from(is_failure && refusal != Some(ChangeRefusal::Unreliable));
         backoff.retries += u32::from(!is_failure);
         (backoff.until_ms, backoff.error) = (now_ms + pause_ms, error);
     }

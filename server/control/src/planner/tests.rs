@@ -430,6 +430,28 @@ fn a_node_that_cannot_lead_for_long_is_passed_over() {
 }
 
 #[test]
+fn an_unreliable_node_is_asked_for_at_a_steady_pace() {
+    let mut model = Model::new(&["eu", "us"]);
+    model.add_group(&[1, 2], "REGIONS eu:1 us:1 LEADER us");
+    let mut asked_at_ms = Vec::new();
+    for _ in 0..300 {
+        for (step, _) in model.turn() {
+            let (refusal, now_ms) = (ChangeRefusal::Unreliable.to_string(), model.state.now_ms);
+            model.planner.finish(step.subject(), Err(refusal), now_ms);
+            asked_at_ms.push(now_ms);
+        }
+    }
+    let pause_ms = PlannerTiming::default().failure_ms;
+    assert!(asked_at_ms.len() > 3, "{asked_at_ms:?}");
+    for pair in asked_at_ms.windows(2) {
+        assert!(
+            (pause_ms..2 * pause_ms).contains(&(pair[1] - pair[0])),
+            "{asked_at_ms:?}"
+        );
+    }
+}
+
+#[test]
 fn no_leader_goes_to_a_full_node_nor_moves_in_a_full_group() {
     let mut model = Model::new(&["eu", "eu", "eu", "us"]);
     (0..3).for_each(|_| model.add_group(&[1, 2, 3], ""));

@@ -3,6 +3,7 @@
 
 mod backup;
 mod clocks;
+mod leaders;
 mod limits;
 mod maintenance;
 mod network;
@@ -123,6 +124,7 @@ pub(crate) fn judge(status: &mut ClusterStatus, gaps: Vec<Problem>) {
     let clock_advice = [clocks::disagreement(status), clocks::advice(status)];
     status.advice = Vec::from_iter(differing_views(status));
     status.advice.extend(clock_advice.into_iter().flatten());
+    status.advice.extend(leaders::advice(status));
 }
 
 fn differing_views(status: &ClusterStatus) -> Option<String> {

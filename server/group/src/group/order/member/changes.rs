@@ -348,7 +348,7 @@ impl Member {
                 if self.change.as_ref().is_some_and(|it| it.guard.is_none()) {
                     self.choose(node);
                 }
-                self.replica.transfer(node, now);
+                self.hand_over_to(node, now);
                 return Ok(());
             }
             _ => check_members(&configuration, change, self.peers.contains_key(&node))?,

@@ -53,6 +53,8 @@ pub struct MemberDescription {
     pub is_catching_up: bool,
     /// True if its disk is full.
     pub is_full: bool,
+    /// True if this node would not hand it the lead, because it keeps losing that or falling silent.
+    pub is_unreliable: bool,
     /// Index up to which its log is decided.
     pub decided: LogIndex,
     /// Index up to which its state is applied.
@@ -102,6 +104,7 @@ impl Member {
                 leads,
                 is_catching_up: replica.is_idle(),
                 is_full: self.is_full,
+                is_unreliable: false,
                 decided: replica.decided(),
                 applied: replica.applied(),
                 durable: replica.durable(),
@@ -124,6 +127,7 @@ impl Member {
             leads,
             is_catching_up: status.is_idle,
             is_full: status.is_full,
+            is_unreliable: self.is_unreliable(node, now),
             decided: status.decided,
             applied: status.applied,
             durable: status.durable,

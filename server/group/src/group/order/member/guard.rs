@@ -47,6 +47,9 @@ impl Member {
             Change::Transfer(_) if self.is_leader_chosen(guard.overrides_choice, now) => {
                 return Err(ChangeRefusal::Chosen);
             }
+            Change::Transfer(node) if self.is_unreliable(node, now) => {
+                return Err(ChangeRefusal::Unreliable);
+            }
             Change::Transfer(node) => is_up(node) && self.would_keep_lead(node, now),
             Change::Remove(old) if is_up(old) => nodes.all(|node| {
                 node == old || node == own || is_up(node) && self.has_caught_up(node, now)

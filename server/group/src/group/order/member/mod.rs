@@ -11,7 +11,7 @@
 //! without an entry in the log.
 //!
 //! Other modules handle the time by which keys expire (`timekeeping`), the choice of the leader
-//! (`succession`, `heavy_writes`), checkpoints for members that lag behind (`shipping`,
+//! (`succession`, `probation`, `heavy_writes`), checkpoints for members that lag behind (`shipping`,
 //! `catching_up`), the founding of the group (`bootstrap`), changes of members and leader
 //! (`changes`), full disks (`room`), the limit of memory (`memory`), values on disk
 //! (`cold_values`), idleness (`quiet`), blocked clients (`contacts`, `roll_call`,
@@ -54,6 +54,7 @@ mod liveness;
 mod memory;
 mod message;
 mod parked;
+mod probation;
 mod proposal_batches;
 mod proxied;
 mod quiet;
@@ -106,6 +107,7 @@ use heavy_writes::HeavyWrites;
 use leading::Leading;
 use memory::MemoryReports;
 use message::Message;
+use probation::Probations;
 use proposal_batches::ProposalBatches;
 use proxied::Proxied;
 use reports::Reports;
@@ -209,6 +211,7 @@ pub struct Member {
     fetched_for_clients_at: Option<u64>,
     /// Time at which this node, as leader, next checks whether another one should lead.
     gives_way_at: u64,
+    probations: Probations,
     election_clock: ElectionClock,
     heavy_writes: HeavyWrites,
     orders: Vec<ChangeOrder>,
@@ -270,6 +273,7 @@ impl Member {
             is_cut_off: false,
             fetched_for_clients_at: None,
             gives_way_at: 0,
+            probations: Probations::default(),
             election_clock: ElectionClock::default(),
             heavy_writes: HeavyWrites::default(),
             orders: Vec::new(),
@@ -390,6 +394,7 @@ impl Member {
         self.note_work(now);
         self.tick(now);
         self.note_leadership(now);
+        self.review_probations(now);
         self.leave_if_shut_out();
         self.keep_time(readings);
         self.exchange_memory(now);

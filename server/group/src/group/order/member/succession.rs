@@ -5,7 +5,7 @@
 //! (`priority`), once that member has served for [`SETTLED_MS`] and has the whole log: a member
 //! that has just come (back) has cold caches and its clients elsewhere, and may go again. If such a
 //! new member leads all the same, it hands over to one that has served that long, unless that
-//! runs an earlier release.
+//! runs an earlier release. A member that has lost the lead first has to pass its `probation`.
 //!
 //! **When members change**, the previous leader continues to lead. Consensus then holds a new
 //! election, and the first member to check could take the lead; a new member would be told that the
@@ -23,6 +23,7 @@ use bailiwick_runtime::rare;
 use super::Member;
 use super::bootstrap::FIRST;
 use super::message::Message;
+use super::probation::LeaderTrust;
 
 /// Time that a member must have served before it is preferred, in milliseconds.
 const SETTLED_MS: u64 = 10_000;
@@ -53,6 +54,7 @@ pub(super) struct ElectionClock {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Fitness {
     is_close: bool,
+    trust: LeaderTrust,
     has_settled: bool,
     priority: u32,
     durable: u64,
@@ -65,8 +67,10 @@ struct Fitness {
 impl Fitness {
     /// Whether a leader of this priority should hand over to the member.
     fn replaces(self, priority: u32, is_new: bool) -> bool {
-        let is_ready = self.is_close && self.has_settled;
-        is_ready && (is_new && self.is_upgraded || self.priority > priority)
+        // A leader is new only briefly, so it cannot wait for a probation to end.
+        let relieves = is_new && self.is_upgraded && self.trust > LeaderTrust::Unreliable;
+        let is_preferred = self.priority > priority && self.trust == LeaderTrust::Full;
+        self.is_close && self.has_settled && (relieves || is_preferred)
     }
 }
 
@@ -99,15 +103,15 @@ impl Member {
     /// The member that should lead instead of this one: the fittest of those that are up and have
     /// space.
     pub(super) fn best_successor(&self, now: u64) -> Option<NodeId> {
-        self.fittest(now).map(|fitness| fitness.node)
+        self.fittest(now, |_| true).map(|fitness| fitness.node)
     }
 
-    fn fittest(&self, now: u64) -> Option<Fitness> {
+    fn fittest(&self, now: u64, is_eligible: impl Fn(&Fitness) -> bool) -> Option<Fitness> {
         let members = self.replica.configuration().members;
         let candidates = members
             .iter()
             .filter_map(|member| self.fitness(member.node, now));
-        candidates.max()
+        candidates.filter(is_eligible).max()
     }
 
     /// The fitness of a member; `None` if it cannot lead now, and for this node.
@@ -124,6 +128,7 @@ impl Member {
         let durable = status.durable.0;
         Some(Fitness {
             is_close: self.is_close_at(node, durable.min(status.applied.0)),
+            trust: self.probations.trust_in(node, now),
             has_settled: serves_ms >= SETTLED_MS,
             priority,
             durable,
@@ -146,10 +151,12 @@ impl Member {
         self.fitness(node, now).is_some_and(|it| it.is_close)
     }
 
-    /// Whether another member could take over, and would not hand over again for being new.
+    /// Whether another member could take over, is not on probation, and would not hand over again
+    /// for being new.
     pub(super) fn would_keep_lead(&self, node: NodeId, now: u64) -> bool {
         let is_new = self.serves_ms(now) < NEW_MS;
         let fitness = self.fitness(node, now);
+        let fitness = fitness.filter(|it| it.trust == LeaderTrust::Full);
         fitness.is_some_and(|it| it.is_close && (it.has_settled || is_new))
     }
 
@@ -177,7 +184,7 @@ impl Member {
         if self.reports.is_chosen {
             return;
         }
-        let better = (self.fittest(now)).filter(|it| it.replaces(self.replica.priority(), is_new));
+        let better = self.fittest(now, |it| it.replaces(self.replica.priority(), is_new));
         if let Some(better) = better {
             self.gives_way_at = now + REST_NS;
             let reason = if is_new {
@@ -188,7 +195,7 @@ impl Member {
             let group = self.shared.name();
             rare::mark("leader-handed-over");
             tracing::info!(group, to = better.node.0, "{reason}; handing over");
-            self.replica.transfer(better.node, now);
+            self.hand_over_to(better.node, now);
         }
     }
 
@@ -210,6 +217,7 @@ mod tests {
     fn a_new_leader_hands_over_to_an_earlier_release_only_for_its_priority() {
         let member = |is_upgraded, priority| Fitness {
             is_close: true,
+            trust: LeaderTrust::Full,
             has_settled: true,
             priority,
             durable: 0,
@@ -220,5 +228,23 @@ mod tests {
         assert!(!member(true, 0).replaces(0, false));
         assert!(!member(false, 0).replaces(0, true));
         assert!(member(false, 1).replaces(0, true));
+    }
+
+    #[test]
+    fn a_member_on_probation_has_no_priority_and_ranks_below_other_members() {
+        let member = |trust, priority| Fitness {
+            is_close: true,
+            trust,
+            has_settled: true,
+            priority,
+            durable: 0,
+            node: NodeId(2),
+            is_upgraded: true,
+        };
+        let failed_once = member(LeaderTrust::FailedOnce, 2);
+        assert!(!failed_once.replaces(0, false));
+        assert!(failed_once.replaces(0, true));
+        assert!(failed_once < member(LeaderTrust::Full, 1));
+        assert!(!member(LeaderTrust::Unreliable, 2).replaces(0, true));
     }
 }
