@@ -33,7 +33,7 @@ use bailiwick_group::group::{
 use bailiwick_group::service::Service;
 use bailiwick_replication::consensus::Timing;
 use bailiwick_replication::{DataDir, NodeId};
-use bailiwick_runtime::{NodeScope, threads, wait};
+use bailiwick_runtime::{NodeScope, blocking, threads, wait};
 use bailiwick_services::acl::{self, ClusterUsers};
 use bailiwick_services::cluster_table::TableThread;
 use bailiwick_services::follow::FollowError;
@@ -199,6 +199,8 @@ impl Running {
             .map_or(expected, |host| host.cluster.nodes.len() - 1);
         let open_files = open_files::claim(descriptors(&now, others));
         let data = open_data(&now, host.as_ref())?.map(Arc::new);
+        blocking::start_spares();
+        bailiwick_backup::start_token_thread()?;
         let tls = Tls::default();
         if now.needs_certificate() {
             tls.reload(&now.tls)?;

@@ -1,6 +1,7 @@
 //! Background work: its threads, how it waits, and how it reports failures.
 //!
 //! * [`threads`] starts threads, which inherit the [`NodeScope`] of their node.
+//! * [`blocking`] lends threads to asynchronous code.
 //! * [`Wait`] blocks until a [`ChangeSignal`] announces a change, a deadline passes, or the node shuts down.
 //! * [`Task`] records successes and failures for the status and the metrics, and retries with a
 //!   [`Backoff`].
@@ -17,6 +18,7 @@
 )]
 
 mod backoff;
+pub mod blocking;
 pub mod rare;
 mod scope;
 mod send_window;

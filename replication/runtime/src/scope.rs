@@ -6,8 +6,9 @@ use std::sync::{Arc, LazyLock};
 
 use parking_lot::Mutex;
 
-use crate::ChangeSignal;
+use crate::blocking::BlockingPool;
 use crate::task_records::TaskRecords;
+use crate::{ChangeSignal, ThreadPool};
 
 static OF_PROCESS: LazyLock<Arc<NodeScope>> = LazyLock::new(Arc::default);
 
@@ -23,6 +24,9 @@ pub struct NodeScope {
     pub(crate) ended: ChangeSignal,
     pub(crate) activity: NodeActivity,
     pub(crate) tasks: Mutex<TaskRecords>,
+    pub(crate) blocking: BlockingPool,
+    /// The pools with jobs for which no thread could be started.
+    pub(crate) unstaffed_pools: Mutex<Vec<Arc<ThreadPool>>>,
 }
 
 #[derive(Default)]
@@ -51,8 +55,8 @@ impl NodeScope {
         outcome
     }
 
-    /// Moves the calling thread into this scope. Threads that a library starts need this.
-    pub fn enter(self: &Arc<Self>) {
+    /// Moves the calling thread into this scope.
+    pub(crate) fn enter(self: &Arc<Self>) {
         CURRENT.set(self.clone());
     }
 

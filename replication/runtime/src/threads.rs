@@ -4,6 +4,8 @@ use std::io;
 use std::thread::{self, JoinHandle, Scope, ScopedJoinHandle};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 use crate::NodeScope;
 
 /// Stack size of a thread that runs scripts, which is every thread that applies entries or serves
@@ -53,7 +55,24 @@ pub fn spawn_scoped<'scope, T: Send + 'scope>(
     builder(name.into()).spawn_scoped(scope, in_current_node(run))
 }
 
-/// Like `spawn`, for the start of the node, when there is room.
+/// Checks that the system has room for some more threads, by starting and ending them.
+///
+/// # Errors
+/// It has not.
+pub fn check_room(count: usize) -> io::Result<()> {
+    let gate = Mutex::new(());
+    thread::scope(|scope| {
+        let closed = gate.lock();
+        let probes = (0..count).map(|_| spawn_scoped(scope, "probe", || drop(gate.lock())));
+        let probes: io::Result<Vec<_>> = probes.collect();
+        drop(closed);
+        // The end of the scope would not wait until the threads have gone.
+        probes?.into_iter().for_each(|probe| drop(probe.join()));
+        Ok(())
+    })
+}
+
+/// Like `spawn`, for the start of the node, or after [`check_room`].
 pub fn spawn_early(name: &str, run: impl FnOnce() + Send + 'static) -> JoinHandle<()> {
     spawn(name, run).expect("the system has room for a few threads at the start")
 }

@@ -52,10 +52,9 @@ impl Destination {
             return Ok(vec![literal]);
         }
         if InjectedIoBug::LookupWithinConnectTimeout.is_on() {
-            let found =
-                tokio::time::timeout(patience, tokio::net::lookup_host(&self.address)).await;
+            let found = tokio::time::timeout(patience, look_up(&self.address)).await;
             let found = found.unwrap_or_else(|elapsed| Err(elapsed.into()));
-            return found.map(Vec::from_iter).map_err(|error| error.to_string());
+            return found.map_err(|error| error.to_string());
         }
         if !self.known.borrow().is_resolving {
             self.known.send_modify(|known| known.is_resolving = true);
@@ -102,9 +101,7 @@ impl Destination {
     }
 
     async fn resolve(self: Arc<Self>, peer: NodeId, events: Arc<dyn LinkEvents>) {
-        let address = self.address.clone();
-        let found = tokio::task::spawn_blocking(move || look_up(&address)).await;
-        let found = found.unwrap_or_else(|error| Err(error.into()));
+        let found = look_up(&self.address).await;
         let error = found.as_ref().err().map(ToString::to_string);
         if let Some(error) = &error
             && self.known.borrow().lookup_error.is_none()
@@ -137,11 +134,11 @@ impl KnownAddresses {
     }
 }
 
-fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
+async fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
     let (host, port) = address
         .rsplit_once(':')
         .ok_or(io::ErrorKind::InvalidInput)?;
     let port = port.parse().map_err(io::Error::other)?;
-    let ips = net::look_up(host)?.into_iter();
+    let ips = net::look_up_async(host).await?.into_iter();
     Ok(ips.map(|ip| SocketAddr::new(ip, port)).collect())
 }

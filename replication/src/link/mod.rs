@@ -126,11 +126,7 @@ impl Links {
         let hub = Arc::new(Hub::new(config, events)?);
         let thread = threads::spawn("links", {
             let hub = hub.clone();
-            move || {
-                runtime.block_on(work(&hub, listener));
-                // A pending name resolution must not delay the shutdown.
-                runtime.shutdown_timeout(Duration::ZERO);
-            }
+            move || runtime.block_on(work(&hub, listener))
         })?;
         let thread = Mutex::new(Some(thread));
         let inner = Inner {

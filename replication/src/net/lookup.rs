@@ -7,6 +7,20 @@ use std::ffi::{CStr, CString};
 use std::net::IpAddr;
 use std::{io, mem, ptr};
 
+use bailiwick_runtime::blocking;
+
+/// [`look_up`] for asynchronous code. An IP address needs no thread.
+///
+/// # Errors
+/// Those of [`look_up`]; the lack of a thread counts as no answer.
+pub async fn look_up_async(host: &str) -> io::Result<Vec<IpAddr>> {
+    if let Ok(ip) = host.parse() {
+        return Ok(vec![ip]);
+    }
+    let host = host.to_owned();
+    blocking::run(move || look_up(&host)).await?
+}
+
 /// Returns the addresses of a host, at least one. Blocks while the system asks its name servers.
 ///
 /// # Errors

@@ -9,4 +9,4 @@ mod lookup;
 
 pub use connecting::connect;
 pub use listening::{ListeningPort, is_unavailable};
-pub use lookup::look_up;
+pub use lookup::{look_up, look_up_async};

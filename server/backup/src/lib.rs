@@ -42,3 +42,4 @@ pub mod writer;
 pub use error::Error;
 pub use object::{BackupKey, FORMAT_VERSION};
 pub use repository::Repository;
+pub use store::start_token_thread;

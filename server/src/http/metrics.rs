@@ -1,5 +1,6 @@
 //! `/metrics`, for users who may run INFO.
 
+use bailiwick_runtime::blocking;
 use bailiwick_state_machine::acl::User;
 use hyper::StatusCode;
 
@@ -9,9 +10,9 @@ use super::request::{HttpRequest, header};
 use super::response::{self, HttpError, HttpResult, check_method};
 use crate::metrics::{ExpositionFormat, render};
 
-const CLOSING: HttpError = HttpError::fixed(
+const NO_THREAD: HttpError = HttpError::fixed(
     StatusCode::SERVICE_UNAVAILABLE,
-    "ERR the node is shutting down",
+    "TRYAGAIN The system has no room for another thread",
 );
 
 pub(super) async fn respond(peer: &HttpPeer, user: &User, request: &HttpRequest) -> HttpResult {
@@ -19,9 +20,9 @@ pub(super) async fn respond(peer: &HttpPeer, user: &User, request: &HttpRequest)
     check_permission(user, "INFO")?;
     let format = ExpositionFormat::accepted(header(request, "accept").unwrap_or_default());
     let node = peer.node().clone();
-    let page = tokio::task::spawn_blocking(move || render(&node, format)).await;
+    let page = blocking::run(move || render(&node, format)).await;
     Ok(response::ok(
         format.content_type(),
-        page.map_err(|_| CLOSING)?,
+        page.map_err(|_| NO_THREAD)?,
     ))
 }

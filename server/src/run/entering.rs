@@ -11,7 +11,7 @@ use bailiwick_control::joining::{JoinError, LoneNode, Roster, RosterRow, Seed, a
 use bailiwick_directory::cluster_file::{Address, DEFAULT_GROUP};
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::{Group, Host, ROOT_GROUP};
-use bailiwick_runtime::{Wait, wait};
+use bailiwick_runtime::{Wait, threads, wait};
 use bailiwick_settings::config::Storage;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -28,6 +28,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum time that an order waits for another one, and for the node's first link.
 const PATIENCE: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(10);
+/// A node starts at most this many threads when it enters a cluster.
+const MEMBER_THREADS: usize = 32;
 
 const IN_MEMORY: &str = "this node has storage memory, so it would forget its cluster at a restart; \
                          start it with --join, or run SAVE and start it with storage disk";
@@ -172,6 +174,7 @@ impl ClusterEntrance for Entrance {
         client: Option<Address>,
     ) -> Result<(), JoinError> {
         let _turn = self.take_turn()?;
+        check_threads()?;
         self.found_as(node, applicant(node, Vec::from_iter(client))?, name)
     }
 
@@ -187,6 +190,7 @@ impl ClusterEntrance for Entrance {
                 Seed::Alone(other) => invite(node, other),
             };
         }
+        check_threads()?;
         let applicant = applicant(node, vec![address.clone()])?;
         match (
             Seed::at(address, &applicant.security, &password)?,
@@ -223,6 +227,15 @@ fn only_group(node: &Node) -> Result<&Arc<Group>, JoinError> {
         true => Ok(group),
         false => Err(JoinError::refused(IN_MEMORY)),
     }
+}
+
+/// Entering cannot be undone halfway, so a node without room for its threads does not begin.
+fn check_threads() -> Result<(), JoinError> {
+    threads::check_room(MEMBER_THREADS).map_err(|error| {
+        JoinError::Unavailable(format!(
+            "a cluster needs room for {MEMBER_THREADS} more threads on this node: {error}"
+        ))
+    })
 }
 
 fn applicant(node: &Arc<Node>, others: Vec<Address>) -> Result<Applicant, JoinError> {

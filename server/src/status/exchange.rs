@@ -11,7 +11,7 @@ use bailiwick_group::group::NodeServices;
 use bailiwick_group::service::Service;
 use bailiwick_replication::link::{Frame, Hello};
 use bailiwick_replication::{GroupId, NodeId};
-use bailiwick_runtime::threads;
+use bailiwick_runtime::blocking;
 use bytes::Bytes;
 
 use super::{own_id, report};
@@ -85,7 +85,7 @@ fn report_to(node: &Arc<Node>, asker: NodeId) {
     waiting.insert(asker);
     if is_idle {
         let node = node.clone();
-        if threads::spawn("status", move || answer(&node)).is_err() {
+        if blocking::try_start(move || answer(&node)).is_err() {
             waiting.clear();
         }
     }

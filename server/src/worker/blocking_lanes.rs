@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bailiwick_frame::{Args, Encoder, Protocol};
+use bailiwick_runtime::blocking;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Outcome};
 use tokio::sync::Semaphore;
 
@@ -18,12 +19,12 @@ use super::Worker;
 
 /// Maximum number of calls in one lane that run at the same time.
 const LANE_THREADS: usize = 128;
-/// Maximum size of a worker's pool. Threads are started on demand.
-pub(super) const THREADS_MAX: usize = 32 * LANE_THREADS;
 
 const LANE_FULL: CommandError = CommandError::text(
     "TRYAGAIN Too many earlier calls of this command are still waiting. Nothing was done",
 );
+const NO_THREAD: CommandError =
+    CommandError::text("TRYAGAIN The system has no room for another thread. Nothing was done");
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct LaneName {
@@ -62,14 +63,12 @@ impl Worker {
         let Ok(Ok(permit)) = tokio::time::timeout(timeout, lane.acquire_owned()).await else {
             return Err(LANE_FULL);
         };
-        let job = tokio::task::spawn_blocking(move || {
+        let job = blocking::run(move || {
             let (_permit, mut reply) = (permit, Vec::new());
             let outcome = work(&mut Encoder::new(&mut reply, protocol));
             outcome.map(|()| reply)
         });
-        // The job does not panic, so it fails only if it could not start.
-        job.await
-            .unwrap_or(Err(CommandError::text("ERR the node is shutting down")))
+        job.await.unwrap_or(Err(NO_THREAD))
     }
 
     fn group_concerned(&self, command: CommandRef, args: Args<'_>) -> Option<String> {

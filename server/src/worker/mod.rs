@@ -36,7 +36,7 @@ use std::time::Duration;
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::clock::boot_ns;
 use bailiwick_group::proposal::{Mailbox, Proposal, Recipient};
-use bailiwick_runtime::{NodeScope, threads, ticks};
+use bailiwick_runtime::{threads, ticks};
 use bailiwick_state_machine::commands::release_lua_states;
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, LocalSet};
@@ -149,13 +149,11 @@ pub fn keep_up_during(node: &Arc<Node>, step: impl FnOnce()) {
 /// Makes this thread a worker until `main` ends.
 fn run_until(node: Arc<Node>, main: impl AsyncFnOnce(Rc<Worker>)) {
     let worker = Rc::new(Worker::new(node));
-    let (stats, scope) = (worker.stats.clone(), NodeScope::current());
+    let stats = worker.stats.clone();
     let seen_requests = AtomicU64::new(0);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()
         .enable_time()
-        .max_blocking_threads(blocking_lanes::THREADS_MAX)
-        .on_thread_start(move || scope.enter())
         .on_thread_park(move || {
             let requests = stats.processed.load(Ordering::Relaxed);
             if seen_requests.swap(requests, Ordering::Relaxed) != requests {
@@ -170,9 +168,6 @@ fn run_until(node: Arc<Node>, main: impl AsyncFnOnce(Rc<Worker>)) {
         tokio::task::spawn_local(run_committer(worker.clone()));
         main(worker).await;
     });
-    drop(local);
-    // Blocking work that waits for other nodes has threads of its own, which are not waited for.
-    runtime.shutdown_background();
 }
 
 impl Worker {

@@ -33,5 +33,6 @@ pub mod server;
 pub mod slots;
 pub mod slow_disk;
 mod tap;
+pub mod thread_limit;
 pub mod unsynced_log;
 pub mod wrong_clock;

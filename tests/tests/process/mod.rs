@@ -10,6 +10,7 @@ mod redis_conf;
 pub(crate) mod shards;
 mod storage_memory;
 mod time_namespace;
+mod thread_limit;
 
 use std::fs;
 

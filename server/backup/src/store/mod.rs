@@ -17,6 +17,7 @@ pub(crate) use memory::MemoryStore;
 pub(crate) use overflow::OverflowStore;
 pub(crate) use paced::PacedStore;
 pub(crate) use s3::S3Store;
+pub use s3::client_threads::start_token_thread;
 
 /// Time in which another writer that has found a name free is expected to have written it.
 const RIVAL_DELAY: Duration = Duration::from_secs(2);

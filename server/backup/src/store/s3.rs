@@ -1,9 +1,11 @@
 //! Objects in a bucket of S3, or of a service like it.
 
+pub(crate) mod client_threads;
+
 use std::error::Error as _;
 use std::future::ready;
 use std::io::{self, ErrorKind};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bailiwick_frame::KnownError;
@@ -15,7 +17,7 @@ use object_store::path::Path;
 use object_store::{
     BackoffConfig, ClientConfigKey, ObjectStore, ObjectStoreExt, PutMode, PutPayload, RetryConfig,
 };
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Runtime;
 
 use super::{ObjectSizes, PAGE_NAMES, Store, await_rivals, create_unconditionally};
 use crate::target::{S3Location, is_endpoint, is_name};
@@ -48,7 +50,7 @@ pub(crate) struct S3Store {
     timeout: Duration,
     path: String,
     /// It has no thread: whoever waits for a request drives all of them.
-    runtime: Runtime,
+    runtime: Arc<Runtime>,
 }
 
 impl S3Store {
@@ -76,6 +78,7 @@ impl S3Store {
         let timeout = humantime::parse_duration(&silence)
             .map_err(|_| io::Error::other("AWS_TIMEOUT must be a time such as 30s"))?;
         let mut builder = builder
+            .with_http_connector(client_threads::ResolvingConnector)
             // The limit on a whole request cannot be turned off by a key.
             .with_config(Key::Client(ClientConfigKey::Timeout), "1day")
             .with_config(Key::Client(ClientConfigKey::AllowHttp), "true")
@@ -111,7 +114,7 @@ impl S3Store {
             builder,
             timeout,
             path,
-            runtime: Builder::new_current_thread().enable_all().build()?,
+            runtime: client_threads::runtime()?,
         })
     }
 

@@ -55,7 +55,7 @@ use std::time::Duration;
 use arc_swap::Guard;
 use bailiwick_replication::steady_clock::ClockReadings;
 use bailiwick_replication::{ConfigurationId, DataDir, GroupId, Level, NodeId, SyncTimes, Wal};
-use bailiwick_runtime::{Wait, threads};
+use bailiwick_runtime::{ThreadPool, Wait, threads};
 use bytes::Bytes;
 
 pub use checkpoint::checkpointer::{CheckpointStatus, Checkpoints};
@@ -563,7 +563,7 @@ impl Group {
             self.keep_idle_time();
             let _watched = self.disk_space().background.watch();
             self.save_clocks();
-            self.shared.hooks.threads.checkpoints.retry();
+            ThreadPool::retry_all();
             // A release that is lost keeps its keys locked for a while after the restart.
             self.sync_deferred();
             if self.tuning().fsync != Fsync::Interval {

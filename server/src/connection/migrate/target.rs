@@ -1,6 +1,7 @@
 //! The connection to the server that MIGRATE sends keys to.
 
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use bailiwick_frame::{Args, ReplyRef, put_request};
@@ -8,7 +9,7 @@ use bailiwick_replication::net;
 use bailiwick_settings::open_files::Descriptor;
 use bailiwick_state_machine::commands::{CommandError, MigrateOptions, Outcome};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 
 use crate::node::Node;
 
@@ -45,9 +46,8 @@ impl MigrateTarget {
         let timeout = MigrateOptions::timeout(args)?;
         let descriptor = Descriptor::reserve().ok_or(NO_CONNECTION)?;
         // As in Redis, the timeout does not include name resolution.
-        let addresses = lookup_host((&*host, port))
-            .await
-            .map_err(|_| NO_CONNECTION)?;
+        let ips = net::look_up_async(&host).await.map_err(|_| NO_CONNECTION)?;
+        let addresses = ips.into_iter().map(|ip| SocketAddr::new(ip, port));
         let socket = within(timeout, net::connect(addresses))
             .await
             .ok_or(NO_CONNECTION)?;

@@ -20,9 +20,10 @@ use bailiwick_frame::ErrorCode;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::group::clock::boot_ns;
 use bailiwick_replication::{GroupId, Level};
+use bailiwick_runtime::blocking;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 use tokio::sync::watch;
-use tokio::task::{JoinHandle, spawn_blocking, spawn_local};
+use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout_at};
 
 use super::round::{Round, end_of_relinking, notices_pauses};
@@ -302,15 +303,15 @@ async fn supply(node: &Arc<Node>, group: GroupId, deadline: Instant) -> Result<(
     }
     let to_root = core.round_trip(ROOT_GROUP).unwrap_or(UNMEASURED_ROUND_TRIP);
     let round_trips = ROUND_TRIPS * (to_root + core.round_trip(group).unwrap_or_default());
-    let root_deadline = relinked.max(Instant::now()) + PATIENCE + round_trips;
-    let copied = spawn_if_needed(node, move |core| libraries::copy_to(core, group));
+    let copied = start_if_needed(node, move |core| libraries::copy_to(core, group)).await?;
     // A copy that hangs or fails does not say which of the two groups is the cause.
-    let root_dump = spawn_if_needed(node, |core| libraries::root_dump(core).map(drop));
-    let Ok(Ok(Ok(()))) = timeout_at(root_deadline.into(), root_dump).await else {
+    let root_dump = start_if_needed(node, |core| libraries::root_dump(core).map(drop)).await?;
+    let root_deadline = relinked.max(Instant::now()) + PATIENCE + round_trips;
+    let Ok(Ok(())) = timeout_at(root_deadline.into(), root_dump).await else {
         ROOT_SILENCE.set(Some((Instant::now(), connectivity)));
         return Ok(());
     };
-    let Ok(Ok(copied)) = timeout_at(deadline.max(root_deadline).into(), copied).await else {
+    let Ok(copied) = timeout_at(deadline.max(root_deadline).into(), copied).await else {
         return Err(Unconfirmed::Unfinished);
     };
     copied.or_else(|failure| match failure.code() {
@@ -325,16 +326,17 @@ async fn supply(node: &Arc<Node>, group: GroupId, deadline: Instant) -> Result<(
     })
 }
 
-/// Runs blocking work, except where changes of libraries do not go through the root group: earlier
+/// Starts blocking work, except where changes of libraries do not go through the root group: earlier
 /// builds and a followed master send each to all groups themselves.
-fn spawn_if_needed(
+async fn start_if_needed(
     node: &Arc<Node>,
     work: impl FnOnce(&NodeCore) -> Result<(), Failure> + Send + 'static,
-) -> JoinHandle<Result<(), Failure>> {
+) -> Result<impl Future<Output = Result<(), Failure>>, Unconfirmed> {
     let node = node.clone();
-    spawn_blocking(move || {
+    let started = blocking::start(move || {
         let is_needed = node.core.lasting_level() >= Level::V7
             && !node.following.is_active(&(node.clone() as _));
         if is_needed { work(&node.core) } else { Ok(()) }
-    })
+    });
+    started.await.map_err(|_| Unconfirmed::Unfinished)
 }

@@ -7,8 +7,8 @@ use bailiwick_cluster::routing::function_hold::{FunctionHold, HoldTurn};
 use bailiwick_cluster::routing::libraries::{self, RequiredGroups};
 use bailiwick_frame::{Args, ErrorCode, ReplyRef, RequestBuf};
 use bailiwick_group::group::ROOT_GROUP;
+use bailiwick_runtime::blocking;
 use bailiwick_state_machine::commands::{CommandError, Outcome, Scripts, is_option};
-use tokio::task::spawn_blocking;
 use tokio::time::timeout_at;
 
 use super::repeats::may_be_repeat;
@@ -90,7 +90,7 @@ impl FanOutRequest {
 
     async fn has_master(&self) -> bool {
         let node = self.worker.node.clone();
-        let follows = spawn_blocking(move || node.following.is_active(&(node.clone() as _)));
+        let follows = blocking::run(move || node.following.is_active(&(node.clone() as _)));
         follows.await.unwrap_or(true)
     }
 }
@@ -112,7 +112,7 @@ async fn next_turn(worker: &Worker) -> Option<HoldTurn> {
 
 async fn begin_hold(worker: &Worker, turn: HoldTurn) -> Option<FunctionHold> {
     let core = worker.node.core.clone();
-    spawn_blocking(move || FunctionHold::begin(&core, turn))
+    blocking::run(move || FunctionHold::begin(&core, turn))
         .await
         .ok()?
 }
@@ -123,6 +123,6 @@ pub(super) async fn distribute_libraries(worker: &Worker, hold: Option<FunctionH
         true => RequiredGroups::All,
         false => RequiredGroups::Reachable,
     };
-    let copied = spawn_blocking(move || libraries::distribute(&core, required, hold)).await;
+    let copied = blocking::run(move || libraries::distribute(&core, required, hold)).await;
     copied.map_err(|_| CommandError::UNCERTAIN)?
 }

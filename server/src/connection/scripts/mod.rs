@@ -31,6 +31,7 @@ use bailiwick_frame::{Args, Encoder, ErrorCode, ReplyRef};
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Item, ProposalRequest, Target};
 use bailiwick_replication::GroupId;
+use bailiwick_runtime::blocking;
 use bailiwick_state_machine::commands::{
     CommandError, CommandRef, FoundScripts, Outcome, check_script_flush, lookup,
 };
@@ -195,7 +196,7 @@ impl FanOutRequest {
             return Ok(());
         }
         // This node may not have known all groups, or had links to them.
-        let confirmed = tokio::task::spawn_blocking(move || core.confirm_groups(|| false)).await;
+        let confirmed = blocking::run(move || core.confirm_groups(|| false)).await;
         let mut missed = (confirmed.ok().and_then(Result::ok)).ok_or(PARTLY_FLUSHED)?;
         let core = &self.worker.node.core;
         missed.retain(|group| !flushed.contains(group));

@@ -7,6 +7,7 @@ use bailiwick_cluster::routing::libraries;
 use bailiwick_frame::{Args, KnownError, ReplyRef, RequestBuf};
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::Level;
+use bailiwick_runtime::blocking;
 use bailiwick_state_machine::commands::{CommandError, Scripts, is_option};
 
 use crate::connection::routing::fan_out::FanOutRequest;
@@ -31,7 +32,7 @@ impl FanOutRequest {
         };
         if failed_with(KnownError::LibraryExists) {
             let core = self.worker.node.core.clone();
-            let dump = tokio::task::spawn_blocking(move || libraries::root_dump(&core)).await;
+            let dump = blocking::run(move || libraries::root_dump(&core)).await;
             if let Ok(Ok(dump)) = dump
                 && let Some(reply) = Scripts::reply_if_loaded(args, &dump)
             {

@@ -3,15 +3,17 @@
 
 use std::future::poll_fn;
 use std::io;
+use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bailiwick_frame::{Limits, Parser, Requests};
 use bailiwick_group::attention::Condition;
+use bailiwick_runtime::blocking::{self, NoThread};
 use bailiwick_services::backup::Snapshot;
 use bailiwick_state_machine::commands::lookup;
 use tokio::sync::mpsc;
-use tokio::task::{JoinHandle, spawn_blocking, yield_now};
+use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
 use crate::clients::{ClientFlag, bump};
@@ -52,7 +54,7 @@ impl Connection {
         }
         let (settings, takes_mark) = (node.settings.load_full(), options.takes_mark);
         let attach = move || (node.replicas).attach((&node.core, &settings), &options, &progress);
-        let attaching = spawn_blocking(attach);
+        let attaching = blocking::run(attach);
         // Only real replicas skip empty lines in front of a reply, which may be a refusal.
         let attached = match next.is_some() && takes_mark {
             true => {
@@ -173,17 +175,18 @@ impl<'a> ReplicaLink<'a> {
         write: impl FnOnce(PieceSink<'_>) -> io::Result<()> + Send + 'static,
     ) -> Result<(), End> {
         let (sender, mut pieces) = mpsc::channel(AHEAD);
-        let written = spawn_blocking(move || {
+        let writing = blocking::start(move || {
             let gone = |_| io::Error::from(io::ErrorKind::BrokenPipe);
             write(&mut |piece| sender.blocking_send(piece.to_vec()).map_err(gone))
         });
+        let written = writing.await.map_err(|_| End::Closed)?;
         while let Some(piece) = pieces.recv().await {
             for part in piece.chunks(WRITE_BYTES) {
                 self.send(part).await?;
                 self.note_alive(is_online);
             }
         }
-        Ok(written.await.map_err(|_| End::Closed)??)
+        Ok(written.await?)
     }
 
     /// Sends the snapshot behind its length, or between two copies of a mark.
@@ -206,7 +209,7 @@ impl<'a> ReplicaLink<'a> {
 
     /// Encodes a snapshot to learn its length, which needs neither memory nor disk.
     async fn measure(&mut self, snapshot: Snapshot) -> Result<usize, End> {
-        let measuring = spawn_blocking(move || {
+        let measuring = blocking::run(move || {
             let mut len = 0;
             let counted = snapshot.write(&mut |piece| {
                 len += piece.len();
@@ -218,7 +221,11 @@ impl<'a> ReplicaLink<'a> {
     }
 
     /// Sends empty lines until a task has finished.
-    async fn keep_alive_during<T>(&mut self, mut task: JoinHandle<T>) -> Result<T, End> {
+    async fn keep_alive_during<T>(
+        &mut self,
+        task: impl Future<Output = Result<T, NoThread>>,
+    ) -> Result<T, End> {
+        let mut task = pin!(task);
         loop {
             if let Ok(result) = timeout(KEEPALIVE, &mut task).await {
                 return result.map_err(|_| End::Closed);

@@ -276,7 +276,6 @@ fn run_spilling(hooks: &GroupHooks) {
                 own.is_tending.store(false, Relaxed);
             });
         }
-        node.threads.retry();
         let (began, reads, mut is_busy) = (Instant::now(), node.cached_bytes(), false);
         while began.elapsed() < DISK_EVERY {
             let outcome = step_any(&groups);

@@ -16,7 +16,7 @@ use std::time::Duration;
 use bailiwick_replication::link::Links;
 use bailiwick_replication::steady_clock::ClockReadings;
 use bailiwick_replication::{GroupId, NodeId, Wal};
-use bailiwick_runtime::ticks;
+use bailiwick_runtime::{ThreadPool, ticks};
 use parking_lot::Mutex;
 
 use super::inbox::{Event, Inbox};
@@ -155,8 +155,8 @@ impl Scheduler {
         for node in needed {
             links.need(node);
         }
+        ThreadPool::retry_all();
         let Some(pool) = pool else { return };
-        pool.retry();
         if checks_disk && !self.is_checking_disk.swap(true, Ordering::Acquire) {
             let (scheduler, wal) = (self.clone(), wal.clone());
             pool.run(move || scheduler.check_disk(&wal));
