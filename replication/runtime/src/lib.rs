@@ -5,6 +5,7 @@
 //! * [`Wait`] blocks until a [`ChangeSignal`] announces a change, a deadline passes, or the node shuts down.
 //! * [`Task`] records successes and failures for the status and the metrics, and retries with a
 //!   [`Backoff`].
+//! * [`FileWriter`] keeps a slow disk from delaying what is in force already.
 //! * [`SendWindow`] limits the unacknowledged bytes of a bulk copy.
 //! * [`ticks`] times periodic work so that an idle node wakes rarely.
 //! * [`rare`] lets tests delay and fail the steps of protocols, and records rare states.
@@ -19,6 +20,7 @@
 
 mod backoff;
 pub mod blocking;
+mod file_writer;
 pub mod rare;
 mod scope;
 mod send_window;
@@ -31,6 +33,7 @@ pub mod ticks;
 pub mod wait;
 
 pub use backoff::Backoff;
+pub use file_writer::FileWriter;
 pub use scope::NodeScope;
 pub use send_window::SendWindow;
 pub use signal::ChangeSignal;

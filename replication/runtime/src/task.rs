@@ -1,6 +1,7 @@
 //! [`Task`]: background work with a name, a last error and a last success.
 //!
-//! The status and the metrics of a node show [`reports`], so a new task needs no code there.
+//! The status and the metrics of a node show [`reports`], so a new task needs no code there. A
+//! turn or an [`Attempt`] that hangs is shown like a series of failures.
 
 use std::fmt::Display;
 use std::io;
@@ -32,17 +33,22 @@ pub struct Task {
     instance: u64,
 }
 
+/// Work of a task that is under way, until this is dropped.
+#[must_use]
+pub struct Attempt<'a> {
+    task: &'a Task,
+    number: u64,
+}
+
 impl Task {
     /// Creates an instance that fails independently of others with this name. Dropping it withdraws
     /// its failure from the status.
     #[must_use]
     pub fn new(name: &'static str) -> Self {
-        static NEXT_INSTANCE: AtomicU64 = AtomicU64::new(SHARED + 1);
-        let instance = NEXT_INSTANCE.fetch_add(1, Ordering::Relaxed);
         Self {
             scope: NodeScope::current(),
             name,
-            instance,
+            instance: unique_number(),
         }
     }
 
@@ -88,12 +94,34 @@ impl Task {
         })
     }
 
+    /// Runs a short piece of work, and records its outcome, or that it hangs.
+    ///
+    /// # Errors
+    /// The work's error.
+    pub fn attempt<T, E: Display>(&self, work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
+        let _attempt = self.begin();
+        self.record(work())
+    }
+
+    /// Begins work that hangs unless it ends soon, or keeps noting its progress.
+    pub fn begin(&self) -> Attempt<'_> {
+        let attempt = Attempt {
+            task: self,
+            number: unique_number(),
+        };
+        attempt.note_progress();
+        attempt
+    }
+
     /// Takes turns on this thread until the task is done or the wait ends. A turn that fails is
     /// retried with a backoff, and the first failure in a row is logged.
     pub fn run(self, wait: &Wait, turn: &mut dyn FnMut() -> Result<NextTurn, String>) {
         let mut backoff = RETRIES;
         loop {
-            let next = match turn() {
+            let attempt = self.begin();
+            let outcome = turn();
+            drop(attempt);
+            let next = match outcome {
                 Ok(next) => {
                     self.succeed();
                     backoff.reset();
@@ -148,6 +176,26 @@ impl Drop for Task {
             self.withdraw();
         }
     }
+}
+
+impl Attempt<'_> {
+    /// Records that the work does not hang.
+    pub fn note_progress(&self) {
+        let mut records = self.task.scope.tasks.lock();
+        records.note_progress(self.task.name, self.number, Instant::now());
+    }
+}
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        let mut records = self.task.scope.tasks.lock();
+        records.note_end(self.task.name, self.number);
+    }
+}
+
+fn unique_number() -> u64 {
+    static NEXT: AtomicU64 = AtomicU64::new(SHARED + 1);
+    NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
 /// The tasks that have run on this node, in the order of their names.

@@ -9,6 +9,9 @@ const PERSISTENT_ATTEMPTS: u64 = 3;
 const PERSISTENT_AFTER: Duration = Duration::from_secs(5);
 /// A series ends if no attempt follows for this time.
 const ABANDONED_AFTER: Duration = Duration::from_secs(2 * 3600);
+/// An attempt hangs if it makes no progress for this time, which exceeds the default timeout of a request.
+const HANGS_AFTER: Duration = Duration::from_secs(15);
+const HANG_ERROR: &str = "an attempt hangs, perhaps on the disk or on a group that does not answer";
 /// Errors can quote names that users have chosen, and reports are sent to other nodes.
 const ERROR_CHARS_MAX: usize = 500;
 
@@ -23,7 +26,7 @@ pub struct TaskReport {
     pub failing: Option<PersistentFailure>,
 }
 
-/// The instances of a task that keep failing, described by the one that has done so longest.
+/// The instances of a task that keep failing or hang, described by the one that has done so longest.
 #[derive(Debug, PartialEq, Eq)]
 pub struct PersistentFailure {
     pub instances: usize,
@@ -39,6 +42,8 @@ struct TaskRecord {
     failures: u64,
     succeeded_at: Option<Instant>,
     by_instance: BTreeMap<u64, FailureSeries>,
+    /// When each attempt under way last made progress.
+    running: BTreeMap<u64, Instant>,
 }
 
 struct FailureSeries {
@@ -88,6 +93,16 @@ impl TaskRecords {
         series.attempts == 1
     }
 
+    pub(crate) fn note_progress(&mut self, name: &'static str, attempt: u64, now: Instant) {
+        self.0.entry(name).or_default().running.insert(attempt, now);
+    }
+
+    pub(crate) fn note_end(&mut self, name: &str, attempt: u64) {
+        if let Some(record) = self.0.get_mut(name) {
+            record.running.remove(&attempt);
+        }
+    }
+
     pub(crate) fn withdraw(&mut self, name: &str, instance: u64) {
         if let Some(record) = self.0.get_mut(name) {
             record.by_instance.remove(&instance);
@@ -104,27 +119,60 @@ impl TaskRecords {
 
 impl TaskRecord {
     fn report(&self, name: &'static str, now: Instant) -> TaskReport {
-        let persistent = self
-            .by_instance
-            .values()
-            .filter(|series| series.is_persistent(now));
-        let oldest = persistent.clone().min_by_key(|series| series.began_at);
         TaskReport {
             name,
             failures: self.failures,
             since_success: self.succeeded_at.map(|at| now - at),
-            failing: oldest.map(|series| PersistentFailure {
-                instances: persistent.count(),
-                duration: now - series.began_at,
-                last_error: series.last_error.clone(),
-            }),
+            failing: self.hanging(now).or_else(|| self.failing(now)),
         }
+    }
+
+    fn hanging(&self, now: Instant) -> Option<PersistentFailure> {
+        let durations = self.running.values().map(|since| now - *since);
+        let hanging = durations.filter(|duration| *duration >= HANGS_AFTER);
+        Some(PersistentFailure {
+            duration: hanging.clone().max()?,
+            instances: hanging.count(),
+            last_error: HANG_ERROR.to_owned(),
+        })
+    }
+
+    fn failing(&self, now: Instant) -> Option<PersistentFailure> {
+        let persistent = self
+            .by_instance
+            .values()
+            .filter(|series| series.is_persistent(now));
+        let oldest = persistent.clone().min_by_key(|series| series.began_at)?;
+        Some(PersistentFailure {
+            instances: persistent.count(),
+            duration: now - oldest.began_at,
+            last_error: oldest.last_error.clone(),
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_attempt_without_progress_is_shown_until_it_ends() {
+        let (mut records, start) = (TaskRecords::default(), Instant::now());
+        let later = start + HANGS_AFTER;
+        let failing = |records: &TaskRecords, now| records.reports(now).remove(0).failing;
+        records.note_progress("save", 1, start);
+        records.note_progress("save", 2, start);
+        assert_eq!(failing(&records, start + HANGS_AFTER / 2), None);
+        records.note_progress("save", 2, later);
+        let expected = PersistentFailure {
+            instances: 1,
+            duration: HANGS_AFTER,
+            last_error: HANG_ERROR.into(),
+        };
+        assert_eq!(failing(&records, later), Some(expected));
+        records.note_end("save", 1);
+        assert_eq!(failing(&records, later), None);
+    }
 
     #[test]
     fn a_failure_persists_until_its_own_instance_succeeds_or_ends() {

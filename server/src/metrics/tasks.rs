@@ -7,7 +7,7 @@ use super::exposition::{Exposition, Metric};
 static TASKS: &[Metric<TaskReport>] = &[
     (
         "bailiwick_task_failing",
-        "Jobs of a background task that keep failing; bailiwick status shows the error.",
+        "Jobs of a background task that keep failing or hang; bailiwick status shows the error.",
         |task| Some(task.failing.as_ref().map_or(0, |failure| failure.instances) as f64),
     ),
     (

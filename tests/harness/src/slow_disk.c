@@ -1,6 +1,7 @@
 // Preloaded into a node. Each sync takes 300 ms longer while the file $SLOW_DISK exists, and does
 // not end while the file $STALLED_DISK exists. No read of the disk tier ends while $STALLED_READS does,
-// and each such read adds a byte to that file.
+// and each such read adds a byte to that file. No sync of the copies of the cluster's users, settings,
+// policies and roster ends while $STALLED_TABLES exists.
 
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -11,7 +12,28 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
+static int has_in_path(int fd, const char *part) {
+    char link[32], path[4096] = {0};
+    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+    return readlink(link, path, sizeof path - 1) > 0 && strstr(path, part);
+}
+
+static void stall_if_table(int fd) {
+    while (access(getenv("STALLED_TABLES"), F_OK) == 0 &&
+           (has_in_path(fd, "USERS") || has_in_path(fd, "SETTINGS") ||
+            has_in_path(fd, "POLICIES") || has_in_path(fd, "ROSTER"))) {
+        usleep(10000);
+    }
+}
+
+int fsync(int fd) {
+    stall_if_table(fd);
+    __typeof__(fsync) *next = dlsym(RTLD_NEXT, "fsync");
+    return next(fd);
+}
+
 int fdatasync(int fd) {
+    stall_if_table(fd);
     if (access(getenv("SLOW_DISK"), F_OK) == 0) {
         usleep(300000);
     }
@@ -26,10 +48,7 @@ int fdatasync(int fd) {
 ssize_t pread64(int fd, void *buffer, size_t count, off_t offset) {
     int mark = open(getenv("STALLED_READS"), O_WRONLY | O_APPEND);
     if (mark >= 0) {
-        char link[32], path[4096] = {0};
-        snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
-        int stalls = readlink(link, path, sizeof path - 1) > 0 && strstr(path, "/blobs/") &&
-                     write(mark, "r", 1) == 1;
+        int stalls = has_in_path(fd, "/blobs/") && write(mark, "r", 1) == 1;
         close(mark);
         while (stalls && access(getenv("STALLED_READS"), F_OK) == 0) {
             usleep(10000);

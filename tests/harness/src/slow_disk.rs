@@ -29,6 +29,7 @@ impl SlowDisk {
                 format!("SLOW_DISK={directory}/slow"),
                 format!("STALLED_DISK={directory}/stalled"),
                 format!("STALLED_READS={directory}/reads"),
+                format!("STALLED_TABLES={directory}/tables"),
             ],
         )
     }
@@ -41,6 +42,11 @@ impl SlowDisk {
     /// Does something while no sync ends.
     pub fn while_stalled<T>(&self, act: impl FnOnce() -> T) -> T {
         self.while_marked("stalled", act)
+    }
+
+    /// Does something while the users, settings, policies and roster of a cluster cannot be synced.
+    pub fn while_tables_stall(&self, act: impl FnOnce()) {
+        self.while_marked("tables", act);
     }
 
     /// Does something while no value of the disk tier can be read.

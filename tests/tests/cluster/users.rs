@@ -6,6 +6,7 @@ use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::wait_until;
+use bailiwick_harness::slow_disk::SlowDisk;
 
 /// A node that is no member of the root group.
 const OUTSIDER: u32 = 4;
@@ -84,6 +85,33 @@ fn a_change_on_one_node_holds_for_the_clients_of_all() {
     assert_eq!(writer.call("ACL DELUSER app nobody"), ":1");
     assert_eq!([writer.read_to_end(), waiter.read_to_end()], ["", ""]);
     wait_for_all(&cluster, "app pw", "WRONGPASS");
+}
+
+#[test]
+fn changes_take_effect_on_a_node_whose_files_hang_and_are_stored_afterwards() {
+    let disk = SlowDisk::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let mut options = Options::direct(2).steady();
+    options.through.insert(2, disk.through());
+    let cluster = Cluster::start(&options).unwrap();
+    let await_on_second = |line: &str, text: &str| {
+        wait_until(line, || cluster.lines(2).call(line).contains(text)).unwrap();
+    };
+    disk.while_tables_stall(|| {
+        order(&cluster, 1, "ACL SETUSER former on >pw");
+        wait_for_all(&cluster, "former pw", "OK");
+        order(&cluster, 1, "ACL DELUSER former");
+        wait_for_all(&cluster, "former pw", "WRONGPASS");
+        order(&cluster, 2, "ACL SETUSER latest on");
+        for value in ["1234", "5678"] {
+            order(&cluster, 1, &format!("CONFIG CLUSTER SET timeout {value}"));
+            await_on_second("CONFIG GET timeout", value);
+            order(&cluster, 1, &format!("PREFIX SET a: MAXOPS {value}"));
+            await_on_second("PREFIX POLICIES", value);
+        }
+    });
+    let stored = || fs::read(cluster.data_path(2).join("USERS")).unwrap_or_default();
+    let is_stored = || String::from_utf8_lossy(&stored()).contains("latest");
+    wait_until("the last change is stored", is_stored).unwrap();
 }
 
 #[test]

@@ -150,6 +150,7 @@ impl BackgroundFile {
     fn write(&mut self, host: &Arc<Host>, content: impl FnOnce() -> Vec<u8> + Send + 'static) {
         let (host, name, task) = (host.clone(), self.name, Task::shared(self.task));
         let write = move || {
+            let _attempt = task.begin();
             let written = host.data().replace(name, &content());
             match &written {
                 Ok(()) => task.succeed(),

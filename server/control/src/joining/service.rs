@@ -20,7 +20,7 @@ use bailiwick_group::group::{Host, NodeServices, ROOT_GROUP};
 use bailiwick_group::service::Service;
 use bailiwick_replication::link::{Frame, Hello, IncomingCall, LinkState};
 use bailiwick_replication::{GroupId, Level, NodeId};
-use bailiwick_runtime::{ChangeSignal, Task, Wait, threads};
+use bailiwick_runtime::{ChangeSignal, FileWriter, Task, Wait, threads};
 use parking_lot::Mutex;
 
 use super::{Roster, RosterExchange, RosterRow, Seed};
@@ -53,6 +53,7 @@ pub struct RosterService {
     pub(super) given_rows: Vec<RosterRow>,
     pub(super) config: RosterConfig,
     state: Mutex<RosterState>,
+    writer: Arc<FileWriter>,
     /// A copy for threads that must not wait while the roster is written.
     forgotten: Mutex<BTreeSet<NodeId>>,
     /// Holds a few events for each link and change.
@@ -66,7 +67,6 @@ struct RosterState {
     exchange: RosterExchange,
     /// The exchange's count of changes when the roster was last put in force.
     enforced: Option<u64>,
-    is_unsaved: bool,
 }
 
 enum RosterEvent {
@@ -92,8 +92,8 @@ impl RosterService {
             state: Mutex::new(RosterState {
                 exchange: RosterExchange::new(roster),
                 enforced: None,
-                is_unsaved: false,
             }),
+            writer: FileWriter::new("roster-file"),
             events,
             queued: ChangeSignal::default(),
             forgotten: Mutex::default(),
@@ -134,16 +134,22 @@ impl RosterService {
         }
         let changes = state.exchange.changes();
         let is_changed = is_used && state.enforced.replace(changes) != Some(changes);
-        if (is_changed || state.is_unsaved) && !self.has_ended() {
-            let saved = state.exchange.roster().save(self.host.data());
-            if let (Err(error), false) = (&saved, state.is_unsaved) {
-                tracing::warn!(%error, "a restart would forget the latest nodes; the node keeps trying");
-            }
-            state.is_unsaved = Task::shared("roster-file").record(saved).is_err();
-        }
         if is_changed {
+            // A node that was forgotten ends when that is in force, and must still know it afterwards.
+            self.save(state.exchange.roster().clone());
             self.enforce(state.exchange.roster());
+        } else {
+            self.writer.retry();
         }
+    }
+
+    fn save(&self, roster: Roster) {
+        let (core, host) = (self.core.clone(), self.host.clone());
+        self.writer
+            .write(move || match core.attention.has(Condition::Ended) {
+                true => Ok(()),
+                false => roster.save(host.data()).map_err(|error| error.to_string()),
+            });
     }
 
     fn correction(&self, roster: &Roster) -> Option<RosterRow> {

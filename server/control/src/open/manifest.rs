@@ -119,7 +119,7 @@ impl Manifest {
     pub(super) fn write(&self, directory: &Path) {
         let path = directory.join(FILE_NAME);
         if let Err(error) =
-            Task::shared("open-manifest").record(replace(&path, FORMAT, &self.encode()))
+            Task::shared("open-manifest").attempt(|| replace(&path, FORMAT, &self.encode()))
         {
             tracing::warn!(file = %path.display(), %error, "cannot record the lengths of the files of an open prefix");
         }

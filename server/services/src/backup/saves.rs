@@ -256,7 +256,10 @@ fn write_file(core: &NodeCore, settings: &Settings, asks: bool) -> Result<(), Co
     }
     let accesses = || groups.iter().map(|it| it.totals().accesses()).sum();
     let mut rests = Rests::begin(accesses());
+    let task = Task::shared("save");
+    let attempt = task.begin();
     let admit = |bytes| {
+        attempt.note_progress();
         rests.rest(accesses());
         claim.as_mut().map_or(Ok(()), |claim| claim.spend(bytes))
     };

@@ -6,6 +6,7 @@
 //!
 //! Invariants:
 //! * A node reports a version only when it is in force there, and never returns to an older one.
+//! * A table takes effect before it is stored, and whether or not earlier ones have been.
 //! * A node with a new data directory serves no data before it knows the cluster's tables and
 //!   its level.
 
@@ -22,7 +23,7 @@ use bailiwick_cluster::NodeCore;
 use bailiwick_group::attention::Condition;
 use bailiwick_group::service::Service;
 use bailiwick_replication::Level;
-use bailiwick_runtime::{Task, ticks};
+use bailiwick_runtime::{FileWriter, ticks};
 use bailiwick_state_machine::state::State;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
@@ -86,25 +87,18 @@ pub trait TableKeeper: Send + Sync + 'static {
         }
     }
 
-    /// Writes the table to the data directory.
-    fn save(&self, state: &mut CopyState<Self::Local>) {
+    /// Has the table written to the data directory.
+    fn save(&self, state: &CopyState<Self::Local>) {
         let (copy, table) = (self.copy(), state.exchange.table());
         if !table.exists() {
             return;
         }
-        let written = cache::write(&copy.path, table, &Self::appendix(&state.local));
-        if let (Err(error), false) = (&written, state.cache_is_behind) {
-            tracing::warn!(
-                file = %copy.path.display(),
-                %error,
-                "cannot write the copy of the cluster's {}; they are in force, and the node keeps \
-                 trying",
-                copy.kind.noun
-            );
-        }
-        let written =
-            written.map_err(|error| format!("cannot write {}: {error}", copy.path.display()));
-        state.cache_is_behind = Task::shared(copy.kind.task).record(written).is_err();
+        let (path, table) = (copy.path.clone(), table.clone());
+        let appendix = Self::appendix(&state.local);
+        copy.writer.write(move || {
+            cache::write(&path, &table, &appendix)
+                .map_err(|error| format!("cannot write {}: {error}", path.display()))
+        });
     }
 }
 
@@ -113,6 +107,7 @@ pub struct TableCopy<L> {
     kind: &'static TableKind,
     pub(crate) core: Arc<NodeCore>,
     path: PathBuf,
+    writer: Arc<FileWriter>,
     pub state: Mutex<CopyState<L>>,
     pub(crate) state_changed: Condvar,
     /// Held during a change, so that the clients of one node do not compete for the next version.
@@ -129,7 +124,6 @@ pub struct CopyState<L> {
     /// True once another node or the root group has confirmed it, since the start.
     pub is_confirmed: bool,
     cache_is_damaged: bool,
-    cache_is_behind: bool,
 }
 
 impl<L> TableCopy<L> {
@@ -142,6 +136,7 @@ impl<L> TableCopy<L> {
             kind,
             core,
             path: data.join(kind.file),
+            writer: FileWriter::new(kind.task),
             state: Mutex::default(),
             state_changed: Condvar::new(),
             proposing: Mutex::default(),

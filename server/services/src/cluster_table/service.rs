@@ -197,9 +197,7 @@ fn take_turn(
         keeper.install(&mut state, table.clone());
     }
     check_readiness(&mut state, root.map(|(_, is_newest)| is_newest), started);
-    if state.cache_is_behind {
-        keeper.save(&mut state);
-    }
+    copy.writer.retry();
     if state.is_ready {
         keeper.tick(&mut state);
     }

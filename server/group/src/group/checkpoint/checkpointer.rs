@@ -16,7 +16,8 @@ use std::{io, mem};
 
 use bailiwick_keyspace::Garbage;
 use bailiwick_replication::{CheckpointHeader, CheckpointWriter, LogIndex, checkpoint};
-use bailiwick_runtime::rare;
+use bailiwick_runtime::task::Attempt;
+use bailiwick_runtime::{Task, rare};
 use bailiwick_state_machine::state::{ContentWriter, FrozenState};
 use parking_lot::{Condvar, Mutex};
 
@@ -415,6 +416,9 @@ impl Group {
             (frozen, moment_ms, changes, log_bytes, memory_bytes)
         };
         rare::delay("checkpoint-frozen");
+        // The status has an entry of its own for failures, but not for a write that hangs.
+        let task = Task::shared("checkpoint");
+        let attempt = task.begin();
         let (index, keys) = (frozen.applied, frozen.len());
         let created_at_ms = clock_ms();
         let header = CheckpointHeader {
@@ -435,7 +439,7 @@ impl Group {
         let content = frozen
             .into_writer()
             .leaving_cold_values(pinned.as_ref().map(|it| it.1.clone()));
-        let writer = self.write_content(content, writer, &mut claim)?;
+        let writer = self.write_content(content, writer, &mut claim, &attempt)?;
         if let Some((tier, _)) = pinned {
             tier.values.files().sync()?;
         }
@@ -499,12 +503,14 @@ impl Group {
         mut content: ContentWriter,
         mut writer: CheckpointWriter,
         claim: &mut SpaceClaim<'_>,
+        attempt: &Attempt<'_>,
     ) -> io::Result<CheckpointWriter> {
         let log_bytes = || self.shared.totals.log_bytes.load(Ordering::Relaxed);
         let begun_at = log_bytes();
         let mut rests = Rests::begin(self.totals().accesses());
         let mut write = |block: &[u8]| claim.spend(block.len()).and_then(|()| writer.block(block));
         while content.step(STEP_SEGMENTS, &mut write)? {
+            attempt.note_progress();
             // Garbage must not pile up while a long checkpoint is written.
             drop(mem::take(&mut self.checkpoints.inner.lock().garbage));
             let enough = self.checkpoints.due_log_bytes(&self.shared);

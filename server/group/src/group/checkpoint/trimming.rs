@@ -75,7 +75,7 @@ impl Group {
         }
         let directory = self.data().group_checkpoint_path(self.id);
         if let Err(error) = Task::shared("checkpoint-cleanup")
-            .record(checkpoint::remove_before(&directory, LogIndex(newest)))
+            .attempt(|| checkpoint::remove_before(&directory, LogIndex(newest)))
         {
             tracing::warn!(%error, "an old checkpoint could not be removed");
         }
@@ -157,7 +157,7 @@ impl Group {
     /// Removes files of the log that hold nothing needed.
     pub(crate) fn purge_log(&self) {
         rare::delay("log-purge");
-        match Task::shared("log-purge").record(self.wal().purge()) {
+        match Task::shared("log-purge").attempt(|| self.wal().purge()) {
             Ok(holders) => self.call_on(&holders),
             Err(error) => tracing::warn!(%error, "files of the log could not be removed"),
         }
@@ -166,7 +166,7 @@ impl Group {
 
     /// Removes unneeded files. Those that remain take space until the next checkpoint tries again.
     fn remove_unneeded(&self) {
-        if let Err(reason) = Task::shared("log-cleanup").record(self.wal().remove_unneeded()) {
+        if let Err(reason) = Task::shared("log-cleanup").attempt(|| self.wal().remove_unneeded()) {
             tracing::warn!(reason, "obsolete log files could not be removed");
         }
     }

@@ -84,7 +84,7 @@ impl Host {
         if !(self.incarnation..INCARNATION_MAX).contains(&earlier) {
             return;
         }
-        match Task::shared("incarnation").record(self.data.next_incarnation(earlier)) {
+        match Task::shared("incarnation").attempt(|| self.data.next_incarnation(earlier)) {
             Ok(_) => {
                 tracing::warn!(
                     incarnation = self.incarnation,

@@ -53,7 +53,7 @@ impl ClusterUsers {
         if state.exchange.table().exists() {
             self.enforce(&mut state, false);
         }
-        self.save(&mut state);
+        self.save(&state);
     }
 
     /// Whether edits of the file wait for the root group.
@@ -93,7 +93,7 @@ impl ClusterUsers {
         if state.local.imported == before {
             state.local.imported = after;
             self.enforce(&mut state, false);
-            self.save(&mut state);
+            self.save(&state);
         }
         tracing::info!("the edits of the aclfile were imported into the cluster's users");
         // The file may have been edited again meanwhile.

@@ -412,7 +412,7 @@ impl BackupSupervisor {
         if std::fs::metadata(path).is_ok_and(|it| !it.is_file()) {
             return false;
         }
-        let key = Task::shared("backup-key").record(read_key(path));
+        let key = Task::shared("backup-key").attempt(|| read_key(path));
         key.is_ok_and(|it| it != setup.key)
     }
 
