@@ -127,11 +127,7 @@ async fn open(
     addresses: &[SocketAddr],
     own: &LinkSecurity,
 ) -> Result<(EncryptedStream, CallPartner), CallError> {
-    let mut stream = net::connect(addresses.iter().copied()).await?;
-    stream.set_nodelay(true)?;
-    stream.write_all(OPENING).await?;
-    let mut magic = [0; MAGIC.len()];
-    stream.read_exact(&mut magic).await?;
+    let (mut stream, magic) = net::first_to_answer(addresses.iter().copied(), knock).await?;
     let refuse = |reason: &str| Err(CallError::Refused(reason.to_owned()));
     match &magic {
         MAGIC => {}
@@ -147,6 +143,17 @@ async fn open(
     let security = Security::new(own).map_err(io::Error::other)?;
     let secured = security.secure_call(stream, Side::Dialer, certificates, offers);
     Ok(secured.await?)
+}
+
+/// Sends the opening, and returns the start of the answer. A connection alone proves nothing: a node
+/// that has yet to join listens without answering, and may be the caller itself.
+async fn knock(address: SocketAddr) -> io::Result<(TcpStream, [u8; MAGIC.len()])> {
+    let mut stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    stream.write_all(OPENING).await?;
+    let mut magic = [0; MAGIC.len()];
+    stream.read_exact(&mut magic).await?;
+    Ok((stream, magic))
 }
 
 /// Answers a connection that has sent the opening.

@@ -17,17 +17,30 @@ const STAGGER: Duration = Duration::from_millis(300);
 /// # Errors
 /// The error of the last attempt, when all have failed.
 pub async fn connect(addresses: impl IntoIterator<Item = SocketAddr>) -> io::Result<TcpStream> {
+    first_to_answer(addresses, TcpStream::connect).await
+}
+
+/// Like [`connect`], for an attempt that also waits for the other side's first words.
+pub(crate) async fn first_to_answer<T, F>(
+    addresses: impl IntoIterator<Item = SocketAddr>,
+    attempt: impl Fn(SocketAddr) -> F,
+) -> io::Result<T>
+where
+    T: Send + 'static,
+    F: Future<Output = io::Result<T>> + Send + 'static,
+{
     let mut untried = VecDeque::from_iter(addresses);
     let mut remaining = untried.clone();
     let mut attempts = JoinSet::new();
     let mut last_error = io::ErrorKind::AddrNotAvailable.into();
     while !remaining.is_empty() {
         if let Some(address) = untried.pop_front() {
-            attempts.spawn(async move { (address, TcpStream::connect(address).await) });
+            let answer = attempt(address);
+            attempts.spawn(async move { (address, answer.await) });
         }
         tokio::select! {
             Some(ended) = attempts.join_next() => match ended? {
-                (_, Ok(stream)) => return Ok(stream),
+                (_, Ok(answer)) => return Ok(answer),
                 (address, Err(error)) => {
                     untried.retain(|other| *other != address);
                     remaining.retain(|other| *other != address);

@@ -8,5 +8,6 @@ mod listening;
 mod lookup;
 
 pub use connecting::connect;
+pub(crate) use connecting::first_to_answer;
 pub use listening::{ListeningPort, is_unavailable};
 pub use lookup::{look_up, look_up_async};

@@ -3,11 +3,14 @@
 //! The flags take the same way as the commands: the node loads its data as one that runs alone, and
 //! enters before it lets clients in. Whatever fails, it is still such a node, with all its data.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::routing::internal_request;
-use bailiwick_control::joining::{JoinError, LoneNode, Roster, RosterRow, Seed, ask_to_join};
+use bailiwick_control::joining::{
+    JoinError, LoneNode, Roster, RosterRow, RosterService, Seed, ask_to_join,
+};
 use bailiwick_directory::cluster_file::{Address, DEFAULT_GROUP};
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::{Group, Host, ROOT_GROUP};
@@ -185,10 +188,7 @@ impl ClusterEntrance for Entrance {
         let (turn, password) = (self.take_turn()?, node.settings.load().requirepass.clone());
         if let Some(roster) = node.roster.get() {
             drop(turn);
-            return match Seed::at(address, &roster.security(), &password)? {
-                Seed::Member(peer) => roster.compare_with(&peer),
-                Seed::Alone(other) => invite(node, other),
-            };
+            return meet_all(node, roster, address, &password);
         }
         check_threads()?;
         let applicant = applicant(node, vec![address.clone()])?;
@@ -261,6 +261,24 @@ fn applicant_with(
 
 fn apply_at(seed: Seed, applicant: &Applicant) -> Result<Roster, JoinError> {
     ask_to_join(&seed.into_member()?, &applicant.security, &applicant.entry)
+}
+
+/// Has a member meet the nodes at all addresses of a name, since the first may be its own. One
+/// success is enough.
+fn meet_all(
+    node: &Node,
+    roster: &RosterService,
+    name: &Address,
+    password: &[u8],
+) -> Result<(), JoinError> {
+    let meet = |at: SocketAddr| match Seed::at(&at.into(), &roster.security(), password)? {
+        Seed::Member(peer) => roster.compare_with(&peer),
+        Seed::Alone(other) => invite(node, other),
+    };
+    let outcomes = name.resolve()?.into_iter().map(meet);
+    let outcome =
+        outcomes.reduce(|one, other| one.or_else(|error| other.map_err(|it| error.or(it))));
+    outcome.expect("a name that resolves has an address")
 }
 
 fn invite(node: &Node, other: LoneNode) -> Result<(), JoinError> {

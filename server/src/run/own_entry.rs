@@ -149,7 +149,11 @@ impl Surroundings<'_> {
     fn guess_host(&self, port: u16) -> Address {
         let of_machine = || {
             let name = fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
-            first_ip(&Address::of(name.trim(), port)?).filter(|ip| !ip.is_loopback())
+            let addresses = Address::of(name.trim(), port)?.resolve().ok()?;
+            addresses
+                .iter()
+                .map(SocketAddr::ip)
+                .find(|ip| !ip.is_loopback())
         };
         let ip = self.outward_ip().or_else(of_machine).unwrap_or_else(|| {
             tracing::warn!("nodes on other machines cannot reach this node without --advertise");
@@ -186,10 +190,6 @@ fn source_ip(other: IpAddr) -> Option<IpAddr> {
     let socket = UdpSocket::bind((any_like(other), 0)).ok()?;
     socket.connect((other, 1)).ok()?;
     Some(socket.local_addr().ok()?.ip())
-}
-
-fn first_ip(address: &Address) -> Option<IpAddr> {
-    Some(address.resolve().ok()?.first()?.ip())
 }
 
 fn any_like(ip: IpAddr) -> IpAddr {

@@ -235,7 +235,10 @@ impl RosterService {
 fn ask(peer: &Address, own: &LinkSecurity, request: &[u8]) -> Result<Card, JoinError> {
     // The operator may have named another address, at which the node has advertised this one.
     let unreachable = |error| JoinError::Unavailable(format!("peer address {peer}: {error}"));
-    let reply = match link::call(&peer.resolve().map_err(unreachable)?, own, request) {
+    let mut addresses = peer.resolve().map_err(unreachable)?;
+    // If the node that answers first cannot help, the next attempt reaches another one.
+    fastrand::shuffle(&mut addresses);
+    let reply = match link::call(&addresses, own, request) {
         Err(link::CallError::Broken(error)) => return Err(unreachable(error)),
         other => other?,
     };

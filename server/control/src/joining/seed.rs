@@ -1,10 +1,12 @@
 //! [`Seed`]: what is found at an address that an operator has named.
 //!
 //! That may be a peer port, or a port for clients. There the node is asked like any client would,
-//! since one that runs alone has no other port. Everything here blocks, for a bounded time.
+//! since one that runs alone has no other port. A name stands for all its addresses, which may be
+//! those of several nodes, including this one. Everything here blocks, for a bounded time.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use bailiwick_cluster::routing::internal_request::{self, Failure, Reply};
@@ -31,6 +33,15 @@ impl JoinError {
     /// A refusal for this reason.
     pub fn refused(reason: impl ToString) -> Self {
         Self::Refused(reason.to_string())
+    }
+
+    /// Of the errors at two addresses of a name, the one that tells an operator more.
+    #[must_use]
+    pub fn or(self, other: Self) -> Self {
+        match self {
+            Self::Refused(_) => self,
+            Self::Unavailable(_) => other,
+        }
     }
 }
 
@@ -79,15 +90,46 @@ pub struct LoneNode {
 }
 
 impl Seed {
-    /// Finds out who is at an address. The password is sent only to a node that asks for one.
+    /// Finds out who is at an address, and prefers a member if there are several nodes. The password
+    /// is sent only to a node that asks for one.
     ///
     /// # Errors
     /// No node of this version answers there, or it does not accept this one.
     pub fn at(address: &Address, own: &LinkSecurity, password: &[u8]) -> Result<Self, JoinError> {
-        match link::call(&address.resolve()?, own, &[]) {
-            Err(CallError::ClientPort) => {}
-            other => return Ok(other.map(|_| Self::Member(address.clone()))?),
+        let addresses = address.resolve()?;
+        match link::call(&addresses, own, &[]) {
+            Err(CallError::ClientPort) => Self::among_client_ports(addresses, own, password),
+            other => Ok(other.map(|_| Self::Member(address.clone()))?),
         }
+    }
+
+    /// Returns any member, so that a further attempt may find another. Otherwise returns the first
+    /// node that runs alone, so that all who join found the same cluster.
+    fn among_client_ports(
+        addresses: Vec<SocketAddr>,
+        own: &LinkSecurity,
+        password: &[u8],
+    ) -> Result<Self, JoinError> {
+        let mut ranked = Vec::from_iter(addresses.into_iter().enumerate());
+        fastrand::shuffle(&mut ranked);
+        let mut lone_nodes = BTreeMap::new();
+        let mut failure = JoinError::from(io::Error::from(io::ErrorKind::NotFound));
+        for (rank, address) in ranked {
+            match Self::at_client_port(address, own, password) {
+                Ok(Self::Alone(node)) => drop(lone_nodes.insert(rank, node)),
+                Ok(member) => return Ok(member),
+                Err(error) => failure = failure.or(error),
+            }
+        }
+        let first = lone_nodes.into_values().next();
+        first.map(Self::Alone).ok_or(failure)
+    }
+
+    fn at_client_port(
+        address: SocketAddr,
+        own: &LinkSecurity,
+        password: &[u8],
+    ) -> Result<Self, JoinError> {
         let mut node = LoneNode::connect(address)?;
         let greeting = node.ask(&[b"PING"])?;
         if (greeting.as_ref()).is_err_and(|it| it.to_string().contains("This port is for TLS")) {
@@ -173,12 +215,9 @@ impl LoneNode {
         Ok(())
     }
 
-    fn connect(address: &Address) -> io::Result<Self> {
-        let mut stream = Err(io::Error::from(io::ErrorKind::NotFound));
-        for address in address.resolve()? {
-            stream = stream.or_else(|_| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT));
-        }
-        let (stream, info) = (stream?, String::new());
+    fn connect(address: SocketAddr) -> io::Result<Self> {
+        let stream = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)?;
+        let info = String::new();
         stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
         Ok(Self { stream, info })
     }

@@ -28,7 +28,7 @@ use super::{Roster, RosterExchange, RosterRow, Seed};
 /// Maximum time between two looks at the root group and the links.
 const TICK: Duration = Duration::from_millis(250);
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of nodes that one search calls, beside the seeds.
+/// Maximum number of missing nodes that one search calls, and of the addresses of a seed.
 const SEARCHED_MAX: usize = 3;
 /// Maximum number of calls that are made or answered at once, and of those that wait.
 const CALLS_MAX: usize = 64;
@@ -68,6 +68,8 @@ struct RosterState {
     /// The exchange's count of changes when the roster was last put in force.
     enforced: Option<u64>,
 }
+
+type RosterCall = Box<dyn FnOnce(&Arc<RosterService>) + Send>;
 
 enum RosterEvent {
     Up(NodeId),
@@ -239,9 +241,18 @@ impl RosterService {
             self.spawn_call(Box::new(move |this| drop(this.compare_with(&peer))));
         }
         if let Some(seed) = fastrand::choice(&self.config.seeds).cloned() {
+            self.spawn_call(Box::new(move |this| this.search_at(&seed)));
+        }
+    }
+
+    /// Calls some addresses of a seed, each by itself: the first to answer would be this node's own.
+    fn search_at(self: &Arc<Self>, seed: &Address) {
+        let mut addresses = seed.resolve().unwrap_or_default();
+        fastrand::shuffle(&mut addresses);
+        for address in addresses.into_iter().take(SEARCHED_MAX) {
             self.spawn_call(Box::new(move |this| {
                 if let Ok(Seed::Member(peer)) =
-                    Seed::at(&seed, &this.security(), &this.config.password)
+                    Seed::at(&address.into(), &this.security(), &this.config.password)
                 {
                     drop(this.compare_with(&peer));
                 }
@@ -264,7 +275,7 @@ impl RosterService {
 
     /// Gives a call a thread, since it may wait for a majority that the next call restores. Without
     /// room it is dropped, and made again later.
-    fn spawn_call(self: &Arc<Self>, call: Box<dyn FnOnce(&Self) + Send>) {
+    fn spawn_call(self: &Arc<Self>, call: RosterCall) {
         if Arc::strong_count(&self.calls) <= CALLS_MAX {
             let (this, counted) = (self.clone(), self.calls.clone());
             let _ = threads::spawn("roster-call", move || {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bailiwick_harness::name_server::NameServer;
 use bailiwick_harness::ports::free_address;
-use bailiwick_harness::server::{Launch, Server, directory, wait_until};
+use bailiwick_harness::server::{Directory, Launch, Server, directory, wait_until};
 
 use super::{await_reply, free_port, node};
 
@@ -122,4 +122,53 @@ fn the_timeout_of_migrate_does_not_include_the_lookup() {
     thread::sleep(Duration::from_millis(3500));
     names.set(NAME, "127.0.0.2 127.0.0.1").unwrap();
     assert_eq!(client.read(), "+OK");
+}
+
+/// Starts a node on an address of the loopback network, with ports for clients and for peers.
+fn pod(home: &Directory, names: &NameServer, ip: &str, ports: [u16; 2], way: &str) -> Server {
+    let [client, peer] = ports;
+    let flags = format!("--fsync never --bind {ip} --advertise {ip} --peer {ip}:{peer} {way}");
+    let launch = Launch::bailiwick_in(home).at(format!("{ip}:{client}").parse().unwrap());
+    let launch = launch.args(flags.split(' ')).through(names.through());
+    launch.spawn().unwrap()
+}
+
+#[test]
+fn nodes_join_and_move_by_one_name_whose_first_address_is_their_own() {
+    for through in 0..2 {
+        let ports = [free_port(), free_port()];
+        let join = format!("--join {NAME}:{}", ports[through]);
+        let homes = [(); 2].map(|()| directory().unwrap());
+        let names = ["127.0.0.1 127.0.0.2", "127.0.0.2 127.0.0.1"].map(name_server);
+        let mut first = pod(&homes[0], &names[0], "127.0.0.1", ports, "--found test");
+        first.wait_until_ready().unwrap();
+        let mut second = pod(&homes[1], &names[1], "127.0.0.2", ports, &join);
+        second.wait_until_ready().unwrap();
+        await_reply(&second, "SET k value", "+OK");
+        first.kill().unwrap();
+        second.kill().unwrap();
+
+        names[0].set(NAME, "127.0.0.3 127.0.0.4").unwrap();
+        names[1].set(NAME, "127.0.0.4 127.0.0.3").unwrap();
+        let _first = pod(&homes[0], &names[0], "127.0.0.3", ports, &join);
+        let mut second = pod(&homes[1], &names[1], "127.0.0.4", ports, &join);
+        second.wait_until_ready().unwrap();
+        await_reply(&second, "GET k", "value");
+    }
+}
+
+#[test]
+fn a_member_meets_the_nodes_at_all_addresses_of_a_name() {
+    let (names, ports) = (
+        name_server("127.0.0.1 127.0.0.2"),
+        [free_port(), free_port()],
+    );
+    let homes = [(); 2].map(|()| directory().unwrap());
+    let mut member = pod(&homes[0], &names, "127.0.0.1", ports, "--found test");
+    let mut other = pod(&homes[1], &names, "127.0.0.2", ports, "--threads 1");
+    member.wait_until_ready().unwrap();
+    other.wait_until_ready().unwrap();
+    let meet = format!("CLUSTER MEET {NAME} {}", ports[0]);
+    assert_eq!(member.lines().call(&meet), "+OK");
+    assert_eq!(other.lines().info("cluster", "cluster_name"), "test");
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read};
-use std::net::IpAddr;
+use std::net::{IpAddr, UdpSocket};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
@@ -315,13 +315,14 @@ fn host_name(word: &str) -> Option<Address> {
     })
 }
 
-/// Replaces a host name in `bind` by its address, preferably IPv4. Any other word is left to the
-/// parameter.
+/// Replaces a host name in `bind` by an address of it that this machine has, preferably IPv4. Any
+/// other word is left to the parameter.
 fn resolve(word: &str) -> String {
     let sign = if word.starts_with('-') { "-" } else { "" };
     let addresses = host_name(word).and_then(|host| host.resolve().ok());
     let ips = addresses.into_iter().flatten().map(|address| address.ip());
-    ips.min_by_key(IpAddr::is_ipv6)
+    let is_foreign = |ip: IpAddr| UdpSocket::bind((ip, 0)).is_err();
+    ips.min_by_key(|ip| (is_foreign(*ip), ip.is_ipv6()))
         .map_or_else(|| word.to_owned(), |ip| format!("{sign}{ip}"))
 }
 
