@@ -12,6 +12,7 @@ mod databases;
 mod entering;
 mod gate;
 mod membership;
+mod memory_need;
 mod own_entry;
 mod shards;
 
@@ -237,6 +238,9 @@ impl Running {
         let now = node.settings.load_full();
         load_users(&node, &now, data.as_deref())?;
         greeting::greet(&node, &now);
+        if let Some(data) = &data {
+            memory_need::check(&now, data);
+        }
         traces::start(&node);
         let workers = spawn_workers(&node, listeners)?;
         let running = Self {

@@ -185,3 +185,19 @@ fn a_redis_conf_gets_it_only_if_it_keeps_nothing_and_cannot_write() {
         assert!(output.contains("--storage memory"), "{lines}: {output}");
     }
 }
+
+#[test]
+fn shards_whose_files_may_not_fit_in_memory_say_how_much_they_need() {
+    let holder = directory().unwrap();
+    let memory = tempfile::tempdir_in("/dev/shm").unwrap();
+    let output = |shards, maxmemory| {
+        let launch = in_memory(&holder).args(["--shards", shards, "--maxmemory", maxmemory]);
+        let launch = launch.args(["--memory-dir", memory.path().to_str().unwrap()]);
+        let launch = launch.args(["--disk-reserve", "1mb"]);
+        launch.start().unwrap().output()
+    };
+    let warning = "MB of memory, because the files in memory-dir count too";
+    assert!(!output("2", "8mb").contains(warning));
+    assert!(!output("1", "70%").contains(warning));
+    assert!(output("2", "70%").contains(warning));
+}

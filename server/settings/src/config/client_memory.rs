@@ -1,6 +1,5 @@
 //! `maxmemory-clients`, and the limits on the buffers of clients that follow from the settings.
 
-use std::fs;
 use std::sync::LazyLock;
 
 use bailiwick_group::client_memory::MemoryLimits;
@@ -8,6 +7,7 @@ use bailiwick_state_machine::state::ReplyLimits;
 
 use super::Settings;
 use super::value::{Invalid, Kind, Value, parse_memory};
+use crate::system;
 
 /// What `auto` allows besides an eighth of `maxmemory`.
 const AUTO_BASE_BYTES: u64 = 64 << 20;
@@ -21,7 +21,7 @@ pub(super) const CLIENTS_LIMIT: Kind = Kind::Text {
 };
 
 /// The memory that the process can have.
-static AVAILABLE_BYTES: LazyLock<u64> = LazyLock::new(available_bytes);
+static AVAILABLE_BYTES: LazyLock<u64> = LazyLock::new(system::usable_memory_bytes);
 
 /// The limit on the buffers of all clients together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -97,35 +97,6 @@ impl Settings {
     }
 }
 
-/// Returns the least of the machine's memory, and the limits of the process and its control groups.
-fn available_bytes() -> u64 {
-    let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-    let number_behind = |text: &str, label| {
-        let rest = text.lines().find_map(|line| line.strip_prefix(label))?;
-        rest.split_whitespace().next()?.parse::<u64>().ok()
-    };
-    let machine = number_behind(&read("/proc/meminfo"), "MemTotal:").map(|kib| kib << 10);
-    let limits = read("/proc/self/limits");
-    let own = ["Max data size", "Max address space"].map(|label| number_behind(&limits, label));
-    let mut files = Vec::new();
-    for line in read("/proc/self/cgroup").lines() {
-        let (root, file, path) = match (line.strip_prefix("0::"), line.split_once(":memory:")) {
-            (Some(path), _) => ("", "memory.max", path),
-            (_, Some((_, path))) => ("/memory", "memory.limit_in_bytes", path),
-            _ => continue,
-        };
-        let groups = std::path::Path::new(path).ancestors();
-        files.extend(groups.map(|it| format!("/sys/fs/cgroup{root}{}/{file}", it.display())));
-    }
-    let groups = files.iter().map(|file| number_behind(&read(file), ""));
-    groups
-        .chain(own)
-        .chain([machine])
-        .flatten()
-        .min()
-        .unwrap_or(0)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -148,6 +119,5 @@ mod tests {
         for text in ["101%", "-1%", "x", ""] {
             assert!(ClientsLimit::parse(text, &CLIENTS_LIMIT).is_err(), "{text}");
         }
-        assert!(available_bytes() > 0);
     }
 }
