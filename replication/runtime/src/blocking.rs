@@ -31,7 +31,7 @@ impl From<NoThread> for io::Error {
 }
 
 /// The pool of one node.
-pub(crate) struct BlockingPool(Arc<ThreadPool>);
+struct BlockingPool(Arc<ThreadPool>);
 
 impl Default for BlockingPool {
     fn default() -> Self {
@@ -41,7 +41,7 @@ impl Default for BlockingPool {
 
 /// Starts the spare threads of this node, while there is room.
 pub fn start_spares() {
-    NodeScope::current().blocking.0.start_spares();
+    NodeScope::part::<BlockingPool>().0.start_spares();
 }
 
 /// Runs work on another thread, and returns its result. Work that has begun continues if the future
@@ -88,5 +88,7 @@ async fn wait_for_thread(mut job: Job) -> Result<(), NoThread> {
 }
 
 fn try_run(job: Job) -> Result<(), Job> {
-    NodeScope::current().blocking.0.try_run(job, THREADS_MAX)
+    NodeScope::part::<BlockingPool>()
+        .0
+        .try_run(job, THREADS_MAX)
 }

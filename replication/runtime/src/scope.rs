@@ -1,14 +1,15 @@
 //! [`NodeScope`]: the node to which a thread belongs.
 
+use std::any::{Any, TypeId};
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use parking_lot::Mutex;
 
-use crate::blocking::BlockingPool;
+use crate::ChangeSignal;
 use crate::task_records::TaskRecords;
-use crate::{ChangeSignal, ThreadPool};
 
 static OF_PROCESS: LazyLock<Arc<NodeScope>> = LazyLock::new(Arc::default);
 
@@ -24,9 +25,8 @@ pub struct NodeScope {
     pub(crate) ended: ChangeSignal,
     pub(crate) activity: NodeActivity,
     pub(crate) tasks: Mutex<TaskRecords>,
-    pub(crate) blocking: BlockingPool,
-    /// The pools with jobs for which no thread could be started.
-    pub(crate) unstaffed_pools: Mutex<Vec<Arc<ThreadPool>>>,
+    /// What the modules that build on this one keep for each node.
+    parts: Mutex<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>,
 }
 
 #[derive(Default)]
@@ -45,6 +45,16 @@ impl NodeScope {
 
     pub(crate) fn with_current<T>(read: impl FnOnce(&Self) -> T) -> T {
         CURRENT.with_borrow(|scope| read(scope))
+    }
+
+    /// The current node's value of a type, which is created at its first use.
+    pub(crate) fn part<T: Any + Default + Send + Sync>() -> Arc<T> {
+        let part = Self::with_current(|scope| {
+            let mut parts = scope.parts.lock();
+            let part = parts.entry(TypeId::of::<T>());
+            part.or_insert_with(|| Arc::new(T::default())).clone()
+        });
+        part.downcast().expect("it is stored under its type")
     }
 
     /// Runs `start` in a new scope, which the threads that it starts keep.

@@ -38,6 +38,10 @@ struct PoolState {
     unstaffed: usize,
 }
 
+/// The pools of a node that have jobs for which no thread could be started.
+#[derive(Default)]
+struct UnstaffedPools(Mutex<Vec<Arc<ThreadPool>>>);
+
 impl ThreadPool {
     /// Creates a pool without threads, which keeps one as a spare once it has had work.
     #[must_use]
@@ -85,7 +89,7 @@ impl ThreadPool {
 
     /// Tries again to start the threads that the system had no room for, in all pools of this node.
     pub fn retry_all() {
-        let pools = std::mem::take(&mut *NodeScope::current().unstaffed_pools.lock());
+        let pools = std::mem::take(&mut *NodeScope::part::<UnstaffedPools>().0.lock());
         for pool in pools {
             let mut inner = pool.inner.lock();
             let waiting = std::mem::take(&mut inner.unstaffed).min(inner.jobs.len());
@@ -114,8 +118,8 @@ impl ThreadPool {
         let mut inner = self.inner.lock();
         inner.unstaffed += 1;
         if inner.unstaffed == 1 {
-            let scope = NodeScope::current();
-            scope.unstaffed_pools.lock().push(self.clone());
+            let pools = NodeScope::part::<UnstaffedPools>();
+            pools.0.lock().push(self.clone());
         }
     }
 
