@@ -1,7 +1,7 @@
 image:
   # The place to which you have pushed the image of the Containerfile. Required.
   repository: ""
-  # The chart's appVersion by default.
+  # The chart's appVersion by default. A tag such as 1.10 needs quotes.
   tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []

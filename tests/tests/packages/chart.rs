@@ -123,6 +123,41 @@ fn scaling_restarts_no_pod() {
 
 #[test]
 #[ignore = "needs helm; `tests/run` installs it and runs this test"]
+fn numbers_that_are_meant_as_text_are_rendered_as_written_or_refused() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let with_file = |values: &str| {
+        fs::write(&file, values).unwrap();
+        let mut command = helm(["template", "shop"], "replicas=3");
+        command.arg("--values").arg(file.path());
+        command
+    };
+    let manifests = run(&mut with_file(
+        "{image: {tag: 20270104}, region: 1000000, zones: [2000000], storage: {size: 10737418240}, \
+         groups: [{name: 3000000, members: 3}], prefixes: [{prefix: 42, group: 3000000}]}",
+    ));
+    for part in [
+        "bailiwick:20270104",
+        "zones='2000000'",
+        "storage: 10737418240",
+        "\"3000000:3\"",
+    ] {
+        assert!(manifests.contains(part), "{part}");
+    }
+    assert!(
+        !manifests.contains("e+0") && !manifests.contains("%!"),
+        "{manifests}"
+    );
+    fs::write(&file, file_in(&manifests, "cluster.toml")).unwrap();
+    assert_eq!(
+        Cluster::load(file.path()).unwrap().nodes[0].region,
+        "1000000"
+    );
+    let refusal = with_file("image: {tag: 1.10}").output().unwrap().stderr;
+    assert!(String::from_utf8_lossy(&refusal).contains("put it in quotes"));
+}
+
+#[test]
+#[ignore = "needs helm; `tests/run` installs it and runs this test"]
 fn values_with_which_no_node_would_start_are_refused() {
     for (values, reason) in [
         ("replicas=2", "the founders have to stay"),

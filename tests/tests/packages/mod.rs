@@ -2,6 +2,7 @@
 
 mod chart;
 mod debian;
+mod entry_point;
 mod health;
 mod manuals;
 mod notify;

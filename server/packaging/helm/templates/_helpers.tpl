@@ -9,8 +9,22 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 
+{{/*
+A value that is meant as text, as it was written. Helm reads each number in a file of values as a
+float, which prints 1234567 as 1.234567e+06, and has lost the last digits of 1.10 or of a long number.
+*/}}
+{{- define "bailiwick.text" -}}
+{{- if not (kindIs "float64" .) }}
+{{- . }}
+{{- else if regexMatch "^-?[0-9]{1,15}$" (toJson .) }}
+{{- toJson . }}
+{{- else }}
+{{- fail (printf "a value is read as the number %v, which may not be what was written; put it in quotes" .) }}
+{{- end }}
+{{- end }}
+
 {{- define "bailiwick.image" -}}
-{{ required "image.repository: say where you have pushed the image" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{ required "image.repository: say where you have pushed the image" .Values.image.repository }}:{{ include "bailiwick.text" (.Values.image.tag | default .Chart.AppVersion) }}
 {{- end }}
 
 {{- define "bailiwick.hostSuffix" -}}
@@ -34,7 +48,7 @@ chart lacks is read as (.Values.table).key, which allows it to be missing.
 - name: REDISCLI_AUTH
   valueFrom:
     secretKeyRef:
-      name: {{ include "bailiwick.secretName" . }}
+      name: {{ include "bailiwick.secretName" . | quote }}
       key: password
 {{- with (.Values.auth).user }}
 - name: BAILIWICK_USER
@@ -49,14 +63,19 @@ chart lacks is read as (.Values.table).key, which allows it to be missing.
 
 {{/* The variables of the scripts. Without replicas, so that scaling restarts no pod. */}}
 {{- define "bailiwick.pods" -}}
-{{- range append .Values.zones .Values.region }}
-{{- if not (regexMatch "^[A-Za-z0-9._-]{1,64}$" (toString .)) }}
+{{- $region := include "bailiwick.text" .Values.region }}
+{{- $zones := list }}
+{{- range .Values.zones }}
+{{- $zones = append $zones (include "bailiwick.text" .) }}
+{{- end }}
+{{- range append $zones $region }}
+{{- if not (regexMatch "^[A-Za-z0-9._-]{1,64}$" .) }}
 {{- fail (printf "region, zones: '%v' is not 1 to 64 letters, digits, '-', '_' or '.'" .) }}
 {{- end }}
 {{- end -}}
 founders={{ int .Values.founders }}
-region={{ .Values.region }}
-zones={{ join " " .Values.zones | squote }}
+region={{ $region }}
+zones={{ join " " $zones | squote }}
 host_prefix={{ .Release.Name }}-
 host_suffix={{ include "bailiwick.hostSuffix" . }}
 bind=0.0.0.0
@@ -72,6 +91,15 @@ ca_file=/etc/bailiwick-tls/ca.crt
 {{- range $key, $value := . }}
 {{ $key }} = {{ toJson $value }}
 {{- end }}
+{{- end }}
+
+{{/* The keys of a group or a prefix, whose names may look like numbers. */}}
+{{- define "bailiwick.table" -}}
+{{- $table := deepCopy . }}
+{{- range $key, $value := pick . "name" "prefix" "group" }}
+{{- $_ := set $table $key (include "bailiwick.text" $value) }}
+{{- end }}
+{{- include "bailiwick.toml" $table }}
 {{- end }}
 
 {{- define "bailiwick.settings" -}}
@@ -102,6 +130,7 @@ ca_file=/etc/bailiwick-tls/ca.crt
 
 {{- define "bailiwick.cluster" -}}
 {{- $name := .Release.Name -}}
+{{- $region := include "bailiwick.text" .Values.region }}
 {{- $isRunning := gt (int .Values.replicas) 0 }}
 {{- if and $isRunning (lt (int .Values.replicas) (int .Values.founders)) }}
 {{- fail "replicas: the founders have to stay; a new cluster can have fewer founders" }}
@@ -111,7 +140,7 @@ cluster = {{ toJson $name }}
 {{- $host := printf "%s-%d%s" $name . (include "bailiwick.hostSuffix" $) }}
 [[node]]
 id = {{ add1 . }}
-region = {{ quote $.Values.region }}
+region = {{ quote $region }}
 client = "0.0.0.0:6379"
 peer = "0.0.0.0:7379"
 announce = { client = "{{ $host }}:6379", peer = "{{ $host }}:7379" }
@@ -123,20 +152,20 @@ announce = { client = "{{ $host }}:6379", peer = "{{ $host }}:7379" }
 {{- end }}
 {{- end }}
 {{- if and $isRunning (gt (int .members) (int $.Values.replicas)) }}
-{{- fail (printf "groups: %s cannot have %v members; lower that, or raise replicas" .name .members) }}
+{{- fail (printf "groups: %v cannot have %v members; lower that, or raise replicas" .name .members) }}
 {{- end }}
 [[group]]
-{{- include "bailiwick.toml" (omit . "members") }}
+{{- include "bailiwick.table" (omit . "members") }}
 {{- /* The first members of the root group must not depend on a value that may change. */}}
 {{- if and .members (not .nodes) (or (eq $at 0) (gt (int .members) (int $.Values.founders))) }}
 nodes = {{ untilStep 1 (int (add1 (min 3 $.Values.founders))) 1 | toJson }}
 {{- end }}
 {{- with .members }}
-regions = ["{{ $.Values.region }}:{{ int . }}"]
+regions = ["{{ $region }}:{{ int . }}"]
 {{- end }}
 {{- end }}
 {{- range .Values.prefixes }}
 [[prefix]]
-{{- include "bailiwick.toml" . }}
+{{- include "bailiwick.table" . }}
 {{- end }}
 {{- end }}

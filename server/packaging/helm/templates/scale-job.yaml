@@ -46,7 +46,7 @@ spec:
             - {{ int .Values.drainSeconds | quote }}
             {{- range .Values.groups }}
             {{- if .members }}
-            - {{ printf "%s:%d" .name (int .members) | quote }}
+            - {{ printf "%s:%d" (include "bailiwick.text" .name) (int .members) | quote }}
             {{- end }}
             {{- end }}
           env:

@@ -22,10 +22,10 @@ spec:
     - port: metrics
       basicAuth:
         username:
-          name: {{ $login | default (printf "%s-metrics" .Release.Name) }}
+          name: {{ $login | default (printf "%s-metrics" .Release.Name) | quote }}
           key: username
         password:
-          name: {{ $login | default (include "bailiwick.secretName" .) }}
+          name: {{ $login | default (include "bailiwick.secretName" .) | quote }}
           key: password
       relabelings:
         - targetLabel: job

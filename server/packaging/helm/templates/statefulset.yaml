@@ -7,7 +7,7 @@ metadata:
     {{- include "bailiwick.labels" . | nindent 4 }}
 spec:
   serviceName: {{ .Release.Name }}-nodes
-  replicas: {{ .Values.replicas }}
+  replicas: {{ int .Values.replicas }}
   # A new cluster begins when all nodes have met, so no pod may wait for another to be ready.
   podManagementPolicy: Parallel
   # Clusters that know maxUnavailable stop no pod while another is not ready. Others do, and then the
@@ -88,14 +88,14 @@ spec:
             - name: OLD_PASSWORD
               valueFrom:
                 secretKeyRef:
-                  name: {{ include "bailiwick.secretName" . }}
+                  name: {{ include "bailiwick.secretName" . | quote }}
                   key: old-password
                   optional: true
             {{- end }}
             - name: BAILIWICK_CLUSTER_SECRET
               valueFrom:
                 secretKeyRef:
-                  name: {{ include "bailiwick.secretName" . }}
+                  name: {{ include "bailiwick.secretName" . | quote }}
                   key: cluster-secret
             {{- with .Values.env }}
             {{- toYaml . | nindent 12 }}
@@ -174,4 +174,4 @@ spec:
         {{- end }}
         resources:
           requests:
-            storage: {{ .Values.storage.size }}
+            storage: {{ include "bailiwick.text" .Values.storage.size }}
