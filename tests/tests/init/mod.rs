@@ -1,6 +1,7 @@
 //! `bailiwick init`, and the clusters that start from its files.
 
 mod files;
+mod ipv6;
 mod running;
 
 use std::collections::BTreeMap;

@@ -16,7 +16,8 @@ use super::resolver;
 /// The address of a node.
 ///
 /// Invariant: `port > 0`; the host is a name of letters, digits, `-`, `_` and `.`, in lower case,
-/// or an IP address. The address is unspecified only if [`Address::to_listen_on`] has read it.
+/// or an IP address. It is unspecified, or [`Address::ANY_HOST`], only if [`Address::to_listen_on`]
+/// has read it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address {
     host: String,
@@ -62,6 +63,9 @@ pub enum NoAddress {
 }
 
 impl Address {
+    /// The host that stands for all addresses of this machine, of both versions of IP.
+    pub const ANY_HOST: &str = "*";
+
     /// The address of a host, which needs no brackets; `None` if it is no host, or the port is 0.
     #[must_use]
     pub fn of(host: &str, port: u16) -> Option<Self> {
@@ -73,24 +77,20 @@ impl Address {
             .filter(|_| host.len() <= HOST_BYTES_MAX)
     }
 
-    /// Parses an address of this machine, which may stand for all of them, as in 0.0.0.0.
+    /// Parses an address of this machine, which may stand for all of them, as in 0.0.0.0 or `*`.
     ///
     /// # Errors
     /// The text is not an address.
     pub fn to_listen_on(text: &str) -> Result<Self, NoAddress> {
-        match text.parse() {
-            Err(NoAddress::Unspecified(ip)) => {
-                let port = text
-                    .rsplit_once(':')
-                    .and_then(|(_, port)| port.parse().ok());
-                let port = port.filter(|port| *port > 0).ok_or(NoAddress::Port)?;
-                Ok(Self {
-                    host: ip.to_string(),
-                    port,
-                })
-            }
-            read => read,
-        }
+        let (host, port) = text.rsplit_once(':').ok_or(NoAddress::NoPort)?;
+        let host = match text.parse() {
+            Err(NoAddress::Unspecified(ip)) => ip.to_string(),
+            Err(NoAddress::Host) if host == Self::ANY_HOST => host.to_owned(),
+            read => return read,
+        };
+        let port = port.parse().ok().filter(|port| *port > 0);
+        let port = port.ok_or(NoAddress::Port)?;
+        Ok(Self { host, port })
     }
 
     /// The host as written, in lower case and without brackets.
@@ -253,6 +253,7 @@ mod tests {
             ("localhost:http", NoAddress::Port),
             (":7000", NoAddress::Host),
             ("a b:7000", NoAddress::Host),
+            ("*:7000", NoAddress::Host),
             ("::1:7000", NoAddress::Host),
             ("[::1:7000", NoAddress::Host),
             ("[10.0.0.1]:7000", NoAddress::Host),
@@ -273,12 +274,18 @@ mod tests {
 
     #[test]
     fn all_addresses_of_a_machine_can_be_listened_on() {
-        for text in ["0.0.0.0:6379", "[::]:6379", "10.0.0.1:1", "localhost:2"] {
+        for text in [
+            "0.0.0.0:6379",
+            "[::]:6379",
+            "*:6379",
+            "10.0.0.1:1",
+            "localhost:2",
+        ] {
             let address = Address::to_listen_on(text).unwrap();
             assert_eq!(address.to_string(), text);
             assert!(!address.resolve().unwrap().is_empty());
         }
-        for text in ["0.0.0.0:0", "0.0.0.0:x", "0.0.0.0"] {
+        for text in ["0.0.0.0:0", "0.0.0.0:x", "0.0.0.0", "*:0", "*"] {
             assert!(Address::to_listen_on(text).is_err(), "{text}");
         }
     }

@@ -5,12 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::{Duration, Instant};
 
 use bailiwick_replication::net;
 use bailiwick_runtime::{Backoff, wait};
 use parking_lot::Mutex;
+
+use super::Address;
 
 /// Maximum number of names whose answers are kept.
 const NAMES_MAX: usize = 4096;
@@ -33,6 +35,12 @@ struct NameAnswer {
 pub(super) fn resolve(host: &str) -> io::Result<Vec<IpAddr>> {
     if let Ok(ip) = host.parse() {
         return Ok(vec![ip]);
+    }
+    if host == Address::ANY_HOST {
+        return Ok(vec![
+            Ipv4Addr::UNSPECIFIED.into(),
+            Ipv6Addr::UNSPECIFIED.into(),
+        ]);
     }
     if let Some(last) = ANSWERS.lock().get(host)
         && last.asked_at.elapsed() < REUSE_FOR

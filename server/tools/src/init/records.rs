@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use bailiwick_directory::cluster_file::DEFAULT_REGION;
+use bailiwick_directory::cluster_file::{Address, DEFAULT_REGION};
 use bailiwick_settings::config::{NewCluster, NodeSpec};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -188,11 +188,13 @@ impl NodeRecord {
     }
 
     /// The address to listen on. Behind NAT or in a container, the host is no address of the machine.
+    /// A name may have addresses of either version of IP.
     pub(super) fn listening_host(&self) -> &str {
         match self.host.parse::<IpAddr>() {
             _ if self.is_local() => &self.host,
             Ok(IpAddr::V6(_)) => "::",
-            _ => "0.0.0.0",
+            Ok(IpAddr::V4(_)) => "0.0.0.0",
+            Err(_) => Address::ANY_HOST,
         }
     }
 

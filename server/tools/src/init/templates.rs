@@ -1,5 +1,7 @@
 //! The texts of a node's configuration file and of the cluster file.
 
+use bailiwick_directory::cluster_file::Address;
+
 use super::records::{NodeRecord, Setup, address};
 use super::{BACKUP_KEY, CLUSTER_FILE, CLUSTER_SECRET, NODE_CERTIFICATE, NODE_KEY};
 
@@ -56,15 +58,19 @@ restore-protection = true
 fn joining(setup: &Setup, node: &NodeRecord) -> String {
     let others = setup.nodes.iter().filter(|it| it.number != node.number);
     let seeds = Vec::from_iter(others.map(|it| address(&it.host, it.peer_port()))).join(",");
-    let (bind, host, place) = (node.listening_host(), &node.host, place(node));
-    let peer = address(bind, node.peer_port());
+    let (host, place, peer_port) = (&node.host, place(node), node.peer_port());
+    let listeners = match node.listening_host() {
+        // The peer port opens on the addresses of `bind`. Unlike a `peer` with this host, every version
+        // reads these keys, so the node can be added to a cluster whose upgrade may be taken back.
+        Address::ANY_HOST => format!("bind = \"* -::*\"\nadvertise-peer-port = {peer_port}"),
+        bind => format!("bind = \"{bind}\"\npeer = \"{}\"", address(bind, peer_port)),
+    };
     format!(
         r#"
 # The node joins the cluster through any of these nodes.
 join = "{seeds}"
 cluster-secret-file = "{CLUSTER_SECRET}"
-{place}bind = "{bind}"
-peer = "{peer}"
+{place}{listeners}
 advertise = "{host}"
 "#
     )
