@@ -4,6 +4,10 @@
 //! They are independent: a file that cannot be read is named in the log, changes nothing, and does
 //! not keep the others from being read. In the configuration file, only changes since it was last
 //! read count, so a nightly SIGHUP does not undo what `CONFIG SET` has changed.
+//!
+//! Certificates and their keys need no signal; see [`CertificateWatch`].
+
+mod certificate_watch;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,6 +16,11 @@ use bailiwick_services::acl::UserChange;
 use bailiwick_settings::config::Settings;
 
 use crate::node::{Node, thresholds};
+pub(crate) use certificate_watch::CertificateWatch;
+
+/// The names of these files in the log and the status.
+const CLIENT_CERTIFICATE: &str = "TLS certificate";
+const LINK_CERTIFICATE: &str = "certificate for links";
 
 /// Reads all files again, and logs the results.
 pub(crate) fn reload(node: &Arc<Node>) {
@@ -88,7 +97,7 @@ fn reload_settings(node: &Arc<Node>) -> bool {
         Err(error) => {
             let error = error.to_string();
             tracing::error!(error, "SIGHUP received; all settings stay as they were");
-            node.rejected_by_reload.lock().push("configuration file");
+            node.rejected_by_reload.lock().insert("configuration file");
         }
     }
     true
@@ -106,17 +115,16 @@ fn share_password(node: &Node) {
 
 /// Reads the certificate, its key and the authorities for clients again; false if there are none.
 fn reload_certificate(node: &Node) -> bool {
-    let settings = node.settings.load_full();
-    if !settings.needs_certificate() {
+    if !node.settings.load().needs_certificate() {
         return false;
     }
-    match node.tls.reload(&settings.tls) {
+    match node.reload_client_certificate() {
         Ok(()) => {
             tracing::info!("SIGHUP received; new connections get the certificate as it is now")
         }
         Err(error) => {
             tracing::error!(%error, "SIGHUP received; the certificate for TLS stays as it was");
-            node.rejected_by_reload.lock().push("TLS certificate");
+            node.rejected_by_reload.lock().insert(CLIENT_CERTIFICATE);
         }
     }
     true
@@ -139,7 +147,7 @@ fn reload_peer_tls(node: &Node) -> bool {
         Err(error) => {
             let error = error.to_string();
             tracing::error!(error, "SIGHUP received; [peer-tls] stays as it was");
-            node.rejected_by_reload.lock().push("certificate for links");
+            node.rejected_by_reload.lock().insert(LINK_CERTIFICATE);
         }
     }
     true
@@ -156,7 +164,7 @@ fn reload_secret(node: &Node) -> bool {
         Err(error) => {
             let error = error.to_string();
             tracing::error!(error, "SIGHUP received; the cluster secret stays as it was");
-            node.rejected_by_reload.lock().push("cluster secret");
+            node.rejected_by_reload.lock().insert("cluster secret");
         }
     }
     true

@@ -50,6 +50,7 @@ use crate::listener::{self, ListenError, Listeners};
 use crate::memory::MemoryThread;
 use crate::node::{DiagnosticsService, Node, Shutdown, thresholds};
 use crate::random::{random_bytes, random_id};
+use crate::reload::CertificateWatch;
 use crate::residency;
 use crate::status::StatusService;
 use crate::systemd::SystemdReporter;
@@ -189,6 +190,7 @@ impl Running {
         before_load: &mut dyn FnMut(&Arc<Node>),
     ) -> Result<Self, StartError> {
         let now = settings.load_full();
+        let certificate_watch = CertificateWatch::new(&settings);
         let host = settings
             .cluster()
             .map(|(cluster, node)| host_config(&now, Cluster::clone(&cluster), node))
@@ -222,6 +224,9 @@ impl Running {
             Some(data) => Membership::at_start(&settings, host, &addresses, data)?,
             None => None,
         };
+        if let Some(Err(error)) = data.as_ref().map(|it| settings.note_required_file(it)) {
+            tracing::warn!(%error, "cannot note whether the next start needs a configuration file");
+        }
         let node = Arc::new_cyclic(|this| {
             Node::new(this.clone(), settings, addresses, tls, run_id, logging)
         });
@@ -241,6 +246,7 @@ impl Running {
         if let Some(data) = &data {
             memory_need::check(&now, data);
         }
+        certificate_watch.start(&node)?;
         traces::start(&node);
         let workers = spawn_workers(&node, listeners)?;
         let running = Self {

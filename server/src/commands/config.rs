@@ -16,6 +16,7 @@ use crate::clients::Client;
 use crate::node::{Node, thresholds};
 
 const SECRET_FILE: &str = "cluster-secret-file";
+const RELOAD_INTERVAL: &str = "tls-auto-reload-interval";
 
 pub(super) fn get(context: &mut NodeContext<'_>) -> NodeOutcome {
     let (node, patterns) = (context.node, context.args.from(2));
@@ -95,7 +96,8 @@ fn shares_events(node: &Node, client: &Client, args: Args<'_>) -> bool {
 
 /// Changes settings and what depends on them. If a file for TLS cannot be used, nothing changes.
 fn change(node: &Node, args: Args<'_>) -> Result<(), CommandError> {
-    let concerns_tls = |rows: &[&Parameter]| rows.iter().any(|row| row.section == Section::Tls);
+    let concerns_tls =
+        |row: &&Parameter| row.section == Section::Tls && row.name != RELOAD_INTERVAL;
     let rows = node.settings.set_after(args, |settings, rows| {
         let checked = node.check_peer_encryption(settings);
         checked.map_err(|error| (error.setting, error.reason))?;
@@ -104,7 +106,7 @@ fn change(node: &Node, args: Args<'_>) -> Result<(), CommandError> {
             let read = Secret::File(secret_file.into()).read();
             read.map_err(|error| (SECRET_FILE, error.to_string()))?;
         }
-        if concerns_tls(rows) && settings.needs_certificate() {
+        if rows.iter().any(concerns_tls) && settings.needs_certificate() {
             let loaded = node.tls.reload(&settings.tls);
             loaded.map_err(|error| (error.setting, error.to_string()))?;
         }

@@ -8,7 +8,7 @@ use bailiwick_control::joining::JoinError;
 use bailiwick_directory::cluster_file::{Address, Cluster};
 use bailiwick_group::group::Host;
 use bailiwick_services::acl::{self, ClusterUsers, UserChange};
-use bailiwick_settings::tls::{CertificateExpiry, peers};
+use bailiwick_settings::tls::peers;
 
 use super::{Addresses, Node};
 
@@ -46,23 +46,6 @@ impl Node {
         Some(cluster.node(id)?.peer.clone())
     }
 
-    /// Reads the certificates of the links again, from the cluster's file or else the settings.
-    ///
-    /// # Errors
-    /// They cannot be used; the links keep those that they have.
-    pub fn replace_peer_certificates(&self, host: &Host) -> Result<(), Box<dyn Error>> {
-        let (node, settings) = (host.me().node, self.settings.load());
-        let cluster = self.configured_cluster(host)?;
-        let certificates = peers::certificates(&cluster, node)?;
-        if let Some(certificates) = &certificates {
-            peers::check_encryption(&settings, &cluster, true)?;
-            // A wrong certificate would go unnoticed until a link breaks, and then keep it down.
-            certificates.check_own(node)?;
-        }
-        host.links().set_certificates(certificates);
-        Ok(())
-    }
-
     /// Reads the cluster's secret again, and returns whether it has changed.
     ///
     /// # Errors
@@ -95,17 +78,8 @@ impl Node {
         Ok(true)
     }
 
-    /// When the certificates in use expire, by who is shown them: `clients` or `peers`.
-    pub(crate) fn certificate_expiries(&self) -> Vec<(String, CertificateExpiry)> {
-        let of_links = self.core.host().and_then(|it| it.links().certificates());
-        let of_links = of_links.and_then(|it| CertificateExpiry::of(it.own_chain()));
-        let all = [("clients", self.tls.expiry()), ("peers", of_links)].into_iter();
-        all.filter_map(|(audience, expiry)| Some((audience.to_owned(), expiry?)))
-            .collect()
-    }
-
     /// The cluster as its file, or else the settings, describe it now.
-    fn configured_cluster(&self, host: &Host) -> Result<Cluster, Box<dyn Error>> {
+    pub(super) fn configured_cluster(&self, host: &Host) -> Result<Cluster, Box<dyn Error>> {
         if let Some(file) = self.settings.cluster_file() {
             return Ok(Cluster::load(file)?);
         }

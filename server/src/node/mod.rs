@@ -5,6 +5,7 @@
 //! (`commands`) or data (`group`).
 
 mod audit;
+mod certificates;
 mod cluster_policies;
 mod cluster_settings;
 mod diagnostics;
@@ -34,7 +35,7 @@ pub mod transaction_stats;
 mod users;
 pub mod wait_lines;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -213,8 +214,11 @@ pub struct Node {
     pub entrance: OnceLock<Arc<dyn ClusterEntrance>>,
     /// Certificate and rules for clients that use TLS.
     pub tls: Tls,
-    /// What the last SIGHUP could not take over, such as "TLS certificate".
-    pub(crate) rejected_by_reload: Mutex<Vec<&'static str>>,
+    /// The cluster file as it was when its `[peer-tls]` took effect; `None` without a file. Locked
+    /// while the certificates of the links are replaced.
+    pub(crate) peer_tls_source: Mutex<Option<Cluster>>,
+    /// The files that could not be used when they were last read, such as "TLS certificate".
+    pub(crate) rejected_by_reload: Mutex<BTreeSet<&'static str>>,
     slot_cache: SlotCache,
     shutdown: watch::Sender<Shutdown>,
 }
@@ -395,6 +399,7 @@ impl Node {
             roster: OnceLock::new(),
             entrance: OnceLock::new(),
             tls,
+            peer_tls_source: Mutex::default(),
             rejected_by_reload: Mutex::default(),
             slot_cache: SlotCache::default(),
             shutdown: watch::Sender::new(Shutdown::No),

@@ -14,6 +14,7 @@ pub(crate) mod policies;
 pub(crate) mod problems;
 pub(crate) mod readers;
 pub(crate) mod report;
+mod security;
 pub(crate) mod snapshot;
 pub(crate) mod spread;
 mod tasks;

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use super::children::{self, ChildSizes};
 use super::plan::PlanReport;
 use super::readers::{self, ReaderReport};
+use super::security::{self, ClientDemands};
 use super::spread::{self, RangesReport};
 use super::tasks::{self, FailingTask};
 use super::text::prefix_id;
@@ -96,7 +97,13 @@ pub(crate) struct NodeReport {
     /// The seconds left to certificates that are due for renewal, by `clients` or `peers`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) expiring_certificates: BTreeMap<String, i64>,
-    /// The files that it has rejected at its last SIGHUP.
+    /// Those of `clients` and `peers` whose certificate is not valid yet.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) early_certificates: Vec<String>,
+    /// `None` from earlier versions, and while it loads.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) client_demands: Option<ClientDemands>,
+    /// The files that it has rejected when it last read them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) rejected_by_reload: Vec<String>,
     /// True if it keeps data on a disk, and has no `backup-to`.
@@ -291,6 +298,8 @@ pub(super) fn of(node: &Node) -> NodeReport {
             .filter(|(_, expiry)| expiry.needs_renewal())
             .map(|(audience, expiry)| (audience, expiry.seconds_left()))
             .collect(),
+        early_certificates: security::early_certificates(node),
+        client_demands: ClientDemands::of(node),
         rejected_by_reload: (node.rejected_by_reload.lock().iter())
             .map(ToString::to_string)
             .collect(),

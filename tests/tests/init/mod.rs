@@ -2,6 +2,7 @@
 
 mod files;
 mod ipv6;
+mod protection;
 mod running;
 
 use std::collections::BTreeMap;

@@ -6,7 +6,7 @@ use bailiwick_harness::server::{Launch, wait_until};
 use super::node::{Authority, NOW};
 
 #[test]
-fn a_master_is_followed_once_its_authority_is_trusted() {
+fn a_master_is_followed_once_its_authority_is_trusted_and_during_a_renewal() {
     let (authority, other) = (Authority::new().unwrap(), Authority::new().unwrap());
     let (identity, port) = (
         authority.sign("both", NOW).unwrap(),
@@ -51,4 +51,11 @@ fn a_master_is_followed_once_its_authority_is_trusted() {
         let length = master.call(&format!("APPEND k {}", "x".repeat(50_000)));
         wait_until("the write arrives", || replica.call("STRLEN k") == length).unwrap();
     }
+    std::fs::write(&identity.key, "").unwrap();
+    assert_eq!(master.call("CLIENT KILL TYPE replica"), ":1");
+    let length = master.call("APPEND k more");
+    wait_until("the node connects again", || {
+        replica.call("STRLEN k") == length
+    })
+    .unwrap();
 }

@@ -175,6 +175,17 @@ fn certificates_are_renewed_under_load_without_a_dropped_connection() {
 }
 
 #[test]
+fn links_take_renewed_files_without_a_signal_but_no_change_of_the_table() {
+    let authority = Authority::new().unwrap();
+    let mut cluster = certified(&Options::direct(3), &authority);
+    install(&cluster, 3, &authority.sign("node", (2000, 2001)).unwrap());
+    expect_node_3_refused(&mut cluster, "the certificate of node 3 has expired");
+    cluster.edit_file(3, "node.crt", "missing.crt").unwrap();
+    install(&cluster, 3, &authority.sign("node", NOW).unwrap());
+    cluster.wait_for_trust("certificate").unwrap();
+}
+
+#[test]
 fn expired_and_wrong_certificates_are_refused_and_all_say_why() {
     let (authority, stranger) = (Authority::new().unwrap(), Authority::new().unwrap());
     let mut cluster = certified(&Options::direct(3), &authority);

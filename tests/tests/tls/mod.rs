@@ -6,6 +6,8 @@ mod as_redis;
 mod follow;
 mod links;
 pub(crate) mod node;
+mod renewal;
+mod strict;
 mod transfer;
 
 use std::fs;

@@ -51,7 +51,17 @@ impl Authority {
     /// # Errors
     /// The file system refuses.
     pub fn new() -> Result<Self> {
+        Self::valid_in(NOW)
+    }
+
+    /// Creates an authority whose own certificate is valid in these years.
+    ///
+    /// # Errors
+    /// The file system refuses.
+    pub fn valid_in((from, until): Years) -> Result<Self> {
         let mut params = CertificateParams::default();
+        params.not_before = date_time_ymd(from, 1, 1);
+        params.not_after = date_time_ymd(until, 1, 1);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(
             DnType::CommonName,

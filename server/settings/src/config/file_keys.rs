@@ -55,6 +55,11 @@ impl FileKeys {
         Ok(())
     }
 
+    /// Whether relative paths start at the file, so that its folder can be anywhere.
+    pub(super) fn is_self_contained(&self) -> bool {
+        self.base.is_some()
+    }
+
     /// The default of `--cluster`.
     pub(super) fn cluster_file(&self) -> Option<PathBuf> {
         let path = self.cluster_file.as_ref()?;

@@ -158,9 +158,6 @@ pub(super) static ROWS: &[Parameter] = rows! {
     inert("Keys expire and are evicted during an import too") => {
         "import-mode": SWITCH, "no", AtStart { set: only_default };
     }
-    inert("Certificates are read again on SIGHUP and CONFIG SET") => {
-        "tls-auto-reload-interval": INT, "0", AtRunTime;
-    }
     inert("Modules cannot be loaded") => {
         "enable-module-command": DEBUG_ACCESS, "no", AtStart;
     }

@@ -34,6 +34,7 @@ mod login;
 mod parameter;
 mod process;
 mod redis_conf;
+mod required_file;
 mod ring;
 mod sentinel;
 mod settings;
@@ -189,6 +190,9 @@ pub fn load(arguments: impl IntoIterator<Item = OsString>) -> Result<Startup, Co
         cluster_flags::listen(&mut settings, node, &given)?;
     }
     flags.apply(&mut settings)?;
+    if flags.file.is_none() && line.file.is_none() {
+        required_file::check(&settings)?;
+    }
     joining::check(&settings, place.is_some())?;
     if place.is_none() {
         joining::recall(&mut settings, &overruled, path.is_some())?;

@@ -173,6 +173,13 @@ impl Store {
         self.current.load_full()
     }
 
+    /// Calls `act` with the current settings, and holds up changes until it returns. So it cannot
+    /// overwrite the effect of a newer `CONFIG SET`.
+    pub fn while_unchanged<T>(&self, act: impl FnOnce(&Settings) -> T) -> T {
+        let _writer = self.writer.lock();
+        act(&self.load_full())
+    }
+
     /// Returns the number of changes so far.
     #[must_use]
     pub fn version(&self) -> u64 {

@@ -1,7 +1,7 @@
 //! Settings for clients that use TLS, under Redis's names.
 //!
 //! The files that they name are read by the module [`tls`](crate::tls), at the start, by `CONFIG
-//! SET` and on SIGHUP.
+//! SET`, on SIGHUP, and when they have changed.
 
 use super::Settings;
 use super::error::ConfigError;
@@ -44,6 +44,8 @@ pub struct TlsSettings {
     pub session_cache_size: usize,
     /// Seconds for which a session can be resumed.
     pub session_cache_timeout_s: u32,
+    /// Seconds between two checks for changed files, also those for links; 0 for no checks.
+    pub auto_reload_interval_s: u32,
 }
 
 impl TlsSettings {
@@ -127,6 +129,9 @@ pub(super) static TLS: &[Parameter] = rows! {
             "Sessions that can be resumed; 0 stands for the default";
         tls.session_cache_timeout_s "tls-session-cache-timeout": INT, "300", AtRunTime,
             "Seconds for which a session can be resumed";
+        tls.auto_reload_interval_s "tls-auto-reload-interval": INT, "2", AtRunTime,
+            "Seconds between checks for changed certificates and keys, which are then read again; \
+             0 disables the checks";
     }
 };
 

@@ -30,7 +30,7 @@ const CHAIN_MAX: usize = 8;
 pub(super) struct OldVersion;
 
 /// Invariant: `roots` has an entry for each of `certificates`, and no other.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Authorities {
     pub(super) roots: RootCertStore,
     certificates: Vec<CertificateDer<'static>>,
@@ -68,6 +68,11 @@ impl Authorities {
         {
             chain.push(next);
         }
+    }
+
+    /// Returns the root that has signed the last certificate of a chain; of several, the latest.
+    pub(super) fn root_of(&self, chain: &[CertificateDer<'_>]) -> Option<CertificateDer<'static>> {
+        self.latest_signer(chain.last()?, |signer| signer.is_self_issued())
     }
 
     /// Decides about a certificate of the two kinds above; `None` for all others.
@@ -111,9 +116,17 @@ impl Authorities {
 
     /// Returns the signer of a certificate unless that is a root; of several, the latest.
     fn intermediate_of(&self, certificate: &[u8]) -> Option<CertificateDer<'static>> {
+        self.latest_signer(certificate, |signer| !signer.is_self_issued())
+    }
+
+    fn latest_signer(
+        &self,
+        certificate: &[u8],
+        is_wanted: fn(&CertificateFields<'_>) -> bool,
+    ) -> Option<CertificateDer<'static>> {
         let fields = CertificateFields::of(certificate)?;
         let signers = self.issuers_of(&fields).filter(|(_, issuer)| {
-            !issuer.is_self_issued() && issuer.has_signed(&fields, &self.algorithms)
+            is_wanted(issuer) && issuer.has_signed(&fields, &self.algorithms)
         });
         let latest = signers.max_by_key(|(_, issuer)| issuer.validity().1)?;
         Some(latest.0.clone())

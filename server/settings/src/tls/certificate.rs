@@ -134,11 +134,16 @@ pub fn common_name(certificate: &[u8]) -> Option<String> {
     }
 }
 
-/// Whether a certificate in a PEM text is for the public key with this encoding.
+/// Returns the first and the last valid second, since 1970, of the certificate in a PEM text that is
+/// for the public key with this encoding; of several, the latest.
 #[must_use]
-pub fn certifies_key(pem: &str, key_info: &[u8]) -> bool {
-    let mut blocks = x509_parser::pem::Pem::iter_from_buffer(pem.as_bytes()).map_while(Result::ok);
-    blocks.any(|it| CertificateFields::of(&it.contents).is_some_and(|it| it.key_info() == key_info))
+pub fn validity_for_key(pem: &str, key_info: &[u8]) -> Option<(i64, i64)> {
+    let blocks = x509_parser::pem::Pem::iter_from_buffer(pem.as_bytes()).map_while(Result::ok);
+    let periods = blocks.filter_map(|block| {
+        let fields = CertificateFields::of(&block.contents)?;
+        (fields.key_info() == key_info).then(|| fields.validity())
+    });
+    periods.max_by_key(|(_, last_s)| *last_s)
 }
 
 /// Returns the first and the last second at which a certificate is valid, since 1970.

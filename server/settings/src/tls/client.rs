@@ -15,6 +15,7 @@ use rustls::{
 };
 
 use super::authorities::Authorities;
+use super::master_credentials::MasterCredentials;
 use super::verifier::ServerVerifier;
 use super::{TlsError, ciphers, fault, files, refusal};
 use crate::config::{Settings, TlsArgs};
@@ -64,12 +65,8 @@ pub fn session(args: &TlsArgs, host: &str) -> Result<ClientConnection, TlsError>
 /// Prepares a session with a master on `host`, by the node's settings.
 pub fn session_with_master(settings: &Settings, host: &str) -> Result<ClientConnection, TlsError> {
     let unusable = |reason: String| fault("tls-replication", reason);
-    let (tls, authorities) = (&settings.tls, files::authorities(&settings.tls)?);
-    if authorities.is_empty() {
-        return Err(unusable(
-            "it needs tls-ca-cert-file or tls-ca-cert-dir".to_owned(),
-        ));
-    }
+    let MasterCredentials { authorities, key } = MasterCredentials::of(settings)?;
+    let tls = &settings.tls;
     let mut suites = ciphers::for_tls13(&tls.ciphersuites).map_err(unusable)?;
     suites.extend(ciphers::for_tls12(&tls.ciphers).map_err(unusable)?);
     let provider = CryptoProvider {
@@ -85,7 +82,6 @@ pub fn session_with_master(settings: &Settings, host: &str) -> Result<ClientConn
         authorities,
         name: Some(name.to_owned()),
     };
-    let key = key_for_master(settings).transpose()?;
     connection(builder, verifier, key, [name, host]).map_err(unusable)
 }
 
@@ -109,24 +105,6 @@ fn connection(
     let name = names.iter().find_map(|it| ServerName::try_from(*it).ok());
     let name = name.ok_or_else(|| format!("expected a host name or IP address: {names:?}"))?;
     ClientConnection::new(Arc::new(config), name.to_owned()).map_err(|error| error.to_string())
-}
-
-fn key_for_master(settings: &Settings) -> Option<Result<CertifiedKey, TlsError>> {
-    let (own, tls) = (&settings.follow, &settings.tls);
-    if !own.cert_file.is_empty() {
-        return Some(files::certified_key(
-            ("tls-client-cert-file", Path::new(&own.cert_file)),
-            ("tls-client-key-file", Path::new(&own.key_file)),
-            ("tls-client-key-file-pass", &own.key_file_pass),
-        ));
-    }
-    (!tls.cert_file.is_empty()).then(|| {
-        files::certified_key(
-            ("tls-cert-file", Path::new(&tls.cert_file)),
-            ("tls-key-file", Path::new(&tls.key_file)),
-            ("tls-key-file-pass", &tls.key_file_pass),
-        )
-    })
 }
 
 /// Adds the flag that would help to an error of a connection, if there is one.

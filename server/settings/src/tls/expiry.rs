@@ -14,7 +14,8 @@ const LIFETIME_PARTS: i64 = 5;
 /// The end of the certificate in a chain that expires first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CertificateExpiry {
-    /// Both are Unix times in seconds.
+    /// All are Unix times in seconds. The start is that of the chain's first certificate.
+    start_s: i64,
     end_s: i64,
     due_s: i64,
 }
@@ -24,9 +25,20 @@ impl CertificateExpiry {
     #[must_use]
     pub fn of(chain: &[CertificateDer<'_>]) -> Option<Self> {
         let periods = chain.iter().filter_map(|it| certificate::validity(it));
-        let (start_s, end_s) = periods.min_by_key(|(_, end_s)| *end_s)?;
-        let due_s = end_s - NOTICE_S.min((end_s - start_s) / LIFETIME_PARTS);
-        Some(Self { end_s, due_s })
+        let (start_s, _) = periods.clone().next()?;
+        let (issued_s, end_s) = periods.min_by_key(|(_, end_s)| *end_s)?;
+        let due_s = end_s - NOTICE_S.min((end_s - issued_s) / LIFETIME_PARTS);
+        Some(Self {
+            start_s,
+            end_s,
+            due_s,
+        })
+    }
+
+    /// Whether it is not valid yet.
+    #[must_use]
+    pub fn is_early(self) -> bool {
+        self.start_s > clock::now_ms() / 1000
     }
 
     /// Negative once it has expired.

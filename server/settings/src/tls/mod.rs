@@ -12,11 +12,13 @@ pub mod client;
 mod expiry;
 mod files;
 mod key;
+mod master_credentials;
 pub mod peers;
 mod pem;
 mod record_budget;
 pub mod refusal;
 mod sessions;
+mod stamps;
 mod verifier;
 
 use std::path::{Path, PathBuf};
@@ -31,11 +33,12 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
-pub use certificate::{certifies_key, common_name};
+pub use certificate::{common_name, validity_for_key};
 pub use expiry::CertificateExpiry;
 pub use record_budget::RecordBudget;
 pub use refusal::PlainText;
 use sessions::Sessions;
+pub use stamps::FileStamps;
 use verifier::ClientVerifier;
 
 use crate::clock;
@@ -64,6 +67,7 @@ fn shown(file: &Option<PathBuf>) -> String {
 #[derive(Default)]
 pub struct Tls {
     current: ArcSwapOption<ServerConfig>,
+    /// With its root, if the node has that: clients also refuse a chain whose root has expired.
     chain: ArcSwapOption<Vec<CertificateDer<'static>>>,
 }
 
@@ -116,10 +120,10 @@ fn server_config(
     });
     let mut key = certified_key(settings, is_renewal)?;
     // A node that asks clients for no certificates can do without these files.
-    if let Ok(authorities) = files::authorities(settings) {
-        authorities.complete(&mut key.cert);
-    }
-    let chain = key.cert.clone();
+    let authorities = files::authorities(settings).unwrap_or_default();
+    authorities.complete(&mut key.cert);
+    let mut chain = key.cert.clone();
+    chain.extend(authorities.root_of(&key.cert));
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&versions)
         .map_err(|error| fault("tls-protocols", error.to_string()))?;

@@ -11,6 +11,7 @@ mod reachability;
 mod readers;
 mod redundancy;
 mod review;
+mod security;
 mod tasks;
 mod tier;
 
@@ -108,6 +109,7 @@ pub(crate) fn judge(status: &mut ClusterStatus, gaps: Vec<Problem>) {
     found.extend(redundancy::problems(status));
     found.extend(network::problems(status));
     found.extend(review::problems(status));
+    found.extend(security::problems(status));
     found.sort_by_key(|problem| problem.severity);
     if let Some(next) = found.get(PROBLEMS_MAX) {
         let more = format!("There are {} more problems.", found.len() - PROBLEMS_MAX);

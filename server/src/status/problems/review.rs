@@ -2,9 +2,7 @@
 //! is a notice of one sentence, with its remedy.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use bailiwick_backup::moment::rough_span;
 use bailiwick_replication::Level;
 use bailiwick_services::backup::BackupReport;
 
@@ -19,8 +17,6 @@ pub(super) fn problems(status: &ClusterStatus) -> Vec<Problem> {
         one_zone(status),
         no_backup(status),
         differing_backup_keys(status),
-        expiring(status, "clients", "tls-cert-file"),
-        expiring(status, "peers", "the certificate for links"),
     ];
     let findings = (findings.into_iter().flatten())
         .chain(rejected_files(status))
@@ -28,7 +24,7 @@ pub(super) fn problems(status: &ClusterStatus) -> Vec<Problem> {
     findings.map(|it| Severity::Notice.says(it)).collect()
 }
 
-fn reports(status: &ClusterStatus) -> impl Iterator<Item = (u64, &NodeReport)> + Clone {
+pub(super) fn reports(status: &ClusterStatus) -> impl Iterator<Item = (u64, &NodeReport)> + Clone {
     (status.nodes.iter()).filter_map(|it| Some((it.id, it.report.as_ref()?)))
 }
 
@@ -135,18 +131,4 @@ fn rejected_files(status: &ClusterStatus) -> impl Iterator<Item = String> {
             report.rejected_by_reload.join(" and ")
         )
     })
-}
-
-fn expiring(status: &ClusterStatus, audience: &str, file: &str) -> Option<String> {
-    let due =
-        reports(status).filter_map(|(id, it)| Some((id, *it.expiring_certificates.get(audience)?)));
-    let left_s = due.clone().map(|(_, left_s)| left_s).min()?;
-    let state = match u64::try_from(left_s) {
-        Ok(left_s) => format!("expires in {}", rough_span(Duration::from_secs(left_s))),
-        Err(_) => "has expired".to_owned(),
-    };
-    Some(format!(
-        "The certificate that {audience} get from {} {state}; replace {file} and its key, and send SIGHUP.",
-        nodes_named(&Vec::from_iter(due.map(|(id, _)| id)))
-    ))
 }

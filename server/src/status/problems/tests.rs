@@ -124,6 +124,24 @@ fn the_review_gives_one_notice_for_each_cause() {
 }
 
 #[test]
+fn an_expired_certificate_weighs_as_much_as_its_effect() {
+    for (audience, expected) in [("clients", Verdict::Outage), ("peers", Verdict::Degraded)] {
+        let mut status = cluster(&[]);
+        for (id, left_s) in [(1, -1), (2, 7200)] {
+            report(&mut status, id)
+                .expiring_certificates
+                .insert(audience.to_owned(), left_s);
+        }
+        let (verdict, text) = judged(status);
+        assert_eq!(verdict, expected);
+        assert!(
+            text.contains("from node 1 has expired") && text.contains("from node 2 expires in 2h"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
 fn a_node_that_is_refused_for_its_secret_is_named_once() {
     let mut status = cluster(&[4]);
     status.node = 1;

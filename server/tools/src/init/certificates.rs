@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
+use bailiwick_backup::moment::rough_span;
 use bailiwick_settings::{clock, tls};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
@@ -13,6 +14,8 @@ const DAY: Duration = Duration::from_secs(86_400);
 const AUTHORITY_DAYS: u32 = 3650;
 /// Apple's systems refuse server certificates that are valid for more than 825 days.
 const NODE_DAYS: u32 = 730;
+/// The same key and name are signed again, so the certificates in use stay valid.
+const EXTEND_AUTHORITY: &str = "extend ca.crt, and give it to all clients: openssl x509 -in ca.crt -key ca.key -days 3650 -out ca.crt";
 
 /// A certificate and its private key, in PEM.
 pub(super) struct KeyPairFiles {
@@ -21,8 +24,13 @@ pub(super) struct KeyPairFiles {
 }
 
 /// Signs the certificates of nodes.
+///
+/// Invariant: none of them outlasts its own. A node has only its own certificate, and so could not
+/// warn of the end of the authority's.
 pub(super) struct CertificateAuthority {
     pub(super) files: KeyPairFiles,
+    /// The last second at which it is valid, since 1970.
+    end_s: i64,
     issuer: Issuer<'static, KeyPair>,
 }
 
@@ -39,17 +47,42 @@ impl CertificateAuthority {
     /// Takes the files that [`Self::generate`] has made for this cluster.
     pub(super) fn load(cluster: &str, files: KeyPairFiles) -> Result<Self> {
         let key = KeyPair::from_pem(&files.key)?;
+        let validity = tls::validity_for_key(&files.certificate, &key.subject_public_key_info());
+        let (start_s, end_s) =
+            validity.context("it does not belong to the certificate beside it")?;
+        let now_s = clock::now_ms() / 1000;
         ensure!(
-            tls::certifies_key(&files.certificate, &key.subject_public_key_info()),
-            "it does not belong to the certificate beside it"
+            now_s < end_s,
+            "its certificate has expired, so clients would refuse what it signs; {EXTEND_AUTHORITY}"
+        );
+        ensure!(
+            start_s <= now_s,
+            "its certificate is not valid yet; compare the clocks"
         );
         let issuer = Issuer::new(authority_params(cluster), key);
-        Ok(Self { files, issuer })
+        Ok(Self {
+            files,
+            end_s,
+            issuer,
+        })
+    }
+
+    /// Returns a warning if the authority ends before a new certificate of a node would.
+    pub(super) fn warning(&self) -> Option<String> {
+        let left = Duration::from_secs((self.end_s - clock::now_ms() / 1000).unsigned_abs());
+        (left < DAY * NODE_DAYS).then(|| {
+            let left = rough_span(left);
+            format!(
+                "\nThe CA expires in {left}, and the new certificates with it; {EXTEND_AUTHORITY}\n"
+            )
+        })
     }
 
     /// Makes a key and a server certificate for these host names and IP addresses.
     pub(super) fn issue(&self, names: &[String]) -> Result<KeyPairFiles> {
         let mut params = params("Bailiwick node", NODE_DAYS);
+        let end = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(self.end_s.unsigned_abs());
+        params.not_after = params.not_after.min(end);
         params.subject_alt_names = CertificateParams::new(names)?.subject_alt_names;
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

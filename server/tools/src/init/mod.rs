@@ -118,7 +118,8 @@ fn add(args: &InitArgs, specs: &[NodeSpec]) -> Result<String> {
         add_node(&mut files, &setup, node, &credentials)?;
     }
     files.write_into(&args.out)?;
-    Ok(next_steps::after_add(&setup, &nodes, &args.out))
+    let warning = credentials.authority.warning().unwrap_or_default();
+    Ok(next_steps::after_add(&setup, &nodes, &args.out) + &warning)
 }
 
 fn renew(args: &InitArgs) -> Result<String> {
@@ -136,7 +137,8 @@ fn renew(args: &InitArgs) -> Result<String> {
         add_certificate(&mut files, &renewal.join(node.folder()), &issued);
     }
     files.write_into(&args.out)?;
-    Ok(next_steps::after_renew(&args.out.join(renewal)))
+    let warning = authority.warning().unwrap_or_default();
+    Ok(next_steps::after_renew(&args.out.join(renewal)) + &warning)
 }
 
 fn add_node(

@@ -43,8 +43,8 @@ pub(super) fn after_renew(renewal: &Path) -> String {
     format!(
         "Wrote new certificates to {}.
 
-Copy each node's {NODE_CERTIFICATE} and {NODE_KEY} over those on its machine, and send the node SIGHUP.
-Connections stay open, and clients need no change.
+Copy each node's {NODE_CERTIFICATE} and {NODE_KEY} over those on its machine. The node reads them within
+seconds, or at once on SIGHUP. Connections stay open, and clients need no change.
 ",
         shown(renewal)
     )
