@@ -34,6 +34,7 @@ const TIME_UNITS: [TimeUnit; 4] = [
             "stream-idmp-duration",
             "tcp-keepalive",
             "timeout",
+            "tls-auto-reload-interval",
             "tls-session-cache-timeout",
             "upgrade-finish-after",
         ],
