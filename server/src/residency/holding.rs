@@ -3,11 +3,11 @@
 //! Files are not searched. A node is free of leftovers only if it has purged its files, and its groups
 //! have the same *history* as then: they never forget the epochs at which keys came or went.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use bailiwick_authority::authority::{
-    AfterClosing, OpenStage, Phase, Place, Reshape, is_child_epoch,
+    AfterClosing, Authority, OpenStage, Phase, Place, Reshape, is_child_epoch,
 };
 use bailiwick_control::open::OpenSettings;
 use bailiwick_group::group::Group;
@@ -34,6 +34,8 @@ pub(crate) struct Holding {
     pub(crate) is_moving: bool,
     /// What it knows as a member of groups that have, or have had, to do with such keys.
     pub(super) groups: Vec<GroupHolding>,
+    /// The last entry that it has applied in each group of which it is a member; empty below version 0.4.0.
+    pub(super) applied: BTreeMap<u32, u64>,
     /// After a purge, the streams that still have former values or deleted keys.
     pub(super) feeds: Vec<FeedLeftover>,
 }
@@ -55,8 +57,7 @@ pub(super) struct GroupHolding {
 }
 
 impl GroupHolding {
-    fn of(group: &Group, head: &[u8]) -> Option<Self> {
-        let authority = &group.state().authority;
+    fn of(group: &Group, authority: &Authority, head: &[u8]) -> Option<Self> {
         let moves = authority
             .unsettled()
             .filter(|(name, _)| name.starts_with(head));
@@ -121,11 +122,34 @@ pub(crate) fn of(node: &Node, head: &[u8]) -> Holding {
     };
     let (mut former, mut has_residue) = (None, false);
     for group in Vec::from_iter(node.core.group_replicas.all().values().cloned()) {
-        if let Some(replica) = group
-            .group_replica()
-            .filter(|_| group.standing().takes_part())
-            && let Some(mut found) = GroupHolding::of(&group, head)
-        {
+        let (name, takes_part) = (
+            node.core.group_name(group.id()),
+            group.standing().takes_part(),
+        );
+        let replica = group.group_replica().filter(|_| takes_part);
+        // All of this is from one state, or a move could seem over while its keys are still here.
+        let state = group.state();
+        let found = replica.and_then(|_| GroupHolding::of(&group, &state.authority, head));
+        holding
+            .applied
+            .extend(replica.map(|_| (group.id().0, state.applied.0)));
+        if state.applied.0 > 0 {
+            if state.authority.has_keys_under(head) {
+                holding.keys.push(format!("group '{name}'"));
+                holding.is_moving |= !takes_part;
+            } else {
+                let mut residues = state.authority.residues();
+                let is_noted = residues.any(|(it, _)| it.starts_with(head) || head.starts_with(it));
+                has_residue |= is_noted;
+                if is_noted || state.authority.history_under(head).is_some() {
+                    former = Some(name);
+                }
+            }
+            holding.is_moving |= state.authority.is_moving_under(head);
+        }
+        // The replica's thread may be waiting for the state.
+        drop(state);
+        if let (Some(replica), Some(mut found)) = (replica, found) {
             let members = replica
                 .configuration()
                 .into_iter()
@@ -133,22 +157,6 @@ pub(crate) fn of(node: &Node, head: &[u8]) -> Holding {
             found.members = members.map(|it| it.node.0).collect();
             holding.groups.push(found);
         }
-        let (state, name) = (group.state(), node.core.group_name(group.id()));
-        if state.applied.0 == 0 {
-            continue;
-        }
-        if state.authority.has_keys_under(head) {
-            holding.keys.push(format!("group '{name}'"));
-            holding.is_moving |= !group.standing().takes_part();
-        } else {
-            let mut residues = state.authority.residues();
-            let is_noted = residues.any(|(it, _)| it.starts_with(head) || head.starts_with(it));
-            has_residue |= is_noted;
-            if is_noted || state.authority.history_under(head).is_some() {
-                former = Some(name);
-            }
-        }
-        holding.is_moving |= state.authority.is_moving_under(head);
     }
     let reports = node.core.open_prefixes.own_reports();
     for (prefix, is_changing) in open_copies(node, head) {

@@ -4,7 +4,7 @@
 //! a change of members that has begun in between shows in the second answers, and a later one meets
 //! the rule.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bailiwick_authority::policy::{Policies, Within};
@@ -39,7 +39,7 @@ pub(crate) fn check(node: &Arc<Node>, policies: &Policies, prefix: &[u8]) -> Out
     // A move into the regions ends what is in the way. One out of them may be waiting for the rule.
     let is_final = |it: &NodeHoldings| {
         obstacle(node, rule, it).is_none()
-            || groups(it).any(|it| move_outside(node, rule, it).is_some())
+            || latest_groups(it).any(|it| move_outside(node, rule, it).is_some())
     };
     let survey = survey::check_at_rest(node, prefix, is_final);
     obstacle(node, rule, &survey).map_or(Ok(()), |obstacle| {
@@ -67,6 +67,26 @@ pub(crate) fn confirm(node: &Arc<Node>, policies: &Policies, prefix: &[u8]) -> O
 
 fn groups(survey: &NodeHoldings) -> impl Iterator<Item = &GroupHolding> {
     survey.values().flatten().flat_map(|it| &it.groups)
+}
+
+/// Like [`groups`], without the answers of members that are behind another one. They may not know yet
+/// that keys have left.
+fn latest_groups(survey: &NodeHoldings) -> impl Iterator<Item = &GroupHolding> {
+    let mut latest = BTreeMap::<u32, u64>::new();
+    for (group, applied) in survey.values().flatten().flat_map(|it| &it.applied) {
+        let index = latest.entry(*group).or_default();
+        *index = (*index).max(*applied);
+    }
+    let answers = survey.values().flatten();
+    answers
+        .flat_map(|holding| {
+            holding
+                .groups
+                .iter()
+                .map(|it| (it, holding.applied.get(&it.id)))
+        })
+        .filter(move |(it, applied)| applied.is_none() || *applied == latest.get(&it.id))
+        .map(|(it, _)| it)
 }
 
 fn obstacle(node: &Node, rule: Within<'_>, survey: &NodeHoldings) -> Option<String> {
@@ -98,7 +118,7 @@ fn obstacle(node: &Node, rule: Within<'_>, survey: &NodeHoldings) -> Option<Stri
             core.group_name(group)
         )
     };
-    let answered = groups(survey).find_map(|it| {
+    let answered = latest_groups(survey).find_map(|it| {
         let members = it.members.iter().filter(|_| it.has_keys).map(|id| NodeId(*id));
         if let Some(outsider) = outsider(core, rule, members) {
             return Some(of_member(GroupId(it.id), outsider));

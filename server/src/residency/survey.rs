@@ -38,18 +38,27 @@ pub(crate) fn check(node: &Node, head: &[u8]) -> NodeHoldings {
 
 /// Like [`check`], once no such keys are on their way, the survey `is_final`, or a client's timeout is
 /// over.
+///
+/// The groups answer one after another, so a whole move may pass between two answers. Only a survey
+/// that begins after one without a move is sure to show where the keys have gone.
 pub(super) fn check_at_rest(
     node: &Node,
     head: &[u8],
     is_final: impl Fn(&NodeHoldings) -> bool,
 ) -> NodeHoldings {
     let wait = Wait::at_most(node.core.group_replicas.request_timeout()).every(LOOK_AGAIN);
+    let mut was_at_rest = false;
     loop {
         let survey = check(node, head);
         let is_moving = survey.values().flatten().any(|it| it.is_moving);
-        if !is_moving || is_final(&survey) || !wait.again() {
+        let is_over = match is_moving {
+            true => is_final(&survey) || !wait.again(),
+            false => was_at_rest || is_final(&survey),
+        };
+        if is_over {
             return survey;
         }
+        was_at_rest = !is_moving;
     }
 }
 

@@ -164,3 +164,26 @@ fn a_node_that_has_missed_a_rule_refuses_a_move_outside() {
     let reply = client.read();
     assert!(reply.contains("outside WITHIN"), "{reply}");
 }
+
+#[test]
+fn a_member_that_is_behind_does_not_refuse_the_rule_of_a_new_prefix() {
+    let mut layout = two_regions(3);
+    layout.root = vec![1, 2, 3];
+    let world = World::start(&layout).unwrap();
+    // Node 3 answers node 4, and still takes the root group for the owner of all new prefixes.
+    for other in [1, 2] {
+        world.cluster.relay().set_both(3, other, Rule::CUT);
+    }
+    world
+        .wait_for("the root group has no leader", || {
+            let reply = world.cluster.lines(4).call("SET other 1");
+            anyhow::ensure!(reply == "+OK", "{reply}");
+            Ok(())
+        })
+        .unwrap();
+    for number in 0..5 {
+        let line = format!("PREFIX CREATE t{number}: GROUP us WITHIN us");
+        order(&world, 4, &[&line]);
+    }
+    refused(&world, 4, "PREFIX SET eu: WITHIN us", "has keys of it");
+}
