@@ -292,13 +292,17 @@ fn a_new_member_leaves_a_gap_only_if_no_other_one_uploads_the_log() {
         assert!(world.advance(&mut old));
         (0..3).for_each(|_| world.log.write());
         world.log.trimmed = 3;
-        assert!(!world.advance(&mut new));
+        for _ in 0..30 {
+            world.log.now_ms += 10_000;
+            new.expect_other_member();
+            assert!(!world.advance(&mut new));
+        }
         if is_helped {
             world.log.trimmed = 0;
             assert!(world.advance(&mut old));
             world.log.trimmed = 3;
         } else {
-            world.log.now_ms += 10_000;
+            assert!((1..10).all(|_| !world.advance(&mut new)));
         }
         assert!(world.advance(&mut new) && world.advance(&mut new));
         let spans = &world.catalog().unwrap().spans()[&StreamId::ROOT];

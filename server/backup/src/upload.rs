@@ -53,8 +53,9 @@ const MAX_LOG_SPAN: Duration = Duration::from_secs(6 * 3600);
 const YOUNG_LOG: Duration = Duration::from_secs(60);
 /// Interval for looking whether the target still has the generation, or a newer one.
 const REVIEW_EVERY: Duration = Duration::from_secs(30);
-/// Time in which another member may upload the log that this node lacks, even just after a reboot.
-const MEMBERS_PATIENCE: Duration = Duration::from_secs(10);
+/// Number of rounds in which a member that fails or is silent may still upload the log that this node
+/// lacks. Unlike a time, they do not pass during an outage of the group, the target or this process.
+const MEMBERS_PATIENCE_ROUNDS: u32 = 10;
 /// Pause after a snapshot has failed.
 const SNAPSHOT_REST: Duration = Duration::from_secs(10);
 
@@ -109,8 +110,8 @@ pub struct Upload {
     ownership: Ownership,
     current: Option<Current>,
     safe: Option<Moment>,
-    /// Since when this node could only continue with a gap.
-    lacks_log_since: Option<Moment>,
+    /// The rounds in which this node could only have continued with a gap, and expected no other member.
+    rounds_without_log: u32,
     loss: Option<(Moment, Error)>,
     is_check_requested: bool,
     inventory: Arc<Inventory>,
@@ -161,7 +162,7 @@ impl Upload {
             ownership: Ownership::new(uploaders),
             current: None,
             safe: None,
-            lacks_log_since: None,
+            rounds_without_log: 0,
             loss: None,
             is_check_requested: false,
             inventory,
@@ -245,6 +246,17 @@ impl Upload {
         self.ownership.rival().is_some()
     }
 
+    /// Whether it writes nothing until it knows that the last uploader has ended.
+    #[must_use]
+    pub fn awaits_owner(&self) -> bool {
+        self.ownership.is_waiting()
+    }
+
+    /// Says that another member uploads the stream or is about to, so that the next rounds leave no gap.
+    pub fn expect_other_member(&mut self) {
+        self.rounds_without_log = 0;
+    }
+
     /// The last fork of the stream that the target records.
     #[must_use]
     pub fn fork(&self) -> Option<&Fork> {
@@ -290,7 +302,7 @@ impl Upload {
         let rest = self.sharing.as_ref().map_or(Duration::ZERO, |it| it.rest);
         head.mark = Some(self.ownership.mark(head.sealed, rest));
         self.review(source, &head)?;
-        self.lacks_log_since = None;
+        self.rounds_without_log = 0;
         while self
             .current
             .as_ref()
@@ -486,9 +498,10 @@ impl Upload {
         let branch = Branch::find(&self.repository, self.stream, source, now)?;
         if branch.is_none()
             && source.has_other_members()
-            && self.ownership.has_predecessor
-            && now.since(*self.lacks_log_since.get_or_insert(now)) < MEMBERS_PATIENCE
+            && (self.ownership.has_predecessor || self.safe.is_some())
+            && self.rounds_without_log < MEMBERS_PATIENCE_ROUNDS
         {
+            self.rounds_without_log += 1;
             return Err(Error::Uncovered(format!(
                 "this node does not have the log that {} lacks, and waits for another member to upload it",
                 self.repository.place()

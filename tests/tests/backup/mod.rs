@@ -12,6 +12,7 @@ mod copies;
 mod format;
 mod idle;
 mod lost_root;
+mod members;
 mod mistakes;
 mod s3;
 mod shape;

@@ -179,6 +179,11 @@ impl Ownership {
         Some(name_of(&watched.head))
     }
 
+    /// Whether the latest head is that of a foreign owner.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.watched.is_some() && self.written.is_none()
+    }
+
     /// Whether the previous owner was seen running beside this node.
     pub(super) fn is_contested(&self) -> bool {
         self.watched.as_ref().is_some_and(WatchedOwner::is_rival)

@@ -1,6 +1,6 @@
 //! How this process signs the heads of its backup, and which other uploaders it trusts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -23,14 +23,17 @@ static PROCESS_ID: LazyLock<u64> = LazyLock::new(|| fastrand::u64(..));
 
 /// Time for which a sign of an earlier version is remembered.
 const REMEMBERED_FOR: Duration = Duration::from_secs(60);
+/// Number of directories that are remembered for each node.
+const DIRECTORIES_MAX: usize = 8;
 
 pub(super) struct UploaderIdentity {
     core: Arc<NodeCore>,
     /// See [`UploaderId::directory`].
     pub(super) directory: u64,
     name: String,
-    /// The directories that other members have reported.
-    members: Mutex<BTreeMap<NodeId, u64>>,
+    /// The directories that other members have reported, the latest last. A member's last head
+    /// outlives its disk, and a directory that was replaced seals no other without a majority.
+    members: Mutex<BTreeMap<NodeId, VecDeque<u64>>>,
     /// See [`Uploaders::root_directories`].
     pub(super) root_directories: Mutex<NodeDirectories>,
     /// When a link was last known to lead to a node of an earlier version.
@@ -88,9 +91,15 @@ impl UploaderIdentity {
 
     /// Learns from the report of another node of the cluster.
     pub(super) fn note_report(&self, node: NodeId, report: &BackupReport) {
-        self.members
-            .lock()
-            .extend(report.directory.map(|it| (node, it)));
+        if let Some(directory) = report.directory {
+            let mut members = self.members.lock();
+            let known = members.entry(node).or_default();
+            known.retain(|it| *it != directory);
+            if known.len() == DIRECTORIES_MAX {
+                known.pop_front();
+            }
+            known.push_back(directory);
+        }
         if report.has_met_earlier_version {
             *self.earlier_version_reported.lock() = Some(Instant::now());
         }
@@ -126,7 +135,7 @@ impl Uploaders for UploaderIdentity {
         };
         let node = NodeId(uploader.node);
         uploader.directory == self.directory
-            || self.members.lock().get(&node) == Some(&uploader.directory)
+            || (self.members.lock().get(&node)).is_some_and(|it| it.contains(&uploader.directory))
             || self
                 .links()
                 .iter()

@@ -106,6 +106,9 @@ pub struct StreamReport {
     pub age_ms: u64,
     /// What keeps this node from uploading it.
     pub error: Option<String>,
+    /// True if this node cannot tell whether the last uploader was a copy, and waits for it to end.
+    #[serde(default)]
+    pub(crate) awaits_owner: bool,
     /// True if its rules allow none of the targets, so that pruning need not wait for it.
     #[serde(default)]
     pub(crate) lacks_target: bool,

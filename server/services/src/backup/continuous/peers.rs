@@ -184,6 +184,7 @@ mod tests {
             is_restorable,
             age_ms,
             error: None,
+            awaits_owner: false,
             lacks_target,
             fork: None,
             defect: None,

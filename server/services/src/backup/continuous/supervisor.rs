@@ -1,7 +1,10 @@
 //! [`BackupSupervisor`]: decides which streams this node uploads and checks, and removes what is too old.
 //!
 //! The members of a group rank by number, the leader last. A member uploads unless one before it has
-//! the same targets and reports no error. No agreement is needed, since two uploads do no harm.
+//! the same targets, and neither fails nor waits for an earlier uploader, which the next one may know.
+//! No agreement is needed, since two uploads do no harm.
+//!
+//! *Invariant: a member leaves no gap in a backup while another one reports no error.*
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -261,6 +264,7 @@ impl BackupSupervisor {
         let (mut is_due, mut defect) = (true, None);
         let idle = setup.as_ref().ok().and_then(|it| it.idle());
         let (mut is_current, mut is_settled) = (false, None);
+        let (mut has_able_member, mut awaits_owner) = (false, false);
         let had_other_uploader = std::mem::take(&mut watched.has_other_uploader);
         for (node, is_before) in others {
             let report = self
@@ -274,7 +278,10 @@ impl BackupSupervisor {
                 .as_ref()
                 .and_then(|(age, it)| Some((*age, it.streams.iter().find(|it| it.id == id)?)));
             is_due &= !is_before
-                || row.map_or(watched.since.elapsed() > GRACE, |it| it.1.error.is_some());
+                || row.map_or(watched.since.elapsed() > GRACE, |it| {
+                    it.1.error.is_some() || it.1.awaits_owner
+                });
+            has_able_member |= row.is_some_and(|it| it.1.error.is_none());
             defect = defect.or_else(|| row.filter(|it| it.1.is_uploader)?.1.defect.clone());
             watched.has_other_uploader |=
                 row.is_some_and(|it| it.1.is_uploader && it.1.error.is_none());
@@ -299,7 +306,9 @@ impl BackupSupervisor {
         }
         if let Some(uploader) = &watched.uploader {
             uploader.set_due(is_due);
+            uploader.set_able_member(has_able_member);
             let outcome = uploader.outcome();
+            awaits_owner = outcome.awaits_owner;
             watched.safe = if outcome.is_starting_over {
                 None
             } else {
@@ -369,6 +378,7 @@ impl BackupSupervisor {
                     .as_ref()
                     .is_ok_and(|it| it.target_of(stream).is_none()),
             error,
+            awaits_owner,
             fork: watched.fork.clone().filter(|_| watched.uploader.is_some()),
             defect,
             loss: watched.loss.clone().filter(|_| watched.uploader.is_some()),

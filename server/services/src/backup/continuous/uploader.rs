@@ -77,6 +77,8 @@ pub(super) struct UploadOutcome {
     pub(super) error: Option<String>,
     /// True if a process outside this cluster uploads the stream.
     pub(super) has_rival: bool,
+    /// See [`Upload::awaits_owner`].
+    pub(super) awaits_owner: bool,
     pub(super) fork: Option<String>,
     pub(super) damage: Option<String>,
     pub(super) loss: Option<String>,
@@ -96,6 +98,8 @@ struct UploaderFlags {
     outcome: Mutex<UploadOutcome>,
     /// Another member is to go on, once the snapshot under way is written.
     is_relieved: AtomicBool,
+    /// Another member reports no error, so it uploads what this one cannot.
+    has_able_member: AtomicBool,
     /// The thread ends after one more round.
     is_finishing: AtomicBool,
     is_dropped: AtomicBool,
@@ -252,6 +256,10 @@ impl Uploader {
         self.flags.is_relieved.store(!is_due, Ordering::Relaxed);
     }
 
+    pub(super) fn set_able_member(&self, has_one: bool) {
+        self.flags.has_able_member.store(has_one, Ordering::Relaxed);
+    }
+
     pub(super) fn request_check(&self) {
         self.flags.is_check_requested.store(true, Ordering::Relaxed);
     }
@@ -403,6 +411,9 @@ impl UploadLoop {
         if self.flags.is_check_requested.swap(false, Ordering::Relaxed) {
             upload.request_check();
         }
+        if self.flags.has_able_member.load(Ordering::Relaxed) {
+            upload.expect_other_member();
+        }
         let keep = setup.settings.lock().keep;
         self.upload
             .insert((target, upload))
@@ -441,6 +452,7 @@ impl UploadLoop {
             is_starting_over: moment.is_none() && error.is_none(),
             error: error.map(Error::to_string),
             has_rival: upload.is_some_and(Upload::has_rival),
+            awaits_owner: upload.is_some_and(Upload::awaits_owner),
             fork: upload.and_then(Upload::fork).map(ToString::to_string),
             damage: upload.and_then(Upload::damage).map(Error::to_string),
             loss: upload.and_then(Upload::loss).map(Error::to_string),
