@@ -6,6 +6,8 @@
 //! Without that leader, each node reports to a *substitute*: the lowest-numbered node that it is
 //! linked to, or itself. Nodes that the substitute does not hear from keep their last rates.
 
+mod transfers;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -19,20 +21,19 @@ use bailiwick_frame::{Protocol, ReplyRef};
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::clock::boot_ns;
 use bailiwick_group::group::{Group, ROOT_GROUP, TrimmedSize, evictable_fraction};
-use bailiwick_keyspace::AccountShare;
 use bailiwick_keyspace::codec::{Reader, put_varint};
+use bailiwick_keyspace::{AccountShare, KeyTransfer, ShareBasis, TransferKind};
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_runtime::{NextTurn, Task, Wait, rare, threads, wait};
 use bailiwick_state_machine::state::State;
 use parking_lot::Mutex;
 
+use transfers::{RecentTransfers, overcount_bytes};
+
 const DIVIDE_EVERY: Duration = Duration::from_millis(100);
 const REPORT_EVERY: Duration = Duration::from_millis(200);
 /// Pause between two steps of counting keys, in which clients have the group.
 const COUNT_PAUSE: Duration = Duration::from_micros(500);
-/// Time for which keys that have arrived may still be in the reports of their former group. To count
-/// them twice would evict them.
-const SETTLE_NS: u64 = 2 * REPORT_LIFE_NS;
 /// Maximum number of a group's accounts whose keys are sampled at a time, while its writes wait.
 const ESTIMATES_MAX: usize = 8;
 
@@ -54,16 +55,38 @@ struct BoardAnswer {
     is_from_root: bool,
 }
 
-/// An account that may have keys in other groups.
+/// A limit that a group may share with others. It need not have keys of it yet.
 #[derive(Default)]
 struct SeenAccount {
     limit_bytes: u64,
+    /// True if groups may be able to trim or evict.
+    can_make_room: bool,
     bytes: u64,
-    share: Option<AccountShare>,
-    arrival: u64,
-    settled_at_ns: u64,
+    basis: ShareBasis,
+    /// The share that the group has, and the basis of that.
+    given: (Option<AccountShare>, ShareBasis),
+    transfers: RecentTransfers,
     trimmed: Option<TrimmedSize>,
     evictable: Option<EvictableEstimate>,
+}
+
+/// The limits of one group.
+#[derive(Default)]
+struct SeenGroup {
+    accounts: SeenAccounts,
+    /// True if this node led it at the last look.
+    leads: bool,
+}
+
+/// The circumstances of a look at a group.
+#[derive(Clone, Copy)]
+struct GroupLook {
+    now_ns: u64,
+    /// True if this node has led the group since the previous look. Otherwise, the transfers that it
+    /// has applied since may be long past.
+    is_punctual: bool,
+    /// True if other nodes list their transfers.
+    hears_transfers: bool,
 }
 
 /// The last [`evictable_fraction`] of an account.
@@ -87,42 +110,76 @@ impl SeenAccount {
         Some(trimmed.saturating_sub(evictable))
     }
 
-    /// Adds its sizes under the number of its group. Without one, it only asks for those of the others.
-    fn add_uses(&self, uses: &mut LimitUses, name: &[u8], group: Option<u64>, now_ns: u64) {
-        uses.add(Resource::Memory, name, group.map(|it| (it, self.bytes)));
-        if let Some(trimmed) = self.trimmed {
-            let bytes = trimmed.bytes.min(self.bytes);
-            uses.add(Resource::TrimmedMemory, name, group.map(|it| (it, bytes)));
+    /// The size with which a transfer is listed, by the account from before it.
+    fn listed_bytes(&self, transfer: &KeyTransfer, look: GroupLook) -> u64 {
+        match transfer.kind {
+            TransferKind::Arrived if look.is_punctual => transfer.bytes,
+            // What can be trimmed or evicted must keep nobody from writing.
+            TransferKind::Departed if look.is_punctual && look.hears_transfers => {
+                let trimmed = self.trimmed.map(|it| it.bytes);
+                let kept = self.protected_bytes().or(trimmed);
+                let freeable = kept.map_or(0, |it| self.bytes.saturating_sub(it));
+                let fraction = freeable as f64 / self.bytes.max(1) as f64;
+                (transfer.bytes as f64 * (1.0 - fraction)) as u64
+            }
+            _ => 0,
         }
-        if let Some(bytes) = self.protected_bytes() {
+    }
+
+    /// Adds its sizes under the number of its group. Without one, it only asks for those of the others.
+    fn add_uses(
+        &self,
+        uses: &mut LimitUses,
+        name: &[u8],
+        group: Option<u64>,
+        hears_transfers: bool,
+    ) {
+        self.transfers.add_uses(uses, name, group);
+        let group = group.filter(|_| self.bytes > 0);
+        uses.add(Resource::Memory, name, group.map(|it| (it, self.bytes)));
+        if self.can_make_room {
+            let trimmed = self.trimmed.map(|it| it.bytes.min(self.bytes));
+            uses.add(Resource::TrimmedMemory, name, group.zip(trimmed));
             // Protected keys that count twice after a move could empty the cache of a third group.
-            let group = group.filter(|_| bytes == 0 || now_ns >= self.settled_at_ns);
-            uses.add(Resource::ProtectedMemory, name, group.map(|it| (it, bytes)));
+            let is_certain = hears_transfers || !self.transfers.has_new_arrival();
+            let protected = self.protected_bytes().filter(|it| *it == 0 || is_certain);
+            uses.add(Resource::ProtectedMemory, name, group.zip(protected));
         }
     }
 
     /// Each group keeps its protected bytes, and evictable keys share the rest of the limit. `None` if
-    /// no other group uses it.
-    fn share_among(&self, uses: &LimitUses, name: &[u8], group: u64) -> Option<AccountShare> {
+    /// no other group uses it. `overcount_bytes` is the error that moves cause in the sum of the uses.
+    fn share_among(
+        &self,
+        uses: &LimitUses,
+        name: &[u8],
+        group: u64,
+        overcount_bytes: i64,
+    ) -> Option<AccountShare> {
         let mut others = uses.by_user(Resource::Memory, name);
         others.remove(&group);
         let trimmed = uses.by_user(Resource::TrimmedMemory, name);
         let protected = uses.by_user(Resource::ProtectedMemory, name);
-        let [mut feed_room_bytes, mut free_bytes, mut unprotected] = [self.limit_bytes; 3];
+        let room_bytes = self.limit_bytes.saturating_add_signed(overcount_bytes);
+        let [mut feed_room_bytes, mut unprotected] = [room_bytes; 2];
+        let mut taken_bytes = 0_u64;
         let mut evictable = Vec::new();
         for (other, &bytes) in &others {
             let trimmed = trimmed.get(other).map_or(bytes, |it| bytes.min(*it));
             let protected = protected.get(other).map(|it| trimmed.min(*it));
             feed_room_bytes = feed_room_bytes.saturating_sub(bytes);
             // A group without an estimate promises no room, and claims only an equal part.
-            free_bytes = free_bytes.saturating_sub(protected.unwrap_or(trimmed));
+            taken_bytes = taken_bytes.saturating_add(protected.unwrap_or(trimmed));
             unprotected = unprotected.saturating_sub(protected.unwrap_or(0));
             evictable.push(trimmed - protected.unwrap_or(0));
         }
         let kept = self.protected_bytes().unwrap_or(0).min(unprotected);
-        (!others.is_empty()).then(|| AccountShare {
+        let free_bytes =
+            i128::from(self.limit_bytes) + i128::from(overcount_bytes) - i128::from(taken_bytes);
+        (!others.is_empty() || overcount_bytes < 0).then(|| AccountShare {
             feed_room_bytes,
-            free_bytes,
+            free_bytes: free_bytes.max(0) as u64,
+            overuse_bytes: (-free_bytes).max(0) as u64,
             fair_bytes: kept + fair_share(unprotected - kept, evictable),
             groups: others.len() as u64 + 1,
         })
@@ -208,21 +265,30 @@ fn post(node: &NodeCore, report: &[u8]) -> Option<BoardAnswer> {
 }
 
 fn divide(node: &NodeCore, exchange: &Mutex<UseExchange>) {
-    let mut seen = BTreeMap::<GroupId, SeenAccounts>::new();
+    let mut seen = BTreeMap::<GroupId, SeenGroup>::new();
     while node.policies().has_limits() && !node.attention.has(Condition::Closing) {
         let groups = node.group_replicas.all().clone();
+        let until = Instant::now() + DIVIDE_EVERY;
+        groups.values().for_each(|group| count_keys(group, until));
         let (id, now_ns, mut uses) = (own_id(node), boot_ns(), LimitUses::default());
+        let hears_transfers = node.lasting_level() >= Level::V9;
         seen.retain(|id, _| groups.contains_key(id));
         for (id, group) in groups.iter() {
-            let accounts = seen.entry(*id).or_default();
+            let (seen, leads) = (seen.entry(*id).or_default(), group.standing().leads());
             if let Some(state) = group.state_unless_held() {
-                *accounts = look_at(&state, accounts, now_ns);
-                renew_estimates(&state, accounts, now_ns);
+                let look = GroupLook {
+                    now_ns,
+                    is_punctual: std::mem::replace(&mut seen.leads, leads) && leads,
+                    hears_transfers,
+                };
+                seen.accounts = look_at(&state, std::mem::take(&mut seen.accounts), look);
+                renew_estimates(&state, &mut seen.accounts, now_ns);
             }
             // A follower may be behind. It only asks, so that it knows its share when it leads.
-            let user = group.standing().leads().then_some(u64::from(id.0));
-            for (name, it) in &*accounts {
-                it.add_uses(&mut uses, name, user, now_ns);
+            let user = leads.then_some(u64::from(id.0));
+            for (name, it) in &mut seen.accounts {
+                it.transfers.expire(now_ns);
+                it.add_uses(&mut uses, name, user, hears_transfers);
             }
         }
         node.limits
@@ -231,6 +297,9 @@ fn divide(node: &NodeCore, exchange: &Mutex<UseExchange>) {
             .measure(node.policies().rate_limits(), id, now_ns, &mut uses);
         let mut exchange = exchange.lock();
         exchange.own = uses.clone();
+        if !hears_transfers {
+            exchange.own.remove(Resource::Transfers);
+        }
         if now_ns < exchange.heard_at_ns + REPORT_LIFE_NS {
             uses.complete(&exchange.heard);
         }
@@ -239,10 +308,9 @@ fn divide(node: &NodeCore, exchange: &Mutex<UseExchange>) {
         drop(exchange);
         node.limits.rates.lock().divide(id, &uses);
         rare::delay("limit-uses-measured");
-        let until = Instant::now() + DIVIDE_EVERY;
+        let mut overcounts = BTreeMap::new();
         for (id, group) in groups.iter() {
-            give_shares(group, &seen[id], &uses, now_ns);
-            count_keys(group, until);
+            give_shares(group, &seen[id].accounts, &uses, &mut overcounts);
         }
         drop(groups);
         wait::pause(until.saturating_duration_since(Instant::now()));
@@ -250,30 +318,37 @@ fn divide(node: &NodeCore, exchange: &Mutex<UseExchange>) {
     node.limits.is_sharing.store(false, Ordering::Release);
 }
 
-/// Returns the accounts of whole prefixes. A child is in one group.
-fn look_at(state: &State, before: &SeenAccounts, now_ns: u64) -> SeenAccounts {
-    let rules = state.authority.policies().memory_limits().iter();
-    let seen = rules.filter_map(|(prefix, _, limit_bytes)| {
-        let account = state.keyspace.ledger.account(prefix)?;
-        let settled_at_ns = match before.get(prefix) {
-            _ if account.arrival == 0 => 0,
-            Some(known) if known.arrival == account.arrival => known.settled_at_ns,
-            _ => now_ns + SETTLE_NS,
-        };
-        let trimmed = before
-            .get(prefix)
-            .and_then(|it| it.trimmed)
-            .filter(|it| now_ns < it.valid_until_ns);
-        let seen = SeenAccount {
-            trimmed: trimmed.or_else(|| TrimmedSize::measure(state, prefix, limit_bytes, now_ns)),
-            limit_bytes,
-            bytes: account.usage.bytes,
-            share: account.share,
-            arrival: account.arrival,
-            settled_at_ns,
-            evictable: before.get(prefix).and_then(|it| it.evictable),
-        };
-        Some((prefix.to_vec(), seen))
+/// Returns the limits of whole prefixes that concern a group. A child is in one group.
+fn look_at(state: &State, mut before: SeenAccounts, look: GroupLook) -> SeenAccounts {
+    let (ledger, now_ns) = (&state.keyspace.ledger, look.now_ns);
+    let seen = ledger.shared_scopes().filter_map(|(prefix, rule, scope)| {
+        let mut seen = before.remove(prefix).unwrap_or_default();
+        for transfer in scope.transfers_after(seen.basis) {
+            let bytes = seen.listed_bytes(transfer, look);
+            seen.transfers.add(transfer, bytes, now_ns);
+        }
+        let (limit_bytes, bytes) = (rule.limit_bytes, ledger.settled_bytes(prefix));
+        // A group has to know its share before its first key is written, or arrives.
+        let is_concerned = bytes > 0
+            || scope.given.0.is_some()
+            || !seen.transfers.is_empty()
+            || state.authority.has_keys_under(prefix);
+        let trimmed = seen
+            .trimmed
+            .filter(|it| now_ns < it.valid_until_ns && seen.basis == scope.basis);
+        is_concerned.then(|| {
+            let seen = SeenAccount {
+                limit_bytes,
+                can_make_room: rule.can_make_room,
+                bytes,
+                basis: scope.basis,
+                given: scope.given,
+                trimmed: trimmed
+                    .or_else(|| TrimmedSize::measure(state, prefix, limit_bytes, now_ns)),
+                ..seen
+            };
+            (prefix.to_vec(), seen)
+        })
     });
     seen.collect()
 }
@@ -282,7 +357,9 @@ fn look_at(state: &State, before: &SeenAccounts, now_ns: u64) -> SeenAccounts {
 fn renew_estimates(state: &State, accounts: &mut SeenAccounts, now_ns: u64) {
     let version = state.authority.policies().version();
     let mut due = Vec::from_iter(accounts.iter_mut().filter(|(_, seen)| {
-        seen.share.is_some_and(|it| seen.bytes > it.feed_room_bytes)
+        seen.given
+            .0
+            .is_some_and(|it| seen.bytes > it.feed_room_bytes)
             || seen
                 .evictable
                 .is_none_or(|it| (it.at_bytes, it.version) != (seen.bytes, version))
@@ -304,12 +381,19 @@ fn renew_estimates(state: &State, accounts: &mut SeenAccounts, now_ns: u64) {
     }
 }
 
-fn give_shares(group: &Group, accounts: &SeenAccounts, uses: &LimitUses, now_ns: u64) {
+/// `overcounts` keeps the [`overcount_bytes`] of each limit for the next group.
+fn give_shares<'a>(
+    group: &Group,
+    accounts: &'a SeenAccounts,
+    uses: &LimitUses,
+    overcounts: &mut BTreeMap<&'a [u8], i64>,
+) {
     let changes = Vec::from_iter(accounts.iter().filter_map(|(name, it)| {
-        let share = it
-            .share_among(uses, name, group.id().0.into())
-            .filter(|_| now_ns >= it.settled_at_ns);
-        (share != it.share).then_some((name, it, share))
+        let overcount = *overcounts
+            .entry(name)
+            .or_insert_with(|| overcount_bytes(uses, name));
+        let share = it.share_among(uses, name, group.id().0.into(), overcount);
+        ((share, it.basis) != it.given).then_some((name, it, share))
     }));
     if changes.is_empty() {
         return;
@@ -319,7 +403,7 @@ fn give_shares(group: &Group, accounts: &SeenAccounts, uses: &LimitUses, now_ns:
             if state.authority.policies().memory_limits().get(name)
                 == Some((None, seen.limit_bytes))
             {
-                state.keyspace.ledger.set_share(name, seen.arrival, share);
+                state.keyspace.ledger.set_share(name, seen.basis, share);
             }
         }
     });
@@ -342,11 +426,10 @@ fn count_keys(group: &Group, until: Instant) {
 mod tests {
     use super::*;
 
-    const NOW_NS: u64 = 1;
-
     fn account(bytes: u64, fraction: Option<f64>) -> SeenAccount {
         SeenAccount {
             limit_bytes: 100,
+            can_make_room: true,
             bytes,
             evictable: fraction.map(|fraction| EvictableEstimate {
                 fraction,
@@ -366,15 +449,24 @@ mod tests {
 
     /// For each group, the size to which it evicts, and that above which it is full without victims.
     fn shares(accounts: &[SeenAccount]) -> Vec<(u64, u64)> {
+        shares_with(accounts, true)
+    }
+
+    fn shares_with(accounts: &[SeenAccount], hears_transfers: bool) -> Vec<(u64, u64)> {
         let (mut uses, mut report) = (LimitUses::default(), Vec::new());
         for (group, it) in (0..).zip(accounts) {
-            it.add_uses(&mut uses, b"t:", Some(group), NOW_NS);
+            it.add_uses(&mut uses, b"t:", Some(group), hears_transfers);
+        }
+        if !hears_transfers {
+            uses.remove(Resource::Transfers);
         }
         uses.put(&mut report);
         let uses = LimitUses::take(&mut Reader::new(&report)).unwrap();
         (0..)
             .zip(accounts)
-            .filter_map(|(group, it)| it.share_among(&uses, b"t:", group))
+            .filter_map(|(group, it)| {
+                it.share_among(&uses, b"t:", group, overcount_bytes(&uses, b"t:"))
+            })
             .map(|it| (it.fair_bytes, it.free_bytes))
             .collect()
     }
@@ -400,12 +492,43 @@ mod tests {
         assert!(shares(&[durable(30)]).is_empty());
     }
 
+    /// The account after a transfer of 60 bytes.
+    fn after(kind: TransferKind, mut account: SeenAccount) -> SeenAccount {
+        let transfer = KeyTransfer {
+            partition: 7,
+            kind,
+            bytes: 60,
+        };
+        let look = GroupLook {
+            now_ns: 0,
+            is_punctual: true,
+            hears_transfers: true,
+        };
+        let listed_bytes = account.listed_bytes(&transfer, look);
+        account.transfers.add(&transfer, listed_bytes, 0);
+        match kind {
+            TransferKind::Departed => account.bytes -= 60,
+            _ => account.bytes += 60,
+        }
+        account
+    }
+
     #[test]
     fn moved_keys_are_not_protected_twice() {
-        let arrived = SeenAccount {
-            settled_at_ns: NOW_NS + 1,
-            ..durable(60)
-        };
-        assert_eq!(shares(&[cache(20), durable(60), arrived])[0].0, 20);
+        let accounts = [
+            cache(20),
+            durable(60),
+            after(TransferKind::Arrived, durable(0)),
+        ];
+        assert_eq!(shares(&accounts)[0], (40, 40));
+        assert_eq!(shares_with(&accounts, false)[0].0, 20);
+    }
+
+    #[test]
+    fn keys_on_their_way_keep_their_room_unless_they_are_evictable() {
+        for (source, free_bytes) in [(durable(60), 40), (account(60, None), 40), (cache(61), 100)] {
+            let accounts = [durable(30), after(TransferKind::Departed, source)];
+            assert_eq!(shares(&accounts)[0].1, free_bytes);
+        }
     }
 }

@@ -4,10 +4,13 @@
 //! (`databases::booking`). Sizes differ between replicas, so **only the marks of full prefixes are
 //! replicated state**: the leader sets them by its own accounts, through the log.
 
+pub(crate) mod sharing;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use crate::{KeyHash, PrefixMap, Scope, Scopes};
+use sharing::{AccountShare, PendingArrival, SharedScope};
 
 /// Estimated memory of a [`Holding`] with its account, and of each hash in it.
 const HOLDING_BYTES: usize = 512;
@@ -35,21 +38,6 @@ pub struct AccountRule {
     pub counts_frequency: Option<bool>,
 }
 
-/// What the keys in other groups leave of a limit.
-///
-/// Invariant: `feed_room_bytes` is at most `free_bytes` and `fair_bytes`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AccountShare {
-    /// What is left now. Above this, feeds are trimmed.
-    pub feed_room_bytes: u64,
-    /// What is left once they have trimmed and evicted all that they can.
-    pub free_bytes: u64,
-    /// This group's protected bytes and its fair part of the rest. Above this, it evicts.
-    pub fair_bytes: u64,
-    /// Number of groups that share the limit.
-    pub groups: u64,
-}
-
 /// Figures of an account, or of all accounts of a rule.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AccountUsage {
@@ -62,9 +50,6 @@ pub struct AccountUsage {
 #[derive(Default)]
 pub struct Account {
     pub usage: AccountUsage,
-    /// Changes when keys come that were not written here, and so may still count in another group; 0
-    /// if none have.
-    pub arrival: u64,
     /// `None` if the whole limit is for this group.
     pub share: Option<AccountShare>,
     /// Its size when it was marked as full, or was last counted.
@@ -91,7 +76,8 @@ pub(crate) struct Booking<'a> {
     pub(crate) hash: KeyHash,
     /// Before and after; 0 for an absent key.
     pub(crate) bytes: (u64, u64),
-    pub(crate) is_arrival: bool,
+    /// True if a pass has reached the key, which has not changed.
+    pub(crate) is_from_pass: bool,
 }
 
 /// The accounts of a keyspace. It has no more of them than keys under each rule.
@@ -113,7 +99,12 @@ pub struct Ledger {
     full: PrefixMap<Fullness>,
     /// The scopes that may have to evict, or whose mark may be wrong.
     due: BTreeSet<Box<[u8]>>,
-    arrivals: u64,
+    /// By prefix of the rule.
+    shared: BTreeMap<Box<[u8]>, SharedScope>,
+    /// For those of them that the present passes concern, the bytes that were taken out of the account
+    /// to be counted again, less those that have been booked since.
+    uncounted: BTreeMap<Box<[u8]>, i64>,
+    arrivals: Vec<PendingArrival>,
     pub(crate) memory_bytes: usize,
     /// What the commands of the present log entry have claimed for each scope.
     pub claimed: BTreeMap<Box<[u8]>, u64>,
@@ -123,12 +114,7 @@ impl Account {
     /// Returns this group's share of a limit.
     #[must_use]
     pub fn share_of(&self, limit_bytes: u64) -> AccountShare {
-        self.share.unwrap_or(AccountShare {
-            free_bytes: limit_bytes,
-            fair_bytes: limit_bytes,
-            feed_room_bytes: limit_bytes,
-            groups: 1,
-        })
+        self.share.unwrap_or(AccountShare::whole(limit_bytes))
     }
 
     /// Returns the mark that fits an account that is already marked, and is still over its limit.
@@ -178,7 +164,7 @@ impl Ledger {
     #[must_use]
     #[inline]
     pub fn is_counting(&self) -> bool {
-        !self.passes.is_empty()
+        !self.passes.is_empty() || !self.uncounted.is_empty()
     }
 
     /// Whether a rule goes by the use of keys.
@@ -200,12 +186,13 @@ impl Ledger {
         std::iter::successors(self.full.longest(key), |it| self.full.parent(it.0)).map(|it| it.0)
     }
 
-    /// Returns the number of full scopes that have this name, or the rule with this prefix.
+    /// Returns the number of full scopes with keys that have this name, or the rule with this prefix.
     #[must_use]
     pub fn count_full(&self, name: &[u8]) -> u64 {
         let scopes = self
             .full
             .under(name)
+            .filter(|it| self.accounts.contains_key(it.0))
             .filter_map(|it| self.rules.named(it.0));
         scopes
             .filter(|it| it.name == name || it.prefix == name)
@@ -250,18 +237,6 @@ impl Ledger {
             .map(|it| &**it)
     }
 
-    /// Sets the share of an account, unless keys have arrived since it was worked out.
-    pub fn set_share(&mut self, name: &[u8], arrival: u64, share: Option<AccountShare>) {
-        if let Some(account) = self
-            .accounts
-            .get_mut(name)
-            .filter(|it| it.arrival == arrival)
-        {
-            account.share = share;
-            self.review(name);
-        }
-    }
-
     /// Counts the eviction of a key.
     pub fn note_evicted(&mut self, key: &[u8]) {
         for scope in self.rules.of(key) {
@@ -282,15 +257,20 @@ impl Ledger {
         let new = BTreeSet::from_iter(added.chain(heirs).map(Box::<[u8]>::from));
         let mut names = Vec::from_iter(self.accounts.keys().cloned());
         for name in &names {
-            let scope = rules.named(name).filter(|it| !new.contains(it.prefix));
-            if scope.is_none() {
+            if rules.named(name).is_none_or(|it| new.contains(it.prefix)) {
                 self.drop_holdings(name, (0, 0), (usize::MAX, usize::MAX));
-            } else if scope.map(|it| it.rule) != self.rules.named(name).map(|it| it.rule)
-                && let Some(account) = self.accounts.get_mut(name)
-            {
-                account.share = None;
             }
         }
+        let mut before = std::mem::take(&mut self.shared);
+        for (prefix, _, rule) in rules.iter().filter(|it| it.1.is_none()) {
+            let mut scope = before.remove(prefix).unwrap_or_default();
+            if self.rules.get(prefix) != Some((None, rule)) {
+                scope.given = (None, scope.basis);
+            }
+            self.shared.insert(prefix.into(), scope);
+        }
+        self.uncounted
+            .retain(|name, _| self.shared.contains_key(name));
         let total = |prefix: &[u8]| self.totals.get(prefix).copied().unwrap_or_default();
         self.totals = rules.iter().map(|it| (it.0.into(), total(it.0))).collect();
         self.clocks = rules
@@ -299,7 +279,7 @@ impl Ledger {
             .collect();
         self.rules = rules;
         names.extend(self.full.iter().map(|it| it.0.into()));
-        names.iter().for_each(|name| self.review(name));
+        names.iter().for_each(|name| self.refresh_share(name));
         new
     }
 
@@ -313,17 +293,24 @@ impl Ledger {
         if let Some(total) = self.totals.get_mut(scope.prefix) {
             change(&mut total.keys, &mut total.bytes);
         }
+        if booking.is_from_pass {
+            self.note_uncounted(scope.name, -after.cast_signed());
+        }
         let account = match self.accounts.get_mut(scope.name) {
             Some(account) => account,
-            None => self.accounts.entry(scope.name.into()).or_default(),
+            None => {
+                let account = Account {
+                    share: self.present_share(scope.name),
+                    ..Account::default()
+                };
+                self.accounts.entry(scope.name.into()).or_insert(account)
+            }
         };
         let is_over =
             |it: &Account| it.usage.bytes > it.share_of(scope.rule.limit_bytes).feed_room_bytes;
         let was_over = is_over(account);
         change(&mut account.usage.keys, &mut account.usage.bytes);
-        if booking.is_arrival {
-            self.arrivals += 1;
-            (account.arrival, account.share) = (self.arrivals, None);
+        if booking.is_from_pass {
             account.full_at_bytes = account.usage.bytes;
         }
         let holding = account.holdings.entry(booking.table).or_insert_with(|| {
@@ -347,20 +334,31 @@ impl Ledger {
     }
 
     /// Takes the tables from `first` to `last`, whose keys begin with `head`, out of all accounts.
-    pub(crate) fn drop_tables(&mut self, head: &[u8], first: (usize, usize), last: (usize, usize)) {
+    /// Returns the scopes that have lost keys, with the size of these.
+    pub(crate) fn drop_tables(
+        &mut self,
+        head: &[u8],
+        first: (usize, usize),
+        last: (usize, usize),
+    ) -> Vec<(Box<[u8]>, u64)> {
         let below = self.accounts.range::<[u8], _>((Excluded(head), Unbounded));
         let below = below.take_while(|it| it.0.starts_with(head));
         let below = below.filter(|it| it.1.holdings.range(first..=last).next().is_some());
         let above = self.rules.of(head).map(|it| it.name.into());
+        let mut dropped = Vec::new();
         for name in Vec::from_iter(below.map(|it| it.0.clone()).chain(above)) {
-            self.drop_holdings(&name, first, last);
+            let bytes = self.drop_holdings(&name, first, last);
+            dropped.extend((bytes > 0).then_some((name, bytes)));
         }
+        dropped
     }
 
-    fn drop_holdings(&mut self, name: &[u8], first: (usize, usize), last: (usize, usize)) {
+    /// Returns the size of their keys.
+    fn drop_holdings(&mut self, name: &[u8], first: (usize, usize), last: (usize, usize)) -> u64 {
         let Some(account) = self.accounts.get_mut(name) else {
-            return;
+            return 0;
         };
+        let mut dropped_bytes = 0;
         let mut total = self
             .rules
             .named(name)
@@ -371,12 +369,14 @@ impl Ledger {
                 usage.bytes = usage.bytes.saturating_sub(holding.bytes);
             }
             self.memory_bytes -= HOLDING_BYTES + HASH_BYTES * holding.hashes.len();
+            dropped_bytes += holding.bytes;
             account.holdings.remove(&table);
         }
         if account.holdings.is_empty() {
             self.accounts.remove(name);
         }
         self.review(name);
+        dropped_bytes
     }
 
     /// Lists a scope as due, or takes it off the list.
@@ -388,7 +388,10 @@ impl Ledger {
             .zip(self.account(name));
         let over =
             both.filter(|(rule, it)| it.usage.bytes > it.share_of(rule.limit_bytes).free_bytes);
-        let fitting = over.map(|(rule, account)| account.fullness(rule.limit_bytes));
+        let fitting = match both {
+            Some(_) => over.map(|(rule, account)| account.fullness(rule.limit_bytes)),
+            None => self.is_full_elsewhere(name).then_some(Fullness::Full),
+        };
         let makes_room = both.is_some_and(|(rule, it)| {
             rule.can_make_room && it.usage.bytes > it.share_of(rule.limit_bytes).feed_room_bytes
         });

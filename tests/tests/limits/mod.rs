@@ -1,7 +1,8 @@
 //! Limits of prefixes: `memory` and `rates` on a single node, and `places` with several groups.
-//! `remedies` tests that a full prefix can make room again.
+//! `moves` has keys that change groups, and `remedies` tests that a full prefix can make room again.
 
 mod memory;
+mod moves;
 mod places;
 mod rates;
 mod remedies;

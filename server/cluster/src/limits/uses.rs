@@ -22,6 +22,10 @@ pub enum Resource {
     TrimmedMemory = 2,
     /// The bytes that a group can neither trim nor evict, if the limit evicts; from level 8 on.
     ProtectedMemory = 3,
+    /// The partitions that groups have lately gained or lost; from level 9 on. A user is the hash of a
+    /// partition in its upper half, and the group in its lower. An amount is twice the bytes, plus 1 if
+    /// the group has them.
+    Transfers = 4,
 }
 
 /// Amounts by limit and by the number of their user. A limit without users only asks for those of
@@ -61,6 +65,11 @@ impl LimitUses {
             .0
             .retain(|(resource, _), _| *resource == Resource::Rate);
         rates
+    }
+
+    /// Removes the uses of a resource.
+    pub fn remove(&mut self, resource: Resource) {
+        self.0.retain(|limit, _| limit.0 != resource);
     }
 
     /// Adds the further users that `other` knows of the limits that are named here.
@@ -108,6 +117,7 @@ impl LimitUses {
                 [0] => Resource::Memory,
                 [2] => Resource::TrimmedMemory,
                 [3] => Resource::ProtectedMemory,
+                [4] => Resource::Transfers,
                 _ => Resource::Rate,
             };
             let users = uses

@@ -64,7 +64,7 @@ impl Keyspace {
                             head,
                             hash: table.hash(entry.key()),
                             bytes: (0, entry.booked_bytes()),
-                            is_arrival: true,
+                            is_from_pass: true,
                         };
                         self.ledger.book(scope, booking);
                     }
@@ -76,6 +76,7 @@ impl Keyspace {
             }
             keys = keys.saturating_sub(len);
         }
+        self.ledger.settle_passes();
     }
 
     /// Returns the clock for a key, whose prefix may evict by another policy than the node.
@@ -132,7 +133,7 @@ impl Keyspace {
             head: prefix_of(&partition.name),
             hash: self.hash(key),
             bytes: (before, after),
-            is_arrival: false,
+            is_from_pass: false,
         };
         let (passes, position) = (
             self.ledger.passes.get(&slot),
@@ -163,11 +164,22 @@ impl Keyspace {
             .drop_tables(head, (slot, database), (slot, database));
     }
 
-    /// Takes a partition out of the accounts.
+    /// Takes a partition out of the accounts, until a pass has booked its keys again.
     pub(super) fn unbook(&mut self, slot: usize) {
         let head = prefix_of(&self.partitions[slot].name);
-        self.ledger.drop_tables(head, (slot, 0), (slot, usize::MAX));
+        for (name, bytes) in self.ledger.drop_tables(head, (slot, 0), (slot, usize::MAX)) {
+            self.ledger.note_uncounted(&name, bytes.cast_signed());
+        }
         self.ledger.passes.remove(&slot);
+    }
+
+    /// Takes a partition out of the accounts, because another group is to serve its keys.
+    pub(super) fn book_departure(&mut self, slot: usize) {
+        let name = &self.partitions[slot].name;
+        let dropped = self
+            .ledger
+            .drop_tables(prefix_of(name), (slot, 0), (slot, usize::MAX));
+        self.ledger.note_departure(name, dropped);
     }
 
     /// Has the keys of a partition counted anew.

@@ -361,6 +361,7 @@ impl Keyspace {
                 None => self.garbage.push(Garbage::Table(cleared)),
             }
         }
+        self.ledger.note_flush();
         self.awaited.note_cleared();
     }
 

@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use super::Keyspace;
 use crate::partition::{Partition, Tracked};
 use crate::slot_range::prefix_of;
-use crate::{Changes, Entry, Expiry, Garbage, NewValue, SlotRange, Stamp, Table, Visibility};
+use crate::{
+    Changes, Entry, Expiry, Garbage, NewValue, SlotRange, Stamp, Table, TransferKind, Visibility,
+};
 
 impl Keyspace {
     /// Adds an empty partition.
@@ -68,6 +70,7 @@ impl Keyspace {
         if self.is_unsorted(parent) {
             self.finish_sorting_of(into);
         }
+        self.ledger.note_merge(self.slot_of(prefix), parent);
         let partition = self.take_partition(prefix);
         if partition.arrival != self.partitions[parent].arrival {
             self.note_arrival(into);
@@ -123,7 +126,20 @@ impl Keyspace {
     pub fn show_partition(&mut self, prefix: &[u8], visibility: Visibility) {
         self.finish_sorting_of(prefix);
         let slot = self.slot_of(prefix);
+        let before = self.partitions[slot].visibility;
+        if visibility != Visibility::Served {
+            self.book_departure(slot);
+        }
         self.update(slot, |partition| partition.visibility = visibility);
+        match before {
+            Visibility::Staged => self
+                .ledger
+                .note_arrival(prefix, slot, TransferKind::Arrived),
+            Visibility::Frozen => self
+                .ledger
+                .note_arrival(prefix, slot, TransferKind::Returned),
+            Visibility::Served => {}
+        }
         self.unname(prefix, slot as u32);
         self.name(prefix, slot as u32, visibility);
     }

@@ -298,7 +298,8 @@ impl<'a> VictimSearch<'a> {
         };
         let has_room = (!keyspace.ledger.is_counting()).then_some(false);
         let Some(account) = keyspace.ledger.account(name) else {
-            return has_room;
+            let is_full = keyspace.ledger.is_full_elsewhere(name);
+            return is_full.then_some(true).or(has_room);
         };
         let share = account.share_of(scope.rule);
         let mut bytes = account.usage.bytes.saturating_sub(self.freed_bytes(name));

@@ -2,7 +2,7 @@
 
 use bailiwick_authority::policy::{Policies, PolicyChange};
 use bailiwick_frame::RequestBuf;
-use bailiwick_keyspace::{AccessPolicy, AccountShare};
+use bailiwick_keyspace::{AccessPolicy, AccountShare, ShareBasis};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::{EntryHead, EntryWriter, Executor, Origin};
@@ -166,12 +166,12 @@ fn a_group_evicts_to_its_share_but_is_only_full_beyond_what_the_others_can_free(
         feed_room_bytes: 0,
         fair_bytes: 1000,
         free_bytes: 4900,
+        overuse_bytes: 0,
         groups: 2,
     };
     let mut state = leader.shared.state.write();
     let ledger = &mut state.keyspace.ledger;
-    let arrival = ledger.account(b"a:cache:").unwrap().arrival;
-    ledger.set_share(b"a:cache:", arrival, Some(share));
+    ledger.set_share(b"a:cache:", ShareBasis::default(), Some(share));
     drop(state);
     let plan = leader.plan_after("a:cache:kept:", 3);
     assert_eq!((plan.victims.len(), plan.marks.len()), (1, 0));
