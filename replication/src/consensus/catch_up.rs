@@ -21,9 +21,8 @@ use crate::{ConfigurationId, LogIndex, NodeId};
 /// Size of one step in bytes. Small in tests, so that there are many steps.
 pub(super) const STEP_BYTES: usize = if cfg!(test) { 720 } else { 1 << 20 };
 
-/// An entry is never divided. An answer of this many steps' size is not repeated while it may be on
-/// its way.
-pub(super) const LARGE_STEPS: usize = 4;
+/// An entry is never divided. An answer of this many steps' size is taken from any node.
+const LARGE_STEPS: usize = 4;
 
 /// A fetch under way.
 #[derive(Debug)]
@@ -127,7 +126,8 @@ impl Replica {
     pub fn fall_behind(&mut self, source: NodeId) {
         let (ticks, here) = (self.ticks, LogIndex(self.log.lock().decided()));
         let is_busy = |catch_up: &CatchUp| {
-            !catch_up.is_silent(ticks, self.retry_ticks()) && catch_up.may_help(here)
+            let patience_ticks = self.retry_ticks() + self.allowance_ticks(catch_up.source);
+            !catch_up.is_silent(ticks, patience_ticks) && catch_up.may_help(here)
         };
         let is_busy = self.catch_up.as_ref().is_some_and(is_busy);
         let is_out = self.is_shut_out() || self.contradiction.is_some();
@@ -310,13 +310,18 @@ impl Replica {
     pub(super) fn tick_catch_up(&mut self) {
         let ticks = self.ticks;
         let (others, retry_ticks) = (self.others(), self.retry_ticks());
+        let source = self.catch_up.as_ref().map(|it| it.source);
+        let allowance_ticks = source.map_or(0, |it| self.allowance_ticks(it));
         let Some(catch_up) = &mut self.catch_up else {
             return;
         };
-        if catch_up.checkpoint.is_some() || ticks < catch_up.asked_at + retry_ticks / 2 {
+        let here = LogIndex(self.log.lock().decided());
+        let awaits_step = catch_up.asked == Some(here) && catch_up.may_help(here);
+        let wait_ticks = retry_ticks / 2 + if awaits_step { allowance_ticks } else { 0 };
+        if catch_up.checkpoint.is_some() || ticks < catch_up.asked_at + wait_ticks {
             return;
         }
-        if catch_up.is_silent(ticks, retry_ticks) {
+        if catch_up.is_silent(ticks, retry_ticks + allowance_ticks) {
             let next = others.iter().find(|node| **node > catch_up.source);
             if let Some(next) = next.or(others.first()) {
                 catch_up.source = *next;

@@ -23,6 +23,7 @@
 //! * **Fewer messages and syncs** for members that a majority does not need (`thrift`).
 //! * **Round trips** are timed, so that the caller knows when to overlap entries (`distance`).
 //!   Election periods, leases and windows follow those of the links (`round_trips`).
+//!   Timeouts wait for what a congested link is still delivering (`congestion`).
 //! * **Idle groups** stop their ticks (`quiet`), and share their heartbeats (`heartbeats`).
 //! * **Configurations** end with an entry of this module's own (a Seal), never with the crate's
 //!   StopSign, which it counts twice. [`Replica::begin_configuration`] then starts a new instance.
@@ -42,6 +43,7 @@
 //! nanoseconds of a clock that never stands still, suspend included.
 
 mod catch_up;
+mod congestion;
 mod distance;
 mod engine;
 mod entry;
@@ -172,6 +174,8 @@ pub struct Replica {
     steps_in_flight: BTreeMap<NodeId, StepsInFlight>,
     /// In nanoseconds.
     round_trips: BTreeMap<NodeId, u64>,
+    /// Of the congested links, in nanoseconds.
+    allowances: BTreeMap<NodeId, u64>,
     /// The last entry that each of some nodes may fetch; zero if it gets no answer.
     fetch_limits: BTreeMap<NodeId, LogIndex>,
     /// Set while this member makes up for votes that it has forgotten.
@@ -266,6 +270,7 @@ impl Replica {
             catch_up: None,
             steps_in_flight: BTreeMap::new(),
             round_trips: BTreeMap::new(),
+            allowances: BTreeMap::new(),
             fetch_limits: BTreeMap::new(),
             healing: None,
             contradiction: None,
@@ -397,6 +402,7 @@ impl Replica {
         if now >= self.quarantined_until
             && !self.is_stalled
             && now >= self.engine_ticked_at + self.engine_tick_ns
+            && !self.awaits_heartbeat(now)
             && self.is_engine_tick_due()
             && let Engine::Paxos(instance) = &mut self.engine
         {

@@ -141,14 +141,21 @@ impl Replica {
             // Nothing can arrive before a session is open; opening it makes the crate begin anew.
             return;
         };
-        if let CrateMessage::SequencePaxos(PaxosMessage {
-            msg: PaxosMsg::Promise(promise),
-            ..
-        }) = &mut message
-            && !self.goes_with(to)
-        {
-            // The log may be very long, and will not be needed.
-            promise.log_sync = None;
+        if let CrateMessage::SequencePaxos(paxos) = &mut message {
+            match &mut paxos.msg {
+                PaxosMsg::Promise(promise) => {
+                    if !self.admit_promise(to, promise.n, now) {
+                        return;
+                    }
+                    if !self.goes_with(to) {
+                        // The log may be very long, and will not be needed.
+                        promise.log_sync = None;
+                    }
+                }
+                // The Promise that follows it is a new one, even for the same ballot.
+                PaxosMsg::PrepareReq(_) => self.peers.entry(to).or_default().sent_promise = None,
+                _ => {}
+            }
         }
         if !self.complete(&mut message, to) {
             let decided = LogIndex(self.log.lock().decided());

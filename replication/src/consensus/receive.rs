@@ -156,6 +156,7 @@ impl Replica {
                     && let HeartbeatMsg::Reply(reply) = &heartbeat.msg
                     && reply.round == self.heartbeat_round
                 {
+                    peer.answered_round = reply.round;
                     self.time_heartbeat(from, now);
                 }
                 self.handle_consensus(from, *message, now);

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::catch_up::{LARGE_STEPS, STEP_BYTES};
+use super::catch_up::STEP_BYTES;
 use super::message::Message;
 use super::{MAX_WINDOW_BYTES, Replica};
 use crate::link::Class;
@@ -17,6 +17,8 @@ use crate::{Level, LogIndex, NodeId};
 
 /// Ticks that a step's size is given to arrive, before steps are sent again.
 const TICKS_PER_STEP: u64 = 3;
+/// Steps of this total size are not repeated while they may be on their way.
+const SLOW_BYTES: usize = STEP_BYTES / 8;
 /// Maximum number of steps that one request releases. Reading them holds up the group.
 const STEPS_PER_REQUEST: usize = 4;
 
@@ -26,7 +28,7 @@ pub(super) struct StepsInFlight {
     /// The entry before the first step.
     behind: LogIndex,
     steps: VecDeque<SentStep>,
-    /// The tick from which they count as lost.
+    /// The tick from which they count as lost, unless the link is congested.
     expires_at: u64,
 }
 
@@ -90,15 +92,17 @@ impl Replica {
             );
             return;
         }
+        // A request that confirms a step shows that the later ones are not lost, however late it is.
         let mut in_flight = self
             .steps_in_flight
             .remove(&to)
-            .filter(|it| self.ticks < it.expires_at)
+            .filter(|it| {
+                it.behind != behind || self.ticks < it.expires_at + self.allowance_ticks(to)
+            })
             .unwrap_or_default();
-        let slow_bytes = window_bytes.map_or(LARGE_STEPS * STEP_BYTES, |_| STEP_BYTES / 2);
-        if in_flight.behind == behind && in_flight.bytes() >= slow_bytes {
-            // A large or far answer may take longer than the other side waits, and copies would
-            // overflow the link. An answer to another question shows that this node is still there.
+        if in_flight.behind == behind && in_flight.bytes() >= SLOW_BYTES {
+            // The answer may take longer than the other side waits, and copies would only
+            // delay it. An answer to another question shows that this node is still there.
             self.send_step(to, Class::Ordered, decided, decided);
         } else {
             in_flight.confirm(behind);

@@ -39,6 +39,10 @@ pub(crate) struct PeerSession {
     pub(crate) prepared: (u64, Mark),
     /// The last ballot that it promised to this node.
     pub(crate) promised: Option<Ballot>,
+    /// The ballot of the last Promise that it was sent in this session, and the time.
+    pub(crate) sent_promise: Option<(Ballot, u64)>,
+    /// The last round of heartbeats that it has answered in time.
+    pub(crate) answered_round: u32,
     /// The highest ballot that it ever promised to this node; it is reminded of this and of
     /// `confirmed`.
     pub(crate) vowed: Ballot,
@@ -81,6 +85,7 @@ impl PeerSession {
         self.held_prepare = None;
         self.held_accepted = None;
         self.promised = None;
+        self.sent_promise = None;
         self.odd_prepares = 0;
         self.backlog = Backlog::default();
     }

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! length of the payload  u32   <= FRAGMENT_BYTES
-//! kind                   u8    0 urgent, 1 ordered, 2 bulk, 3 ping, 4 pong, 5 clock
+//! kind                   u8    0 urgent, 1 ordered, 2 bulk, 3 ping, 4 pong, 5 clock, 6 stamp, 7 delay
 //! flags                  u8    bit 0: more fragments of this message follow
 //! group                  u32
 //! configuration          u32
@@ -16,7 +16,8 @@
 //! A message longer than a fragment is sent as several frames of its class, without frames of other
 //! messages of that class in between. So the decoder has to keep only one unfinished message per
 //! class. A ping carries an opaque number which its pong repeats. A clock has the sender's
-//! [`CausalClock`](crate::CausalClock), and goes only to nodes from level 7 on.
+//! [`CausalClock`](crate::CausalClock), and goes only to nodes from level 7 on. Stamps and delays
+//! (`transit`) are in milliseconds, and need level 9.
 //!
 //! Decoding fails with [`CodecError`], after which the stream is useless. Memory grows only with
 //! the bytes that have arrived: a length beyond the limit is refused before any memory is reserved
@@ -41,6 +42,8 @@ const CRC_AT: usize = 14;
 const PING: u8 = 3;
 const PONG: u8 = 4;
 const CLOCK: u8 = 5;
+const STAMP: u8 = 6;
+const DELAY: u8 = 7;
 const MORE: u8 = 1;
 const READ_BYTES: usize = 64 << 10;
 /// Number of fragments that are joined in one step. A long message takes a second or more, and its
@@ -60,6 +63,10 @@ pub(super) enum Item {
     Pong(u64),
     /// The causal clock of the peer, ahead of the messages that it has sent by then.
     Clock(i64),
+    /// The time at which the peer has queued what follows.
+    Stamp(u64),
+    /// The delay with which this node's messages arrive at the peer.
+    Delay(u64),
 }
 
 /// The reason why bytes are not valid frames.
@@ -119,6 +126,16 @@ pub(super) fn encode_clock(out: &mut Vec<u8>, moment_ms: i64) {
     put(out, CLOCK, 0, Default::default(), &moment_ms.to_le_bytes());
 }
 
+/// Appends the time at which what follows was queued.
+pub(super) fn encode_stamp(out: &mut Vec<u8>, time_ms: u64) {
+    put(out, STAMP, 0, Default::default(), &time_ms.to_le_bytes());
+}
+
+/// Appends the delay of the messages that are arriving.
+pub(super) fn encode_delay(out: &mut Vec<u8>, delay_ms: u64) {
+    put(out, DELAY, 0, Default::default(), &delay_ms.to_le_bytes());
+}
+
 /// Extracts messages from a stream of bytes.
 ///
 /// Invariant: `unfinished[c].bytes <= max_message_bytes` for each class.
@@ -173,6 +190,14 @@ impl Decoder {
         self.joining.is_some()
     }
 
+    /// Whether a message that is not urgent has begun to arrive, and was not returned yet.
+    pub(super) fn is_within_message(&self) -> bool {
+        let arriving = self.header().and_then(|header| header.class());
+        let has_begun =
+            |class| arriving == Some(class) || self.unfinished[class as usize].is_some();
+        self.is_joining() || has_begun(Class::Ordered) || has_begun(Class::Bulk)
+    }
+
     /// The next item; `None` if more bytes are needed, or [another step](Decoder::is_joining).
     pub(super) fn next(&mut self) -> Result<Option<Item>, CodecError> {
         while !self.is_joining()
@@ -224,6 +249,8 @@ impl Decoder {
             return Ok(Some(match header.kind {
                 PING => Item::Ping(number),
                 CLOCK => Item::Clock(number.cast_signed()),
+                STAMP => Item::Stamp(number),
+                DELAY => Item::Delay(number),
                 _ => Item::Pong(number),
             }));
         };
@@ -310,7 +337,7 @@ impl Header {
                 most: FRAGMENT_BYTES,
             });
         }
-        if self.kind > CLOCK || self.flags & !MORE != 0 {
+        if self.kind > DELAY || self.flags & !MORE != 0 {
             return Err(CodecError::Malformed("a frame of an unknown kind"));
         }
         let fragment = self.flags & MORE != 0;

@@ -27,6 +27,7 @@ use super::sender::Sender;
 use super::session::{Signal, Slot};
 use super::status::{Cause, Ended};
 use super::tls;
+use super::transit::{self, DelayMeter, ReadProgress};
 use super::types::{Class, Frame, LinkEvents, LinkLimits};
 use crate::CausalClock;
 
@@ -90,6 +91,9 @@ struct ConnectionIo<'a> {
     unanswered_bytes: usize,
     /// The number in the last answer that was read.
     last_answer: u64,
+    meter: DelayMeter,
+    /// The newest delay that is still to be reported to the peer.
+    unreported_delay_ms: Option<u64>,
     watch: Watch,
     timer: Pin<Box<Sleep>>,
     start: Instant,
@@ -115,6 +119,8 @@ impl<'a> ConnectionIo<'a> {
             timer: Box::pin(sleep_until(watch.next_tick(now))),
             unanswered_bytes: 0,
             last_answer: Need::Busy.stamp(0),
+            meter: DelayMeter::default(),
+            unreported_delay_ms: None,
             watch,
             start: now,
         }
@@ -180,9 +186,19 @@ impl<'a> ConnectionIo<'a> {
     /// Returns whether there is something to write.
     fn refill(&mut self) -> bool {
         let mut sender = self.sender.lock();
-        if let Some(number) = self.pong.take_if(|_| sender.outbox.pending().is_empty()) {
+        let uses_stamps = || self.connection.peer.queue.lock().uses_stamps;
+        let has_room = sender.outbox.pending().is_empty();
+        if let Some(number) = self.pong.take_if(|_| has_room) {
             self.unanswered_bytes = 0;
             codec::encode_pong(sender.outbox.control(), number);
+            if uses_stamps() {
+                codec::encode_stamp(sender.outbox.control(), transit::now_ms());
+            }
+        }
+        if let Some(delay_ms) = self.unreported_delay_ms.take_if(|_| has_room)
+            && uses_stamps()
+        {
+            codec::encode_delay(sender.outbox.control(), delay_ms);
         }
         sender.refill(&self.connection.peer, &self.connection.signal);
         !sender.is_idle()
@@ -311,12 +327,26 @@ impl<'a> ConnectionIo<'a> {
                 Err(error) => break Err(fault(&error)),
             }
         };
+        self.measure_delay();
         self.hand_over();
         result
     }
 
+    fn measure_delay(&mut self) {
+        let progress = ReadProgress {
+            has_ended_message: self.frames.iter().any(|it| it.class != Class::Urgent),
+            is_within_message: self.decoder.is_within_message(),
+        };
+        let now_ms = transit::now_ms();
+        if let Some(delay_ms) = self.meter.note_read(progress, now_ms) {
+            let peer = &self.connection.peer;
+            peer.transit.lock().incoming.note(delay_ms, now_ms);
+            self.unreported_delay_ms = Some(delay_ms);
+        }
+    }
+
     fn sort(&mut self, item: Item) -> Result<(), Ended> {
-        let slot = self.connection.slot;
+        let (slot, peer) = (self.connection.slot, &self.connection.peer);
         match item {
             Item::Message(frame)
                 if !slot.is_out() && slot.is_bulk() == (frame.class == Class::Bulk) =>
@@ -324,6 +354,22 @@ impl<'a> ConnectionIo<'a> {
                 self.frames.push(frame);
             }
             Item::Clock(moment_ms) if !slot.is_out() => CausalClock::of_process().hear(moment_ms),
+            Item::Stamp(time_ms) if slot.is_out() => {
+                peer.transit.lock().note_clock(time_ms, transit::now_ms());
+            }
+            Item::Stamp(time_ms) => {
+                let local_ms = peer
+                    .transit
+                    .lock()
+                    .local_time_ms(time_ms, transit::now_ms());
+                self.meter.note_stamp(local_ms);
+            }
+            Item::Delay(delay_ms) if slot.is_out() => {
+                peer.transit
+                    .lock()
+                    .outgoing
+                    .note(delay_ms, transit::now_ms());
+            }
             Item::Ping(number) if !slot.is_out() => self.take_probe(number)?,
             // A repeated answer is a sign of life, but measures no round trip.
             Item::Pong(number) if slot.is_out() && number == self.last_answer => {}

@@ -20,7 +20,8 @@
 //! peer, `connection` and `sender` handle traffic, `payload` lets frames share a buffer,
 //! `dial` and `accept` open connections, with `destination` and `socket`, and `hub` runs the
 //! thread. `policy` says how a connection is to be protected, and `secure` does it, with `tls`,
-//! `key`, `gate` and `certificates`. `call` serves nodes that cannot have a link yet.
+//! `key`, `gate` and `certificates`. `call` serves nodes that cannot have a link yet. `transit`
+//! measures congestion.
 //!
 //! **Failures.** A peer that is silent, sends malformed frames, or cannot take what is sent to it
 //! loses its link, which is counted by cause and rebuilt. Strangers are refused, and so are
@@ -55,6 +56,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod transit;
 mod types;
 
 use std::collections::BTreeMap;
@@ -195,6 +197,14 @@ impl Links {
     /// The round trip to a peer, without single delays; `None` until it has answered a probe.
     pub fn sustained_round_trip(&self, peer: NodeId) -> Option<Duration> {
         self.inner.hub.peer(peer)?.sustained_round_trip()
+    }
+
+    /// The time to add to a timeout for an answer of a peer, because messages queue on the link.
+    /// It is zero unless the link is congested, and grows only while bytes arrive.
+    pub fn allowance(&self, peer: NodeId) -> Duration {
+        let peer = self.inner.hub.peer(peer);
+        let allowance_ms = peer.map(|it| it.transit.lock().allowance_ms(transit::now_ms()));
+        Duration::from_millis(allowance_ms.unwrap_or(0))
     }
 
     /// Size of the frames that wait for a peer, apart from bulk frames, which delay no others.

@@ -20,6 +20,7 @@ use super::queue::Queue;
 use super::round_trips::RoundTripSamples;
 use super::session::{Change, Session, Signal, Slot, Stamp};
 use super::status::{Cause, Cuts, Ended, LinkState, LinkStatus, Traffic};
+use super::transit::Transit;
 use super::types::{Frame, Hello, LinkEvents};
 use crate::{CausalClock, Level, NodeId};
 
@@ -31,6 +32,7 @@ pub(super) struct PeerLink {
     pub(super) node: NodeId,
     pub(super) queue: Mutex<Queue>,
     pub(super) demand: Mutex<Demand>,
+    pub(super) transit: Mutex<Transit>,
     /// Ends the wait before the next attempt to connect.
     pub(super) retry: Notify,
     /// The reasons to dial have changed.
@@ -88,6 +90,7 @@ impl PeerLink {
             node,
             queue: Mutex::default(),
             demand: Mutex::default(),
+            transit: Mutex::default(),
             retry: Notify::new(),
             wanted: Notify::new(),
             session_changed: Notify::new(),
@@ -510,6 +513,7 @@ impl PeerLink {
         let mut queue = self.queue.lock();
         queue.open(session);
         queue.clock = (hello.level >= Level::V7).then(CausalClock::of_process);
+        queue.uses_stamps = hello.level >= Level::V9;
         drop(queue);
         events.up(self.node, &hello);
         self.state.lock().session.go();
@@ -528,6 +532,7 @@ impl PeerLink {
         self.queue.lock().close();
         self.state.lock().label(LinkState::Connecting);
         self.demand.lock().end_session();
+        *self.transit.lock() = Transit::default();
         events.down(self.node, reason);
     }
 

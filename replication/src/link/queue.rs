@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use super::codec::{self, HEADER_BYTES};
 use super::payload::SplitPayload;
 use super::session::{Signal, Slot};
+use super::transit::{self, STAMP_EVERY_MS};
 use super::types::{Class, Frame, LinkLimits};
 use crate::CausalClock;
 
@@ -40,19 +41,29 @@ pub(super) enum Pushed {
     Oversized,
 }
 
+/// A frame that waits.
+#[derive(Debug)]
+struct QueuedFrame {
+    frame: Frame<SplitPayload>,
+    /// The time at which it was queued; `None` if the peer is not told.
+    stamp_ms: Option<u64>,
+}
+
 /// Invariant: `bytes[c]` is the size of all waiting frames of class `c`, headers included, and at
 /// most its limit.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     /// The session that frames are accepted for.
     session: Option<u64>,
-    waiting: [VecDeque<Frame<SplitPayload>>; 3],
+    waiting: [VecDeque<QueuedFrame>; 3],
     bytes: [usize; 3],
     frames: [usize; 3],
     /// Whether the consensus and the bulk connection have been told that frames wait.
     signaled: [bool; 2],
     /// The clock that goes ahead of the frames; `None` if the peer would not understand it.
     pub(super) clock: Option<&'static CausalClock>,
+    /// True if the peer understands stamps and delays.
+    pub(super) uses_stamps: bool,
 }
 
 impl Queue {
@@ -102,7 +113,8 @@ impl Queue {
         let channel = usize::from(frame.class == Class::Bulk);
         self.bytes[class] = bytes;
         self.frames[class] += 1;
-        self.waiting[class].push_back(frame);
+        let stamp_ms = (self.uses_stamps && frame.class != Class::Urgent).then(transit::now_ms);
+        self.waiting[class].push_back(QueuedFrame { frame, stamp_ms });
         let wake = !std::mem::replace(&mut self.signaled[channel], true);
         Pushed::Queued { wake }
     }
@@ -126,7 +138,7 @@ impl Queue {
 /// The writing side of one outgoing connection.
 pub(super) struct Outbox {
     classes: &'static [Class],
-    taken: [VecDeque<Frame<SplitPayload>>; 3],
+    taken: [VecDeque<QueuedFrame>; 3],
     /// Encoded bytes of the first frame taken, for each class.
     offset: [usize; 3],
     /// Frames and bytes encoded since the queue was last locked.
@@ -137,6 +149,8 @@ pub(super) struct Outbox {
     written: usize,
     /// The last reading of the causal clock that was sent.
     told_ms: i64,
+    /// Frames that were queued before this time need no stamp of their own.
+    next_stamp_ms: u64,
 }
 
 impl Outbox {
@@ -154,6 +168,7 @@ impl Outbox {
             out: Vec::new(),
             written: 0,
             told_ms: 0,
+            next_stamp_ms: 0,
         }
     }
 
@@ -238,9 +253,13 @@ impl Outbox {
     fn encode(&mut self, class: usize) {
         let mut shared_bytes: usize = self.pieces.iter().map(Bytes::len).sum();
         while shared_bytes + self.out.len() < FLUSH_BYTES || class == Class::Urgent as usize {
-            let Some(frame) = self.taken[class].front() else {
+            let Some(QueuedFrame { frame, stamp_ms }) = self.taken[class].front() else {
                 return;
             };
+            if let Some(stamp_ms) = stamp_ms.filter(|it| *it >= self.next_stamp_ms) {
+                codec::encode_stamp(&mut self.out, stamp_ms);
+                self.next_stamp_ms = stamp_ms + STAMP_EVERY_MS;
+            }
             let part = codec::encode_header(&mut self.out, frame, self.offset[class]);
             self.offset[class] = part.end;
             for (buffer, range) in frame.payload.parts(part) {

@@ -43,6 +43,7 @@ pub struct Repository {
     key: Option<BackupKey>,
     cache: Option<Arc<DirectoryStore>>,
     written_bytes: Arc<AtomicU64>,
+    writing_bytes: Arc<AtomicU64>,
     last_read: Arc<Mutex<Option<NodeHeadsRead>>>,
     /// That of the upload which uses this clone.
     pub(crate) inventory: Option<Arc<Inventory>>,
@@ -88,6 +89,7 @@ impl Repository {
             key,
             cache: None,
             written_bytes: Arc::default(),
+            writing_bytes: Arc::default(),
             last_read: Arc::default(),
             inventory: None,
         }
@@ -116,6 +118,12 @@ impl Repository {
     #[must_use]
     pub fn written_bytes(&self) -> u64 {
         self.written_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The size of the objects that are being written.
+    #[must_use]
+    pub fn writing_bytes(&self) -> u64 {
+        self.writing_bytes.load(Ordering::Relaxed)
     }
 
     /// Whether it is a bucket, whose requests may be billed.
@@ -189,7 +197,10 @@ impl Repository {
         let object = object::pack(name, content, self.key.as_ref());
         let bytes = object.len() as u64;
         rare::delay("backup-put");
-        self.store.put(name, object)?;
+        self.writing_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let outcome = self.store.put(name, object);
+        self.writing_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        outcome?;
         self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
         if let Some(inventory) = &self.inventory {
             inventory.note_written(name, bytes);

@@ -167,6 +167,10 @@ impl Sim {
                 let reported = distances.reported_ns.get(&(id, peer.0)).copied();
                 reported.or(Some(distances.between(id, peer.0)))
             });
+            replica.measure_allowances(&mut |peer| {
+                let reported = distances.reported_ns.get(&(id, peer.0));
+                reported.copied().unwrap_or(0)
+            });
         }
         let is_long =
             (clock + distances.timing.lease_ns..u64::MAX).contains(&replica.lease_until());

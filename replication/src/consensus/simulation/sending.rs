@@ -273,3 +273,21 @@ fn the_messages_to_all_members_share_the_buffer_of_an_entry() {
     messages.retain(|it| it.payload.body.as_ptr() == entry.as_ptr());
     assert_eq!(messages.len(), 2);
 }
+
+#[test]
+fn congestion_spares_a_silent_leader_for_a_bounded_time() {
+    let mut trio = Trio::new();
+    let leader = trio.replicas[0].member().node;
+    trio.stopped = Some(0);
+    for (ticks, still_leads) in [(90, true), (400, false)] {
+        for _ in 0..ticks {
+            trio.now += TICK;
+            for replica in &mut trio.replicas[1..] {
+                replica.measure_allowances(&mut |_| 100 * TICK);
+                replica.tick(trio.now);
+            }
+            trio.settle();
+        }
+        assert_eq!(trio.replicas[1].leader() == Some(leader), still_leads);
+    }
+}

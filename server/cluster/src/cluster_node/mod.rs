@@ -343,6 +343,10 @@ impl Groups for KnownGroups {
         round_trip.unwrap_or_default().as_nanos() as u64
     }
 
+    fn allowance_ns(&self, node: NodeId) -> u64 {
+        self.host.links().allowance(node).as_nanos() as u64
+    }
+
     fn members(&self, group: GroupId) -> Vec<NodeId> {
         let (cluster, own) = (self.host.cluster(), self.host.me().node);
         let region_of = |node: NodeId| cluster.node(node).map(|node| &node.region);

@@ -37,6 +37,10 @@ pub trait Regions {
     fn linked(&self, region: &str) -> Vec<NodeId>;
     /// The level of a node's build; `None` without a link.
     fn level(&self, node: NodeId) -> Option<Level>;
+    /// The time that messages to and from a node may queue on a congested link, in nanoseconds.
+    fn allowance_ns(&self, _node: NodeId) -> u64 {
+        0
+    }
 }
 
 /// The streams of a group.
@@ -109,7 +113,11 @@ impl Feeds {
         let mut next_ns = now_ns + HEARTBEAT_NS;
         let mut all = std::mem::take(&mut self.regions);
         for (name, region) in &mut all {
-            if let Some(feed) = region.feed.take_if(|it| now_ns > it.heard_ns + SILENCE_NS) {
+            let is_silent = |feed: &mut ReaderStream| {
+                let overdue_ns = now_ns.saturating_sub(feed.heard_ns + SILENCE_NS);
+                overdue_ns > 0 && overdue_ns > regions.allowance_ns(feed.node)
+            };
+            if let Some(feed) = region.feed.take_if(is_silent) {
                 // It keeps its copy until another node can answer, and may be chosen again.
                 self.failed.insert(feed.node, now_ns);
             }

@@ -131,4 +131,8 @@ impl Regions for Surroundings {
     fn level(&self, node: NodeId) -> Option<Level> {
         self.cluster_node.host().linked(node).map(|it| it.level)
     }
+
+    fn allowance_ns(&self, node: NodeId) -> u64 {
+        self.cluster_node.host().links().allowance(node).as_nanos() as u64
+    }
 }

@@ -217,6 +217,8 @@ impl OpenReplica {
                 MutexGuard::bump(&mut state);
             }
             if Instant::now() >= next_tick {
+                let allowance_ms = self.allowance_ms(&state.engine);
+                state.engine.set_allowance(allowance_ms);
                 state.engine.tick(now());
                 state.sent_ns = 0;
                 next_tick = Instant::now() + TICK;
@@ -247,6 +249,13 @@ impl OpenReplica {
             self.changed.notify_one();
         }
         deliver(&mut answered);
+    }
+
+    /// The longest allowance of a link to a node with copies.
+    fn allowance_ms(&self, engine: &Engine) -> u64 {
+        let members = engine.config().members.iter();
+        let allowances = members.map(|it| self.host.links().allowance(NodeId(it.id)));
+        allowances.max().unwrap_or_default().as_millis() as u64
     }
 
     /// Whether every node of the cluster answers its clients alone, so that messages can wait.

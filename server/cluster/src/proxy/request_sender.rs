@@ -54,6 +54,9 @@ const RETRY_NS: u64 = 10_000_000;
 
 /// Round trips that an answer may take: to a member, to its leader, and to a majority.
 const ANSWER_ROUND_TRIPS: u64 = 3;
+/// Time that each byte of a request batch may take between the members, whose links this node does
+/// not see: two copies on a line of 8 Mbit/s.
+const REPLICATION_NS_PER_BYTE: u64 = 2000;
 
 /// The members of groups, according to the directory, and their leaders, according to the nodes
 /// themselves.
@@ -74,6 +77,10 @@ pub trait Groups {
     }
     /// The round trip to a node in nanoseconds; 0 if it is unknown.
     fn round_trip_ns(&self, _node: NodeId) -> u64 {
+        0
+    }
+    /// The time that messages to and from a node may queue on a congested link, in nanoseconds.
+    fn allowance_ns(&self, _node: NodeId) -> u64 {
         0
     }
 }
@@ -496,11 +503,15 @@ impl RequestSender {
         let is_due = |sender: &Self, pending: &PendingBatch| match &pending.sent {
             None => now >= pending.not_before,
             Some(sent) if now < sent.at + resend_ns => false,
+            Some(sent) if now < sent.at + resend_ns + groups.allowance_ns(sent.to) => false,
             // Backing off spares a slow leader. What went to its predecessor, directly or through a
             // follower, is lost.
             Some(sent) => {
-                let travel_ns = ANSWER_ROUND_TRIPS * groups.round_trip_ns(sent.to);
-                now >= pending.resend_at(sent.at, resend_ns) + travel_ns
+                let travel_ns = ANSWER_ROUND_TRIPS * groups.round_trip_ns(sent.to)
+                    + groups.allowance_ns(sent.to);
+                let replication_ns = (pending.body.len() as u64 * REPLICATION_NS_PER_BYTE)
+                    .min(sender.timeouts.request_ns / 2);
+                now >= pending.resend_at(sent.at, resend_ns) + travel_ns + replication_ns
                     || linked_leader(sender) != sent.leader
             }
         };
@@ -609,6 +620,15 @@ impl RequestSender {
             true => Some(0),
             false => self.refusals_of_lost(group, group_queue.heard, groups, now),
         };
+        // Links are asked only when a request is late, which is rare.
+        let allowance_ns = OnceCell::new();
+        let is_late = |deadline: u64| {
+            let longest = || {
+                let members = groups.members(group).into_iter();
+                members.map(|it| groups.allowance_ns(it)).max().unwrap_or(0)
+            };
+            now >= deadline && now - deadline >= *allowance_ns.get_or_init(longest)
+        };
         for reads in [true, false] {
             let kind = group_queue.kind(reads);
             if refusals == Some(0) {
@@ -623,12 +643,16 @@ impl RequestSender {
                     && (reads && is_dropped || !pending.was_taken())
                     && pending.proposals.iter().all(|it| is_of_client(it))
             };
-            while kind.waiting.front().is_some_and(|(until, _)| now >= *until) {
+            while kind
+                .waiting
+                .front()
+                .is_some_and(|(until, _)| is_late(*until))
+            {
                 down.extend(kind.waiting.pop_front().map(|(_, proposal)| proposal));
             }
             let pending = kind.pending.iter();
             let over: Vec<u64> = pending
-                .filter(|(_, pending)| now >= pending.deadline || is_hopeless(pending))
+                .filter(|(_, pending)| is_late(pending.deadline) || is_hopeless(pending))
                 .map(|(id, _)| *id)
                 .collect();
             for pending in over.into_iter().filter_map(|id| kind.pending.remove(&id)) {

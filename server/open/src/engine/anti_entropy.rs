@@ -100,7 +100,7 @@ impl Engine {
         else {
             return;
         };
-        if !comparison.asked.is_empty() && self.is_due(comparison.deadline_ms) {
+        if !comparison.asked.is_empty() && self.is_overdue(comparison.deadline_ms) {
             return;
         }
         if comparison.asked.is_empty() && !comparison.has_branches() {

@@ -183,7 +183,7 @@ impl Engine {
             .handoff
             .transfers
             .values()
-            .find(|it| self.is_due(it.deadline_ms))
+            .find(|it| self.is_overdue(it.deadline_ms))
         {
             self.abandon_transfers(Some(late.to));
         }

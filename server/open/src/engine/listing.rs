@@ -144,7 +144,7 @@ impl Engine {
 
     pub(super) fn retry_listings(&mut self) {
         for (id, mut walk) in std::mem::take(&mut self.listings) {
-            if walk.missing == 0 && self.is_due(walk.retry_at_ms) {
+            if walk.missing == 0 && self.is_overdue(walk.retry_at_ms) {
                 self.ask_members(id, &mut walk);
             }
             self.advance_listing(id, walk);
@@ -256,7 +256,7 @@ impl Engine {
                 && self
                     .reachable_members()
                     .any(|it| !survey.answers.contains_key(&it));
-        if walk.missing > 0 || is_waiting && !self.is_due(walk.deadline_ms) {
+        if walk.missing > 0 || is_waiting && !self.is_overdue(walk.deadline_ms) {
             self.listings.insert(id, walk);
         } else if has_too_few {
             self.refuse(Origin::Client(walk.ticket), TOO_FEW);

@@ -71,6 +71,8 @@ pub struct Engine {
     /// The wait for the first links counts from here, since reading the files can take long.
     first_tick_ms: Option<u64>,
     next_period_ms: u64,
+    /// The time that messages may queue on a congested link.
+    allowance_ms: u64,
     placement: Placement,
     store: Store,
     /// Whether copies were lost and are not repaired yet; `None` if no file has told.
@@ -122,6 +124,7 @@ impl Engine {
             outbox,
             first_tick_ms: None,
             next_period_ms: 0,
+            allowance_ms: 0,
             unused_counter: 0,
             counters: Counters::default(),
             peers: BTreeMap::new(),
@@ -193,6 +196,12 @@ impl Engine {
         self.options.transfer_bytes_per_second = transfer_bytes_per_second;
     }
 
+    /// Sets the time that messages may queue on a congested link. Answers are awaited this much
+    /// longer.
+    pub fn set_allowance(&mut self, allowance_ms: u64) {
+        self.allowance_ms = allowance_ms;
+    }
+
     /// Sets the time, and does background work. To be called several times a period.
     pub fn tick(&mut self, now: Now) {
         self.set_time(now);
@@ -261,6 +270,15 @@ impl Engine {
 
     fn is_due(&self, time_ms: u64) -> bool {
         self.now.steady_ms >= time_ms
+    }
+
+    /// The time by which answers of other nodes are late. It lags while a link is congested.
+    fn timeout_clock_ms(&self) -> u64 {
+        self.now.steady_ms.saturating_sub(self.allowance_ms)
+    }
+
+    fn is_overdue(&self, time_ms: u64) -> bool {
+        self.timeout_clock_ms() >= time_ms
     }
 }
 

@@ -123,7 +123,7 @@ impl Engine {
     }
 
     pub(super) fn expire_held(&mut self) {
-        let (now_ms, mut origins) = (self.now.steady_ms, Vec::new());
+        let (now_ms, mut origins) = (self.timeout_clock_ms(), Vec::new());
         self.held.retain(|(_, deadline_ms, held)| {
             if let (Held::Reply(origin, _), true) = (held, *deadline_ms <= now_ms) {
                 origins.push(*origin);

@@ -113,11 +113,12 @@ impl Engine {
     }
 
     pub(super) fn retry_reads(&mut self) {
+        let now_ms = self.timeout_clock_ms();
         for read in self
             .reads
             .by_id
             .values_mut()
-            .filter(|it| it.answers.retry_at_ms <= self.now.steady_ms)
+            .filter(|it| it.answers.retry_at_ms <= now_ms)
         {
             read.answers.asked.clone_from(&read.answers.from);
         }
@@ -275,7 +276,7 @@ impl Engine {
             .filter(|_| !self.awaits_clocks())?;
         let mut nodes: Nodes = match self.judge(read) {
             Verdict::Ready => return (!self.awaits_write_quorum(&read.request)).then_some(true),
-            _ if self.is_due(read.request.deadline_ms) => return Some(false),
+            _ if self.is_overdue(read.request.deadline_ms) => return Some(false),
             Verdict::Impossible => return (!self.expects_link()).then_some(false),
             Verdict::AskOwners => self.owners_of(&read.request.key).into(),
             Verdict::AskAll => self.members().collect(),

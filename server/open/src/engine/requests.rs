@@ -322,7 +322,7 @@ impl Engine {
                 .requests
                 .parked
                 .front()
-                .is_some_and(|it| self.is_due(it.0.deadline_ms) || self.can_route(&it.0.key))
+                .is_some_and(|it| self.is_overdue(it.0.deadline_ms) || self.can_route(&it.0.key))
                 && let Some((request, args)) = self.requests.parked.pop_front()
             {
                 self.route(request, args.get(0));
@@ -391,7 +391,7 @@ impl Engine {
     fn next_owner(&self, sent: &Forwarded) -> Option<NodeId> {
         let request = &sent.request;
         // Only the node of the client knows the order of its requests.
-        if matches!(request.origin, Origin::Peer(..)) || self.is_due(request.deadline_ms) {
+        if matches!(request.origin, Origin::Peer(..)) || self.is_overdue(request.deadline_ms) {
             return None;
         }
         self.owners_of(&request.key).iter().copied().find(|it| {
@@ -404,7 +404,7 @@ impl Engine {
     }
 
     pub(super) fn expire_forwards(&mut self) {
-        let now_ms = self.now.steady_ms;
+        let now_ms = self.timeout_clock_ms();
         self.give_up_forwards(&|_, request| request.deadline_ms <= now_ms);
     }
 
@@ -493,7 +493,7 @@ impl Engine {
     fn route(&mut self, request: Request, args: Args<'_>) {
         match self
             .coordinator(&request.key)
-            .filter(|_| !self.is_due(request.deadline_ms))
+            .filter(|_| !self.is_overdue(request.deadline_ms))
         {
             None => self.refuse(request.origin, TOO_FEW),
             Some(to) if to == self.me() => self.coordinate(request, args),

@@ -176,11 +176,11 @@ impl Engine {
 
     pub(super) fn retry_writes(&mut self) {
         for (id, mut write) in std::mem::take(&mut self.writes.unconfirmed) {
-            if self.is_due(write.deadline_ms) {
+            if self.is_overdue(write.deadline_ms) {
                 self.refuse(write.origin, UNCERTAIN);
                 continue;
             }
-            if self.is_due(write.retry_at_ms) {
+            if self.is_overdue(write.retry_at_ms) {
                 write.retry_at_ms = self.retry_at_ms(4);
                 self.send_write(id, &write);
             }
@@ -196,7 +196,7 @@ impl Engine {
             .filter(|it| self.config.takes_keys(*it));
         request.command.is_write
             && self.expects_first_link()
-            && !self.is_due(request.deadline_ms)
+            && !self.is_overdue(request.deadline_ms)
             && !self.is_quorum(&request.key, &Vec::from_iter(able), self.quorum(request))
     }
 

@@ -34,6 +34,9 @@ const LOOK: Duration = Duration::from_millis(100);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// A step that takes longer counts as an error, so that another member tries.
 const STALLED_AFTER: Duration = Duration::from_secs(15);
+/// Time that is added for each byte that the node is uploading, since a target does not show the
+/// progress of an object. It suits a line of 4 Mbit/s.
+const UPLOAD_US_PER_BYTE: u64 = 2;
 /// Space that a target on the node's own disk leaves to the log, beside room for two checkpoints.
 const SPARED_BYTES: u64 = 64 << 20;
 /// The longest wait for the heads of other streams. It must not make an owner seem gone.
@@ -119,6 +122,7 @@ impl UploaderFlags {
 
 /// The thread ends soon after this is dropped.
 pub(super) struct Uploader {
+    setup: Arc<UploadSetup>,
     flags: Arc<UploaderFlags>,
     thread: JoinHandle<()>,
 }
@@ -193,6 +197,12 @@ impl UploadSetup {
         self.repositories.iter().flatten()
     }
 
+    /// The time that the objects which are being written may take on a slow line.
+    fn upload_time(&self) -> Duration {
+        let bytes: u64 = self.repositories().map(Repository::writing_bytes).sum();
+        Duration::from_micros(bytes * UPLOAD_US_PER_BYTE)
+    }
+
     /// The number of the target that a stream goes to.
     pub(super) fn target_of(&self, stream: &LocalStream) -> Option<usize> {
         choose(&self.targets, &stream.confinement(&self.core)).ok()
@@ -231,7 +241,7 @@ impl Uploader {
         stream: LocalStream,
     ) -> std::io::Result<Self> {
         let own = Arc::<UploaderFlags>::default();
-        let flags = own.clone();
+        let (flags, own_setup) = (own.clone(), setup.clone());
         let run = move || {
             let (mut source, upload) = (stream.tapped(&setup.core), None);
             let (leaders, core) = (setup.leaders.clone(), setup.core.clone());
@@ -247,6 +257,7 @@ impl Uploader {
             .run();
         };
         Ok(Self {
+            setup: own_setup,
             flags: own,
             thread: threads::spawn("backup-upload", run)?,
         })
@@ -292,10 +303,8 @@ impl Uploader {
 
     pub(super) fn outcome(&self) -> UploadOutcome {
         let mut outcome = self.flags.outcome.lock().clone();
-        if outcome
-            .busy_since
-            .is_some_and(|it| it.elapsed() > STALLED_AFTER)
-        {
+        let patience = STALLED_AFTER + self.setup.upload_time();
+        if outcome.busy_since.is_some_and(|it| it.elapsed() > patience) {
             outcome
                 .error
                 .get_or_insert_with(|| "the target or the group does not answer".to_owned());

@@ -308,7 +308,7 @@ impl Member {
         if now < active.repeat_at {
             return;
         }
-        if now >= active.progress.0 + TIMEOUT_NS {
+        if now >= active.progress.0 + TIMEOUT_NS + self.replica.allowance_ns(change.node()) {
             return self.finish_change(&self.obstacle(change, now));
         }
         if let Some(Err(refused)) = active.guard.map(|it| self.check_guard(change, it, now))

@@ -111,7 +111,7 @@ impl Member {
         }
         let post = self.post(leader, self.replica.ballot());
         self.proposal_batches.note_withdrawals(now);
-        for sequence in self.proposal_batches.due(post, now) {
+        for sequence in self.proposal_batches.due(post, self.timeout_clock(now)) {
             let message = self.proposal_batches.forward_message(sequence);
             self.replica.send(leader, Class::Ordered, message);
             self.proposal_batches.note_sent(sequence, post, now);

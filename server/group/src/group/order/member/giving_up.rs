@@ -10,6 +10,7 @@ impl Member {
     pub(super) fn give_up(&mut self, now: u64) {
         let newest_deadline = now + self.options.request_timeout_ns;
         withdraw_abandoned(&mut self.waiting, newest_deadline, &mut self.answered);
+        let now = self.timeout_clock(now);
         let late = self
             .proposal_batches
             .take_if(|_, proposal_batch| now >= proposal_batch.deadline);
@@ -28,6 +29,11 @@ impl Member {
         for proposals in self.reads.take_late(now, &mut self.replica) {
             self.fail_for_want_of_leader(proposals);
         }
+    }
+
+    /// The time by which requests are late. It lags while messages queue on a link to a member.
+    pub(super) fn timeout_clock(&self, now: u64) -> u64 {
+        now.saturating_sub(self.replica.members_allowance_ns())
     }
 
     pub(super) fn fail_for_want_of_leader(&mut self, proposals: Vec<Box<Proposal>>) {

@@ -1,4 +1,4 @@
-//! The timeouts and margins of a member that follow the round trips to other nodes.
+//! The timeouts and margins of a member that follow the links to other nodes.
 
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::{Level, NodeId};
@@ -31,6 +31,11 @@ impl Member {
         if self.replica.is_leader() && self.shared.state().level >= Level::V8 {
             self.replica.allow_long_leases();
         }
+    }
+
+    /// Takes the allowances of congested links, in nanoseconds. To be called about once per tick.
+    pub fn measure_allowances(&mut self, allowance_of: &mut dyn FnMut(NodeId) -> u64) {
+        self.replica.measure_allowances(allowance_of);
     }
 
     /// Maximum time that an answer of the leader takes unless something was lost, in nanoseconds.

@@ -182,8 +182,9 @@ impl Shipping {
         }
         let download = self.download.as_mut()?;
         download.window_limit_bytes = MIN_WINDOW_BYTES.max(replica.window_bytes(source) as u64);
-        if now >= download.active_at + RETRY_NS + RETRY_ROUND_TRIPS * replica.round_trip_ns(source)
-        {
+        let travel_ns =
+            RETRY_ROUND_TRIPS * replica.round_trip_ns(source) + replica.allowance_ns(source);
+        if now >= download.active_at + RETRY_NS + travel_ns {
             download.window_bytes = MIN_WINDOW_BYTES;
             rare::mark("checkpoint-piece-requested-again");
             download.retries += 1;

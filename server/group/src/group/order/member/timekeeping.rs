@@ -108,6 +108,10 @@ impl Member {
     pub(super) fn adopt_time(&mut self, from: NodeId, report: Report, now: u64) {
         let is_latest = report.leadership > 0 && report.leadership >= self.time.adopted;
         if is_latest && !self.replica.is_leader() {
+            if self.replica.allowance_ns(from) > 2 * MAX_LINK_DELAY_NS {
+                // It may have waited for seconds, and shows only that the time is no earlier.
+                return self.shared.clock.raise(report.time_us / 1000, now);
+            }
             self.time.adopted = report.leadership;
             let delay_ns = self.peers.get(&from).map_or(0, |it| it.round_trip_ns / 2);
             let sent_at = now.saturating_sub(delay_ns.min(MAX_LINK_DELAY_NS));

@@ -69,6 +69,7 @@ pub(crate) struct Runtime {
     tick_ns: u64,
     sessions: BTreeMap<NodeId, u64>,
     reviews_links_at: u64,
+    reads_allowances_at: u64,
     /// A write that found no room, and the time of the next attempt.
     stuck: Option<(LogWrite, u64)>,
     /// The round that comes after this turn.
@@ -118,6 +119,7 @@ impl Runtime {
             tick_ns,
             sessions: BTreeMap::new(),
             reviews_links_at: 0,
+            reads_allowances_at: 0,
             stuck: None,
             round: None,
             unsynced: Vec::new(),
@@ -215,6 +217,7 @@ impl Runtime {
         self.send(announcements);
         self.member
             .note_resumed(self.host.continuity().resumed_at(now));
+        self.read_allowances(now);
         for event in events.drain(..) {
             self.handle(event, now);
         }
@@ -299,6 +302,15 @@ impl Runtime {
     fn take_stuck(&mut self) -> Option<LogWrite> {
         let stuck = self.stuck.take_if(|(_, retry_at)| boot_ns() >= *retry_at);
         stuck.map(|(write, _)| write)
+    }
+
+    /// Tells the member of congested links, early enough for a round of heartbeats that is under way.
+    fn read_allowances(&mut self, now: u64) {
+        if now >= self.reads_allowances_at {
+            self.reads_allowances_at = now + self.tick_ns / 2;
+            let mut allowance_of = |node| self.links.allowance(node).as_nanos() as u64;
+            self.member.measure_allowances(&mut allowance_of);
+        }
     }
 
     /// Reads the round trips of links, and asks for the links that the member needs.
