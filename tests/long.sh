@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The parts of `tests/run --long`, which reads this file. The first part that fails ends the run.
 
-PARTS=(change upgrade exchange planner spreading isolation chaos injected steady seeds valgrind_keyspace valgrind_scripts parsers scripts pressure tls_records kubernetes dist)
+PARTS=(change upgrade exchange planner spreading isolation narrow_lines chaos injected steady seeds valgrind_keyspace valgrind_scripts parsers scripts pressure tls_records kubernetes dist)
 
 # The releases to which an upgrade can be taken back.
 RELEASED_COMMITS=(226e82a ec6dd74 5b16809)
@@ -94,6 +94,11 @@ long_spreading() {
 long_isolation() {
     build
     step cargo_test --test system -- --include-ignored isolation::outages::
+}
+
+long_narrow_lines() {
+    build
+    step cargo_test --test system -- --ignored --nocapture narrow_lines::
 }
 
 long_chaos() {

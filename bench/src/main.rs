@@ -50,6 +50,7 @@ mod meter;
 mod migration;
 mod module_types;
 mod moving;
+mod narrow_lines;
 mod near_reads;
 mod node_program;
 mod open;
@@ -161,6 +162,8 @@ enum Command {
     Regions(regions::RegionsArgs),
     /// MB/s of a move, a new member and a read replica over a given round trip
     Transfers(transfers::TransfersArgs),
+    /// Traffic and speed of each kind of bulk transfer on lines with little bandwidth
+    NarrowLines(narrow_lines::NarrowLinesArgs),
     /// How many round trips a write takes in a group across three regions
     RoundTrips(round_trips::RoundTripsArgs),
     /// How many round trips between regions a transaction across groups takes
@@ -251,6 +254,7 @@ fn run(command: &Command) -> anyhow::Result<()> {
         Command::Shapes(args) => compare::shapes::run(args),
         Command::Regions(args) => regions::run(args),
         Command::Transfers(args) => transfers::run(args),
+        Command::NarrowLines(args) => narrow_lines::run(args),
         Command::RoundTrips(args) => round_trips::run(args),
         Command::Homes(args) => homes::run(args),
         Command::Transactions(args) => transactions::run(args),

@@ -7,6 +7,7 @@
 //! [`slots`] as a cluster client.
 //! [`cores`] limits the tests that compute, [`seeds`] chooses the seeds of random tests, and
 //! [`mutation`] fuzzes parsers. [`power_cut`] models what a disk keeps without syncs.
+//! [`transfers`] runs each kind of bulk transfer over narrow lines.
 //!
 //! This crate knows the `bailiwick` program only from outside: its arguments, files, output and
 //! protocol. So it does not depend on the crates of the server, and is built without them.
@@ -15,6 +16,7 @@
 //! drop, and by the kernel if the test itself is killed ([`child`]). Deadlines are generous and only
 //! detect a hang.
 
+mod bandwidth;
 pub mod child;
 pub mod client;
 pub mod cluster;
@@ -34,5 +36,6 @@ pub mod slots;
 pub mod slow_disk;
 mod tap;
 pub mod thread_limit;
+pub mod transfers;
 pub mod unsynced_log;
 pub mod wrong_clock;

@@ -6,9 +6,10 @@
 //! probes' answers in the other, so holding the port (*a*, *b*) keeps *a*'s messages from *b* while
 //! *b*'s still reach *a*.
 //!
-//! A [`Rule`] can *cut*, *hold* and *delay*. Cut connections are reset and new ones refused, as by
+//! A [`Rule`] can *cut*, *hold*, *delay* and *narrow*. Cut connections are reset and new ones refused, as by
 //! a host whose process is gone. Held bytes wait while the sockets stay open, like packets that a
 //! network loses and TCP repeats until the network is back. A delay makes each byte late, in order.
+//! The bandwidth of a narrow line is shared by all connections between two nodes, in each direction.
 //! A connection that is opened while something is held reaches the other side only if its opener
 //! still exists when nothing is held any more, since a real one would not have been established.
 //! Apart from rules, the relay can damage bytes, as a faulty network card does, or repeat them.
@@ -31,6 +32,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use crate::bandwidth::Line;
 use crate::tap::Tap;
 
 /// Maximum number of chunks on their way in one direction; more make the sender wait.
@@ -38,6 +40,12 @@ const QUEUE_CHUNKS: usize = 256;
 
 /// Size of one chunk in bytes.
 const CHUNK_BYTES: usize = 32 * 1024;
+
+/// The same on a narrow line, where the chunks of other connections wait for it.
+const NARROW_CHUNK_BYTES: usize = 8 * 1024;
+
+/// Time for which a connection may occupy a narrow line in advance, like the queue of a router.
+const LINE_QUEUE: Duration = Duration::from_millis(20);
 
 /// The priority of the relay's thread: about nine times the share of another.
 const NICENESS: i32 = -10;
@@ -51,6 +59,8 @@ pub struct Flow {
     pub delay_ms: u64,
     /// Maximum random addition to the delay; the order is kept.
     pub jitter_ms: u64,
+    /// The bandwidth, if it is limited; never 0.
+    pub mbits_per_second: Option<u32>,
 }
 
 /// The treatment of connections that one node opens to another.
@@ -87,15 +97,23 @@ impl Rule {
     #[must_use]
     pub const fn slow(delay_ms: u64, jitter_ms: u64) -> Self {
         let flow = Flow {
-            held: false,
             delay_ms,
             jitter_ms,
+            ..Flow::OPEN
         };
         Self {
             cut: false,
             there: flow,
             back: flow,
         }
+    }
+
+    /// Also limits the bandwidth in both directions.
+    #[must_use]
+    pub const fn narrow(mut self, mbits_per_second: u32) -> Self {
+        self.there.mbits_per_second = Some(mbits_per_second);
+        self.back.mbits_per_second = Some(mbits_per_second);
+        self
     }
 
     fn is_held(&self) -> bool {
@@ -108,6 +126,7 @@ impl Flow {
         held: false,
         delay_ms: 0,
         jitter_ms: 0,
+        mbits_per_second: None,
     };
     const HELD: Self = Self {
         held: true,
@@ -129,6 +148,8 @@ struct Link {
     /// Added to the delay of each rule.
     distance_ms: AtomicU64,
     tap: Arc<Tap>,
+    /// Carries all bytes from the opener to the other node, whoever has opened their connection.
+    line: Arc<Line>,
 }
 
 impl Relay {
@@ -142,6 +163,7 @@ impl Relay {
             .enable_all()
             .build()?;
         let mut links = BTreeMap::new();
+        let mut all_lines = BTreeMap::<(u32, u32), Arc<Line>>::new();
         for from in nodes.keys() {
             for (to, target) in nodes.iter().filter(|(to, _)| *to != from) {
                 let (rule, rules) = watch::channel(Rule::OPEN);
@@ -149,11 +171,15 @@ impl Relay {
                 let listener = runtime.block_on(TcpListener::bind(any_port))?;
                 let address = listener.local_addr()?;
                 let tap = Arc::<Tap>::default();
-                runtime.spawn(accept(listener, *target, rules, tap.clone()));
+                let lines = [(*from, *to), (*to, *from)]
+                    .map(|way| all_lines.entry(way).or_default().clone());
+                let line = lines[0].clone();
+                runtime.spawn(accept(listener, *target, rules, tap.clone(), lines));
                 let link = Link {
                     address,
                     rule,
                     tap,
+                    line,
                     target: *target,
                     distance_ms: AtomicU64::new(0),
                 };
@@ -270,6 +296,15 @@ impl Relay {
         link.tap.replay(link.target)
     }
 
+    /// The number of bytes that have gone from node `from` to node `to`, on the connections of both.
+    ///
+    /// # Panics
+    /// If there is no such pair.
+    #[must_use]
+    pub fn carried_bytes(&self, from: u32, to: u32) -> u64 {
+        self.link(from, to).line.carried_bytes()
+    }
+
     /// Removes all rules.
     pub fn heal(&self) {
         for (from, to) in self.links.keys() {
@@ -306,11 +341,13 @@ async fn accept(
     target: SocketAddr,
     rules: watch::Receiver<Rule>,
     tap: Arc<Tap>,
+    lines: [Arc<Line>; 2],
 ) {
     loop {
         match listener.accept().await {
             Ok((opener, _)) => {
-                let connection = connection(opener, target, rules.clone(), tap.clone());
+                let connection =
+                    connection(opener, target, rules.clone(), tap.clone(), lines.clone());
                 drop(tokio::spawn(connection));
             }
             // Most likely there are no descriptors left; some connection will end.
@@ -324,6 +361,7 @@ async fn connection(
     target: SocketAddr,
     mut rules: watch::Receiver<Rule>,
     tap: Arc<Tap>,
+    [line_there, line_back]: [Arc<Line>; 2],
 ) {
     let Some(early) = wait_for_way(&mut opener, &mut rules).await else {
         return reset(&opener);
@@ -340,9 +378,9 @@ async fn connection(
         let (opener_read, opener_write) = opener.split();
         let (other_read, other_write) = other.split();
         let there = (opener_read, other_write, tap);
-        let there = pump(there, rules.clone(), |rule| rule.there);
+        let there = pump(there, &line_there, rules.clone(), |rule| rule.there);
         let back = (other_read, opener_write, Arc::default());
-        let back = pump(back, rules.clone(), |rule| rule.back);
+        let back = pump(back, &line_back, rules.clone(), |rule| rule.back);
         tokio::select! {
             done = async { tokio::try_join!(there, back) } => done.is_ok(),
             _ = cut.wait_for(|rule| rule.cut) => false,
@@ -386,6 +424,7 @@ async fn wait_for_way(
 /// Forwards bytes in one direction until their end.
 async fn pump(
     (mut from, mut to, tap): (ReadHalf<'_>, WriteHalf<'_>, Arc<Tap>),
+    line: &Line,
     rules: watch::Receiver<Rule>,
     flow: fn(&Rule) -> Flow,
 ) -> io::Result<()> {
@@ -395,7 +434,8 @@ async fn pump(
         let (mut due, mut opening) = (Instant::now(), Vec::new());
         loop {
             until_open(&mut reader_rules, flow).await?;
-            let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+            let rate = flow(&reader_rules.borrow()).mbits_per_second;
+            let mut chunk = Vec::with_capacity(rate.map_or(CHUNK_BYTES, |_| NARROW_CHUNK_BYTES));
             let read = tokio::select! {
                 read = from.read_buf(&mut chunk) => read?,
                 _ = reader_rules.wait_for(|rule| flow(rule).held) => continue,
@@ -403,9 +443,13 @@ async fn pump(
             tap.pass(&mut chunk, &mut opening);
             let flow = flow(&reader_rules.borrow());
             let late_ms = flow.delay_ms + fastrand::u64(..=flow.jitter_ms);
-            due = due.max(Instant::now() + Duration::from_millis(late_ms));
+            let left_at = line.carry(chunk.len(), flow.mbits_per_second);
+            due = due.max(left_at + Duration::from_millis(late_ms));
             if sender.send((due, chunk)).await.is_err() || read == 0 {
                 return io::Result::Ok(());
+            }
+            if left_at > Instant::now() + LINE_QUEUE {
+                tokio::time::sleep_until(left_at - LINE_QUEUE).await;
             }
         }
     };
@@ -570,6 +614,23 @@ mod tests {
         }
         // At least the delay in both directions.
         assert!(start.elapsed() >= Duration::from_millis(5 * 40));
+    }
+
+    #[test]
+    fn connections_share_a_narrow_line() {
+        let relay = echo();
+        relay.set(1, 2, Rule::OPEN.narrow(8));
+        let (mut streams, bytes) = ([connect(&relay), connect(&relay)], [7; 50_000]);
+        let start = std::time::Instant::now();
+        for stream in &mut streams {
+            stream.write_all(&bytes).unwrap();
+        }
+        for stream in &mut streams {
+            answered(stream, &bytes);
+        }
+        assert!(start.elapsed() >= Duration::from_millis(100));
+        assert_eq!(relay.carried_bytes(1, 2), 100_000);
+        assert_eq!(relay.carried_bytes(2, 1), 100_000);
     }
 
     #[test]

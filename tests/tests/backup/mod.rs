@@ -14,6 +14,7 @@ mod idle;
 mod lost_root;
 mod members;
 mod mistakes;
+mod narrow_lines;
 mod s3;
 mod shape;
 mod shutdown;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bailiwick_harness::client::Value;
 use bailiwick_harness::cluster::{Cluster, Options};
-use bailiwick_harness::relay::{Flow, Rule};
+use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::{bailiwick_program, wait_until};
 use bailiwick_workloads::counting::Counting;
 
@@ -14,16 +14,7 @@ use crate::monitoring::scrape::Scrape;
 
 pub(crate) fn far_apart(options: &Options, round_trip_ms: u64) -> Cluster {
     let cluster = Cluster::start(options).unwrap();
-    let flow = Flow {
-        held: false,
-        delay_ms: round_trip_ms / 2,
-        jitter_ms: 0,
-    };
-    let far = Rule {
-        cut: false,
-        there: flow,
-        back: flow,
-    };
+    let far = Rule::slow(round_trip_ms / 2, 0);
     // A link that ends takes the round trips that were timed on it along.
     for (a, b) in [(1, 2), (1, 3), (2, 3)] {
         cluster.relay().set_both(a, b, Rule::CUT);

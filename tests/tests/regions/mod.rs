@@ -9,7 +9,8 @@
 //! separated meanwhile, `scripts` scripts and functions in all groups, `script_flushes`
 //! flushes that a group misses, `pipelines` what the
 //! requests of a pipeline share, `open` open prefixes, `near` reads from copies, `children`
-//! homes by first use, `transfers` what travels with a key, `clocks` steps of wall clocks.
+//! homes by first use, `transfers` what travels with a key, `clocks` steps of wall clocks,
+//! `narrow_lines` bulk transfers with little bandwidth.
 
 mod blocking;
 mod caching;
@@ -23,6 +24,7 @@ mod locks;
 mod lost;
 mod membership;
 mod moves;
+mod narrow_lines;
 mod near;
 mod no_centre;
 mod open;
