@@ -152,7 +152,11 @@ fn numbers_that_are_meant_as_text_are_rendered_as_written_or_refused() {
         Cluster::load(file.path()).unwrap().nodes[0].region,
         "1000000"
     );
-    let refusal = with_file("image: {tag: 1.10}").output().unwrap().stderr;
+    assert!(run(&mut with_file("image: {tag: 0.3}")).contains("bailiwick:0.3"));
+    let refusal = with_file("image: {tag: 20270104153059123}")
+        .output()
+        .unwrap()
+        .stderr;
     assert!(String::from_utf8_lossy(&refusal).contains("put it in quotes"));
 }
 

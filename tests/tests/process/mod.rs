@@ -9,8 +9,8 @@ mod networks;
 mod redis_conf;
 pub(crate) mod shards;
 mod storage_memory;
-mod time_namespace;
 mod thread_limit;
+mod time_namespace;
 
 use std::fs;
 

@@ -11,12 +11,13 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 
 {{/*
 A value that is meant as text, as it was written. Helm reads each number in a file of values as a
-float, which prints 1234567 as 1.234567e+06, and has lost the last digits of 1.10 or of a long number.
+float, which prints 1234567 as 1.234567e+06, and has lost the last digits of a long number. It has
+also lost the zero of 1.10, which cannot be told from 1.1.
 */}}
 {{- define "bailiwick.text" -}}
 {{- if not (kindIs "float64" .) }}
 {{- . }}
-{{- else if regexMatch "^-?[0-9]{1,15}$" (toJson .) }}
+{{- else if regexMatch "^-?[0-9.]{1,15}$" (toJson .) }}
 {{- toJson . }}
 {{- else }}
 {{- fail (printf "a value is read as the number %v, which may not be what was written; put it in quotes" .) }}
