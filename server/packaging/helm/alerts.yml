@@ -73,7 +73,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            The certificate that {{ $labels.audience }} get from {{ $labels.instance }} expires soon, or has expired. Replace it, and send SIGHUP.
+            The certificate that {{ $labels.audience }} get from {{ $labels.instance }} expires soon, or has expired. Replace it.
       - alert: BailiwickTaskFailing
         expr: bailiwick_task_failing{job!=""} > 0
         for: 5m
