@@ -142,7 +142,7 @@ long_seeds() {
     build
     export SIMULATION_SEEDS=many
     step cargo_test --lib --test simulation --test engine -- --skip fuzzed_
-    step cargo_test --test system -- random_commands_ backup::bank durability::damage durability::power_cuts
+    step cargo_test --test system -- random_commands_ delivery::generated backup::bank durability::damage durability::power_cuts
     unset SIMULATION_SEEDS
 }
 

@@ -16,6 +16,7 @@ mod client_ports;
 mod clients;
 mod cluster;
 mod compatibility;
+mod delivery;
 mod differential;
 mod durability;
 mod examples;

@@ -157,6 +157,7 @@ fn start(worker: &Rc<Worker>, stream: Stream, session: Session, is_relayed: bool
         carried_bytes: 0,
         splices: Splices::new(),
         resumption: Resumption::new(),
+        reply_room: execute::ReplyRoom::default(),
         batch_fit: None,
         redirected_writes: RefCell::default(),
         cache_checks: RefCell::default(),
@@ -235,6 +236,7 @@ pub(crate) struct Connection {
     /// else is done with them.
     splices: Splices,
     resumption: Resumption,
+    reply_room: execute::ReplyRoom,
     /// Describes the gathered items if they are to join a batch across groups.
     batch_fit: Option<Box<BatchFit>>,
     /// The slots of the writes of this batch that were redirected, and where to.
@@ -525,6 +527,7 @@ impl Connection {
         let sent = replies.len() + splices.bytes();
         let on_wait = |read: usize| {
             client.output_bytes.store(sent as u64, Ordering::Relaxed);
+            room.note_unread(sent);
             (sent <= room.bytes() || room.resize(sent)) && input.resize(counted + read - before)
         };
         let read_ahead = (&mut *buffer, read_ahead_bytes);

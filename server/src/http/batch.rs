@@ -32,6 +32,7 @@ pub(super) struct CommandBatch {
     words: usize,
     changes_session: bool,
     may_block: bool,
+    has_write: bool,
 }
 
 impl CommandBatch {
@@ -115,10 +116,16 @@ impl CommandBatch {
                         C::Select | C::Readonly | C::RouteMode | C::RouteAtomic | C::Debug
                     );
             }
+            self.has_write |= command.is_write();
             self.may_block |= command.has(Flag::Blocking) || command.name.starts_with("wait");
         }
         self.count += 1;
         Ok(())
+    }
+
+    /// Whether a client's command may change data.
+    pub(super) fn has_write(&self) -> bool {
+        self.has_write
     }
 
     /// Whether a command may wait for something that need never happen.

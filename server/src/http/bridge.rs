@@ -101,6 +101,9 @@ impl Bridge {
         let (mut unsent, mut replies) = (batch.bytes(), Vec::new());
         self.client.memory.limit_replies(left_bytes);
         let (room, max_bytes) = (Reservation::new(self.client.memory.clone()), left_bytes);
+        if batch.has_write() {
+            room.owe(0);
+        }
         poll_fn(|context| {
             while !unsent.is_empty() {
                 match Pin::new(&mut self.socket).poll_write(context, unsent) {

@@ -1,5 +1,6 @@
 //! The memory of responses, which counts towards `maxmemory-clients` until they have been sent.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use bailiwick_group::client_memory::{ClientMemory, MemoryAccount, Reservation};
@@ -7,6 +8,7 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use tokio::sync::Notify;
 
+use super::batch::CommandBatch;
 use super::response::{HttpError, HttpResponse, ResponseBody};
 
 /// Size from which a response is counted.
@@ -29,6 +31,8 @@ const TOO_MANY_ARGUMENTS: HttpError = HttpError::fixed(
 pub(super) struct ResponseMemory {
     account: Arc<MemoryAccount>,
     evicted: Arc<Notify>,
+    /// True if the next response has the reply of a write.
+    is_owed: Cell<bool>,
 }
 
 /// A body whose memory is given back with its last byte.
@@ -48,7 +52,16 @@ impl ResponseMemory {
         let (account, evicted) = (memory.account(), Arc::new(Notify::new()));
         let notified = evicted.clone();
         account.set_eviction(move || notified.notify_one());
-        Self { account, evicted }
+        Self {
+            account,
+            evicted,
+            is_owed: Cell::new(false),
+        }
+    }
+
+    /// Notes commands whose replies go into the next response.
+    pub(super) fn note_batch(&self, batch: &CommandBatch) {
+        self.is_owed.set(self.is_owed.get() || batch.has_write());
     }
 
     /// Waits until the connection has to be closed to make room for others.
@@ -79,11 +92,16 @@ impl ResponseMemory {
 
     /// Counts the body of a response. If there is no room, the connection is evicted.
     pub(super) fn count(&self, response: &mut HttpResponse) {
+        let is_owed = self.is_owed.take();
         if let ResponseBody::Whole(body) = response.body_mut()
             && body.len() >= COUNTED_BYTES
         {
             let room = Reservation::new(self.account.clone());
+            if is_owed {
+                room.owe(0);
+            }
             room.resize(body.len());
+            room.note_unread(body.len());
             let bytes = std::mem::take(body);
             *body = Bytes::from_owner(CountedBody { bytes, _room: room });
         }

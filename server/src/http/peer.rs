@@ -109,6 +109,7 @@ impl HttpPeer {
     ) -> Result<Vec<Bytes>, HttpError> {
         let mut bridge = self.take_bridge(user)?;
         let client = bridge.client().clone();
+        self.memory.note_batch(batch);
         let is_abandoned = async {
             poll_fn(|context| self.transport.poll_end(context)).await;
             while !client.has(ClientFlag::Blocked) {
@@ -141,6 +142,7 @@ impl HttpPeer {
         batch: &CommandBatch,
     ) -> Result<Bytes, HttpError> {
         let max_bytes = self.max_response_bytes();
+        self.memory.note_batch(batch);
         // MULTI is sent alone: if it is refused, the commands must not run one by one.
         let multi = CommandBatch::of(&[b"MULTI"]);
         check_reply(&bridge.exchange(&multi, max_bytes).await?[0])?;

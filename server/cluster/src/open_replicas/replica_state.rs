@@ -138,6 +138,7 @@ impl OpenState {
         self.spans.collect(&mut self.engine, self.tuning.fsync);
         let limits = self.tuning.reply_limits;
         (self.engine).set_reply_limits(limits.each_bytes, limits.total_bytes);
+        self.engine.set_write_reply_limit(limits.writes_bytes);
         let before = self.unwritten.len();
         let flush = self.engine.take_journal(&mut self.unwritten);
         if self.taps.is_used() && self.unwritten.len() > before {

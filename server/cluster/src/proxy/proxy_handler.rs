@@ -82,6 +82,7 @@ impl ProxyHandler {
             total_bytes: limits.total_bytes,
             exempt_bytes: limits.total_bytes,
             replies_bytes: limits.each_bytes,
+            protection: None,
         });
         let first = self.last_ticket + 1;
         let insists = !self.jobs.values().any(|job| job.insists);

@@ -157,6 +157,9 @@ pub(super) fn write_item(
     if request.is_batch {
         span.item.confirm(&mut outcome.replies);
     }
+    if span.item.is_write() {
+        outcome.room.owe(outcome.replies.len());
+    }
     let (start, quota) = (outcome.replies.len(), outcome.room.quota(false));
     let out = &mut Encoder::limited(&mut outcome.replies, request.protocol, &quota);
     let mut steps = span.steps.clone();

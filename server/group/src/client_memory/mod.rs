@@ -5,7 +5,7 @@
 //!
 //! *Invariant: memory is counted before it is taken, and until it is freed.* The sum stays within
 //! the limit, plus a quarter while evicted clients have not let go yet, plus what clients hold that
-//! must not be evicted.
+//! must not be evicted, plus what `owed` allows.
 //!
 //! When there is no room, it matters whether the work can be done again:
 //!
@@ -13,22 +13,26 @@
 //!   reserves that size as soon as it can ([`Reservation::try_resize`]), and reads again. It evicts
 //!   only clients that are slow to take their replies. So many fast clients take turns, and a reply
 //!   that can never fit harms nobody else.
+//! * **A write waits before it runs,** if its reply is protected. Afterwards the reply is *owed*, and
+//!   gets its memory (`owed`).
 //! * **Everything else evicts,** as in Redis: the clients that hold the most, which may be the one
 //!   that asks.
 //!
 //! Not here: how a connection waits and ends, and the choice of the limits.
 
+mod owed;
 mod reservation;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+pub use owed::{PlaceInLine, ReplyProtection};
 pub use reservation::{ReplyQuota, Reservation};
 
 /// Time for which a client must have held memory before it is evicted for a read that waits.
@@ -43,6 +47,8 @@ pub struct MemoryLimits {
     pub exempt_bytes: usize,
     /// For one buffer of replies.
     pub replies_bytes: usize,
+    /// `None` if the replies of writes are treated like any other buffer.
+    pub protection: Option<ReplyProtection>,
 }
 
 impl Default for MemoryLimits {
@@ -51,6 +57,7 @@ impl Default for MemoryLimits {
             total_bytes: usize::MAX,
             exempt_bytes: usize::MAX,
             replies_bytes: usize::MAX,
+            protection: None,
         }
     }
 }
@@ -61,13 +68,18 @@ pub struct ClientMemory {
     ledger: Mutex<MemoryLedger>,
     /// Number of clients that were evicted to keep the limit on all of them.
     pub evicted: AtomicU64,
+    is_overdrawn: AtomicBool,
 }
 
-/// Invariant: `used_bytes` is the sum over `holders`, each of which holds something.
+/// Invariant: `used_bytes` and `owed_bytes` are the sums over `holders`, each of which holds
+/// something.
 #[derive(Default)]
 struct MemoryLedger {
     limits: MemoryLimits,
     used_bytes: usize,
+    owed_bytes: usize,
+    /// The sizes that writes wait for, by the order of their arrival.
+    line: BTreeMap<u64, usize>,
     /// By the address of the account, which the entry keeps alive.
     holders: BTreeMap<usize, Holder>,
 }
@@ -75,6 +87,8 @@ struct MemoryLedger {
 struct Holder {
     account: Arc<MemoryAccount>,
     bytes: usize,
+    /// The part of `bytes` that is for the replies of writes.
+    owed_bytes: usize,
     since: Instant,
 }
 
@@ -87,6 +101,8 @@ pub struct MemoryAccount {
     is_exempt: AtomicBool,
     is_evicted: AtomicBool,
     is_abandoned: AtomicBool,
+    /// An [`owed::Debt`].
+    debt: AtomicU8,
     /// A limit on its replies besides that of the node; 0 for none.
     replies_bytes: AtomicUsize,
 }
@@ -107,6 +123,7 @@ impl ClientMemory {
     pub fn set_limits(&self, limits: MemoryLimits) {
         let mut ledger = self.ledger.lock();
         ledger.limits = limits;
+        self.note_owed(&ledger);
         let victims = ledger.victims(0, |_| true).0;
         drop(ledger);
         victims.iter().for_each(|victim| victim.disconnect());
@@ -133,6 +150,7 @@ impl ClientMemory {
             is_exempt: AtomicBool::new(false),
             is_evicted: AtomicBool::new(false),
             is_abandoned: AtomicBool::new(false),
+            debt: AtomicU8::default(),
             replies_bytes: AtomicUsize::new(0),
         })
     }
@@ -147,8 +165,10 @@ impl MemoryLedger {
         may_go: impl Fn(&Holder) -> bool,
     ) -> (Vec<Arc<MemoryAccount>>, bool) {
         let staying = self.holders.values().filter(|it| !it.account.is_evicted());
-        let mut left = bytes + staying.clone().map(|it| it.bytes).sum::<usize>();
-        let candidates = staying.filter(|it| it.account.is_evictable() && may_go(it));
+        let held = staying.clone().map(|it| self.ordinary_bytes(it));
+        let mut left = bytes + held.sum::<usize>() + self.borrowed_bytes();
+        let candidates =
+            staying.filter(|it| it.account.is_evictable() && !self.protects(it) && may_go(it));
         let mut candidates: Vec<_> = candidates.collect();
         candidates.sort_unstable_by_key(|it| it.bytes);
         let mut victims = Vec::new();
@@ -160,17 +180,38 @@ impl MemoryLedger {
                 victims.push(largest.account.clone());
             }
         }
-        (victims, left <= self.limits.total_bytes)
+        let fits = left <= self.limits.total_bytes;
+        if !fits {
+            victims.extend(self.overdue_victim());
+        }
+        (victims, fits)
     }
 
-    fn add(&mut self, account: &Arc<MemoryAccount>, bytes: usize) {
+    fn add(&mut self, account: &Arc<MemoryAccount>, bytes: usize, is_owed: bool) {
+        let owed_bytes = if is_owed { bytes } else { 0 };
         self.used_bytes += bytes;
+        self.owed_bytes += owed_bytes;
         let holder = self.holders.entry(account.key()).or_insert_with(|| Holder {
             account: account.clone(),
             bytes: 0,
+            owed_bytes: 0,
             since: Instant::now(),
         });
         holder.bytes += bytes;
+        holder.owed_bytes += owed_bytes;
+    }
+
+    fn remove(&mut self, account: &Arc<MemoryAccount>, bytes: usize, is_owed: bool) {
+        let owed_bytes = if is_owed { bytes } else { 0 };
+        self.used_bytes -= bytes;
+        self.owed_bytes -= owed_bytes;
+        let holder = self.holders.get_mut(&account.key());
+        let holder = holder.expect("what is given back was taken");
+        holder.bytes -= bytes;
+        holder.owed_bytes -= owed_bytes;
+        if holder.bytes == 0 {
+            self.holders.remove(&account.key());
+        }
     }
 }
 
@@ -257,16 +298,23 @@ impl MemoryAccount {
     }
 
     /// Counts `bytes` more, if there is room or it can be made.
-    fn take(self: &Arc<Self>, bytes: usize, urgency: Urgency) -> bool {
+    fn take(self: &Arc<Self>, bytes: usize, urgency: Urgency, is_owed: bool) -> bool {
         if self.is_evicted() {
             return false;
         }
         let mut ledger = self.memory.ledger.lock();
-        let (limit, sum) = (self.max_total(ledger.limits), ledger.used_bytes + bytes);
-        let own = bytes + ledger.holders.get(&self.key()).map_or(0, |it| it.bytes);
+        let (limit, sum) = (
+            self.max_total(ledger.limits),
+            ledger.counted_bytes() + bytes,
+        );
+        let holder = ledger.holders.get(&self.key());
+        let own = bytes + holder.map_or(0, |it| ledger.ordinary_bytes(it));
         let is_other = |holder: &Holder| !Arc::ptr_eq(&holder.account, self);
         let (victims, is_granted) = match urgency {
-            Urgency::Modest => (Vec::new(), sum <= limit / 2),
+            Urgency::Modest => (Vec::new(), ledger.used_bytes + bytes <= limit / 2),
+            Urgency::Pressing if is_owed && ledger.limits.protection.is_some() => {
+                (Vec::new(), ledger.may_owe(bytes, limit))
+            }
             _ if sum <= limit || own > limit => (Vec::new(), sum <= limit),
             Urgency::Waiting => {
                 let is_slow = |it: &Holder| is_other(it) && it.since.elapsed() >= SLOW_AFTER;
@@ -278,21 +326,17 @@ impl MemoryAccount {
             }
         };
         if is_granted {
-            ledger.add(self, bytes);
+            ledger.add(self, bytes, is_owed);
+            self.memory.note_owed(&ledger);
         }
         drop(ledger);
         victims.iter().for_each(|victim| victim.disconnect());
         is_granted
     }
 
-    fn give_back(self: &Arc<Self>, bytes: usize) {
+    fn give_back(self: &Arc<Self>, bytes: usize, is_owed: bool) {
         let mut ledger = self.memory.ledger.lock();
-        ledger.used_bytes -= bytes;
-        let holder = ledger.holders.get_mut(&self.key());
-        let holder = holder.expect("what is given back was taken");
-        holder.bytes -= bytes;
-        if holder.bytes == 0 {
-            ledger.holders.remove(&self.key());
-        }
+        ledger.remove(self, bytes, is_owed);
+        self.memory.note_owed(&ledger);
     }
 }

@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering;
 
 use bailiwick_frame::Quota;
 
-use super::{MemoryAccount, Urgency};
+use super::owed::Debt;
+use super::{MemoryAccount, PlaceInLine, Urgency};
 
 /// Capacity up to which a buffer of replies grows without being counted.
 const FREE_BYTES: usize = 64 << 10;
@@ -26,6 +27,10 @@ pub struct Reservation {
     pub missing: Cell<usize>,
     /// True after a wait for room, so that the next read does not wait again.
     has_waited: Cell<bool>,
+    /// True if the buffer has the reply of a write, or is going to.
+    is_owed: Cell<bool>,
+    /// Position in an owed buffer of the reply that is being written.
+    reply_start: Cell<usize>,
 }
 
 /// Lets a buffer of replies grow as far as its reservation can.
@@ -91,6 +96,50 @@ impl Reservation {
         self.has_waited.get()
     }
 
+    /// Makes the buffer one that is owed to its client, until it is released. The next reply begins
+    /// at `position`.
+    #[inline]
+    pub fn owe(&self, position: usize) {
+        self.begin_reply(position);
+        if !self.is_owed.replace(true)
+            && let Some(account) = &self.account
+        {
+            account.set_debt(Debt::UnderWay);
+            if self.bytes() > 0 {
+                account.convert_to_owed(self.bytes());
+            }
+        }
+    }
+
+    /// Notes where the next reply begins. In an owed buffer, the limit applies to each reply.
+    #[inline]
+    pub(crate) fn begin_reply(&self, position: usize) {
+        self.reply_start.set(position);
+    }
+
+    /// Tries to reserve the room for a write whose reply is foreseen to have this size. With 0, it
+    /// only checks that the limit is not overdrawn.
+    ///
+    /// # Panics
+    /// The reservation is not empty.
+    pub fn try_admit(&self, place: &PlaceInLine, bytes: usize) -> bool {
+        assert_eq!(self.bytes(), 0, "earlier replies are sent first");
+        self.owe(0);
+        let is_admitted = (self.account.as_ref()).is_none_or(|it| it.admit(place, bytes));
+        if is_admitted {
+            self.bytes.set(bytes);
+        }
+        is_admitted
+    }
+
+    /// Notes that the buffer is complete with this size, and waits for its client.
+    pub fn note_unread(&self, bytes: usize) {
+        if let Some(account) = self.account.as_ref().filter(|_| self.is_owed.get()) {
+            self.set(bytes.min(self.bytes()), Urgency::Modest);
+            account.note_unread();
+        }
+    }
+
     /// Grows to this size if other clients do not need the room.
     pub fn grow_if_spare(&self, bytes: usize) -> bool {
         bytes <= self.bytes() || self.set(bytes, Urgency::Modest)
@@ -103,14 +152,19 @@ impl Reservation {
         if self.bytes() > 0 {
             self.set(0, Urgency::Modest);
         }
+        if self.is_owed.replace(false)
+            && let Some(account) = &self.account
+        {
+            account.set_debt(Debt::None);
+        }
     }
 
     #[cold]
     fn set(&self, bytes: usize, urgency: Urgency) -> bool {
-        let before = self.bytes();
+        let (before, is_owed) = (self.bytes(), self.is_owed.get());
         match &self.account {
-            Some(account) if bytes < before => account.give_back(before - bytes),
-            Some(account) if bytes > before && !account.take(bytes - before, urgency) => {
+            Some(account) if bytes < before => account.give_back(before - bytes, is_owed),
+            Some(account) if bytes > before && !account.take(bytes - before, urgency, is_owed) => {
                 return false;
             }
             _ => {}
@@ -154,9 +208,15 @@ impl Quota for ReplyQuota<'_> {
             return Some(wanted.min(counted));
         }
         let limits = account.memory.limits();
-        // While the buffer is copied, the old one is there, too.
-        let beside_old = account.max_total(limits).saturating_sub(len);
-        let capacity = wanted.min(account.max_replies(limits)).min(beside_old);
+        let (limit, start) = (account.max_total(limits), reservation.reply_start.get());
+        let is_owed = reservation.is_owed.get() && !self.may_wait && limits.protection.is_some();
+        let most = match is_owed {
+            // Doubling would fill the ceiling with spare capacity.
+            true => (needed + needed / 4).min(start.saturating_add(limit)),
+            // While the buffer is copied, the old one is there, too.
+            false => limit.saturating_sub(len),
+        };
+        let capacity = wanted.min(account.max_replies(limits)).min(most);
         let is_granted = match self.may_wait {
             _ if needed > capacity => false,
             true => len <= COPIED_BYTES && reservation.set(capacity, Urgency::Modest),

@@ -79,6 +79,67 @@ fn a_read_waits_for_fast_clients_and_evicts_slow_ones() {
     assert!(!reply(&reader.1, true, 4).1);
 }
 
+/// A limit of 8 MiB under which replies are protected, up to 32 MiB.
+fn protecting(patience: Duration) -> Arc<ClientMemory> {
+    let memory = memory(8);
+    memory.set_limits(MemoryLimits {
+        protection: Some(ReplyProtection {
+            patience,
+            ceiling_bytes: 32 * MIB,
+        }),
+        ..memory.limits()
+    });
+    memory
+}
+
+/// A client that has not read a write's reply of this size.
+fn creditor(memory: &Arc<ClientMemory>, mib: usize) -> (Arc<MemoryAccount>, Reservation) {
+    let (account, reservation) = client(memory, 0);
+    reservation.owe(0);
+    assert!(reservation.resize(mib * MIB));
+    reservation.note_unread(mib * MIB);
+    (account, reservation)
+}
+
+#[test]
+fn owed_replies_overdraw_the_limit_up_to_the_ceiling_and_leave_half_of_it_to_others() {
+    let memory = protecting(Duration::from_secs(3600));
+    let creditors = [(); 8].map(|()| creditor(&memory, 4));
+    assert!(memory.is_overdrawn());
+    let (other, late) = (client(&memory, 4), client(&memory, 0));
+    assert!(!late.1.try_admit(&memory.line_up(), 0));
+    assert!(!late.1.resize(MIB), "the ceiling is reached");
+    assert!(!other.0.is_evicted() && creditors.iter().all(|it| !it.0.is_evicted()));
+    drop(creditors);
+    assert!(!memory.is_overdrawn());
+    assert_eq!(memory.used_bytes(), 4 * MIB);
+}
+
+#[test]
+fn writes_get_room_in_the_order_of_their_arrival_and_one_stalled_client_holds_up_none() {
+    let memory = protecting(Duration::from_secs(3600));
+    let (_stalled, slow) = (creditor(&memory, 7), creditor(&memory, 3));
+    let [first, second] = [(); 2].map(|()| (client(&memory, 0).1, memory.line_up()));
+    assert!(!first.0.try_admit(&first.1, 4 * MIB));
+    assert!(!second.0.try_admit(&second.1, MIB));
+    drop(slow);
+    assert!(!second.0.try_admit(&second.1, MIB));
+    assert!(first.0.try_admit(&first.1, 4 * MIB));
+    drop(first);
+    assert!(second.0.try_admit(&second.1, MIB));
+}
+
+#[test]
+fn a_write_that_waits_evicts_one_overdue_client_at_a_time() {
+    let memory = protecting(Duration::ZERO);
+    let (large, small) = (creditor(&memory, 4), creditor(&memory, 3));
+    let (writer, place) = (client(&memory, 0).1, memory.line_up());
+    assert!(!writer.try_admit(&place, 2 * MIB) && !writer.try_admit(&place, 2 * MIB));
+    assert!(large.0.is_evicted() && !small.0.is_evicted());
+    drop(large);
+    assert!(writer.try_admit(&place, 2 * MIB));
+}
+
 #[test]
 fn a_reply_that_cannot_wait_is_counted_and_stops_at_the_limit() {
     let memory = memory(4);

@@ -117,6 +117,10 @@ impl Proposal {
     /// confirmations. False if there is no room for it, and the item has been handed back.
     pub fn add_reply(&mut self, at: usize, reply: &[u8]) -> bool {
         let before = self.outcome.replies.len();
+        match self.request.items[at].is_write() {
+            true => self.outcome.room.owe(before),
+            false => self.outcome.room.begin_reply(before),
+        }
         self.request.items[at].confirm(&mut self.outcome.replies);
         let (start, quota) = (
             self.outcome.replies.len(),

@@ -88,6 +88,8 @@ pub(super) struct Requests {
     reply_bytes: Vec<u8>,
     /// Limits of one reply, and of all that are made between two drains.
     reply_limits: Option<(usize, usize)>,
+    /// The limit of all replies at a time for writes, if it is higher.
+    writes_bytes: usize,
     made_bytes: usize,
     /// These two are queued so that no handler runs inside another.
     to_listings: VecDeque<(u64, usize, Vec<u8>)>,
@@ -114,11 +116,20 @@ impl Engine {
         self.requests.reply_limits = Some((each_bytes, total_bytes));
     }
 
+    /// Lets writes, whose replies cannot be made again, exceed the limit of all replies up to this.
+    pub fn set_write_reply_limit(&mut self, bytes: usize) {
+        self.requests.writes_bytes = bytes;
+    }
+
     /// Returns the room for the reply to a request; `None` if it has to be refused.
     pub(super) fn reply_room(&self, request: &Request) -> Option<usize> {
         match self.requests.reply_limits {
             // A move or a backup must not fail because of clients.
             Some((each_bytes, total_bytes)) if request.command.name != EXPORT => {
+                let total_bytes = match request.command.is_write {
+                    true => total_bytes.max(self.requests.writes_bytes),
+                    false => total_bytes,
+                };
                 match self.requests.made_bytes < total_bytes {
                     true => Some(each_bytes),
                     false => request.command.is_write.then_some(SHORT_BYTES),

@@ -1,8 +1,9 @@
 //! `maxmemory-clients`, and the limits on the buffers of clients that follow from the settings.
 
 use std::sync::LazyLock;
+use std::time::Duration;
 
-use bailiwick_group::client_memory::MemoryLimits;
+use bailiwick_group::client_memory::{MemoryLimits, ReplyProtection};
 use bailiwick_state_machine::state::ReplyLimits;
 
 use super::Settings;
@@ -72,6 +73,13 @@ impl ClientsLimit {
 }
 
 impl Settings {
+    /// Whether writes wait for the memory of their replies. A limit that the user has set evicts
+    /// instead, as in Redis.
+    #[must_use]
+    pub fn protects_replies(&self) -> bool {
+        self.maxmemory_clients == ClientsLimit::Auto
+    }
+
     /// Returns the limits for the clients of this node.
     #[must_use]
     pub fn client_memory_limits(&self) -> MemoryLimits {
@@ -81,7 +89,14 @@ impl Settings {
             self.maxmemory_clients
                 .bytes(self.maxmemory_bytes, *AVAILABLE_BYTES),
         );
+        // Pops cannot take more out of memory than there is in it.
+        let popped_bytes = (self.maxmemory_bytes as usize).max(total_bytes);
+        let protection = ReplyProtection {
+            patience: Duration::from_millis(self.request_timeout_ms),
+            ceiling_bytes: total_bytes.saturating_add(popped_bytes),
+        };
         MemoryLimits {
+            protection: self.protects_replies().then_some(protection),
             total_bytes,
             exempt_bytes: total_bytes.max(size(*AVAILABLE_BYTES / 4)),
             replies_bytes: size(self.client_output_buffer_limit.normal.hard_bytes),
@@ -94,6 +109,7 @@ impl Settings {
     pub fn reply_limits(&self) -> ReplyLimits {
         let limits = self.client_memory_limits();
         ReplyLimits::new(limits.replies_bytes, limits.total_bytes / 2)
+            .with_writes(limits.protection.map_or(0, |it| it.ceiling_bytes))
     }
 }
 

@@ -163,7 +163,7 @@ impl Connection {
         let mut replies = std::mem::take(&mut self.proposal().outcome.replies);
         self.carry_pushes_before(replies.len(), &mut replies);
         self.proposal().outcome.replies = replies;
-        self.reply_later(reply);
+        self.reply_to(command, reply);
     }
 
     /// Records the statistics of a request that has been answered.
@@ -201,11 +201,18 @@ impl Connection {
         let deadline = WaitDeadline::after(&self.guard.worker.node, timeout_ms);
         // A wait without an end is logged only once anyway.
         let is_idle = std::mem::take(&mut self.session.has_timed_out) && deadline.is_some();
-        let mut step = wait.begin(has_looked, is_idle).await;
+        let (mut step, mut has_waited) = (wait.begin(has_looked, is_idle).await, false);
         loop {
             step = match step {
-                WaitStep::Ask { words, group } => wait.ask(&words, group).await,
+                WaitStep::Ask { words, group } => {
+                    if has_waited && group.is_none() {
+                        let request = wait.blocked_request().request();
+                        Box::pin(self.await_room_again(wait.command, request)).await?;
+                    }
+                    wait.ask(&words, group).await
+                }
                 WaitStep::Await { look_after } => {
+                    has_waited = true;
                     let event = self.next_event(&mut wait, deadline, look_after).await;
                     self.session.has_timed_out = event == Some(WaitEvent::TimeOut);
                     wait.happened(event.ok_or(End::Closed)?)
@@ -295,6 +302,8 @@ impl Connection {
     ) -> BlockedEvent {
         let client = self.guard.client.clone();
         let worker = self.guard.worker.clone();
+        // The element that room was made for has gone to another client.
+        self.proposal().outcome.room.release();
         // These need no registration: whoever causes them wakes the client's task.
         let order = poll_fn(|_| {
             if client.take_rights_change() {

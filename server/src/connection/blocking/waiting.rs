@@ -7,6 +7,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use bailiwick_authority::authority::NotServed;
 use bailiwick_cluster::routing::abandoned_waiter::AbandonedWaiter;
 use bailiwick_cluster::routing::blocked_request::{
     BlockedRequest, BlockingContext, WaitEvent, WaitStep,
@@ -24,6 +25,7 @@ use tokio::time::Instant;
 use super::standby::{StandingBy, catch_up};
 use crate::connection::routing::ask::{ask, ask_to_take, nanos_of, prepared};
 use crate::connection::routing::join::all;
+use crate::connection::wire::memory::await_repayment;
 use crate::node::Shutdown;
 use crate::worker::Worker;
 
@@ -250,7 +252,16 @@ pub(super) async fn ask_after(
 ) -> Box<Proposal> {
     let (ticket, mut proposal, _) = prepared(worker, words.get(0), 0, Protocol::Resp2);
     proposal.request.target = group.into();
-    ticket.submit(proposal).await
+    loop {
+        proposal = ticket.submit(proposal).await;
+        // The long replies of other clients have filled the answer.
+        let first = proposal.outcome.unserved.first();
+        if first.is_none_or(|it| it.not_served != NotServed::Postponed) {
+            return proposal;
+        }
+        proposal.outcome.ask_again();
+        await_repayment(worker, &proposal).await;
+    }
 }
 
 /// Gives up the waiters that a thread's connections leave behind.

@@ -69,6 +69,9 @@ impl Connection {
         }
         let gathered = request.items.len();
         let least_items = self.add_batchable(run, request, at);
+        if let Some(forecast) = self.forecast(request) {
+            request.items.truncate(forecast.items.max(gathered));
+        }
         let fit = self.trim_to_fit(request, least_items);
         let Some(fit) = fit.filter(|it| self.resumption.is_batch_worthwhile(it)) else {
             request.items.truncate(gathered);

@@ -5,7 +5,8 @@
 //! write opens a *proposal*: it and every read or write behind it, up to the next node command or
 //! the end of the batch, go to the group together, are answered in order, and cost one log entry.
 //! So a connection always reads its own writes, and a pipeline costs one commit. A transaction
-//! that arrives whole counts as one such request (`whole_transaction`).
+//! that arrives whole counts as one such request (`whole_transaction`). Only long replies divide a
+//! proposal (`reply_room`).
 //!
 //! A proposal is for one group. Where prefixes have other owners (`routing`), a request for another
 //! group begins the next proposal once this one is answered, so nothing is overtaken. But
@@ -36,6 +37,8 @@ mod node_steps;
 mod overtaking;
 mod reads;
 mod renaming;
+mod reply_forecast;
+mod reply_room;
 mod resumption;
 mod scatter;
 mod throttle;
@@ -72,6 +75,7 @@ pub(super) use cold_values::Unfetched;
 pub(super) use node_steps::ExecProgress;
 use overtaking::TiedKeys;
 pub(super) use reads::Reads;
+pub(super) use reply_room::ReplyRoom;
 pub(super) use resumption::Resumption;
 use scatter::Scatter;
 pub(super) use throttle::Throttled;
@@ -193,6 +197,9 @@ impl Connection {
             let first = std::mem::replace(&mut next, reached);
             self.check_evicted()?;
             if !self.proposal().request.items.is_empty() {
+                if self.items_need_room() {
+                    Box::pin(self.await_room_for_items()).await?;
+                }
                 match &stop {
                     Stop::Scatter(scatter) => {
                         let read = async |it: &mut Self| it.read_scattered(scatter).await;
@@ -298,6 +305,9 @@ impl Connection {
         self.offer_to_copies(&mut proposal);
         let worker = self.guard.worker.clone();
         let before = proposal.outcome.replies.len();
+        if !proposal.request.is_read_only() {
+            proposal.outcome.room.owe(before);
+        }
         let (has_items, began_ns) = (!proposal.request.items.is_empty(), worker.batch_began_ns());
         let mut hold = None;
         if super::scripts::has_queued_scripts(&proposal.request)
@@ -306,7 +316,11 @@ impl Connection {
             hold = Box::pin(self.hold_changed_functions(&proposal.request)).await;
         }
         let mut ended_ns;
-        if self.is_across(&proposal.request) {
+        if let Some(error) = self.reply_room.refusal.take() {
+            proposal.outcome.answered = 0;
+            proposal.fail(&error);
+            ended_ns = boot_ns();
+        } else if self.is_across(&proposal.request) {
             Box::pin(self.propose_across(&mut proposal)).await;
             ended_ns = boot_ns();
         } else {
@@ -354,6 +368,8 @@ impl Connection {
             self.answer_caching_hints(&mut proposal, before);
         }
         self.note_answered(&mut proposal, ended_ns - began_ns);
+        let reply_bytes = proposal.outcome.replies.len().saturating_sub(before);
+        (self.reply_room).note_replies(proposal.request.items.len(), reply_bytes);
         self.batch_fit = None;
         (proposal.request.reader, proposal.outcome.ran_here) = (0, false);
         self.clear_items(&mut proposal.request);

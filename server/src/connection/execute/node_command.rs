@@ -154,6 +154,13 @@ impl Connection {
         self.flush().await?;
         if matches!(
             pending,
+            Pending::Keys { .. } | Pending::Limited | Pending::FanOut
+        ) && !self.await_room_for_request(request).await?
+        {
+            return Ok(());
+        }
+        if matches!(
+            pending,
             Pending::Keys { .. }
                 | Pending::Limited
                 | Pending::FanOut

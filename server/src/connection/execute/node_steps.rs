@@ -88,6 +88,9 @@ impl Connection {
         }
         let command = lookup(request.args(at)).expect("the request is an EXEC");
         self.end_caching(command);
+        if self.items_need_room() {
+            self.await_room_for_items().await?;
+        }
         self.while_pushing(None, Self::propose).await?;
         if self.is_closing() {
             self.flush().await?;

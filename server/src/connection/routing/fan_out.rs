@@ -71,7 +71,10 @@ impl Connection {
             self.end_caching(command);
         }
         self.session.weights = weights;
-        self.reply_later(&reply);
+        match command {
+            Some(command) => self.reply_to(command, &reply),
+            None => self.reply_later(&reply),
+        }
     }
 
     /// Asks the groups that a request concerns, and writes the combined answer; writes nothing in

@@ -31,6 +31,7 @@ use super::lock_wait::LockWait;
 use super::resolve::bypass_silent;
 use crate::connection::Connection;
 use crate::connection::scripts::{confirm_rerouted, supply_proposal};
+use crate::connection::wire::memory::await_repayment;
 use crate::session::Weights;
 use crate::worker::{Ticket, Worker};
 
@@ -333,6 +334,8 @@ async fn pursue(
             let waiting = waiting.get_or_insert_with(|| LockWait::new(worker, &proposal.request));
             waiting.note_locked(&proposal.request, key.clone());
             Box::pin(waiting.pause(worker, target, &key, pause)).await;
+        } else if not_served == NotServed::Postponed {
+            await_repayment(worker, &proposal).await;
         } else if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }

@@ -186,6 +186,6 @@ impl Connection {
         self.end_caching(command);
         let (reply, across) = (&answered.outcome.replies, &answered.outcome.involved);
         self.note_blocking(command, request, reply, nanos, across);
-        self.reply_later(&answered.outcome.replies);
+        self.reply_to(command, &answered.outcome.replies);
     }
 }

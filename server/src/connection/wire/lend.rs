@@ -34,6 +34,7 @@ impl Connection {
                 .read_buffers
                 .give(mem::take(&mut proposal.request.buffer));
         }
+        proposal.outcome.room.release();
         let mut socket = self.socket.take().expect("the socket is not lent");
         socket.replies = mem::take(&mut proposal.outcome.replies);
         socket.database = self.session.database;

@@ -8,16 +8,35 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bailiwick_group::client_memory::Reservation;
+use bailiwick_group::proposal::Proposal;
 use bailiwick_runtime::Backoff;
 
 use crate::connection::routing::reroute;
 use crate::connection::{Connection, End, FLUSH_BYTES, READ_MAX_BYTES};
+use crate::worker::Worker;
 
 /// Shortest and longest time between two attempts to reserve memory.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
 const LONGEST_PAUSE: Duration = Duration::from_millis(32);
 /// Room behind a measured reply, so that its buffer need not grow.
 const SLACK_BYTES: usize = 128;
+
+/// Returns the pauses between attempts to reserve memory.
+pub(in crate::connection) fn pauses() -> Backoff {
+    Backoff::new(FIRST_PAUSE, LONGEST_PAUSE)
+}
+
+/// Delays a postponed request, whose reply nobody has foreseen, while the limit is overdrawn.
+pub(in crate::connection) async fn await_repayment(worker: &Worker, proposal: &Proposal) {
+    let (memory, room) = (&worker.node.clients.memory, &proposal.outcome.room);
+    if memory.is_overdrawn() && !proposal.request.is_read_only() {
+        let (place, mut pauses) = (memory.line_up(), pauses());
+        room.release();
+        while !room.try_admit(&place, 0) {
+            tokio::time::sleep(pauses.next_delay()).await;
+        }
+    }
+}
 
 impl Connection {
     /// Ends the connection if its client has been evicted.
@@ -87,10 +106,7 @@ impl Connection {
     }
 
     async fn reserve(&self, reservation: &Reservation, bytes: usize) -> Result<(), End> {
-        let (deadline, mut backoff) = (
-            reroute::deadline(&self.guard.worker),
-            Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
-        );
+        let (deadline, mut backoff) = (reroute::deadline(&self.guard.worker), pauses());
         while !reservation.try_resize(bytes) {
             if Instant::now() >= deadline {
                 self.guard.client.memory.give_up(0);

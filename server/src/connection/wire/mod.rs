@@ -6,7 +6,7 @@ pub(super) mod foreign;
 mod handshake;
 mod lend;
 mod long_pipelines;
-mod memory;
+pub(super) mod memory;
 pub(super) mod push;
 mod replica;
 mod sharing;

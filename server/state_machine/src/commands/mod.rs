@@ -82,7 +82,6 @@ mod open;
 pub(crate) mod pages;
 mod parse;
 mod placement;
-mod pop_size;
 mod prefix;
 mod pubsub;
 mod random;
@@ -92,6 +91,7 @@ mod recorded;
 mod registry;
 mod rename;
 pub(crate) mod reply_end;
+mod reply_size;
 mod residency;
 mod scan;
 mod script;
@@ -163,10 +163,10 @@ pub use node_command::NodeCommand;
 pub(crate) use not_served::{misplaced_key, not_served_of};
 pub use pages::{answer_read, damage_refusal};
 pub use parse::{int32, is_option};
-pub use pop_size::popped_bytes;
 pub use registry::{
     CommandRef, all, by_id, check_arity, count, find, lookup, lookup_logged, lookup_simple,
 };
+pub use reply_size::{ReplySize, popped_bytes, reply_size, returns_data};
 pub(crate) use script::LOOK_STEPS;
 pub use script::sharing::digest_of_dump;
 pub use script::{

@@ -103,12 +103,17 @@ impl Origins {
         self.windows.values_mut().for_each(|it| it.replies.clear());
     }
 
-    /// Drops long replies, the longest first, until those that remain and a new one of `bytes` have
-    /// at most `max_bytes`.
-    pub(super) fn make_room(&mut self, bytes: usize, max_bytes: usize) {
-        if bytes < LONG_BYTES {
-            return;
+    /// Makes room among `max_bytes` for a new reply of `bytes`. Returns whether that is a long one.
+    pub(super) fn make_room(&mut self, bytes: usize, max_bytes: usize) -> bool {
+        let is_long = bytes >= LONG_BYTES;
+        if is_long {
+            self.trim_replies(max_bytes.saturating_sub(bytes));
         }
+        is_long
+    }
+
+    /// Drops long replies, the longest first, until those that remain have at most `max_bytes`.
+    pub(super) fn trim_replies(&mut self, max_bytes: usize) {
         let mut long = Vec::new();
         for (&node, window) in &self.windows {
             let replies = window.replies.iter();
@@ -116,7 +121,7 @@ impl Origins {
             long.extend(sizes.filter(|(len, ..)| *len >= LONG_BYTES));
         }
         long.sort_unstable();
-        let mut total = bytes;
+        let mut total = 0;
         for (len, node, sequence) in long {
             total += len;
             if total > max_bytes

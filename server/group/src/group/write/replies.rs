@@ -99,6 +99,9 @@ impl<'a> ClientReplies<'a> {
         let Proposal {
             request, outcome, ..
         } = &mut *self.current;
+        if !request.is_read_only() {
+            outcome.room.owe(outcome.replies.len());
+        }
         let key_changes = &self.counters.key_changes;
         key_changes.set_author_number(request.author);
         if request.runs_script {

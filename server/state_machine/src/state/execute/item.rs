@@ -9,6 +9,7 @@ use bailiwick_keyspace::LOOK_AHEAD;
 
 use super::error::EntryFault;
 use super::pipeline::PipelineProgress;
+use super::proxied::ReplyBudget;
 use super::sink::{Ran, ReplySink};
 use super::stopwatch::{RequestPlace, Stopwatch};
 use crate::commands::{
@@ -39,6 +40,8 @@ pub(super) struct Execution<'a> {
     pub(super) place: RequestPlace,
     /// A head that was read ahead, and that no command has followed yet.
     pub(super) next_pipeline: Option<PipelineHead>,
+    /// That of the current proposal, if it is proxied.
+    pub(super) reply_budget: Option<ReplyBudget>,
 }
 
 /// Consecutive items that call one command in the same way.
@@ -195,7 +198,14 @@ impl<'a> Execution<'a> {
         let stopwatch = self.stopwatch.as_ref().filter(|_| !S::IS_LOCAL);
         while done < calls.count {
             sink.begin_request(&applier.view(), calls.protocol);
-            if applier.progress.pipeline.is_halted() {
+            sink.note_write(command.is_write());
+            let mut budget = self.reply_budget.as_mut().filter(|_| {
+                let mut args = self.reader.repeated_args(calls.first, done..done + 1);
+                args.any(|args| ReplyBudget::covers(applier.head.level, calls.command, args))
+            });
+            if applier.progress.pipeline.is_halted()
+                || budget.as_ref().is_some_and(|it| it.is_spent())
+            {
                 sink.commands(postpone);
                 applier.progress.pipeline.advance(1, true);
                 done += 1;
@@ -245,6 +255,9 @@ impl<'a> Execution<'a> {
                     applier.answer(command, database, all, script, out)
                 };
                 is_served = !matches!(ran.outcome, Err(CommandError::NotServed(_)));
+                if let Some(budget) = &mut budget {
+                    budget.spend(&ran, out);
+                }
                 done += ran.calls;
                 reply_bytes = out.position().saturating_sub(ran.last_start);
                 ran

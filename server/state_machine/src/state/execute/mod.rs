@@ -49,7 +49,7 @@ use super::{Admission, Applier, EntryBytes, EntryName, ItemReader, Origin, State
 use crate::commands::{Counters, ScriptInput};
 use error::EntryFault;
 use item::Execution;
-use proxied::KeptReplies;
+use proxied::{BUDGET_BYTES, KeptReplies, ReplyBudget};
 use sink::{DiscardedReplies, NoClients};
 
 /// Applies entries to a state.
@@ -59,6 +59,8 @@ pub struct Executor {
     pub limits: ReplyLimits,
     discarded: Vec<u8>,
     proxied: Vec<(Origin, u64)>,
+    /// True if long replies were kept since [`Executor::trim_replies`].
+    has_long_replies: bool,
     skipped: Vec<EntryName>,
     /// The last entry that was skipped, unless a later digest has matched the leader's.
     unconfirmed: Option<LogIndex>,
@@ -132,6 +134,15 @@ impl Executor {
         std::mem::take(&mut self.proxied)
     }
 
+    /// Drops the longest of the replies that are kept for other nodes, if these take more than a full
+    /// answer. They must have been sent once.
+    #[inline]
+    pub fn trim_replies(&mut self, state: &mut State) {
+        if std::mem::take(&mut self.has_long_replies) {
+            (state.origins).trim_replies(self.limits.total_bytes + BUDGET_BYTES);
+        }
+    }
+
     /// Like [`Executor::execute`], for an entry that nobody waits for.
     pub fn replay(
         &mut self,
@@ -144,6 +155,7 @@ impl Executor {
         let environment = Environment::new(policy, counters);
         let executed = self.execute(state, index, entry, environment, &mut NoClients);
         self.proxied.clear();
+        self.trim_replies(state);
         state.spill_while_loading(policy);
         executed
     }
@@ -192,6 +204,7 @@ impl Executor {
                 stopwatch: environment.stopwatch,
                 place: RequestPlace::default(),
                 next_pipeline: None,
+                reply_budget: None,
             };
             self.run_proposals(execution, suspension, clients)
         };
@@ -220,6 +233,7 @@ impl Executor {
                 None if resumed.is_some() => continue,
                 None => (execution.applier.admit(&head), 0),
             };
+            execution.reply_budget = origin.is_proxied().then(ReplyBudget::default);
             if origin.is_proxied() {
                 self.proxied.push((origin, sequence));
                 if admission == Admission::New
@@ -228,7 +242,8 @@ impl Executor {
                     let mut kept = KeptReplies::new(self.limits, &counters.calls);
                     execution.run_items(0, &mut kept)?;
                     let origins = &mut execution.applier.state.origins;
-                    origins.make_room(kept.replies.len(), self.limits.total_bytes);
+                    self.has_long_replies |=
+                        origins.make_room(kept.replies.len(), self.limits.writes_bytes);
                     origins.keep_reply(origin, sequence, kept.replies.into_boxed_slice().into());
                 }
             } else if admission == Admission::New {

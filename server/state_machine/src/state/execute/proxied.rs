@@ -13,22 +13,26 @@
 //! **Limits.** Replies are no part of what replicas must agree on, so each node keeps as much as
 //! its own [`ReplyLimits`] allow. Every command runs, whatever the limits. A reply that does not fit
 //! is replaced by an error, which for a write says that it was executed. Short replies always fit,
-//! since the items may come from many clients.
+//! since the items may come from many clients. [`ReplyBudget`] keeps the replies of writes within
+//! these limits, by postponing writes.
 
 use std::collections::BTreeSet;
 
 use bailiwick_authority::authority::NotServed;
-use bailiwick_frame::{Encoder, Protocol};
+use bailiwick_frame::{Args, Encoder, Protocol};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes};
 
-use super::{Ran, ReplySink};
-use crate::commands::{Calls, CommandError, Outcome, ScriptReads};
+use super::{Ran, ReplySink, as_sent};
+use crate::commands::{Calls, CommandError, CommandRef, Outcome, ScriptReads, returns_data};
 use crate::state::{ReadView, TransactionRefusal};
 
 /// Size up to which a reply is kept even if there is no room.
 const SHORT_BYTES: usize = 1024;
 /// The longest string, with room for a header and for replies before it.
 const LONGEST_BYTES: usize = 513 << 20;
+/// The [`ReplyBudget`] of a proposal. It is part of how entries execute.
+pub(super) const BUDGET_BYTES: usize = 16 << 20;
 
 /// Limits on the replies that a node makes for the clients of other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +41,8 @@ pub struct ReplyLimits {
     pub each_bytes: usize,
     /// Bytes of the replies that are made at a time.
     pub total_bytes: usize,
+    /// The same for writes, whose replies cannot be made again; at least `total_bytes`.
+    pub writes_bytes: usize,
 }
 
 impl ReplyLimits {
@@ -47,12 +53,26 @@ impl ReplyLimits {
         Self {
             each_bytes: each_bytes.min(total_bytes),
             total_bytes,
+            writes_bytes: total_bytes,
+        }
+    }
+
+    /// Returns the same limits with more room for writes.
+    #[must_use]
+    pub fn with_writes(self, bytes: usize) -> Self {
+        Self {
+            writes_bytes: bytes.clamp(self.total_bytes, LONGEST_BYTES),
+            ..self
         }
     }
 
     /// Returns the room for a reply behind `used` bytes of others.
-    fn room(self, used: usize) -> usize {
-        let left = self.total_bytes.saturating_sub(used);
+    fn room(self, used: usize, is_write: bool) -> usize {
+        let total_bytes = match is_write {
+            true => self.writes_bytes,
+            false => self.total_bytes,
+        };
+        let left = total_bytes.saturating_sub(used);
         left.min(self.each_bytes).max(SHORT_BYTES)
     }
 }
@@ -60,6 +80,42 @@ impl ReplyLimits {
 impl Default for ReplyLimits {
     fn default() -> Self {
         Self::new(usize::MAX, usize::MAX)
+    }
+}
+
+/// Counts the replies of a proxied proposal's writes that return data. From [`Level::V9`] on, such
+/// writes are postponed once it is spent, and their node asks again when it has room.
+///
+/// Invariant: all replicas count the same. So it counts whole replies even if they were cut, and none
+/// of reads.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ReplyBudget {
+    spent_bytes: usize,
+}
+
+impl ReplyBudget {
+    /// Whether the reply of a proxied request counts.
+    pub(super) fn covers(level: Level, command: CommandRef, args: Args<'_>) -> bool {
+        level >= Level::V9
+            && match as_sent(command, args) {
+                Some((command, args)) => returns_data(&command, args),
+                // These fetch the reply of a waiter.
+                None => matches!(command.name, "_look" | "_unblock"),
+            }
+    }
+
+    #[inline]
+    pub(super) fn is_spent(self) -> bool {
+        self.spent_bytes >= BUDGET_BYTES
+    }
+
+    /// Counts the reply of a single call that has just been written.
+    pub(super) fn spend(&mut self, ran: &Ran, out: &Encoder<'_>) {
+        self.spent_bytes += match &ran.outcome {
+            Ok(()) => out.position() - ran.last_start,
+            Err(error) if *error == CommandError::REPLY_DROPPED => out.last_cut_bytes(),
+            Err(_) => 0,
+        };
     }
 }
 
@@ -98,7 +154,7 @@ impl<'a> ProxiedReply<'a> {
 
     /// Appends the keys that belong to the last outcome, if they are known and there is room.
     pub fn put_reads(reads: ScriptReads, limits: ReplyLimits, replies: &mut Vec<u8>) {
-        let (start, room) = (replies.len(), limits.room(replies.len()));
+        let (start, room) = (replies.len(), limits.room(replies.len(), false));
         if let Some(keys) = reads {
             Self::KeysRead(keys).put(replies);
         }
@@ -160,6 +216,8 @@ pub(super) struct KeptReplies<'a> {
     limits: ReplyLimits,
     calls: &'a Calls,
     protocol: Protocol,
+    /// True if the current request may change data.
+    is_write: bool,
     /// The reply of the current transaction.
     transaction: Vec<u8>,
     /// The number of requests whose keys are still to be listed, and those of the current one.
@@ -174,6 +232,7 @@ impl<'a> KeptReplies<'a> {
             limits,
             calls,
             protocol: Protocol::Resp2,
+            is_write: false,
             transaction: Vec::new(),
             tracked: 0,
             reads: Some(BTreeSet::new()),
@@ -215,9 +274,15 @@ impl ReplySink for KeptReplies<'_> {
         self.protocol = protocol.unwrap_or(Protocol::Resp2);
     }
 
+    fn note_write(&mut self, is_write: bool) {
+        self.is_write = is_write;
+    }
+
     fn commands(&mut self, run: impl FnOnce(&mut Encoder<'_>) -> Ran) {
-        let (outcome, reply) =
-            self.reply_of(self.limits.room(self.replies.len()), |out| run(out).outcome);
+        let (outcome, reply) = self
+            .reply_of(self.limits.room(self.replies.len(), self.is_write), |out| {
+                run(out).outcome
+            });
         let kept = match outcome {
             Ok(()) => ProxiedReply::Done(&reply),
             Err(CommandError::NotServed(not_served)) => ProxiedReply::NotServed(*not_served),
@@ -241,7 +306,7 @@ impl ReplySink for KeptReplies<'_> {
     }
 
     fn step(&mut self, run: impl FnOnce(&mut Encoder<'_>) -> Outcome) {
-        let room = self.limits.room(self.replies.len());
+        let room = self.limits.room(self.replies.len(), self.is_write);
         let left = room.saturating_sub(self.transaction.len());
         // The command's error is part of its reply.
         let (_, reply) = self.reply_of(left.max(SHORT_BYTES), run);

@@ -56,6 +56,9 @@ pub trait ReplySink {
     /// A request is next: a command, a transaction or an expiry. `protocol` is that of a proxied one.
     fn begin_request(&mut self, _view: &ReadView<'_>, _protocol: Option<Protocol>) {}
 
+    /// Tells whether the request that has begun may change data.
+    fn note_write(&mut self, _is_write: bool) {}
+
     /// Returns how many of the next commands, from 1 to `wanted`, may have their replies written
     /// at once.
     fn commands_at_once(&self, _wanted: usize) -> usize {

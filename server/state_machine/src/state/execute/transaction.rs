@@ -12,6 +12,7 @@ use smallvec::SmallVec;
 
 use super::error::EntryFault;
 use super::item::{Execution, SKIPPED, look_up, unknown};
+use super::proxied::ReplyBudget;
 use super::sink::ReplySink;
 use crate::commands::{CommandError, CountersMark, ScriptInput, finds_keys, limits};
 use crate::state::entry::LoggedTransaction;
@@ -52,6 +53,13 @@ impl Execution<'_> {
             }
         }
         let applier = &mut self.applier;
+        let level = applier.head.level;
+        let is_covered = |(command, args): &(_, _)| ReplyBudget::covers(level, *command, *args);
+        if self.reply_budget.is_some_and(ReplyBudget::is_spent) && commands.iter().any(is_covered) {
+            sink.refuse_transaction(TransactionRefusal::NotServed(NotServed::Postponed));
+            return Ok(false);
+        }
+        sink.note_write(commands.iter().any(|(it, _)| it.is_write()));
         applier.is_proxied = protocol.is_some();
         let shortage = commands.iter().find_map(|(it, _)| applier.shortage_for(it));
         applier.is_proxied = false;
@@ -114,6 +122,11 @@ impl Execution<'_> {
             let run = |out: &mut Encoder<'_>| {
                 let began_ns = stopwatch.and_then(|it| it.start(&command, args));
                 let ran = applier.answer(&runs, call.database, once(args), script, out);
+                if let Some(budget) = &mut self.reply_budget
+                    && is_covered(&(command, args))
+                {
+                    budget.spend(&ran, out);
+                }
                 if let Some((stopwatch, began_ns)) = stopwatch.zip(began_ns) {
                     let reply_bytes = out.position().saturating_sub(ran.last_start);
                     stopwatch.stop(began_ns, (command, args), self.place, reply_bytes);

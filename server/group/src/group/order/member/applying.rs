@@ -58,6 +58,7 @@ impl Member {
         self.executor.limits = self.shared.tuning.load().reply_limits;
         let counters = self.shared.counters();
         let mut state = self.shared.state.write();
+        self.executor.trim_replies(&mut state);
         let authority_before = state.authority.changes();
         let (profiler, group, own) = (
             self.shared.profiler(),

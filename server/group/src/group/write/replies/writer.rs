@@ -172,6 +172,7 @@ impl<'a> ReplyWriter<'a> {
     #[inline(always)]
     pub(super) fn end_item(&mut self) {
         self.outcome.answered += 1;
+        self.outcome.room.begin_reply(self.outcome.replies.len());
         if self.asked.wants_ends {
             self.outcome.ends.push(self.outcome.replies.len());
         }

@@ -1,0 +1,220 @@
+//! The size of a reply before its command has run, so that a node can make room for it, or refuse a
+//! write whose reply it would drop.
+//!
+//! Nothing here reads the disk. Sizes differ between replicas, so no logged command may use them.
+
+use std::ops::Range;
+
+use bailiwick_frame::Args;
+use bailiwick_keyspace::{Elements, Entry, Keyspace, Object, ValueRef, list};
+
+use super::list::{outermost, span};
+use super::list_move::ListMultiPop;
+use super::parse::{integer, non_negative};
+use super::sorted_set::remove::{End, SortedSetMultiPop};
+use super::{Command, Keys, is_option};
+
+/// Room for the header of an element, and for a score or an ID.
+const FRAMING_BYTES: usize = 64;
+/// The shortest header and end of an element.
+const LEAST_FRAMING_BYTES: usize = 6;
+/// Size from which one average element is worth measuring.
+const MEASURED_BYTES: usize = 1024;
+/// Limit of a guess about a reply of many elements.
+const GUESSED_BYTES: usize = 4 << 20;
+
+/// What one key adds to a reply.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReplySize {
+    /// An estimate, which is at least `least_bytes`.
+    pub likely_bytes: usize,
+    /// The reply is no shorter, unless the value changes first.
+    pub least_bytes: usize,
+    /// Number of elements that the command pops from the key. If there are any, it uses no later key.
+    pub popped: usize,
+}
+
+/// The elements that a request pops.
+struct Pop {
+    type_name: &'static str,
+    from: list::End,
+    count: u64,
+}
+
+/// Whether this is a write whose reply has stored data, and so may be of any length. From level 9
+/// the result is part of how entries execute.
+#[must_use]
+#[inline]
+pub fn returns_data(command: &Command, args: Args<'_>) -> bool {
+    match command.name {
+        "set" => (3..args.len()).any(|at| is_option(args, at, "get")),
+        "getdel" | "getset" | "getex" | "hgetdel" | "hgetex" | "json.arrpop" | "spop" => true,
+        "lpop" | "rpop" | "lmpop" | "lmove" | "rpoplpush" => true,
+        "blpop" | "brpop" | "blmpop" | "blmove" | "brpoplpush" => true,
+        "zpopmin" | "zpopmax" | "zmpop" | "bzpopmin" | "bzpopmax" | "bzmpop" => true,
+        "xreadgroup" | "xclaim" | "xautoclaim" => true,
+        _ => command.runs_script() && command.is_write() && command.keys != Keys::None,
+    }
+}
+
+/// Returns what a key with this entry adds to the reply of a request, after earlier requests have
+/// popped so many of its elements.
+#[must_use]
+pub fn reply_size(entry: &Entry, command: &Command, args: Args<'_>, popped: usize) -> ReplySize {
+    let entry = match entry.cold_value().map(|it| (it.outcome(), it.locator())) {
+        None => entry,
+        Some((Some(Ok(loaded)), _)) => loaded,
+        Some((_, locator)) => return ReplySize::guess(locator.bytes as usize),
+    };
+    let value = entry.value();
+    let Some(elements) = value.elements() else {
+        return string_size(entry, command);
+    };
+    let (len, whole_bytes) = (elements.len(), entry.loaded_bytes());
+    let each_bytes = whole_bytes / len.max(1);
+    if let Some(pop) = Pop::of(command.name, args) {
+        if pop.type_name != entry.type_name() {
+            return ReplySize::default();
+        }
+        let left = match pop.from {
+            list::End::Front => popped.min(len)..len,
+            list::End::Back => 0..len.saturating_sub(popped),
+        };
+        let ranks = outermost(left, pop.from, pop.count);
+        return ReplySize {
+            popped: ranks.len(),
+            ..size_of_ranks(entry, elements, ranks, each_bytes)
+        };
+    }
+    let number = |at| integer(args.get(at)?).ok();
+    let count = match command.name {
+        "lrange" if entry.type_name() == "list" => {
+            let (start, count) = span(number(2).unwrap_or(0), number(3).unwrap_or(0), len);
+            return size_of_ranks(entry, elements, start..start + count, each_bytes);
+        }
+        "hgetall" | "hvals" | "smembers" | "dump" => return ReplySize::guess(whole_bytes),
+        // One element of a document or a sketch may be all of it.
+        _ if !matches!(
+            entry.type_name(),
+            "list" | "set" | "zset" | "hash" | "stream"
+        ) =>
+        {
+            return ReplySize::guess(whole_bytes.min(GUESSED_BYTES));
+        }
+        "hgetdel" | "hgetex" | "hmget" | "xclaim" => args.len().saturating_sub(4),
+        _ => (1..args.len())
+            .find(|at| is_option(args, *at, "count"))
+            .and_then(|at| usize::try_from(number(at + 1)?).ok())
+            .unwrap_or(1),
+    };
+    let bytes = each_bytes * count.min(len);
+    ReplySize::guess(bytes.min(GUESSED_BYTES).max(each_bytes))
+}
+
+/// Returns a low estimate for the reply of a pop with a count, if its value has pages.
+#[must_use]
+pub fn popped_bytes(
+    keyspace: &Keyspace,
+    database: usize,
+    command: &Command,
+    args: Args<'_>,
+    now_ms: impl Fn() -> i64,
+) -> Option<usize> {
+    Pop::of(command.name, args).filter(|it| it.count > 1)?;
+    let mut keys = command.keys.indexes(args);
+    let entry = keys.find_map(|at| {
+        let entry = keyspace.entry(database, args.get(at)?);
+        entry.filter(|it| !it.is_expired(now_ms()))
+    });
+    let size = reply_size(entry.filter(|it| it.is_paged())?, command, args, 0);
+    Some(size.least_bytes).filter(|it| *it > 0)
+}
+
+impl ReplySize {
+    fn guess(likely_bytes: usize) -> Self {
+        Self {
+            likely_bytes: likely_bytes + FRAMING_BYTES,
+            ..Self::default()
+        }
+    }
+}
+
+fn string_size(entry: &Entry, command: &Command) -> ReplySize {
+    let bytes = match entry.value() {
+        ValueRef::Object(it) => it.as_string().map_or(0, |it| it.len()),
+        ValueRef::String(it) => it.len(),
+        ValueRef::Int(_) => 0,
+    };
+    match command.name {
+        "get" | "mget" | "getdel" | "getset" | "getex" | "set" => ReplySize {
+            least_bytes: bytes,
+            ..ReplySize::guess(bytes)
+        },
+        _ if command.runs_script() || command.name == "dump" => ReplySize::guess(bytes),
+        _ => ReplySize::default(),
+    }
+}
+
+/// Returns the size of these elements of a value, whose average element has `each_bytes`.
+fn size_of_ranks(
+    entry: &Entry,
+    elements: &dyn Elements,
+    ranks: Range<usize>,
+    each_bytes: usize,
+) -> ReplySize {
+    let (count, mut least_bytes) = (ranks.len(), 0);
+    let mut likely_bytes = count * each_bytes;
+    if entry.is_paged() {
+        // The last tree of a sorted set is that by score.
+        let value = entry.resident_object().and_then(Object::paged);
+        value.into_iter().for_each(|value| {
+            value.trees(&mut |tree| least_bytes = tree.content_within(ranks.clone()));
+        });
+        likely_bytes = likely_bytes.max(least_bytes);
+    } else if count > 0 && (count > 1 || each_bytes >= MEASURED_BYTES) {
+        elements.visit(ranks.start, count, &mut |part| least_bytes += part.len());
+        likely_bytes = least_bytes;
+        least_bytes += count * LEAST_FRAMING_BYTES;
+    }
+    ReplySize {
+        least_bytes,
+        ..ReplySize::guess(likely_bytes + count * FRAMING_BYTES)
+    }
+}
+
+impl Pop {
+    fn of(name: &str, args: Args<'_>) -> Option<Self> {
+        use list::End::{Back, Front};
+        let count = || args.get(2).map_or(Some(1), |it| non_negative(it).ok());
+        let (type_name, from, count) = match name {
+            "lpop" => ("list", Front, count()?),
+            "rpop" => ("list", Back, count()?),
+            "blpop" => ("list", Front, 1),
+            "lmove" | "blmove" if is_option(args, 3, "left") => ("list", Front, 1),
+            "brpop" | "lmove" | "blmove" | "rpoplpush" | "brpoplpush" => ("list", Back, 1),
+            // The first members in hash order are a random sample.
+            "spop" => ("set", Front, count()?),
+            "zpopmin" => ("zset", Front, count()?),
+            "zpopmax" => ("zset", Back, count()?),
+            "bzpopmin" => ("zset", Front, 1),
+            "bzpopmax" => ("zset", Back, 1),
+            "lmpop" | "blmpop" => {
+                let pop = ListMultiPop::parse(args, 1 + usize::from(name == "blmpop")).ok()?;
+                ("list", pop.from, pop.count)
+            }
+            "zmpop" | "bzmpop" => {
+                let pop = SortedSetMultiPop::parse(args, 1 + usize::from(name == "bzmpop")).ok()?;
+                match pop.end {
+                    End::Lowest => ("zset", Front, pop.count as u64),
+                    End::Highest => ("zset", Back, pop.count as u64),
+                }
+            }
+            _ => return None,
+        };
+        Some(Self {
+            type_name,
+            from,
+            count,
+        })
+    }
+}
