@@ -2,8 +2,8 @@
 //! writes, and of the reads before a write.
 //!
 //! Writes that return data are always looked up in this node's copy of their group. Scripts and reads
-//! are looked up only while the connection's replies may be long, or if there are many. Without a copy,
-//! a reply is taken to be as long as the connection's last ones.
+//! are looked up only while the connection's replies may be long, or if there are many. Without a
+//! copy, a reply is taken to be as long as the connection's last ones.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +16,8 @@ use crate::connection::{Connection, UNLIMITED_BYTES};
 
 /// Size of the replies beyond which a pipeline continues in another proposal.
 const PROPOSAL_BYTES: usize = 16 << 20;
-/// Assumed size of a reply about which nothing is known.
-const UNKNOWN_BYTES: usize = 512 << 10;
+/// Number of replies in a proposal about which nothing is known, not even from earlier ones.
+const UNKNOWN_REPLIES: usize = 16;
 /// Number of scripts and reads in a proposal that are trusted to be as short as the last ones.
 const TRUSTED_REQUESTS: usize = 64;
 
@@ -42,6 +42,8 @@ struct Forecaster<'a> {
     /// False if scripts and reads are not looked up.
     is_wary: bool,
     forecast: Forecast,
+    /// Number of replies that could not be estimated.
+    unknown: usize,
     /// The number of elements that earlier requests pop from each key; `None` if they change it in
     /// another way.
     popped: BTreeMap<&'a [u8], Option<usize>>,
@@ -91,10 +93,16 @@ impl Connection {
         let (mut forecaster, mut kept) =
             (Forecaster::new(self, requests.sum())?, Forecast::default());
         for (at, item) in items.iter().enumerate() {
+            let guesses = forecaster.forecast.guesses;
             forecaster.add_item(request, item);
             let sum = forecaster.forecast;
-            if at > 0 && sum.bytes > PROPOSAL_BYTES && item.first_request().is_some() {
-                return Some(Forecast { items: at, ..kept });
+            let is_full = sum.bytes > PROPOSAL_BYTES || forecaster.unknown > UNKNOWN_REPLIES;
+            if at > 0 && is_full && item.first_request().is_some() {
+                return Some(Forecast {
+                    items: at,
+                    guesses,
+                    ..kept
+                });
             }
             // The reads behind the last write of a proposal find their room by themselves.
             if item.is_write() {
@@ -119,6 +127,7 @@ impl<'a> Forecaster<'a> {
             is_wary: guesses > TRUSTED_REQUESTS
                 || usual_bytes.is_none_or(|bytes| guesses * bytes >= UNLIMITED_BYTES),
             forecast: Forecast::default(),
+            unknown: 0,
             popped: BTreeMap::new(),
             has_changed_any: false,
         })
@@ -175,8 +184,9 @@ impl<'a> Forecaster<'a> {
             // A script may use other keys than it declares.
             Some(size) if command.runs_script() => size.likely_bytes.max(usual_bytes.unwrap_or(0)),
             Some(size) => size.likely_bytes,
-            None => usual_bytes.unwrap_or(UNKNOWN_BYTES),
+            None => usual_bytes.unwrap_or(0),
         };
+        self.unknown += usize::from(found.is_none() && usual_bytes.is_none());
         forecast.least_bytes += found.map_or(0, |it| it.least_bytes);
         forecast.guesses += usize::from(is_guess || found.is_none());
         forecast.is_open_ended |= command.runs_script() || command.is_write() && found.is_none();

@@ -248,12 +248,13 @@ impl<'a> KeptReplies<'a> {
         }
     }
 
+    /// Runs a command, and appends its reply to `reply`, which may grow to `room` bytes.
     fn reply_of(
         &mut self,
+        mut reply: Vec<u8>,
         room: usize,
         run: impl FnOnce(&mut Encoder<'_>) -> Outcome,
     ) -> (Outcome, Vec<u8>) {
-        let mut reply = Vec::new();
         self.calls.begin_for_others();
         let run = || run(&mut Encoder::limited(&mut reply, self.protocol, &room));
         let outcome = match self.tracked {
@@ -279,10 +280,8 @@ impl ReplySink for KeptReplies<'_> {
     }
 
     fn commands(&mut self, run: impl FnOnce(&mut Encoder<'_>) -> Ran) {
-        let (outcome, reply) = self
-            .reply_of(self.limits.room(self.replies.len(), self.is_write), |out| {
-                run(out).outcome
-            });
+        let room = self.limits.room(self.replies.len(), self.is_write);
+        let (outcome, reply) = self.reply_of(Vec::new(), room, |out| run(out).outcome);
         let kept = match outcome {
             Ok(()) => ProxiedReply::Done(&reply),
             Err(CommandError::NotServed(not_served)) => ProxiedReply::NotServed(*not_served),
@@ -307,10 +306,10 @@ impl ReplySink for KeptReplies<'_> {
 
     fn step(&mut self, run: impl FnOnce(&mut Encoder<'_>) -> Outcome) {
         let room = self.limits.room(self.replies.len(), self.is_write);
-        let left = room.saturating_sub(self.transaction.len());
+        let so_far = std::mem::take(&mut self.transaction);
+        let room = room.max(so_far.len() + SHORT_BYTES);
         // The command's error is part of its reply.
-        let (_, reply) = self.reply_of(left.max(SHORT_BYTES), run);
-        self.transaction.extend_from_slice(&reply);
+        self.transaction = self.reply_of(so_far, room, run).1;
     }
 
     fn answered_step(&mut self, reply: &[u8]) {
@@ -328,6 +327,10 @@ impl ReplySink for KeptReplies<'_> {
 }
 
 fn put(replies: &mut Vec<u8>, status: u8, body: &[u8]) {
+    // The short outcomes behind a long one must not make the buffer move again.
+    if body.len() >= BUDGET_BYTES {
+        replies.reserve(body.len() + body.len() / 16);
+    }
     replies.push(status);
     put_bytes(replies, body);
 }
