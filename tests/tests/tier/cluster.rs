@@ -125,6 +125,32 @@ fn members_with_different_groups_in_memory_refuse_no_writes() {
 }
 
 #[test]
+fn a_leader_waits_for_spilling_while_another_group_of_its_node_catches_up() {
+    let options = Options::direct(3).steady().with("--maxmemory", "8mb");
+    let cluster = Cluster::start(&options.with("--request-timeout", "60000")).unwrap();
+    let client = &mut cluster.lines(1);
+    accepts(client, &["PREFIX SET b: STORE disk"]);
+    order_move(client);
+    await_move(client);
+    wait_until("the leader", || {
+        client.call("GROUP TRANSFER root 1") == "+OK"
+    })
+    .unwrap();
+    let write = |key: &str, mb: u32| format!("SETRANGE {key} {} x", mb * 1_000_000 - 1);
+    // This exceeds the slack, and cannot go to disk.
+    assert_eq!(client.call(&write("a:hot", 5)), ":5000000");
+    // The root group takes twice the memory of node 3 at once.
+    client.send(&Vec::from_iter((0..16).map(|it| write(&format!("b:{it}"), 1))).join("\n"));
+    let (other, third) = (&mut cluster.lines(2), &mut cluster.lines(3));
+    wait_until("the values of node 3", || {
+        assert_eq!(other.call("SET a:small x"), "+OK");
+        figure(third, "tier_values") >= 12
+    })
+    .unwrap();
+    (0..16).for_each(|_| assert_eq!(client.read(), ":1000000"));
+}
+
+#[test]
 fn a_member_without_room_for_values_stays_within_its_memory_and_gets_no_child() {
     let options = Options {
         on_small_disk: vec![3],

@@ -70,6 +70,8 @@ pub(super) struct GroupMemory {
     is_coldest: AtomicBool,
     /// True if memory is short and no other group of the node can evict anything.
     is_only_hope: AtomicBool,
+    /// The memory of the node's other groups when the leader last looked whether to wait for spilling.
+    seen_others_bytes: AtomicU64,
     /// The smallest allowance on the nodes of other members, if this node leads.
     others_target_bytes: AtomicU64,
     others_ceiling_bytes: AtomicU64,
@@ -260,6 +262,7 @@ impl GroupMemory {
             measured_until_ns: AtomicU64::new(0),
             is_coldest: AtomicBool::new(false),
             is_only_hope: AtomicBool::new(false),
+            seen_others_bytes: AtomicU64::new(u64::MAX),
             others_target_bytes: AtomicU64::new(u64::MAX),
             others_ceiling_bytes: AtomicU64::new(u64::MAX),
             has_overfull_member: AtomicBool::new(false),
@@ -323,6 +326,26 @@ impl GroupMemory {
         }
     }
 
+    /// Notes the present size of the node's other groups, for [`GroupMemory::seen_allowance`].
+    pub(super) fn look_at_others(&self, tuning: &Tuning) {
+        self.seen_others_bytes
+            .store(self.pressure(tuning).others_bytes, Ordering::Relaxed);
+    }
+
+    /// Returns the memory of the node's data if the other groups were as at the last look.
+    pub(super) fn seen_bytes(&self) -> u64 {
+        let others_bytes = self.seen_others_bytes.load(Ordering::Relaxed);
+        others_bytes.saturating_add(self.bytes.load(Ordering::Relaxed))
+    }
+
+    /// Returns the smallest allowance if the node's other groups had not grown since the last look.
+    pub(super) fn seen_allowance(&self, tuning: &Tuning) -> Allowance {
+        let mut pressure = self.pressure(tuning);
+        let seen_bytes = self.seen_others_bytes.load(Ordering::Relaxed);
+        pressure.others_bytes = pressure.others_bytes.min(seen_bytes);
+        self.allowance_under(tuning, pressure)
+    }
+
     /// Whether the group has more data than it should.
     pub(super) fn is_over(&self, allowance: Allowance) -> bool {
         self.bytes.load(Ordering::Relaxed) > allowance.target_bytes
@@ -342,7 +365,12 @@ impl GroupMemory {
         if tuning.max_memory_bytes == 0 {
             return Allowance::UNLIMITED;
         }
-        Allowance::under(tuning, self.pressure(tuning)).min(Allowance {
+        self.allowance_under(tuning, self.pressure(tuning))
+    }
+
+    #[inline]
+    fn allowance_under(&self, tuning: &Tuning, pressure: MemoryPressure) -> Allowance {
+        Allowance::under(tuning, pressure).min(Allowance {
             target_bytes: self.others_target_bytes.load(Ordering::Relaxed),
             ceiling_bytes: self.others_ceiling_bytes.load(Ordering::Relaxed),
         })

@@ -4,8 +4,11 @@
 //! clients wait for it. Beyond half of the slack, entries wait too, which slows the writes of other
 //! nodes to the pace of the disk.
 //!
+//! Each group waits for the memory that its own entries have taken. Other groups of the node may grow
+//! at any time, so a leader looks again before it builds an entry.
+//!
 //! *Invariant: no key is evicted, and no write refused, for memory that spilling is about to free,*
-//! unless the data exceeds the limit by more than its slack.
+//! unless that takes half of `request-timeout`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -70,22 +73,42 @@ impl Shared {
     /// The memory that the group may take under these settings, if this node leads it.
     #[inline]
     pub(in crate::group) fn allowance(&self, tuning: &Tuning) -> Allowance {
-        let mut allowance = self.memory.allowance(tuning);
-        if tuning.max_memory_bytes > 0 {
-            if self.can_spill() || self.hooks.memory.can_spill.load(Relaxed) {
-                allowance = allowance.more(slack_bytes(tuning));
-            }
-            if self.memory.has_overfull_member.load(Relaxed) {
-                allowance.ceiling_bytes = 0;
-            }
+        if tuning.max_memory_bytes == 0 {
+            return Allowance::UNLIMITED;
+        }
+        let mut allowance = match self.can_node_spill() {
+            true => self.memory.seen_allowance(tuning).more(slack_bytes(tuning)),
+            false => self.memory.allowance(tuning),
+        };
+        if self.memory.has_overfull_member.load(Relaxed) {
+            allowance.ceiling_bytes = 0;
         }
         allowance
+    }
+
+    /// Whether an entry would now evict or refuse for memory that the node's thread can free. What
+    /// other groups take after this call does not count against the entry.
+    pub(in crate::group) fn needs_spilling(&self) -> bool {
+        let tuning = self.tuning();
+        if tuning.max_memory_bytes == 0 {
+            return false;
+        }
+        self.memory.look_at_others(&tuning);
+        let is_over = || {
+            let locked_bytes = self.state.read().authority.transactions.memory_bytes();
+            let allowance = self.allowance(&tuning).less(locked_bytes as u64);
+            self.memory.is_over(allowance)
+        };
+        self.hooks.tier.has_threads
+            && self.can_node_spill()
+            && self.memory.seen_bytes() > tuning.max_memory_bytes
+            && is_over()
     }
 
     /// The pressure on this node, for the other members.
     pub(in crate::group) fn pressure(&self, tuning: &Tuning) -> MemoryPressure {
         let (node, limit) = (&self.hooks.memory, tuning.max_memory_bytes);
-        let can_spill = self.can_spill() || node.can_spill.load(Relaxed);
+        let can_spill = self.can_node_spill();
         let lacks_disk = node.used_bytes() > limit && self.hooks.tier.failure.lock().is_some();
         let is_overfull = node.used_bytes() > limit.saturating_add(slack_bytes(tuning))
             && (!can_spill || lacks_disk);
@@ -134,10 +157,11 @@ impl Shared {
     fn relieve(&self, tier: &GroupTier) {
         self.start_spilling();
         let limit = self.relief_bytes();
-        while self.hooks.data_bytes() > limit && self.can_spill() {
+        // A step that does not get the lock of the state is repeated: an entry needs that lock, too.
+        while self.hooks.data_bytes() > limit && self.can_spill() && !self.lacks_keys() {
             let walk = &mut tier.values.walk();
-            if self.hooks.data_bytes() <= limit || self.spill_step(tier, walk).is_none() {
-                return;
+            if self.hooks.data_bytes() > limit {
+                self.spill_step(tier, walk);
             }
         }
     }
@@ -172,6 +196,11 @@ impl Shared {
     fn can_spill(&self) -> bool {
         let tier = self.tier.as_ref().filter(|it| it.may_spill.load(Relaxed));
         tier.is_some_and(|it| self.hooks.memory.used_bytes() >= it.exhausted_bytes.load(Relaxed))
+    }
+
+    #[inline]
+    fn can_node_spill(&self) -> bool {
+        self.can_spill() || self.hooks.memory.can_spill.load(Relaxed)
     }
 
     /// Takes one step of the walk, unless it has nothing to do or a script holds the state. Returns
@@ -242,7 +271,8 @@ impl Shared {
         }
         let is_exhausted = has_failed || walk.is_exhausted();
         if has_failed || is_exhausted && step.ends_round {
-            let bytes = self.hooks.memory.used_bytes() + 1 + limit / REGROWTH;
+            // The step has not seen what entries have added since it began.
+            let bytes = stored.min(self.hooks.memory.used_bytes()) + 1 + limit / REGROWTH;
             tier.exhausted_bytes.store(bytes, Relaxed);
         } else if step.freed_bytes > 0 {
             tier.exhausted_bytes.store(0, Relaxed);

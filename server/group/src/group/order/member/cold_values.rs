@@ -28,6 +28,8 @@ const FORWARDED_BYTES: usize = 16 << 20;
 const LAG_NS: u64 = 100_000_000;
 /// Pause before values are read again that could not be.
 const RETRY_NS: u64 = 1_000_000_000;
+/// Interval at which a leader looks whether enough values have gone to disk.
+const LOOK_AGAIN_NS: u64 = 1_000_000;
 
 /// The batch has requests of several clients, so this names no key.
 const DAMAGED: &str = "IOERR Nothing was done, because this request or one that was sent with it needs a \
@@ -38,6 +40,8 @@ pub(super) struct TierWaits {
     /// Brings about another turn.
     waker: Waker,
     spilling: Option<DiskWait>,
+    /// The time since which this node, as leader, has lacked memory that spilling can free.
+    short_since: Option<u64>,
     /// The values of so many entries from this one on.
     reading: Option<(LogIndex, usize, ValueFetch)>,
     /// Time of the next attempt, if some could not be read.
@@ -64,6 +68,7 @@ impl Default for TierWaits {
         Self {
             waker: Waker::noop().clone(),
             spilling: None,
+            short_since: None,
             reading: None,
             retry_at: 0,
             proposed: Vec::new(),
@@ -178,6 +183,20 @@ impl Member {
         waits.reading = None;
         waits.proposed.retain(|it| it.0 > applied);
         waits.spilling = self.shared.start_relief(&waits.waker);
+    }
+
+    /// Whether the next entry has to wait until the node has moved values to disk. It does not wait
+    /// for long, since a disk that does not respond must not hold up deletions.
+    pub(super) fn waits_for_spilling(&mut self, now: u64) -> bool {
+        if !self.shared.needs_spilling() {
+            self.tier_waits.short_since = None;
+            return false;
+        }
+        let waits = now < *self.tier_waits.short_since.get_or_insert(now) + self.disk_patience_ns();
+        if waits {
+            self.gap_ends_at = Some(now + LOOK_AGAIN_NS);
+        }
+        waits
     }
 
     /// Takes out the forwarded proposals whose values are not in memory yet, and refuses those whose

@@ -202,6 +202,7 @@ impl Member {
         if self.refuse_if_full(now)
             || !self.replica.has_room()
             || self.tier_waits.holds_entries()
+            || self.waits_for_spilling(now)
             || !self.knows_lost_waiters(now)
             || !self.may_propose(now)
         {

@@ -47,6 +47,7 @@ impl Member {
             && !self.is_loading()
             && self.time.next_offset().is_none()
             && !self.tier_waits.holds_entries()
+            && !self.waits_for_spilling(now)
             && !self.shared.readers.leases.lock().has_announcements();
         // If only the keys of rounds can be evicted, another kind of entry has to do that.
         let has_overdrawn = std::mem::take(&mut self.leading.builder.has_overdrawn);
