@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use bailiwick_sketch::{Bloom, CountMin, Cuckoo, Kind, TDigest, TopK};
 
+use crate::cold_fields::ColdFields;
 use crate::json::JSON_TYPE;
 use crate::{Entry, Unreadable};
 
@@ -30,6 +31,9 @@ pub(crate) const TYPE_NAMES: [&str; 13] = [
     Bloom::VALKEY_NAME,
 ];
 
+/// The number of hashes among them.
+pub(crate) const HASH_TYPE: u8 = 3;
+
 /// The memory of a stub without its key and value.
 const STUB_BYTES: usize = 256;
 
@@ -42,6 +46,8 @@ pub struct Locator {
     /// Stands for the value in digests.
     pub fingerprint: u8,
     pub(crate) type_number: u8,
+    /// Only of a hash with expiring fields.
+    pub(crate) fields: Option<ColdFields>,
 }
 
 impl Locator {
@@ -55,6 +61,7 @@ impl Locator {
             bytes,
             fingerprint,
             type_number,
+            fields: entry.as_hash().and_then(ColdFields::of),
         }
     }
 }

@@ -28,6 +28,7 @@ mod chunked_string;
 mod clock_offset;
 pub mod codec;
 mod cold;
+mod cold_fields;
 mod databases;
 mod defrag;
 mod elements;

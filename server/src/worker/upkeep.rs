@@ -26,7 +26,7 @@ use super::Worker;
 const EXPIRE_EVERY: Duration = Duration::from_millis(100);
 /// Maximum number of keys removed by one log entry.
 const EXPIRE_LIMIT: u64 = 2000;
-/// Pause of expiry in a group, once only hashes with damaged pages are left.
+/// Pause of expiry in a group, once only damaged hashes are left.
 const DAMAGE_PAUSE: Duration = Duration::from_secs(1);
 /// Time to delete a damaged key after a start with `skip-entries`. Expiry and eviction append to feeds,
 /// so they could meet the same damage as the skipped entry.
@@ -105,12 +105,12 @@ async fn tend(worker: Rc<Worker>, group: Arc<Group>) {
         [&totals.expired, &totals.expired_fields].map(|it| it.load(Ordering::Relaxed))
     };
     while is_enabled(&worker) {
-        let Some(_pages) = group.fetch_expiring(&mut limit).await else {
+        let Some((_values, bounded)) = group.fetch_expiring(&mut limit).await else {
             break;
         };
         let (bytes_before, expired_before) = (group.memory_bytes(), expired());
         proposal.request.target = group.id().into();
-        proposal.request.items.push(Item::Expire(limit));
+        proposal.request.items.push(Item::Expire(bounded));
         proposal = ticket.submit(proposal).await;
         proposal.request.items.clear();
         if limit != EXPIRE_LIMIT

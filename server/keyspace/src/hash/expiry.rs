@@ -73,6 +73,19 @@ impl<'a> HashRef<'a> {
         }
     }
 
+    /// Returns the latest expiry of a field, if all of them have one.
+    pub(crate) fn end_ms(self) -> Option<i64> {
+        match self.0 {
+            FieldsRef::Packed(_) => None,
+            FieldsRef::Expiring(packed) => small::expiring(packed)
+                .try_fold(0, |end_ms, field| Some(field.expires_at_ms?.max(end_ms))),
+            FieldsRef::Large(large) => {
+                let all_expire = large.expiries.len() == large.tree.len();
+                large.expiries.last_ms().filter(|_| all_expire)
+            }
+        }
+    }
+
     /// Returns the earliest expiry of a field, which may have passed.
     #[must_use]
     pub fn next_expiry_ms(self) -> Option<i64> {

@@ -194,6 +194,14 @@ impl ColdKeys {
         })
     }
 
+    /// The earliest expiry of a field in each hash that has any, with the hash of its key.
+    pub(crate) fn field_expiries(&self, seed: u64) -> impl Iterator<Item = (i64, KeyHash)> {
+        self.records.iter().filter_map(move |it| {
+            let at_ms = it.locator.fields?.next_expiry_ms()?;
+            Some((at_ms, KeyHash::of(&it.whole_key(), seed)))
+        })
+    }
+
     /// The key with this expiry and hash.
     pub(crate) fn key_expiring(&self, at_ms: i64, hash: KeyHash, seed: u64) -> Option<Vec<u8>> {
         let due = self

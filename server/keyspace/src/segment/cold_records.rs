@@ -3,7 +3,7 @@
 //! ```text
 //! records = what all keys begin with | record*
 //! record  = rest of the key | flags u8 | fingerprint u8 | version u32 | id u32 | size u16 or u32
-//!         | [expiry i64] | [access offset i8, i16 or i32]
+//!         | [expiry i64] | [access offset i8, i16 or i32] | [expiring fields]
 //! ```
 //!
 //! Strings follow their length in LEB128. A search reads the block from its start, which takes far
@@ -12,10 +12,13 @@
 use std::ops::Range;
 
 use crate::codec::{Reader, put_bytes};
-use crate::cold::{Locator, TYPE_NAMES};
+use crate::cold::{HASH_TYPE, Locator, TYPE_NAMES};
+use crate::cold_fields::ColdFields;
 
 const TYPE_MASK: u8 = 0x0f;
-const _: () = assert!(TYPE_NAMES.len() <= TYPE_MASK as usize + 1);
+/// From level 9, the type of a hash whose record ends with [`ColdFields`].
+const EXPIRING_HASH: u8 = TYPE_MASK;
+const _: () = assert!(TYPE_NAMES.len() <= EXPIRING_HASH as usize);
 /// The two bits of the flags from here on select one of [`OFFSET_WIDTHS`].
 const OFFSET_SHIFT: u8 = 4;
 /// The sizes of an access offset in bytes.
@@ -132,6 +135,7 @@ impl ColdRecords {
             let has = |flag: u8| usize::from(flags & flag != 0);
             start += bytes.len() - tail.len() + 12 + 2 * has(LARGE) + 8 * has(EXPIRES);
             start += offset_width(*flags);
+            start += ColdFields::BYTES * usize::from(flags & TYPE_MASK == EXPIRING_HASH);
         }
     }
 }
@@ -166,7 +170,9 @@ impl<'a> ColdRecord<'a> {
             bytes,
             fingerprint,
             type_number,
+            fields,
         } = self.locator;
+        let type_number = fields.map_or(type_number, |_| EXPIRING_HASH);
         let (large, width) = if bytes > u16::MAX.into() {
             (LARGE, 4)
         } else {
@@ -189,6 +195,7 @@ impl<'a> ColdRecord<'a> {
             out.extend_from_slice(&at_ms.to_le_bytes());
         }
         out.extend_from_slice(&self.access_offset.to_le_bytes()[..offset_width(flags)]);
+        out.extend(fields.iter().flat_map(|it| it.0));
     }
 
     #[inline(always)]
@@ -211,13 +218,17 @@ impl<'a> ColdRecord<'a> {
             2 => i16::from_le_bytes(reader.array().ok()?).into(),
             _ => i32::from_le_bytes(reader.array().ok()?),
         };
-        let type_number =
-            Some(flags & TYPE_MASK).filter(|it| usize::from(*it) < TYPE_NAMES.len())?;
+        let (type_number, fields) = match flags & TYPE_MASK {
+            EXPIRING_HASH => (HASH_TYPE, Some(ColdFields(reader.array().ok()?))),
+            number if usize::from(number) < TYPE_NAMES.len() => (number, None),
+            _ => return None,
+        };
         let locator = Locator {
             id,
             bytes,
             fingerprint,
             type_number,
+            fields,
         };
         Some(Self {
             key,

@@ -21,9 +21,12 @@ impl Table {
     pub fn with_expired_fields(&self, now_ms: i64) -> impl Iterator<Item = &Entry> {
         let due = self.field_expiries.range(..(now_ms, KeyHash(0)));
         due.filter_map(|&(at_ms, hash)| {
-            self.segment(hash).find(hash, |entry| {
+            let is_due = |entry: &Entry| {
                 self.hash(entry.key()) == hash && entry.next_field_expiry_ms() == Some(at_ms)
-            })
+            };
+            let segment = self.segment(hash);
+            let cold = || segment.cold_keys()?.with_hash(hash, self.seed);
+            (segment.find(hash, is_due)).or_else(|| cold().filter(|it| is_due(it)))
         })
     }
 

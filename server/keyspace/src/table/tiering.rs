@@ -124,6 +124,7 @@ impl Table {
             return keys.stubs().for_each(|it| self.insert(it));
         }
         let bytes = keys.survey(seed, |at_ms, hash| self.index(at_ms, hash));
+        self.field_expiries.extend(keys.field_expiries(seed));
         self.len += keys.len();
         self.cold_len += keys.len();
         self.cold_bytes += bytes;

@@ -4,6 +4,7 @@
 //! items remove the others in bounded steps. A hash whose fields have all expired counts as an
 //! expired key, and goes in one step whatever its size.
 
+use bailiwick_ids::Level;
 use bailiwick_keyspace::{AccessClock, Aggregate, Entry, Hash, Keyspace};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -14,6 +15,8 @@ use super::{Counters, WriteContext};
 const FIELD_COST: usize = 2;
 /// Cost of visiting a hash, in the same units.
 const HASH_COST: usize = 4;
+/// A hash with more fields is freed in the background.
+const FREED_FIELDS_MAX: usize = 4096;
 
 /// Returns the number of keys that an `expire` item may remove, which is the lower half of its limit.
 pub(crate) fn budget_of(limit: u64) -> usize {
@@ -21,7 +24,7 @@ pub(crate) fn budget_of(limit: u64) -> usize {
 }
 
 /// Returns the bits of a limit that spare the fields of a hash. The upper half is a Bloom filter of the
-/// hashes whose pages the leader cannot read. So it is empty below level 8.
+/// hashes that the leader cannot read. So it is empty below level 8.
 pub(crate) fn sparing_bits(key: &[u8]) -> u64 {
     let bytes = (xxh3_64(key) as u32).to_le_bytes().into_iter();
     bytes.fold(0, |bits, byte| bits | (1_u64 << (32 + byte % 32)))
@@ -33,6 +36,11 @@ pub(crate) fn due_hashes(keyspace: &Keyspace, now_ms: i64, limit: u64) -> Vec<(u
     keyspace.with_expired_fields(now_ms, count, &|key| sparing_bits(key) & !limit == 0)
 }
 
+/// Returns a limit with which [`remove_fields`] gets to no more than this number of hashes.
+pub(crate) fn limit_to_hashes(limit: u64, hashes: usize) -> u64 {
+    limit - budget_of(limit).saturating_sub(hashes * HASH_COST) as u64
+}
+
 /// Returns the most fields that it gets to.
 pub(crate) fn max_fields(limit: u64) -> usize {
     budget_of(limit).div_ceil(FIELD_COST)
@@ -40,7 +48,12 @@ pub(crate) fn max_fields(limit: u64) -> usize {
 
 /// Removes expired fields for about as long as the removal of `limit` keys takes. The fields are
 /// the same on every replica.
-pub(crate) fn remove_fields(keyspace: &mut Keyspace, counters: &Counters, now_ms: i64, limit: u64) {
+pub(crate) fn remove_fields(
+    keyspace: &mut Keyspace,
+    counters: &Counters,
+    (now_ms, level): (i64, Level),
+    limit: u64,
+) {
     let mut budget = budget_of(limit);
     let (fields, by_writes) = (
         counters.expired_fields.get(),
@@ -51,9 +64,13 @@ pub(crate) fn remove_fields(keyspace: &mut Keyspace, counters: &Counters, now_ms
         if let Some(entry) = keyspace.remove_if_expired(database, &key, now_ms) {
             note_key(counters, database, &entry, now_ms);
             counters.effects.delete(database, &key);
-            if !entry.is_heavy() {
-                // It is freed here, which takes a step for each leaf.
-                visited = entry.expired_fields(now_ms) / 32;
+            // A light hash is freed here, which takes a step for each leaf. A replica that has it
+            // on disk must count the same.
+            let fields = entry.expired_fields(now_ms);
+            if level >= Level::V9 {
+                visited = fields.min(FREED_FIELDS_MAX) / 32;
+            } else if !entry.is_heavy() {
+                visited = fields / 32;
             }
         } else {
             remove_from(keyspace, counters, database, &key, &mut |hash, gone| {

@@ -243,7 +243,8 @@ impl<'a> Applier<'a> {
         let budget = crate::commands::expired::budget_of(limit);
         self.expire_keys(self.head.time_ms, budget);
         let keyspace = &mut self.state.keyspace;
-        crate::commands::expired::remove_fields(keyspace, self.counters, self.head.time_ms, limit);
+        let at = (self.head.time_ms, self.head.level);
+        crate::commands::expired::remove_fields(keyspace, self.counters, at, limit);
     }
 
     fn expire_keys(&mut self, before_ms: i64, limit: usize) {

@@ -112,14 +112,13 @@ impl<'a> FreshExpiry<'a> {
     ) -> bool {
         let is_seen = |entry: &Entry| {
             self.has_key(entry)
-                || self.has_fields(entry)
-                    && match command.name {
-                        "exists" | "type" | "ttl" | "pttl" => false,
-                        "hget" | "hmget" | "hexists" | "hstrlen" | "httl" | "hpttl" => {
-                            self.has_field_among(entry, args)
-                        }
-                        _ => true,
+                || match command.name {
+                    "exists" | "type" | "ttl" | "pttl" => false,
+                    "hget" | "hmget" | "hexists" | "hstrlen" | "httl" | "hpttl" => {
+                        self.has_fields(entry) && self.has_field_among(entry, args)
                     }
+                    _ => self.has_fields(entry),
+                }
         };
         let keyspace = &self.state.keyspace;
         // A part of a transaction across groups has its databases in its arguments.
@@ -147,7 +146,8 @@ impl<'a> FreshExpiry<'a> {
 
     fn has_field_among(self, entry: &Entry, names: Args<'_>) -> bool {
         let mut fields = names.iter().filter_map(|name| entry.as_hash()?.head(name));
-        fields.any(|it| it.is_expired(self.now_ms) && !it.is_expired(self.since_ms))
+        entry.load().is_err()
+            || fields.any(|it| it.is_expired(self.now_ms) && !it.is_expired(self.since_ms))
     }
 }
 

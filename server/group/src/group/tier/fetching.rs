@@ -178,15 +178,18 @@ impl Shared {
 }
 
 impl Group {
-    /// Reads the pages that an expiry with this limit needs; `None` while a script holds the state.
-    /// Makes the limit spare the hashes with damaged pages, at which the expiry would stop the node.
-    pub async fn fetch_expiring(&self, limit: &mut u64) -> Option<NeededValues> {
+    /// Reads what an expiry with at most this limit needs, and returns that with the limit to use;
+    /// `None` while a script holds the state. Makes both limits spare the hashes that are damaged.
+    pub async fn fetch_expiring(&self, limit: &mut u64) -> Option<(NeededValues, u64)> {
         loop {
             let (mut needed, mut sparing_bits) = (NeededValues::default(), Vec::new());
+            let mut bounded = *limit;
             if self.has_cold_values() {
                 let state = self.state_unless_held()?;
                 if !state.upstream.is_following() {
-                    sparing_bits = needed.add_expiry(&state.keyspace, self.time_ms(&state), *limit);
+                    let now_ms = self.time_ms(&state);
+                    bounded = NeededValues::bound_expiry(&state.keyspace, now_ms, *limit);
+                    sparing_bits = needed.add_expiry(&state.keyspace, now_ms, bounded);
                 }
             }
             if !needed.is_empty() {
@@ -194,7 +197,7 @@ impl Group {
             }
             match needed.first_missing() {
                 Some((at, _)) => *limit |= sparing_bits[at],
-                None => return Some(needed),
+                None => return Some((needed, bounded)),
             }
         }
     }

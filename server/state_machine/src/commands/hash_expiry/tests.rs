@@ -23,7 +23,7 @@ fn step(fixture: &mut Fixture, budget: u64) -> u64 {
     remove_fields(
         &mut fixture.keyspace,
         &fixture.counters,
-        fixture.now_ms,
+        (fixture.now_ms, bailiwick_ids::Level::CURRENT),
         budget,
     );
     fixture.keyspace.check_invariants();

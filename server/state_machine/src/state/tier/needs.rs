@@ -24,6 +24,9 @@ const MAX_BYTES: usize = 1 << 20;
 /// Of these, this much.
 const COMMAND_MAX_BYTES: usize = 64 << 20;
 
+/// One expiry brings about this much of cold hashes back into memory.
+const EXPIRY_MAX_BYTES: usize = 1 << 20;
+
 /// Room for the pages that a command turns out to need once it has its first ones.
 const FURTHER_BYTES: usize = 128 << 10;
 
@@ -146,23 +149,35 @@ impl NeededValues {
         });
     }
 
-    /// Adds the pages of the hash fields that an expiry with this limit removes. Returns, for each
-    /// read that it adds, the bits of a limit that does without it.
+    /// Lowers the limit of an expiry, so that the cold hashes which it reads take little memory.
+    #[must_use]
+    pub fn bound_expiry(keyspace: &Keyspace, now_ms: i64, limit: u64) -> u64 {
+        let (due_ms, mut bytes) = (now_ms + LOGGING_DELAY_MS, 0);
+        let due = expired::due_hashes(keyspace, due_ms, limit);
+        let last = due.iter().position(|(database, key)| {
+            let cold = keyspace
+                .get(*database, key, now_ms)
+                .and_then(Entry::cold_value);
+            bytes += cold.map_or(0, |it| it.locator().bytes as usize);
+            bytes >= EXPIRY_MAX_BYTES
+        });
+        last.map_or(limit, |at| expired::limit_to_hashes(limit, at + 1))
+    }
+
+    /// Adds the values and pages of the hash fields that an expiry with this limit removes. Returns,
+    /// for each read, the bits of a limit that does without it.
     pub fn add_expiry(&mut self, keyspace: &Keyspace, now_ms: i64, limit: u64) -> Vec<u64> {
-        let mut sparing_bits = Vec::new();
-        if !Page::are_used() {
-            return sparing_bits;
-        }
+        let mut sparing_bits = vec![0; self.reads.len()];
         let due_ms = self.logged_at_ms.unwrap_or(now_ms + LOGGING_DELAY_MS);
         let fields = expired::max_fields(limit);
         let mut max_bytes = HELD_BYTES;
         for (database, key) in expired::due_hashes(keyspace, due_ms, limit) {
             // A hash that has expired as a whole is dropped unread.
-            if let Some(entry) = keyspace
-                .get(database, &key, now_ms)
-                .filter(|it| it.is_paged())
-            {
-                sparing_bits.push(expired::sparing_bits(&key));
+            let Some(entry) = keyspace.get(database, &key, now_ms) else {
+                continue;
+            };
+            self.add_value(entry);
+            if entry.is_paged() {
                 max_bytes /= 2;
                 self.read_bytes += max_bytes;
                 self.read_pages(entry, max_bytes, move |entry, needs| {
@@ -171,6 +186,7 @@ impl NeededValues {
                     }
                 });
             }
+            sparing_bits.resize(self.reads.len(), expired::sparing_bits(&key));
         }
         sparing_bits
     }
@@ -256,6 +272,15 @@ impl NeededValues {
         while let Ok(Some(item)) = reader.next_item() {
             if let (LoggedItem::Expire(limit), Some(now_ms)) = (&item, self.logged_at_ms) {
                 self.add_expiry(keyspace, now_ms, *limit);
+            }
+            // The fields that have expired are part of the state of a watched key.
+            let logged_at_ms = self.logged_at_ms;
+            let is_due = |it: &Entry| logged_at_ms.is_some_and(|at_ms| it.is_partly_expired(at_ms));
+            for watched in item.watched() {
+                let entry = keyspace.entry(watched.database, &watched.key);
+                if let Some(entry) = entry.filter(|it| is_due(it)) {
+                    self.add_value(entry);
+                }
             }
             for call in item.calls() {
                 let args = reader.args(call);

@@ -125,10 +125,10 @@ impl SpillWalk {
         let policies = state.authority.policies();
         let is_tiered = |key: &[u8]| policies.stores_on_disk(key).unwrap_or(tier.takes_all_keys);
         let mut recalled_bytes = 0;
-        let has_pages = tier.usage().pages > 0;
+        let (has_pages, level) = (tier.usage().pages > 0, state.level);
         let page_room = goal.writable_bytes.filter(|_| state.level >= Level::V8);
         let can_page =
-            |entry: &Entry| page_room.is_some_and(|room| can_go_in_pages(entry, tier, room));
+            |entry: &Entry| page_room.is_some_and(|room| can_go_in_pages(entry, tier, room, level));
         let last_resort = self.residue.last_resort;
         self.plan_pages(
             tier,
@@ -161,7 +161,7 @@ impl SpillWalk {
                 for entry in segment.resident() {
                     let has_copy = || cold.is_some_and(|it| it.copy_of(entry).is_some());
                     looks += 1;
-                    let is_paged = has_pages && self.note_pages(at, entry, &mut step);
+                    let is_paged = has_pages && self.note_pages(at, entry, level, &mut step);
                     if !is_tiered(entry.key()) {
                         step.add_if(has_copy(), at, entry, TierMove::Recall);
                         if is_paged && !goal.has_room {
@@ -177,7 +177,7 @@ impl SpillWalk {
                             self.watched.offer(at, entry);
                         }
                         offer(entry, coldness(entry, goal.clock), true);
-                    } else if can_go_whole(entry)
+                    } else if can_go_whole(entry, level)
                         && (goal.writable_bytes.is_some() || has_copy())
                         && (!is_paged || last_resort >= last_resort_for(entry, goal.clock))
                     {
@@ -272,14 +272,20 @@ impl SpillWalk {
     }
 
     /// Counts the pages of a value that the walk passes. Returns whether it has any.
-    fn note_pages(&mut self, at: SegmentCursor, entry: &Entry, step: &mut SpillStep) -> bool {
+    fn note_pages(
+        &mut self,
+        at: SegmentCursor,
+        entry: &Entry,
+        level: Level,
+        step: &mut SpillStep,
+    ) -> bool {
         let usage = entry.page_usage();
         if usage.pages == 0 {
             return false;
         }
         self.watched.offer(at, entry);
         self.table_page_bytes += usage.disk_bytes as u64;
-        if can_go_whole(entry) {
+        if can_go_whole(entry, level) {
             self.residue.bytes += entry.memory_bytes().saturating_sub(usage.hot_bytes);
         }
         if usage.lent_bytes > 0 {
@@ -390,11 +396,15 @@ impl State {
     }
 }
 
-/// A table finds expiring fields through their hashes, so these stay.
-fn can_go_whole(entry: &Entry) -> bool {
+fn can_go_whole(entry: &Entry, level: Level) -> bool {
     entry.key().len() <= KEY_MAX_BYTES
         && whole_bytes(entry) <= VALUE_MAX_BYTES
-        && entry.next_field_expiry_ms().is_none()
+        && suits_level(entry, level)
+}
+
+/// Below level 9, cold records have no place for the expiries of fields.
+fn suits_level(entry: &Entry, level: Level) -> bool {
+    level >= Level::V9 || entry.next_field_expiry_ms().is_none()
 }
 
 fn whole_bytes(entry: &Entry) -> usize {
@@ -402,7 +412,7 @@ fn whole_bytes(entry: &Entry) -> usize {
 }
 
 /// A value gets its first pages only if that frees most of it, or if it is too large to go otherwise.
-fn can_go_in_pages(entry: &Entry, tier: &Tier, writable_bytes: u64) -> bool {
+fn can_go_in_pages(entry: &Entry, tier: &Tier, writable_bytes: u64, level: Level) -> bool {
     let Some(value) = entry.resident_object() else {
         return false;
     };
@@ -419,9 +429,7 @@ fn can_go_in_pages(entry: &Entry, tier: &Tier, writable_bytes: u64) -> bool {
     if usage.pages > 0 || bytes > VALUE_MAX_BYTES {
         return hot_bytes > 0;
     }
-    bytes >= 2 * tier.page_bytes_max()
-        && hot_bytes >= bytes / 2
-        && entry.next_field_expiry_ms().is_none()
+    bytes >= 2 * tier.page_bytes_max() && hot_bytes >= bytes / 2 && suits_level(entry, level)
 }
 
 /// A large value that is in use would be read and written again and again.
