@@ -474,6 +474,16 @@ impl Replica {
         self.log.lock().shed(resident_bytes, self.applied);
     }
 
+    /// Takes over an entry that [has replaced](crate::Wal::replace_entry) one that is being applied.
+    /// Only a single member may do so, since it shows no other node an entry before applying it.
+    pub fn replace_entry(&mut self, index: LogIndex, entry: Bytes) {
+        assert!(
+            self.is_solo(),
+            "entry {index} is replaced among several members"
+        );
+        self.log.lock().replace(index.0, entry);
+    }
+
     /// Bounds the memory of decided entries that cannot be applied yet. They are read again then.
     pub fn shed_unapplied(&mut self) {
         self.log.lock().shed(self.limits.resident_bytes, u64::MAX);

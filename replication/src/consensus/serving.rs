@@ -80,6 +80,10 @@ impl Replica {
             (LogIndex(log.decided()), log.trimmed())
         };
         decided = decided.min(limit.unwrap_or(decided));
+        if self.is_solo() {
+            // It may still replace the others.
+            decided = decided.min(LogIndex(self.applied));
+        }
         if behind.0 < trimmed {
             let index = self.status.checkpoint.max(LogIndex(trimmed));
             let origin = self

@@ -27,7 +27,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Wal;
-use super::batch::meta_key;
+use super::batch::{Scratch, meta_key};
 use super::region::region_id;
 use crate::consensus::{LogSource, LogWrite};
 use crate::{ConfigurationId, GroupId, LogIndex, WalError};
@@ -102,6 +102,23 @@ impl Wal {
             }
         }
         Ok(())
+    }
+
+    /// Replaces one entry of a group, durably, and keeps those behind it. It may use the reserve.
+    ///
+    /// # Errors
+    /// The log lacks the entry, or cannot be written.
+    pub fn replace_entry(
+        &self,
+        group: GroupId,
+        index: LogIndex,
+        entry: Bytes,
+    ) -> Result<(), WalError> {
+        let log = (group, ConfigurationId(0));
+        let last = self.last_index(log.0, log.1).unwrap_or_default();
+        let mut entries = self.read_range(group, index..=last.max(index), usize::MAX)?;
+        entries[0] = entry;
+        self.append_with(log, index, (&entries, Scratch::put_entries), true, true)
     }
 
     /// Discards everything that the log has of a group, the floor included, and stores this record

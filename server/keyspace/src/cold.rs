@@ -5,7 +5,7 @@
 //! right, and only waits. All I/O is behind [`ColdStore`].
 
 use std::fmt;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bailiwick_sketch::{Bloom, CountMin, Cuckoo, Kind, TDigest, TopK};
@@ -36,6 +36,8 @@ pub(crate) const HASH_TYPE: u8 = 3;
 
 /// The memory of a stub without its key and value.
 const STUB_BYTES: usize = 256;
+
+static ARE_USED: AtomicBool = AtomicBool::new(false);
 
 /// Where a value is, and what is known of it without reading it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,6 +115,17 @@ impl ColdValue {
             loaded: OnceLock::new(),
             fetches: AtomicU8::new(0),
         })
+    }
+
+    /// Whether this process has ever had a cold key. Until then, commands need not look for any.
+    #[must_use]
+    #[inline]
+    pub fn are_used() -> bool {
+        ARE_USED.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_use() {
+        ARE_USED.store(true, Ordering::Relaxed);
     }
 
     /// Where it is.

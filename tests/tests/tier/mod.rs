@@ -1,8 +1,11 @@
 //! More data than memory: `alone` has a single node, `cluster` members and moves, `pages` large
-//! collections, and `repair` and `stalled` their failing disks.
+//! collections, `expiring_fields` hashes with lifetimes, and `failed_writes`, `repair` and `stalled`
+//! their failing disks.
 
 mod alone;
 mod cluster;
+mod expiring_fields;
+mod failed_writes;
 mod pages;
 mod repair;
 mod stalled;

@@ -347,6 +347,19 @@ impl Log {
         self.end()
     }
 
+    /// Takes over an entry that has replaced the one at this index on disk.
+    pub(crate) fn replace(&mut self, index: u64, entry: Bytes) {
+        assert!(
+            index <= self.durable,
+            "entry {index} is replaced, durable {}",
+            self.durable
+        );
+        if let Some(at) = index.checked_sub(self.resident + 1) {
+            self.resident_bytes += entry.len();
+            self.resident_bytes -= std::mem::replace(&mut self.entries[at as usize], entry).len();
+        }
+    }
+
     /// Resets the view with which an instance of the crate begins.
     pub(crate) fn reset_view(&mut self) {
         self.compacted = self.trimmed;

@@ -26,6 +26,7 @@ use super::script::reader::ReadScriptWorker;
 use super::standby::Standby;
 use super::state_lock::{StateGuard, StateLock};
 use super::unlocks::LockWatch;
+use super::write::failures::FailureLog;
 use super::{GroupHooks, Totals, Tuning};
 use crate::proposal::{Proposal, deliver};
 use crate::trace::Tracer;
@@ -81,6 +82,8 @@ pub struct Shared {
     pub(super) moment_ms: AtomicI64,
     /// `None` without a disk.
     pub(super) tier: Option<super::tier::GroupTier>,
+    /// `None` without a disk.
+    pub(super) failure_log: Option<FailureLog>,
 }
 
 impl Shared {
@@ -96,6 +99,7 @@ impl Shared {
             has_policies: AtomicBool::new(!state.authority.policies().is_empty()),
             copies: state.copies.clone(),
             tier: super::tier::GroupTier::of(&state),
+            failure_log: None,
             memory: GroupMemory::new(hooks.memory.clone(), state.memory_bytes()),
             state: StateLock::new(state),
             tuning: ArcSwap::from_pointee(tuning),

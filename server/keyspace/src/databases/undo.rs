@@ -480,6 +480,14 @@ impl Keyspace {
             self.take(database, key);
             return;
         };
+        if entry.cold_value().is_some_and(|it| !it.is_loaded()) {
+            // It stays on disk, where it may be damaged.
+            self.take(database, key);
+            let slot = self
+                .slot(key)
+                .expect("a key was there, so it has a partition");
+            return self.change_in(slot, database, key, |table| table.insert(entry.clone()));
+        }
         let expiry = entry.expires_at_ms().map_or(Expiry::None, Expiry::At);
         let is_there = self.restore(database, key, NewValue::Same(entry), expiry, entry.stamp());
         assert!(is_there, "a key was there, so it has a partition");

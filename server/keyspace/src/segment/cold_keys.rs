@@ -41,6 +41,7 @@ struct WarmKey {
 
 impl ColdKeys {
     pub(super) fn new(store: Arc<dyn ColdStore>) -> Self {
+        ColdValue::note_use();
         Self {
             store,
             records: ColdRecords::default(),

@@ -132,6 +132,9 @@ pub fn run_waiting(
     let first_change = ctx.counters.key_changes.len();
     let outcome = match command.handler {
         Handler::Write(handler) => WriteCaller::Waiter.run(ctx, &command, handler, request, out),
+        // A waiter and its reply are part of the state.
+        Handler::Read(handler) if ctx.counters.damage.is_on() => (ctx.counters.damage)
+            .write(|| super::pages::run_read(&ctx.reader(), &command, handler, request, out)),
         Handler::Read(handler) => handler(&ctx.reader(), request, out),
         Handler::Node(_) | Handler::Container => Err(MALFORMED),
     };

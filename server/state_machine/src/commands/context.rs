@@ -11,7 +11,7 @@ use bailiwick_lua::next_random;
 use super::calls::Calls;
 use super::effects::Effects;
 use super::key_change::{ChangeKind, KeyChanges};
-use super::{CommandError, ScriptInput, Scripts, StringRef};
+use super::{CommandError, DamageWatch, ScriptInput, Scripts, StringRef};
 use crate::copies::Copies;
 use crate::waiters::Waiters;
 
@@ -47,6 +47,8 @@ pub struct Counters {
     pub published: RefCell<Vec<Published>>,
     /// The node that the entry names for reporting its events to Redis Cluster clients.
     pub reporter: Cell<Option<NodeId>>,
+    /// The writes that fail at damaged values.
+    pub damage: DamageWatch,
 }
 
 /// A message published by a script, which the leader of the group sends.
@@ -103,6 +105,12 @@ pub struct ReadContext<'a> {
 }
 
 impl<'a> ReadContext<'a> {
+    /// Whether the command may fail at a damaged value or page. Otherwise replicas would differ.
+    #[inline]
+    pub(super) fn may_fail(&self) -> bool {
+        self.copies.is_some() || self.counters.damage.may_fail()
+    }
+
     /// Returns the entry of `key`, counted as an access, unless it is absent or has expired.
     #[inline]
     pub fn get(&self, key: &[u8]) -> Option<&'a Entry> {

@@ -5,10 +5,13 @@
 //! expired key, and goes in one step whatever its size.
 
 use bailiwick_ids::Level;
-use bailiwick_keyspace::{AccessClock, Aggregate, Entry, Hash, Keyspace};
+use bailiwick_keyspace::{
+    AccessClock, Aggregate, Entry, Hash, Keyspace, Object, PageNeeds, Unreadable,
+};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::key_change::{ChangeKind, class};
+use super::pages::HELD_BYTES;
 use super::{Counters, WriteContext};
 
 /// Cost of removing a field, in units of the removal of a key.
@@ -73,9 +76,17 @@ pub(crate) fn remove_fields(
                 visited = fields / 32;
             }
         } else {
-            remove_from(keyspace, counters, database, &key, &mut |hash, gone| {
-                visited = hash.remove_expired(now_ms, budget.div_ceil(FIELD_COST), gone);
-            });
+            let (entry, max_fields) = (keyspace.entry(database, &key), budget.div_ceil(FIELD_COST));
+            let hold = || {
+                entry
+                    .map(|it| hold_expired(it, now_ms, max_fields))
+                    .transpose()
+            };
+            if let Ok(_held) = counters.damage.check(hold) {
+                remove_from(keyspace, counters, database, &key, &mut |hash, gone| {
+                    visited = hash.remove_expired(now_ms, max_fields, gone);
+                });
+            }
         }
         budget = budget.saturating_sub(HASH_COST + visited * FIELD_COST);
         if budget == 0 {
@@ -88,6 +99,21 @@ pub(crate) fn remove_fields(
     );
     // `note_key` takes its caller for a write.
     counters.expired_by_writes.set(by_writes);
+}
+
+/// Reads what the removal of up to `max_fields` expired fields needs. Blocks.
+fn hold_expired(entry: &Entry, now_ms: i64, max_fields: usize) -> Result<PageNeeds, Unreadable> {
+    entry.load()?;
+    entry.hold_pages(HELD_BYTES, &mut |needs| {
+        if let (Some(hash), Some(value)) = (
+            entry.as_hash(),
+            entry.resident_object().and_then(Object::paged),
+        ) {
+            hash.need_expired(now_ms, max_fields, needs);
+            let count = hash.expired_len(now_ms).min(max_fields);
+            value.trees(&mut |tree| tree.need_next_ends(count, needs));
+        }
+    })
 }
 
 /// Records the removal of an entry that had expired, by its own time or with its last field.

@@ -31,6 +31,7 @@ mod connection;
 mod context;
 mod counters_mark;
 mod cross_group;
+mod damage;
 mod decimal;
 mod diagnostics;
 pub mod docs;
@@ -145,6 +146,8 @@ pub use cross_group::{
 pub(crate) use cross_group::{
     carries_batch, finds_keys_to_read, needs_level_8, overwritten_keys, visit_batch_steps,
 };
+pub(crate) use damage::CallPlace;
+pub use damage::{DamageWatch, FailedCall};
 pub use dump::restored_entry;
 pub use error::CommandError;
 pub use flush::check_flush_options;

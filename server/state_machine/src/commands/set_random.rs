@@ -5,6 +5,7 @@
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{Elements, Member, Set};
+use bailiwick_lua::next_random;
 
 use super::flags::{FAST, READONLY, WRITE};
 use super::parse::integer;
@@ -113,6 +114,19 @@ fn positive_count(arg: &[u8]) -> Result<usize, CommandError> {
     const WRONG: CommandError = CommandError::text("ERR value is out of range, must be positive");
     let count = integer(arg).ok();
     count.and_then(|count| count.try_into().ok()).ok_or(WRONG)
+}
+
+/// Returns the ranks of the members that SPOP takes, if its random sequence begins at `sequence`.
+pub(super) fn popped_ranks(
+    set: &Set,
+    count: Option<usize>,
+    mut sequence: u64,
+) -> Box<dyn Iterator<Item = usize>> {
+    let mut next = || next_random(&mut sequence);
+    match count {
+        Some(count) => random::different_compactly(count, set.len(), &mut next),
+        None => Box::new(std::iter::once(random::below(next(), set.len()))),
+    }
 }
 
 fn take_nth(set: &mut Set, number: usize) -> Vec<u8> {

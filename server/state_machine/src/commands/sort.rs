@@ -17,7 +17,9 @@ use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Level;
 use bailiwick_keyspace::list::{Element, End};
-use bailiwick_keyspace::{Elements, Entry, List, Member, ObjectRef, Set, SortedSetRef, ValueRef};
+use bailiwick_keyspace::{
+    Elements, Entry, List, Member, ObjectRef, Set, SortedSetRef, ValueRef, catch_damage,
+};
 
 use super::double::sort_weight;
 use super::flags::{DENYOOM, READONLY, WRITE};
@@ -125,6 +127,20 @@ fn write(
 
 /// Calls `show` with all values that the command outputs, in order; null stands for a missing one.
 fn output<'a>(
+    ctx: &ReadContext<'a>,
+    options: &SortOptions<'_>,
+    key: &[u8],
+    show: impl FnMut(Option<Cow<'a, [u8]>>),
+) -> Outcome {
+    // No probe knows the pages that limits and patterns lead to.
+    let run = || show_sorted(ctx, options, key, show);
+    match ctx.may_fail() {
+        true => catch_damage(run).map_err(|error| ctx.counters.damage.fail(error))?,
+        false => run(),
+    }
+}
+
+fn show_sorted<'a>(
     ctx: &ReadContext<'a>,
     options: &SortOptions<'_>,
     key: &[u8],
@@ -359,6 +375,9 @@ fn look_up<'a>(
     let Some(entry) = ctx.get(&key) else {
         return Ok(None);
     };
+    if ctx.may_fail() {
+        entry.load().map_err(|it| ctx.counters.damage.fail(it))?;
+    }
     Ok(match field {
         Some(field) => {
             super::hash::live_value(entry.as_hash(), field, ctx.now_ms).map(Cow::Borrowed)

@@ -6,8 +6,8 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::Page;
 
 use super::{
-    Command, CommandError, Outcome, WriteContext, WriteHandler, check_writable, effects, limits,
-    pages,
+    Command, CommandError, Flag, Outcome, WriteContext, WriteHandler, check_writable, effects,
+    limits, pages,
 };
 
 /// Who runs a writing command.
@@ -37,6 +37,8 @@ struct WriteChecks {
     bounds_growth: bool,
     /// For Redis replicas.
     records_effects: bool,
+    /// Counts as a write that may [fail at damage](super::DamageWatch).
+    may_fail: bool,
 }
 
 impl WriteCaller {
@@ -47,12 +49,14 @@ impl WriteCaller {
             refuses_when_full: true,
             bounds_growth: true,
             records_effects: true,
+            may_fail: true,
         };
         let none = WriteChecks {
             refuses_on_replica: false,
             refuses_when_full: false,
             bounds_growth: false,
             records_effects: false,
+            may_fail: false,
         };
         match self {
             Self::Entry => all,
@@ -62,16 +66,19 @@ impl WriteCaller {
                 ..all
             },
             // The bound covers the whole script, and its `Overdraft` judges full prefixes.
+            // Damage fails the script as a whole.
             Self::Script => WriteChecks {
                 refuses_when_full: false,
                 bounds_growth: false,
+                may_fail: false,
                 ..all
             },
             // The bound covers the wrapper, and the commands of its script are checked in turn.
-            // A master's writes are the ones that a replica accepts.
+            // A master's writes are the ones that a replica accepts, and must not be left out.
             Self::Wrapper | Self::Master => WriteChecks {
                 refuses_on_replica: false,
                 bounds_growth: false,
+                may_fail: matches!(self, Self::Wrapper),
                 ..all
             },
             // Full prefixes are checked before the first step, and the bound covers the whole part.
@@ -152,6 +159,38 @@ impl WriteCall<'_> {
         if self.checks.refuses_when_full {
             limits::check_room(ctx.keyspace, ctx.authority, self.command, args)?;
         }
+        match ctx.counters.damage.is_on() && !self.command.has(Flag::Internal) {
+            true => self.run_watched(ctx, args, out),
+            false => self.run_handler(ctx, args, out),
+        }
+    }
+
+    #[inline(never)]
+    fn run_watched(
+        self,
+        ctx: &mut WriteContext<'_>,
+        args: Args<'_>,
+        out: &mut Encoder<'_>,
+    ) -> Outcome {
+        let (counters, is_routed) = (ctx.counters, ctx.script.calls.is_some());
+        let mut run = || {
+            let _held =
+                (counters.damage).catch(|| pages::hold_for_write(ctx, self.command, args))?;
+            self.run_handler(ctx, args, out)
+        };
+        match self.checks.may_fail && !is_routed {
+            true => counters.damage.write(run),
+            false => run(),
+        }
+    }
+
+    #[inline(always)]
+    fn run_handler(
+        self,
+        ctx: &mut WriteContext<'_>,
+        args: Args<'_>,
+        out: &mut Encoder<'_>,
+    ) -> Outcome {
         let outcome = match self.checks.records_effects && ctx.counters.effects.is_on() {
             true => effects::run_recorded(ctx, self.command, self.handler, args, out),
             false => (self.handler)(ctx, args, out),

@@ -314,6 +314,7 @@ impl<'a> Applier<'a> {
     /// Ends the entry and takes a digest of the state if one is due.
     pub(super) fn finish(self, takes_digests: bool) {
         self.counters.key_changes.record_for_feeds(None);
+        self.counters.damage.end_entry();
         if !self.state.keyspace.ledger.claimed.is_empty() {
             self.state.keyspace.ledger.claimed.clear();
         }

@@ -54,7 +54,7 @@ pub use entry::{
     ENTRY_VERSION, EntryBytes, EntryHead, EntryWriter, MAX_PENDING_PROPOSALS, Origin,
     PROPOSAL_HEAD_BYTES, PROXIED, PipelineHead, ProposalHead, ProposalWriter, Proposals,
     ProxiedStep, Watched, decode_head, decode_proposal_head, is_seal, may_move_keys, moment_of,
-    proposals_of, split_proposals,
+    proposals_of, split_proposals, with_failures,
 };
 pub(crate) use entry::{ItemReader, LoggedItem, LoggedStep};
 pub use entry_name::{EntryName, commands_of};

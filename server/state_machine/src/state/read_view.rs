@@ -7,7 +7,7 @@ use bailiwick_keyspace::AccessClock;
 
 use super::{State, Watched, end_reply, not_served_by, replace_reply};
 use crate::commands::{
-    Command, CommandError, Counters, Handler, NO_MIGRATE, NodeCommand, Outcome, ReadContext,
+    Command, CommandError, Counters, Flag, Handler, NO_MIGRATE, NodeCommand, Outcome, ReadContext,
     ScriptInput, events, pages,
 };
 
@@ -67,7 +67,13 @@ impl ReadView<'_> {
                     copies: own.copies.filter(|_| self.entry_level.is_none()),
                     ..own
                 };
-                pages::answer_read(&context, command, handler, args, out)
+                match self.counters.damage.is_on() && !command.has(Flag::Internal) {
+                    true => (self.counters.damage).read(|| {
+                        pages::load_for_read(&context, command, args)?;
+                        pages::answer_read(&context, command, handler, args, out)
+                    }),
+                    false => pages::answer_read(&context, command, handler, args, out),
+                }
             }
             (None, Handler::Node(NodeCommand::Migrate)) => Err(NO_MIGRATE),
             (None, _) => Err(CommandError::text(

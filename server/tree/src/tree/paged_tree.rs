@@ -105,6 +105,9 @@ pub trait PagedTree: Any + Send + Sync {
     /// Adds the pages that could not be repaired. Constant time if there are none.
     fn need_damaged(&self, needs: &mut PageNeeds);
 
+    /// Adds the pages that may take the place of an end when up to `count` elements are removed.
+    fn need_next_ends(&self, count: usize, needs: &mut PageNeeds);
+
     /// Returns the content of another replica's page, if it has those elements. Blocks.
     fn copy_page(&self, name: &PageName) -> Option<Vec<u8>>;
 
@@ -188,6 +191,16 @@ impl<T: Pageable> PagedTree for CountedTree<T> {
 
     fn set_place(&self, key: &[u8], number: usize) {
         self.hint_place(key, number);
+    }
+
+    fn need_next_ends(&self, count: usize, needs: &mut PageNeeds) {
+        let Some(back) = self.span_at(self.len().wrapping_sub(1)) else {
+            return;
+        };
+        let (len, kept) = (back.ranks().end, count.saturating_add(1));
+        for ranks in [0..kept.min(len), len.saturating_sub(kept)..len] {
+            self.need_unless_bulky(self.spanned_by(ranks), needs);
+        }
     }
 
     fn need_damaged(&self, needs: &mut PageNeeds) {

@@ -228,7 +228,8 @@ impl Group {
             queue: CommitQueue::default(),
             lent: Mutex::default(),
         };
-        let shared = Shared::new(state, tuning, Standing::alone(), hooks);
+        let shared = Shared::new(state, tuning, Standing::alone(), hooks)
+            .logging_failures(ROOT_GROUP, files.as_ref().map(|it| &it.wal));
         shared.set_name(DEFAULT_GROUP);
         let group = Arc::new(Self {
             id: ROOT_GROUP,

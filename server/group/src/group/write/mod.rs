@@ -5,12 +5,14 @@
 //! 2. The entry is ordered and stored (`order`).
 //! 3. The state machine's [`Executor`](bailiwick_state_machine::state::Executor) runs it, and hands
 //!    the replies for this node's clients to `replies`.
-//! 4. `applied` tells the rest of the node what it did.
+//! 4. `failures` adds to the entry which writes have met damage.
+//! 5. `applied` tells the rest of the node what it did.
 
 pub(super) mod applied;
 pub(super) mod build;
 pub(super) mod encode;
 pub(super) mod eviction;
+pub(super) mod failures;
 pub(super) mod feed_trimming;
 pub(super) mod limits;
 pub(super) mod refusal;

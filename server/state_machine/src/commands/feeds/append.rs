@@ -7,8 +7,8 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use bailiwick_authority::policy::{FEED_DATABASE, Feed, Policies};
-use bailiwick_keyspace::stream::{EntryRange, Kept, Stream, Trim};
-use bailiwick_keyspace::{Aggregate, Entry, NewValue, StreamId};
+use bailiwick_keyspace::stream::{EntryRange, Kept, References, Stream, Trim};
+use bailiwick_keyspace::{Aggregate, Entry, NewValue, PageNeeds, StreamId};
 
 use super::marks::{FLUSHES, START};
 use super::trim;
@@ -16,7 +16,8 @@ use super::value::NewState;
 use crate::author::Author;
 use crate::commands::context::held;
 use crate::commands::key_change::{KeyChange, class};
-use crate::commands::{WriteContext, effects};
+use crate::commands::pages::HELD_BYTES;
+use crate::commands::{DamageWatch, WriteContext, effects};
 
 /// Events by which a client gives the stream of a feed another history.
 const REWRITES: [&str; 6] = [
@@ -162,7 +163,17 @@ fn append_to_stream(ctx: &mut WriteContext<'_>, entries: &[FeedEntry<'_>], acros
     if !ctx.authority.may_append(name) {
         return;
     }
-    // A client's value is not overwritten. Consumers get WRONGTYPE, and later a new stream.
+    // A client's value is not overwritten, nor is a damaged stream. Consumers get an error, and later
+    // a new stream.
+    let stored = || ctx.keyspace.get(ctx.database, name, ctx.now_ms);
+    if (ctx
+        .counters
+        .damage
+        .check(|| stored().map_or(Ok(()), Entry::load)))
+    .is_err()
+    {
+        return;
+    }
     let Ok(present) = ctx.peek_object::<Stream>(name) else {
         return;
     };
@@ -192,8 +203,8 @@ fn append_to_stream(ctx: &mut WriteContext<'_>, entries: &[FeedEntry<'_>], acros
 
 fn append_transaction(ctx: &mut WriteContext<'_>, entries: &[FeedEntry<'_>], across: Option<&str>) {
     let (name, feed) = (&*entries[0].stream, entries[0].feed);
-    let (thresholds, now_ms, effects) =
-        (ctx.keyspace.thresholds, ctx.now_ms, &ctx.counters.effects);
+    let (thresholds, now_ms) = (ctx.keyspace.thresholds, ctx.now_ms);
+    let (effects, damage) = (&ctx.counters.effects, &ctx.counters.damage);
     let appended = ctx.edit_or_create(name, |stream: &mut Stream| {
         let mut tx = across.map(Cow::Borrowed);
         for (entry, left) in entries.iter().zip((0..entries.len()).rev()) {
@@ -211,17 +222,7 @@ fn append_transaction(ctx: &mut WriteContext<'_>, entries: &[FeedEntry<'_>], acr
                 effects.push(FEED_DATABASE, &words);
             }
         }
-        let kept = Kept::Latest(feed.map_or(u64::MAX, |it| it.rule.max_len));
-        let mut trimmed = stream.trim(Trim {
-            kept,
-            whole_nodes: true,
-            limit: 0,
-        });
-        if let Some(bytes) = feed.and_then(|it| it.rule.max_bytes) {
-            // A consumer that keeps up must be able to read even a large transaction.
-            trimmed += stream.trim_to_bytes(bytes, entries.len());
-        }
-        if trimmed > 0 {
+        if trim_to_limits(stream, feed, entries.len(), damage) > 0 {
             trim::record_effect(effects, name, stream);
         }
         ((), 1)
@@ -230,6 +231,35 @@ fn append_transaction(ctx: &mut WriteContext<'_>, entries: &[FeedEntry<'_>], acr
     ctx.counters
         .key_changes
         .name_last(name, (class::STREAM, "xadd"));
+}
+
+/// Returns the number of removed entries. A trim that needs a damaged page is left out.
+fn trim_to_limits(
+    stream: &mut Stream,
+    feed: Option<Feed<'_>>,
+    added: usize,
+    damage: &DamageWatch,
+) -> u64 {
+    let hold = |find: &dyn Fn(&mut PageNeeds)| {
+        damage.check(|| {
+            let mut needs = PageNeeds::reading(HELD_BYTES);
+            find(&mut needs);
+            needs.into_result()
+        })
+    };
+    let trim = Trim {
+        kept: Kept::Latest(feed.map_or(u64::MAX, |it| it.rule.max_len)),
+        whole_nodes: true,
+        limit: 0,
+    };
+    let held = hold(&|needs| _ = stream.need_trim(trim, References::Keep, 0, needs));
+    let mut trimmed = held.map_or(0, |_held| stream.trim(trim));
+    if let Some(bytes) = feed.and_then(|it| it.rule.max_bytes) {
+        let held = hold(&|needs| stream.need_trim_to_bytes(bytes, needs));
+        // A consumer that keeps up must be able to read even a large transaction.
+        trimmed += held.map_or(0, |_held| stream.trim_to_bytes(bytes, added));
+    }
+    trimmed
 }
 
 /// `None` if a client has used up the IDs. They follow steady time, so that a stream that is created

@@ -20,10 +20,14 @@ pub(super) struct NewState {
 
 impl NewState {
     pub(super) fn of(ctx: &WriteContext<'_>, entry: Option<&Entry>, max_bytes: usize) -> Self {
-        let value = entry.and_then(|entry| match StringRef::of(entry) {
-            Ok(string) => (string.len() <= max_bytes).then(|| ("value", string.to_vec())),
-            Err(_) => Some(("dump", dump_within(ctx, entry, max_bytes)?)),
-        });
+        // A damaged value is left out, like one that is too large.
+        let is_readable = |entry: &&Entry| ctx.counters.damage.check(|| entry.load()).is_ok();
+        let value = entry
+            .filter(is_readable)
+            .and_then(|entry| match StringRef::of(entry) {
+                Ok(string) => (string.len() <= max_bytes).then(|| ("value", string.to_vec())),
+                Err(_) => Some(("dump", dump_within(ctx, entry, max_bytes)?)),
+            });
         Self {
             kind: entry.map_or("none", |it| it.type_name()),
             expires_at_ms: entry

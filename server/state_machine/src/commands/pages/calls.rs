@@ -2,9 +2,11 @@
 //! call leaves none behind.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::{Entry, Page, PageNeeds, Unreadable, catch_damage};
+use bailiwick_keyspace::{ColdValue, Entry, Object, Page, PageNeeds, Unreadable, catch_damage};
 
-use super::{Consumed, HELD_BYTES, PageRequest, paged_entries};
+use super::{Consumed, HELD_BYTES, PageRequest, SetOperands, looks_at_values, paged_entries};
+use crate::commands::parse::integer;
+use crate::commands::set_random::popped_ranks;
 use crate::commands::{
     Command, CommandError, Group, Outcome, ReadContext, ReadHandler, WriteContext,
 };
@@ -39,7 +41,7 @@ pub fn answer_read(
     }
 }
 
-/// Runs a read on which writes may depend. Damage is an error only if no other replica runs it.
+/// Runs a read on which writes may depend. Damage is an error only if it [may fail](ReadContext::may_fail).
 #[inline]
 pub(crate) fn run_read(
     ctx: &ReadContext<'_>,
@@ -48,10 +50,82 @@ pub(crate) fn run_read(
     args: Args<'_>,
     out: &mut Encoder<'_>,
 ) -> Outcome {
+    load_for_read(ctx, command, args)?;
     match may_read_pages(command) {
-        true => run_detached(ctx, (command, handler), args, ctx.copies.is_some(), out),
+        true => run_detached(ctx, (command, handler), args, ctx.may_fail(), out),
         false => handler(ctx, args, out),
     }
+}
+
+/// Reads the cold values of a read that may fail. Blocks.
+#[inline]
+pub(crate) fn load_for_read(ctx: &ReadContext<'_>, command: &Command, args: Args<'_>) -> Outcome {
+    match ColdValue::are_used() && ctx.may_fail() {
+        true => load_values(ctx, command, args).map_err(|error| ctx.counters.damage.fail(error)),
+        false => Ok(()),
+    }
+}
+
+fn load_values(ctx: &ReadContext<'_>, command: &Command, args: Args<'_>) -> Result<(), Unreadable> {
+    if command.runs_script() || !looks_at_values(command, args) {
+        return Ok(());
+    }
+    let keys = command.keys.indexes(args).filter_map(|at| args.get(at));
+    keys.filter_map(|key| ctx.keyspace.get(ctx.database, key, ctx.now_ms))
+        .try_for_each(Entry::load)
+}
+
+/// Reads all values and pages that a write will need, so that it can fail before its first change.
+/// The calls of a script do so one by one. Blocks.
+pub(crate) fn hold_for_write(
+    ctx: &WriteContext<'_>,
+    command: &Command,
+    args: Args<'_>,
+) -> Result<Vec<PageNeeds>, Unreadable> {
+    load_values(&ctx.reader(), command, args)?;
+    if !may_read_pages(command) {
+        return Ok(Vec::new());
+    }
+    if let Some(operands) = SetOperands::of(ctx.keyspace, ctx.database, command, args) {
+        operands.verify(usize::MAX)?;
+    }
+    let entries = Vec::from_iter(paged_entries(ctx.keyspace, ctx.database, command, args));
+    let mut held = hold_for_read(entries.iter().copied(), command.name, args)?;
+    let removes_members = matches!(command.group, Group::Hash | Group::Set | Group::SortedSet);
+    for (_, entry) in entries
+        .iter()
+        .filter(|_| removes_members && !command.may_grow())
+    {
+        held.push(hold_for_removal(entry, command.name, args, ctx.random)?);
+    }
+    Ok(held)
+}
+
+/// Holds the pages of a removal that are not worth reading ahead, or not known until its turn.
+fn hold_for_removal(
+    entry: &Entry,
+    name: &str,
+    args: Args<'_>,
+    random: u64,
+) -> Result<PageNeeds, Unreadable> {
+    let wanted = args
+        .get(2)
+        .and_then(|it| usize::try_from(integer(it).ok()?).ok());
+    let count = match name {
+        "spop" | "zpopmin" | "zpopmax" => wanted.unwrap_or(1),
+        _ => args.len().saturating_sub(2),
+    };
+    entry.hold_pages(HELD_BYTES, &mut |needs| {
+        let Some(value) = entry.resident_object().and_then(Object::paged) else {
+            return;
+        };
+        value.trees(&mut |tree| tree.need_next_ends(count, needs));
+        if let ("spop", Some(Object::Set(set))) = (name, entry.resident_object()) {
+            for rank in popped_ranks(set, wanted, random) {
+                value.need_pieces(rank..rank + 1, needs);
+            }
+        }
+    })
 }
 
 #[inline]
@@ -97,7 +171,7 @@ fn run_detached(
     let outcome = match may_fail {
         true => hold_for_read(entries.into_iter(), command.name, args)
             .and_then(|_held| catch_damage(run))
-            .map_err(|error| damage_refusal(&error))?,
+            .map_err(|error| ctx.counters.damage.fail(error))?,
         false => run(),
     };
     // Of a key that is named twice, the first clone is used.

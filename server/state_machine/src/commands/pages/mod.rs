@@ -17,7 +17,7 @@ use bailiwick_frame::Args;
 use bailiwick_keyspace::{Entry, Keyspace, Object, Page, PageNeeds};
 
 pub use self::calls::{answer_read, damage_refusal};
-pub(crate) use self::calls::{end_loans, run_read};
+pub(crate) use self::calls::{end_loans, hold_for_write, load_for_read, run_read};
 pub(crate) use self::operands::SetOperands;
 use super::{Command, Keys, cross_group, lookup_logged};
 
@@ -128,6 +128,23 @@ pub(crate) fn visit_requests(
         for (key_at, entry) in paged_entries(keyspace, database, command, args) {
             visit(entry, PageRequest { name, args, key_at });
         }
+    }
+}
+
+/// Whether a command needs the cold values of its keys.
+pub(crate) fn looks_at_values(command: &Command, args: Args<'_>) -> bool {
+    let has_option = || {
+        let mut starts = (3..args.len()).filter_map(|at| args.arg(at).get(..2));
+        // GET, and the comparisons.
+        starts.any(|it| it.eq_ignore_ascii_case(b"ge") || it.eq_ignore_ascii_case(b"if"))
+    };
+    match command.name {
+        "set" => has_option(),
+        "setex" | "psetex" | "setnx" | "mset" | "msetex" | "msetnx" | "restore" | "stagekey"
+        | "del" | "unlink" | "exists" | "type" | "watch" | "ttl" | "pttl" | "expiretime"
+        | "pexpiretime" | "expire" | "pexpire" | "expireat" | "pexpireat" | "persist"
+        | "_reserve" | "_hold" => false,
+        _ => true,
     }
 }
 

@@ -3,11 +3,10 @@
 use bailiwick_frame::Args;
 use bailiwick_keyspace::{Entry, Keyspace, Object, Unreadable, catch_damage};
 
-use super::VERIFIED_BYTES;
 use crate::commands::Command;
 use crate::commands::sorted_set::combine::InputSet;
 
-/// Looking up more members would read more than [`VERIFIED_BYTES`].
+/// Looking up more members would read more than [`VERIFIED_BYTES`](super::VERIFIED_BYTES).
 const LOOKUPS_MAX: usize = 4096;
 
 /// Sets or sorted sets. The members of one are looked up in the others.
@@ -42,8 +41,8 @@ impl SetOperands {
         })
     }
 
-    /// Blocks.
-    pub(crate) fn verify(&self) -> Result<(), Unreadable> {
+    /// Reads at most about `max_bytes` of each operand. Blocks.
+    pub(crate) fn verify(&self, max_bytes: usize) -> Result<(), Unreadable> {
         self.entries.iter().flatten().try_for_each(Entry::load)?;
         let sets = Vec::from_iter(
             self.entries
@@ -66,7 +65,7 @@ impl SetOperands {
         }
         for entry in self.entries.iter().flatten() {
             entry.hold_pages(0, &mut |needs| {
-                needs.verifiable_bytes = VERIFIED_BYTES;
+                needs.verifiable_bytes = max_bytes;
                 if let Some(value) = entry.resident_object().and_then(Object::paged) {
                     value.trees(&mut |tree| tree.need_damaged(needs));
                     value.need_all(needs);

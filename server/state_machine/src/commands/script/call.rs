@@ -125,6 +125,28 @@ fn execute(
     args: Args<'_>,
     reply: &mut Vec<u8>,
 ) -> Result<(), Failure> {
+    let counters = match &running.access {
+        Access::Write(context) if context.counters.damage.is_on() => context.counters,
+        _ => return execute_call(running, args, reply),
+    };
+    counters.damage.begin_call();
+    let outcome = match counters.damage.failure() {
+        Some(_) => Err(Failure::End),
+        None => execute_call(running, args, reply),
+    };
+    // The script is undone, since it cannot know what is missing.
+    let Some(error) = counters.damage.failure() else {
+        return outcome;
+    };
+    running.ended = Some(Ended::Damaged(error));
+    Err(Failure::End)
+}
+
+fn execute_call(
+    running: &mut ScriptContext<'_, '_>,
+    args: Args<'_>,
+    reply: &mut Vec<u8>,
+) -> Result<(), Failure> {
     let calls = calls_of(&running.access);
     let command = match admitted(running, args) {
         Ok(Some(command)) => command,

@@ -13,7 +13,7 @@ use super::input::ScriptInput;
 use super::observer::ScriptView;
 use super::overdraft::Overdraft;
 use super::run::{Name, RunOptions};
-use crate::commands::{Counters, ReadContext, Scripts, WriteContext};
+use crate::commands::{CommandError, Counters, ReadContext, Scripts, WriteContext};
 
 /// A script's access to the keyspace.
 pub(super) enum Access<'a, 'b> {
@@ -55,6 +55,8 @@ pub(super) enum Ended {
     NoRoom,
     /// It would add to this prefix, which is full.
     Full(Box<str>),
+    /// It needs a damaged value or page.
+    Damaged(CommandError),
     /// It was killed, at this source location.
     Killed(Option<(String, i64)>),
 }

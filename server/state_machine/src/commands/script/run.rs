@@ -150,6 +150,7 @@ fn attempt(
     let (random, key_changes, published, told_us) = match access {
         Access::Write(context) => {
             context.keyspace.begin_undo();
+            context.counters.damage.begin_script();
             let published = context.counters.published.borrow().len();
             let key_changes = context.counters.key_changes.len();
             (
@@ -290,6 +291,7 @@ fn error_of(ended: Ended, name: Name<'_>, input: &ScriptInput<'_>) -> CommandErr
         Ended::NoRoom => CommandError::NoRoom,
         Ended::Full(prefix) => CommandError::Full(prefix),
         Ended::Logged => CommandError::Logged,
+        Ended::Damaged(error) => error,
         Ended::Asks(question) => CommandError::NotServed(Box::new(NotServed::Asks {
             question: question.bytes().to_vec(),
         })),

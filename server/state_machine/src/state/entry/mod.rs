@@ -23,6 +23,7 @@
 //!           | REPORTER node                         it sends the entry's events to cluster clients
 //!           | OFFSET milliseconds i64               visible time minus log time, from here on
 //!           | TIERED_BUDGET growth script           like BUDGET, if keys without a rule can go to disk
+//!           | FAILED write call error               a call of this proposal meets damage, and fails
 //! ```
 //!
 //! Fixed-size numbers are little-endian, the others LEB128; byte strings are preceded by their
@@ -56,7 +57,7 @@
 //! as it was first run. A leader writes entries that all members can read
 //! ([`State::next_level`](super::State::next_level)).
 //!
-//! **Version 7** had no TIER_FULL, REPORTER, OFFSET or TIERED_BUDGET, and no overdrawn prefixes.
+//! **Version 8** had no FAILED. **Version 7** had no TIER_FULL, REPORTER, OFFSET or TIERED_BUDGET, and no overdrawn prefixes.
 //! **Versions 5 and 6** had no BUDGET, MOMENT or FULL. **Version 4** had no AUTHOR. **Version 3** had no
 //! REFUSE_GROWTH. **Version 2** had no group in its GENESIS, as there was only group 0, and left
 //! reads out of transactions; it had no fencing. **Version 1**, which single nodes wrote, had
@@ -68,12 +69,14 @@
 //! multiple of its size. Damaged bytes are detected by the log and by the links, which carry
 //! checksums.
 
+mod failures;
 mod heads;
 mod read;
 #[cfg(test)]
 mod tests;
 mod write;
 
+pub use failures::with_failures;
 pub use heads::{
     ProposalHead, Proposals, decode_head, decode_proposal_head, is_seal, may_move_keys, moment_of,
     proposals_of, split_proposals,
@@ -112,6 +115,7 @@ const TIER_FULL: u8 = 15;
 const REPORTER: u8 = 16;
 const OFFSET: u8 = 17;
 const TIERED_BUDGET: u8 = 18;
+const FAILED: u8 = 19;
 
 /// The bit of an author that makes it the head of a pipeline.
 const PIPELINE: u64 = 1 << 63;

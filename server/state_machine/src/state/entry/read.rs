@@ -12,12 +12,12 @@ use bailiwick_keyspace::{Fullness, LOOK_AHEAD, WatchState, same_bytes};
 use super::super::Member;
 use super::heads::{ProposalHead, VERSION_1, entry_head, origin, proposal_head};
 use super::{
-    AUTHOR, BUDGET, COMMAND, DIGEST, ENTRY_VERSION, EVICT, EXPIRE, EntryBytes, EntryHead, FULL,
-    GENESIS, MOMENT, NO_SPLICES, OFFSET, PIPELINE, PROXIED_COMMAND, PROXIED_TRANSACTION,
+    AUTHOR, BUDGET, COMMAND, DIGEST, ENTRY_VERSION, EVICT, EXPIRE, EntryBytes, EntryHead, FAILED,
+    FULL, GENESIS, MOMENT, NO_SPLICES, OFFSET, PIPELINE, PROXIED_COMMAND, PROXIED_TRANSACTION,
     PipelineHead, REFUSE_GROWTH, REPORTER, SEAL, STEP_ANSWERED, STEP_COMMAND, TIER_FULL,
     TIERED_BUDGET, TRANSACTION, Watched,
 };
-use crate::commands::{MemoryBudget, Shortage};
+use crate::commands::{CallPlace, MemoryBudget, Shortage};
 
 /// The last version without group numbers in the log.
 const VERSION_2: u8 = 2;
@@ -57,6 +57,8 @@ pub(crate) enum LoggedItem<'a> {
     Seal(Box<(ConfigurationId, Vec<Member>)>),
     /// The digest of the state right after this entry.
     Digest(LogIndex, u64),
+    /// A call of this proposal that fails, with the description of the damage.
+    Failed(CallPlace, &'a [u8]),
 }
 
 /// A call of a command; [`ItemReader::args`] returns its arguments.
@@ -373,6 +375,13 @@ impl<'a> ItemReader<'a> {
                 let index = LogIndex(reader.varint()?);
                 LoggedItem::Digest(index, u64::from_le_bytes(reader.array()?))
             }
+            FAILED => LoggedItem::Failed(
+                CallPlace {
+                    write: reader.varint()?,
+                    call: reader.varint()?,
+                },
+                reader.string()?,
+            ),
             _ => return Err(malformed),
         })
     }

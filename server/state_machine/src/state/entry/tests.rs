@@ -33,6 +33,7 @@ fn item_text(reader: &ItemReader<'_>, item: &LoggedItem<'_>) -> String {
             format!("proxied {protocol:?} {watched:?} {steps:?}")
         }
         LoggedItem::Full(prefix, mark) => format!("full {prefix:?} {mark:?}"),
+        LoggedItem::Failed(place, error) => format!("failed {place:?} {error:?}"),
         LoggedItem::Moment => "moment".to_owned(),
         LoggedItem::Offset(offset) => format!("offset {}", offset.0),
         LoggedItem::Reporter(node) => format!("reporter {}", node.0),

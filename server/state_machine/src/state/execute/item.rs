@@ -5,7 +5,7 @@ use std::iter::once;
 use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{Args, Encoder, Protocol};
 use bailiwick_ids::{Level, LogIndex};
-use bailiwick_keyspace::LOOK_AHEAD;
+use bailiwick_keyspace::{LOOK_AHEAD, Unreadable};
 
 use super::error::EntryFault;
 use super::pipeline::PipelineProgress;
@@ -316,6 +316,10 @@ impl<'a> Execution<'a> {
                 self.applier.serve();
             }
             LoggedItem::Moment => {}
+            LoggedItem::Failed(place, error) => {
+                let error = Unreadable(String::from_utf8_lossy(error).into());
+                applier.counters.damage.expect(place, error);
+            }
             LoggedItem::Offset(offset) => applier.state.keyspace.clock_offset = offset,
             LoggedItem::Reporter(node) => applier.counters.reporter.set(Some(node)),
             LoggedItem::Full(prefix, mark) => applier.state.keyspace.ledger.mark(prefix, mark),
@@ -413,9 +417,18 @@ fn run_short_script(
         expired_fields,
         changes,
         effects,
+        damage,
         ..
     } = applier.counters;
-    let counts = [hits, misses, expired, expired_fields, changes].map(|it| (it, it.get()));
+    let counts = [
+        hits,
+        misses,
+        expired,
+        expired_fields,
+        changes,
+        &damage.writes,
+    ]
+    .map(|it| (it, it.get()));
     let (progress, mark) = (applier.progress, effects.mark());
     let budget = StepBudget::new(LOOK_STEPS);
     let outcome = applier

@@ -231,7 +231,10 @@ impl Executor {
             let (admission, first_item) = match resumed.take_if(|it| it.proposal == proposal) {
                 Some(suspension) => (Admission::New, suspension.item),
                 None if resumed.is_some() => continue,
-                None => (execution.applier.admit(&head), 0),
+                None => {
+                    (counters.damage).begin_proposal(proposal, execution.applier.head.level);
+                    (execution.applier.admit(&head), 0)
+                }
             };
             execution.reply_budget = origin.is_proxied().then(ReplyBudget::default);
             if origin.is_proxied() {

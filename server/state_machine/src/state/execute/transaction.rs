@@ -14,9 +14,9 @@ use super::error::EntryFault;
 use super::item::{Execution, SKIPPED, look_up, unknown};
 use super::proxied::ReplyBudget;
 use super::sink::ReplySink;
-use crate::commands::{CommandError, CountersMark, ScriptInput, finds_keys, limits};
+use crate::commands::{CommandError, CountersMark, Outcome, ScriptInput, finds_keys, limits};
 use crate::state::entry::LoggedTransaction;
-use crate::state::{LoggedStep, TransactionRefusal, as_step};
+use crate::state::{Applier, LoggedStep, TransactionRefusal, Watched, as_step};
 
 /// A transaction of up to this many commands is run without an allocation.
 const USUAL_STEPS: usize = 8;
@@ -67,7 +67,9 @@ impl Execution<'_> {
         let room = all.clone().try_for_each(|(it, args)| {
             limits::check_room(&applier.state.keyspace, &applier.state.authority, it, args)
         });
-        let refusal = applier.view().check_transaction(&transaction.watched, all);
+        let refusal = (applier.read_watched(&transaction.watched))
+            .map_err(|error| TransactionRefusal::Failed(error.aborting_exec()))
+            .and_then(|()| applier.view().check_transaction(&transaction.watched, all));
         let no_memory = shortage.map(|it| it.error().clone()).or(room.err());
         let no_memory = no_memory.map(|it| TransactionRefusal::Failed(it.aborting_exec()));
         if let Some(refusal) = refusal.err().or(no_memory) {
@@ -162,5 +164,25 @@ impl Execution<'_> {
         sink.end_transaction();
         applier.serve();
         Ok(true)
+    }
+}
+
+impl Applier<'_> {
+    /// Reads the cold hashes whose expired fields are part of their watched state. All replicas must
+    /// count the same.
+    #[inline]
+    fn read_watched(&self, watched: &[Watched]) -> Outcome {
+        let (keyspace, now_ms) = (&self.state.keyspace, self.head.time_ms);
+        for Watched { database, key, .. } in watched {
+            if keyspace.may_have_expired_fields(*database, key, now_ms)
+                && let Some(entry) = keyspace.entry(*database, key)
+                && entry.is_partly_expired(now_ms)
+            {
+                self.counters.damage.check(|| entry.load())?;
+                // If it cannot be read and the transaction cannot fail, this stops the node.
+                let _value = entry.value();
+            }
+        }
+        Ok(())
     }
 }

@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 
 use super::disk_read::DiskRead;
 use crate::commands::pages::{
-    Consumed, HELD_BYTES, PageRequest, SetOperands, VERIFIED_BYTES, visit_requests,
+    Consumed, HELD_BYTES, PageRequest, SetOperands, VERIFIED_BYTES, looks_at_values, visit_requests,
 };
 use crate::commands::{self, Command, Flag, Handler, expired};
 use crate::state::entry::{ItemReader, LoggedItem};
@@ -122,8 +122,9 @@ impl NeededValues {
         if is_refusable_write
             && let Some(operands) = SetOperands::of(keyspace, database, command, args)
         {
-            self.reads
-                .push(DiskRead::of_pages(move || operands.verify().map(|()| None)));
+            self.reads.push(DiskRead::of_pages(move || {
+                operands.verify(VERIFIED_BYTES).map(|()| None)
+            }));
         }
         // The keys of a command share one copy of its arguments.
         let mut copy: Option<(*const u8, Arc<RequestBuf>)> = None;
@@ -313,21 +314,5 @@ impl NeededValues {
                 Some(Err(error)) => Some((at, Some(error))),
                 None => Some((at, None)),
             })
-    }
-}
-
-fn looks_at_values(command: &Command, args: Args<'_>) -> bool {
-    let has_option = || {
-        let mut starts = (3..args.len()).filter_map(|at| args.arg(at).get(..2));
-        // GET, and the comparisons.
-        starts.any(|it| it.eq_ignore_ascii_case(b"ge") || it.eq_ignore_ascii_case(b"if"))
-    };
-    match command.name {
-        "set" => has_option(),
-        "setex" | "psetex" | "setnx" | "mset" | "msetex" | "msetnx" | "restore" | "stagekey"
-        | "del" | "unlink" | "exists" | "type" | "watch" | "ttl" | "pttl" | "expiretime"
-        | "pexpiretime" | "expire" | "pexpire" | "expireat" | "pexpireat" | "persist"
-        | "_reserve" | "_hold" => false,
-        _ => true,
     }
 }

@@ -12,6 +12,8 @@ use crate::state::testing::restored;
 use crate::state::{EntryHead, FrozenState, Restorer, State, execute_single};
 
 mod damage;
+mod expiring_fields;
+mod failed_writes;
 
 /// `K` and `J` stand for keys, and `N` for a number.
 const COMMANDS: &[&str] = &[
@@ -33,6 +35,10 @@ const COMMANDS: &[&str] = &[
     "MOVE K 1",
     "HSET K N N",
     "HPEXPIRE K N FIELDS 1 N",
+    "HSETEX K PX N FIELDS 1 N N",
+    "HSETEX K PX N FIELDS 2 a N b N",
+    "HGETALL K",
+    "EXISTS K",
     "RPUSH K N",
     "LMOVE K J LEFT RIGHT",
     "SADD K N",
@@ -185,6 +191,26 @@ impl TieredReplica {
     }
 }
 
+/// One of the commands with random words, or an empty line.
+fn random_line(commands: &[&str], keys: u32, random: &mut fastrand::Rng) -> String {
+    let mut key = || format!("{}:{}", ["k", "key"][random.usize(..2)], random.u32(..keys));
+    let (one, other, number) = (key(), key(), random.u32(1..300).to_string());
+    let words = commands
+        .get(random.usize(..=commands.len()))
+        .unwrap_or(&"")
+        .split(' ');
+    let words = words.map(|word| match word {
+        "K" => one.clone(),
+        "J" => other.clone(),
+        "V" => format!("{:v<300}", random.u32(..300)),
+        "Q" => format!("\"{number:q<300}\""),
+        "T" => char::from(b"lxhszbj"[random.usize(..7)]).to_string(),
+        "N" | "vN" => word.replace('N', &number),
+        _ => word.replace("'K'", &format!("'{one}'")),
+    });
+    Vec::from_iter(words).join(" ")
+}
+
 #[test]
 fn no_reply_depends_on_what_is_cold_and_no_value_is_lost_or_left() {
     for seed in 0..18 {
@@ -195,22 +221,7 @@ fn no_reply_depends_on_what_is_cold_and_no_value_is_lost_or_left() {
         let mut frozen = (FrozenState::of(&tiered.state), 0);
         run(&mut plain, "");
         for _ in 0..3000 {
-            let mut key = || format!("{}:{}", ["k", "key"][random.usize(..2)], random.u32(..keys));
-            let (one, other, number) = (key(), key(), random.u32(1..300).to_string());
-            let words = commands
-                .get(random.usize(..=commands.len()))
-                .unwrap_or(&"")
-                .split(' ');
-            let words = words.map(|word| match word {
-                "K" => one.clone(),
-                "J" => other.clone(),
-                "V" => format!("{:v<300}", random.u32(..300)),
-                "Q" => format!("\"{number:q<300}\""),
-                "T" => char::from(b"lxhszbj"[random.usize(..7)]).to_string(),
-                "N" | "vN" => word.replace('N', &number),
-                _ => word.replace("'K'", &format!("'{one}'")),
-            });
-            let (line, tier) = (Vec::from_iter(words).join(" "), tiered.tier());
+            let (line, tier) = (random_line(commands, keys, &mut random), tiered.tier());
             assert_eq!(
                 tiered.run(&line),
                 run(&mut plain, &line),

@@ -160,6 +160,7 @@ impl LocalOrder {
             match appended {
                 Appended::Yes => {
                     let counters = shared.counters();
+                    counters.damage.set_catching(shared.may_log_failures());
                     let entry = PendingEntry {
                         index,
                         built,
@@ -286,11 +287,11 @@ impl LocalOrder {
             shared.state.hand_over(state);
             return Ok(Committed::Suspended);
         }
+        let replaced = shared.log_failures(entry.index, &entry.counters, || entry.built.joined());
         let moment_ms = shared.note_moment(&entry.built.bytes);
         if shared.taps.is_used() {
-            shared
-                .taps
-                .push(entry.index.0, moment_ms, &entry.built.pieces());
+            let pieces = replaced.map_or_else(|| entry.built.pieces(), |it| vec![it].into());
+            shared.taps.push(entry.index.0, moment_ms, &pieces);
         }
         self.origin.node = ONLY_NODE;
         let applied = shared.note_applied(ROOT_GROUP, &mut state, &entry.counters);

@@ -2,6 +2,8 @@
 //!
 //! Invariant: the replica's applied index equals the state's whenever no method runs.
 
+use std::borrow::Cow;
+
 use bailiwick_authority::configuration::Configuration;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::LogIndex;
@@ -55,6 +57,9 @@ impl Member {
         entries: &[Bytes],
         now: u64,
     ) -> Result<(), ExecuteError> {
+        // While a write to the log is under way, no entry can be replaced.
+        let may_replace =
+            self.shared.may_log_failures() && self.replica.is_solo() && !self.is_write_stalled();
         self.executor.limits = self.shared.tuning.load().reply_limits;
         let counters = self.shared.counters();
         let mut state = self.shared.state.write();
@@ -83,9 +88,8 @@ impl Member {
         };
         let present = self.replica.configuration_id();
         let (mut sealed, mut proxied) = (None::<Configuration>, Vec::new());
-        let mut last = None;
+        let mut last = None::<Cow<'_, Bytes>>;
         for (index, entry) in (first.0..).zip(entries) {
-            last = Some(entry);
             let index = LogIndex(index);
             if let Some(record) = &mut self.skipping.record {
                 record.begin(index, entry, self.executor.skipped());
@@ -96,8 +100,14 @@ impl Member {
             let moment_ms = self.shared.note_moment(entry);
             let previous = EntryStamp::of(&state);
             let form = self.leading.spliced.form_of(entry);
+            (counters.damage).set_catching(may_replace && self.leading.has_proposed(index));
             self.executor
                 .execute(&mut state, index, form, environment, &mut clients)?;
+            let replaced = self.shared.log_failures(index, &counters, || entry.clone());
+            if let Some(entry) = &replaced {
+                self.replica.replace_entry(index, entry.clone());
+            }
+            let entry = &**last.insert(replaced.map_or(Cow::Borrowed(entry), Cow::Owned));
             self.shared
                 .publish_entry(group, &counters, previous, &state);
             if self.shared.taps.is_used() {
@@ -111,7 +121,7 @@ impl Member {
             }
         }
         self.leading.spliced.forget_up_to(state.applied);
-        state.last_entry = last.map_or(Mark::Unknown, |entry| Mark::of(entry));
+        state.last_entry = last.map_or(Mark::Unknown, |entry| Mark::of(&entry));
         for mut proposal_batch in clients.arrived {
             self.answered.append(&mut proposal_batch.proposals);
         }

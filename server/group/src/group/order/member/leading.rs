@@ -105,6 +105,11 @@ impl Leading {
         self.since.is_some_and(|(_, end)| applied >= end)
     }
 
+    /// Whether this node has proposed an entry since it began to lead.
+    pub(super) fn has_proposed(&self, index: LogIndex) -> bool {
+        self.since.is_some_and(|(_, end)| index > end)
+    }
+
     /// The wait under way, unless this many proposals are enough to end it.
     pub(super) fn lingers(&self, waiting: usize) -> Option<(u64, usize)> {
         let linger = self.linger.filter(|linger| waiting < linger.enough)?;

@@ -363,7 +363,8 @@ impl Group {
             }
         };
         let applied = state.applied;
-        let shared = Arc::new(Shared::new(state, tuning, Standing::default(), hooks));
+        let shared = Shared::new(state, tuning, Standing::default(), hooks);
+        let shared = Arc::new(shared.logging_failures(id, Some(wal)));
         shared.clock.resume(shared.hooks.clock_file.guide(id));
         let checkpoints = Arc::new(Checkpoints::default());
         checkpoints.set_last(applied, checkpoint_time_ms);
