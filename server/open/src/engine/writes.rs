@@ -26,6 +26,8 @@ pub(super) const OTHERS_FULL: &str = "CLUSTERDOWN too few nodes of the open pref
     the write: others are at maxmemory, or their disks are full or stalled; see their INFO";
 /// How much the journal may grow on a full disk, by writes that were already on their way.
 const LATE_WRITE_BYTES: u64 = 1 << 20;
+/// A large delta is retransmitted later, since a busy node takes time to encode and store it.
+const HANDLED_BYTES_PER_MS: u64 = 4096;
 
 #[derive(Default)]
 pub(super) struct Writes {
@@ -305,7 +307,7 @@ impl Engine {
             delta: delta.to_vec(),
             quorum,
             stored: SmallVec::new(),
-            retry_at_ms: self.retry_at_ms(2),
+            retry_at_ms: self.retry_at_ms(2) + delta.len() as u64 / HANDLED_BYTES_PER_MS,
             deadline_ms: request.deadline_ms,
         };
         let id = self.new_id();
