@@ -7,7 +7,7 @@
 //! [`slots`] as a cluster client.
 //! [`cores`] limits the tests that compute, [`seeds`] chooses the seeds of random tests, and
 //! [`mutation`] fuzzes parsers. [`power_cut`] models what a disk keeps without syncs.
-//! [`transfers`] runs each kind of bulk transfer over narrow lines.
+//! [`transfers`] runs each kind of bulk transfer over narrow lines. [`certificates`] serve TLS.
 //!
 //! This crate knows the `bailiwick` program only from outside: its arguments, files, output and
 //! protocol. So it does not depend on the crates of the server, and is built without them.
@@ -17,6 +17,7 @@
 //! detect a hang.
 
 mod bandwidth;
+pub mod certificates;
 pub mod child;
 pub mod client;
 pub mod cluster;

@@ -10,6 +10,7 @@
 //! a host whose process is gone. Held bytes wait while the sockets stay open, like packets that a
 //! network loses and TCP repeats until the network is back. A delay makes each byte late, in order.
 //! The bandwidth of a narrow line is shared by all connections between two nodes, in each direction.
+//! A *lost* packet delays the bytes behind it until TCP would have repeated it.
 //! A connection that is opened while something is held reaches the other side only if its opener
 //! still exists when nothing is held any more, since a real one would not have been established.
 //! Apart from rules, the relay can damage bytes, as a faulty network card does, or repeat them.
@@ -19,8 +20,8 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -47,6 +48,10 @@ const NARROW_CHUNK_BYTES: usize = 8 * 1024;
 /// Time for which a connection may occupy a narrow line in advance, like the queue of a router.
 const LINE_QUEUE: Duration = Duration::from_millis(20);
 
+/// The bytes in a packet, and the time after a round trip at which Linux repeats a lost one.
+const PACKET_BYTES: usize = 1448;
+const RETRANSMISSION_MS: u64 = 200;
+
 /// The priority of the relay's thread: about nine times the share of another.
 const NICENESS: i32 = -10;
 
@@ -61,6 +66,8 @@ pub struct Flow {
     pub jitter_ms: u64,
     /// The bandwidth, if it is limited; never 0.
     pub mbits_per_second: Option<u32>,
+    /// How many of a thousand packets are lost; less than all.
+    pub lost_per_mille: u16,
 }
 
 /// The treatment of connections that one node opens to another.
@@ -116,6 +123,14 @@ impl Rule {
         self
     }
 
+    /// Also loses packets in both directions.
+    #[must_use]
+    pub const fn lossy(mut self, lost_per_mille: u16) -> Self {
+        self.there.lost_per_mille = lost_per_mille;
+        self.back.lost_per_mille = lost_per_mille;
+        self
+    }
+
     fn is_held(&self) -> bool {
         self.there.held || self.back.held
     }
@@ -127,11 +142,24 @@ impl Flow {
         delay_ms: 0,
         jitter_ms: 0,
         mbits_per_second: None,
+        lost_per_mille: 0,
     };
     const HELD: Self = Self {
         held: true,
         ..Self::OPEN
     };
+
+    /// Draws the time that these bytes take.
+    fn draw_delay_ms(&self, bytes: usize) -> u64 {
+        let is_lost = || fastrand::u16(..1000) < self.lost_per_mille;
+        let mut repeats = u32::from((0..bytes.div_ceil(PACKET_BYTES)).any(|_| is_lost()));
+        while repeats > 0 && is_lost() {
+            repeats += 1;
+        }
+        // The timeout doubles with each repetition.
+        let waited_ms = (RETRANSMISSION_MS + 2 * self.delay_ms) * (2_u64.pow(repeats) - 1);
+        self.delay_ms + fastrand::u64(..=self.jitter_ms) + waited_ms
+    }
 }
 
 /// A running relay; dropping it resets all its connections.
@@ -147,6 +175,8 @@ struct Link {
     rule: watch::Sender<Rule>,
     /// Added to the delay of each rule.
     distance_ms: AtomicU64,
+    /// The bandwidth under a rule that has none.
+    mbits_per_second: OnceLock<u32>,
     tap: Arc<Tap>,
     /// Carries all bytes from the opener to the other node, whoever has opened their connection.
     line: Arc<Line>,
@@ -182,6 +212,7 @@ impl Relay {
                     line,
                     target: *target,
                     distance_ms: AtomicU64::new(0),
+                    mbits_per_second: OnceLock::new(),
                 };
                 links.insert((*from, *to), link);
             }
@@ -218,8 +249,11 @@ impl Relay {
     pub fn set(&self, from: u32, to: u32, mut rule: Rule) {
         let link = self.link(from, to);
         let distance_ms = link.distance_ms.load(Ordering::Relaxed);
-        rule.there.delay_ms += distance_ms;
-        rule.back.delay_ms += distance_ms;
+        for flow in [&mut rule.there, &mut rule.back] {
+            flow.delay_ms += distance_ms;
+            flow.mbits_per_second =
+                (flow.mbits_per_second).or(link.mbits_per_second.get().copied());
+        }
         link.rule.send_replace(rule);
     }
 
@@ -230,6 +264,18 @@ impl Relay {
     pub fn set_distance(&self, a: u32, b: u32, round_trip_ms: u64) {
         for link in [self.link(a, b), self.link(b, a)] {
             link.distance_ms.store(round_trip_ms / 2, Ordering::Relaxed);
+        }
+        self.set_both(a, b, Rule::OPEN);
+    }
+
+    /// Opens the way between two nodes, with a bandwidth that stays under all later rules.
+    ///
+    /// # Panics
+    /// If there is no such pair, or it has a bandwidth already.
+    pub fn set_bandwidth(&self, a: u32, b: u32, mbits_per_second: u32) {
+        for link in [self.link(a, b), self.link(b, a)] {
+            let set = link.mbits_per_second.set(mbits_per_second);
+            set.expect("the bandwidth is set once");
         }
         self.set_both(a, b, Rule::OPEN);
     }
@@ -442,7 +488,7 @@ async fn pump(
             };
             tap.pass(&mut chunk, &mut opening);
             let flow = flow(&reader_rules.borrow());
-            let late_ms = flow.delay_ms + fastrand::u64(..=flow.jitter_ms);
+            let late_ms = flow.draw_delay_ms(chunk.len());
             let left_at = line.carry(chunk.len(), flow.mbits_per_second);
             due = due.max(left_at + Duration::from_millis(late_ms));
             if sender.send((due, chunk)).await.is_err() || read == 0 {
@@ -619,7 +665,8 @@ mod tests {
     #[test]
     fn connections_share_a_narrow_line() {
         let relay = echo();
-        relay.set(1, 2, Rule::OPEN.narrow(8));
+        relay.set_bandwidth(1, 2, 8);
+        relay.heal();
         let (mut streams, bytes) = ([connect(&relay), connect(&relay)], [7; 50_000]);
         let start = std::time::Instant::now();
         for stream in &mut streams {
@@ -631,6 +678,17 @@ mod tests {
         assert!(start.elapsed() >= Duration::from_millis(100));
         assert_eq!(relay.carried_bytes(1, 2), 100_000);
         assert_eq!(relay.carried_bytes(2, 1), 100_000);
+    }
+
+    #[test]
+    fn lost_packets_wait_for_doubling_timeouts() {
+        fastrand::seed(1);
+        let flow = Rule::slow(50, 0).lossy(100).there;
+        let delays = Vec::from_iter((0..1000).map(|_| flow.draw_delay_ms(PACKET_BYTES)));
+        let count = |ms| delays.iter().filter(|it| **it == ms).count();
+        assert!((850..950).contains(&count(50)), "{delays:?}");
+        assert!(count(350) > count(950) && count(950) > 0, "{delays:?}");
+        assert_eq!(Rule::slow(50, 0).there.draw_delay_ms(CHUNK_BYTES), 50);
     }
 
     #[test]

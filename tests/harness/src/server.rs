@@ -212,6 +212,13 @@ impl Launch {
         self
     }
 
+    /// Replaces each argument that is `old`.
+    pub(crate) fn replace_argument(&mut self, old: &str, new: &str) {
+        for argument in self.arguments.iter_mut().filter(|it| *it == old) {
+            *argument = new.into();
+        }
+    }
+
     /// Sets another directory for the data.
     #[must_use]
     pub fn data(mut self, data: &Path) -> Self {

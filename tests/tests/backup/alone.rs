@@ -7,9 +7,9 @@ use std::path::Path;
 use bailiwick_harness::relay::{Relay, Rule};
 use bailiwick_harness::server::{self, Launch, wait_until};
 
-use super::s3::{self, S3Server};
 use super::{
     await_moment, await_status, expect_tool, moment, path_in, quoted_after, restored_node, run_all,
+    s3, start_s3,
 };
 
 const KEYS: &[&str] = &[
@@ -299,7 +299,7 @@ fn damage_is_named_with_the_last_good_moment() {
 
 #[test]
 fn a_target_that_hangs_or_is_gone_stops_no_write_and_is_caught_up_with() {
-    let s3 = S3Server::start();
+    let s3 = start_s3();
     let relay = Relay::start(&BTreeMap::from([(1, s3.address), (2, s3.address)])).unwrap();
     let environment = ["env", "AWS_TIMEOUT=2s"].into_iter().chain(s3::ENVIRONMENT);
     let node = backing_up(&s3::target(relay.address(1, 2)))

@@ -14,8 +14,9 @@ use bailiwick_harness::server::{self, Server, wait_until};
 use bailiwick_harness::wrong_clock::WrongClock;
 use bailiwick_harness::{cores, seeds};
 
-use super::s3::{self, S3Server};
-use super::{await_moment, await_status, expect_tool, moment, path_in, restored_node, run_all};
+use super::{
+    await_moment, await_status, expect_tool, moment, path_in, restored_node, run_all, s3, start_s3,
+};
 
 const GROUPS: [&str; 3] = ["a", "b", "c"];
 const ACCOUNTS: [&str; 8] = ["a:1", "a:2", "b:1", "b:2", "c:1", "c:2", "m:1", "m:2"];
@@ -141,7 +142,7 @@ fn audit(node: &Server) -> [i64; 3] {
 
 #[test]
 fn every_moment_has_the_right_sum_and_what_was_acknowledged_although_leaders_die() {
-    let (s3, _core) = (S3Server::start(), cores::take());
+    let (s3, _core) = (start_s3(), cores::take());
     let (target, mut options, restores) = (
         s3::target(s3.address),
         Options::direct(3),

@@ -15,7 +15,6 @@ mod lost_root;
 mod members;
 mod mistakes;
 mod narrow_lines;
-mod s3;
 mod shape;
 mod shutdown;
 mod stores;
@@ -25,6 +24,11 @@ use std::process::Command;
 
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::server::{self, Directory, Launch, Server, bailiwick_program, wait_until};
+use bailiwick_workloads::s3::{self, S3Server};
+
+fn start_s3() -> S3Server {
+    S3Server::start(env!("CARGO_TARGET_TMPDIR").as_ref()).unwrap()
+}
 
 /// Runs the program, and returns its exit code and all its output.
 pub(crate) fn tool(words: &[&str]) -> (i32, String) {

@@ -7,8 +7,7 @@ use bailiwick_harness::client::Value;
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::relay::{Relay, Rule};
 
-use super::s3::{self, S3Server};
-use super::{await_moment, await_status, moment};
+use super::{await_moment, await_status, moment, s3, start_s3};
 
 /// One object of this size takes longer than an upload may be silent.
 const VALUE_BYTES: usize = 24_000_000;
@@ -17,7 +16,7 @@ const VALUE_BYTES: usize = 24_000_000;
 #[ignore = "takes a minute; see tests/run --long narrow_lines"]
 fn a_slow_upload_is_not_repeated_by_another_member() {
     for mbits_per_second in [8, 16] {
-        let s3 = S3Server::start();
+        let s3 = start_s3();
         let relay = Relay::start(&BTreeMap::from([(1, s3.address), (2, s3.address)])).unwrap();
         let target = s3::target(relay.address(1, 2));
         let mut options = Options::direct(3).steady().with("--backup-to", &target);

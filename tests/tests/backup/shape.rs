@@ -5,8 +5,7 @@ use bailiwick_harness::lines::Lines;
 use bailiwick_harness::server::{self, wait_until};
 use bailiwick_harness::wrong_clock::WrongClock;
 
-use super::s3::{self, S3Server};
-use super::{expect_tool, path_in, run_all};
+use super::{expect_tool, path_in, run_all, s3, start_s3};
 
 const SETUP: &[&str] = &[
     "GROUP CREATE eu REGIONS eu:1",
@@ -105,7 +104,7 @@ fn shape_of(client: &mut Lines) -> Vec<String> {
 
 #[test]
 fn three_regions_return_from_s3_with_their_groups_rules_homes_users_and_settings() {
-    let s3 = S3Server::start();
+    let s3 = start_s3();
     let target = s3::target(s3.address);
     let targets = format!("{target},eu={}", target.replace("shop", "europe"));
     let old = three_regions(&["--backup-interval", "100ms"]);

@@ -5,8 +5,7 @@ use std::path::Path;
 
 use bailiwick_harness::server::{self, Launch};
 
-use super::s3::{self, S3Server};
-use super::{await_status, expect_tool, path_in, restored_node, run_all};
+use super::{await_status, expect_tool, path_in, restored_node, run_all, s3, start_s3};
 
 fn count_parts(path: &Path) -> usize {
     let entries = fs::read_dir(path).into_iter().flatten();
@@ -38,7 +37,7 @@ fn large_strings_are_spread_over_parts() {
 
 #[test]
 fn a_bucket_without_tls_needs_no_certificates() {
-    let (s3, empty) = (S3Server::start(), server::directory().unwrap());
+    let (s3, empty) = (start_s3(), server::directory().unwrap());
     let folder = format!("SSL_CERT_DIR={}", empty.path().display());
     let mut environment = vec!["env"];
     environment.extend(s3::ENVIRONMENT);

@@ -15,8 +15,8 @@
 //! [`chaos`], and [`serializability`] checks their history. [`pressure`] checks the bounds of memory
 //! and disk under one trouble after the other.
 //!
-//! [`libraries`] installs client libraries and frameworks of other languages. No test measures
-//! speed.
+//! [`libraries`] installs client libraries and frameworks of other languages, and the server of
+//! [`s3`]. No test measures speed.
 
 pub mod audience;
 pub mod blocking;
@@ -32,5 +32,6 @@ pub mod moving;
 pub mod pressure;
 pub mod queueing;
 mod registers;
+pub mod s3;
 pub mod serializability;
 pub mod transacting;

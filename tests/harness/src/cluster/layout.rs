@@ -56,15 +56,18 @@ impl NodeAddresses {
     }
 
     /// The flags of a node without a file.
-    pub(super) fn joining_flags(&self, node: u32) -> Vec<String> {
+    pub(super) fn joining_flags(&self, node: u32, options: &Options) -> Vec<String> {
         let entry = match node {
             1 => "--found test".to_owned(),
             _ => format!("--join {}", self.peers[&1]),
         };
-        let flags = format!(
+        let mut flags = format!(
             "{entry} --peer {} --enable-debug-command yes",
             self.peers[&node]
         );
+        if let Some(region) = options.regions.get(&node) {
+            let _ = write!(flags, " --region {region}");
+        }
         flags.split(' ').map(str::to_owned).collect()
     }
 

@@ -144,7 +144,7 @@ impl Cluster {
         let launch = match options.joined {
             true => Launch::bailiwick_in(&own)
                 .at(address)
-                .args(layout.joining_flags(node)),
+                .args(layout.joining_flags(node, options)),
             false => Launch::member_in(&own, &file, node, address),
         };
         let launch = launch.program(options.program.clone());
@@ -202,6 +202,21 @@ impl Cluster {
         self.set_in_group(node, false);
         self.restart(node)?;
         Ok(node)
+    }
+
+    /// Gives a node another peer address from its next start on. The others look for node 1 there.
+    ///
+    /// # Errors
+    /// The cluster is not [`joined`](Options::joined), or there is no free port.
+    pub fn change_peer_address(&mut self, node: u32) -> Result<()> {
+        ensure!(self.options.joined, "the nodes are listed in files");
+        let new = free_address()?;
+        let old = self.layout.peers.insert(node, new);
+        let old = old.context("there is no such node")?.to_string();
+        for member in self.members.values_mut() {
+            member.launch.replace_argument(&old, &new.to_string());
+        }
+        Ok(())
     }
 
     /// The process id of a node, unless it was killed.

@@ -90,9 +90,22 @@ const fn timing(name: &'static str, flags: &'static str) -> Setting {
 /// Some clocks are wrong until the groups exist, so that their steady times differ for ever.
 pub(crate) const WRONG_FIRST_CLOCKS: &str = "wrong-first-clocks";
 
+pub(crate) const NARROW: &str = "narrow";
+pub(crate) const TLS: &str = "tls";
+pub(crate) const JOINED: &str = "joined";
+pub(crate) const S3: &str = "s3";
+
 pub(crate) const SETTINGS: &[Setting] = &[
     // Round trips of 80 or 200 ms between regions.
     setting("far", ""),
+    // Lines of 8 to 50 Mbit/s between all nodes.
+    setting(NARROW, ""),
+    // Links with certificates of an authority.
+    setting(TLS, ""),
+    // Nodes join instead of reading a cluster file.
+    setting(JOINED, ""),
+    // The backup goes to an S3 server.
+    setting(S3, ""),
     // Delays and failures between the steps of protocols.
     setting("rare-windows", ""),
     // Every fault that may do so outlasts `request-timeout`.
@@ -168,6 +181,40 @@ pub(crate) const MOVING: &str = "moving:";
 /// The settings and homes that need several regions.
 pub(crate) const NEED_REGIONS: [&str; 2] = ["far", "fresh-readers"];
 
+/// The features that need the relay or a cluster file, and so contradict [`JOINED`]. Nodes that join
+/// learn each other's real addresses.
+pub(crate) const NEED_CLUSTER_FILE: &[&str] = &[
+    "far",
+    NARROW,
+    "cut-leader",
+    "isolate-leader",
+    "isolate-follower",
+    "mute-leader",
+    "deaf-leader",
+    "split-pair",
+    "only-bridge",
+    "slow-links",
+    "packet-loss",
+    "cut-region",
+    "name-server",
+    "kill-and-cut",
+    "replace",
+    "copied-directory",
+];
+
+/// Features, each with another that it brings along.
+const PREREQUISITES: [(&str, &str); 3] = [
+    ("renewed-certificates", TLS),
+    ("new-addresses", JOINED),
+    (S3, "backups"),
+];
+
+/// A feature, and its prerequisite if it has one.
+pub(crate) fn with_prerequisite(name: &'static str) -> impl Iterator<Item = &'static str> {
+    let needed = PREREQUISITES.iter().find(|it| it.0 == name);
+    needed.map(|it| it.1).into_iter().chain([name])
+}
+
 /// Pairs of features that contradict each other.
 pub(crate) const EXCLUSIONS: &[(&str, &str)] = &[
     // The released build lacks the setting.
@@ -176,6 +223,10 @@ pub(crate) const EXCLUSIONS: &[(&str, &str)] = &[
     (WRONG_FIRST_CLOCKS, "upgrade"),
     // The timeout would be shorter than a request between regions.
     ("impatient", "far"),
+    // The released build repeats transfers on such lines.
+    (NARROW, "upgrade"),
+    // The check of residency reads the backup's files.
+    (S3, "residency"),
     // Redis 7.0 cannot load documents.
     ("redis-replica", "json"),
     // A cluster that follows Redis does not expire or evict keys, and has no children or residency.

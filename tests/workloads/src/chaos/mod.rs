@@ -7,6 +7,7 @@
 //! the faults of the time have to explain every error (`excuses`).
 
 mod caller;
+mod certificates;
 mod checks;
 mod clock_errors;
 mod context;

@@ -9,7 +9,8 @@ use fastrand::Rng;
 
 use super::faults::{FAULTS, can_preload};
 use super::features::{
-    EXCLUSIONS, HOMES, NEED_REGIONS, ON_REQUEST, SETTINGS, SHAPES, Shape, WRONG_FIRST_CLOCKS,
+    EXCLUSIONS, HOMES, JOINED, NARROW, NEED_CLUSTER_FILE, NEED_REGIONS, ON_REQUEST, SETTINGS,
+    SHAPES, Shape, WRONG_FIRST_CLOCKS, with_prerequisite,
 };
 use super::gaps::Gaps;
 use super::workloads::WORKLOADS;
@@ -145,7 +146,8 @@ impl Scenario {
         ];
         for (mut names, counts) in kinds {
             rng.shuffle(&mut names);
-            names.retain(|it| !without.contains(it) && !ON_REQUEST.contains(it));
+            names.retain(|it| !ON_REQUEST.contains(it));
+            names.retain(|it| with_prerequisite(it).all(|it| !without.contains(&it)));
             let mut wanted = rng.usize(counts);
             while wanted > 0 && !names.is_empty() {
                 names.sort_by_cached_key(|it| Reverse(gaps.gain(it, &scenario.features)));
@@ -210,7 +212,7 @@ impl Scenario {
     /// Adds a feature; false if it does not fit the others.
     fn add(&mut self, name: &'static str) -> bool {
         let mut wider = self.clone();
-        wider.features.insert(name);
+        wider.features.extend(with_prerequisite(name));
         let mut workloads = WORKLOADS
             .iter()
             .map(|it| it.name)
@@ -225,15 +227,20 @@ impl Scenario {
     }
 }
 
-fn excludes(one: &str, other: &str) -> bool {
-    EXCLUSIONS
-        .iter()
-        .any(|it| *it == (one, other) || *it == (other, one))
+fn excludes(one: &'static str, other: &'static str) -> bool {
+    let is_listed = |first, second| {
+        EXCLUSIONS.contains(&(first, second))
+            || first == JOINED && NEED_CLUSTER_FILE.contains(&second)
+    };
+    with_prerequisite(one).any(|one| {
+        with_prerequisite(other).any(|other| is_listed(one, other) || is_listed(other, one))
+    })
 }
 
 fn fits(name: &str, shape: &Shape) -> bool {
     (name == shape.name || SHAPES.iter().all(|it| it.name != name))
         && (shape.has_regions() || !NEED_REGIONS.contains(&name))
+        && (name != NARROW || shape.regions.len() > 1)
         && (name != WRONG_FIRST_CLOCKS || can_preload(shape))
         && WORKLOADS
             .iter()
@@ -244,6 +251,21 @@ fn fits(name: &str, shape: &Shape) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn prerequisites_come_along_with_their_exclusions() {
+        let draw = |names: &[&str]| {
+            let selection = Selection {
+                with: names.iter().map(ToString::to_string).collect(),
+                ..Selection::default()
+            };
+            Scenario::draw(0, &selection, Duration::ZERO)
+        };
+        assert!(draw(&["new-addresses"]).unwrap().has(JOINED));
+        assert!(draw(&["new-addresses", "cut-leader"]).is_err());
+        let all = Scenario::all_features();
+        assert!(NEED_CLUSTER_FILE.iter().all(|it| all.contains(it)));
+    }
 
     #[test]
     fn names_are_unique_and_each_draw_can_be_repeated_exactly() {

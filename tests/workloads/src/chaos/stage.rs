@@ -15,15 +15,20 @@ use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::name_server::NameServer;
 use bailiwick_harness::regions::in_map;
 use bailiwick_harness::slow_disk::SlowDisk;
+use bailiwick_harness::thread_limit::ThreadLimit;
 use bailiwick_harness::unsynced_log::UnsyncedLog;
 use bailiwick_harness::wrong_clock::WrongClock;
 use fastrand::Rng;
 
 use super::caller::Caller;
+use super::certificates::Certificates;
 use super::clock_errors::draw_seconds;
 use super::context::Context;
-use super::features::{FIXED_GROUPS, HOMES, MOVING, SETTINGS, WRONG_FIRST_CLOCKS};
+use super::features::{
+    FIXED_GROUPS, HOMES, JOINED, MOVING, NARROW, S3, SETTINGS, TLS, WRONG_FIRST_CLOCKS,
+};
 use super::{Scenario, checks};
+use crate::s3;
 
 /// The name by which nodes reach each other if there is a name server, and its address.
 pub(crate) const RELAY_HOST: &str = "relay.test";
@@ -35,6 +40,7 @@ pub(crate) struct Stage {
     /// Declared first, so that nodes end before their libraries are removed.
     pub cluster: Cluster,
     pub libraries: Libraries,
+    pub certificates: Option<Certificates>,
     /// While an upgrade is not finished, the nodes that still run the released build.
     pub old_nodes: Option<Vec<u32>>,
 }
@@ -46,12 +52,17 @@ pub(crate) struct Libraries {
     pub logs: BTreeMap<u32, UnsyncedLog>,
     pub clocks: BTreeMap<u32, WrongClock>,
     pub names: Option<Arc<NameServer>>,
+    pub threads: Option<Arc<ThreadLimit>>,
 }
 
 impl Stage {
     pub(crate) fn start(scenario: &Scenario, directory: &Path) -> Result<Self> {
         let libraries = Libraries::build(scenario, &directory.to_string_lossy())?;
         let mut options = options(scenario, directory)?;
+        let certificates = scenario.has(TLS).then(Certificates::new).transpose()?;
+        if let Some(certificates) = &certificates {
+            certificates.require(&mut options);
+        }
         for node in scenario.shape.nodes() {
             let words = [
                 environment(scenario, directory, node),
@@ -62,6 +73,7 @@ impl Stage {
         Ok(Self {
             cluster: Cluster::start(&options)?,
             libraries,
+            certificates,
             old_nodes: scenario
                 .has("upgrade")
                 .then(|| scenario.shape.nodes().collect()),
@@ -79,6 +91,12 @@ impl Stage {
         let scenario = &context.scenario;
         if scenario.has("far") && !scenario.has("upgrade") {
             self.set_distances(scenario);
+        }
+        if scenario.has(NARROW) {
+            self.set_bandwidths(scenario);
+        }
+        if scenario.has(JOINED) {
+            create_first_owners(context)?;
         }
         for (group, prefix) in first_owners() {
             context.eventually("the first owners", || {
@@ -185,6 +203,18 @@ impl Stage {
         Ok(())
     }
 
+    fn set_bandwidths(&self, scenario: &Scenario) {
+        let mut rng = Rng::with_seed(scenario.seed);
+        for from in scenario.shape.nodes() {
+            for to in 1..from {
+                let mbits_per_second = rng.u32(8..=50);
+                self.cluster
+                    .relay()
+                    .set_bandwidth(from, to, mbits_per_second);
+            }
+        }
+    }
+
     fn set_distances(&self, scenario: &Scenario) {
         let (shape, mut rng) = (scenario.shape, Rng::with_seed(scenario.seed));
         let mut round_trips_ms = BTreeMap::new();
@@ -229,6 +259,9 @@ impl Libraries {
             let names = libraries.names.insert(Arc::new(NameServer::new(parent)?));
             names.set(RELAY_HOST, RELAY_IP)?;
         }
+        if scenario.has("thread-limit") {
+            libraries.threads = Some(Arc::new(ThreadLimit::new(parent)?));
+        }
         Ok(libraries)
     }
 
@@ -239,6 +272,7 @@ impl Libraries {
             self.logs.get(&node).map(UnsyncedLog::through),
             self.clocks.get(&node).map(WrongClock::settable),
             self.names.as_deref().map(NameServer::through),
+            self.threads.as_deref().map(ThreadLimit::through),
         ];
         all.into_iter().flatten().flatten().collect()
     }
@@ -291,6 +325,19 @@ fn first_owners() -> impl Iterator<Item = (&'static str, &'static str)> {
     FIXED_GROUPS.into_iter().skip(1).chain([("a", MOVING)])
 }
 
+/// Does by commands what the tables of a cluster file would do.
+fn create_first_owners(context: &Context) -> Result<()> {
+    let groups = FIXED_GROUPS.iter().zip(context.scenario.shape.members);
+    for ((name, _), nodes) in groups.skip(1) {
+        let nodes = Vec::from_iter(nodes.iter().map(u32::to_string)).join(" ");
+        context.order(&format!("GROUP CREATE {name} NODES {nodes}"))?;
+    }
+    for (group, prefix) in first_owners() {
+        context.order(&format!("PREFIX CREATE {prefix} GROUP {group}"))?;
+    }
+    Ok(())
+}
+
 fn options(scenario: &Scenario, directory: &Path) -> Result<Options> {
     let shape = scenario.shape;
     let settings = SETTINGS.iter().filter(|it| scenario.has(it.name));
@@ -304,6 +351,8 @@ fn options(scenario: &Scenario, directory: &Path) -> Result<Options> {
             .nodes()
             .map(|it| (it, shape.region_of(it).to_owned()))
             .collect(),
+        joined: scenario.has(JOINED),
+        relayed: !scenario.has(JOINED),
         relayed_within_regions: true,
         relay_host: scenario.has("name-server").then_some(RELAY_HOST),
         program: released_program().filter(|_| scenario.has("upgrade")),
@@ -335,7 +384,7 @@ fn options(scenario: &Scenario, directory: &Path) -> Result<Options> {
     Ok(options)
 }
 
-/// The words that set the variables which nodes with debug assertions read.
+/// The words that set a node's variables, most of which need debug assertions.
 fn environment(scenario: &Scenario, directory: &Path, node: u32) -> Vec<String> {
     let mut words = vec![
         "env".to_owned(),
@@ -347,6 +396,9 @@ fn environment(scenario: &Scenario, directory: &Path, node: u32) -> Vec<String> 
             .iter()
             .map(|it| format!("BAILIWICK_INJECTED_BUG={it}")),
     );
+    if scenario.has(S3) {
+        words.extend(s3::ENVIRONMENT.map(str::to_owned));
+    }
     if scenario.has("rare-windows") {
         words.push(format!(
             "BAILIWICK_RARE_SEED={}",

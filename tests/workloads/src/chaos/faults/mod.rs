@@ -46,6 +46,8 @@ pub(crate) const FAULTS: &[Fault] = &[
     harm("stop-leader", always, processes::stop_leader),
     harm("stop-follower", has_peers, processes::stop_follower),
     harm("end-leader", always, processes::end_leader),
+    harm("new-addresses", has_peers, processes::change_addresses),
+    harm("thread-limit", can_preload, processes::limit_threads).after_upgrade(),
     harm("upgrade", |_| released_program().is_some(), processes::upgrade),
     harm("cut-leader", has_peers, network::cut_leader),
     harm("isolate-leader", has_peers, network::isolate_leader),
@@ -55,6 +57,8 @@ pub(crate) const FAULTS: &[Fault] = &[
     harm("split-pair", has_peers, network::split_pair),
     harm("only-bridge", has_peers, network::only_bridge),
     harm("slow-links", has_peers, network::slow_links),
+    harm("packet-loss", has_peers, network::lose_packets),
+    harm("renewed-certificates", has_peers, network::renew_certificates).after_upgrade(),
     harm("cut-region", Shape::has_regions, network::cut_region),
     harm("name-server", can_preload_peers, network::silence_names).after_upgrade().with_fixed_members(),
     // On a full disk, version 0.2.0 refuses writes to an open prefix instead of forwarding them.

@@ -1,13 +1,13 @@
 //! Faults of the links between nodes. Clients always reach their own node.
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use bailiwick_harness::name_server::NameServer;
 use bailiwick_harness::relay::Rule;
 
 use super::strike::SHORT;
-use super::{Strike, await_members};
+use super::{Strike, await_members, persist};
 use crate::chaos::excuses::Impact;
-use crate::chaos::stage::{RELAY_HOST, RELAY_IP};
+use crate::chaos::stage::{RELAY_HOST, RELAY_IP, Stage};
 
 pub(crate) fn cut_leader(strike: &mut Strike<'_>) -> Result<()> {
     partition(strike, &[strike.target.leader], Rule::CUT)
@@ -56,6 +56,35 @@ pub(crate) fn slow_links(strike: &mut Strike<'_>) -> Result<()> {
         }
     }
     strike.hold()
+}
+
+/// All links lose between 0.1 and 2 % of their packets.
+pub(crate) fn lose_packets(strike: &mut Strike<'_>) -> Result<()> {
+    strike.begin(Impact::default());
+    let rule = Rule::OPEN.lossy(strike.rng.u16(1..=20));
+    for node in strike.all_nodes() {
+        strike.stage.cluster.relay().set_all_of(node, rule);
+    }
+    strike.hold()
+}
+
+/// The files of the certificate change, and each node has to read them without a signal.
+pub(crate) fn renew_certificates(strike: &mut Strike<'_>) -> Result<()> {
+    const RELOADED: &str = "have changed, and were read again";
+    let reloads = |stage: &Stage, node| stage.cluster.output(node).matches(RELOADED).count();
+    let nodes = strike.all_nodes().into_iter();
+    let before = Vec::from_iter(nodes.map(|it| (it, reloads(strike.stage, it))));
+    strike.begin(Impact::default());
+    let certificates = strike.stage.certificates.as_ref();
+    certificates.context("there are no certificates")?.renew()?;
+    persist(strike.context, "the new certificate", || {
+        for (node, count) in &before {
+            let has_read = reloads(strike.stage, *node) > *count;
+            ensure!(has_read, "node {node} has not read it");
+        }
+        Ok(())
+    })?;
+    strike.hold_for(0..=0)
 }
 
 /// The leader's links break, and have to come back while no lookup of a name ends.

@@ -1,4 +1,4 @@
-//! Processes that are killed, paused, ended and upgraded.
+//! Processes that are killed, paused, ended, limited and upgraded.
 
 use anyhow::{Context as _, Result, ensure};
 
@@ -40,6 +40,30 @@ pub(crate) fn stop_follower(strike: &mut Strike<'_>) -> Result<()> {
 pub(crate) fn end_leader(strike: &mut Strike<'_>) -> Result<()> {
     terminate(strike, strike.target.leader)?;
     strike.hold()
+}
+
+/// One node, a majority or all nodes restart at other peer addresses.
+pub(crate) fn change_addresses(strike: &mut Strike<'_>) -> Result<()> {
+    let nodes = match strike.rng.u8(..3) {
+        0 => vec![strike.leader_or_follower()],
+        1 => strike.majority(),
+        _ => strike.all_nodes(),
+    };
+    strike.kill(&nodes)?;
+    for node in nodes {
+        strike.stage.cluster.change_peer_address(node)?;
+    }
+    strike.hold_for(SHORT)
+}
+
+/// No node can start a thread, which excuses no error.
+pub(crate) fn limit_threads(strike: &mut Strike<'_>) -> Result<()> {
+    let limit = strike.stage.libraries.threads.clone();
+    let limit = limit.context("there is no limit on threads")?;
+    strike.begin(Impact::default());
+    limit.set_reached(true)?;
+    strike.hold()?;
+    limit.set_reached(false)
 }
 
 /// Upgrades one more node, or finishes the upgrade if none is left.

@@ -19,6 +19,8 @@ use parking_lot::Mutex;
 use super::{Caller, Context, Shape, Workload, WorkloadKind, open_prefixes, residency, some_nodes};
 use crate::chaos::clock_errors::now_ms;
 use crate::chaos::context::PATIENCE;
+use crate::chaos::features::S3;
+use crate::s3::{self, S3Server};
 
 pub(super) const KIND: WorkloadKind = WorkloadKind {
     name: "backups",
@@ -43,6 +45,7 @@ const OLDEST_MS: i64 = 100_000;
 /// All times are Unix times.
 struct Backups {
     targets: Vec<String>,
+    _server: Option<S3Server>,
     /// Since when the counters exist.
     began_ms: i64,
     restored_ms: AtomicI64,
@@ -69,7 +72,14 @@ fn set_up(context: &Context, _: &mut Rng) -> Result<Box<dyn Workload>> {
             "p".repeat(PADDING_BYTES)
         ))?;
     }
-    let mut setting = unlabelled_target(context).display().to_string();
+    // Rounds share the installation.
+    let installed = context.directory.parent().context("no parent directory")?;
+    let server = context.scenario.has(S3).then(|| S3Server::start(installed));
+    let server = server.transpose()?;
+    let mut setting = match &server {
+        Some(server) => s3::target(server.address),
+        None => unlabelled_target(context).display().to_string(),
+    };
     let mut targets = vec![setting.clone()];
     if context.scenario.has(residency::KIND.name) {
         targets.push(format!("{setting}-{}", residency::REGION));
@@ -91,6 +101,7 @@ fn set_up(context: &Context, _: &mut Rng) -> Result<Box<dyn Workload>> {
     let began_ms = now_ms() + CLOCK_ERROR_MS;
     Ok(Box::new(Backups {
         targets,
+        _server: server,
         began_ms,
         restored_ms: began_ms.into(),
         receipts: Default::default(),
@@ -231,8 +242,10 @@ impl Backups {
     }
 
     fn run_tool(&self, words: &[&str]) -> Result<ToolOutcome> {
-        let mut command = Command::new("timeout");
+        let mut command = Command::new("env");
         command
+            .args(s3::ENVIRONMENT)
+            .arg("timeout")
             .arg(PATIENCE.as_secs().to_string())
             .arg(bailiwick_program()?)
             .args(words)
@@ -408,6 +421,7 @@ mod tests {
     fn a_value_that_is_restored_in_part_is_noticed() {
         let backups = Backups {
             targets: Vec::new(),
+            _server: None,
             began_ms: 0,
             restored_ms: AtomicI64::new(0),
             receipts: Default::default(),
