@@ -751,11 +751,12 @@ fn a_new_leader_ends_the_backoff_of_a_write() {
         Vec::from_iter(sent.iter().map(|(to, _)| to.0))
     };
     // The leader hangs, so what a follower relays to it is lost as well.
-    for (now_ms, to) in [(0, 1), (400, 1), (1200, 2), (2800, 1)] {
+    // Each wait includes a fraction of a millisecond for replicating the request's bytes.
+    for (now_ms, to) in [(0, 1), (401, 1), (1202, 2), (2803, 1)] {
         assert_eq!(recipients(1, now_ms), [to]);
     }
-    assert!(recipients(1, 3200).is_empty());
-    assert_eq!(recipients(3, 3201), [3]);
+    assert!(recipients(1, 3203).is_empty());
+    assert_eq!(recipients(3, 3204), [3]);
     assert!(recipients(3, 4000).is_empty());
 }
 
