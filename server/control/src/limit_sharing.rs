@@ -6,7 +6,7 @@
 //! Without that leader, each node reports to a *substitute*: the lowest-numbered node that it is
 //! linked to, or itself. Nodes that the substitute does not hear from keep their last rates.
 
-mod transfers;
+mod relocations;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -22,13 +22,13 @@ use bailiwick_group::attention::Condition;
 use bailiwick_group::group::clock::boot_ns;
 use bailiwick_group::group::{Group, ROOT_GROUP, TrimmedSize, evictable_fraction};
 use bailiwick_keyspace::codec::{Reader, put_varint};
-use bailiwick_keyspace::{AccountShare, KeyTransfer, ShareBasis, TransferKind};
+use bailiwick_keyspace::{AccountShare, KeyRelocation, RelocationKind, ShareBasis};
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_runtime::{NextTurn, Task, Wait, rare, threads, wait};
 use bailiwick_state_machine::state::State;
 use parking_lot::Mutex;
 
-use transfers::{RecentTransfers, overcount_bytes};
+use relocations::{RecentRelocations, overcount_bytes};
 
 const DIVIDE_EVERY: Duration = Duration::from_millis(100);
 const REPORT_EVERY: Duration = Duration::from_millis(200);
@@ -65,7 +65,7 @@ struct SeenAccount {
     basis: ShareBasis,
     /// The share that the group has, and the basis of that.
     given: (Option<AccountShare>, ShareBasis),
-    transfers: RecentTransfers,
+    relocations: RecentRelocations,
     trimmed: Option<TrimmedSize>,
     evictable: Option<EvictableEstimate>,
 }
@@ -82,11 +82,11 @@ struct SeenGroup {
 #[derive(Clone, Copy)]
 struct GroupLook {
     now_ns: u64,
-    /// True if this node has led the group since the previous look. Otherwise, the transfers that it
+    /// True if this node has led the group since the previous look. Otherwise, the relocations that it
     /// has applied since may be long past.
     is_punctual: bool,
-    /// True if other nodes list their transfers.
-    hears_transfers: bool,
+    /// True if other nodes list their relocations.
+    hears_relocations: bool,
 }
 
 /// The last [`evictable_fraction`] of an account.
@@ -110,17 +110,17 @@ impl SeenAccount {
         Some(trimmed.saturating_sub(evictable))
     }
 
-    /// The size with which a transfer is listed, by the account from before it.
-    fn listed_bytes(&self, transfer: &KeyTransfer, look: GroupLook) -> u64 {
-        match transfer.kind {
-            TransferKind::Arrived if look.is_punctual => transfer.bytes,
+    /// The size with which a relocation is listed, by the account from before it.
+    fn listed_bytes(&self, relocation: &KeyRelocation, look: GroupLook) -> u64 {
+        match relocation.kind {
+            RelocationKind::Arrived if look.is_punctual => relocation.bytes,
             // What can be trimmed or evicted must keep nobody from writing.
-            TransferKind::Departed if look.is_punctual && look.hears_transfers => {
+            RelocationKind::Departed if look.is_punctual && look.hears_relocations => {
                 let trimmed = self.trimmed.map(|it| it.bytes);
                 let kept = self.protected_bytes().or(trimmed);
                 let freeable = kept.map_or(0, |it| self.bytes.saturating_sub(it));
                 let fraction = freeable as f64 / self.bytes.max(1) as f64;
-                (transfer.bytes as f64 * (1.0 - fraction)) as u64
+                (relocation.bytes as f64 * (1.0 - fraction)) as u64
             }
             _ => 0,
         }
@@ -132,16 +132,16 @@ impl SeenAccount {
         uses: &mut LimitUses,
         name: &[u8],
         group: Option<u64>,
-        hears_transfers: bool,
+        hears_relocations: bool,
     ) {
-        self.transfers.add_uses(uses, name, group);
+        self.relocations.add_uses(uses, name, group);
         let group = group.filter(|_| self.bytes > 0);
         uses.add(Resource::Memory, name, group.map(|it| (it, self.bytes)));
         if self.can_make_room {
             let trimmed = self.trimmed.map(|it| it.bytes.min(self.bytes));
             uses.add(Resource::TrimmedMemory, name, group.zip(trimmed));
             // Protected keys that count twice after a move could empty the cache of a third group.
-            let is_certain = hears_transfers || !self.transfers.has_new_arrival();
+            let is_certain = hears_relocations || !self.relocations.has_new_arrival();
             let protected = self.protected_bytes().filter(|it| *it == 0 || is_certain);
             uses.add(Resource::ProtectedMemory, name, group.zip(protected));
         }
@@ -271,7 +271,7 @@ fn divide(node: &NodeCore, exchange: &Mutex<UseExchange>) {
         let until = Instant::now() + DIVIDE_EVERY;
         groups.values().for_each(|group| count_keys(group, until));
         let (id, now_ns, mut uses) = (own_id(node), boot_ns(), LimitUses::default());
-        let hears_transfers = node.lasting_level() >= Level::V9;
+        let hears_relocations = node.lasting_level() >= Level::V9;
         seen.retain(|id, _| groups.contains_key(id));
         for (id, group) in groups.iter() {
             let (seen, leads) = (seen.entry(*id).or_default(), group.standing().leads());
@@ -279,7 +279,7 @@ fn divide(node: &NodeCore, exchange: &Mutex<UseExchange>) {
                 let look = GroupLook {
                     now_ns,
                     is_punctual: std::mem::replace(&mut seen.leads, leads) && leads,
-                    hears_transfers,
+                    hears_relocations,
                 };
                 seen.accounts = look_at(&state, std::mem::take(&mut seen.accounts), look);
                 renew_estimates(&state, &mut seen.accounts, now_ns);
@@ -287,8 +287,8 @@ fn divide(node: &NodeCore, exchange: &Mutex<UseExchange>) {
             // A follower may be behind. It only asks, so that it knows its share when it leads.
             let user = leads.then_some(u64::from(id.0));
             for (name, it) in &mut seen.accounts {
-                it.transfers.expire(now_ns);
-                it.add_uses(&mut uses, name, user, hears_transfers);
+                it.relocations.expire(now_ns);
+                it.add_uses(&mut uses, name, user, hears_relocations);
             }
         }
         node.limits
@@ -297,8 +297,8 @@ fn divide(node: &NodeCore, exchange: &Mutex<UseExchange>) {
             .measure(node.policies().rate_limits(), id, now_ns, &mut uses);
         let mut exchange = exchange.lock();
         exchange.own = uses.clone();
-        if !hears_transfers {
-            exchange.own.remove(Resource::Transfers);
+        if !hears_relocations {
+            exchange.own.remove(Resource::Relocations);
         }
         if now_ns < exchange.heard_at_ns + REPORT_LIFE_NS {
             uses.complete(&exchange.heard);
@@ -323,15 +323,15 @@ fn look_at(state: &State, mut before: SeenAccounts, look: GroupLook) -> SeenAcco
     let (ledger, now_ns) = (&state.keyspace.ledger, look.now_ns);
     let seen = ledger.shared_scopes().filter_map(|(prefix, rule, scope)| {
         let mut seen = before.remove(prefix).unwrap_or_default();
-        for transfer in scope.transfers_after(seen.basis) {
-            let bytes = seen.listed_bytes(transfer, look);
-            seen.transfers.add(transfer, bytes, now_ns);
+        for relocation in scope.relocations_after(seen.basis) {
+            let bytes = seen.listed_bytes(relocation, look);
+            seen.relocations.add(relocation, bytes, now_ns);
         }
         let (limit_bytes, bytes) = (rule.limit_bytes, ledger.settled_bytes(prefix));
         // A group has to know its share before its first key is written, or arrives.
         let is_concerned = bytes > 0
             || scope.given.0.is_some()
-            || !seen.transfers.is_empty()
+            || !seen.relocations.is_empty()
             || state.authority.has_keys_under(prefix);
         let trimmed = seen
             .trimmed
@@ -452,13 +452,13 @@ mod tests {
         shares_with(accounts, true)
     }
 
-    fn shares_with(accounts: &[SeenAccount], hears_transfers: bool) -> Vec<(u64, u64)> {
+    fn shares_with(accounts: &[SeenAccount], hears_relocations: bool) -> Vec<(u64, u64)> {
         let (mut uses, mut report) = (LimitUses::default(), Vec::new());
         for (group, it) in (0..).zip(accounts) {
-            it.add_uses(&mut uses, b"t:", Some(group), hears_transfers);
+            it.add_uses(&mut uses, b"t:", Some(group), hears_relocations);
         }
-        if !hears_transfers {
-            uses.remove(Resource::Transfers);
+        if !hears_relocations {
+            uses.remove(Resource::Relocations);
         }
         uses.put(&mut report);
         let uses = LimitUses::take(&mut Reader::new(&report)).unwrap();
@@ -492,9 +492,9 @@ mod tests {
         assert!(shares(&[durable(30)]).is_empty());
     }
 
-    /// The account after a transfer of 60 bytes.
-    fn after(kind: TransferKind, mut account: SeenAccount) -> SeenAccount {
-        let transfer = KeyTransfer {
+    /// The account after a relocation of 60 bytes.
+    fn after(kind: RelocationKind, mut account: SeenAccount) -> SeenAccount {
+        let relocation = KeyRelocation {
             partition: 7,
             kind,
             bytes: 60,
@@ -502,12 +502,12 @@ mod tests {
         let look = GroupLook {
             now_ns: 0,
             is_punctual: true,
-            hears_transfers: true,
+            hears_relocations: true,
         };
-        let listed_bytes = account.listed_bytes(&transfer, look);
-        account.transfers.add(&transfer, listed_bytes, 0);
+        let listed_bytes = account.listed_bytes(&relocation, look);
+        account.relocations.add(&relocation, listed_bytes, 0);
         match kind {
-            TransferKind::Departed => account.bytes -= 60,
+            RelocationKind::Departed => account.bytes -= 60,
             _ => account.bytes += 60,
         }
         account
@@ -518,7 +518,7 @@ mod tests {
         let accounts = [
             cache(20),
             durable(60),
-            after(TransferKind::Arrived, durable(0)),
+            after(RelocationKind::Arrived, durable(0)),
         ];
         assert_eq!(shares(&accounts)[0], (40, 40));
         assert_eq!(shares_with(&accounts, false)[0].0, 20);
@@ -527,7 +527,7 @@ mod tests {
     #[test]
     fn keys_on_their_way_keep_their_room_unless_they_are_evictable() {
         for (source, free_bytes) in [(durable(60), 40), (account(60, None), 40), (cache(61), 100)] {
-            let accounts = [durable(30), after(TransferKind::Departed, source)];
+            let accounts = [durable(30), after(RelocationKind::Departed, source)];
             assert_eq!(shares(&accounts)[0].1, free_bytes);
         }
     }

@@ -100,7 +100,7 @@ pub use hash_tree::{FieldHead, HashTree};
 pub use json::JsonLoader;
 pub use key_hash::KeyHash;
 pub use layout::{Layout, Threshold, Thresholds};
-pub use ledger::sharing::{AccountShare, KeyTransfer, ShareBasis, SharedScope, TransferKind};
+pub use ledger::sharing::{AccountShare, KeyRelocation, RelocationKind, ShareBasis, SharedScope};
 pub use ledger::{Account, AccountRule, AccountUsage, Fullness, Ledger};
 pub use list::{List, ListLoader};
 pub use listing::{FrozenKeyspace, FrozenPartition};

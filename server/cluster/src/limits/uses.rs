@@ -25,7 +25,7 @@ pub enum Resource {
     /// The partitions that groups have lately gained or lost; from level 9 on. A user is the hash of a
     /// partition in its upper half, and the group in its lower. An amount is twice the bytes, plus 1 if
     /// the group has them.
-    Transfers = 4,
+    Relocations = 4,
 }
 
 /// Amounts by limit and by the number of their user. A limit without users only asks for those of
@@ -117,7 +117,7 @@ impl LimitUses {
                 [0] => Resource::Memory,
                 [2] => Resource::TrimmedMemory,
                 [3] => Resource::ProtectedMemory,
-                [4] => Resource::Transfers,
+                [4] => Resource::Relocations,
                 _ => Resource::Rate,
             };
             let users = uses

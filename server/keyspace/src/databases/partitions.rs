@@ -10,7 +10,7 @@ use super::Keyspace;
 use crate::partition::{Partition, Tracked};
 use crate::slot_range::prefix_of;
 use crate::{
-    Changes, Entry, Expiry, Garbage, NewValue, SlotRange, Stamp, Table, TransferKind, Visibility,
+    Changes, Entry, Expiry, Garbage, NewValue, RelocationKind, SlotRange, Stamp, Table, Visibility,
 };
 
 impl Keyspace {
@@ -134,10 +134,10 @@ impl Keyspace {
         match before {
             Visibility::Staged => self
                 .ledger
-                .note_arrival(prefix, slot, TransferKind::Arrived),
+                .note_arrival(prefix, slot, RelocationKind::Arrived),
             Visibility::Frozen => self
                 .ledger
-                .note_arrival(prefix, slot, TransferKind::Returned),
+                .note_arrival(prefix, slot, RelocationKind::Returned),
             Visibility::Served => {}
         }
         self.unname(prefix, slot as u32);

@@ -11,8 +11,8 @@ use std::collections::VecDeque;
 use super::{AccountRule, Ledger};
 use crate::KeyHash;
 
-/// Maximum number of transfers that a scope keeps until it is given its next share.
-const TRANSFERS_MAX: usize = 4096;
+/// Maximum number of relocations that a scope keeps until it is given its next share.
+const RELOCATIONS_MAX: usize = 4096;
 
 /// What the keys in other groups leave of a limit.
 ///
@@ -31,9 +31,9 @@ pub struct AccountShare {
     pub groups: u64,
 }
 
-/// The direction of a [`KeyTransfer`].
+/// The direction of a [`KeyRelocation`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TransferKind {
+pub enum RelocationKind {
     Departed,
     Arrived,
     /// The keys are served here again, since their move was aborted.
@@ -42,17 +42,17 @@ pub enum TransferKind {
 
 /// The keys of one scope in a partition that this group has begun or ceased to serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KeyTransfer {
+pub struct KeyRelocation {
     /// A hash of the partition's name, which is the same in all groups.
     pub partition: u32,
-    pub kind: TransferKind,
+    pub kind: RelocationKind,
     pub bytes: u64,
 }
 
-/// The transfers that a share takes into account.
+/// The relocations that a share takes into account.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShareBasis {
-    transfers: u64,
+    relocations: u64,
     /// The sum of their shifts.
     shift_bytes: i64,
 }
@@ -63,17 +63,17 @@ pub struct ShareBasis {
 pub struct SharedScope {
     /// The last share that it was given, `None` for the whole limit, and the basis of that.
     pub given: (Option<AccountShare>, ShareBasis),
-    /// All transfers so far.
+    /// All relocations so far.
     pub basis: ShareBasis,
     /// The latest of them.
-    transfers: VecDeque<KeyTransfer>,
+    relocations: VecDeque<KeyRelocation>,
 }
 
 /// A partition that is served now, and whose keys are still being counted.
 pub(super) struct PendingArrival {
     slot: usize,
     partition: u32,
-    kind: TransferKind,
+    kind: RelocationKind,
 }
 
 impl AccountShare {
@@ -106,23 +106,23 @@ impl AccountShare {
 }
 
 impl SharedScope {
-    /// Returns the transfers that an earlier basis lacks, the oldest first.
-    pub fn transfers_after(&self, basis: ShareBasis) -> impl Iterator<Item = &KeyTransfer> {
-        self.transfers.iter().skip(self.kept_within(basis))
+    /// Returns the relocations that an earlier basis lacks, the oldest first.
+    pub fn relocations_after(&self, basis: ShareBasis) -> impl Iterator<Item = &KeyRelocation> {
+        self.relocations.iter().skip(self.kept_within(basis))
     }
 
-    /// The number of kept transfers that a basis includes.
+    /// The number of kept relocations that a basis includes.
     fn kept_within(&self, basis: ShareBasis) -> usize {
-        let later = self.basis.transfers.saturating_sub(basis.transfers);
-        self.transfers.len().saturating_sub(later as usize)
+        let later = self.basis.relocations.saturating_sub(basis.relocations);
+        self.relocations.len().saturating_sub(later as usize)
     }
 
-    fn record(&mut self, transfer: KeyTransfer) {
-        if self.transfers.len() == TRANSFERS_MAX {
-            self.transfers.pop_front();
+    fn record(&mut self, relocation: KeyRelocation) {
+        if self.relocations.len() == RELOCATIONS_MAX {
+            self.relocations.pop_front();
         }
-        self.transfers.push_back(transfer);
-        self.basis.transfers += 1;
+        self.relocations.push_back(relocation);
+        self.basis.relocations += 1;
     }
 }
 
@@ -145,8 +145,8 @@ impl Ledger {
     pub fn set_share(&mut self, name: &[u8], basis: ShareBasis, share: Option<AccountShare>) {
         if let Some(scope) = self.shared.get_mut(name) {
             scope.given = (share, basis);
-            scope.transfers.drain(..scope.kept_within(basis));
-            scope.transfers.shrink_to_fit();
+            scope.relocations.drain(..scope.kept_within(basis));
+            scope.relocations.shrink_to_fit();
             self.refresh_share(name);
         }
     }
@@ -191,9 +191,9 @@ impl Ledger {
             let Some(scope) = self.shared.get_mut(&name) else {
                 continue;
             };
-            scope.record(KeyTransfer {
+            scope.record(KeyRelocation {
                 partition,
-                kind: TransferKind::Departed,
+                kind: RelocationKind::Departed,
                 bytes,
             });
             // Otherwise the keys may be a cache, which makes room wherever it is.
@@ -205,7 +205,7 @@ impl Ledger {
     }
 
     /// Notes that the passes over a partition book keys which were not served here.
-    pub(crate) fn note_arrival(&mut self, partition: &[u8], slot: usize, kind: TransferKind) {
+    pub(crate) fn note_arrival(&mut self, partition: &[u8], slot: usize, kind: RelocationKind) {
         if self.passes.contains_key(&slot) {
             self.arrivals.push(PendingArrival {
                 slot,
@@ -268,7 +268,7 @@ impl Ledger {
             let bytes = held_bytes.min(gain_bytes);
             gain_bytes -= bytes;
             scope.basis.shift_bytes += bytes.cast_signed();
-            scope.record(KeyTransfer {
+            scope.record(KeyRelocation {
                 partition: arrival.partition,
                 kind: arrival.kind,
                 bytes,
@@ -328,10 +328,10 @@ mod tests {
         account.share_of(LIMIT_BYTES).free_bytes.cast_signed() - account.usage.bytes.cast_signed()
     }
 
-    fn new_transfers(keyspace: &Keyspace) -> Vec<(TransferKind, u64)> {
+    fn new_relocations(keyspace: &Keyspace) -> Vec<(RelocationKind, u64)> {
         let scope = &keyspace.ledger.shared[&b"t:"[..]];
-        let transfers = scope.transfers_after(scope.given.1);
-        transfers.map(|it| (it.kind, it.bytes)).collect()
+        let relocations = scope.relocations_after(scope.given.1);
+        relocations.map(|it| (it.kind, it.bytes)).collect()
     }
 
     #[test]
@@ -352,7 +352,10 @@ mod tests {
             }
             let gain = keyspace.ledger.settled_bytes(b"t:") - before;
             assert!(gain > 10_000);
-            assert_eq!(new_transfers(&keyspace), [(TransferKind::Arrived, gain)]);
+            assert_eq!(
+                new_relocations(&keyspace),
+                [(RelocationKind::Arrived, gain)]
+            );
             assert_eq!(room_bytes(&keyspace), room);
         }
     }
@@ -370,8 +373,8 @@ mod tests {
         keyspace.count_keys(usize::MAX);
         assert_eq!(room_bytes(&keyspace), -100);
         assert_eq!(
-            new_transfers(&keyspace),
-            [TransferKind::Departed, TransferKind::Returned].map(|it| (it, bytes))
+            new_relocations(&keyspace),
+            [RelocationKind::Departed, RelocationKind::Returned].map(|it| (it, bytes))
         );
     }
 }

@@ -1,31 +1,31 @@
-//! [`RecentTransfers`]: counts keys that move between groups exactly once.
+//! [`RecentRelocations`]: counts keys that move between groups exactly once.
 //!
 //! The reports of two groups are never from the same instant. So moving keys are in both, if that of
 //! their source is older, or else in neither. Each group therefore lists the partitions that it has
 //! lately gained or lost, and [`overcount_bytes`] corrects the sum by those that do not pair up.
 //!
-//! Invariant: a transfer is listed with its size only while the other group, if its report has the
-//! transfer at all, still lists it.
+//! Invariant: a relocation is listed with its size only while the other group, if its report has the
+//! relocation at all, still lists it.
 
 use std::collections::BTreeMap;
 
 use bailiwick_cluster::limits::REPORT_LIFE_NS;
 use bailiwick_cluster::limits::uses::{LimitUses, Resource};
-use bailiwick_keyspace::{KeyTransfer, TransferKind};
+use bailiwick_keyspace::{KeyRelocation, RelocationKind};
 
 /// Maximum age of a report that counts: it may be that old on the board, and then in the answer.
 const STALE_NS: u64 = 2 * REPORT_LIFE_NS;
-/// Time for which a transfer is listed. The other group may list its half with a size from
+/// Time for which a relocation is listed. The other group may list its half with a size from
 /// [`STALE_NS`] later on, does so for that long, and its report may then become that old.
 const LISTED_NS: u64 = 3 * STALE_NS;
 /// Maximum number of partitions that a group lists for one limit.
 const LISTED_MAX: usize = 1 << 16;
 
-/// The last transfer of each partition, for one limit in one group.
+/// The last relocation of each partition, for one limit in one group.
 #[derive(Default)]
-pub(super) struct RecentTransfers(BTreeMap<u32, ListedTransfer>);
+pub(super) struct RecentRelocations(BTreeMap<u32, ListedRelocation>);
 
-struct ListedTransfer {
+struct ListedRelocation {
     is_held: bool,
     /// What the sum may have to be corrected by.
     bytes: u64,
@@ -41,16 +41,16 @@ struct PartitionListings {
     departed_bytes: u64,
 }
 
-impl RecentTransfers {
-    /// Lists a transfer. With a size of 0, it only keeps its other half from correcting the sum.
-    pub(super) fn add(&mut self, transfer: &KeyTransfer, bytes: u64, now_ns: u64) {
-        if self.0.len() < LISTED_MAX || self.0.contains_key(&transfer.partition) {
-            let listed = ListedTransfer {
-                is_held: transfer.kind != TransferKind::Departed,
+impl RecentRelocations {
+    /// Lists a relocation. With a size of 0, it only keeps its other half from correcting the sum.
+    pub(super) fn add(&mut self, relocation: &KeyRelocation, bytes: u64, now_ns: u64) {
+        if self.0.len() < LISTED_MAX || self.0.contains_key(&relocation.partition) {
+            let listed = ListedRelocation {
+                is_held: relocation.kind != RelocationKind::Departed,
                 bytes,
                 at_ns: now_ns,
             };
-            self.0.insert(transfer.partition, listed);
+            self.0.insert(relocation.partition, listed);
         }
     }
 
@@ -74,11 +74,11 @@ impl RecentTransfers {
 
     /// Adds the list under the number of its group. Without one, it only asks for those of the others.
     pub(super) fn add_uses(&self, uses: &mut LimitUses, name: &[u8], group: Option<u64>) {
-        uses.add(Resource::Transfers, name, None);
+        uses.add(Resource::Relocations, name, None);
         for (partition, it) in &self.0 {
             let user = group.map(|group| (u64::from(*partition) << 32) | group);
             let amount = (it.bytes << 1) | u64::from(it.is_held);
-            uses.add(Resource::Transfers, name, user.map(|user| (user, amount)));
+            uses.add(Resource::Relocations, name, user.map(|user| (user, amount)));
         }
     }
 }
@@ -87,7 +87,7 @@ impl RecentTransfers {
 /// fall short of it.
 pub(super) fn overcount_bytes(uses: &LimitUses, name: &[u8]) -> i64 {
     let mut partitions = BTreeMap::<u64, PartitionListings>::new();
-    for (user, amount) in uses.by_user(Resource::Transfers, name) {
+    for (user, amount) in uses.by_user(Resource::Relocations, name) {
         let (listings, bytes) = (partitions.entry(user >> 32).or_default(), amount >> 1);
         if amount & 1 == 1 {
             listings.holders += 1;
@@ -113,19 +113,19 @@ mod tests {
 
     /// What each of three groups reports at a time, if a partition moves once a second along a route.
     fn report(route: &[u64], group: u64, now_ns: u64, uses: &mut LimitUses) -> u64 {
-        let (mut recent, mut holds) = (RecentTransfers::default(), route[0] == group);
+        let (mut recent, mut holds) = (RecentRelocations::default(), route[0] == group);
         for (second, pair) in (1..).zip(route.windows(2)) {
-            let departure = (pair[0], TransferKind::Departed, second * 1_000_000_000);
-            let arrival = (pair[1], TransferKind::Arrived, departure.2 + 300_000_000);
+            let departure = (pair[0], RelocationKind::Departed, second * 1_000_000_000);
+            let arrival = (pair[1], RelocationKind::Arrived, departure.2 + 300_000_000);
             for (at, kind, at_ns) in [departure, arrival] {
                 if at == group && at_ns <= now_ns {
-                    let transfer = KeyTransfer {
+                    let relocation = KeyRelocation {
                         partition: 7,
                         kind,
                         bytes: BYTES,
                     };
-                    recent.add(&transfer, BYTES, at_ns);
-                    holds = kind == TransferKind::Arrived;
+                    recent.add(&relocation, BYTES, at_ns);
+                    holds = kind == RelocationKind::Arrived;
                 }
             }
         }
