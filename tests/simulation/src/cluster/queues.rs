@@ -17,7 +17,8 @@ const SMALL: QueueLimits = QueueLimits {
     unwritten_bytes: 1 << 10,
     resident_bytes: 2 << 10,
 };
-const SMALL_INBOX_BYTES: usize = 8 << 10;
+/// No more than a sender's backlog, since senders that keep to theirs would not overrun it otherwise.
+const SMALL_INBOX_BYTES: usize = SMALL.backlog_bytes;
 /// Number of messages by which the entries that wait for a disk may exceed their limit: the last
 /// that was taken, a step of catching up, and the tail of its source.
 const EXTRA_MESSAGES: usize = 3;
