@@ -361,7 +361,9 @@ impl<'a> Encoder<'a> {
         }
         let len = self.out.len();
         let needed = len + bytes;
-        let wanted = needed.max(2 * self.out.capacity()).max(MIN_CAPACITY);
+        // The short parts behind a long string must not make the buffer move again.
+        let roomy = needed + needed / 256;
+        let wanted = roomy.max(2 * self.out.capacity()).max(MIN_CAPACITY);
         let spliced = self.spliced_bytes();
         let granted = self.quota.grant(len, needed + spliced, wanted + spliced);
         // The quota may have granted the room of a value that is about to be spliced.

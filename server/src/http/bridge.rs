@@ -141,11 +141,12 @@ impl Bridge {
             if let Some(reply) = self.replies.take() {
                 return Poll::Ready(Ok(reply));
             }
+            let awaited_bytes = self.replies.awaited_bytes().min(max_bytes);
             let buffer = &mut self.replies.buffer;
             if buffer.len() > max_bytes {
                 return Poll::Ready(Err(TOO_LARGE));
             }
-            buffer.reserve(READ_BYTES);
+            buffer.reserve(awaited_bytes + READ_BYTES);
             if let Ok(0) | Err(_) = ready!(pin!(self.socket.read_buf(buffer)).poll(context)) {
                 let is_evicted = self.client.memory.is_evicted();
                 return Poll::Ready(Err(if is_evicted { TOO_LARGE } else { CLOSED }));
@@ -172,6 +173,17 @@ struct ReplySplitter {
 }
 
 impl ReplySplitter {
+    /// Returns the size of the rest of a string that has begun. Growing by doubling would take up to
+    /// three times its size.
+    fn awaited_bytes(&self) -> usize {
+        let arrived = &self.buffer[self.scanned_bytes..];
+        let length = arrived.strip_prefix(b"$").and_then(|rest| {
+            let digits = rest.split(|byte| *byte == b'\r').next()?;
+            std::str::from_utf8(digits).ok()?.parse::<usize>().ok()
+        });
+        length.map_or(0, |it| it.saturating_sub(arrived.len()))
+    }
+
     fn take(&mut self) -> Option<Bytes> {
         loop {
             let (element, rest) = ReplyRef::split(&self.buffer[self.scanned_bytes..])?;

@@ -159,6 +159,8 @@ fn write_string(bytes: &[u8], strings: Strings, out: &mut Vec<u8>) {
         Strings::Text => String::from_utf8_lossy(bytes),
         Strings::Base64 => STANDARD.encode(bytes).into(),
     };
+    // The quotation mark behind a long string must not make the buffer move again.
+    out.reserve(text.len() + text.len() / 16 + 2);
     serde_json::to_writer(out, &*text).expect("writing a string to memory cannot fail");
 }
 
