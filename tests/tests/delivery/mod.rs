@@ -98,6 +98,31 @@ fn a_write_whose_reply_cannot_fit_is_refused_before_it_runs() {
 }
 
 #[test]
+fn a_proxied_pop_whose_reply_cannot_fit_is_refused_before_it_runs() {
+    let _core = bailiwick_harness::cores::take();
+    let cluster = start();
+    push_jobs(&mut cluster.connect(MEMBER).unwrap(), 11, 4 * MIB);
+    let mut client = cluster.connect(OUTSIDE).unwrap();
+    for line in [
+        "LPOP jobs 11",
+        "LMPOP 2 none jobs LEFT COUNT 99",
+        "BLMPOP 0 2 none jobs RIGHT COUNT 99",
+    ] {
+        let reply = client.run(line).unwrap();
+        let is_refusal = |text: &String| text.starts_with("OOM The reply is too long");
+        assert!(
+            matches!(&reply, Value::Error(it) if is_refusal(it)),
+            "{line}"
+        );
+        assert_eq!(jobs_left(&mut client), 11, "{line}");
+    }
+    send(&mut client, &["LPOP jobs 9"]);
+    assert!(client.read_raw().unwrap().len() > 36 * MIB);
+    send(&mut client, &["EVAL return#redis.call('LPOP','jobs',9) 0"]);
+    assert_eq!(client.read().unwrap(), Value::Integer(2));
+}
+
+#[test]
 fn a_stalled_reader_holds_up_nobody_and_keeps_its_reply() {
     let _core = bailiwick_harness::cores::take();
     let cluster = start();

@@ -8,8 +8,10 @@
 //!
 //! * A write whose reply is foreseen to be long waits in line until owed replies have room for it
 //!   within the limit. No client counts for more than half, so one that stalls holds up nobody.
-//! * A reply that turns out longer gets its memory anyway, up to the ceiling. At two and a half times
-//!   the limit, or near the ceiling, the limit is *overdrawn*: writes with unforeseen replies wait, too.
+//! * A reply that turns out longer gets its memory anyway. At two and a half times the limit, or at
+//!   the size of the dataset, the limit is *overdrawn*: writes with unforeseen replies wait, too.
+//! * The writes that have begun by then may pop all that is in memory, and the *ceiling* has room for
+//!   that. Only replies that copy data instead of taking it can reach the ceiling.
 //! * Other buffers count only what is owed beyond half of the limit, and always keep the other half.
 //!   So both together take one and a half times the limit, apart from unforeseen replies.
 
@@ -17,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use super::{ClientMemory, Holder, MemoryAccount, MemoryLedger};
+use super::{ClientMemory, Holder, MemoryAccount, MemoryLedger, MemoryLimits};
 
 /// Multiple of the patience after which a client is overdue although its reply was never sent.
 const UNDER_WAY_PATIENCES: u32 = 3;
@@ -27,8 +29,8 @@ const UNDER_WAY_PATIENCES: u32 = 3;
 pub struct ReplyProtection {
     /// Time that a client has to read its reply.
     pub patience: Duration,
-    /// Limit of all owed replies together, including those that were not foreseen.
-    pub ceiling_bytes: usize,
+    /// The most that pops can take out of memory at once; at least the limit.
+    pub dataset_bytes: usize,
 }
 
 /// How far the reply that a client is owed has come.
@@ -52,6 +54,25 @@ impl Drop for PlaceInLine {
     fn drop(&mut self) {
         self.memory.ledger.lock().line.remove(&self.number);
     }
+}
+
+impl MemoryLimits {
+    /// Returns the limit of all owed replies together; `None` if they are not protected.
+    #[must_use]
+    pub fn ceiling_bytes(&self) -> Option<usize> {
+        let dataset_bytes = self.protection?.dataset_bytes;
+        let owed_before = self.overdraft_bytes().min(dataset_bytes);
+        Some(owed_before.saturating_add(with_spare_capacity(dataset_bytes)))
+    }
+
+    fn overdraft_bytes(&self) -> usize {
+        (self.total_bytes / 2).saturating_mul(5)
+    }
+}
+
+/// Returns the capacity to which an owed buffer grows. Doubling would waste the ceiling.
+pub(super) fn with_spare_capacity(bytes: usize) -> usize {
+    bytes.saturating_add(bytes / 4)
 }
 
 impl ClientMemory {
@@ -113,8 +134,7 @@ impl MemoryLedger {
 
     /// Whether so much more may be owed to a client with this limit.
     pub(super) fn may_owe(&self, bytes: usize, limit: usize) -> bool {
-        let ceiling_bytes = self.limits.protection.map_or(0, |it| it.ceiling_bytes);
-        self.owed_bytes + bytes <= ceiling_bytes.max(limit)
+        self.owed_bytes + bytes <= self.limits.ceiling_bytes().unwrap_or(0).max(limit)
     }
 
     /// Marks the largest client that is overdue as evicted, unless another one is still letting go.
@@ -142,12 +162,11 @@ impl MemoryLedger {
     }
 
     fn is_overdrawn(&self) -> bool {
-        let limit = self.limits.total_bytes;
-        let is_over = |bytes: usize| bytes / 2 > limit.saturating_add(limit / 4);
-        // The rest of the ceiling is for writes that have begun.
-        self.limits.protection.is_some()
-            && (is_over(self.owed_bytes) && is_over(self.owed_shares())
-                || !self.may_owe(limit, limit))
+        let overdraft_bytes = self.limits.overdraft_bytes();
+        self.limits.protection.is_some_and(|protection| {
+            self.owed_bytes > protection.dataset_bytes
+                || self.owed_bytes > overdraft_bytes && self.owed_shares() > overdraft_bytes
+        })
     }
 
     /// Whether a write may run whose reply is foreseen to have this size; 0 if it is unknown.
@@ -158,7 +177,7 @@ impl MemoryLedger {
         let limit = self.limits.total_bytes;
         let line = self.line.range(..=place.number);
         let wanted: usize = line.map(|(_, bytes)| self.share_of(*bytes)).sum();
-        self.owed_shares() + wanted <= limit && self.may_owe(bytes, limit)
+        self.owed_shares() + wanted <= limit && !self.is_overdrawn()
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use bailiwick_frame::Quota;
 
-use super::owed::Debt;
+use super::owed::{Debt, with_spare_capacity};
 use super::{MemoryAccount, PlaceInLine, Urgency};
 
 /// Capacity up to which a buffer of replies grows without being counted.
@@ -211,8 +211,7 @@ impl Quota for ReplyQuota<'_> {
         let (limit, start) = (account.max_total(limits), reservation.reply_start.get());
         let is_owed = reservation.is_owed.get() && !self.may_wait && limits.protection.is_some();
         let most = match is_owed {
-            // Doubling would fill the ceiling with spare capacity.
-            true => (needed + needed / 4).min(start.saturating_add(limit)),
+            true => with_spare_capacity(needed).min(start.saturating_add(limit)),
             // While the buffer is copied, the old one is there, too.
             false => limit.saturating_sub(len),
         };

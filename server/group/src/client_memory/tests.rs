@@ -1,6 +1,6 @@
 //! Tests who gets memory, who waits and who is evicted.
 
-use bailiwick_frame::{Encoder, Protocol};
+use bailiwick_frame::{Encoder, Protocol, Quota as _};
 
 use super::*;
 
@@ -79,13 +79,13 @@ fn a_read_waits_for_fast_clients_and_evicts_slow_ones() {
     assert!(!reply(&reader.1, true, 4).1);
 }
 
-/// A limit of 8 MiB under which replies are protected, up to 32 MiB.
+/// A limit of 8 MiB under which replies are protected, up to 36 MiB.
 fn protecting(patience: Duration) -> Arc<ClientMemory> {
     let memory = memory(8);
     memory.set_limits(MemoryLimits {
         protection: Some(ReplyProtection {
             patience,
-            ceiling_bytes: 32 * MIB,
+            dataset_bytes: 16 * MIB,
         }),
         ..memory.limits()
     });
@@ -104,7 +104,7 @@ fn creditor(memory: &Arc<ClientMemory>, mib: usize) -> (Arc<MemoryAccount>, Rese
 #[test]
 fn owed_replies_overdraw_the_limit_up_to_the_ceiling_and_leave_half_of_it_to_others() {
     let memory = protecting(Duration::from_secs(3600));
-    let creditors = [(); 8].map(|()| creditor(&memory, 4));
+    let creditors = [(); 9].map(|()| creditor(&memory, 4));
     assert!(memory.is_overdrawn());
     let (other, late) = (client(&memory, 4), client(&memory, 0));
     assert!(!late.1.try_admit(&memory.line_up(), 0));
@@ -113,6 +113,18 @@ fn owed_replies_overdraw_the_limit_up_to_the_ceiling_and_leave_half_of_it_to_oth
     drop(creditors);
     assert!(!memory.is_overdrawn());
     assert_eq!(memory.used_bytes(), 4 * MIB);
+}
+
+#[test]
+fn writes_that_have_begun_can_pop_the_whole_dataset() {
+    let memory = protecting(Duration::from_secs(3600));
+    let _creditors = [(); 4].map(|()| creditor(&memory, 4));
+    let place = memory.line_up();
+    let writers = [(); 4].map(|()| client(&memory, 0).1);
+    assert!(writers.iter().all(|it| it.try_admit(&place, 0)));
+    for writer in &writers {
+        assert!(writer.quota(false).grant(0, 4 * MIB, usize::MAX).is_some());
+    }
 }
 
 #[test]

@@ -89,11 +89,9 @@ impl Settings {
             self.maxmemory_clients
                 .bytes(self.maxmemory_bytes, *AVAILABLE_BYTES),
         );
-        // Pops cannot take more out of memory than there is in it.
-        let popped_bytes = (self.maxmemory_bytes as usize).max(total_bytes);
         let protection = ReplyProtection {
             patience: Duration::from_millis(self.request_timeout_ms),
-            ceiling_bytes: total_bytes.saturating_add(popped_bytes),
+            dataset_bytes: (self.maxmemory_bytes as usize).max(total_bytes),
         };
         MemoryLimits {
             protection: self.protects_replies().then_some(protection),
@@ -108,8 +106,11 @@ impl Settings {
     #[must_use]
     pub fn reply_limits(&self) -> ReplyLimits {
         let limits = self.client_memory_limits();
-        ReplyLimits::new(limits.replies_bytes, limits.total_bytes / 2)
-            .with_writes(limits.protection.map_or(0, |it| it.ceiling_bytes))
+        let copied = ReplyLimits::new(limits.replies_bytes, limits.total_bytes / 2);
+        match limits.ceiling_bytes() {
+            Some(bytes) => copied.protecting_writes(bytes),
+            None => copied,
+        }
     }
 }
 

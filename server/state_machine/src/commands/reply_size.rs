@@ -1,7 +1,7 @@
 //! The size of a reply before its command has run, so that a node can make room for it, or refuse a
 //! write whose reply it would drop.
 //!
-//! Nothing here reads the disk. Sizes differ between replicas, so no logged command may use them.
+//! Estimates read nothing from disk. They differ between replicas, so no logged command may use them.
 
 use std::ops::Range;
 
@@ -12,7 +12,7 @@ use super::list::{outermost, span};
 use super::list_move::ListMultiPop;
 use super::parse::{integer, non_negative};
 use super::sorted_set::remove::{End, SortedSetMultiPop};
-use super::{Command, Keys, is_option};
+use super::{Command, CommandError, Keys, Outcome, WriteContext, is_option};
 
 /// Room for the header of an element, and for a score or an ID.
 const FRAMING_BYTES: usize = 64;
@@ -128,6 +128,34 @@ pub fn popped_bytes(
     });
     let size = reply_size(entry.filter(|it| it.is_paged())?, command, args, 0);
     Some(size.least_bytes).filter(|it| *it > 0)
+}
+
+/// Refuses a pop with a count whose elements are longer than the limit together. It uses their content
+/// only, so all replicas agree.
+pub(super) fn check_pop(
+    ctx: &WriteContext<'_>,
+    command: &Command,
+    args: Args<'_>,
+    limit_bytes: u64,
+) -> Outcome {
+    let Some(pop) = Pop::of(command.name, args).filter(|it| it.count > 1) else {
+        return Ok(());
+    };
+    let mut keys = command.keys.indexes(args);
+    let entry = keys.find_map(|at| ctx.peek(args.get(at)?));
+    let value = entry.filter(|it| it.type_name() == pop.type_name);
+    let value = value.map(Entry::value);
+    let Some(elements) = value.as_ref().and_then(ValueRef::elements) else {
+        return Ok(());
+    };
+    let (ranks, mut bytes) = (outermost(0..elements.len(), pop.from, pop.count), 0);
+    elements.visit(ranks.start, ranks.len(), &mut |part| {
+        bytes += (part.len() + LEAST_FRAMING_BYTES) as u64;
+    });
+    match bytes > limit_bytes {
+        true => Err(CommandError::REPLY_TOO_LONG),
+        false => Ok(()),
+    }
 }
 
 impl ReplySize {

@@ -14,8 +14,8 @@ use super::heads::{ProposalHead, VERSION_1, entry_head, origin, proposal_head};
 use super::{
     AUTHOR, BUDGET, COMMAND, DIGEST, ENTRY_VERSION, EVICT, EXPIRE, EntryBytes, EntryHead, FAILED,
     FULL, GENESIS, MOMENT, NO_SPLICES, OFFSET, PIPELINE, PROXIED_COMMAND, PROXIED_TRANSACTION,
-    PipelineHead, REFUSE_GROWTH, REPORTER, SEAL, STEP_ANSWERED, STEP_COMMAND, TIER_FULL,
-    TIERED_BUDGET, TRANSACTION, Watched,
+    PipelineHead, REFUSE_GROWTH, REPLY_LIMIT, REPORTER, SEAL, STEP_ANSWERED, STEP_COMMAND,
+    TIER_FULL, TIERED_BUDGET, TRANSACTION, Watched,
 };
 use crate::commands::{CallPlace, MemoryBudget, Shortage};
 
@@ -35,6 +35,8 @@ pub(crate) enum LoggedItem<'a> {
     /// Whether a prefix is over its `MAXMEMORY` from now on.
     Full(&'a [u8], Option<Fullness>),
     Budget(MemoryBudget),
+    /// The size above which a proxied pop is refused.
+    ReplyLimit(u64),
     /// See [`moment_of`](super::moment_of). No state depends on it.
     Moment,
     /// The node that reports the entry's keyspace events to Redis Cluster clients.
@@ -353,6 +355,7 @@ impl<'a> ItemReader<'a> {
                 script_bytes: reader.varint()?,
                 is_tiered: tag == TIERED_BUDGET,
             }),
+            REPLY_LIMIT => LoggedItem::ReplyLimit(reader.varint()?),
             MOMENT => reader.varint().map(|_| LoggedItem::Moment)?,
             OFFSET => LoggedItem::Offset(ClockOffset(i64::from_le_bytes(reader.array()?))),
             REPORTER => LoggedItem::Reporter(NodeId(reader.varint()?)),

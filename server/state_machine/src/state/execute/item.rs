@@ -327,6 +327,7 @@ impl<'a> Execution<'a> {
             LoggedItem::Budget(budget) => {
                 (applier.progress.budget, self.script.memory_bytes) = (budget, budget.script_bytes);
             }
+            LoggedItem::ReplyLimit(bytes) => applier.progress.reply_limit = Some(bytes),
             LoggedItem::Author(number) => applier.counters.key_changes.set_author_number(number),
             LoggedItem::Pipeline(head) => self.begin_pipeline(head, sink),
             LoggedItem::Genesis {

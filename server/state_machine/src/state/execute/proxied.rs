@@ -43,6 +43,7 @@ pub struct ReplyLimits {
     pub total_bytes: usize,
     /// The same for writes, whose replies cannot be made again; at least `total_bytes`.
     pub writes_bytes: usize,
+    protects_writes: bool,
 }
 
 impl ReplyLimits {
@@ -54,16 +55,25 @@ impl ReplyLimits {
             each_bytes: each_bytes.min(total_bytes),
             total_bytes,
             writes_bytes: total_bytes,
+            protects_writes: false,
         }
     }
 
-    /// Returns the same limits with more room for writes.
+    /// Returns the same limits with this much room for the replies of writes, which are protected.
     #[must_use]
-    pub fn with_writes(self, bytes: usize) -> Self {
+    pub fn protecting_writes(self, bytes: usize) -> Self {
         Self {
+            protects_writes: true,
             writes_bytes: bytes.clamp(self.total_bytes, LONGEST_BYTES),
             ..self
         }
+    }
+
+    /// Returns the size above which a leader has proxied pops refused; `None` if the replies of writes
+    /// are not protected.
+    #[must_use]
+    pub fn pop_bytes(self) -> Option<u64> {
+        self.protects_writes.then_some(self.each_bytes as u64)
     }
 
     /// Returns the room for a reply behind `used` bytes of others.
