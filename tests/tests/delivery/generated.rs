@@ -23,6 +23,8 @@ const DATA_BYTES: usize = 120 * MIB;
 const BOUND_BYTES: usize = MAXMEMORY_BYTES * 3 / 2 + 256 * MIB;
 /// The copies of an element that the manual adds to that, as for a write of many megabytes.
 const PEAK_COPIES: usize = 3;
+/// What the manual adds for a script.
+const SCRIPT_BYTES: usize = 128 * MIB;
 /// An element begins with this and its number, which is near the start of any reply.
 const MARK: &str = "job-";
 const HEAD_BYTES: usize = 200;
@@ -109,7 +111,9 @@ impl Cell {
             assert_eq!(cluster.lines(node).info("stats", "evicted_clients"), "0");
             let peak = peak_bytes(pid).unwrap();
             println!("node {node} had {} MiB", peak / MIB);
-            assert!(peak <= BOUND_BYTES + PEAK_COPIES * self.bytes);
+            let runs_script = self.form == Form::Script && node == MEMBER;
+            let script_bytes = usize::from(runs_script) * SCRIPT_BYTES;
+            assert!(peak <= BOUND_BYTES + PEAK_COPIES * self.bytes + script_bytes);
         }
     }
 
