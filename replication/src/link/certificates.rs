@@ -142,7 +142,7 @@ fn fault(error: &Error, name: &str) -> String {
         return format!("is refused: {error}");
     };
     let text = match error {
-        E::Expired | E::ExpiredContext { .. } => "has expired; renew it and send that node SIGHUP",
+        E::Expired | E::ExpiredContext { .. } => "has expired; renew it",
         E::NotValidYet | E::NotValidYetContext { .. } => "is not valid yet; compare the clocks",
         E::UnknownIssuer | E::BadSignature => {
             "is signed by none of the authorities in ca-cert-file of [peer-tls]"

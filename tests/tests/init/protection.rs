@@ -28,6 +28,9 @@ fn a_node_needs_a_configuration_file_and_is_named_if_that_protects_less() {
     ];
     expect_tool(&founder, 2, &path(3, "bailiwick.toml"));
     expect_tool(&["--data", &path(4, "data")], 2, &path(4, "bailiwick.toml"));
+    // As version 0.3.0 leaves it.
+    fs::remove_file(path(4, "data/CONFIGURATION")).unwrap();
+    expect_tool(&["--data", &path(4, "data")], 2, "bailiwick.toml");
 
     // A file of the operator's own is taken at its word, and ends the need for one.
     let (own, data) = (path(4, "own.toml"), shop.machine(4).join("data"));
@@ -39,6 +42,7 @@ fn a_node_needs_a_configuration_file_and_is_named_if_that_protects_less() {
         said.contains("TLS on nodes 1, 2, but not on node 4"),
         "{said}"
     );
+    assert!(weak.output().contains("check its TLS and its password"));
     drop(weak);
     let bare = launch().start().unwrap();
     wait_until("it serves", || bare.lines().call("STRLEN card") == ":7").unwrap();

@@ -129,6 +129,23 @@ fn half_of_a_renewal_leaves_the_old_certificate_in_use_and_is_named() {
 }
 
 #[test]
+fn a_chain_whose_issuer_has_expired_does_not_replace_one_that_works() {
+    let (valid, expired) = (
+        Authority::new().unwrap(),
+        Authority::valid_in(PAST).unwrap(),
+    );
+    let first = valid.sign("node", NOW).unwrap();
+    let node = MountedNode::start(&valid, &first, &["--tls-auto-reload-interval", "1"]);
+    let renewed = expired.sign("node", NOW).unwrap();
+    let chain = [&renewed.certificate, &expired.file()].map(|it| fs::read(it).unwrap());
+    fs::write(&renewed.certificate, chain.concat()).unwrap();
+    switch(&node.mount, &renewed);
+    node.await_status("has rejected its new TLS certificate");
+    assert!(node.server.output().contains("its issuer has expired"));
+    assert!(node.is_trusted_by(&valid));
+}
+
+#[test]
 fn a_certificate_that_clients_refuse_for_its_dates_is_an_outage() {
     let (valid, expired) = (
         Authority::new().unwrap(),

@@ -116,6 +116,12 @@ pub fn with_advice(error: io::Error) -> io::Error {
         Some(Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. })) => {
             "give one of its names with --sni"
         }
+        Some(Error::InvalidCertificate(CertificateError::BadSignature)) => {
+            "another authority has signed it than the one in --cacert"
+        }
+        Some(Error::InvalidCertificate(CertificateError::ExpiredContext { .. })) => {
+            "renew it, for example with bailiwick init --renew; --insecure connects anyway"
+        }
         Some(Error::InvalidCertificate(fault @ CertificateError::Other(_))) => {
             let text = format!("its certificate {}", refusal::fault(fault));
             return io::Error::new(error.kind(), text);

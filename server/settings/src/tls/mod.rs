@@ -26,13 +26,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use rustls::ServerConfig;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{CertificateError, ServerConfig};
 
+use certificate::{CertificateFields, Purpose};
 pub use certificate::{common_name, validity_for_key};
 pub use expiry::CertificateExpiry;
 pub use record_budget::RecordBudget;
@@ -155,7 +156,7 @@ fn certified_key(settings: &TlsSettings, is_renewal: bool) -> Result<CertifiedKe
         ("tls-key-file", needed("tls-key-file", &settings.key_file)?),
         ("tls-key-file-pass", &settings.key_file_pass),
     )?;
-    if let Some(reason) = fault_of_dates(&certified.cert[0]) {
+    if let Some(reason) = fault_of_chain(&certified.cert) {
         let error = faulty("tls-cert-file", path, reason.to_owned());
         if is_renewal {
             return Err(error);
@@ -190,14 +191,31 @@ fn verifier(
     Ok(Some(Arc::new(ClientVerifier { authorities, usual })))
 }
 
-/// Returns the reason if clients would refuse a certificate because of its dates.
-fn fault_of_dates(certificate: &[u8]) -> Option<&'static str> {
-    let now_s = clock::now_ms() / 1000;
-    match certificate::validity(certificate)? {
-        (_, last) if last < now_s => Some("the certificate has expired; renew it"),
-        (first, _) if first > now_s => Some("the certificate is not valid yet; compare the clocks"),
-        _ => None,
+/// Returns the reason if clients would refuse a chain, whichever names and authorities they expect.
+fn fault_of_chain(chain: &[CertificateDer<'_>]) -> Option<&'static str> {
+    let own = CertificateFields::of(&chain[0])?;
+    let refusal = own.check_use(Purpose::Server, now()).err();
+    let has_expired = |it: &CertificateFields<'_>| it.validity().1 < clock::now_ms() / 1000;
+    // Further up, clients may know another path than the chain's.
+    let issuers = chain[1..].iter().filter_map(|it| CertificateFields::of(it));
+    let issuers = Vec::from_iter(issuers.filter(|it| own.is_issued_by(it)));
+    match refusal {
+        Some(CertificateError::ExpiredContext { .. }) => {
+            Some("the certificate has expired; renew it")
+        }
+        Some(CertificateError::NotValidYetContext { .. }) => {
+            Some("the certificate is not valid yet; compare the clocks")
+        }
+        Some(_) => Some("the certificate lacks serverAuth in its extended key usage"),
+        None if !issuers.is_empty() && issuers.iter().all(has_expired) => {
+            Some("the certificate of its issuer has expired; renew the chain")
+        }
+        None => None,
     }
+}
+
+fn now() -> UnixTime {
+    UnixTime::since_unix_epoch(Duration::from_millis(clock::now_ms().max(0).unsigned_abs()))
 }
 
 fn needed<'s>(setting: &'static str, path: &'s str) -> Result<&'s Path, TlsError> {

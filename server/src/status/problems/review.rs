@@ -116,7 +116,7 @@ fn misplaced_certificates(status: &ClusterStatus) -> impl Iterator<Item = String
     reports(status).filter_map(|(id, report)| {
         Some(format!(
             "Node {id} has a certificate for the address of node {}, so clients that verify it \
-             cannot connect; install its own certificate and key, and send SIGHUP.",
+             cannot connect; install its own certificate and key.",
             report.has_certificate_of?
         ))
     })
@@ -127,7 +127,7 @@ fn rejected_files(status: &ClusterStatus) -> impl Iterator<Item = String> {
     nodes.map(|(id, report)| {
         format!(
             "Node {id} has rejected its new {}, and may fail at its next start; correct the error \
-             in its log, and send SIGHUP again.",
+             in its log, and send SIGHUP.",
             report.rejected_by_reload.join(" and ")
         )
     })

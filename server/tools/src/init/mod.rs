@@ -138,7 +138,7 @@ fn renew(args: &InitArgs) -> Result<String> {
     }
     files.write_into(&args.out)?;
     let warning = authority.warning().unwrap_or_default();
-    Ok(next_steps::after_renew(&args.out.join(renewal)) + &warning)
+    Ok(next_steps::after_renew(&setup, &args.out, &renewal) + &warning)
 }
 
 fn add_node(

@@ -39,14 +39,17 @@ pub(super) fn after_add(setup: &Setup, nodes: &[NodeRecord], out: &Path) -> Stri
     )
 }
 
-pub(super) fn after_renew(renewal: &Path) -> String {
+pub(super) fn after_renew(setup: &Setup, out: &Path, renewal: &Path) -> String {
+    let hosts = Vec::from_iter(setup.nodes.iter().map(|it| it.host.as_str())).join(", ");
+    let records = shown(&out.join("records"));
     format!(
-        "Wrote new certificates to {}.
+        "Wrote new certificates for {hosts} to {}.
+If a node has moved, change its host in {records}, remove these certificates, and renew again.
 
 Copy each node's {NODE_CERTIFICATE} and {NODE_KEY} over those on its machine. The node reads them within
 seconds, or at once on SIGHUP. Connections stay open, and clients need no change.
 ",
-        shown(renewal)
+        shown(&out.join(renewal))
     )
 }
 
