@@ -186,6 +186,14 @@ fn execute_call(
         running.ended = Some(Ended::Several);
         return Err(Failure::End);
     }
+    // A script that went on without this reply would lose the jobs that it has taken.
+    if running.level >= Level::V9
+        && running.input.calls.is_none()
+        && (outcome.as_ref()).is_err_and(|it| *it == CALL_REPLY_TOO_LONG || *it == REPLY_LEFT_OUT)
+    {
+        running.ended = Some(Ended::LongReply);
+        return Err(Failure::End);
+    }
     // SORT finds keys by itself.
     if let Err(CommandError::NotServed(not_served)) = outcome {
         running.ended = Some(Ended::NotServed(*not_served));

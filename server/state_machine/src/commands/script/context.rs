@@ -53,6 +53,8 @@ pub(super) enum Ended {
     Budget,
     /// Its writes need more memory than its entry may take.
     NoRoom,
+    /// The reply of one of its commands is longer than its memory allows.
+    LongReply,
     /// It would add to this prefix, which is full.
     Full(Box<str>),
     /// It needs a damaged value or page.

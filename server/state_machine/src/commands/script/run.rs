@@ -290,6 +290,10 @@ fn error_of(ended: Ended, name: Name<'_>, input: &ScriptInput<'_>) -> CommandErr
         Ended::Several => CommandError::CROSSSLOT,
         Ended::NoRoom => CommandError::NoRoom,
         Ended::Full(prefix) => CommandError::Full(prefix),
+        Ended::LongReply => CommandError::text(
+            "ERR The reply of a command called from script is too long, so nothing that the script \
+             did stays. Ask for less at once, or raise maxmemory",
+        ),
         Ended::Logged => CommandError::Logged,
         Ended::Damaged(error) => error,
         Ended::Asks(question) => CommandError::NotServed(Box::new(NotServed::Asks {

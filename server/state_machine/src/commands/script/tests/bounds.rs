@@ -215,4 +215,5 @@ fn a_lower_limit_of_memory_holds_for_lua_and_for_the_replies_of_calls() {
         "redis.call('setrange', 'k', 2^23, 'x') local k = {} for i = 1, 9 do k[i] = 'k' end
         return #redis.call('mget', unpack(k))";
     assert!(eval(&mut fixture, script).contains("called from script is too long"));
+    assert_eq!(eval(&mut fixture, "return redis.call('strlen', 'k')"), "0");
 }
