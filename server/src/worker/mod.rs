@@ -64,7 +64,8 @@ const HOUSEKEEPING: Duration = Duration::from_secs(1);
 const REVIEW_SLOTS_EVERY: Duration = Duration::from_millis(50);
 /// Interval at which the counters behind `instantaneous_ops_per_sec` are sampled.
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
-/// Maximum time for which a shutdown waits until clients have received their replies.
+/// Time for which a shutdown waits until clients have received their replies. Those of writes get
+/// `request-timeout`, if that is longer.
 const DRAIN: Duration = Duration::from_secs(5);
 
 /// The state that the connections of a thread share.
@@ -423,10 +424,14 @@ async fn drain(worker: &Worker) {
     for client in worker.clients.borrow().values() {
         client.push_queue.wake_task();
     }
-    let deadline = tokio::time::Instant::now() + DRAIN;
+    let (began, memory) = (tokio::time::Instant::now(), &worker.node.clients.memory);
     let is_busy = || !worker.clients.borrow().is_empty() || Rc::strong_count(&worker.awaited) > 1;
-    while is_busy() && tokio::time::Instant::now() < deadline {
+    let patience = Duration::from_millis(worker.node.settings.load().request_timeout_ms);
+    while is_busy() && began.elapsed() < DRAIN || memory.owes() && began.elapsed() < patience {
         worker.end_waiting(|_| true);
         tokio::time::sleep(Duration::from_millis(2)).await;
+    }
+    if is_busy() && memory.owes() {
+        tracing::warn!("the shutdown drops replies of writes that their clients have not read");
     }
 }

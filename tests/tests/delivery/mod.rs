@@ -71,55 +71,88 @@ fn a_pipeline_is_answered_although_its_replies_exceed_the_limit() {
     }
 }
 
+/// Sends these lines, the last of which must be refused for its reply.
+fn expect_refusal(client: &mut Client, lines: &[&str]) {
+    send(client, lines);
+    let replies: Vec<_> = lines.iter().map(|_| client.read().unwrap()).collect();
+    let is_refusal = |text: &String| text.contains("OOM The reply is too long");
+    let is_refused = matches!(replies.last(), Some(Value::Error(it)) if is_refusal(it));
+    assert!(is_refused, "{lines:?}");
+}
+
 #[test]
 fn a_write_whose_reply_cannot_fit_is_refused_before_it_runs() {
+    const JOBS: usize = 21;
     let _core = bailiwick_harness::cores::take();
-    let node = server::start(&["--maxmemory", "128mb", "--storage", "memory"]).unwrap();
-    let mut client = node.connect().unwrap();
-    push_jobs(&mut client, 21, 4 * MIB);
-    for lines in [
+    let cluster = start();
+    let mut clients = [MEMBER, OUTSIDE].map(|node| cluster.connect(node).unwrap());
+    let fields = Vec::from_iter((1..=JOBS).map(|it| it.to_string())).join(" ");
+    let take_fields = format!("HGETDEL jobs FIELDS {JOBS} {fields}");
+    let single_pops = [&["MULTI"][..], &["LPOP jobs"; JOBS], &["EXEC"]].concat();
+    let of_lists = [
         &["LPOP jobs 21"][..],
         &["BLMPOP 0 2 none jobs RIGHT COUNT 99"],
         &["MULTI", "INCR n", "LPOP jobs 11", "LPOP jobs 11", "EXEC"],
         &["MULTI", "LRANGE jobs 0 -1", "DEL jobs", "EXEC"],
+        &single_pops,
+    ];
+    let of_hashes = [
+        &[&*take_fields][..],
+        &["MULTI", "HGETALL jobs", "DEL jobs", "EXEC"],
+    ];
+    let of_streams = [&["XREADGROUP GROUP g c NOACK STREAMS jobs >"][..]];
+    for (put, count, refused) in [
+        ("'RPUSH', 'jobs'", "LLEN jobs", &of_lists[..]),
+        ("'HSET', 'jobs', ARGV[1]", "HLEN jobs", &of_hashes),
+        ("'XADD', 'jobs', '*', 'f'", "XLEN jobs", &of_streams),
     ] {
-        send(&mut client, lines);
-        let replies: Vec<_> = lines.iter().map(|_| client.read().unwrap()).collect();
-        let is_refusal = |text: &String| text.contains("OOM The reply is too long");
-        assert!(matches!(replies.last(), Some(Value::Error(it)) if is_refusal(it)));
-        assert_eq!(jobs_left(&mut client), 21, "{lines:?}");
+        let script = format!("redis.call({put}, ('x'):rep(2^22))");
+        clients[0].run("DEL jobs").unwrap();
+        for number in fields.split(' ') {
+            let reply = clients[0].call(["EVAL", &script, "0", number]).unwrap();
+            assert_eq!(reply, Value::Null);
+        }
+        clients[0].run("XGROUP CREATE jobs g 0").unwrap();
+        for client in &mut clients {
+            refused.iter().for_each(|it| expect_refusal(client, it));
+            assert_eq!(client.run(count).unwrap().as_integer(), Some(JOBS as i64));
+        }
     }
-    assert_eq!(client.run("GET n").unwrap(), Value::Null);
-    // What an earlier step removes is in no later reply.
-    let mut lines = node.lines();
-    lines.send("MULTI\nLTRIM jobs 1 0\nLPOP jobs 21\nEXEC");
-    let replies = [(); 4].map(|()| lines.read());
-    assert!(replies[3].starts_with("*2"), "{replies:?}");
+    assert_eq!(clients[0].run("GET n").unwrap(), Value::Null);
+    for client in &mut clients {
+        // Its neighbours in a pipeline run.
+        let read = "XREADGROUP GROUP g c COUNT 2 NOACK STREAMS jobs >";
+        let all = "MULTI,XREADGROUP GROUP g c STREAMS jobs >,GET long,GET long,GET long,EXEC";
+        client.run("SETRANGE long 9000000 x").unwrap();
+        let lines = Vec::from_iter(["SET a 1"].into_iter().chain(all.split(',')).chain([read]));
+        send(client, &lines);
+        let replies = Vec::from_iter(lines.iter().map(|_| client.read_raw().unwrap()));
+        assert_eq!(replies[0], b"+OK\r\n");
+        assert!(replies[6].starts_with(b"-EXECABORT") && replies[7].len() > 8 * MIB);
+        // What an earlier step removes is in no later reply.
+        send(client, &["MULTI", "DEL long"]);
+        send(client, &["GET long"; 10]);
+        send(client, &["EXEC"]);
+        let last = (0..13).map(|_| client.read_raw().unwrap()).last();
+        assert!(last.unwrap().starts_with(b"*11"));
+    }
 }
 
 #[test]
-fn a_proxied_pop_whose_reply_cannot_fit_is_refused_before_it_runs() {
+fn a_shutdown_waits_for_a_reply_until_the_timeout() {
     let _core = bailiwick_harness::cores::take();
-    let cluster = start();
-    push_jobs(&mut cluster.connect(MEMBER).unwrap(), 11, 4 * MIB);
-    let mut client = cluster.connect(OUTSIDE).unwrap();
-    for line in [
-        "LPOP jobs 11",
-        "LMPOP 2 none jobs LEFT COUNT 99",
-        "BLMPOP 0 2 none jobs RIGHT COUNT 99",
-    ] {
-        let reply = client.run(line).unwrap();
-        let is_refusal = |text: &String| text.starts_with("OOM The reply is too long");
-        assert!(
-            matches!(&reply, Value::Error(it) if is_refusal(it)),
-            "{line}"
-        );
-        assert_eq!(jobs_left(&mut client), 11, "{line}");
-    }
-    send(&mut client, &["LPOP jobs 9"]);
-    assert!(client.read_raw().unwrap().len() > 36 * MIB);
-    send(&mut client, &["EVAL return#redis.call('LPOP','jobs',9) 0"]);
-    assert_eq!(client.read().unwrap(), Value::Integer(2));
+    let flags = ["--storage", "memory", "--request-timeout", "600000"];
+    let mut node = server::start(&flags).unwrap();
+    let [mut worker, mut stalled, mut admin] = [(); 3].map(|()| node.connect().unwrap());
+    push_jobs(&mut admin, 1, 30 * MIB);
+    send(&mut stalled, &["LINDEX jobs 0"]);
+    send(&mut worker, &["LPOP jobs"]);
+    wait_until("the job is taken", || jobs_left(&mut admin) == 0).unwrap();
+    node.signal(libc::SIGTERM).unwrap();
+    // Longer than a shutdown waits for other clients.
+    std::thread::sleep(std::time::Duration::from_secs(6));
+    assert!(worker.read_raw().unwrap().len() > 30 * MIB);
+    assert_eq!(node.wait_for_end().unwrap(), 0);
 }
 
 #[test]

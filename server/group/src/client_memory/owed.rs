@@ -83,6 +83,12 @@ impl ClientMemory {
         self.is_overdrawn.load(Ordering::Relaxed)
     }
 
+    /// Whether a client has not received a long reply of its write yet.
+    #[must_use]
+    pub fn owes(&self) -> bool {
+        self.ledger.lock().owed_bytes > 0
+    }
+
     /// Returns a place behind all writes that wait for room.
     #[must_use]
     pub fn line_up(self: &Arc<Self>) -> PlaceInLine {

@@ -1,16 +1,14 @@
 //! Estimates the replies that cannot be made again, before their requests are proposed: those of
 //! writes, and of the reads before a write.
 //!
-//! Writes that return data are always looked up in this node's copy of their group. Scripts and reads
-//! are looked up only while the connection's replies may be long, or if there are many. Without a
-//! copy, a reply is taken to be as long as the connection's last ones.
-
-use std::collections::BTreeMap;
+//! Writes that return data, and the reads of transactions, are always looked up in this node's copy of
+//! their group. Scripts and other reads are looked up only while the connection's replies may be long,
+//! or if there are many. Without a copy, a reply is taken to be as long as the connection's last ones.
 
 use bailiwick_frame::Args;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Item, ProposalRequest};
-use bailiwick_state_machine::commands::{CommandRef, Keys, ReplySize, reply_size, returns_data};
+use bailiwick_state_machine::commands::{CommandRef, ReplySize, ReplyTally, returns_data};
 
 use crate::connection::{Connection, UNLIMITED_BYTES};
 
@@ -44,11 +42,7 @@ struct Forecaster<'a> {
     forecast: Forecast,
     /// Number of replies that could not be estimated.
     unknown: usize,
-    /// The number of elements that earlier requests pop from each key; `None` if they change it in
-    /// another way.
-    popped: BTreeMap<&'a [u8], Option<usize>>,
-    /// True if an earlier request may have changed any key.
-    has_changed_any: bool,
+    tally: ReplyTally<'a>,
 }
 
 impl Connection {
@@ -128,8 +122,7 @@ impl<'a> Forecaster<'a> {
                 || usual_bytes.is_none_or(|bytes| guesses * bytes >= UNLIMITED_BYTES),
             forecast: Forecast::default(),
             unknown: 0,
-            popped: BTreeMap::new(),
-            has_changed_any: false,
+            tally: ReplyTally::default(),
         })
     }
 
@@ -147,25 +140,16 @@ impl<'a> Forecaster<'a> {
                 if !transaction.commands().any(may_be_long) {
                     return;
                 }
+                let was_wary = self.is_wary;
                 for (command, database, args) in transaction.commands() {
+                    // A later step may delete what this one reads.
+                    self.is_wary = was_wary || !command.is_write();
                     self.add(command, database, args);
-                    self.note_changes(command, args);
+                    self.tally.note_changes(&command, args);
                 }
+                self.is_wary = was_wary;
             }
             Item::Expire(_) => {}
-        }
-    }
-
-    /// Notes the keys of a step, whose present values say nothing certain about later steps.
-    fn note_changes(&mut self, command: CommandRef, args: Args<'a>) {
-        if !command.is_write() {
-            return;
-        }
-        self.has_changed_any |= command.runs_script() || command.keys == Keys::None;
-        let is_pop = returns_data(&command, args);
-        for key in command.keys.indexes(args).filter_map(|at| args.get(at)) {
-            let popped = self.popped.entry(key).or_insert(None);
-            *popped = popped.filter(|_| is_pop);
         }
     }
 
@@ -207,18 +191,13 @@ impl<'a> Forecaster<'a> {
             let state = group
                 .state_unless_held()
                 .filter(|_| group.standing().serves())?;
-            let entry = state.keyspace.entry(database, key);
-            let Some(entry) = entry.filter(|it| !it.is_expired(group.time_ms(&state))) else {
+            let Some(entry) = state.keyspace.entry(database, key) else {
                 continue;
             };
-            let popped = self.popped.get(key).copied().unwrap_or(Some(0));
-            let size = reply_size(entry, &command, args, popped.unwrap_or(0));
+            let size = (self.tally).add((key, entry), &command, args, group.time_ms(&state));
             sum.likely_bytes += size.likely_bytes;
-            if popped.is_some() && !self.has_changed_any {
-                sum.least_bytes += size.least_bytes;
-            }
+            sum.least_bytes += size.least_bytes;
             if size.popped > 0 {
-                self.popped.insert(key, popped.map(|it| it + size.popped));
                 break;
             }
         }

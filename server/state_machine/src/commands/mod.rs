@@ -169,7 +169,7 @@ pub use parse::{int32, is_option};
 pub use registry::{
     CommandRef, all, by_id, check_arity, count, find, lookup, lookup_logged, lookup_simple,
 };
-pub use reply_size::{ReplySize, popped_bytes, reply_size, returns_data};
+pub use reply_size::{ReplySize, ReplyTally, popped_bytes, returns_data};
 pub(crate) use script::LOOK_STEPS;
 pub use script::sharing::digest_of_dump;
 pub use script::{

@@ -1,18 +1,23 @@
 //! The size of a reply before its command has run, so that a node can make room for it, or refuse a
 //! write whose reply it would drop.
 //!
-//! Estimates read nothing from disk. They differ between replicas, so no logged command may use them.
+//! Nothing here reads the disk. Sizes differ between replicas, so no logged command may use them.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bailiwick_frame::Args;
-use bailiwick_keyspace::{Elements, Entry, Keyspace, Object, ValueRef, list};
+use bailiwick_ids::Level;
+use bailiwick_keyspace::{
+    Elements, Entry, Keyspace, Object, ObjectRef, Stream, StreamId, ValueRef, list,
+};
 
 use super::list::{outermost, span};
 use super::list_move::ListMultiPop;
 use super::parse::{integer, non_negative};
 use super::sorted_set::remove::{End, SortedSetMultiPop};
-use super::{Command, CommandError, Keys, Outcome, WriteContext, is_option};
+use super::stream::read::ReadRequest;
+use super::{Command, Keys, is_option};
 
 /// Room for the header of an element, and for a score or an ID.
 const FRAMING_BYTES: usize = 64;
@@ -32,6 +37,16 @@ pub struct ReplySize {
     pub least_bytes: usize,
     /// Number of elements that the command pops from the key. If there are any, it uses no later key.
     pub popped: usize,
+}
+
+/// Estimates the replies of consecutive requests from the values before the first one.
+#[derive(Default)]
+pub struct ReplyTally<'a> {
+    /// The number of elements that earlier requests pop from each key; `None` if they change it in
+    /// another way.
+    popped: BTreeMap<&'a [u8], Option<usize>>,
+    /// True if an earlier request may have changed any key.
+    has_changed_any: bool,
 }
 
 /// The elements that a request pops.
@@ -57,14 +72,58 @@ pub fn returns_data(command: &Command, args: Args<'_>) -> bool {
     }
 }
 
+impl<'a> ReplyTally<'a> {
+    /// Returns what a key with this entry adds to the reply of the next request.
+    pub fn add(
+        &mut self,
+        (key, entry): (&'a [u8], &Entry),
+        command: &Command,
+        args: Args<'_>,
+        now_ms: i64,
+    ) -> ReplySize {
+        if entry.is_expired(now_ms) {
+            return ReplySize::default();
+        }
+        let popped = self.popped.get(key).copied().unwrap_or(Some(0));
+        let mut size = reply_size(entry, command, args, popped.unwrap_or(0));
+        if popped.is_none() || self.has_changed_any {
+            size.least_bytes = 0;
+        }
+        if size.popped > 0 {
+            self.popped.insert(key, popped.map(|it| it + size.popped));
+        }
+        size
+    }
+
+    /// Notes the keys of a step, whose present values say nothing certain about later steps.
+    pub fn note_changes(&mut self, command: &Command, args: Args<'a>) {
+        if !command.is_write() {
+            return;
+        }
+        self.has_changed_any |= command.runs_script() || command.keys == Keys::None;
+        let is_pop = returns_data(command, args);
+        for key in command.keys.indexes(args).filter_map(|at| args.get(at)) {
+            let popped = self.popped.entry(key).or_insert(None);
+            *popped = popped.filter(|_| is_pop);
+        }
+    }
+}
+
 /// Returns what a key with this entry adds to the reply of a request, after earlier requests have
 /// popped so many of its elements.
-#[must_use]
-pub fn reply_size(entry: &Entry, command: &Command, args: Args<'_>, popped: usize) -> ReplySize {
+fn reply_size(entry: &Entry, command: &Command, args: Args<'_>, popped: usize) -> ReplySize {
     let entry = match entry.cold_value().map(|it| (it.outcome(), it.locator())) {
         None => entry,
         Some((Some(Ok(loaded)), _)) => loaded,
-        Some((_, locator)) => return ReplySize::guess(locator.bytes as usize),
+        Some((_, locator)) => {
+            let bytes = locator.bytes as usize;
+            let is_whole = entry.type_name() == "string" && returns_string(command);
+            let value_bytes = bytes.saturating_sub(entry.key().len() + FRAMING_BYTES);
+            return ReplySize {
+                least_bytes: usize::from(is_whole) * value_bytes,
+                ..ReplySize::guess(bytes)
+            };
+        }
     };
     let value = entry.value();
     let Some(elements) = value.elements() else {
@@ -76,21 +135,21 @@ pub fn reply_size(entry: &Entry, command: &Command, args: Args<'_>, popped: usiz
         if pop.type_name != entry.type_name() {
             return ReplySize::default();
         }
-        let left = match pop.from {
-            list::End::Front => popped.min(len)..len,
-            list::End::Back => 0..len.saturating_sub(popped),
-        };
-        let ranks = outermost(left, pop.from, pop.count);
-        return ReplySize {
-            popped: ranks.len(),
-            ..size_of_ranks(entry, elements, ranks, each_bytes)
-        };
+        return pop.size(entry, elements, popped);
+    }
+    if whole_bytes >= GUESSED_BYTES
+        && let Some(bytes) = selected_bytes(entry, command, args, each_bytes)
+    {
+        return ReplySize::at_least(bytes);
     }
     let number = |at| integer(args.get(at)?).ok();
     let count = match command.name {
         "lrange" if entry.type_name() == "list" => {
             let (start, count) = span(number(2).unwrap_or(0), number(3).unwrap_or(0), len);
             return size_of_ranks(entry, elements, start..start + count, each_bytes);
+        }
+        "hgetall" | "smembers" if whole_bytes >= GUESSED_BYTES => {
+            return size_of_ranks(entry, elements, 0..len, each_bytes);
         }
         "hgetall" | "hvals" | "smembers" | "dump" => return ReplySize::guess(whole_bytes),
         // One element of a document or a sketch may be all of it.
@@ -130,34 +189,6 @@ pub fn popped_bytes(
     Some(size.least_bytes).filter(|it| *it > 0)
 }
 
-/// Refuses a pop with a count whose elements are longer than the limit together. It uses their content
-/// only, so all replicas agree.
-pub(super) fn check_pop(
-    ctx: &WriteContext<'_>,
-    command: &Command,
-    args: Args<'_>,
-    limit_bytes: u64,
-) -> Outcome {
-    let Some(pop) = Pop::of(command.name, args).filter(|it| it.count > 1) else {
-        return Ok(());
-    };
-    let mut keys = command.keys.indexes(args);
-    let entry = keys.find_map(|at| ctx.peek(args.get(at)?));
-    let value = entry.filter(|it| it.type_name() == pop.type_name);
-    let value = value.map(Entry::value);
-    let Some(elements) = value.as_ref().and_then(ValueRef::elements) else {
-        return Ok(());
-    };
-    let (ranks, mut bytes) = (outermost(0..elements.len(), pop.from, pop.count), 0);
-    elements.visit(ranks.start, ranks.len(), &mut |part| {
-        bytes += (part.len() + LEAST_FRAMING_BYTES) as u64;
-    });
-    match bytes > limit_bytes {
-        true => Err(CommandError::REPLY_TOO_LONG),
-        false => Ok(()),
-    }
-}
-
 impl ReplySize {
     fn guess(likely_bytes: usize) -> Self {
         Self {
@@ -165,6 +196,70 @@ impl ReplySize {
             ..Self::default()
         }
     }
+
+    fn at_least(least_bytes: usize) -> Self {
+        Self {
+            least_bytes,
+            ..Self::guess(least_bytes)
+        }
+    }
+}
+
+fn returns_string(command: &Command) -> bool {
+    matches!(
+        command.name,
+        "get" | "mget" | "getdel" | "getset" | "getex" | "set"
+    )
+}
+
+/// Returns the size of the fields or new stream entries that a request names; `None` for other
+/// requests, and for streams with pages. Fields on disk are taken to be of average size.
+fn selected_bytes(
+    entry: &Entry,
+    command: &Command,
+    args: Args<'_>,
+    each_bytes: usize,
+) -> Option<usize> {
+    let ValueRef::Object(object) = entry.value() else {
+        return None;
+    };
+    match (command.name, object) {
+        ("hgetdel" | "hgetex" | "hmget", ObjectRef::Hash(hash)) => {
+            let first = match command.name {
+                "hmget" => 2,
+                _ => (2..args.len()).find(|at| is_option(args, *at, "fields"))? + 2,
+            };
+            let names = args.iter().skip(first);
+            Some(match entry.is_paged() {
+                true => each_bytes * names.count().min(entry.value().elements()?.len()),
+                false => names
+                    .filter_map(|it| hash.head(it))
+                    .map(|it| it.value_len)
+                    .sum(),
+            })
+        }
+        ("xreadgroup", ObjectRef::Stream(stream)) if !entry.is_paged() => {
+            undelivered_bytes(entry.key(), stream, args)
+        }
+        _ => None,
+    }
+}
+
+/// Returns the size of the new entries that an XREADGROUP gets from a stream in memory.
+fn undelivered_bytes(key: &[u8], stream: &Stream, args: Args<'_>) -> Option<usize> {
+    let request = ReadRequest::parse(args, true, 0, Level::CURRENT).ok()?;
+    request.streams().find(|it| *it == (key, b">"))?;
+    let last_id = stream.group(request.group?.0)?.last_id;
+    let count = usize::try_from(request.count).ok().filter(|it| *it > 0);
+    let entries = stream.range(last_id, StreamId::MAX);
+    let entries = entries.filter(|it| it.id > last_id);
+    let pairs = (entries.take(count.unwrap_or(usize::MAX))).flat_map(|it| it.pairs());
+    let parts = pairs.flat_map(<[_; 2]>::from);
+    Some(
+        parts
+            .map(|it| it.with_bytes(<[u8]>::len) + LEAST_FRAMING_BYTES)
+            .sum(),
+    )
 }
 
 fn string_size(entry: &Entry, command: &Command) -> ReplySize {
@@ -174,10 +269,7 @@ fn string_size(entry: &Entry, command: &Command) -> ReplySize {
         ValueRef::Int(_) => 0,
     };
     match command.name {
-        "get" | "mget" | "getdel" | "getset" | "getex" | "set" => ReplySize {
-            least_bytes: bytes,
-            ..ReplySize::guess(bytes)
-        },
+        _ if returns_string(command) => ReplySize::at_least(bytes),
         _ if command.runs_script() || command.name == "dump" => ReplySize::guess(bytes),
         _ => ReplySize::default(),
     }
@@ -211,6 +303,29 @@ fn size_of_ranks(
 }
 
 impl Pop {
+    /// Returns the size of its elements, after so many others have been popped from the same end.
+    fn size(&self, entry: &Entry, elements: &dyn Elements, popped: usize) -> ReplySize {
+        let len = elements.len();
+        let size_of =
+            |ranks| size_of_ranks(entry, elements, ranks, entry.loaded_bytes() / len.max(1));
+        let left = match self.from {
+            list::End::Front => popped.min(len)..len,
+            list::End::Back => 0..len.saturating_sub(popped),
+        };
+        let ranks = outermost(left, self.from, self.count);
+        let mut size = ReplySize {
+            popped: ranks.len(),
+            ..size_of(ranks)
+        };
+        if entry.is_paged() {
+            // Only whole spans are known, so short pops add up only as one range.
+            let first = |count| size_of(outermost(0..len, self.from, count as u64)).least_bytes;
+            size.least_bytes = first(popped + size.popped).saturating_sub(first(popped));
+            size.likely_bytes = size.likely_bytes.max(size.least_bytes);
+        }
+        size
+    }
+
     fn of(name: &str, args: Args<'_>) -> Option<Self> {
         use list::End::{Back, Front};
         let count = || args.get(2).map_or(Some(1), |it| non_negative(it).ok());

@@ -254,7 +254,6 @@ pub(super) fn execute(
                 lacks_memory: fixture.lacks_memory,
                 growth_left: &mut fixture.growth_left,
                 is_tiered: false,
-                reply_limit: None,
             };
             let outcome =
                 super::WriteCaller::Wrapper.run(&mut context, command, handler, args, out);

@@ -7,7 +7,7 @@ use bailiwick_keyspace::Page;
 
 use super::{
     Command, CommandError, Flag, Outcome, WriteContext, WriteHandler, check_writable, effects,
-    limits, pages, reply_size,
+    limits, pages,
 };
 
 /// Who runs a writing command.
@@ -35,8 +35,6 @@ struct WriteChecks {
     refuses_when_full: bool,
     /// Keeps a short command from taking far more than its prefix's limit.
     bounds_growth: bool,
-    /// Refuses a proxied pop whose reply would be dropped.
-    bounds_reply: bool,
     /// For Redis replicas.
     records_effects: bool,
     /// Counts as a write that may [fail at damage](super::DamageWatch).
@@ -50,7 +48,6 @@ impl WriteCaller {
             refuses_on_replica: true,
             refuses_when_full: true,
             bounds_growth: true,
-            bounds_reply: true,
             records_effects: true,
             may_fail: true,
         };
@@ -58,7 +55,6 @@ impl WriteCaller {
             refuses_on_replica: false,
             refuses_when_full: false,
             bounds_growth: false,
-            bounds_reply: false,
             records_effects: false,
             may_fail: false,
         };
@@ -70,11 +66,10 @@ impl WriteCaller {
                 ..all
             },
             // The bound covers the whole script, and its `Overdraft` judges full prefixes.
-            // It need not return what it pops. Damage fails the script as a whole.
+            // Damage fails the script as a whole.
             Self::Script => WriteChecks {
                 refuses_when_full: false,
                 bounds_growth: false,
-                bounds_reply: false,
                 may_fail: false,
                 ..all
             },
@@ -83,7 +78,6 @@ impl WriteCaller {
             Self::Wrapper | Self::Master => WriteChecks {
                 refuses_on_replica: false,
                 bounds_growth: false,
-                bounds_reply: matches!(self, Self::Wrapper),
                 may_fail: matches!(self, Self::Wrapper),
                 ..all
             },
@@ -197,15 +191,9 @@ impl WriteCall<'_> {
         args: Args<'_>,
         out: &mut Encoder<'_>,
     ) -> Outcome {
-        let outcome = if let Some(limit_bytes) = ctx.reply_limit
-            && self.checks.bounds_reply
-            && let Err(refusal) = reply_size::check_pop(ctx, self.command, args, limit_bytes)
-        {
-            Err(refusal)
-        } else if self.checks.records_effects && ctx.counters.effects.is_on() {
-            effects::run_recorded(ctx, self.command, self.handler, args, out)
-        } else {
-            (self.handler)(ctx, args, out)
+        let outcome = match self.checks.records_effects && ctx.counters.effects.is_on() {
+            true => effects::run_recorded(ctx, self.command, self.handler, args, out),
+            false => (self.handler)(ctx, args, out),
         };
         if Page::are_used() {
             pages::end_loans(ctx, self.command, args);

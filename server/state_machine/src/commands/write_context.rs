@@ -62,8 +62,6 @@ pub struct WriteContext<'a> {
     pub growth_left: &'a mut u64,
     /// True if that budget says that values without a rule `STORE` can go to disk.
     pub is_tiered: bool,
-    /// The size above which a pop is refused, because its reply would not reach the client's node.
-    pub reply_limit: Option<u64>,
 }
 
 impl WriteContext<'_> {

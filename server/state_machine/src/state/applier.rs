@@ -42,8 +42,6 @@ pub(super) struct EntryProgress {
     pub(super) shortage: Option<Shortage>,
     /// What is left of the memory that the leader has allowed.
     pub(super) budget: MemoryBudget,
-    /// The size above which a proxied pop is refused.
-    pub(super) reply_limit: Option<u64>,
     pub(super) pipeline: PipelineProgress,
 }
 
@@ -231,7 +229,7 @@ impl<'a> Applier<'a> {
             is_proxied: self.is_proxied,
             lacks_memory: self.progress.shortage.is_some(),
             is_tiered: self.progress.budget.is_tiered,
-            reply_limit: self.progress.reply_limit.filter(|_| self.is_proxied),
+
             growth_left: &mut self.progress.budget.growth_bytes,
         }
     }

@@ -7,9 +7,9 @@
 use bailiwick_ids::Level;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 
-use super::entry::{ItemReader, LoggedItem};
-use super::{MAX_DATABASES, is_removal};
-use crate::commands::{self, CommandRef, FINISH_UPGRADE, Flag};
+use super::entry::{ItemReader, LoggedItem, with_refusals};
+use super::{MAX_DATABASES, State, as_sent, is_removal};
+use crate::commands::{self, CommandRef, FINISH_UPGRADE, Flag, ReplyTally, returns_data};
 
 /// Checks that a group with this number of databases, whose next entry has this level, can run this
 /// encoded proposal.
@@ -19,6 +19,57 @@ use crate::commands::{self, CommandRef, FINISH_UPGRADE, Flag};
 pub fn examine_proposal(proposal: &[u8], databases: usize, level: Level) -> Result<(), String> {
     examine(proposal, usable_databases(databases, level), level, |_| {})
         .map_err(|fault| format!("ERR the leader of the group cannot run this: {fault}"))
+}
+
+/// Returns a proxied proposal in which the writes are refused whose replies are certain to exceed the
+/// limit; `None` if there are none. Only for entries from level 9 on.
+///
+/// A node outside the group cannot foresee its replies, so the leader does it. If the proposal is
+/// sent again and judged differently, the first one in the log counts.
+#[must_use]
+pub fn refusing_long_replies(
+    proposal: &[u8],
+    state: &State,
+    limit_bytes: usize,
+) -> Option<Vec<u8>> {
+    let (_, mut reader) = ItemReader::of_proposal(proposal).ok()?;
+    let (mut request, mut refused) = (0, Vec::new());
+    while let Some(item) = reader.next_item().ok()? {
+        if !matches!(item, LoggedItem::Command(..) | LoggedItem::Transaction(..)) {
+            continue;
+        }
+        let steps = item.calls().filter_map(|call| {
+            let args = reader.args(call);
+            let (command, args) = as_sent(commands::lookup_logged(args).ok()?, args)?;
+            Some((command, call.database, args))
+        });
+        let (mut tally, mut least_bytes, mut has_write) = (ReplyTally::default(), 0, false);
+        for (command, database, args) in steps {
+            has_write |= command.is_write();
+            if !command.is_write() || returns_data(&command, args) {
+                let keys = command.keys.indexes(args).filter_map(|at| args.get(at));
+                let keys = keys.filter(|_| database < state.keyspace.databases());
+                for entry in
+                    keys.filter_map(|key| Some((key, state.keyspace.entry(database, key)?)))
+                {
+                    let size = tally.add(entry, &command, args, state.time_ms);
+                    least_bytes += size.least_bytes;
+                    if size.popped > 0 {
+                        break;
+                    }
+                }
+            }
+            if matches!(item, LoggedItem::Transaction(..)) {
+                tally.note_changes(&command, args);
+            }
+        }
+        if has_write && least_bytes > limit_bytes {
+            refused.push(request);
+        }
+        request += 1;
+        reader.forget_args();
+    }
+    (!refused.is_empty()).then(|| with_refusals(proposal, &refused).ok())?
 }
 
 /// The number of databases that an entry may name. From level 8, the group adds those that it lacks.

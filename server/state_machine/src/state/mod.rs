@@ -58,7 +58,7 @@ pub use entry::{
 };
 pub(crate) use entry::{ItemReader, LoggedItem, LoggedStep};
 pub use entry_name::{EntryName, commands_of};
-pub use examine::{examine_proposal, is_of_clients, only_removes};
+pub use examine::{examine_proposal, is_of_clients, only_removes, refusing_long_replies};
 pub use execute::{
     Environment, ExecuteError, Executor, LocalClients, ProxiedReply, Ran, ReplyLimits, ReplySink,
     RequestPlace, Stopwatch, TimedCommand, as_sent, decode_replies, execute_single, may_be_slow,

@@ -210,10 +210,6 @@ impl EntryBuilder {
         }
         if let Some(budget) = room.budget.filter(|_| head.level >= Level::V7) {
             own.budget(budget);
-            let limit = shared.tuning().reply_limits.pop_bytes();
-            if let Some(bytes) = limit.filter(|_| head.level >= Level::V9) {
-                own.reply_limit(bytes);
-            }
         }
         if head.level >= Level::V8
             && draft.housekeeping.seal.is_none()

@@ -114,7 +114,6 @@ impl Sandbox {
             lacks_memory: false,
             growth_left: &mut self.growth_left,
             is_tiered: false,
-            reply_limit: None,
         }
     }
 }

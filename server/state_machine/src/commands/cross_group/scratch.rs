@@ -270,7 +270,6 @@ impl<'a> Scratch<'a> {
             waiters: ctx.waiters,
             growth_left: ctx.growth_left,
             is_tiered: is_batch && ctx.is_tiered,
-            reply_limit: None,
             script: &script,
             may_wait: false,
             lacks_memory: ctx.lacks_memory || part.head.lacks_memory,

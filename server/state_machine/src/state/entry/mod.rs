@@ -24,7 +24,7 @@
 //!           | OFFSET milliseconds i64               visible time minus log time, from here on
 //!           | TIERED_BUDGET growth script           like BUDGET, if keys without a rule can go to disk
 //!           | FAILED write call error               a call of this proposal meets damage, and fails
-//!           | REPLY_LIMIT bytes                     refuse proxied pops that take more
+//!           | TOO_LONG request                      refuse this request of the proposal: its reply would not fit
 //! ```
 //!
 //! Fixed-size numbers are little-endian, the others LEB128; byte strings are preceded by their
@@ -58,7 +58,7 @@
 //! as it was first run. A leader writes entries that all members can read
 //! ([`State::next_level`](super::State::next_level)).
 //!
-//! **Version 8** had no FAILED or REPLY_LIMIT. **Version 7** had no TIER_FULL, REPORTER, OFFSET or
+//! **Version 8** had no FAILED or TOO_LONG. **Version 7** had no TIER_FULL, REPORTER, OFFSET or
 //! TIERED_BUDGET, and no overdrawn prefixes.
 //! **Versions 5 and 6** had no BUDGET, MOMENT or FULL. **Version 4** had no AUTHOR. **Version 3** had no
 //! REFUSE_GROWTH. **Version 2** had no group in its GENESIS, as there was only group 0, and left
@@ -79,6 +79,7 @@ mod tests;
 mod write;
 
 pub use failures::with_failures;
+pub(super) use failures::with_refusals;
 pub use heads::{
     ProposalHead, Proposals, decode_head, decode_proposal_head, is_seal, may_move_keys, moment_of,
     proposals_of, split_proposals,
@@ -118,7 +119,7 @@ const REPORTER: u8 = 16;
 const OFFSET: u8 = 17;
 const TIERED_BUDGET: u8 = 18;
 const FAILED: u8 = 19;
-const REPLY_LIMIT: u8 = 20;
+const TOO_LONG: u8 = 20;
 
 /// The bit of an author that makes it the head of a pipeline.
 const PIPELINE: u64 = 1 << 63;

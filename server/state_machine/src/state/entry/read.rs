@@ -14,8 +14,8 @@ use super::heads::{ProposalHead, VERSION_1, entry_head, origin, proposal_head};
 use super::{
     AUTHOR, BUDGET, COMMAND, DIGEST, ENTRY_VERSION, EVICT, EXPIRE, EntryBytes, EntryHead, FAILED,
     FULL, GENESIS, MOMENT, NO_SPLICES, OFFSET, PIPELINE, PROXIED_COMMAND, PROXIED_TRANSACTION,
-    PipelineHead, REFUSE_GROWTH, REPLY_LIMIT, REPORTER, SEAL, STEP_ANSWERED, STEP_COMMAND,
-    TIER_FULL, TIERED_BUDGET, TRANSACTION, Watched,
+    PipelineHead, REFUSE_GROWTH, REPORTER, SEAL, STEP_ANSWERED, STEP_COMMAND, TIER_FULL,
+    TIERED_BUDGET, TOO_LONG, TRANSACTION, Watched,
 };
 use crate::commands::{CallPlace, MemoryBudget, Shortage};
 
@@ -35,8 +35,6 @@ pub(crate) enum LoggedItem<'a> {
     /// Whether a prefix is over its `MAXMEMORY` from now on.
     Full(&'a [u8], Option<Fullness>),
     Budget(MemoryBudget),
-    /// The size above which a proxied pop is refused.
-    ReplyLimit(u64),
     /// See [`moment_of`](super::moment_of). No state depends on it.
     Moment,
     /// The node that reports the entry's keyspace events to Redis Cluster clients.
@@ -61,6 +59,8 @@ pub(crate) enum LoggedItem<'a> {
     Digest(LogIndex, u64),
     /// A call of this proposal that fails, with the description of the damage.
     Failed(CallPlace, &'a [u8]),
+    /// The number of a proxied request of this proposal that is refused, because of its reply.
+    TooLong(usize),
 }
 
 /// A call of a command; [`ItemReader::args`] returns its arguments.
@@ -355,7 +355,7 @@ impl<'a> ItemReader<'a> {
                 script_bytes: reader.varint()?,
                 is_tiered: tag == TIERED_BUDGET,
             }),
-            REPLY_LIMIT => LoggedItem::ReplyLimit(reader.varint()?),
+            TOO_LONG => LoggedItem::TooLong(reader.length()?),
             MOMENT => reader.varint().map(|_| LoggedItem::Moment)?,
             OFFSET => LoggedItem::Offset(ClockOffset(i64::from_le_bytes(reader.array()?))),
             REPORTER => LoggedItem::Reporter(NodeId(reader.varint()?)),

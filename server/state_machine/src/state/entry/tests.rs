@@ -39,7 +39,7 @@ fn item_text(reader: &ItemReader<'_>, item: &LoggedItem<'_>) -> String {
         LoggedItem::Reporter(node) => format!("reporter {}", node.0),
         LoggedItem::RefuseGrowth(_) => "refuse growth".to_owned(),
         LoggedItem::Budget(budget) => format!("{budget:?}"),
-        LoggedItem::ReplyLimit(bytes) => format!("reply limit {bytes}"),
+        LoggedItem::TooLong(request) => format!("too long {request}"),
         LoggedItem::Author(number) => format!("author {number}"),
         LoggedItem::Pipeline(head) => format!("{head:?}"),
         LoggedItem::Expire(limit) => format!("expire {limit}"),

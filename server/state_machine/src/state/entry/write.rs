@@ -15,8 +15,8 @@ use super::super::Member;
 use super::{
     AUTHOR, BUDGET, COMMAND, DIGEST, EVICT, EXPIRE, EntryHead, FULL, GENESIS,
     MAX_PENDING_PROPOSALS, MOMENT, OFFSET, Origin, PROPOSAL_HEAD_BYTES, PROXIED_COMMAND,
-    PROXIED_TRANSACTION, PipelineHead, ProxiedStep, REFUSE_GROWTH, REPLY_LIMIT, REPORTER, SEAL,
-    STEP_ANSWERED, STEP_COMMAND, TIER_FULL, TIERED_BUDGET, TRANSACTION, Watched,
+    PROXIED_TRANSACTION, PipelineHead, ProxiedStep, REFUSE_GROWTH, REPORTER, SEAL, STEP_ANSWERED,
+    STEP_COMMAND, TIER_FULL, TIERED_BUDGET, TRANSACTION, Watched,
 };
 use crate::commands::{Answers, Keys, MemoryBudget, lookup_logged};
 
@@ -248,12 +248,6 @@ impl<'a> ProposalWriter<'a> {
         });
         put_varint(self.out, budget.growth_bytes);
         put_varint(self.out, budget.script_bytes);
-    }
-
-    /// Adds the size above which the following proxied pops are refused; from level 9 on.
-    pub fn reply_limit(&mut self, bytes: u64) {
-        self.item(REPLY_LIMIT);
-        put_varint(self.out, bytes);
     }
 
     /// Adds the author of the following items; 0 for none, which is the default in each proposal.

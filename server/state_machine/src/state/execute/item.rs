@@ -42,6 +42,8 @@ pub(super) struct Execution<'a> {
     pub(super) next_pipeline: Option<PipelineHead>,
     /// That of the current proposal, if it is proxied.
     pub(super) reply_budget: Option<ReplyBudget>,
+    /// The requests of the current proposal that the leader has refused for their replies.
+    pub(super) too_long: Vec<usize>,
 }
 
 /// Consecutive items that call one command in the same way.
@@ -73,6 +75,7 @@ impl<'a> Execution<'a> {
             let other = self.read_commands(&mut batch)?;
             if batch.is_empty() && other.is_none() {
                 (self.applier.progress.pipeline, self.next_pipeline) = Default::default();
+                self.too_long.clear();
                 sink.end_proposal(&self.applier.view());
                 return Ok(None);
             }
@@ -236,6 +239,8 @@ impl<'a> Execution<'a> {
             sink.commands(|out| {
                 let ran = if let Some(shortage) = applier.shortage_for(command) {
                     Ran::once(out, |out| refuse(shortage.error().clone(), out))
+                } else if self.too_long.contains(&(self.place.request + done)) {
+                    Ran::once(out, |out| refuse(CommandError::REPLY_TOO_LONG, out))
                 } else if let Some(steps_left) = &mut self.steps_left
                     && command.runs_script()
                 {
@@ -327,7 +332,7 @@ impl<'a> Execution<'a> {
             LoggedItem::Budget(budget) => {
                 (applier.progress.budget, self.script.memory_bytes) = (budget, budget.script_bytes);
             }
-            LoggedItem::ReplyLimit(bytes) => applier.progress.reply_limit = Some(bytes),
+            LoggedItem::TooLong(request) => self.too_long.push(request),
             LoggedItem::Author(number) => applier.counters.key_changes.set_author_number(number),
             LoggedItem::Pipeline(head) => self.begin_pipeline(head, sink),
             LoggedItem::Genesis {

@@ -205,6 +205,7 @@ impl Executor {
                 place: RequestPlace::default(),
                 next_pipeline: None,
                 reply_budget: None,
+                too_long: Vec::new(),
             };
             self.run_proposals(execution, suspension, clients)
         };

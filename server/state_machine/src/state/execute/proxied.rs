@@ -69,11 +69,11 @@ impl ReplyLimits {
         }
     }
 
-    /// Returns the size above which a leader has proxied pops refused; `None` if the replies of writes
+    /// Returns the size above which a leader refuses proxied writes; `None` if the replies of writes
     /// are not protected.
     #[must_use]
-    pub fn pop_bytes(self) -> Option<u64> {
-        self.protects_writes.then_some(self.each_bytes as u64)
+    pub fn refused_bytes(self) -> Option<usize> {
+        self.protects_writes.then_some(self.each_bytes)
     }
 
     /// Returns the room for a reply behind `used` bytes of others.

@@ -70,7 +70,9 @@ impl Execution<'_> {
         let refusal = (applier.read_watched(&transaction.watched))
             .map_err(|error| TransactionRefusal::Failed(error.aborting_exec()))
             .and_then(|()| applier.view().check_transaction(&transaction.watched, all));
-        let no_memory = shortage.map(|it| it.error().clone()).or(room.err());
+        let is_too_long = self.too_long.contains(&self.place.request);
+        let no_memory = (shortage.map(|it| it.error().clone()).or(room.err()))
+            .or_else(|| is_too_long.then_some(CommandError::REPLY_TOO_LONG));
         let no_memory = no_memory.map(|it| TransactionRefusal::Failed(it.aborting_exec()));
         if let Some(refusal) = refusal.err().or(no_memory) {
             let is_served = !matches!(refusal, TransactionRefusal::NotServed(_));

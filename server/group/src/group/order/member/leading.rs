@@ -16,6 +16,7 @@ use bailiwick_replication::{ConfigurationId, Level, LogIndex, NodeId};
 use bailiwick_state_machine::commands::{CommandError, may_claim};
 use bailiwick_state_machine::state::{
     MAX_DATABASES, ProposalHead, commands_of, examine_proposal, may_move_keys,
+    refusing_long_replies,
 };
 
 use self::spliced::SplicedEntries;
@@ -555,15 +556,24 @@ impl Member {
         }
         let (databases, level) = (self.databases(), self.next_level());
         let mut unfit: Vec<(ProposalHead, String)> = Vec::new();
+        let limit_bytes = self.shared.tuning().reply_limits.refused_bytes();
+        let state = self.shared.state.read();
         self.forwarded.retain_mut(|forwarded| {
             if !forwarded.is_fit {
                 match examine_proposal(&forwarded.proposal, databases, level) {
                     Ok(()) => forwarded.is_fit = true,
                     Err(reason) => unfit.push((forwarded.head, reason)),
                 }
+                if forwarded.head.origin.is_proxied()
+                    && let Some(bytes) = limit_bytes.filter(|_| level >= Level::V9)
+                    && let Some(marked) = refusing_long_replies(&forwarded.proposal, &state, bytes)
+                {
+                    forwarded.proposal = marked.into();
+                }
             }
             forwarded.is_fit
         });
+        drop(state);
         for (head, reason) in unfit {
             self.refuse_forwarded(&head, &reason);
         }
