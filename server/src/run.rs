@@ -67,6 +67,8 @@ const MEMORY_DIR_MIN_BYTES: u64 = 16 << 20;
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval between two checks whether the node lets clients in.
 const OPEN_POLL: Duration = Duration::from_millis(5);
+/// A start ends with at most this many threads, which follow after clients have been let in.
+const LATE_THREADS: usize = 4;
 
 /// Reason why the node did not start.
 #[derive(Debug, thiserror::Error)]
@@ -275,6 +277,8 @@ impl Running {
             Some(data) if !now.has_memory_shards() => Takeover::prepare(data, now)?,
             _ => Takeover::without_log(now)?,
         };
+        // Once clients are served, a lack of room must not end the node.
+        let _threads = threads::reserve(LATE_THREADS)?;
         let entrance = Arc::<Entrance>::default();
         self.node.entrance.get_or_init(|| entrance.clone());
         match (membership, data) {

@@ -1,24 +1,21 @@
 //! Threads for work that blocks, on behalf of code that must not.
 //!
-//! Tokio's own pool ends the process if the system has no room for another thread. Here the work is
-//! refused instead, and the spare threads of the pool serve a few callers even then.
+//! Tokio's own pool ends the process if the system has no room for another thread. Here the work
+//! runs on the spare threads of the node's common pool then, and is refused if they stay busy.
 
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::thread_pool::Job;
-use crate::{NodeScope, ThreadPool};
+use crate::ThreadPool;
 
-/// Maximum number of a node's jobs that run at the same time.
-const THREADS_MAX: usize = 4096;
-/// Enough for the status, whose command waits for the node's own report.
-const SPARES: usize = 2;
-/// Maximum time for which work waits for a thread, and the time between two attempts.
+/// Maximum number of a node's jobs that wait or run at the same time.
+const JOBS_MAX: usize = 4096;
+/// Maximum time for which work waits for a thread.
 const PATIENCE: Duration = Duration::from_secs(1);
-const RETRY: Duration = Duration::from_millis(10);
 
 /// No thread was free, and none could be started. The work has not begun.
 #[derive(Debug)]
@@ -30,22 +27,13 @@ impl From<NoThread> for io::Error {
     }
 }
 
-/// The pool of one node.
-struct BlockingPool(Arc<ThreadPool>);
-
-impl Default for BlockingPool {
-    fn default() -> Self {
-        Self(ThreadPool::with_spares("blocking", SPARES))
-    }
-}
-
 /// Starts the spare threads of this node, while there is room.
 pub fn start_spares() {
-    NodeScope::part::<BlockingPool>().0.start_spares();
+    ThreadPool::common().start_spares();
 }
 
-/// Runs work on another thread, and returns its result. Work that has begun continues if the future
-/// is dropped.
+/// Runs work on another thread, and returns its result. The work is done even if the future is
+/// dropped.
 ///
 /// # Errors
 /// It has waited in vain for a thread.
@@ -62,33 +50,35 @@ pub async fn run<T: Send + 'static>(
 pub async fn start<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<impl Future<Output = T>, NoThread> {
-    let (sender, result) = oneshot::channel();
-    wait_for_thread(Box::new(move || drop(sender.send(work())))).await?;
+    let ((sender, result), (taken, is_taken)) = (oneshot::channel(), oneshot::channel::<()>());
+    // Whoever takes it out decides whether it runs: the thread, or the caller that gives up.
+    let offer = Arc::new(Mutex::new(Some(work)));
+    let offered = offer.clone();
+    try_start(move || {
+        let work = offered.lock().take();
+        drop(taken);
+        if let Some(work) = work {
+            drop(sender.send(work()));
+        }
+    })?;
+    if ThreadPool::common().has_backlog()
+        && tokio::time::timeout(PATIENCE, is_taken).await.is_err()
+        && offer.lock().take().is_some()
+    {
+        return Err(NoThread);
+    }
     Ok(async { result.await.expect("the pool runs each job that it takes") })
 }
 
-/// Starts work without a result, for a caller that cannot wait.
+/// Has work without a result done as soon as there is a thread, for a caller that cannot wait.
 ///
 /// # Errors
-/// There is no thread for it now.
+/// Too much work waits or runs already.
 pub fn try_start(work: impl FnOnce() + Send + 'static) -> Result<(), NoThread> {
-    try_run(Box::new(work)).map_err(|_| NoThread)
-}
-
-async fn wait_for_thread(mut job: Job) -> Result<(), NoThread> {
-    let deadline = Instant::now() + PATIENCE;
-    while let Err(refused) = try_run(job) {
-        if Instant::now() >= deadline {
-            return Err(NoThread);
-        }
-        job = refused;
-        tokio::time::sleep(RETRY).await;
+    let pool = ThreadPool::common();
+    if pool.unfinished() >= JOBS_MAX {
+        return Err(NoThread);
     }
+    pool.run(work);
     Ok(())
-}
-
-fn try_run(job: Job) -> Result<(), Job> {
-    NodeScope::part::<BlockingPool>()
-        .0
-        .try_run(job, THREADS_MAX)
 }

@@ -4,10 +4,11 @@
 //! therefore block for as long as it likes. The number of threads is bounded by that of the tasks,
 //! each of which has one job at a time.
 //!
-//! A pool keeps *spare* threads when it has nothing to do, so that its work goes on if other
-//! processes use up the system's limit on threads meanwhile.
+//! Pools keep *spare* threads, so that work goes on if other processes use up the system's limit on
+//! threads. A pool that gets no new thread borrows one from the node's *common* pool. It borrows
+//! only one, and for one job at a time, so that no kind of work takes them all.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::thread::{self, Thread};
 use std::time::Instant;
@@ -17,7 +18,11 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use crate::threads::{self, IDLE_FOR};
 use crate::{NodeScope, Task};
 
-pub(crate) type Job = Box<dyn FnOnce() + Send>;
+/// Two for the status, whose command waits for the node's own report, and two that long work such
+/// as a checkpoint or a move may borrow meanwhile.
+const COMMON_SPARES: usize = 4;
+
+type Job = Box<dyn FnOnce() + Send>;
 
 /// Threads of one name, which come and go with their jobs.
 pub struct ThreadPool {
@@ -36,7 +41,23 @@ struct PoolState {
     unfinished: usize,
     /// Number of jobs for which no thread could be started.
     unstaffed: usize,
+    /// When a job last found no thread.
+    refused_at: Option<Instant>,
+    /// Whether it has a thread of the common pool, or waits for one.
+    is_borrowing: bool,
 }
+
+/// The pool of a node that lends threads to the others.
+struct CommonPool(Arc<ThreadPool>);
+
+impl Default for CommonPool {
+    fn default() -> Self {
+        Self(ThreadPool::with_spares("blocking", COMMON_SPARES))
+    }
+}
+
+#[derive(Default)]
+struct NamedPools(Mutex<BTreeMap<&'static str, Arc<ThreadPool>>>);
 
 /// The pools of a node that have jobs for which no thread could be started.
 #[derive(Default)]
@@ -49,7 +70,20 @@ impl ThreadPool {
         Self::with_spares(name, 1)
     }
 
-    pub(crate) fn with_spares(name: &'static str, spares: usize) -> Arc<Self> {
+    /// The node's pool of this name, for occasional work. It keeps no spare.
+    #[must_use]
+    pub fn named(name: &'static str) -> Arc<Self> {
+        let pools = NodeScope::part::<NamedPools>();
+        let mut pools = pools.0.lock();
+        let create = || Self::with_spares(name, 0);
+        pools.entry(name).or_insert_with(create).clone()
+    }
+
+    pub(crate) fn common() -> Arc<Self> {
+        NodeScope::part::<CommonPool>().0.clone()
+    }
+
+    fn with_spares(name: &'static str, spares: usize) -> Arc<Self> {
         Arc::new(Self {
             name,
             spares,
@@ -58,7 +92,7 @@ impl ThreadPool {
         })
     }
 
-    /// Runs a job on an idle thread, or on a new one.
+    /// Runs a job on an idle thread, a new one or a borrowed one, or else when one is free.
     pub fn run(self: &Arc<Self>, job: impl FnOnce() + Send + 'static) {
         let mut inner = self.inner.lock();
         inner.jobs.push_back(Box::new(job));
@@ -66,18 +100,22 @@ impl ThreadPool {
         self.staff(inner);
     }
 
-    /// Runs a job at once, or hands it back if that would take more than `threads_max` threads, or
-    /// one for which the system has no room.
-    pub(crate) fn try_run(self: &Arc<Self>, job: Job, threads_max: usize) -> Result<(), Job> {
-        let mut inner = self.inner.lock();
-        match inner.idle.pop() {
-            Some(idle) => idle.unpark(),
-            None if inner.unfinished < threads_max && self.start_thread() => {}
-            None => return Err(job),
-        }
-        inner.jobs.push_back(job);
-        inner.unfinished += 1;
-        Ok(())
+    /// Whether a job has found no thread lately. Jobs should then not keep theirs while they wait.
+    #[must_use]
+    pub fn is_short(&self) -> bool {
+        self.inner.lock().is_short()
+    }
+
+    /// Whether jobs wait for want of a thread. One that could go on for long should then make way.
+    #[must_use]
+    pub fn has_backlog(&self) -> bool {
+        let inner = self.inner.lock();
+        !inner.jobs.is_empty() && inner.is_short()
+    }
+
+    /// Number of jobs that wait or run.
+    pub(crate) fn unfinished(&self) -> usize {
+        self.inner.lock().unfinished
     }
 
     /// Starts the spare threads before there is work.
@@ -116,11 +154,43 @@ impl ThreadPool {
             return;
         }
         let mut inner = self.inner.lock();
+        inner.refused_at = Some(Instant::now());
         inner.unstaffed += 1;
         if inner.unstaffed == 1 {
             let pools = NodeScope::part::<UnstaffedPools>();
             pools.0.lock().push(self.clone());
         }
+        self.borrow_thread(inner);
+    }
+
+    /// Has the common pool run the next job, if there is one and no thread is borrowed yet.
+    fn borrow_thread(self: &Arc<Self>, mut inner: MutexGuard<'_, PoolState>) {
+        let common = Self::common();
+        if inner.is_borrowing || inner.jobs.is_empty() || Arc::ptr_eq(self, &common) {
+            return;
+        }
+        inner.is_borrowing = true;
+        drop(inner);
+        let pool = self.clone();
+        common.run(move || {
+            let mut inner = pool.inner.lock();
+            pool.run_next(&mut inner);
+            inner.is_borrowing = false;
+            pool.borrow_thread(inner);
+        });
+    }
+
+    /// Returns false if no job waits.
+    fn run_next(&self, inner: &mut MutexGuard<'_, PoolState>) -> bool {
+        let Some(job) = inner.jobs.pop_front() else {
+            return false;
+        };
+        MutexGuard::unlocked(inner, job);
+        inner.unfinished -= 1;
+        if inner.unfinished == 0 {
+            self.drained.notify_all();
+        }
+        true
     }
 
     /// Returns false if the system has no room.
@@ -141,12 +211,7 @@ impl ThreadPool {
         let mut inner = self.inner.lock();
         let (mut ends_at, mut has_worked) = (Instant::now() + IDLE_FOR, false);
         loop {
-            while let Some(job) = inner.jobs.pop_front() {
-                MutexGuard::unlocked(&mut inner, job);
-                inner.unfinished -= 1;
-                if inner.unfinished == 0 {
-                    self.drained.notify_all();
-                }
+            while self.run_next(&mut inner) {
                 (ends_at, has_worked) = (Instant::now() + IDLE_FOR, true);
             }
             if Instant::now() >= ends_at {
@@ -167,6 +232,12 @@ impl ThreadPool {
     fn lacks_spare(self: &Arc<Self>, inner: &PoolState) -> bool {
         let is_in_use = Arc::strong_count(self) > 1 && !NodeScope::current().has_ended();
         is_in_use && inner.idle.len() < self.spares
+    }
+}
+
+impl PoolState {
+    fn is_short(&self) -> bool {
+        self.refused_at.is_some_and(|at| at.elapsed() < IDLE_FOR)
     }
 }
 

@@ -1,6 +1,9 @@
 //! Threads of the process, with stacks large enough for scripts.
 
+use std::cell::RefCell;
 use std::io;
+use std::marker::PhantomData;
+use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle, Scope, ScopedJoinHandle};
 use std::time::Duration;
 
@@ -16,6 +19,32 @@ pub const SCRIPT_STACK_BYTES: usize = 16 << 20;
 /// Time without work after which a thread that was started on demand ends.
 pub const IDLE_FOR: Duration = Duration::from_secs(5);
 
+type Work = Box<dyn FnOnce() + Send>;
+
+thread_local! {
+    static RESERVED: RefCell<Vec<ReservedThread>> = RefCell::default();
+}
+
+/// A thread that waits for its work, and ends if the sender is dropped.
+struct ReservedThread {
+    work: mpsc::Sender<Work>,
+    handle: JoinHandle<()>,
+}
+
+/// Threads that [`spawn`] on the calling thread falls back on, until this is dropped.
+#[must_use]
+pub struct Reservation {
+    /// Number of threads that belong to earlier reservations.
+    earlier: usize,
+    of_thread: PhantomData<*const ()>,
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        RESERVED.with_borrow_mut(|all| all.truncate(self.earlier));
+    }
+}
+
 /// Starts a thread on which scripts may run.
 ///
 /// # Errors
@@ -28,8 +57,19 @@ pub fn spawn(
 }
 
 /// Not generic, so that the standard library's code for threads is compiled once.
-fn spawn_boxed(name: String, run: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>> {
-    spawn_with_result(name, run)
+fn spawn_boxed(name: String, run: Work) -> io::Result<JoinHandle<()>> {
+    // A start that fails drops its closure.
+    let kept = Arc::new(Mutex::new(Some(run)));
+    let run = move || {
+        let run = kept.lock().take();
+        run.expect("only one thread is started")();
+    };
+    spawn_with_result(name, run.clone()).or_else(|error| {
+        let reserved = RESERVED.with_borrow_mut(Vec::pop).ok_or(error)?;
+        let sent = reserved.work.send(Box::new(run));
+        sent.expect("the thread waits for its work");
+        Ok(reserved.handle)
+    })
 }
 
 /// Like [`spawn`], for a thread that returns a value.
@@ -55,24 +95,26 @@ pub fn spawn_scoped<'scope, T: Send + 'scope>(
     builder(name.into()).spawn_scoped(scope, in_current_node(run))
 }
 
-/// Checks that the system has room for some more threads, by starting and ending them.
+/// Starts threads in advance, for a change that cannot be undone halfway. A mere check for room
+/// would not keep other processes from taking it.
 ///
 /// # Errors
-/// It has not.
-pub fn check_room(count: usize) -> io::Result<()> {
-    let gate = Mutex::new(());
-    thread::scope(|scope| {
-        let closed = gate.lock();
-        let probes = (0..count).map(|_| spawn_scoped(scope, "probe", || drop(gate.lock())));
-        let probes: io::Result<Vec<_>> = probes.collect();
-        drop(closed);
-        // The end of the scope would not wait until the threads have gone.
-        probes?.into_iter().for_each(|probe| drop(probe.join()));
-        Ok(())
-    })
+/// The system has no room for so many.
+pub fn reserve(count: usize) -> io::Result<Reservation> {
+    let reservation = Reservation {
+        earlier: RESERVED.with_borrow(Vec::len),
+        of_thread: PhantomData,
+    };
+    for _ in 0..count {
+        let (work, given) = mpsc::channel::<Work>();
+        let wait = move || given.recv().map_or((), |run| run());
+        let handle = spawn_with_result("reserved", wait)?;
+        RESERVED.with_borrow_mut(|all| all.push(ReservedThread { work, handle }));
+    }
+    Ok(reservation)
 }
 
-/// Like `spawn`, for the start of the node, or after [`check_room`].
+/// Like `spawn`, for the start of the node, or with a [`Reservation`].
 pub fn spawn_early(name: &str, run: impl FnOnce() + Send + 'static) -> JoinHandle<()> {
     spawn(name, run).expect("the system has room for a few threads at the start")
 }

@@ -4,7 +4,7 @@
 use bailiwick_frame::Args;
 use bailiwick_group::group::{Group, Kill};
 use bailiwick_keyspace::parse_canonical_int;
-use bailiwick_runtime::threads;
+use bailiwick_runtime::ThreadPool;
 use bailiwick_services::backup::{Saving, check_open_keys, own_groups};
 use bailiwick_settings::clock;
 use bailiwick_settings::config::{Storage, is_writable};
@@ -131,8 +131,7 @@ pub(super) fn background_save(context: &mut NodeContext<'_>) -> NodeOutcome {
         });
         let _ = saving.write(&node.settings.load_full());
     };
-    threads::spawn("save", save)
-        .map_err(|error| CommandError::composed(format!("ERR Background save failed: {error}")))?;
+    ThreadPool::named("save").run(save);
     context.encoder().simple(answer);
     Ok(Flow::Continue)
 }

@@ -13,7 +13,7 @@ use std::time::Instant;
 
 use bailiwick_group::group::Group;
 use bailiwick_keyspace::{Elements, Entry, ObjectRef, ValueRef};
-use bailiwick_runtime::threads;
+use bailiwick_runtime::ThreadPool;
 use bailiwick_state_machine::commands::StringRef;
 use parking_lot::Mutex;
 
@@ -118,7 +118,8 @@ impl KeySizes {
                     kept_until: Some(Instant::now() + began.elapsed() * PAUSE_FACTOR),
                 };
             };
-            last.is_renewing = threads::spawn("keysizes", renew).is_ok();
+            last.is_renewing = true;
+            ThreadPool::named("keysizes").run(renew);
         }
         last.counts.clone()
     }

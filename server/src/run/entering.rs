@@ -61,6 +61,8 @@ impl Entrance {
         only_group(node)?
             .check_empty()
             .map_err(JoinError::Refused)?;
+        // The wait for a seed can be long. A node that starts may also try with less room.
+        let _threads = reserve_threads().ok();
         let (mut prepared, mut report_at) = (None, Instant::now());
         while !node.attention.has(Condition::Closing) {
             let (mut reasons, mut is_refused) = (Vec::new(), false);
@@ -177,7 +179,7 @@ impl ClusterEntrance for Entrance {
         client: Option<Address>,
     ) -> Result<(), JoinError> {
         let _turn = self.take_turn()?;
-        check_threads()?;
+        let _threads = reserve_threads()?;
         self.found_as(node, applicant(node, Vec::from_iter(client))?, name)
     }
 
@@ -190,7 +192,7 @@ impl ClusterEntrance for Entrance {
             drop(turn);
             return meet_all(node, roster, address, &password);
         }
-        check_threads()?;
+        let _threads = reserve_threads()?;
         let applicant = applicant(node, vec![address.clone()])?;
         match (
             Seed::at(address, &applicant.security, &password)?,
@@ -230,8 +232,8 @@ fn only_group(node: &Node) -> Result<&Arc<Group>, JoinError> {
 }
 
 /// Entering cannot be undone halfway, so a node without room for its threads does not begin.
-fn check_threads() -> Result<(), JoinError> {
-    threads::check_room(MEMBER_THREADS).map_err(|error| {
+fn reserve_threads() -> Result<threads::Reservation, JoinError> {
+    threads::reserve(MEMBER_THREADS).map_err(|error| {
         JoinError::Unavailable(format!(
             "a cluster needs room for {MEMBER_THREADS} more threads on this node: {error}"
         ))

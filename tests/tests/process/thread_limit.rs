@@ -3,6 +3,8 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpListener;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
 
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::name_server::NameServer;
@@ -34,6 +36,81 @@ fn commands_that_block_use_the_spare_threads_or_are_refused() {
     assert!(client.call("CLUSTER FOUND").contains("more threads"));
     limit.set_reached(false).unwrap();
     assert_eq!(client.call("CLUSTER FOUND"), "+OK");
+}
+
+#[test]
+fn read_only_scripts_and_saves_borrow_a_thread() {
+    let limit = limit();
+    let server = start(&limit);
+    let mut client = server.lines();
+    limit.set_reached(true).unwrap();
+    let script = "EVAL_RO \"for i = 1, 1000000 do end return 7\" 0";
+    for _ in 0..3 {
+        assert_eq!(client.call(script), ":7");
+    }
+    assert_eq!(client.call("SET k v"), "+OK");
+    assert_eq!(client.call("BGSAVE"), "+Background saving started");
+    wait_until("the save", || {
+        let info = client.call("INFO persistence");
+        info.contains("rdb_changes_since_last_save:0") && info.contains("rdb_bgsave_in_progress:0")
+    })
+    .unwrap();
+}
+
+#[test]
+fn groups_are_created_and_take_turns_although_none_falls_quiet() {
+    const GROUPS: usize = 8;
+    let (limit, mut options) = (limit(), Options::direct(1));
+    options.through.insert(1, limit.through());
+    let cluster = Cluster::start(&options).unwrap();
+    let mut admin = cluster.lines(1);
+    limit.set_reached(true).unwrap();
+    for group in 0..GROUPS {
+        for order in [
+            format!("GROUP CREATE g{group} NODES 1"),
+            format!("PREFIX CREATE {group}: GROUP g{group}"),
+        ] {
+            assert_eq!(admin.call(&order), "+OK", "{order}");
+        }
+    }
+    let served = &AtomicUsize::new(0);
+    thread::scope(|scope| {
+        for group in 0..GROUPS {
+            let mut client = cluster.lines(1);
+            scope.spawn(move || {
+                wait_until("all groups have served", || {
+                    let count = client.call(&format!("INCR {group}:n"));
+                    served.fetch_add(usize::from(count == ":5"), Ordering::Relaxed);
+                    let read = format!("EVAL_RO \"return redis.call('GET', KEYS[1])\" 1 {group}:n");
+                    assert!(client.call(&read).starts_with('$'), "{count}");
+                    served.load(Ordering::Relaxed) == GROUPS
+                })
+                .unwrap();
+            });
+        }
+    });
+}
+
+#[test]
+fn a_node_enters_a_cluster_although_its_room_is_taken_meanwhile() {
+    let limit = limit();
+    let founder = Launch::unsynced().unwrap().args(["--found", "shop"]);
+    let (founder, server) = (founder.start().unwrap(), start(&limit));
+    assert_eq!(founder.lines().call("SET k v"), "+OK");
+    founder.stop().unwrap();
+    let mut client = server.lines();
+    let reserved = || {
+        let tasks = fs::read_dir(format!("/proc/{}/task", server.pid())).unwrap();
+        let names = tasks.filter_map(|it| fs::read(it.ok()?.path().join("comm")).ok());
+        names.filter(|it| it == b"reserved\n").count()
+    };
+    wait_until("the start is over", || reserved() == 0).unwrap();
+    client.send(&format!("CLUSTER MEET 127.0.0.1 {}", founder.port()));
+    wait_until("the threads are reserved", || reserved() == 32).unwrap();
+    limit.set_reached(true).unwrap();
+    founder.signal(libc::SIGCONT).unwrap();
+    assert_eq!(client.read(), "+OK");
+    assert_eq!(client.call("GET k"), "$1|v");
 }
 
 #[test]

@@ -28,7 +28,7 @@ use bailiwick_directory::node_key::PublicKey;
 use bailiwick_group::attention::{Attention, Condition};
 use bailiwick_group::group::{Host, NodeServices};
 use bailiwick_group::service::Service;
-use bailiwick_runtime::threads;
+use bailiwick_runtime::{ThreadPool, threads};
 pub use request::RemoteRequest;
 
 const REQUEST: u8 = 1;
@@ -186,7 +186,7 @@ impl RemoteCalls {
 }
 
 impl Attached {
-    /// Starts a thread that answers; false if there is no room for one.
+    /// Answers on another thread; false if too many calls are under way.
     fn serve(
         self: &Arc<Self>,
         (from, number): (NodeId, u64),
@@ -199,11 +199,12 @@ impl Attached {
             this.served.fetch_sub(1, Ordering::Relaxed);
         };
         let has_room = self.served.fetch_add(1, Ordering::Relaxed) < SERVED_MAX;
-        let is_started = has_room && threads::spawn("remote-call", answer).is_ok();
-        if !is_started {
+        if has_room {
+            ThreadPool::named("remote-call").run(answer);
+        } else {
             self.served.fetch_sub(1, Ordering::Relaxed);
         }
-        is_started
+        has_room
     }
 
     /// Appends the reply to `bytes`.

@@ -71,7 +71,7 @@ use bailiwick_authority::authority::FamilyStage;
 use bailiwick_authority::authority::Phase;
 use bailiwick_keyspace::slot_range::prefix_of;
 use bailiwick_replication::{GroupId, Level};
-use bailiwick_runtime::{Backoff, ChangeSignal, NextTurn, Task, Wait, threads, ticks, wait};
+use bailiwick_runtime::{Backoff, ChangeSignal, NextTurn, Task, ThreadPool, Wait, ticks, wait};
 use bailiwick_state_machine::state::State;
 use parking_lot::Mutex;
 
@@ -439,15 +439,11 @@ fn look(handoffs: &Arc<Handoffs>, node: &Arc<NodeCore>) -> usize {
             continue;
         };
         rivals.push(lane);
-        let (spawned, jobs, job_node) = (key.clone(), handoffs.clone(), node.clone());
-        let started = threads::spawn("handoff", move || {
-            let end = job::run(&jobs, &job_node, &spawned, &progress);
-            jobs.note_end(&job_node, &spawned, &end);
+        let (handoffs, node) = (handoffs.clone(), node.clone());
+        ThreadPool::named("handoff").run(move || {
+            let end = job::run(&handoffs, &node, &key, &progress);
+            handoffs.note_end(&node, &key, &end);
         });
-        if let Err(error) = started {
-            let reason = format!("no thread: {error}");
-            handoffs.note_end(node, &key, &End::Failed(reason));
-        }
     }
     wanted.unsettled
 }

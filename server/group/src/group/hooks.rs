@@ -52,6 +52,7 @@ pub struct GroupHooks {
 pub struct GroupThreads {
     pub(crate) replicas: Arc<ThreadPool>,
     pub(crate) checkpoints: Arc<ThreadPool>,
+    pub(crate) scripts: Arc<ThreadPool>,
 }
 
 impl GroupThreads {
@@ -65,6 +66,7 @@ impl Default for GroupThreads {
         Self {
             replicas: ThreadPool::new("replica"),
             checkpoints: ThreadPool::new("checkpoint"),
+            scripts: ThreadPool::new("scripts"),
         }
     }
 }

@@ -485,7 +485,6 @@ impl Group {
     /// Lets the group's threads finish their work and end; the log is synced afterwards.
     pub fn close(&self) {
         self.shared.script_monitor.kill_any();
-        self.shared.read_scripts.close();
         self.alone.iter().for_each(|alone| alone.queue.close());
         self.replica.get().into_iter().for_each(GroupReplica::close);
         self.checkpoints.close();

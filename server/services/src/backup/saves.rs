@@ -9,7 +9,7 @@ use bailiwick_cluster::routing::listing::{ListingVerdict, judge};
 use bailiwick_frame::error_reason;
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::Rests;
-use bailiwick_runtime::{Task, threads};
+use bailiwick_runtime::{Task, ThreadPool};
 use bailiwick_settings::clock;
 use bailiwick_settings::config::{Settings, Storage};
 use bailiwick_state_machine::commands::CommandError;
@@ -100,9 +100,7 @@ impl Saves {
         }
         let saving = Saving::begin(core, self, clock::now_ms() - age_ms);
         // A failure is logged, and shown by INFO.
-        if let Err(error) = threads::spawn("save", move || drop(saving.write(&settings))) {
-            tracing::error!(%error, "no thread could be started to write the RDB file");
-        }
+        ThreadPool::named("save").run(move || drop(saving.write(&settings)));
     }
 
     /// Asks for a file at the shutdown, even without save points.

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bailiwick_replication::NodeId;
 use bailiwick_replication::link::Frame;
@@ -31,22 +31,32 @@ impl Host {
             host.router.continuity.tick();
             NextTurn::After(ticks::until_next(interval))
         });
-        self.repeat("replica-watch", |host| {
-            host.router.continuity.tick();
-            ticks::note_elapsed(if host.is_bystander() {
-                BYSTANDER_INTERVAL
-            } else {
-                LOOK
-            });
-            host.scheduler.look(&host.links, &host.wal);
-            NextTurn::Tick(LOOK)
+        // Turns can be due more often than looks, which are counted.
+        let (mut looked_at, mut next_turns) = (Instant::now(), None);
+        self.repeat("replica-watch", move |host| {
+            if next_turns.is_none() || looked_at.elapsed() >= LOOK {
+                looked_at = Instant::now();
+                host.look_at_replicas();
+            }
+            next_turns = host.scheduler.give_due_turns();
+            next_turns.map_or(NextTurn::Tick(LOOK), NextTurn::After)
         });
+    }
+
+    fn look_at_replicas(&self) {
+        self.router.continuity.tick();
+        ticks::note_elapsed(if self.is_bystander() {
+            BYSTANDER_INTERVAL
+        } else {
+            LOOK
+        });
+        self.scheduler.look(&self.links, &self.wal);
     }
 
     fn repeat(
         self: &Arc<Self>,
         name: &'static str,
-        turn: impl Fn(&Self) -> NextTurn + Send + 'static,
+        mut turn: impl FnMut(&Self) -> NextTurn + Send + 'static,
     ) {
         let host = Arc::downgrade(self);
         // Groups hand over their leadership during the shutdown.

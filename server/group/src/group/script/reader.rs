@@ -2,19 +2,19 @@
 //! lock of the state.
 //!
 //! So they block neither a connection's thread nor the replica's, and they can be ended
-//! (`monitor`). The caller makes sure that this node's state is new enough. The thread is
-//! started when it is needed, and ends when it has been idle for a while.
+//! (`monitor`). The caller makes sure that this node's state is new enough. The thread comes from a
+//! pool, and returns there when no script waits.
 //!
 //! **Failures.** Writes wait for the lock as long as such a script runs. If the system has no room
-//! for a thread, the client gets an error.
+//! for a thread, the groups of the node take turns on a spare one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bailiwick_replication::GroupId;
-use bailiwick_runtime::threads;
+use bailiwick_runtime::ThreadPool;
 use bailiwick_state_machine::commands::CommandError;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 
 use crate::group::shared::Shared;
 use crate::group::write::refusal::Refusals;
@@ -25,7 +25,6 @@ use crate::proposal::{Proposal, deliver, turn_away};
 #[derive(Default)]
 pub(crate) struct ReadScriptWorker {
     inner: Mutex<ReadScriptQueue>,
-    filled: Condvar,
 }
 
 #[derive(Default)]
@@ -33,28 +32,18 @@ struct ReadScriptQueue {
     /// Each with the group's time at which it reads.
     waiting: VecDeque<(i64, Box<Proposal>)>,
     has_thread: bool,
-    is_closed: bool,
 }
 
 impl ReadScriptWorker {
-    /// Lets the thread finish its queue and end.
-    pub(crate) fn close(&self) {
-        self.inner.lock().is_closed = true;
-        self.filled.notify_one();
-    }
-
     /// Answers the waiting proposals with an error.
     pub fn turn_away(&self, error: &CommandError) {
         let waiting = std::mem::take(&mut self.inner.lock().waiting);
         turn_away(waiting.into_iter().map(|(_, it)| it).collect(), error);
     }
 
-    /// The next proposal; `None` if the thread is to end.
+    /// The next proposal; `None` if the thread is to leave.
     fn take(&self) -> Option<(i64, Box<Proposal>)> {
         let mut inner = self.inner.lock();
-        let is_idle = |it: &mut ReadScriptQueue| it.waiting.is_empty() && !it.is_closed;
-        self.filled
-            .wait_while_for(&mut inner, is_idle, threads::IDLE_FOR);
         let next = inner.waiting.pop_front();
         inner.has_thread = next.is_some();
         next
@@ -76,26 +65,15 @@ impl Shared {
         inner
             .waiting
             .extend(proposals.into_iter().map(|it| (now_ms, it)));
-        if inner.has_thread {
+        if !std::mem::replace(&mut inner.has_thread, true) {
             drop(inner);
-            self.read_scripts.filled.notify_one();
-            return;
+            self.clone().call_script_thread(group);
         }
-        inner.has_thread = true;
-        drop(inner);
-        let shared = self.clone();
-        if let Err(error) = threads::spawn("scripts", move || shared.serve_read_scripts(group)) {
-            tracing::error!(%error, "cannot start the thread for read-only scripts");
-            let mut inner = self.read_scripts.inner.lock();
-            inner.has_thread = false;
-            let mut waiting = Vec::from_iter(inner.waiting.drain(..).map(|(_, it)| it));
-            drop(inner);
-            let error = CommandError::text("ERR the system has no room for another thread");
-            waiting
-                .iter_mut()
-                .for_each(|proposal| proposal.fail(&error));
-            deliver(&mut waiting);
-        }
+    }
+
+    fn call_script_thread(self: Arc<Self>, group: GroupId) {
+        let pool = self.hooks.threads.scripts.clone();
+        pool.run(move || self.serve_read_scripts(group));
     }
 
     fn serve_read_scripts(self: Arc<Self>, group: GroupId) {
@@ -106,6 +84,9 @@ impl Shared {
             answer_without_log(&self, group, now_ms, &mut answered, &Refusals::default());
             drop(occupant);
             deliver(&mut answered);
+            if self.hooks.threads.scripts.has_backlog() {
+                return self.call_script_thread(group);
+            }
         }
     }
 }

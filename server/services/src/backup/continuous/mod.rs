@@ -56,8 +56,9 @@ pub struct Backups {
     pub captures: Captures,
     report: ArcSwapOption<BackupReport>,
     is_closed: AtomicBool,
-    /// It returns whether the last writes were uploaded.
-    thread: Mutex<Option<JoinHandle<bool>>>,
+    thread: Mutex<Option<JoinHandle<()>>>,
+    /// Whether the thread has ended with the last writes uploaded.
+    has_uploaded_all: AtomicBool,
     /// Callers that the supervisor has not yet passed on; `None` unless uploads may follow.
     waiters: Mutex<Option<Vec<RoundWaiter>>>,
 }
@@ -165,11 +166,11 @@ impl Backups {
             supervisor.look(&settings());
             let wait = Wait::at_most(OWN_UPLOADS_FIRST).every(LOOK_AT_SHUTDOWN);
             supervisor.finish_own_uploads(waiters.unwrap_or_default(), &wait);
-            supervisor.finish_all_uploads(&Wait::unlimited().every(LOOK_AT_SHUTDOWN))
+            let wait = Wait::unlimited().every(LOOK_AT_SHUTDOWN);
+            let is_complete = supervisor.finish_all_uploads(&wait);
+            this.has_uploaded_all.store(is_complete, Ordering::Release);
         };
-        let thread = threads::spawn_with_result("backup", run);
-        *self.thread.lock() =
-            Some(thread.expect("the system has room for a few threads at the start"));
+        *self.thread.lock() = Some(threads::spawn_early("backup", run));
     }
 
     /// Has the settings looked at now.
@@ -221,7 +222,7 @@ impl Backups {
         };
         let wait = Wait::at_most(LAST_UPLOAD).every(LOOK_AT_SHUTDOWN);
         while !thread.is_finished() && wait.again() {}
-        if !(thread.is_finished() && thread.join().expect("a panic ends the process")) {
+        if !self.has_uploaded_all.load(Ordering::Acquire) {
             tracing::warn!("the last writes may not be in the backup yet");
         }
     }

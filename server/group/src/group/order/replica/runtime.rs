@@ -9,7 +9,7 @@
 //!
 //! The thread holds the lock of the runtime except while it writes. If a write is stalled (`stall`),
 //! a second thread takes the lock and the turns, without writing, until the first is back.
-//! A quiet group gives its thread up (`scheduler`).
+//! A quiet group gives its thread up, and so does any while threads are short (`scheduler`).
 
 mod rounds;
 
@@ -54,6 +54,19 @@ const BYSTANDER_TICK: Duration = Duration::from_secs(1);
 /// A write is stalled after this many election periods, by which time the others take a silent
 /// member for dead.
 const STALL_PERIODS: u64 = 4;
+
+/// Shorter waits are not worth giving up the thread, unless another replica needs it.
+pub(super) const SHORT_WAIT: Duration = Duration::from_millis(5);
+
+/// Why a replica gives up its thread.
+pub(super) enum Leave {
+    /// Its group is quiet.
+    Rest(Rest),
+    /// Threads are short. It needs a turn after this time, or when there is input.
+    Share(Duration),
+    /// Its inbox is closed; work in progress is not finished.
+    End,
+}
 
 /// The state of a replica's thread.
 pub(crate) struct Runtime {
@@ -128,9 +141,8 @@ impl Runtime {
         }
     }
 
-    /// Takes turns until the member may rest. `None` if the inbox is closed; work in progress is not
-    /// finished then.
-    pub(super) fn take_turns(this: &mut MutexGuard<'_, Self>) -> Option<Rest> {
+    /// Takes turns until it gives up the thread.
+    pub(super) fn take_turns(this: &mut MutexGuard<'_, Self>) -> Leave {
         let (shared, wal, inbox) = (this.shared.clone(), this.wal.clone(), this.inbox.clone());
         let (mut proposals, mut events) = (Vec::new(), Vec::new());
         let mut wait = (Duration::ZERO, 1);
@@ -157,7 +169,7 @@ impl Runtime {
                 None => this.pace = Pace::default(),
             }
             if !is_active && let Some(rest) = this.member.rest(boot_ns()) {
-                return Some(rest);
+                return Leave::Rest(rest);
             }
             // The write or round may have unblocked further work, so do not wait.
             wait = if is_active {
@@ -165,8 +177,12 @@ impl Runtime {
             } else {
                 this.wait()
             };
+            let pool = &shared.hooks.threads.replicas;
+            if pool.is_short() && (wait.0 >= SHORT_WAIT || pool.has_backlog()) {
+                return Leave::Share(wait.0);
+            }
         }
-        None
+        Leave::End
     }
 
     /// Takes the turns of the thread whose write is stalled, as long as it is.

@@ -4,6 +4,9 @@
 //! group holds up no other. A quiet one has none. It borrows one for a turn when something arrives
 //! in its inbox, and keeps it if that has woken the group.
 //!
+//! If the system has no room for so many threads, replicas that are awake share the existing ones,
+//! and borrow one for each turn as well.
+//!
 //! One thread, `replica-watch`, looks after all of them: it ends rests, keeps the links of quiet
 //! groups open, and finds a stand-in for a thread whose write is stalled. It waits neither for a
 //! replica nor for the disk.
@@ -11,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bailiwick_replication::link::Links;
 use bailiwick_replication::steady_clock::ClockReadings;
@@ -20,7 +23,7 @@ use bailiwick_runtime::{ThreadPool, ticks};
 use parking_lot::Mutex;
 
 use super::inbox::{Event, Inbox};
-use super::runtime::Runtime;
+use super::runtime::{Leave, Runtime, SHORT_WAIT};
 use crate::group::clock::{SET_MS, boot_ns};
 use crate::group::disk::stall::{LOOK, StallLooks};
 use crate::group::order::member::Rest;
@@ -62,6 +65,8 @@ struct Watched {
     stall_looks: StallLooks,
     /// Its last rest, unless that was ended from here, and the nodes whose links it needs.
     rest: Option<(Rest, Vec<NodeId>)>,
+    /// When it needs a turn, if it has given up its thread although it is awake.
+    due_at: Option<Instant>,
 }
 
 impl Watched {
@@ -94,6 +99,7 @@ impl Scheduler {
             patience,
             stall_looks: StallLooks::default(),
             rest: None,
+            due_at: None,
         };
         self.inner.lock().replicas.insert(id, watched);
         self.clone().resume(task);
@@ -163,6 +169,27 @@ impl Scheduler {
         }
     }
 
+    /// Gives the replicas that share threads the turns that are due. While they do so, returns the
+    /// time after which this has to be called again.
+    pub(crate) fn give_due_turns(&self) -> Option<Duration> {
+        let (now, mut inner) = (Instant::now(), self.inner.lock());
+        for watched in inner.replicas.values_mut() {
+            if watched.due_at.take_if(|at| *at <= now).is_some() {
+                watched.task.inbox.push(Event::Look);
+            }
+        }
+        let pool = &inner
+            .replicas
+            .values()
+            .next()?
+            .task
+            .shared
+            .hooks
+            .threads
+            .replicas;
+        pool.is_short().then_some(SHORT_WAIT)
+    }
+
     /// Ends all rests if the disk is full: leaders have to know before they propose.
     fn check_disk(&self, wal: &Wal) {
         if wal.has_margin().is_err() {
@@ -185,13 +212,23 @@ impl Scheduler {
         loop {
             task.is_resting.store(false, Ordering::Relaxed);
             ticks::note_activity();
-            let Some(rest) = Runtime::take_turns(&mut runtime) else {
-                break;
-            };
-            task.is_resting.store(true, Ordering::Relaxed);
-            let needed = runtime.member.needed_nodes(boot_ns());
-            if let Some(watched) = self.inner.lock().replicas.get_mut(&task.id) {
-                watched.rest = Some((rest, needed));
+            match Runtime::take_turns(&mut runtime) {
+                Leave::Rest(rest) => {
+                    task.is_resting.store(true, Ordering::Relaxed);
+                    let needed = runtime.member.needed_nodes(boot_ns());
+                    if let Some(watched) = self.inner.lock().replicas.get_mut(&task.id) {
+                        (watched.rest, watched.due_at) = (Some((rest, needed)), None);
+                    }
+                }
+                Leave::Share(wait) if wait < SHORT_WAIT => {
+                    return self.clone().resume(task.clone());
+                }
+                Leave::Share(wait) => {
+                    if let Some(watched) = self.inner.lock().replicas.get_mut(&task.id) {
+                        watched.due_at = Some(Instant::now() + wait);
+                    }
+                }
+                Leave::End => break,
             }
             let (scheduler, resumed) = (self.clone(), task.clone());
             if task
@@ -199,6 +236,10 @@ impl Scheduler {
                 .suspend(Box::new(move || scheduler.resume(resumed)))
             {
                 return;
+            }
+            // Steady input must not keep the thread from the others.
+            if task.shared.hooks.threads.replicas.has_backlog() {
+                return self.clone().resume(task.clone());
             }
         }
         self.inner.lock().replicas.remove(&task.id);
