@@ -311,7 +311,12 @@ fn a_node_that_is_cut_off_refuses_to_count_subscribers() {
             let reply = client.call(&format!("PUBSUB {question}"));
             assert!(reply.starts_with("-CLUSTERDOWN"), "{question}: {reply}");
         }
-        assert_eq!(client.call("PUBLISH news x"), ":0");
+        // The reply of PUBLISH is the number of receivers, which stays true.
+        let mut listener = cluster.lines(node);
+        listener.call("SUBSCRIBE lock");
+        assert_eq!(client.call("PUBLISH lock x"), ":1");
+        assert_eq!(listener.read(), "*3|$7|message|$4|lock|$1|x");
+        listener.call("UNSUBSCRIBE");
         let mut other = cluster.lines(2);
         wait_until("the majority counts", || other.call(count) == held).unwrap();
         cluster.relay().heal();
