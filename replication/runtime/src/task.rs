@@ -2,9 +2,13 @@
 //!
 //! The status and the metrics of a node show [`reports`], so a new task needs no code there. A
 //! turn or an [`Attempt`] that hangs is shown like a series of failures.
+//!
+//! An attempt belongs to its thread, so whatever the work calls can [`note_progress`] for it.
 
+use std::cell::RefCell;
 use std::fmt::Display;
 use std::io;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
@@ -16,6 +20,12 @@ use crate::{Backoff, NodeScope, Wait, threads};
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 /// The instance of a task that exists once on a node.
 const SHARED: u64 = 0;
+/// Minimum time between two records of an attempt's progress, each of which locks those of the node.
+const RECORD_EVERY: Duration = Duration::from_secs(1);
+
+thread_local! {
+    static ATTEMPTS: RefCell<Vec<OpenAttempt>> = RefCell::default();
+}
 
 /// When a task wants its next turn. A signal of its [`Wait`] starts the turn earlier.
 #[derive(Clone, Copy, Debug)]
@@ -35,9 +45,17 @@ pub struct Task {
 
 /// Work of a task that is under way, until this is dropped.
 #[must_use]
-pub struct Attempt<'a> {
-    task: &'a Task,
+pub struct Attempt {
     number: u64,
+    of_thread: PhantomData<*const ()>,
+}
+
+/// What a thread keeps of an [`Attempt`].
+struct OpenAttempt {
+    scope: Arc<NodeScope>,
+    name: &'static str,
+    number: u64,
+    recorded_at: Instant,
 }
 
 impl Task {
@@ -103,14 +121,25 @@ impl Task {
         self.record(work())
     }
 
-    /// Begins work that hangs unless it ends soon, or keeps noting its progress.
-    pub fn begin(&self) -> Attempt<'_> {
-        let attempt = Attempt {
-            task: self,
-            number: unique_number(),
+    /// Begins work on this thread, which hangs unless it ends soon or keeps
+    /// [noting progress](note_progress).
+    pub fn begin(&self) -> Attempt {
+        let (number, now) = (unique_number(), Instant::now());
+        self.scope
+            .tasks
+            .lock()
+            .note_progress(self.name, number, now);
+        let attempt = OpenAttempt {
+            scope: self.scope.clone(),
+            name: self.name,
+            number,
+            recorded_at: now,
         };
-        attempt.note_progress();
-        attempt
+        ATTEMPTS.with_borrow_mut(|all| all.push(attempt));
+        Attempt {
+            number,
+            of_thread: PhantomData,
+        }
     }
 
     /// Takes turns on this thread until the task is done or the wait ends. A turn that fails is
@@ -178,19 +207,31 @@ impl Drop for Task {
     }
 }
 
-impl Attempt<'_> {
-    /// Records that the work does not hang.
-    pub fn note_progress(&self) {
-        let mut records = self.task.scope.tasks.lock();
-        records.note_progress(self.task.name, self.number, Instant::now());
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        ATTEMPTS.with_borrow_mut(|all| {
+            for ended in all.extract_if(.., |it| it.number == self.number) {
+                ended.scope.tasks.lock().note_end(ended.name, ended.number);
+            }
+        });
     }
 }
 
-impl Drop for Attempt<'_> {
-    fn drop(&mut self) {
-        let mut records = self.task.scope.tasks.lock();
-        records.note_end(self.task.name, self.number);
-    }
+/// Records that the attempts of this thread, if it has any, do not hang.
+pub fn note_progress() {
+    note_progress_at(Instant::now());
+}
+
+fn note_progress_at(now: Instant) {
+    ATTEMPTS.with_borrow_mut(|all| {
+        for attempt in all {
+            if now - attempt.recorded_at >= RECORD_EVERY {
+                attempt.recorded_at = now;
+                let mut records = attempt.scope.tasks.lock();
+                records.note_progress(attempt.name, attempt.number, now);
+            }
+        }
+    });
 }
 
 fn unique_number() -> u64 {
@@ -207,6 +248,30 @@ pub fn reports() -> Vec<TaskReport> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn progress_counts_for_the_attempts_of_its_thread_only() {
+        NodeScope::separate(|| {
+            let later = Instant::now() + Duration::from_secs(3600);
+            let hanging = || {
+                let reports = NodeScope::current().tasks.lock().reports(later);
+                Vec::from_iter(
+                    reports
+                        .iter()
+                        .filter_map(|it| it.failing.as_ref().map(|_| it.name)),
+                )
+            };
+            let _outer = Task::new("move").begin();
+            let inner = Task::new("save").begin();
+            let other = threads::spawn_early("other", move || note_progress_at(later));
+            other.join().unwrap();
+            assert_eq!(hanging(), ["move", "save"]);
+            drop(inner);
+            assert_eq!(hanging(), ["move"]);
+            note_progress_at(later);
+            assert!(hanging().is_empty());
+        });
+    }
 
     #[test]
     fn a_failed_turn_is_counted_and_retried() {

@@ -1,7 +1,7 @@
 // Preloaded into a node. Each sync takes 300 ms longer while the file $SLOW_DISK exists, and does
 // not end while the file $STALLED_DISK exists. No read of the disk tier ends while $STALLED_READS does,
-// and each such read adds a byte to that file. No sync of the copies of the cluster's users, settings,
-// policies and roster ends while $STALLED_TABLES exists.
+// and no sync of its values while $STALLED_SPILLS does; each adds a byte to that file. No sync of the
+// copies of the cluster's users, settings, policies and roster ends while $STALLED_TABLES exists.
 
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -26,8 +26,20 @@ static void stall_if_table(int fd) {
     }
 }
 
+static void stall_if_values(int fd, const char *variable) {
+    int mark = open(getenv(variable), O_WRONLY | O_APPEND);
+    if (mark >= 0) {
+        int stalls = has_in_path(fd, "/blobs/") && write(mark, "r", 1) == 1;
+        close(mark);
+        while (stalls && access(getenv(variable), F_OK) == 0) {
+            usleep(10000);
+        }
+    }
+}
+
 int fsync(int fd) {
     stall_if_table(fd);
+    stall_if_values(fd, "STALLED_SPILLS");
     __typeof__(fsync) *next = dlsym(RTLD_NEXT, "fsync");
     return next(fd);
 }
@@ -46,13 +58,6 @@ int fdatasync(int fd) {
 }
 
 ssize_t pread64(int fd, void *buffer, size_t count, off_t offset) {
-    int mark = open(getenv("STALLED_READS"), O_WRONLY | O_APPEND);
-    if (mark >= 0) {
-        int stalls = has_in_path(fd, "/blobs/") && write(mark, "r", 1) == 1;
-        close(mark);
-        while (stalls && access(getenv("STALLED_READS"), F_OK) == 0) {
-            usleep(10000);
-        }
-    }
+    stall_if_values(fd, "STALLED_READS");
     return syscall(SYS_pread64, fd, buffer, count, offset);
 }

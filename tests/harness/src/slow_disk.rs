@@ -30,6 +30,7 @@ impl SlowDisk {
                 format!("STALLED_DISK={directory}/stalled"),
                 format!("STALLED_READS={directory}/reads"),
                 format!("STALLED_TABLES={directory}/tables"),
+                format!("STALLED_SPILLS={directory}/spills"),
             ],
         )
     }
@@ -52,6 +53,17 @@ impl SlowDisk {
     /// Does something while no value of the disk tier can be read.
     pub fn while_reads_stall(&self, act: impl FnOnce()) {
         self.while_marked("reads", act);
+    }
+
+    /// Does something while no file of the disk tier can be completed.
+    pub fn while_spills_stall<T>(&self, act: impl FnOnce() -> T) -> T {
+        self.while_marked("spills", act)
+    }
+
+    /// Whether such a file waits meanwhile.
+    #[must_use]
+    pub fn has_stalled_spill(&self) -> bool {
+        fs::metadata(self.0.path().join("spills")).is_ok_and(|it| it.len() > 0)
     }
 
     /// The number of reads that wait meanwhile.

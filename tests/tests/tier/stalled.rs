@@ -1,4 +1,7 @@
-//! Who waits while a value is read. Here that takes as long as the test wants.
+//! Who waits while a value is read or written. Here that takes as long as the test wants.
+
+use std::thread;
+use std::time::Duration;
 
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::wait_until;
@@ -18,6 +21,30 @@ pub(super) fn start(first: u32, timeout_ms: &str) -> (Cluster, SlowDisk) {
         all_cold(options.with("--request-timeout", timeout_ms)),
         disk,
     )
+}
+
+#[test]
+fn a_node_whose_spilling_hangs_still_reports_its_status() {
+    let disk = SlowDisk::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let launch = super::alone::small().args(["--storage", "tiered", "--threads", "1"]);
+    let launch = launch.args(["--request-timeout", "1000"]);
+    let node = launch.through(disk.through()).start().unwrap();
+    let write = |number| {
+        let mut writer = node.lines();
+        assert_eq!(writer.call("PING"), "+PONG");
+        writer.send(&format!("SETRANGE k{number} 999999 x"));
+        writer
+    };
+    let mut admin = node.lines();
+    disk.while_spills_stall(|| {
+        let mut writers = Vec::from_iter((0..20).map(write));
+        wait_until("the stall", || disk.has_stalled_spill()).unwrap();
+        writers.extend((20..26).map(write));
+        // Writes wait in their connections until the timeout, and are submitted then.
+        thread::sleep(Duration::from_millis(1500));
+        assert!(admin.call("CLUSTER STATUS").contains("health"));
+    });
+    wait_until("a write", || admin.call("SET k v") == "+OK").unwrap();
 }
 
 #[test]

@@ -17,7 +17,7 @@ use bailiwick_frame::{ErrorCode, KnownError, ReplyRef, RequestBuf};
 use bailiwick_group::attention::{Attention, Condition};
 use bailiwick_group::proposal::{Item, Mailbox, Proposal, Target};
 use bailiwick_replication::GroupId;
-use bailiwick_runtime::rare;
+use bailiwick_runtime::{rare, task};
 use bailiwick_state_machine::commands::{self, CommandError, FINISH_UPGRADE, Handler};
 
 use crate::node_core::NodeCore;
@@ -170,7 +170,8 @@ impl SentRequest {
         let ended = || Failure::Refused(CommandError::UNCERTAIN.to_string());
         let answered = answered.ok_or_else(ended)?;
         rare::delay("internal-answer");
-        answer(&answered)
+        // Long work, such as a move, consists of requests. A refusal gets it no further.
+        answer(&answered).inspect(|_| task::note_progress())
     }
 }
 

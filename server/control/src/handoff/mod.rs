@@ -441,6 +441,7 @@ fn look(handoffs: &Arc<Handoffs>, node: &Arc<NodeCore>) -> usize {
         rivals.push(lane);
         let (handoffs, node) = (handoffs.clone(), node.clone());
         ThreadPool::named("handoff").run(move || {
+            let _attempt = Task::shared(key.kind.task_name()).begin();
             let end = job::run(&handoffs, &node, &key, &progress);
             handoffs.note_end(&node, &key, &end);
         });

@@ -15,7 +15,7 @@ use bailiwick_cluster::routing::steps::pack;
 use bailiwick_directory::directory::{SurveyOrder, View, choose_home};
 use bailiwick_group::group::Group;
 use bailiwick_replication::GroupId;
-use bailiwick_runtime::wait;
+use bailiwick_runtime::{task, wait};
 use bailiwick_state_machine::commands::lookup_logged;
 use bailiwick_state_machine::state::State;
 use xxhash_rust::xxh3::xxh3_64;
@@ -131,6 +131,7 @@ pub(super) fn track_users(
             Err(_) => streaks = Streaks::default(),
         }
         while let Some(left) = until.checked_duration_since(Instant::now()) {
+            task::note_progress();
             if !wait::pause(left.min(LOOK)) || period() != Some(first) {
                 return End::Done;
             }

@@ -9,7 +9,7 @@ use bailiwick_cluster::routing::listing::{ListingVerdict, judge};
 use bailiwick_frame::error_reason;
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::Rests;
-use bailiwick_runtime::{Task, ThreadPool};
+use bailiwick_runtime::{Task, ThreadPool, task};
 use bailiwick_settings::clock;
 use bailiwick_settings::config::{Settings, Storage};
 use bailiwick_state_machine::commands::CommandError;
@@ -254,10 +254,9 @@ fn write_file(core: &NodeCore, settings: &Settings, asks: bool) -> Result<(), Co
     }
     let accesses = || groups.iter().map(|it| it.totals().accesses()).sum();
     let mut rests = Rests::begin(accesses());
-    let task = Task::shared("save");
-    let attempt = task.begin();
+    let _attempt = Task::shared("save").begin();
     let admit = |bytes| {
-        attempt.note_progress();
+        task::note_progress();
         rests.rest(accesses());
         claim.as_mut().map_or(Ok(()), |claim| claim.spend(bytes))
     };

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use bailiwick_directory::cluster_file::Address;
 use bailiwick_frame::KnownError;
 use bailiwick_frame::reply::{self, Resp2Frame};
+use bailiwick_runtime::task;
 use bailiwick_settings::config::Settings;
 use bailiwick_settings::tls::client;
 
@@ -82,6 +83,7 @@ impl<'a> MasterLink<'a> {
     /// Tells the master that this replica is alive, without confirming anything. A broken link
     /// shows at the next read.
     pub(super) fn keep_alive(&mut self) {
+        task::note_progress();
         let _ = self.client.write(b"\n");
         self.heard_at = Instant::now();
     }
@@ -170,6 +172,7 @@ impl<'a> MasterLink<'a> {
     /// Waits a moment for bytes, and takes those that have arrived, up to about a batch. Returns
     /// their number.
     pub(super) fn receive(&mut self) -> Result<usize> {
+        task::note_progress();
         if (self.is_cancelled)() {
             return fail("cancelled");
         }

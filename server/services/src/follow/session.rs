@@ -83,6 +83,7 @@ impl MasterSession<'_> {
         let mut resyncs = Backoff::new(2 * RECONNECT_PAUSE, RESYNC_PAUSE_MAX);
         let addresses = self.master().addresses;
         let (mut at, attempts) = (0, Task::new("master-link"));
+        let _attempt = attempts.begin();
         loop {
             self.status().address = addresses[at].clone();
             let outcome = self.connect(&addresses[at], &attempts);

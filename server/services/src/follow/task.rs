@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use bailiwick_runtime::{Task, Wait, threads};
+use bailiwick_runtime::{Task, Wait, task, threads};
 use parking_lot::Mutex;
 
 use super::feeder::Feeder;
@@ -126,7 +126,9 @@ impl FollowTask {
     /// Waits; false if the task is stopped meanwhile.
     pub(super) fn sleep(&self, pause: Duration) -> bool {
         let wait = Wait::at_most(pause).every(SLEEP_POLL).despite_shutdown();
-        while !self.is_stopping() && wait.again() {}
+        while !self.is_stopping() && wait.again() {
+            task::note_progress();
+        }
         !self.is_stopping()
     }
 }

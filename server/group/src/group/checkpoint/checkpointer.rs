@@ -16,8 +16,7 @@ use std::{io, mem};
 
 use bailiwick_keyspace::Garbage;
 use bailiwick_replication::{CheckpointHeader, CheckpointWriter, LogIndex, checkpoint};
-use bailiwick_runtime::task::Attempt;
-use bailiwick_runtime::{Task, rare};
+use bailiwick_runtime::{Task, rare, task};
 use bailiwick_state_machine::state::{ContentWriter, FrozenState};
 use parking_lot::{Condvar, Mutex};
 
@@ -417,8 +416,7 @@ impl Group {
         };
         rare::delay("checkpoint-frozen");
         // The status has an entry of its own for failures, but not for a write that hangs.
-        let task = Task::shared("checkpoint");
-        let attempt = task.begin();
+        let _attempt = Task::shared("checkpoint").begin();
         let (index, keys) = (frozen.applied, frozen.len());
         let created_at_ms = clock_ms();
         let header = CheckpointHeader {
@@ -439,7 +437,7 @@ impl Group {
         let content = frozen
             .into_writer()
             .leaving_cold_values(pinned.as_ref().map(|it| it.1.clone()));
-        let writer = self.write_content(content, writer, &mut claim, &attempt)?;
+        let writer = self.write_content(content, writer, &mut claim)?;
         if let Some((tier, _)) = pinned {
             tier.values.files().sync()?;
         }
@@ -503,14 +501,13 @@ impl Group {
         mut content: ContentWriter,
         mut writer: CheckpointWriter,
         claim: &mut SpaceClaim<'_>,
-        attempt: &Attempt<'_>,
     ) -> io::Result<CheckpointWriter> {
         let log_bytes = || self.shared.totals.log_bytes.load(Ordering::Relaxed);
         let begun_at = log_bytes();
         let mut rests = Rests::begin(self.totals().accesses());
         let mut write = |block: &[u8]| claim.spend(block.len()).and_then(|()| writer.block(block));
         while content.step(STEP_SEGMENTS, &mut write)? {
-            attempt.note_progress();
+            task::note_progress();
             // Garbage must not pile up while a long checkpoint is written.
             drop(mem::take(&mut self.checkpoints.inner.lock().garbage));
             let enough = self.checkpoints.due_log_bytes(&self.shared);

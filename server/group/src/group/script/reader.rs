@@ -12,7 +12,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bailiwick_replication::GroupId;
-use bailiwick_runtime::ThreadPool;
 use bailiwick_state_machine::commands::CommandError;
 use parking_lot::Mutex;
 

@@ -8,7 +8,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bailiwick_keyspace::{Page, Unreadable};
-use bailiwick_runtime::rare;
+use bailiwick_runtime::{Task, rare, task};
 use bailiwick_state_machine::commands::{CommandError, damage_refusal};
 use bailiwick_state_machine::state::State;
 use bailiwick_state_machine::state::tier::{DiskRead, NeededValues};
@@ -147,9 +147,11 @@ impl NodeTier {
     }
 
     fn read_waiting(self: &Arc<Self>) {
+        let _attempt = Task::shared("tier-read").begin();
         let mut queue = self.reads.lock();
         queue.is_calling = false;
         loop {
+            task::note_progress();
             if let Some((read, job)) = queue.waiting.pop_front() {
                 self.call_reader(queue);
                 rare::delay("tier-read");

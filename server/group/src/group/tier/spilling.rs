@@ -16,7 +16,7 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use bailiwick_keyspace::AccessClock;
-use bailiwick_runtime::{rare, wait};
+use bailiwick_runtime::{Task, rare, task, wait};
 use bailiwick_state_machine::state::State;
 use bailiwick_state_machine::state::tier::{SpillGoal, SpillWalk};
 
@@ -137,7 +137,7 @@ impl Shared {
             return None;
         }
         self.start_spilling();
-        (self.hooks.data_bytes() > self.relief_bytes() && self.can_spill()).then(|| {
+        self.needs_relief().then(|| {
             let wait = DiskWait::new(waker);
             let (job, this) = (wait.add_job(), self.clone());
             self.hooks
@@ -146,6 +146,12 @@ impl Shared {
                 .run(move || job.run(|| this.relieve_memory()));
             wait
         })
+    }
+
+    /// Whether the next entry would wait for spilling.
+    #[inline]
+    pub(in crate::group) fn needs_relief(&self) -> bool {
+        self.can_spill() && self.hooks.data_bytes() > self.relief_bytes()
     }
 
     fn relief_bytes(&self) -> u64 {
@@ -284,7 +290,9 @@ impl Shared {
 /// The thread of the node. It ends when no group has a use for it.
 fn run_spilling(hooks: &GroupHooks) {
     let (node, mut tended) = (&hooks.tier, Instant::now());
+    let _attempt = Task::shared("spill").begin();
     loop {
+        task::note_progress();
         let mut groups = hooks.disk_space.groups();
         groups.retain(|it| {
             !it.checkpoints.is_closed() && it.shared.tier.as_ref().is_some_and(GroupTier::is_active)

@@ -79,13 +79,14 @@ impl Group {
     }
 
     /// Commits all proposals without a sync on a connection's thread. They are left to the group's
-    /// thread if it may be running a script, if the log is about to begin a new file, or if the
-    /// disk is stalled.
+    /// thread if it may be running a script, if the log is about to begin a new file, if the
+    /// disk is stalled, or if values have to go to disk first.
     pub(crate) fn commit_here(&self, alone: &Alone, proposals: &mut Vec<Box<Proposal>>) {
         let may_take_long = || {
             self.shared.script_monitor.is_occupied()
                 || self.has_files() && self.wal().is_file_full()
                 || self.is_disk_stalled()
+                || self.shared.needs_relief()
         };
         while !may_take_long() {
             // A thread that runs scripts announces it before it takes the lock, so the holder of
