@@ -1,8 +1,7 @@
 //! Removal of the expired records of idempotent producers, in the groups that this node leads.
 //!
 //! A write to a stream removes its expired records, so only idle streams are left. An index of them
-//! would cost every write of any key. Instead the leader sweeps its keys slowly, and only if the
-//! process has seen a record.
+//! would cost every write of any key. Instead the leader sweeps its keys slowly.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -15,8 +14,8 @@ use bailiwick_keyspace::stream::Producers;
 use bailiwick_keyspace::{Entry, ObjectRef, SweepCursor, ValueRef};
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::lookup_logged;
-use tokio::task::{JoinHandle, spawn_local};
-use tokio::time::{Instant, sleep};
+use tokio::task::{JoinHandle, spawn_local, yield_now};
+use tokio::time::sleep;
 
 use super::Worker;
 use super::upkeep::is_enabled;
@@ -25,8 +24,9 @@ use super::upkeep::is_enabled;
 const SWEEP_EVERY: Duration = Duration::from_secs(3);
 /// Number of keys that are examined under one lock of the state.
 const STEP_KEYS: usize = 1000;
-/// Examining keys takes at most one part in this many of a thread's time, in all groups together.
-const TIME_DIVISOR: u32 = 100;
+/// Pause after a step that found nothing, for each group of the node. It keeps the cost of looking
+/// near a thousandth of a thread's time, which even a node without streams can afford.
+const STEP_REST: Duration = Duration::from_millis(50);
 /// Number of records that one log entry removes, roughly.
 const ENTRY_RECORDS: usize = 2000;
 
@@ -41,24 +41,21 @@ pub(super) async fn run(worker: Rc<Worker>) {
     let mut tasks = BTreeMap::<GroupId, JoinHandle<Option<()>>>::new();
     loop {
         sleep(SWEEP_EVERY).await;
-        if !Producers::are_used() {
-            continue;
-        }
         tasks.retain(|_, task| !task.is_finished());
         let groups = worker.node.core.group_replicas.all();
-        let divisor = TIME_DIVISOR * groups.len() as u32;
+        let rest = STEP_REST * groups.len() as u32;
         for (id, group) in groups.iter() {
-            let begin = || spawn_local(sweep(worker.clone(), group.clone(), divisor));
+            let begin = || spawn_local(sweep(worker.clone(), group.clone(), rest));
             tasks.entry(*id).or_insert_with(begin);
         }
     }
 }
 
 /// Passes over the keys of a group once, or until this node may no longer remove records.
-async fn sweep(worker: Rc<Worker>, group: Arc<Group>, divisor: u32) -> Option<()> {
+async fn sweep(worker: Rc<Worker>, group: Arc<Group>, rest: Duration) -> Option<()> {
     let mut cursor = Some(SweepCursor::default());
     while is_enabled(&worker) && group.standing().leads() {
-        let (at, began, mut due) = (cursor?, Instant::now(), Vec::new());
+        let (at, mut due) = (cursor?, Vec::new());
         // A script that holds the state may do so for long.
         if let Some(state) = group.try_state() {
             if state.level < Level::V9 {
@@ -72,7 +69,11 @@ async fn sweep(worker: Rc<Worker>, group: Arc<Group>, divisor: u32) -> Option<()
                 }
             });
         }
-        sleep(began.elapsed() * divisor).await;
+        match due.is_empty() {
+            true => sleep(rest).await,
+            // The removal may find nothing to wait for.
+            false => yield_now().await,
+        }
         while !due.is_empty() && is_enabled(&worker) {
             remove_some(&worker, &group, &mut due).await;
         }

@@ -120,7 +120,6 @@ impl Paged for Stream {
         let mut body = Box::new(Body::take_part(&mut frame)?);
         body.groups = (body.totals.parts > 0).then(Box::default);
         if !frame.rest.is_empty() {
-            Producers::note_use();
             let producers = body.producers.get_or_insert_default();
             (producers.head, producers.name_bytes) =
                 (ProducersHead::take(&mut frame)?, frame.size()?);

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::mem::size_of;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use bailiwick_tree::{PageNeeds, PageUsage, PagedTree};
 use xxhash_rust::xxh3::xxh3_128;
@@ -17,8 +16,6 @@ use super::id::StreamId;
 use super::id_map::IdMap;
 use super::part::{StreamPart, part_of_fields};
 use crate::{ClockOffset, Threshold, Thresholds, TimeShift};
-
-static ARE_USED: AtomicBool = AtomicBool::new(false);
 
 /// How long, and how many, messages of each producer are remembered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -201,16 +198,6 @@ impl Producers {
     /// Maximum number of expired records that one command removes.
     pub const EXPIRED_AT_ONCE: usize = 256;
 
-    /// Whether any stream of this process has ever had a record.
-    #[must_use]
-    pub fn are_used() -> bool {
-        ARE_USED.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn note_use() {
-        ARE_USED.store(true, Ordering::Relaxed);
-    }
-
     /// Counts expired records, up to `limit`. Reads no pages: while some records are on disk, the
     /// count is 0, since the tier then bounds their memory.
     #[must_use]
@@ -322,7 +309,6 @@ impl Producers {
 
     /// Adds a record in place of any other for its message, whatever the limits are.
     pub(super) fn insert(&mut self, record: ProducerRecord) {
-        Self::note_use();
         let (key, producer) = (record.key(), xxh3_128(&record.producer));
         if let Some(id) = self.by_message.get(key.digest) {
             self.remove(ProducerKey { id, ..key });
