@@ -181,27 +181,6 @@ pub(crate) const MOVING: &str = "moving:";
 /// The settings and homes that need several regions.
 pub(crate) const NEED_REGIONS: [&str; 2] = ["far", "fresh-readers"];
 
-/// The features that need the relay or a cluster file, and so contradict [`JOINED`]. Nodes that join
-/// learn each other's real addresses.
-pub(crate) const NEED_CLUSTER_FILE: &[&str] = &[
-    "far",
-    NARROW,
-    "cut-leader",
-    "isolate-leader",
-    "isolate-follower",
-    "mute-leader",
-    "deaf-leader",
-    "split-pair",
-    "only-bridge",
-    "slow-links",
-    "packet-loss",
-    "cut-region",
-    "name-server",
-    "kill-and-cut",
-    "replace",
-    "copied-directory",
-];
-
 /// Features, each with another that it brings along.
 const PREREQUISITES: [(&str, &str); 3] = [
     ("renewed-certificates", TLS),
@@ -225,6 +204,9 @@ pub(crate) const EXCLUSIONS: &[(&str, &str)] = &[
     ("impatient", "far"),
     // The released build repeats transfers on such lines.
     (NARROW, "upgrade"),
+    // Nodes that join learn each other's real addresses, and bypass the relay.
+    (JOINED, "far"),
+    (JOINED, NARROW),
     // The check of residency reads the backup's files.
     (S3, "residency"),
     // Redis 7.0 cannot load documents.

@@ -9,8 +9,8 @@ use fastrand::Rng;
 
 use super::faults::{FAULTS, can_preload};
 use super::features::{
-    EXCLUSIONS, HOMES, JOINED, NARROW, NEED_CLUSTER_FILE, NEED_REGIONS, ON_REQUEST, SETTINGS,
-    SHAPES, Shape, WRONG_FIRST_CLOCKS, with_prerequisite,
+    EXCLUSIONS, HOMES, JOINED, NARROW, NEED_REGIONS, ON_REQUEST, SETTINGS, SHAPES, Shape,
+    WRONG_FIRST_CLOCKS, with_prerequisite,
 };
 use super::gaps::Gaps;
 use super::workloads::WORKLOADS;
@@ -230,7 +230,10 @@ impl Scenario {
 fn excludes(one: &'static str, other: &'static str) -> bool {
     let is_listed = |first, second| {
         EXCLUSIONS.contains(&(first, second))
-            || first == JOINED && NEED_CLUSTER_FILE.contains(&second)
+            || first == JOINED
+                && FAULTS
+                    .iter()
+                    .any(|it| it.name == second && it.needs_cluster_file)
     };
     with_prerequisite(one).any(|one| {
         with_prerequisite(other).any(|other| is_listed(one, other) || is_listed(other, one))
@@ -263,8 +266,6 @@ mod tests {
         };
         assert!(draw(&["new-addresses"]).unwrap().has(JOINED));
         assert!(draw(&["new-addresses", "cut-leader"]).is_err());
-        let all = Scenario::all_features();
-        assert!(NEED_CLUSTER_FILE.iter().all(|it| all.contains(it)));
     }
 
     #[test]

@@ -49,18 +49,18 @@ pub(crate) const FAULTS: &[Fault] = &[
     harm("new-addresses", has_peers, processes::change_addresses),
     harm("thread-limit", can_preload, processes::limit_threads).after_upgrade(),
     harm("upgrade", |_| released_program().is_some(), processes::upgrade),
-    harm("cut-leader", has_peers, network::cut_leader),
-    harm("isolate-leader", has_peers, network::isolate_leader),
-    harm("isolate-follower", has_peers, network::isolate_follower),
-    harm("mute-leader", has_peers, network::mute_leader),
-    harm("deaf-leader", has_peers, network::deaf_leader),
-    harm("split-pair", has_peers, network::split_pair),
-    harm("only-bridge", has_peers, network::only_bridge),
-    harm("slow-links", has_peers, network::slow_links),
-    harm("packet-loss", has_peers, network::lose_packets),
+    harm("cut-leader", has_peers, network::cut_leader).with_cluster_file(),
+    harm("isolate-leader", has_peers, network::isolate_leader).with_cluster_file(),
+    harm("isolate-follower", has_peers, network::isolate_follower).with_cluster_file(),
+    harm("mute-leader", has_peers, network::mute_leader).with_cluster_file(),
+    harm("deaf-leader", has_peers, network::deaf_leader).with_cluster_file(),
+    harm("split-pair", has_peers, network::split_pair).with_cluster_file(),
+    harm("only-bridge", has_peers, network::only_bridge).with_cluster_file(),
+    harm("slow-links", has_peers, network::slow_links).with_cluster_file(),
+    harm("packet-loss", has_peers, network::lose_packets).with_cluster_file(),
     harm("renewed-certificates", has_peers, network::renew_certificates).after_upgrade(),
-    harm("cut-region", Shape::has_regions, network::cut_region),
-    harm("name-server", can_preload_peers, network::silence_names).after_upgrade().with_fixed_members(),
+    harm("cut-region", Shape::has_regions, network::cut_region).with_cluster_file(),
+    harm("name-server", can_preload_peers, network::silence_names).after_upgrade().with_fixed_members().with_cluster_file(),
     // On a full disk, version 0.2.0 refuses writes to an open prefix instead of forwarding them.
     harm("full-disk", |it| has_peers(it) && can_mount(it), disks::fill_one).after_upgrade_with("open-prefixes"),
     harm("full-disks", can_mount, disks::fill_majority),
@@ -68,12 +68,12 @@ pub(crate) const FAULTS: &[Fault] = &[
     harm("stalled-disk", can_preload, disks::stall),
     harm("power-cut", can_preload_peers, disks::cut_power).after_upgrade().with_fixed_members(),
     harm("power-cut-all", can_preload, disks::cut_all_power).after_upgrade(),
-    harm("kill-and-cut", has_peers, overlapping::kill_and_cut).with_fixed_members(),
+    harm("kill-and-cut", has_peers, overlapping::kill_and_cut).with_fixed_members().with_cluster_file(),
     harm("kill-and-stall", can_preload_peers, overlapping::kill_and_stall).with_fixed_members(),
     harm("kill-and-fill", |it| has_peers(it) && can_mount(it), overlapping::kill_and_fill).with_fixed_members(),
-    harm("replace", has_peers, files::replace).with_fixed_members(),
+    harm("replace", has_peers, files::replace).with_fixed_members().with_cluster_file(),
     harm("damaged-file", has_peers, files::damage).after_upgrade().with_fixed_members(),
-    harm("copied-directory", has_peers, files::use_copies).after_upgrade().with_fixed_members(),
+    harm("copied-directory", has_peers, files::use_copies).after_upgrade().with_fixed_members().with_cluster_file(),
     harm("clock-step", can_preload, clocks::step).after_upgrade(),
     harm("missing-log", always, mistakes::start_without_log).after_upgrade(),
     harm("wrong-removal", has_peers, mistakes::remove_wrong_member).after_upgrade().with_fixed_members(),
@@ -90,6 +90,8 @@ pub(crate) struct Fault {
     /// False also if this machine cannot make the fault.
     pub fits: fn(&Shape) -> bool,
     pub effect: Effect,
+    /// True if it needs the relay or a cluster file. Nodes that join have neither.
+    pub needs_cluster_file: bool,
     released_support: ReleasedSupport,
     /// True if it relies on the members that the groups had at its beginning.
     needs_fixed_members: bool,
@@ -140,6 +142,7 @@ impl Fault {
             name,
             fits,
             effect,
+            needs_cluster_file: false,
             released_support: ReleasedSupport::Full,
             needs_fixed_members: false,
         }
@@ -152,6 +155,11 @@ impl Fault {
 
     const fn after_upgrade_with(mut self, feature: &'static str) -> Self {
         self.released_support = ReleasedSupport::Without(feature);
+        self
+    }
+
+    const fn with_cluster_file(mut self) -> Self {
+        self.needs_cluster_file = true;
         self
     }
 
