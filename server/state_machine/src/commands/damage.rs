@@ -6,9 +6,6 @@
 //!
 //! *Invariant: the numbers of a call depend only on the state and the entry.* The writes of a proposal
 //! are counted, and so are the commands that each attempt of a script calls.
-//!
-//! Not done here: a step of a move or of a transaction across groups cannot fail, since other groups
-//! rely on it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -52,6 +49,8 @@ enum DamageScope {
 pub struct DamageWatch {
     /// Whether the entry can take new failures.
     catches: Cell<bool>,
+    /// Whether the entry may have ended the previous process.
+    is_thorough: Cell<bool>,
     /// Whether the writes of this proposal are counted.
     is_on: Cell<bool>,
     scope: Cell<DamageScope>,
@@ -68,6 +67,15 @@ impl DamageWatch {
     /// [`DamageWatch::take_new`] returns afterwards.
     pub fn set_catching(&self, catches: bool) {
         self.catches.set(catches);
+    }
+
+    /// Sets whether the next entry makes even the reads that cost too much for every entry.
+    pub fn set_thorough(&self, is_thorough: bool) {
+        self.is_thorough.set(is_thorough);
+    }
+
+    pub(crate) fn is_thorough(&self) -> bool {
+        self.is_thorough.get()
     }
 
     /// Returns the failures that the entry does not have yet, in their order.
@@ -121,6 +129,30 @@ impl DamageWatch {
         self.scope.set(outer.0);
         self.calls.set(outer.1);
         outcome
+    }
+
+    /// Runs a step on a scratch keyspace, and counts it as a write.
+    ///
+    /// # Errors
+    /// Something in it has met damage. A replay may stop earlier, so the keyspace must be discarded.
+    pub(crate) fn step<T>(&self, run: impl FnOnce() -> T) -> Result<T, CommandError> {
+        if !self.is_on() {
+            return Ok(run());
+        }
+        let earlier = self.writes.get();
+        let result = self.write(|| Ok(run()))?;
+        self.failure_after(earlier).map_or(Ok(result), Err)
+    }
+
+    /// The first error among the writes that have run behind so many `earlier` ones.
+    pub(crate) fn failure_after(&self, earlier: u64) -> Option<CommandError> {
+        let behind = |writes| CallPlace {
+            write: writes + 1,
+            call: 0,
+        };
+        let known = self.known.borrow();
+        let mut failures = known.range(behind(earlier)..behind(self.writes.get()));
+        failures.next().map(|(_, error)| damage_refusal(error))
     }
 
     /// Runs a read of the entry.

@@ -22,12 +22,14 @@ use bailiwick_state_machine::state::{
     CONTENT_VERSION, ExecuteError, Executor, Origin, PROXIED, RestoreError, Restorer, State,
     moment_of,
 };
+use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::replay_record::ReplayRecord;
 use crate::group::disk::space::RoomWait;
 use crate::group::order::local::alone::{Alone, CommitQueue, ONLY_NODE};
 use crate::group::order::local::commit::Committer;
+use crate::group::write::failures::FailureLog;
 use crate::group::{
     Engine, FIRST_CONFIGURATION, Files, Genesis, Group, GroupHooks, LocalOrder, ROOT_GROUP, Shared,
     Standing, Tuning,
@@ -174,7 +176,17 @@ impl Group {
         let (state, checkpoint_time_ms, refused) =
             load_checkpoint(&data, ROOT_GROUP, tier, progress)?;
         let checkpoint_index = state.applied;
-        let state = replay(&data, &wal, state, &refused, &tuning, progress)?;
+        let wal = Arc::new(wal);
+        let failure_log = FailureLog::open(ROOT_GROUP, &data, &wal);
+        let state = replay(
+            &data,
+            &wal,
+            state,
+            &refused,
+            &tuning,
+            progress,
+            Some(&failure_log),
+        )?;
         // After a restore, the new log has to say that it depends on a checkpoint.
         if wal.first_index(ROOT_GROUP, FIRST_CONFIGURATION).is_none()
             && wal.compacted_index(ROOT_GROUP, FIRST_CONFIGURATION) < checkpoint_index
@@ -184,8 +196,7 @@ impl Group {
         }
         repair_identity(&data)?;
         let first = (first_origin(&data, &state)?, data.identity().hash_seed);
-        let wal = Arc::new(wal);
-        let files = Some(Files { data, wal });
+        let files = Some((Files { data, wal }, failure_log));
         let group = Self::alone(state, files, first, databases, tuning, hooks)?;
         (group.checkpoints).set_last(checkpoint_index, checkpoint_time_ms);
         Ok(group)
@@ -207,7 +218,7 @@ impl Group {
 
     fn alone(
         state: State,
-        files: Option<Files>,
+        files: Option<(Files, FailureLog)>,
         (origin, hash_seed): (Origin, u64),
         databases: usize,
         tuning: Tuning,
@@ -228,8 +239,9 @@ impl Group {
             queue: CommitQueue::default(),
             lent: Mutex::default(),
         };
-        let shared = Shared::new(state, tuning, Standing::alone(), hooks)
-            .logging_failures(ROOT_GROUP, files.as_ref().map(|it| &it.wal));
+        let (files, failure_log) = files.unzip();
+        let shared =
+            Shared::new(state, tuning, Standing::alone(), hooks).logging_failures(failure_log);
         shared.set_name(DEFAULT_GROUP);
         let group = Arc::new(Self {
             id: ROOT_GROUP,
@@ -407,14 +419,16 @@ pub(crate) fn read_checkpoint(
     Ok((header, state))
 }
 
-/// Applies the log entries after the state.
-pub fn replay(
+/// Applies the log entries after the state. With a `failure_log`, the writes of an entry that a crash
+/// has left unfinished may fail at damage.
+pub(in crate::group) fn replay(
     data: &DataDir,
     wal: &Wal,
     mut state: State,
     refused: &[String],
     tuning: &Tuning,
     progress: &LoadProgress,
+    failure_log: Option<&FailureLog>,
 ) -> Result<State, RecoverError> {
     let first = wal.first_index(ROOT_GROUP, FIRST_CONFIGURATION);
     let last = wal.last_index(ROOT_GROUP, FIRST_CONFIGURATION);
@@ -446,7 +460,9 @@ pub fn replay(
     let counters = Counters::default();
     let mut report = ProgressTimer::new();
     let readers = Arc::<crate::group::NodeTier>::default();
-    let mut next = state.applied.next();
+    // An entry is logged only after the one before has been executed.
+    let failure_log = failure_log.filter(|it| it.finished.precedes(last));
+    let (mut next, mut unfinished) = (state.applied.next(), Bytes::new());
     while next <= last {
         let applied = wal.read(
             ROOT_GROUP,
@@ -462,6 +478,10 @@ pub fn replay(
                 }
                 CausalClock::of_process().raise(moment_of(entry));
                 record.begin(index, entry, executor.skipped());
+                if index == last && failure_log.is_some() {
+                    counters.damage.set_catching(true);
+                    unfinished = Bytes::copy_from_slice(entry);
+                }
                 executor.replay(&mut state, index, entry, tuning.access, &counters)?;
                 drop(state.keyspace.take_garbage());
                 // The clients that waited for it have gone with the last incarnation.
@@ -483,6 +503,9 @@ pub fn replay(
                 "replaying the log"
             );
         }
+    }
+    if let Some(log) = failure_log {
+        log.finish(last, &counters.damage.take_new(), || unfinished);
     }
     Ok(state)
 }

@@ -67,6 +67,7 @@ impl Group {
             &refused,
             &tuning,
             &progress,
+            None,
         )?;
         if let Some(difference) = difference(&self.shared.state.read(), &loaded) {
             return Err(ReloadError::Different(difference));

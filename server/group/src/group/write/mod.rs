@@ -14,6 +14,7 @@ pub(super) mod encode;
 pub(super) mod eviction;
 pub(super) mod failures;
 pub(super) mod feed_trimming;
+mod finished_mark;
 pub(super) mod limits;
 pub(super) mod refusal;
 pub(super) mod replies;

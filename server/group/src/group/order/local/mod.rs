@@ -141,7 +141,9 @@ impl LocalOrder {
     ) -> Result<Committed, ExecuteError> {
         assert!(!self.is_suspended(), "the last entry is not finished");
         shared.relieve_memory();
-        let index = shared.state.read().applied.next();
+        let applied = shared.state.read().applied;
+        shared.allow_failures_after(applied);
+        let index = applied.next();
         let cluster_level = &shared.hooks.cluster_level;
         if index == LogIndex(1) {
             cluster_level.raise(Level::CURRENT);
@@ -160,7 +162,7 @@ impl LocalOrder {
             match appended {
                 Appended::Yes => {
                     let counters = shared.counters();
-                    counters.damage.set_catching(shared.may_log_failures());
+                    counters.damage.set_catching(shared.may_log_failures(index));
                     let entry = PendingEntry {
                         index,
                         built,

@@ -32,6 +32,7 @@ impl Member {
             return Ok(());
         }
         loop {
+            self.review_failures();
             let (first, entries) = self.take_applicable(APPLY_BYTES, now);
             if entries.is_empty() {
                 break;
@@ -51,6 +52,16 @@ impl Member {
         Ok(())
     }
 
+    /// Writes may fail at damage only in the entries that a single member has logged itself.
+    fn review_failures(&self) {
+        let applied = self.replica.applied();
+        if !self.replica.is_solo() {
+            self.shared.forbid_failures();
+        } else if self.leading.has_applied_earlier(applied) && !self.is_write_stalled() {
+            self.shared.allow_failures_after(applied);
+        }
+    }
+
     fn apply_entries(
         &mut self,
         first: LogIndex,
@@ -58,8 +69,7 @@ impl Member {
         now: u64,
     ) -> Result<(), ExecuteError> {
         // While a write to the log is under way, no entry can be replaced.
-        let may_replace =
-            self.shared.may_log_failures() && self.replica.is_solo() && !self.is_write_stalled();
+        let may_replace = !self.is_write_stalled();
         self.executor.limits = self.shared.tuning.load().reply_limits;
         let counters = self.shared.counters();
         let mut state = self.shared.state.write();
@@ -100,7 +110,8 @@ impl Member {
             let moment_ms = self.shared.note_moment(entry);
             let previous = EntryStamp::of(&state);
             let form = self.leading.spliced.form_of(entry);
-            (counters.damage).set_catching(may_replace && self.leading.has_proposed(index));
+            (counters.damage).set_catching(may_replace && self.shared.may_log_failures(index));
+            (counters.damage).set_thorough(!self.leading.has_proposed(index));
             self.executor
                 .execute(&mut state, index, form, environment, &mut clients)?;
             let replaced = self.shared.log_failures(index, &counters, || entry.clone());

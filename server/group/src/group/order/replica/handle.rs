@@ -28,6 +28,7 @@ use crate::group::order::member::{
     Change, ChangeGuard, Description, Member, MemberOptions, Survey,
 };
 use crate::group::tier::wants_refetch;
+use crate::group::write::failures::FailureLog;
 use crate::group::{
     Checkpoints, Files, Group, GroupHooks, LoadProgress, ROOT_GROUP, RecoverError, Shared,
     Standing, Tuning, stop_process,
@@ -364,7 +365,7 @@ impl Group {
         };
         let applied = state.applied;
         let shared = Shared::new(state, tuning, Standing::default(), hooks);
-        let shared = Arc::new(shared.logging_failures(id, Some(wal)));
+        let shared = Arc::new(shared.logging_failures(Some(FailureLog::open(id, data, wal))));
         shared.clock.resume(shared.hooks.clock_file.guide(id));
         let checkpoints = Arc::new(Checkpoints::default());
         checkpoints.set_last(applied, checkpoint_time_ms);
