@@ -22,13 +22,13 @@ use bailiwick_harness::server::{Launch, Server, wait_until};
 const DEBUG: [&str; 2] = ["--enable-debug-command", "yes"];
 
 /// A Redis server with a TCP port.
-struct Redis {
-    server: Server,
+pub(crate) struct Redis {
+    pub(crate) server: Server,
     port: u16,
 }
 
 impl Redis {
-    fn start(arguments: &str) -> Self {
+    pub(crate) fn start(arguments: &str) -> Self {
         let port = free_address().unwrap().port();
         let all =
             format!("--port {port} --bind 127.0.0.1 --repl-diskless-sync-delay 0 {arguments}");
@@ -42,7 +42,7 @@ impl Redis {
         }
     }
 
-    fn lead(&self, replica: &mut Lines) {
+    pub(crate) fn lead(&self, replica: &mut Lines) {
         assert_eq!(
             replica.call(&format!("REPLICAOF 127.0.0.1 {}", self.port)),
             "+OK"
@@ -74,7 +74,7 @@ fn assert_refuses(client: &mut Lines, command: &str, text: &str) {
 
 /// Waits until a replica has acknowledged everything that the master has done.
 #[track_caller]
-fn settle(master: &mut Lines) {
+pub(crate) fn settle(master: &mut Lines) {
     wait_for_info(master, "state=online");
     run(master, "PUBLISH settle now");
     wait_until("the replica acknowledges", || {

@@ -3,7 +3,7 @@
 
 use bailiwick_ids::Level;
 use bailiwick_keyspace::codec::DecodeError;
-use bailiwick_keyspace::{AccessClock, Entry, Expiry, Keyspace, Layout, Patch, Stamp};
+use bailiwick_keyspace::{AccessClock, Entry, Expiry, Keyspace, Layout, Patch, Stamp, Unreadable};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
@@ -38,69 +38,115 @@ pub fn import_chunk(
     chunk: &[u8],
     rules: &ImportRules<'_>,
 ) -> Result<Imported, DecodeError> {
-    let mut changes = Vec::new();
-    let mut rest = chunk;
-    while !rest.is_empty() {
-        let malformed = DecodeError::Malformed(chunk.len() - rest.len());
-        let change = take_change(&mut rest, &rules.layout, rules.patches).map_err(|_| malformed)?;
-        let is_foreign = |(database, key): (usize, &[u8])| {
-            database >= keyspace.databases_with_shadows()
-                || !bailiwick_keyspace::slot_range::covers(prefix, key)
-        };
-        if is_foreign(change.place())
-            || matches!(change, Change::Rename(_, _, to, _) if is_foreign(to))
-        {
-            return Err(malformed);
+    Ok(DecodedChunk::new(keyspace, prefix, chunk, rules)?.import(keyspace, rules.clock))
+}
+
+/// A valid chunk for a staged partition.
+pub struct DecodedChunk<'a> {
+    prefix: &'a [u8],
+    changes: Vec<Change<'a>>,
+}
+
+impl<'a> DecodedChunk<'a> {
+    /// Decodes a chunk.
+    ///
+    /// # Errors
+    /// A part of it is invalid or not allowed.
+    pub fn new(
+        keyspace: &Keyspace,
+        prefix: &'a [u8],
+        chunk: &'a [u8],
+        rules: &ImportRules<'_>,
+    ) -> Result<Self, DecodeError> {
+        let mut changes = Vec::new();
+        let mut rest = chunk;
+        while !rest.is_empty() {
+            let malformed = DecodeError::Malformed(chunk.len() - rest.len());
+            let change =
+                take_change(&mut rest, &rules.layout, rules.patches).map_err(|_| malformed)?;
+            let is_foreign = |(database, key): (usize, &[u8])| {
+                database >= keyspace.databases_with_shadows()
+                    || !bailiwick_keyspace::slot_range::covers(prefix, key)
+            };
+            if is_foreign(change.place())
+                || matches!(change, Change::Rename(_, _, to, _) if is_foreign(to))
+            {
+                return Err(malformed);
+            }
+            changes.push(change);
         }
-        changes.push(change);
+        Ok(Self { prefix, changes })
     }
-    let mut imported = Imported::default();
-    for change in changes {
-        let (database, key) = change.place();
-        let is_whole = matches!(change, Change::Set(_) | Change::Gone(..));
-        let held = |keyspace: &Keyspace| {
-            let entry = keyspace.partition_entry(prefix, database, key)?;
-            Some(if is_whole {
-                held_hash(entry, database)
-            } else {
-                0
-            })
-        };
-        let before = held(keyspace);
-        let clock = keyspace.clock_for(key, rules.clock);
-        match change {
-            Change::Access(_, _, access) => {
-                if let Some(entry) = keyspace.partition_entry(prefix, database, key) {
-                    entry.set_access(clock.adopted(access));
+
+    /// Reads the staged values that it changes. A large value gets many patches, so its pages are
+    /// only checked if `is_thorough`. Blocks.
+    ///
+    /// # Errors
+    /// A value or page cannot be read.
+    pub fn verify(&self, keyspace: &Keyspace, is_thorough: bool) -> Result<(), Unreadable> {
+        self.changes.iter().try_for_each(|change| {
+            let (database, key) = change.place();
+            match (keyspace.partition_entry(self.prefix, database, key), change) {
+                (None, _) | (_, Change::Access(..) | Change::Discard(..)) => Ok(()),
+                (Some(entry), Change::Patch(..) | Change::Rename(..)) if !is_thorough => {
+                    entry.load()
+                }
+                (Some(entry), _) => entry.verify(),
+            }
+        })
+    }
+
+    /// Stores it.
+    pub fn import(self, keyspace: &mut Keyspace, clock: &AccessClock) -> Imported {
+        let Self { prefix, changes } = self;
+        let mut imported = Imported::default();
+        for change in changes {
+            let (database, key) = change.place();
+            let is_whole = matches!(change, Change::Set(_) | Change::Gone(..));
+            let held = |keyspace: &Keyspace| {
+                let entry = keyspace.partition_entry(prefix, database, key)?;
+                Some(if is_whole {
+                    held_hash(entry, database)
+                } else {
+                    0
+                })
+            };
+            let before = held(keyspace);
+            let clock = keyspace.clock_for(key, clock);
+            match change {
+                Change::Access(_, _, access) => {
+                    if let Some(entry) = keyspace.partition_entry(prefix, database, key) {
+                        entry.set_access(clock.adopted(access));
+                    }
+                }
+                Change::Set(record) => {
+                    let access = clock.adopted(record.stamp.access);
+                    keyspace.stage(prefix, (database, key), record.value, record.expiry, access);
+                }
+                Change::Gone(..) | Change::Discard(..) => {
+                    keyspace.unstage(prefix, database, key);
+                }
+                Change::Rename(_, _, to, hash) => {
+                    if keyspace.stage_rename(prefix, (database, key), to) {
+                        imported.digest = imported.digest.wrapping_add(hash);
+                    }
+                    // The number of keys stays.
+                    continue;
+                }
+                Change::Patch(_, _, patch, hash) => {
+                    if keyspace.stage_patch(prefix, (database, key), &patch, clock.fresh()) {
+                        imported.digest = imported.digest.wrapping_add(hash);
+                    }
                 }
             }
-            Change::Set(record) => {
-                let access = clock.adopted(record.stamp.access);
-                keyspace.stage(prefix, (database, key), record.value, record.expiry, access);
-            }
-            Change::Gone(..) | Change::Discard(..) => {
-                keyspace.unstage(prefix, database, key);
-            }
-            Change::Rename(_, _, to, hash) => {
-                if keyspace.stage_rename(prefix, (database, key), to) {
-                    imported.digest = imported.digest.wrapping_add(hash);
-                }
-                // The number of keys stays.
-                continue;
-            }
-            Change::Patch(_, _, patch, hash) => {
-                if keyspace.stage_patch(prefix, (database, key), &patch, clock.fresh()) {
-                    imported.digest = imported.digest.wrapping_add(hash);
-                }
-            }
+            let after = held(keyspace);
+            imported.added += u64::from(before.is_none() && after.is_some());
+            imported.removed += u64::from(before.is_some() && after.is_none());
+            let change = after.unwrap_or(0).wrapping_sub(before.unwrap_or(0));
+            imported.digest = imported.digest.wrapping_add(change);
         }
-        let after = held(keyspace);
-        imported.added += u64::from(before.is_none() && after.is_some());
-        imported.removed += u64::from(before.is_some() && after.is_none());
-        let change = after.unwrap_or(0).wrapping_sub(before.unwrap_or(0));
-        imported.digest = imported.digest.wrapping_add(change);
+        imported
     }
-    Ok(imported)
 }
 
 /// One key of a chunk, for moves to and from open prefixes.

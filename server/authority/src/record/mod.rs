@@ -32,7 +32,7 @@ use bailiwick_keyspace::{
 
 pub use chunks::ChunkCursor;
 pub use import::MovedKey;
-pub use import::{ImportRules, import_chunk};
+pub use import::{DecodedChunk, ImportRules, import_chunk};
 pub use loader::{RecordLoader, SpillLimit};
 pub use skeleton::{RunCursor, put_frame_part};
 

@@ -29,7 +29,7 @@
 
 use bailiwick_authority::authority::is_child_epoch;
 use bailiwick_authority::authority::{Delegations, Effect, Phase, Place, Refusal};
-use bailiwick_authority::record::{ImportRules, import_chunk};
+use bailiwick_authority::record::{DecodedChunk, ImportRules};
 use bailiwick_frame::RequestBuf;
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Member;
@@ -333,8 +333,10 @@ fn import(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
             patches: Some(ctx.level),
             clock: ctx.clock,
         };
-        let imported = import_chunk(ctx.keyspace, prefix, payload, &rules);
-        let imported = imported.map_err(|_| MALFORMED)?;
+        let decoded = DecodedChunk::new(ctx.keyspace, prefix, payload, &rules);
+        let (decoded, damage) = (decoded.map_err(|_| MALFORMED)?, &ctx.counters.damage);
+        damage.check(|| decoded.verify(ctx.keyspace, damage.is_thorough()))?;
+        let imported = decoded.import(ctx.keyspace, ctx.clock);
         ctx.authority
             .note_chunk(prefix, imported.added, imported.removed, imported.digest);
         ctx.note_changes(imported.added + imported.removed);

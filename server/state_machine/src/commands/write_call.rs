@@ -74,14 +74,14 @@ impl WriteCaller {
                 ..all
             },
             // The bound covers the wrapper, and the commands of its script are checked in turn.
-            // A master's writes are the ones that a replica accepts, and must not be left out.
+            // A master's writes are the ones that a replica accepts.
             Self::Wrapper | Self::Master => WriteChecks {
                 refuses_on_replica: false,
                 bounds_growth: false,
-                may_fail: matches!(self, Self::Wrapper),
                 ..all
             },
             // Full prefixes are checked before the first step, and the bound covers the whole part.
+            // So does a failure at damage.
             Self::CrossGroup => WriteChecks {
                 refuses_on_replica: true,
                 records_effects: true,

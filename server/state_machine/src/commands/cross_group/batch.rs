@@ -162,12 +162,12 @@ pub(super) fn run_direct(
             ctx.keyspace.prefetch(keys);
         }
         done += 1;
-        let outcome = write_step(ctx, part, step, out);
+        let outcome = (ctx.counters.damage).step(|| write_step(ctx, part, step, out));
         ctx.database = selected;
         if step.marks & BatchMarks::ENDS_ITEM != 0 {
             ctx.counters.effects.end_item();
         }
-        outcome
+        outcome?
     })?;
     let set = WriteSet {
         fence: ctx.keyspace.fence(),

@@ -184,7 +184,7 @@ pub(super) fn run_calls(
     for call in calls {
         let answer = match is_listing_call(call) {
             true => run_listing(group, now_ms, call)?,
-            false => run_bounded_call(ctx, call)?,
+            false => (ctx.counters.damage).step(|| run_bounded_call(ctx, call))??,
         };
         bytes += answer.reply.len();
         if bytes > max_loan_bytes(ctx.level) {

@@ -36,7 +36,7 @@ pub(super) fn run_decisive(
         let added = found.iter().map(|key| &**key);
         let widened = (runs > 0).then(|| RequestBuf::of(part.keys.iter().chain(added)));
         let keys = widened.as_ref().map_or(part.keys, |it| it.get(0));
-        let mut scratch = Scratch::new(part, keys, &ctx.reader())?;
+        let mut scratch = Scratch::for_write(part, keys, &ctx.reader())?;
         let (mark, told_us) = (CountersMark::new(ctx.counters), ctx.scripts.told_us());
         let ran = scratch.run(part, ctx, out);
         let mut missing = scratch.take_missing();
@@ -48,7 +48,7 @@ pub(super) fn run_decisive(
         if part.head.calls.is_some() && (!counts || ran.is_err()) {
             ctx.scripts.untell_time(told_us);
         }
-        if counts || ran == Err(CommandError::StepBudget) {
+        if counts || scratch.has_met_damage || ran == Err(CommandError::StepBudget) {
             mark.keep();
             return ran
                 .and_then(|()| scratch.into_writes(part, (ctx.keyspace, ctx.level)))

@@ -374,11 +374,13 @@ fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         if let Some(report) = obstacle(ctx, &part, true)? {
             return part.report_only(&report, start, out);
         }
+        let hold = || pages::hold_loan(ctx.keyspace, &part, ctx.now_ms);
+        let _held = ctx.counters.damage.check(hold)?;
         let values = match part.loan(&ctx.reader()) {
             Ok(values) => values,
             Err(report) => return part.report_only(&report, start, out),
         };
-        let mut scratch = Scratch::new(&part, part.kept(), &ctx.reader())?;
+        let mut scratch = Scratch::for_write(&part, part.kept(), &ctx.reader())?;
         scratch.run(&part, ctx, out)?;
         if !scratch.take_missing().is_empty() {
             return Err(MALFORMED);
@@ -490,6 +492,8 @@ fn commit(
             .report_only(&PartReport::Excluded(unread), start, out)
             .map(|()| false);
     }
+    let mut sent = (lent.iter().flat_map(|it| &it.writes)).filter_map(|it| it.entry.as_ref());
+    (ctx.counters.damage).check(|| sent.try_for_each(Entry::verify))?;
     let verdict = |(set, loan): (&WriteSet, _)| {
         let changes = set.encode(max_loan_bytes(ctx.level))?;
         Some(residency::commit_for(ctx.authority, part, loan, &changes))

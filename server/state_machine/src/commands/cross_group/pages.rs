@@ -3,12 +3,12 @@
 use bailiwick_authority::transactions::{KeyCall, MAX_LOAN_BYTES, TryRequest};
 use bailiwick_frame::Args;
 use bailiwick_ids::Level;
-use bailiwick_keyspace::{Entry, Keyspace};
+use bailiwick_keyspace::{Entry, Keyspace, PageNeeds, Unreadable};
 
 use super::calls::parse_call;
 use super::part::ParsedPart;
 use crate::commands::Command;
-use crate::commands::pages::{PageRequest, visit_requests};
+use crate::commands::pages::{Consumed, HELD_BYTES, PageRequest, visit_requests};
 
 /// Whether a command runs the steps of a part.
 pub(in crate::commands) fn has_steps(command: &Command) -> bool {
@@ -17,7 +17,7 @@ pub(in crate::commands) fn has_steps(command: &Command) -> bool {
         .any(|name| command.name.starts_with(name))
 }
 
-/// Like [`visit_requests`], for such a command. Lending a value reads as much as dumping it.
+/// Like [`visit_requests`], for such a command.
 pub(in crate::commands) fn visit_part(
     keyspace: &Keyspace,
     args: Args<'_>,
@@ -30,6 +30,33 @@ pub(in crate::commands) fn visit_part(
         visit_requests(keyspace, step.database, &step.command, step.args, visit);
     }
     visit_calls(keyspace, part.own_calls(), visit);
+    visit_loan(keyspace, &part, visit);
+}
+
+/// Reads the values that a part lends, and holds their pages. Blocks.
+pub(super) fn hold_loan(
+    keyspace: &Keyspace,
+    part: &ParsedPart<'_>,
+    now_ms: i64,
+) -> Result<Vec<PageNeeds>, Unreadable> {
+    let lent = part.keys.from(part.kept().len());
+    (part.entries(lent.iter(), keyspace, now_ms)).try_for_each(|(_, entry)| entry.load())?;
+    let mut held = Vec::new();
+    visit_loan(keyspace, part, &mut |entry, request| {
+        let entry = entry.detached();
+        held.push(entry.hold_pages(HELD_BYTES / lent.len(), &mut |needs| {
+            request.need(&entry, &mut Consumed::default(), needs);
+        }));
+    });
+    held.into_iter().collect()
+}
+
+/// Lending a value reads as much as dumping it.
+fn visit_loan(
+    keyspace: &Keyspace,
+    part: &ParsedPart<'_>,
+    visit: &mut dyn FnMut(&Entry, PageRequest<'_>),
+) {
     let max_bytes = part
         .value_bytes()
         .unwrap_or(MAX_LOAN_BYTES.max(part.head.loan_bytes));

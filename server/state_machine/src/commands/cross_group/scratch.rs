@@ -54,9 +54,25 @@ pub(super) struct Scratch<'a> {
     borrowed: Vec<Vec<KeyWrite>>,
     /// The replies of this group's calls after a run; `None` if they are too long.
     pub(super) replies: Option<Vec<CallReply>>,
+    /// True if a run has failed at a damaged value or page. Nothing else that it has found counts.
+    pub(super) has_met_damage: bool,
 }
 
 impl<'a> Scratch<'a> {
+    /// Like [`Scratch::new`] within a log entry, which may fail if a value is damaged.
+    pub(super) fn for_write(
+        part: &'a ParsedPart<'a>,
+        own: Args<'a>,
+        ctx: &ReadContext<'_>,
+    ) -> Result<Self, CommandError> {
+        ctx.counters.damage.check(|| {
+            let overwritten = part.overwritten_keys();
+            let keys = own.iter().filter(|key| !overwritten.contains(key));
+            (part.entries(keys, ctx.keyspace, ctx.now_ms)).try_for_each(|(_, entry)| entry.load())
+        })?;
+        Self::new(part, own, ctx)
+    }
+
     /// Takes these keys of the group's keyspace, and those that other groups have lent.
     pub(super) fn new(
         part: &'a ParsedPart<'a>,
@@ -80,6 +96,7 @@ impl<'a> Scratch<'a> {
             shifts: Vec::new(),
             borrowed: Vec::new(),
             replies: None,
+            has_met_damage: false,
         };
         if let Some(scope) = &mut scratch.scope {
             // A transaction that locks whole groups without a rehearsal flushes or swaps.
@@ -217,7 +234,8 @@ impl<'a> Scratch<'a> {
         Some(basis)
     }
 
-    /// Runs the steps, and then this group's calls. Nobody learns of their changes.
+    /// Runs the steps, and then this group's calls. Nobody learns of their changes. If one meets
+    /// damage, they fail together.
     pub(super) fn run(
         &mut self,
         part: &ParsedPart<'_>,
@@ -227,6 +245,23 @@ impl<'a> Scratch<'a> {
         for step in &part.steps {
             limits::check_room(&self.keyspace, ctx.authority, &step.command, step.args)?;
         }
+        let (damage, growth_left) = (&ctx.counters.damage, *ctx.growth_left);
+        let earlier_writes = damage.writes.get();
+        let check_damage = || damage.failure_after(earlier_writes).map_or(Ok(()), Err);
+        let outcome = self.run_until_damage(part, ctx, &check_damage, out);
+        check_damage().inspect_err(|_| {
+            (self.has_met_damage, *ctx.growth_left) = (true, growth_left);
+        })?;
+        outcome
+    }
+
+    fn run_until_damage(
+        &mut self,
+        part: &ParsedPart<'_>,
+        ctx: &mut WriteContext<'_>,
+        check_damage: &dyn Fn() -> Outcome,
+        out: &mut Encoder<'_>,
+    ) -> Outcome {
         let (group, now_ms, index) = (&*ctx.keyspace, ctx.now_ms, Cell::new(0));
         let rehearsed = part.rehearsed();
         let lent = rehearsed
@@ -280,22 +315,25 @@ impl<'a> Scratch<'a> {
         let (scope, mut is_overlong) = (self.scope.as_ref(), false);
         let run = |inner: &mut WriteContext<'_>| {
             part.answer_steps(out, |step, out| {
+                check_damage()?;
                 if is_overlong {
                     return Err(TOO_LONG_FOR_BATCH);
                 }
                 let is_called = calls_listings && is_listing(&step.command);
-                let outcome = match (whole_group.as_mut(), &router) {
-                    (Some(whole), _) if needs_whole_groups(&step.command) && !is_called => {
-                        whole.run(inner, group, step, out)
-                    }
-                    (_, Some(router)) => {
-                        router.run_step(inner, part.caller(), index.get(), step, out)
-                    }
-                    _ if step.marks & BatchMarks::IN_PLACE != 0 => {
-                        logged_read_step(inner, Some(group), step, out)
-                    }
-                    _ => write_step(inner, part, step, out),
-                };
+                let outcome = counters
+                    .damage
+                    .step(|| match (whole_group.as_mut(), &router) {
+                        (Some(whole), _) if needs_whole_groups(&step.command) && !is_called => {
+                            whole.run(inner, group, step, out)
+                        }
+                        (_, Some(router)) => {
+                            router.run_step(inner, part.caller(), index.get(), step, out)
+                        }
+                        _ if step.marks & BatchMarks::IN_PLACE != 0 => {
+                            logged_read_step(inner, Some(group), step, out)
+                        }
+                        _ => write_step(inner, part, step, out),
+                    })?;
                 if let (Err(error), Some(scope)) = (&outcome, scope)
                     && is_batch
                     && *error == TOO_LONG_FOR_BATCH
@@ -307,6 +345,7 @@ impl<'a> Scratch<'a> {
                 index.set(index.get() + 1);
                 outcome
             })?;
+            check_damage()?;
             if let Some(lent) = &lent {
                 lent.finish(router.as_ref().is_some_and(|it| it.has_read_time.get()));
             }

@@ -2,7 +2,7 @@
 
 use bailiwick_authority::record::put_record_within;
 use bailiwick_ids::Level;
-use bailiwick_keyspace::{Entry, Stamp, TimeShift, rdb};
+use bailiwick_keyspace::{Entry, Stamp, TimeShift, catch_damage, rdb};
 
 use crate::commands::{StringRef, WriteContext};
 
@@ -21,7 +21,13 @@ pub(super) struct NewState {
 impl NewState {
     pub(super) fn of(ctx: &WriteContext<'_>, entry: Option<&Entry>, max_bytes: usize) -> Self {
         // A damaged value is left out, like one that is too large.
-        let is_readable = |entry: &&Entry| ctx.counters.damage.check(|| entry.load()).is_ok();
+        let is_readable = |entry: &&Entry| {
+            let read = || match entry.is_paged() {
+                true => catch_damage(|| drop(dump_within(ctx, entry, max_bytes))),
+                false => entry.load(),
+            };
+            ctx.counters.damage.check(read).is_ok()
+        };
         let value = entry
             .filter(is_readable)
             .and_then(|entry| match StringRef::of(entry) {
