@@ -73,6 +73,12 @@ fn fill_master(master: &mut Lines) -> [u32; 2] {
 
 fn meet_damage(client: &mut Lines) {
     for counter in COUNTERS {
+        // With shards, a declared key takes part from the first attempt on.
+        let declared = SCRIPT.replace("\" 1", "\" 2");
+        fails(
+            client,
+            &format!("{declared} {counter} a:{NEAR}:list LSET a:{NEAR}:list 100 x"),
+        );
         for call in [
             "GET a:{x}:value",
             "APPEND a:{x}:value x",
@@ -81,6 +87,7 @@ fn meet_damage(client: &mut Lines) {
         ] {
             fails(client, &format!("{SCRIPT} {counter} {call}"));
         }
+        fails(client, &format!("RENAME a:{NEAR}:value {counter}"));
         run_all(client, &[&format!("{SCRIPT} {counter} LLEN a:{NEAR}:list")]);
     }
     fails(client, "SORT {x}ids BY nosort GET a:{x}:* STORE {x}sorted");
@@ -158,6 +165,9 @@ fn fail_alike_everywhere(shape: Shape) {
     }
 
     run_all(master, &["APPEND a:{x}:value x"]);
+    for counter in COUNTERS {
+        run_all(master, &[&format!("COPY a:{NEAR}:value {counter} REPLACE")]);
+    }
     settle(master);
     let refusal = client.call("REPLICAOF NO ONE");
     assert!(refusal.contains("IOERR"), "{refusal}");
@@ -206,7 +216,7 @@ fn an_acknowledged_write_does_not_fail_in_its_replay() {
 }
 
 #[test]
-fn random_pops_and_woken_clients_fail_at_a_damaged_page() {
+fn random_pops_woken_clients_and_feeds_get_past_a_damaged_page() {
     let launch = Launch::unsynced().unwrap().args(ALL_COLD);
     let mut node = launch.start().unwrap();
     let (client, waiting) = (&mut node.lines(), &mut node.lines());
@@ -248,6 +258,10 @@ fn random_pops_and_woken_clients_fail_at_a_damaged_page() {
     .unwrap();
     accepts(client, &["RENAME a:list a:queue"]);
     assert!(waiting.read().starts_with("-IOERR"));
+    accepts(client, &["PREFIX SET a: FEED a:changes VALUES 1048576"]);
+    run_all(client, &["EXPIRE a:queue 9000"]);
+    let change = client.call("XRANGE a:changes - +");
+    assert!(change.contains("a:queue") && !change.contains("dump"));
     node.kill().unwrap();
     let node = launch.start().unwrap();
     assert_eq!(

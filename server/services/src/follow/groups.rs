@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bailiwick_cluster::routing::internal_request::{self, Failure, Reply, SentRequest};
 use bailiwick_frame::ErrorCode;
 use bailiwick_group::attention::Condition;
-use bailiwick_group::group::ROOT_GROUP;
+use bailiwick_group::group::{NodeTier, ROOT_GROUP};
 use bailiwick_keyspace::codec::Reader;
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_runtime::{rare, wait};
@@ -89,13 +89,14 @@ impl GroupClient {
         node.is_some_and(|it| it.directory.view().groups().any(|it| it.id != ROOT_GROUP))
     }
 
-    /// Returns a batch that recreates a key, from whichever group has it.
+    /// Returns a batch that recreates a key, from whichever group has it. The inner error says that
+    /// its value is damaged, which no retry would change.
     pub(super) fn fetch(
         &self,
         database: usize,
         key: &[u8],
         time: impl Fn() -> Option<MasterTime>,
-    ) -> Result<Vec<u8>> {
+    ) -> Result<std::result::Result<Vec<u8>, String>> {
         let database = database.to_string();
         let takes_time = self.host.core().lasting_level() >= Level::V8;
         loop {
@@ -108,7 +109,12 @@ impl GroupClient {
             let mut words: Vec<&[u8]> = vec![b"_RECREATE", key, database.as_bytes()];
             words.extend(encoded.as_deref());
             match bulk(self.send(group, &words)?) {
-                Ok(batch) => return Ok(batch),
+                Ok(batch) => return Ok(Ok(batch)),
+                Err(Failure::Refused(text))
+                    if ErrorCode::of(&text) == ErrorCode::Io && text != NodeTier::TIMEOUT =>
+                {
+                    return Ok(Err(text));
+                }
                 Err(failure) => self.pause(&failure.to_string())?,
             }
         }

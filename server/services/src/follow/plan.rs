@@ -16,7 +16,7 @@ use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::ScriptInput;
 use bailiwick_state_machine::commands::{FanOut, Keys, lookup_logged, put_restore};
 use bailiwick_state_machine::state::{EntryHead, MAX_DATABASES, State, execute_single};
-use bailiwick_state_machine::upstream::{BatchCommand, BatchReader, put_command};
+use bailiwick_state_machine::upstream::{BatchCommand, BatchReader, Receipt, put_command};
 
 use super::Result;
 use super::groups::GroupClient;
@@ -133,13 +133,18 @@ fn compute(
     let (keys, mut scratch) = (keys_of(command.args), State::empty());
     let mut versions = Vec::new();
     for key in &keys {
-        run_on(
-            &mut scratch,
-            &client.fetch(command.database, key, || {
-                master_clock.map(MasterClock::time)
-            })?,
-            progress,
-        );
+        let time = || master_clock.map(MasterClock::time);
+        match client.fetch(command.database, key, time)? {
+            Ok(batch) => run_on(&mut scratch, &batch, progress),
+            Err(error) => {
+                progress.note_receipt(&Receipt {
+                    failed: 1,
+                    error,
+                    ..Receipt::default()
+                });
+                return Ok(Vec::new());
+            }
+        }
         versions.push(
             scratch
                 .keyspace

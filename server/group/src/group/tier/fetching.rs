@@ -40,7 +40,7 @@ pub(super) struct ReadQueue {
 
 impl NodeTier {
     /// The reply to a request whose values were not read in time.
-    pub(in crate::group) const TIMEOUT: &str =
+    pub const TIMEOUT: &str =
         "IOERR The disk with the values of this request does not respond. Nothing was done";
 
     /// Starts some reads, each of which keeps its outcome.
