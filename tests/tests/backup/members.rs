@@ -43,7 +43,10 @@ fn another_member_continues_without_a_gap_when_the_uploader_returns_with_an_empt
     wait_until("the replacement", || client.call(&replace) == "+OK").unwrap();
     cluster.wait_for_agreement().unwrap();
     for node in cluster.nodes() {
-        await_status(&mut cluster.lines(node), "err");
+        let client = &mut cluster.lines(node);
+        await_status(client, "err");
+        // Two checkpoints would let it trim the log that the backup lacks.
+        run_all(client, &["SAVE", "INCR writes", "SAVE", "INCR writes"]);
     }
     wait_until("the target is back", || {
         // A node may create the directory in between.

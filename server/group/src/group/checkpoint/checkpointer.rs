@@ -54,6 +54,8 @@ pub struct Checkpoints {
     last_index: Arc<AtomicU64>,
     /// The last checkpoint to which the log was trimmed because space was short.
     pub(crate) trimmed: AtomicU64,
+    /// The time up to which the continuous backup has the log; `None` without one.
+    pub(crate) backed_up_ns: Mutex<Option<u64>>,
     pub(crate) sizes: Mutex<CheckpointSizes>,
     started_ns: AtomicU64,
     completed: AtomicU64,

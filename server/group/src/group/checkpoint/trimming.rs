@@ -15,6 +15,7 @@ use std::time::Duration;
 use bailiwick_replication::{ConfigurationId, GroupId, LogIndex, checkpoint};
 use bailiwick_runtime::{Task, rare};
 
+use crate::group::clock::boot_ns;
 use crate::group::order::replica::inbox::Event;
 use crate::group::{DiskSpace, Engine, Group};
 
@@ -34,7 +35,7 @@ const HOPEFUL_PART: u64 = 3;
 /// A larger log is not kept for members that are away.
 const MAX_KEPT_LOG_BYTES: u64 = 1 << 30;
 
-/// Whether a trim may wait for members that lack its entries.
+/// Whether a trim may wait for members and a backup that lack its entries.
 #[derive(Clone, Copy)]
 pub(crate) enum TrimUrgency {
     Routine,
@@ -54,6 +55,12 @@ impl Group {
     pub fn disk_bytes(&self) -> Option<(u64, u64)> {
         let wal = &self.files.as_ref()?.wal;
         wal.free_bytes().zip(wal.disk_bytes())
+    }
+
+    /// Tells how far the continuous backup is behind, so that trims wait for it; `None` without one.
+    pub fn set_backup_age(&self, age: Option<Duration>) {
+        let age_ns = age.map(|it| u64::try_from(it.as_nanos()).unwrap_or(u64::MAX));
+        *self.checkpoints.backed_up_ns.lock() = age_ns.map(|it| boot_ns().saturating_sub(it));
     }
 
     /// The expected size of a checkpoint that is begun now.

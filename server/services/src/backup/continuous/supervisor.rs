@@ -114,6 +114,9 @@ impl BackupSupervisor {
         {
             (self.setup, self.streams) = (None, BTreeMap::new());
             (self.read_back, self.scans) = (ReadBack::new(), TargetScans::new());
+            for (_, group) in self.core.group_replicas.all().iter() {
+                group.set_backup_age(None);
+            }
             self.forget_pruning();
             Task::shared("backup-key").withdraw();
         }
@@ -150,6 +153,7 @@ impl BackupSupervisor {
                 .iter()
                 .map(|(id, it)| self.tend(*id, it, &setup, &report.targets)))
             .collect();
+            self.hold_logs(&streams);
             self.peers.share_root_lead(&self.core, &mut report);
         }
         if let Ok(setup) = &setup {
@@ -385,6 +389,15 @@ impl BackupSupervisor {
             intact_ms: audit
                 .and_then(StreamAudit::intact_since)
                 .map(|it| stream.now().since(it).min(keep).as_millis() as u64),
+        }
+    }
+
+    /// Has each group keep the log that its backup lacks. Any member may have to upload it.
+    fn hold_logs(&self, streams: &BTreeMap<StreamId, LocalStream>) {
+        for (id, watched) in &self.streams {
+            if let Some(LocalStream::Group(group)) = streams.get(id) {
+                group.set_backup_age(Some(watched.safe.map_or(Duration::MAX, |it| it.elapsed())));
+            }
         }
     }
 

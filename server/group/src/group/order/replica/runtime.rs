@@ -271,7 +271,8 @@ impl Runtime {
         }
         if !self.delayed_trims.is_empty() {
             let received = self.received_by_recent_members(now);
-            let index = self.delayed_trims.take(now, received);
+            let backed_up_ns = *self.checkpoints.backed_up_ns.lock();
+            let index = self.delayed_trims.take(now, received, backed_up_ns);
             self.covered = self.covered.max(index);
         }
         // A checkpoint may be ahead of what is written, so this can take several steps.
@@ -397,7 +398,9 @@ impl Runtime {
                 let index = index.min(newest);
                 match urgency {
                     TrimUrgency::Immediate => self.covered = self.covered.max(index),
-                    TrimUrgency::Routine => self.delayed_trims.push(index, self.timeout_after(now)),
+                    TrimUrgency::Routine => {
+                        self.delayed_trims.push(index, now, self.timeout_after(now))
+                    }
                 }
             }
             Event::KeepsFiles => self.checkpoints.request_for_others(),
