@@ -168,13 +168,15 @@ impl Options {
 }
 
 /// The link to another node, with the level of its build.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Link {
+    #[default]
     Down,
     Level6,
     Level7,
-    /// Or a later one.
     Level8,
+    /// Or a later one.
+    Level9,
 }
 
 /// The clocks of a node.

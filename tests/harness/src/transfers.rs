@@ -41,6 +41,8 @@ pub enum TransferKind {
     Opening,
     /// An open prefix is closed into the root group.
     Closing,
+    /// The same if the leader of that group has no copy of the keys.
+    ClosingFromAfar,
     /// A node of an open prefix was down, and gets hints.
     OpenHints,
     /// An open prefix gets a further copy.
@@ -55,7 +57,7 @@ pub enum TransferKind {
 
 impl TransferKind {
     /// All kinds. Those that restart a node come first, since it would fetch a read replica again.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::ReturningMember,
         Self::OpenHints,
         Self::Log,
@@ -64,6 +66,7 @@ impl TransferKind {
         Self::ReadReplica,
         Self::Opening,
         Self::Closing,
+        Self::ClosingFromAfar,
         Self::OpenRepair,
         Self::OpenWrite,
         Self::ProxiedRead,
@@ -162,6 +165,7 @@ impl NarrowCluster {
         match kind {
             Kind::ReturningMember | Kind::ForwardedWrite => {}
             Kind::Closing | Kind::OpenRepair => create(format!("OPEN NODES {HOME} COPIES 1"))?,
+            Kind::ClosingFromAfar => create(format!("OPEN NODES {FAR} COPIES 1"))?,
             Kind::OpenHints => create(format!("{on_both} WRITE 1"))?,
             Kind::OpenWrite => create(format!("{on_both} WRITE 2"))?,
             _ => create(format!("NODES {HOME} AS {name}"))?,
@@ -215,7 +219,7 @@ impl NarrowCluster {
                 ))?;
                 self.wait_for_open_copy(data)
             }
-            Kind::Closing => {
+            Kind::Closing | Kind::ClosingFromAfar => {
                 self.order(&format!("PREFIX MOVE {name}: GROUP root"))?;
                 self.wait_for_prefix(HOME, data, |info| in_map(info, "copies").is_none())
             }

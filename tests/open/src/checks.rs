@@ -1,5 +1,7 @@
 //! The checks after each step, and after a storm.
 
+use std::sync::Arc;
+
 use bailiwick_frame::{Protocol, ReplyRef};
 use bailiwick_open::{Conflicts, Listing, ResolvedKey, Status};
 
@@ -138,6 +140,7 @@ fn export(cluster: &mut Cluster) -> Result<Vec<ResolvedKey>, String> {
     let listing = Listing::Export {
         ranges: 0..usize::MAX,
         rule: Conflicts::Newest,
+        known: Arc::default(),
     };
     let reply = cluster.call(node, |engine, ticket| engine.list(ticket, listing));
     let elements = reply

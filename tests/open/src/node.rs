@@ -43,7 +43,7 @@ impl Node {
             disk: Disk::default(),
             skew_ms: 0,
             error_ms: 0,
-            level: Link::Level8,
+            level: Link::Level9,
             is_stalled: false,
             max_memory_bytes: u64::MAX,
             is_full: false,

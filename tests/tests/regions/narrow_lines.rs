@@ -26,6 +26,11 @@ fn transfers_that_outlast_their_retry_timers_are_sent_once_and_cause_no_election
 }
 
 #[test]
+fn closing_fetches_the_keys_of_another_node_once() {
+    check(&[TransferKind::ClosingFromAfar], 16, 1_200_000);
+}
+
+#[test]
 #[ignore = "takes ten minutes; see tests/run --long narrow_lines"]
 fn transfers_that_outlast_the_request_timeout_are_sent_once_and_cause_no_election() {
     for mbits_per_second in [8, 16] {

@@ -182,6 +182,7 @@ impl NodeServices for OpenService {
 
     fn up(&self, hello: &Hello) {
         let link = match hello.level {
+            level if level >= Level::V9 => Link::Level9,
             level if level >= Level::V8 => Link::Level8,
             level if level >= Level::V7 => Link::Level7,
             level if level >= Level::V6 => Link::Level6,

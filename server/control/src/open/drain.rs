@@ -1,10 +1,10 @@
 //! From open to strong: the merged keys are copied into a hidden partition of the home group.
 //!
 //! The first pass runs while clients write, and finds most conflicts before anybody has to wait.
-//! Then every node seals its copies, and a second pass sends what differs. The group serves the keys
+//! Then every node seals its copies, and a second pass fetches and sends what differs. The group serves the keys
 //! from the entry that closes the prefix; until then, the open copies are complete and valid.
 
-use std::collections::HashMap;
+use std::sync::Arc;
 
 use bailiwick_authority::authority::{AfterClosing, OpenStage};
 use bailiwick_cluster::open_replicas::{OpenReplica, PendingReplies};
@@ -12,10 +12,9 @@ use bailiwick_cluster::routing::fan_out::UNEXPECTED_REPLY;
 use bailiwick_cluster::routing::internal_request::{self, SentRequest};
 use bailiwick_cluster::routing::listing::parse_scan_reply;
 use bailiwick_keyspace::TimeShift;
-use bailiwick_open::{Conflicts, Listing, ResolvedKey};
+use bailiwick_open::{Conflicts, ExportHashes, ExportedKey, Listing};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 use bailiwick_state_machine::state::MovedKey;
-use xxhash_rust::xxh3::xxh3_128;
 
 use super::job::OpenJob;
 use super::pipeline::{BatchPipeline, KEY_OVERHEAD_BYTES};
@@ -27,9 +26,6 @@ use crate::handoff::order;
 const PAGE_BYTES: usize = 512 << 10;
 /// Number of keys in a page while their size is unknown.
 const FIRST_PAGE_KEYS: usize = 64;
-
-/// The hash of what the group has of each key, by database and key.
-type Ledger = HashMap<(usize, Vec<u8>), u128>;
 
 /// Closes the prefix, or leaves it open.
 pub(super) fn run(job: &mut OpenJob) -> Outcome {
@@ -47,10 +43,10 @@ fn copy(job: &mut OpenJob) -> Outcome {
     databases::align(&job.node, job.group.id(), databases::in_force(&job.node))
         .map_err(|failure| order::explain(&job.node, &failure))?;
     let shift = job.shift_to(&replica)?.reversed();
-    let ledger = pass(job, &replica, shift, Ledger::new())?;
+    let copied = pass(job, &replica, shift, &Arc::default())?;
     job.log(job.record.next(OpenStage::Sealed))?;
     let replica = job.wait_for_nodes(|report| report.is_drained)?;
-    pass(job, &replica, shift, ledger).map(drop)
+    pass(job, &replica, shift, &Arc::new(copied)).map(drop)
 }
 
 /// Makes the group's keys, which are those of `before`, equal to the open ones.
@@ -58,27 +54,33 @@ fn pass(
     job: &OpenJob,
     replica: &OpenReplica,
     shift: TimeShift,
-    mut before: Ledger,
-) -> Result<Ledger, CommandError> {
+    before: &Arc<ExportHashes>,
+) -> Result<ExportHashes, CommandError> {
     let layout = job.group.state().keyspace.layout();
-    let mut after = Ledger::with_capacity(before.len());
+    let mut after = ExportHashes::with_capacity(before.len());
     let mut writer = DrainWriter {
         job,
         chunk: Vec::new(),
         sent: BatchPipeline::new(),
     };
-    export(job, replica, &mut |bytes| {
-        let resolved = ResolvedKey::decode(bytes)
-            .ok_or(UNEXPECTED_REPLY)?
-            .shifted(shift);
+    export(job, replica, before, &mut |bytes| {
+        let resolved = match ExportedKey::decode(bytes).ok_or(UNEXPECTED_REPLY)? {
+            ExportedKey::Resolved(resolved) => resolved.shifted(shift),
+            ExportedKey::Unchanged(db, key) => {
+                let name = (db, key);
+                let hash = *before.get(&name).ok_or(UNEXPECTED_REPLY)?;
+                after.insert(name, hash);
+                return Ok(());
+            }
+        };
         let (name, hash) = (
-            (resolved.db as usize, resolved.key.clone()),
-            xxh3_128(bytes),
+            (resolved.db, resolved.key.clone()),
+            ExportedKey::hash(bytes),
         );
-        if before.remove(&name) != Some(hash) {
+        if before.get(&name) != Some(&hash) {
             let entry = Some(resolved.to_entry(&layout));
             writer.put(&MovedKey {
-                database: name.0,
+                database: resolved.db as usize,
                 key: resolved.key,
                 entry,
             })?;
@@ -86,20 +88,21 @@ fn pass(
         after.insert(name, hash);
         Ok(())
     })?;
-    for (database, key) in before.into_keys() {
+    for (db, key) in before.keys().filter(|name| !after.contains_key(*name)) {
         writer.put(&MovedKey {
-            database,
-            key,
+            database: *db as usize,
+            key: key.clone(),
             entry: None,
         })?;
     }
     writer.flush(BatchPipeline::is_empty).map(|()| after)
 }
 
-/// Visits each open key once, as an encoded [`ResolvedKey`]. Several pages are read at a time.
+/// Visits each open key once, as an encoded [`ExportedKey`]. Several pages are read at a time.
 fn export(
     job: &OpenJob,
     replica: &OpenReplica,
+    known: &Arc<ExportHashes>,
     visit: &mut dyn FnMut(&[u8]) -> Outcome,
 ) -> Outcome {
     let rule = if job.record.keeps_newest {
@@ -119,8 +122,15 @@ fn export(
                 break;
             }
             let page = replica.call(1, &|engine, _, ticket| {
-                let ranges = ranges.clone();
-                engine.list(ticket, Listing::Export { ranges, rule });
+                let (ranges, known) = (ranges.clone(), known.clone());
+                engine.list(
+                    ticket,
+                    Listing::Export {
+                        ranges,
+                        rule,
+                        known,
+                    },
+                );
             });
             // A single range can be larger than a page.
             pages.push(

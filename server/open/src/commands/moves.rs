@@ -8,19 +8,20 @@ use bailiwick_state_machine::commands::CommandError;
 use super::{Command, Outcome};
 use crate::config::Conflicts;
 use crate::edit::{Edit, Refusal};
+use crate::export::ExportedKey;
 use crate::resolved::{ResolvedKey, ResolvedValue};
 use crate::state::{Kind, WHOLE};
 
 /// Takes a key, and an encoded [`ResolvedKey`] unless the key is to be removed.
 pub(crate) const IMPORT: &str = "open.import";
-/// Takes a key, and `newest` or `error`.
+/// Takes a key, `newest` or `error`, and from level 9 the hash that the caller knows, if any.
 pub(crate) const EXPORT: &str = "open.export";
 /// Takes a key, an encoded [`ResolvedKey`], and `replace` or `keep`. It is a write like a client's.
 pub(crate) const RESTORE: &str = "open.restore";
 
 static COMMANDS: [(Command, RangeInclusive<usize>); 3] = [
     (Command::new((IMPORT, None, import), true), 2..=3),
-    (Command::new((EXPORT, None, export), false), 3..=3),
+    (Command::new((EXPORT, None, export), false), 3..=4),
     (Command::new((RESTORE, None, restore), true), 4..=4),
 ];
 
@@ -77,7 +78,7 @@ pub(super) fn export(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>)
         return Ok(());
     };
     edit.expect(kind)?;
-    out.bulk(&resolve(edit, kind)?.encode());
+    out.bulk(&ExportedKey::encode(&resolve(edit, kind)?, args.get(3)));
     Ok(())
 }
 

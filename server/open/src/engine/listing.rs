@@ -4,6 +4,7 @@
 //! other, which also repairs it.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bailiwick_frame::{Encoder, Protocol, ReplyRef};
 
@@ -13,6 +14,7 @@ use super::survey::{MemberInquiry, Page};
 use super::{Engine, TOO_FEW};
 use crate::codec::Input;
 use crate::config::{Conflicts, NodeId};
+use crate::export::ExportHashes;
 use crate::key::Key;
 use crate::wire::Message;
 
@@ -38,10 +40,12 @@ pub enum Listing {
     /// Removes the keys of one database, or of all.
     Flush { db: Option<u32> },
     /// Like one page of a `SCAN` of all databases, with an encoded
-    /// [`ResolvedKey`](crate::ResolvedKey) for each key. In a sealed prefix it needs all copies.
+    /// [`ExportedKey`](crate::ExportedKey) for each key. In a sealed prefix it needs all copies.
     Export {
         ranges: Range<usize>,
         rule: Conflicts,
+        /// What an earlier export has brought.
+        known: Arc<ExportHashes>,
     },
 }
 
@@ -289,8 +293,10 @@ impl Engine {
         walk.missing = walk.keys.len();
         for (index, key) in walk.keys.iter().enumerate() {
             let origin = Origin::Listing(id, index);
-            match walk.listing {
-                Listing::Export { rule, .. } => self.submit_export(origin, key, rule),
+            match &walk.listing {
+                Listing::Export { rule, known, .. } => {
+                    self.submit_export(origin, key, *rule, known)
+                }
                 Listing::Flush { .. } => self.submit_own(origin, key.db, "del", &[&key.name]),
                 _ => self.submit_own(origin, key.db, "type", &[&key.name]),
             }

@@ -9,7 +9,7 @@
 
 use super::Engine;
 use crate::codec::Input;
-use crate::config::NodeId;
+use crate::config::{Link, NodeId};
 use crate::injected_bug::Bug;
 
 /// What a node's copy of a range is worth.
@@ -75,6 +75,7 @@ impl Engine {
 
     /// `None` if the peer must get no answer, because it would count a lost copy like any other.
     pub(super) fn standing_for(&self, peer: NodeId, range: usize) -> Option<Standing> {
-        Some(self.standing(range)).filter(|it| *it != Standing::Lost || self.has_level_7(peer))
+        Some(self.standing(range))
+            .filter(|it| *it != Standing::Lost || self.has_level(peer, Link::Level7))
     }
 }

@@ -21,7 +21,7 @@ pub(super) struct Peer {
     /// Time until which requests wait for its link to come back; `None` before its first link.
     expected_until_ms: Option<u64>,
     /// As of its last link.
-    has_level_7: bool,
+    level: Link,
     /// Its last heartbeat of the current epoch.
     report: Option<Report>,
     /// It has had no strays at some time in this epoch.
@@ -95,7 +95,7 @@ impl Engine {
     pub fn set_link(&mut self, node: NodeId, link: Link) {
         let (peer, reachable) = (self.peers.entry(node).or_default(), link != Link::Down);
         if reachable {
-            peer.has_level_7 = link >= Link::Level7;
+            peer.level = link;
             self.timekeeping.note_level(node, link);
             match link >= Link::Level8 {
                 true => self.outbox.level_8_nodes.insert(node),
@@ -157,8 +157,12 @@ impl Engine {
         self.all_report(|it| it.strays == 0 && it.ranges_to_take == 0)
     }
 
-    pub(super) fn has_level_7(&self, node: NodeId) -> bool {
-        node == self.me() || self.peers.get(&node).is_some_and(|peer| peer.has_level_7)
+    pub(super) fn has_level(&self, node: NodeId, level: Link) -> bool {
+        node == self.me()
+            || self
+                .peers
+                .get(&node)
+                .is_some_and(|peer| peer.level >= level)
     }
 
     pub(super) fn members(&self) -> impl Iterator<Item = NodeId> {

@@ -19,7 +19,8 @@ use super::writes::OTHERS_FULL;
 use super::{Engine, TOO_FEW, UNCERTAIN, take_where};
 use crate::codec::{Input, put_bytes, put_varint};
 use crate::commands::{self, Command, DELEX, EXPORT, IMPORT, Plan, RESTORE, Split};
-use crate::config::{Conflicts, NodeId};
+use crate::config::{Conflicts, Link, NodeId};
+use crate::export::ExportHashes;
 use crate::failure::{Failure, Reply};
 use crate::key::Key;
 use crate::resolved::ResolvedKey;
@@ -28,6 +29,8 @@ use crate::wire::Message;
 
 /// Size up to which the reply of a write is kept even if there is no room.
 const SHORT_BYTES: usize = 1024;
+/// A node below level 9 would discard an export with further arguments as malformed.
+const EXPORT_ARGS_WITHOUT_HASH: usize = 3;
 const NO_TIME: CommandError =
     CommandError::text("TRYAGAIN this node is still asking for the time of the open prefix");
 const DROPPED: CommandError = CommandError::text(
@@ -245,13 +248,24 @@ impl Engine {
         self.requests.reply_bytes.shrink_to(super::BATCH_BYTES);
     }
 
-    pub(super) fn submit_export(&mut self, origin: Origin, key: &Key, rule: Conflicts) {
+    pub(super) fn submit_export(
+        &mut self,
+        origin: Origin,
+        key: &Key,
+        rule: Conflicts,
+        known: &ExportHashes,
+    ) {
         let rule = if rule == Conflicts::Error {
             "error"
         } else {
             "newest"
         };
-        self.submit_own(origin, key.db, EXPORT, &[&key.name, rule.as_bytes()]);
+        let hash = known
+            .get(&(key.db, key.name.to_vec()))
+            .map(|it| it.to_le_bytes());
+        let mut rest = vec![&key.name[..], rule.as_bytes()];
+        rest.extend(hash.as_ref().map(<[u8; 16]>::as_slice));
+        self.submit_own(origin, key.db, EXPORT, &rest);
     }
 
     pub(super) fn submit_own(&mut self, origin: Origin, db: u32, name: &str, rest: &[&[u8]]) {
@@ -527,7 +541,13 @@ impl Engine {
         let (id, mut body) = (self.new_id(), Vec::with_capacity(256));
         body.push((request.protocol == Protocol::Resp3).into());
         put_varint(&mut body, request.key.db.into());
-        args.iter().for_each(|arg| put_bytes(&mut body, arg));
+        let understood = match request.command.name == EXPORT && !self.has_level(to, Link::Level9) {
+            true => EXPORT_ARGS_WITHOUT_HASH,
+            false => args.len(),
+        };
+        for arg in args.iter().take(understood) {
+            put_bytes(&mut body, arg);
+        }
         self.outbox.trace = self.trace_request(request.origin, TracedStep::Forward(to));
         self.send(to, Message::Forward, id, &body);
         self.outbox.trace = None;

@@ -247,8 +247,9 @@ impl Engine {
     }
 
     fn nodes_with_clocks(&self) -> Vec<NodeId> {
-        let can_tell =
-            |it: &NodeId| *it != self.me() && self.is_reachable(*it) && self.has_level_7(*it);
+        let can_tell = |it: &NodeId| {
+            *it != self.me() && self.is_reachable(*it) && self.has_level(*it, Link::Level7)
+        };
         let mut nodes: Vec<NodeId> = self.members().filter(can_tell).collect();
         let others = self.peers.keys().copied().filter(can_tell);
         let missing = MIN_CLOCKS.saturating_sub(1 + nodes.len());

@@ -1,6 +1,9 @@
 //! Traffic and memory follow what has changed, not the size or the history of a key.
 
-use bailiwick_frame::Protocol;
+use std::sync::Arc;
+
+use bailiwick_frame::{Protocol, ReplyRef};
+use bailiwick_open::{Conflicts, ExportHashes, ExportedKey, Link, Listing};
 use bailiwick_open_simulator::{Cluster, config};
 
 use crate::{cut_off, pass, run, started, total};
@@ -136,4 +139,49 @@ fn nodes_without_room_are_not_called_unreachable() {
     let mut replies = (0..20).map(|n| run(cluster, 0, &format!("SET k{n} v")));
     let refusal = replies.find(|it| it.starts_with("-CLUSTERDOWN")).unwrap();
     assert!(refusal.contains("have room"), "{refusal}");
+}
+
+/// Returns the hashes of the keys whose values an export on node 0 brings, and the number of the others.
+fn export(cluster: &mut Cluster, known: &ExportHashes) -> (ExportHashes, usize) {
+    let listing = Listing::Export {
+        ranges: 0..usize::MAX,
+        rule: Conflicts::Error,
+        known: Arc::new(known.clone()),
+    };
+    let reply = cluster.call(0, |engine, ticket| engine.list(ticket, listing));
+    let page = reply.strip_prefix(b"*2\r\n$1\r\n0\r\n").unwrap();
+    let (mut hashes, mut unchanged) = (ExportHashes::new(), 0);
+    for element in ReplyRef::elements(page).unwrap() {
+        let bytes = ReplyRef::bulk(element).unwrap();
+        match ExportedKey::decode(bytes).unwrap() {
+            ExportedKey::Resolved(it) => {
+                hashes.insert((it.db, it.key), ExportedKey::hash(bytes));
+            }
+            ExportedKey::Unchanged(..) => unchanged += 1,
+        }
+    }
+    (hashes, unchanged)
+}
+
+#[test]
+fn a_second_export_brings_only_changed_values_unless_their_node_is_too_old() {
+    let cluster = &mut started(2, config(2, 1, 1, 1));
+    for n in 0..20 {
+        run(cluster, 0, &format!("SET {n} value"));
+    }
+    let (first, _) = export(cluster, &ExportHashes::new());
+    for command in ["SET 0 other", "PEXPIRE 1 60000", "DEL 2", "SET new value"] {
+        run(cluster, 0, command);
+    }
+    let (second, unchanged) = export(cluster, &first);
+    let mut names = Vec::from_iter(second.keys().map(|(_, name)| &name[..]));
+    names.sort_unstable();
+    assert_eq!(names, [&b"0"[..], b"1", b"new"]);
+    assert_eq!(unchanged, 17);
+
+    cluster.set_level(1, Link::Level8);
+    pass(cluster, 100);
+    let (third, unchanged) = export(cluster, &first);
+    assert_eq!(third.len() + unchanged, 20);
+    assert!((1..17).contains(&unchanged), "{unchanged}");
 }

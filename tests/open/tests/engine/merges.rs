@@ -1,5 +1,7 @@
 //! What becomes of writes that were made apart.
 
+use std::sync::Arc;
+
 use bailiwick_open::{Conflicts, Link, Listing, command_names};
 use bailiwick_open_simulator::config;
 
@@ -106,6 +108,7 @@ fn a_conflict_is_shown_and_resolved_with_its_context() {
     let export = Listing::Export {
         ranges: 0..usize::MAX,
         rule: Conflicts::Error,
+        known: Arc::default(),
     };
     assert!(
         words(&cluster.call(0, |it, ticket| it.list(ticket, export))).starts_with("-CONFLICT 'k'")
