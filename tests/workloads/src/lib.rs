@@ -16,7 +16,7 @@
 //! and disk under one trouble after the other.
 //!
 //! [`libraries`] installs client libraries and frameworks of other languages, and the server of
-//! [`s3`]. No test measures speed.
+//! [`s3`], which [`narrow_upload`] puts behind a slow line. No test measures speed.
 
 pub mod audience;
 pub mod blocking;
@@ -29,6 +29,7 @@ pub mod kill;
 pub mod libraries;
 pub mod linearizability;
 pub mod moving;
+pub mod narrow_upload;
 pub mod pressure;
 pub mod queueing;
 mod registers;
