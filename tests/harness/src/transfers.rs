@@ -36,6 +36,8 @@ pub enum TransferKind {
     /// A new member fetches a checkpoint.
     Checkpoint,
     Move,
+    /// A prefix moves into the root group, whose log carries the keys.
+    MoveToFarGroup,
     ReadReplica,
     /// A strong prefix is opened.
     Opening,
@@ -57,12 +59,13 @@ pub enum TransferKind {
 
 impl TransferKind {
     /// All kinds. Those that restart a node come first, since it would fetch a read replica again.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::ReturningMember,
         Self::OpenHints,
         Self::Log,
         Self::Checkpoint,
         Self::Move,
+        Self::MoveToFarGroup,
         Self::ReadReplica,
         Self::Opening,
         Self::Closing,
@@ -200,12 +203,8 @@ impl NarrowCluster {
                 self.order_within(&format!("GROUP ADD {name} {FAR}"), self.patience(data))?;
                 self.wait_for_entries(name, data)
             }
-            Kind::Move => {
-                self.order(&format!("PREFIX MOVE {name}: GROUP us"))?;
-                self.wait_until(data, || {
-                    Ok(self.world.owner(FAR, &format!("{name}:"))?.group == "us")
-                })
-            }
+            Kind::Move => self.move_to("us", data),
+            Kind::MoveToFarGroup => self.move_to("root", data),
             Kind::ReadReplica => {
                 self.order(&format!("PREFIX SET {name}: READERS us"))?;
                 self.wait_for_prefix(HOME, data, |info| {
@@ -238,6 +237,12 @@ impl NarrowCluster {
                 Ok(())
             }),
         }
+    }
+
+    fn move_to(&self, group: &str, data: &DataSet) -> Result<()> {
+        let prefix = format!("{}:", data.name);
+        self.order(&format!("PREFIX MOVE {prefix} GROUP {group}"))?;
+        self.wait_until(data, || Ok(self.world.owner(FAR, &prefix)?.group == group))
     }
 
     fn fill(&self, data: &DataSet) -> Result<()> {

@@ -31,8 +31,9 @@ pub(super) const GAPS: u64 = 32;
 const MAX_ENTRIES: usize = 2 * GAPS as usize;
 /// Size of the entries in flight from which on the next one waits.
 const MAX_BYTES: usize = 4 << 20;
-/// An entry that takes this many round trips is held up, perhaps for want of a majority. Writes
-/// that wait outside the log can still be refused with certainty.
+/// An entry that takes this many round trips, beyond the allowance of congested links, is held up,
+/// perhaps for want of a majority. Writes that wait outside the log can still be refused with
+/// certainty.
 const LATE_ROUND_TRIPS: u64 = 3;
 
 /// An entry in flight.
@@ -78,14 +79,19 @@ impl EntriesInFlight {
     }
 
     /// The time from which another entry may follow; `None` if it has to wait for those in flight.
-    pub(super) fn next_at(&self, far_round_trip_ns: Option<u64>, now: u64) -> Option<u64> {
+    pub(super) fn next_at(
+        &self,
+        far_round_trip_ns: Option<u64>,
+        allowance_ns: u64,
+        now: u64,
+    ) -> Option<u64> {
         let (Some(oldest), Some(newest)) = (self.entries.front(), self.entries.back()) else {
             return Some(0);
         };
         let round_trip_ns = far_round_trip_ns?;
         let has_room = self.entries.len() < MAX_ENTRIES
             && self.entries.iter().map(|it| it.bytes).sum::<usize>() < MAX_BYTES;
-        let is_late = now >= oldest.at + LATE_ROUND_TRIPS * round_trip_ns;
+        let is_late = now >= oldest.at + LATE_ROUND_TRIPS * round_trip_ns + allowance_ns;
         (has_room && !is_late && !newest.is_barrier).then_some(newest.at + round_trip_ns / GAPS)
     }
 
@@ -122,18 +128,25 @@ mod tests {
 
     #[test]
     fn entries_overlap_only_if_a_majority_is_far() {
-        assert_eq!(of([]).next_at(None, 5), Some(0));
-        assert_eq!(of([(1, false)]).next_at(None, 5), None);
-        assert_eq!(of([(1, false); 2]).next_at(FAR, 5), Some(102));
+        assert_eq!(of([]).next_at(None, 0, 5), Some(0));
+        assert_eq!(of([(1, false)]).next_at(None, 0, 5), None);
+        assert_eq!(of([(1, false); 2]).next_at(FAR, 0, 5), Some(102));
     }
 
     #[test]
     fn nothing_follows_a_barrier_a_late_entry_or_too_much() {
-        assert_eq!(of([(1, false), (1, true)]).next_at(FAR, 5), None);
-        assert_eq!(of([(MAX_BYTES / 2, false); 2]).next_at(FAR, 5), None);
-        assert_eq!(of([(1, false); MAX_ENTRIES]).next_at(FAR, 99), None);
+        assert_eq!(of([(1, false), (1, true)]).next_at(FAR, 0, 5), None);
+        assert_eq!(of([(MAX_BYTES / 2, false); 2]).next_at(FAR, 0, 5), None);
+        assert_eq!(of([(1, false); MAX_ENTRIES]).next_at(FAR, 0, 99), None);
         let late = 1 + LATE_ROUND_TRIPS * 100 * GAPS;
-        assert_eq!(of([(1, false)]).next_at(FAR, late), None);
+        assert_eq!(of([(1, false)]).next_at(FAR, 0, late), None);
+    }
+
+    #[test]
+    fn an_entry_on_a_congested_link_is_late_only_after_the_allowance() {
+        let (in_flight, late) = (of([(1, false)]), 1 + LATE_ROUND_TRIPS * 100 * GAPS);
+        assert_eq!(in_flight.next_at(FAR, 500, late + 499), Some(101));
+        assert_eq!(in_flight.next_at(FAR, 500, late + 500), None);
     }
 
     #[test]

@@ -389,7 +389,8 @@ impl Member {
                 .memory
                 .is_over(self.shared.allowance(&self.shared.tuning()))
         };
-        let next_at = in_flight.next_at(self.replica.far_round_trip_ns(), now);
+        let allowance_ns = self.replica.members_allowance_ns();
+        let next_at = in_flight.next_at(self.replica.far_round_trip_ns(), allowance_ns, now);
         match next_at.filter(|_| in_flight.is_empty() || !has_to_evict()) {
             Some(at) if at <= now => return true,
             Some(at) => self.gap_ends_at = Some(at),
