@@ -76,6 +76,13 @@ impl TransferKind {
         Self::ProxiedWrite,
         Self::ForwardedWrite,
     ];
+
+    fn streams_into_root_group(self) -> bool {
+        matches!(
+            self,
+            Self::MoveToFarGroup | Self::Closing | Self::ClosingFromAfar
+        )
+    }
 }
 
 /// What a transfer has cost.
@@ -144,6 +151,9 @@ impl NarrowCluster {
         let rule = Rule::slow(self.round_trip_ms / 2, 0).narrow(self.mbits_per_second);
         self.set_lines(rule);
         self.wait_for_distance()?;
+        if kind.streams_into_root_group() {
+            self.wait_for_overlapping_entries()?;
+        }
         let (ballot, before) = (self.group_number(HOME, "root", "ballot")?, self.traffic());
         if self.world.cluster.pid(FAR).is_none() {
             self.world.cluster.spawn(FAR)?;
@@ -311,6 +321,22 @@ impl NarrowCluster {
             })?;
         }
         self.order(&format!("GROUP TRANSFER root {HOME}"))
+    }
+
+    /// Writes until the root group's leader has noticed that its majority is far. The lines were
+    /// fast a moment ago, and until then it sends one entry at a time.
+    fn wait_for_overlapping_entries(&self) -> Result<()> {
+        let overlapping = || self.group_number(HOME, "root", "overlapping_entries");
+        let before = overlapping()?;
+        let mut first = self.world.cluster.connect(HOME)?;
+        self.world.wait_for("entries do not overlap", || {
+            first.send(&request(["SET", "first", "1"]))?;
+            thread::sleep(POLL);
+            let second = self.order("SET second 1");
+            expect_ok(&first.read()?).and(second)?;
+            ensure!(overlapping()? > before);
+            Ok(())
+        })
     }
 
     fn wait_for_entries(&self, group: &str, data: &DataSet) -> Result<()> {
