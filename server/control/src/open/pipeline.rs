@@ -9,7 +9,9 @@ use bailiwick_runtime::{SendWindow, rare};
 pub(super) const KEY_OVERHEAD_BYTES: usize = 128;
 
 /// A batch takes up to three round trips: to the coordinator, for its read and for its write.
-const WINDOW: SendWindow = SendWindow::new(1 << 20, 32 << 20);
+/// The requests for a page also wait behind the chunks that the group's log sends the other way, so
+/// a smaller minimum would leave a narrow line idle.
+const WINDOW: SendWindow = SendWindow::new(2 << 20, 32 << 20);
 
 /// Batches in the order in which they were sent. `T` is the handle that waits for an answer.
 pub(super) struct BatchPipeline<T> {
