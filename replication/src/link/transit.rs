@@ -69,8 +69,11 @@ impl PeakDelay {
     pub(super) fn note(&mut self, delay_ms: u64, now_ms: u64) {
         // No message has waited for longer than this node's clock has run.
         let delay_ms = delay_ms.min(now_ms);
-        if delay_ms >= self.at(now_ms) {
-            (self.delay_ms, self.ends_at_ms) = (delay_ms, now_ms + 2 * delay_ms + HOLD_MS);
+        // A similar delay renews the peak, or it would end while that message is still unanswered.
+        let peak_ms = self.at(now_ms);
+        if delay_ms >= peak_ms / 2 {
+            self.delay_ms = peak_ms.max(delay_ms);
+            self.ends_at_ms = self.ends_at_ms.max(now_ms + 2 * delay_ms + HOLD_MS);
         }
     }
 
@@ -163,6 +166,16 @@ mod tests {
         let reads = [(PART, 1000), (PART, 1500), (END, 3000), (END, 9000)];
         let delays = reads.map(|(progress, now_ms)| meter.note_read(progress, now_ms));
         assert_eq!(delays, [None, Some(500), Some(2000), None]);
+    }
+
+    #[test]
+    fn a_similar_delay_renews_the_peak_and_a_short_one_does_not() {
+        let mut peak = PeakDelay::default();
+        peak.note(10_000, 10_000);
+        peak.note(9900, 30_000);
+        assert_eq!(peak.at(40_000), 10_000);
+        peak.note(1000, 50_000);
+        assert_eq!(peak.at(51_000), 0);
     }
 
     #[test]
