@@ -8,7 +8,7 @@
 
 mod relocations;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -28,7 +28,7 @@ use bailiwick_runtime::{NextTurn, Task, Wait, rare, threads, wait};
 use bailiwick_state_machine::state::State;
 use parking_lot::Mutex;
 
-use relocations::{RecentRelocations, overcount_bytes};
+use relocations::{KnownDepartures, KnownSizes, RecentRelocations, overcount_bytes};
 
 const DIVIDE_EVERY: Duration = Duration::from_millis(100);
 const REPORT_EVERY: Duration = Duration::from_millis(200);
@@ -74,16 +74,16 @@ struct SeenAccount {
 #[derive(Default)]
 struct SeenGroup {
     accounts: SeenAccounts,
-    /// True if this node led it at the last look.
-    leads: bool,
+    /// True if this node led it at the last look, and had replayed its log and counted the keys.
+    is_up_to_date: bool,
 }
 
 /// The circumstances of a look at a group.
 #[derive(Clone, Copy)]
 struct GroupLook {
     now_ns: u64,
-    /// True if this node has led the group since the previous look. Otherwise, the relocations that it
-    /// has applied since may be long past.
+    /// True if this node has been the group's up-to-date leader since the previous look. Otherwise,
+    /// the relocations that it has applied since may be long past.
     is_punctual: bool,
     /// True if other nodes list their relocations.
     hears_relocations: bool,
@@ -266,6 +266,7 @@ fn post(node: &NodeCore, report: &[u8]) -> Option<BoardAnswer> {
 
 fn divide(node: &NodeCore, exchange: &Mutex<UseExchange>) {
     let mut seen = BTreeMap::<GroupId, SeenGroup>::new();
+    let mut known = BTreeMap::<Vec<u8>, (KnownSizes, KnownDepartures)>::new();
     while node.policies().has_limits() && !node.attention.has(Condition::Closing) {
         let groups = node.group_replicas.all().clone();
         let until = Instant::now() + DIVIDE_EVERY;
@@ -275,12 +276,15 @@ fn divide(node: &NodeCore, exchange: &Mutex<UseExchange>) {
         seen.retain(|id, _| groups.contains_key(id));
         for (id, group) in groups.iter() {
             let (seen, leads) = (seen.entry(*id).or_default(), group.standing().leads());
+            let has_replayed = group.standing().shows_copies();
             if let Some(state) = group.state_unless_held() {
                 let look = GroupLook {
                     now_ns,
-                    is_punctual: std::mem::replace(&mut seen.leads, leads) && leads,
+                    is_punctual: seen.is_up_to_date && leads,
                     hears_relocations,
                 };
+                let is_counted = has_replayed && !state.keyspace.ledger.is_counting();
+                seen.is_up_to_date = look.is_punctual || (leads && is_counted);
                 seen.accounts = look_at(&state, std::mem::take(&mut seen.accounts), look);
                 renew_estimates(&state, &mut seen.accounts, now_ns);
             }
@@ -308,9 +312,18 @@ fn divide(node: &NodeCore, exchange: &Mutex<UseExchange>) {
         drop(exchange);
         node.limits.rates.lock().divide(id, &uses);
         rare::delay("limit-uses-measured");
+        let names = BTreeSet::from_iter(seen.values().flat_map(|it| it.accounts.keys()));
+        known.retain(|name, _| names.contains(name));
         let mut overcounts = BTreeMap::new();
+        for name in names {
+            let (sizes, departures) = known.entry(name.clone()).or_default();
+            let vanished_bytes = sizes.vanished_bytes(&uses, name, now_ns);
+            departures.complete(&mut uses, name, now_ns);
+            let overcount = overcount_bytes(&uses, name, vanished_bytes);
+            overcounts.insert(name.as_slice(), overcount);
+        }
         for (id, group) in groups.iter() {
-            give_shares(group, &seen[id].accounts, &uses, &mut overcounts);
+            give_shares(group, &seen[id].accounts, &uses, &overcounts);
         }
         drop(groups);
         wait::pause(until.saturating_duration_since(Instant::now()));
@@ -381,17 +394,15 @@ fn renew_estimates(state: &State, accounts: &mut SeenAccounts, now_ns: u64) {
     }
 }
 
-/// `overcounts` keeps the [`overcount_bytes`] of each limit for the next group.
-fn give_shares<'a>(
+/// `overcounts` has the [`overcount_bytes`] of each limit.
+fn give_shares(
     group: &Group,
-    accounts: &'a SeenAccounts,
+    accounts: &SeenAccounts,
     uses: &LimitUses,
-    overcounts: &mut BTreeMap<&'a [u8], i64>,
+    overcounts: &BTreeMap<&[u8], i64>,
 ) {
     let changes = Vec::from_iter(accounts.iter().filter_map(|(name, it)| {
-        let overcount = *overcounts
-            .entry(name)
-            .or_insert_with(|| overcount_bytes(uses, name));
+        let overcount = overcounts[name.as_slice()];
         let share = it.share_among(uses, name, group.id().0.into(), overcount);
         ((share, it.basis) != it.given).then_some((name, it, share))
     }));
@@ -465,7 +476,7 @@ mod tests {
         (0..)
             .zip(accounts)
             .filter_map(|(group, it)| {
-                it.share_among(&uses, b"t:", group, overcount_bytes(&uses, b"t:"))
+                it.share_among(&uses, b"t:", group, overcount_bytes(&uses, b"t:", 0))
             })
             .map(|it| (it.fair_bytes, it.free_bytes))
             .collect()

@@ -4,10 +4,11 @@ use std::time::{Duration, Instant};
 
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::World;
-use bailiwick_harness::server::wait_until;
+use bailiwick_harness::server::{Launch, wait_until};
 
 use super::{FULL, await_figure, expect, fill, present};
 use crate::feeds::places::two_regions;
+use crate::process::shards::groups;
 
 /// Two regions, with a limit on `t:` and 30 KiB in each of `t:a:`, `t:b:` and `t:c:`.
 fn three_parts(limit: &str) -> (World, Lines) {
@@ -53,6 +54,32 @@ fn a_full_prefix_stays_full_in_all_groups_while_its_keys_move() {
             expect(client, &[(&format!("SET {prefix}new 1"), FULL)]);
         }
     });
+}
+
+#[test]
+fn a_full_prefix_stays_full_when_the_shard_that_its_keys_have_left_is_dropped() {
+    let launch = Launch::unsynced().unwrap();
+    let start = |shards| launch.clone().args(["--shards", shards]).start().unwrap();
+    let mut server = start("3");
+    let mut client = server.lines();
+    wait_until("the slots have reached the shards", || {
+        groups(&server).1 == ["shard-1", "shard-2", "shard-3"]
+    })
+    .unwrap();
+    assert_eq!(fill(&mut client, "t:", 0..100), 100);
+    expect(&mut client, &[("PREFIX SET t: MAXMEMORY 90kb", "+OK")]);
+    wait_until("all shards refuse", || fill(&mut client, "t:", 0..100) == 0).unwrap();
+    server.kill().unwrap();
+
+    let server = start("2");
+    let mut client = server.lines();
+    wait_until("the shard is dropped", || groups(&server).0.len() == 3).unwrap();
+    // This outlasts an exchange of reports, since nothing shows when one is over.
+    let until = Instant::now() + Duration::from_millis(600);
+    while Instant::now() < until {
+        assert_eq!(fill(&mut client, "t:", 100..110), 0);
+        std::thread::sleep(Duration::from_millis(20));
+    }
 }
 
 #[test]

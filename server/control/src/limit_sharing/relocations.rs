@@ -3,6 +3,7 @@
 //! The reports of two groups are never from the same instant. So moving keys are in both, if that of
 //! their source is older, or else in neither. Each group therefore lists the partitions that it has
 //! lately gained or lost, and [`overcount_bytes`] corrects the sum by those that do not pair up.
+//! [`KnownDepartures`] and [`KnownSizes`] stand in for a source that ceases to report.
 //!
 //! Invariant: a relocation is listed with its size only while the other group, if its report has the
 //! relocation at all, still lists it.
@@ -30,6 +31,29 @@ struct ListedRelocation {
     /// What the sum may have to be corrected by.
     bytes: u64,
     at_ns: u64,
+}
+
+/// The departures that a node has seen in the lists for one limit, by their user.
+///
+/// An arrival without its departure is taken to be in the source's report as well. But the list of a
+/// source also vanishes if that is dropped, restarts or loses its leader.
+#[derive(Default)]
+pub(super) struct KnownDepartures(BTreeMap<u64, KnownDeparture>);
+
+struct KnownDeparture {
+    amount: u64,
+    first_seen_ns: u64,
+}
+
+/// The last size that a node has seen of each group for one limit.
+///
+/// A group can lose its keys and be dropped between two reports, so that it never lists their departure.
+#[derive(Default)]
+pub(super) struct KnownSizes(BTreeMap<u64, KnownSize>);
+
+struct KnownSize {
+    bytes: u64,
+    last_seen_ns: u64,
 }
 
 /// What all groups list for one partition.
@@ -83,9 +107,57 @@ impl RecentRelocations {
     }
 }
 
+impl KnownDepartures {
+    /// Notes the departures in `uses`, and adds those that have vanished before their time.
+    pub(super) fn complete(&mut self, uses: &mut LimitUses, name: &[u8], now_ns: u64) {
+        let listed = uses.by_user(Resource::Relocations, name);
+        for (&user, &amount) in &listed {
+            if amount & 1 == 1 {
+                self.0.remove(&user);
+            } else {
+                self.0.entry(user).or_insert(KnownDeparture {
+                    amount,
+                    first_seen_ns: now_ns,
+                });
+            }
+        }
+        // It may have been stale when it was first seen, and must not outlast its arrival.
+        self.0.retain(|user, it| {
+            listed.contains_key(user) || now_ns < it.first_seen_ns + LISTED_NS - STALE_NS
+        });
+        for (user, it) in self.0.iter().filter(|it| !listed.contains_key(it.0)) {
+            let has_size = now_ns < it.first_seen_ns + STALE_NS;
+            let amount = if has_size { it.amount } else { 0 };
+            uses.add(Resource::Relocations, name, Some((*user, amount)));
+        }
+    }
+}
+
+impl KnownSizes {
+    /// Notes the sizes in `uses`, and returns the sum of those whose groups have lately vanished from it.
+    pub(super) fn vanished_bytes(&mut self, uses: &LimitUses, name: &[u8], now_ns: u64) -> u64 {
+        // A group that has given away all its keys reports only its list.
+        for user in uses.by_user(Resource::Relocations, name).keys() {
+            self.0.remove(&(user & u64::from(u32::MAX)));
+        }
+        let sizes = uses.by_user(Resource::Memory, name);
+        for (&group, &bytes) in &sizes {
+            let size = KnownSize {
+                bytes,
+                last_seen_ns: now_ns,
+            };
+            self.0.insert(group, size);
+        }
+        self.0
+            .retain(|_, it| now_ns < it.last_seen_ns + LISTED_NS - STALE_NS);
+        let vanished = self.0.iter().filter(|it| !sizes.contains_key(it.0));
+        vanished.map(|it| it.1.bytes).fold(0, u64::saturating_add)
+    }
+}
+
 /// By how much the sizes that the groups report for a limit exceed its true size; negative if they
-/// fall short of it.
-pub(super) fn overcount_bytes(uses: &LimitUses, name: &[u8]) -> i64 {
+/// fall short of it. Arrivals of up to `vanished_bytes` may be from groups that no longer count.
+pub(super) fn overcount_bytes(uses: &LimitUses, name: &[u8], vanished_bytes: u64) -> i64 {
     let mut partitions = BTreeMap::<u64, PartitionListings>::new();
     for (user, amount) in uses.by_user(Resource::Relocations, name) {
         let (listings, bytes) = (partitions.entry(user >> 32).or_default(), amount >> 1);
@@ -97,12 +169,16 @@ pub(super) fn overcount_bytes(uses: &LimitUses, name: &[u8]) -> i64 {
             listings.departed_bytes = listings.departed_bytes.max(bytes);
         }
     }
-    let overcounts = partitions.values().map(|it| match it.holders {
-        0 => -it.departed_bytes.cast_signed(),
-        1 if it.has_departure => 0,
-        _ => it.arrived_bytes.cast_signed(),
-    });
-    overcounts.fold(0, i64::saturating_add)
+    let (mut missing_bytes, mut doubled_bytes) = (0_u64, 0_u64);
+    for it in partitions.values() {
+        match it.holders {
+            0 => missing_bytes = missing_bytes.saturating_add(it.departed_bytes),
+            1 if it.has_departure => {}
+            _ => doubled_bytes = doubled_bytes.saturating_add(it.arrived_bytes),
+        }
+    }
+    let doubled_bytes = doubled_bytes.saturating_sub(vanished_bytes).cast_signed();
+    doubled_bytes.saturating_sub_unsigned(missing_bytes)
 }
 
 #[cfg(test)]
@@ -145,7 +221,7 @@ mod tests {
                         report(route, group, at_ms * 1_000_000, &mut uses)
                     });
                     let sum = sizes.sum::<u64>().cast_signed();
-                    let total = sum - overcount_bytes(&uses, b"t:");
+                    let total = sum - overcount_bytes(&uses, b"t:", 0);
                     assert_eq!(total, BYTES.cast_signed(), "{route:?} {now_ms} {late:03b}");
                 }
             }
