@@ -30,7 +30,7 @@ use super::{
     Command, CommandError, CommandRef, DEFAULT, Group, Handler, Keys, Outcome, Timeout,
     WriteCaller, WriteContext, events, is_option, lookup_logged,
 };
-use crate::waiters::{AwaitedType, Awaits, Waiter, WaiterId};
+use crate::waiters::{AwaitedType, Awaits, Waiter, WaiterId, Waiters};
 
 /// Index at which the wrapped request begins.
 const REQUEST_AT: u8 = 6;
@@ -320,9 +320,19 @@ impl Unblocked {
     }
 }
 
+/// Whether this is a `_BLOCK` of a client that has arrived before. It only looks for its reply.
+pub(crate) fn has_arrived(waiters: &Waiters, command: &Command, args: Args<'_>) -> bool {
+    matches!(command.name, "_block" | "_blockgrow")
+        && waiter_id(args).is_ok_and(|id| is_known(waiters, id))
+}
+
+fn is_known(waiters: &Waiters, id: WaiterId) -> bool {
+    waiters.get(id).is_some() || waiters.has_served(id)
+}
+
 fn block(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let id = waiter_id(args)?;
-    if ctx.waiters.get(id).is_some() || ctx.waiters.has_served(id) {
+    if is_known(ctx.waiters, id) {
         return look(ctx, args, out);
     }
     let arrival_ms = integer(args.arg(5)).map_err(|_| MALFORMED)?;

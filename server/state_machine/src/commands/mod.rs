@@ -16,7 +16,7 @@ mod bit;
 mod bit_scan;
 mod bitfield;
 mod bitop;
-mod block;
+pub(crate) mod block;
 mod block_list;
 mod calls;
 mod categories;

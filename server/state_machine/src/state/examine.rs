@@ -9,6 +9,7 @@ use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 
 use super::entry::{ItemReader, LoggedItem, with_refusals};
 use super::{MAX_DATABASES, State, as_sent, is_removal};
+use crate::commands::block::has_arrived;
 use crate::commands::{self, CommandRef, FINISH_UPGRADE, Flag, ReplyTally, returns_data};
 
 /// Checks that a group with this number of databases, whose next entry has this level, can run this
@@ -40,7 +41,10 @@ pub fn refusing_long_replies(
         }
         let steps = item.calls().filter_map(|call| {
             let args = reader.args(call);
-            let (command, args) = as_sent(commands::lookup_logged(args).ok()?, args)?;
+            let logged = commands::lookup_logged(args).ok();
+            // A waiter that is refused would leave its elements behind.
+            let logged = logged.filter(|it| !has_arrived(&state.waiters, it, args))?;
+            let (command, args) = as_sent(logged, args)?;
             Some((command, call.database, args))
         });
         let (mut tally, mut least_bytes, mut has_write) = (ReplyTally::default(), 0, false);
