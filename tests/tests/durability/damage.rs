@@ -89,14 +89,15 @@ impl Contents {
     }
 
     /// Asserts that the data in these files is still there. A start may count itself and drop reserved
-    /// zeros. Groups that are loaded before the damage is found may append, and merge their values.
+    /// zeros. Groups that are loaded before the damage is found may append, note how far they
+    /// have executed, and merge their values.
     fn assert_kept(&self, data: &Path, damaged: &Path) {
         let have_groups_run = damaged.starts_with(data.join("open"));
         for (path, before) in &self.0 {
             let name = path.file_name().unwrap().to_str().unwrap();
             let is_of_start =
                 ["LOCK", "INCARNATION", "LOGFILES", "PLACE", "clocks"].contains(&name);
-            if is_of_start || have_groups_run && has_values(path) {
+            if is_of_start || have_groups_run && (has_values(path) || name == "FINISHED") {
                 continue;
             }
             let now = fs::read(path).unwrap_or_default();
