@@ -14,9 +14,10 @@ use bailiwick_keyspace::transfer::KeyTransfer::{self, *};
 use crate::state::State;
 
 /// The functions that turn bytes from elsewhere into keys of a keyspace.
-const DECODERS: [&str; 4] = [
+const DECODERS: [&str; 5] = [
     "take_record(",
     "import_chunk(",
+    "DecodedChunk::new(",
     "WriteSet::decode(",
     ".set_shadow(",
 ];
