@@ -139,6 +139,31 @@ fn a_write_whose_reply_cannot_fit_is_refused_before_it_runs() {
 }
 
 #[test]
+fn pops_from_disk_that_just_exceed_the_limit_are_refused() {
+    let _core = bailiwick_harness::cores::take();
+    let flags = [
+        "--maxmemory",
+        "16mb",
+        "--storage",
+        "tiered",
+        "--fsync",
+        "never",
+    ];
+    let node = server::start(&flags).unwrap();
+    let mut client = node.connect().unwrap();
+    // The limit is 66 MiB.
+    push_jobs(&mut client, 17, 4 * MIB);
+    expect_refusal(&mut client, &["LPOP jobs 17"]);
+    expect_refusal(
+        &mut client,
+        &[&["MULTI"][..], &["RPOP jobs"; 17], &["EXEC"]].concat(),
+    );
+    assert_eq!(jobs_left(&mut client), 17);
+    send(&mut client, &["LPOP jobs 16"]);
+    assert!(client.read_raw().unwrap().len() > 64 * MIB);
+}
+
+#[test]
 fn a_shutdown_waits_for_a_reply_until_the_timeout() {
     let _core = bailiwick_harness::cores::take();
     let flags = ["--storage", "memory", "--request-timeout", "600000"];

@@ -58,7 +58,7 @@ pub trait PagedTree: Any + Send + Sync {
     /// Returns [`PageStore::whole_value_bytes`] of its store; no limit without one.
     fn whole_value_bytes(&self) -> u64;
 
-    /// Returns the content size of these elements, without the spans at their two ends. Reads no page.
+    /// Returns the content size of these elements, without spans that also have others. Reads no page.
     fn content_within(&self, ranks: Range<usize>) -> usize;
 
     /// See [`CountedTree::end_loans`].
@@ -144,8 +144,14 @@ impl<T: Pageable> PagedTree for CountedTree<T> {
         let [first, last] =
             [ranks.start, ranks.end.saturating_sub(1)].map(|it| self.span_of_rank(it));
         first.zip(last).map_or(0, |(first, last)| {
-            let start = first.before.content_bytes + first.sums.content_bytes;
-            last.before.content_bytes.saturating_sub(start)
+            let (mut start, mut end) = (first.before.content_bytes, last.before.content_bytes);
+            if first.ranks().start < ranks.start {
+                start += first.sums.content_bytes;
+            }
+            if last.ranks().end == ranks.end {
+                end += last.sums.content_bytes;
+            }
+            end.saturating_sub(start)
         })
     }
 
