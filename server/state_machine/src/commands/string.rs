@@ -148,12 +148,17 @@ pub(super) fn write_value(entry: Option<&Entry>, out: &mut Encoder<'_>) -> Outco
 }
 
 fn set(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let (key, value) = (args.arg(1), args.arg(2));
-    if args.len() == 3 {
-        ctx.set(key, NewValue::from_arg(args, 2), Expiry::None);
-        out.ok();
-        return Ok(());
+    if args.len() != 3 {
+        return set_with_options(ctx, args, out);
     }
+    ctx.set(args.arg(1), NewValue::from_arg(args, 2), Expiry::None);
+    out.ok();
+    Ok(())
+}
+
+#[inline(never)]
+fn set_with_options(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let (key, value) = (args.arg(1), args.arg(2));
     let options = SetOptions::parse(args, 3, Setter::Set)?;
     // The released level only knows IFEQ.
     if let Some(Condition::Compared(comparison, _)) = options.condition

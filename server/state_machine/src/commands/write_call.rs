@@ -165,6 +165,7 @@ impl WriteCall<'_> {
         }
     }
 
+    #[cold]
     #[inline(never)]
     fn run_watched(
         self,

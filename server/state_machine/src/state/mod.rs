@@ -147,14 +147,28 @@ fn empty_keyspace(databases: usize, seed: u64, authority: &Authority) -> Keyspac
 
 /// Like [`State::not_served`], by the rules of this level. Below [`Level::V6`] a command
 /// about all keys runs on those that the group has, and waits only while some are frozen.
-#[inline]
+#[inline(always)]
 fn not_served_by(
     authority: &Authority,
     level: Level,
     command: &Command,
     args: Args<'_>,
 ) -> Option<NotServed> {
-    if authority.serves_all() || command.keys.are_hidden_at(level, args) {
+    match authority.serves_all() {
+        true => None,
+        false => not_served_by_part(authority, level, command, args),
+    }
+}
+
+/// [`not_served_by`] in a group that lacks some keys, or has locked them.
+#[inline(never)]
+fn not_served_by_part(
+    authority: &Authority,
+    level: Level,
+    command: &Command,
+    args: Args<'_>,
+) -> Option<NotServed> {
+    if command.keys.are_hidden_at(level, args) {
         return None;
     }
     if level >= Level::V6 && command.concerns_all_keys() {
