@@ -112,9 +112,9 @@ fn step(core: &NodeCore, wanted: usize) -> Result<ShardProgress, CommandError> {
         return Ok(ShardProgress::Ignored);
     }
     // This waits for the root group, so that its rules are not those of an old checkpoint.
+    let existing = order::existing_groups(core).map_err(|it| order::explain(core, &it))?;
     let home = RangeReport::ask(core, ROOT_GROUP, b"").map_err(|it| order::explain(core, &it))?;
     let placement = planner::order::placement(core).ok_or(CommandError::Loading)?;
-    let existing = order::existing_groups(core).map_err(|it| order::explain(core, &it))?;
     let view = cluster_node.directory.snapshot();
     // After a start, the directory may show the groups of an earlier part of the root group's log.
     if !view.groups().map(|it| it.id).eq(existing.iter().copied()) {

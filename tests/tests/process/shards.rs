@@ -182,7 +182,8 @@ fn a_number_of_shards_that_has_no_effect_is_not_shown() {
         server.lines().call("CONFIG GET shards"),
         "*2|$6|shards|$1|2"
     );
-    wait_until("slots move", || !groups(&server).1.is_empty()).unwrap();
+    // Until then, the node may still be setting its own rule.
+    wait_until("slots move", || groups(&server).1 == ["shard-1", "shard-2"]).unwrap();
     wait_until("the operator has set a rule", || {
         server.lines().call("PREFIX SET \"\" SPREAD GROUPS shard-1") == "+OK"
     })
