@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use super::children::{self, ChildSizes};
 use super::plan::PlanReport;
 use super::readers::{self, ReaderReport};
-use super::security::{self, ClientDemands};
+use super::security::{self, CertificateMismatch, ClientDemands};
 use super::spread::{self, RangesReport};
 use super::tasks::{self, FailingTask};
 use super::text::prefix_id;
@@ -94,6 +94,9 @@ pub(crate) struct NodeReport {
     /// The node that its certificate for clients is valid for, if that is not valid for itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) has_certificate_of: Option<u64>,
+    /// Why clients with the files of `bailiwick init` refuse its certificate, apart from its dates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) certificate_mismatch: Option<CertificateMismatch>,
     /// The seconds left to certificates that are due for renewal, by `clients` or `peers`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) expiring_certificates: BTreeMap<String, i64>,
@@ -294,6 +297,7 @@ pub(super) fn of(node: &Node) -> NodeReport {
         refused_for_secret: refused_peers(node, is_refused_for_secret),
         of_other_clusters: refused_peers(node, is_refused_for_cluster),
         has_certificate_of: other_owner_of_certificate(node),
+        certificate_mismatch: CertificateMismatch::of(node),
         expiring_certificates: (node.certificate_expiries().into_iter())
             .filter(|(_, expiry)| expiry.needs_renewal())
             .map(|(audience, expiry)| (audience, expiry.seconds_left()))

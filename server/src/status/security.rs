@@ -35,6 +35,27 @@ impl ClientDemands {
     }
 }
 
+/// How a node's certificate differs from what the clients of `bailiwick init` expect.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum CertificateMismatch {
+    OtherAuthority,
+    /// It is not valid for this host, which the node announces.
+    LacksHost(String),
+}
+
+impl CertificateMismatch {
+    pub(super) fn of(node: &Node) -> Option<Self> {
+        if !node.tls.is_signed_by_init()? {
+            return Some(Self::OtherAuthority);
+        }
+        let host = node.core.host()?;
+        let cluster = host.cluster();
+        let announced = cluster.node(host.me().node)?.client.host();
+        (!node.tls.is_valid_for(announced)).then(|| Self::LacksHost(announced.to_owned()))
+    }
+}
+
 /// Returns who is shown a certificate that is not valid yet: `clients` or `peers`.
 pub(super) fn early_certificates(node: &Node) -> Vec<String> {
     let all = node.certificate_expiries().into_iter();

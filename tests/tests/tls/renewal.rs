@@ -4,6 +4,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
+use std::process::Command;
 
 use bailiwick_harness::ports::free_addresses;
 use bailiwick_harness::server::{Directory, Launch, Server, directory, wait_until};
@@ -143,6 +144,25 @@ fn a_chain_whose_issuer_has_expired_does_not_replace_one_that_works() {
     node.await_status("has rejected its new TLS certificate");
     assert!(node.server.output().contains("its issuer has expired"));
     assert!(node.is_trusted_by(&valid));
+}
+
+#[test]
+fn a_certificate_for_clients_only_does_not_replace_one_that_works() {
+    let authority = Authority::new().unwrap();
+    let first = authority.sign("node", NOW).unwrap();
+    let node = MountedNode::start(&authority, &first, &["--tls-auto-reload-interval", "1"]);
+    let made = Command::new("openssl")
+        .args("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes".split(' '))
+        .args("-subj /CN=node -addext extendedKeyUsage=clientAuth".split(' '))
+        .args("-keyout tls.key -out tls.crt".split(' '))
+        .current_dir(node.file(""))
+        .output();
+    assert!(made.unwrap().status.success());
+    wait_until("it is refused", || {
+        node.server.output().contains("lacks serverAuth")
+    })
+    .unwrap();
+    assert!(node.is_trusted_by(&authority));
 }
 
 #[test]

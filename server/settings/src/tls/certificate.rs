@@ -56,6 +56,11 @@ impl<'c> CertificateFields<'c> {
         self.is_issued_by(self)
     }
 
+    pub(super) fn has_organization(&self, name: &str) -> bool {
+        let mut organizations = self.0.subject.iter_organization();
+        organizations.any(|it| it.attr_value().data == name.as_bytes())
+    }
+
     pub(super) fn has_alternative_names(&self) -> bool {
         self.extension(&OID_X509_EXT_SUBJECT_ALT_NAME).is_some()
     }

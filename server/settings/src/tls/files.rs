@@ -87,7 +87,8 @@ pub(super) fn add_directory(
     Ok(())
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+/// Reads all certificates in a file.
+pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let blocks = pem::read(path)?.into_iter();
     let is_certificate = |it: &pem::Block| it.label.ends_with("CERTIFICATE");
     Ok(blocks

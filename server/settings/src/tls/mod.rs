@@ -11,6 +11,7 @@ mod ciphers;
 pub mod client;
 mod expiry;
 mod files;
+mod init_authority;
 mod key;
 mod master_credentials;
 pub mod peers;
@@ -36,6 +37,7 @@ use rustls::{CertificateError, ServerConfig};
 use certificate::{CertificateFields, Purpose};
 pub use certificate::{common_name, validity_for_key};
 pub use expiry::CertificateExpiry;
+pub use init_authority::{INIT_CA_FILE, INIT_CA_ORGANIZATION};
 pub use record_budget::RecordBudget;
 pub use refusal::PlainText;
 use sessions::Sessions;
@@ -68,8 +70,15 @@ fn shown(file: &Option<PathBuf>) -> String {
 #[derive(Default)]
 pub struct Tls {
     current: ArcSwapOption<ServerConfig>,
+    shown: ArcSwapOption<ShownChain>,
+}
+
+/// What clients verify.
+struct ShownChain {
     /// With its root, if the node has that: clients also refuse a chain whose root has expired.
-    chain: ArcSwapOption<Vec<CertificateDer<'static>>>,
+    certificates: Vec<CertificateDer<'static>>,
+    /// `None` if the node does not have the CA of `bailiwick init`.
+    is_signed_by_init: Option<bool>,
 }
 
 impl Tls {
@@ -78,26 +87,33 @@ impl Tls {
     /// # Errors
     /// Something in them cannot be used. What was in force before still is.
     pub fn reload(&self, settings: &TlsSettings) -> Result<(), TlsError> {
-        let (config, chain) = server_config(settings, self.current().is_some())?;
+        let (config, shown) = server_config(settings, self.current().is_some())?;
         self.current.store(Some(Arc::new(config)));
-        self.chain.store(Some(Arc::new(chain)));
+        self.shown.store(Some(Arc::new(shown)));
         Ok(())
     }
 
     /// When the certificate in use expires.
     #[must_use]
     pub fn expiry(&self) -> Option<CertificateExpiry> {
-        CertificateExpiry::of(self.chain.load().as_deref()?)
+        CertificateExpiry::of(&self.shown.load().as_deref()?.certificates)
     }
 
     /// Whether the certificate in use is valid for a host name or IP address.
     #[must_use]
     pub fn is_valid_for(&self, host: &str) -> bool {
-        let chain = self.chain.load();
-        let own = chain.as_deref().and_then(|it| it.first());
+        let shown = self.shown.load();
+        let own = shown.as_deref().and_then(|it| it.certificates.first());
         let own = own.and_then(|it| ParsedCertificate::try_from(it).ok());
         own.zip(ServerName::try_from(host).ok())
             .is_some_and(|(own, name)| rustls::client::verify_server_name(&own, &name).is_ok())
+    }
+
+    /// Whether the CA of `bailiwick init` has signed the certificate in use; `None` if the node does
+    /// not have that CA.
+    #[must_use]
+    pub fn is_signed_by_init(&self) -> Option<bool> {
+        self.shown.load().as_deref()?.is_signed_by_init
     }
 
     /// Returns what a new connection needs; `None` if the node does without TLS.
@@ -110,7 +126,7 @@ impl Tls {
 fn server_config(
     settings: &TlsSettings,
     is_renewal: bool,
-) -> Result<(ServerConfig, Vec<CertificateDer<'static>>), TlsError> {
+) -> Result<(ServerConfig, ShownChain), TlsError> {
     let of = |setting| move |reason| fault(setting, reason);
     let versions = ciphers::protocols(&settings.protocols).map_err(of("tls-protocols"))?;
     let mut suites = ciphers::for_tls13(&settings.ciphersuites).map_err(of("tls-ciphersuites"))?;
@@ -123,8 +139,13 @@ fn server_config(
     // A node that asks clients for no certificates can do without these files.
     let authorities = files::authorities(settings).unwrap_or_default();
     authorities.complete(&mut key.cert);
-    let mut chain = key.cert.clone();
-    chain.extend(authorities.root_of(&key.cert));
+    let root_of_init = init_authority::read(settings).map(|it| it.root_of(&key.cert));
+    let mut shown = ShownChain {
+        certificates: key.cert.clone(),
+        is_signed_by_init: root_of_init.as_ref().map(Option::is_some),
+    };
+    let root = authorities.root_of(&key.cert).or(root_of_init.flatten());
+    shown.certificates.extend(root);
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&versions)
         .map_err(|error| fault("tls-protocols", error.to_string()))?;
@@ -145,7 +166,7 @@ fn server_config(
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
     }
-    Ok((config, chain))
+    Ok((config, shown))
 }
 
 /// Reads the node's certificate and its key.

@@ -34,6 +34,7 @@ impl FileStamps {
         let tls = &settings.tls;
         let mut paths =
             Vec::from([&tls.cert_file, &tls.key_file, &tls.ca_cert_file].map(PathBuf::from));
+        paths.push(super::init_authority::path(tls));
         let entries = fs::read_dir(&tls.ca_cert_dir).into_iter().flatten();
         paths.extend(entries.flatten().map(|entry| entry.path()));
         Self::of(&paths)

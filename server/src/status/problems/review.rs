@@ -8,6 +8,7 @@ use bailiwick_services::backup::BackupReport;
 
 use super::{Problem, Severity, groups_have, nodes_named};
 use crate::status::report::NodeReport;
+use crate::status::security::CertificateMismatch;
 use crate::status::snapshot::{ClusterStatus, GroupStatus};
 use crate::status::text::list;
 
@@ -114,10 +115,24 @@ fn differing_backup_keys(status: &ClusterStatus) -> Option<String> {
 
 fn misplaced_certificates(status: &ClusterStatus) -> impl Iterator<Item = String> {
     reports(status).filter_map(|(id, report)| {
+        let (fault, remedy) = match (report.has_certificate_of, &report.certificate_mismatch) {
+            (Some(owner), _) => (
+                format!("for the address of node {owner}"),
+                "install its own certificate and key",
+            ),
+            (None, Some(CertificateMismatch::LacksHost(host))) => (
+                format!("that is not valid for its host {host}"),
+                "correct the host in the records of bailiwick init, and renew the certificate",
+            ),
+            (None, Some(CertificateMismatch::OtherAuthority)) => (
+                "that the ca.crt beside it has not signed".to_owned(),
+                "install one from bailiwick init --renew, or if all clients have the new CA, \
+                 replace ca.crt with it",
+            ),
+            (None, None) => return None,
+        };
         Some(format!(
-            "Node {id} has a certificate for the address of node {}, so clients that verify it \
-             cannot connect; install its own certificate and key.",
-            report.has_certificate_of?
+            "Node {id} has a certificate {fault}, so clients that verify it cannot connect; {remedy}."
         ))
     })
 }

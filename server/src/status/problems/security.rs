@@ -63,7 +63,7 @@ fn invalid(status: &ClusterStatus, audience: &Audience) -> Vec<Problem> {
         expired.map(|nodes| {
             format!(
                 "The certificate that {name} get from {nodes} has expired, or that of its CA, so \
-                 {effect}; replace {file} and its key."
+                 {effect}; replace {file} and its key, and the CA's file if the CA was extended."
             )
         }),
         early.map(|nodes| {

@@ -25,8 +25,8 @@ pub(super) struct KeyPairFiles {
 
 /// Signs the certificates of nodes.
 ///
-/// Invariant: none of them outlasts its own. A node has only its own certificate, and so could not
-/// warn of the end of the authority's.
+/// Invariant: none of them outlasts its own, so the date of a node's certificate is when it stops
+/// working.
 pub(super) struct CertificateAuthority {
     pub(super) files: KeyPairFiles,
     /// The last second at which it is valid, since 1970.
@@ -99,7 +99,7 @@ impl CertificateAuthority {
 
 fn authority_params(cluster: &str) -> CertificateParams {
     let mut params = params(cluster, AUTHORITY_DAYS);
-    (params.distinguished_name).push(DnType::OrganizationName, "Bailiwick certificate authority");
+    (params.distinguished_name).push(DnType::OrganizationName, tls::INIT_CA_ORGANIZATION);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params

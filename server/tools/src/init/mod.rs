@@ -34,7 +34,7 @@ use certificates::{CertificateAuthority, KeyPairFiles};
 use new_files::NewFiles;
 use records::{ClusterRecord, NodeRecord, Setup};
 
-const CA_CERTIFICATE: &str = "ca.crt";
+const CA_CERTIFICATE: &str = bailiwick_settings::tls::INIT_CA_FILE;
 const CA_KEY: &str = "ca.key";
 const PASSWORD: &str = "password";
 const CLUSTER_SECRET: &str = "cluster.secret";
@@ -133,8 +133,8 @@ fn renew(args: &InitArgs) -> Result<String> {
         args.out.join(&renewal).display()
     );
     for node in &setup.nodes {
-        let issued = authority.issue(&setup.names_of(node))?;
-        add_certificate(&mut files, &renewal.join(node.folder()), &issued);
+        let folder = renewal.join(node.folder());
+        add_certificate(&mut files, &folder, &authority, &setup.names_of(node))?;
     }
     files.write_into(&args.out)?;
     let warning = authority.warning().unwrap_or_default();
@@ -153,22 +153,27 @@ fn add_node(
     if setup.is_founder(node) {
         files.public(folder.join(CLUSTER_FILE), &templates::cluster_file(setup));
     }
-    files.public(
-        folder.join(CA_CERTIFICATE),
-        &credentials.authority.files.certificate,
-    );
     add_certificate(
         files,
         &folder,
-        &credentials.authority.issue(&setup.names_of(node))?,
-    );
+        &credentials.authority,
+        &setup.names_of(node),
+    )?;
     add_secrets(files, &folder, credentials);
     node.add_record(files)
 }
 
-fn add_certificate(files: &mut NewFiles, folder: &Path, issued: &KeyPairFiles) {
+fn add_certificate(
+    files: &mut NewFiles,
+    folder: &Path,
+    authority: &CertificateAuthority,
+    names: &[String],
+) -> Result<()> {
+    let issued = authority.issue(names)?;
+    files.public(folder.join(CA_CERTIFICATE), &authority.files.certificate);
     files.public(folder.join(NODE_CERTIFICATE), &issued.certificate);
     files.private(folder.join(NODE_KEY), &issued.key);
+    Ok(())
 }
 
 fn add_secrets(files: &mut NewFiles, folder: &Path, credentials: &Credentials) {

@@ -46,8 +46,8 @@ pub(super) fn after_renew(setup: &Setup, out: &Path, renewal: &Path) -> String {
         "Wrote new certificates for {hosts} to {}.
 If a node has moved, change its host in {records}, remove these certificates, and renew again.
 
-Copy each node's {NODE_CERTIFICATE} and {NODE_KEY} over those on its machine. The node reads them within
-seconds, or at once on SIGHUP. Connections stay open, and clients need no change.
+Copy each node's {NODE_CERTIFICATE}, {NODE_KEY} and {CA_CERTIFICATE} over those on its machine. The node reads them
+within seconds, or at once on SIGHUP. Connections stay open, and clients need no change.
 ",
         shown(&out.join(renewal))
     )
