@@ -33,7 +33,8 @@ const GUESSED_BYTES: usize = 4 << 20;
 pub struct ReplySize {
     /// An estimate, which is at least `least_bytes`.
     pub likely_bytes: usize,
-    /// The reply is no shorter, unless the value changes first.
+    /// The reply is no shorter, unless the value changes first. Named fields of a paged hash count
+    /// with the average size, since a refusal is better than a lost reply.
     pub least_bytes: usize,
     /// Number of elements that the command pops from the key. If there are any, it uses no later key.
     pub popped: usize,
