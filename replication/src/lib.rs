@@ -54,7 +54,7 @@ mod sys;
 mod version;
 mod wal;
 
-pub use bailiwick_ids::{ConfigurationId, GroupId, Level, LogIndex, NodeId};
+pub use bailiwick_ids::{ConfigurationId, Feature, GroupId, Level, LogIndex, NodeId};
 pub use causal_clock::CausalClock;
 pub use checkpoint::{CheckpointHeader, CheckpointReader, CheckpointWriter, MAX_BLOCK_BYTES};
 pub use data_dir::DataDir;

@@ -5,9 +5,11 @@
 //! previous level does not know (a kind of message, an entry of the log) is only written for nodes
 //! that understand it. An entry begins with a byte that is its level.
 //!
-//! The differences between levels are documented where they are written.
+//! [`Feature`] lists what each level has added.
 
 use std::fmt;
+
+use crate::Feature;
 
 /// A level of understanding; each level includes those below.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -24,9 +26,32 @@ impl Level {
     pub const V8: Level = Level(8);
     /// The level of version 0.4.0.
     pub const V9: Level = Level(9);
-    /// The level of this build. A rule names the level that introduced it, never this one, or it
-    /// would change for old logs and old nodes with the next level.
+    /// The lowest level, which is assumed of anything whose level is not known.
+    pub const FIRST: Level = Level::V5;
+    /// The level of this build. A rule names a [`Feature`], never this level, or it would change for
+    /// old logs and old nodes with the next one.
     pub const CURRENT: Level = Level::V9;
+
+    /// Whether a feature is in force at this level.
+    #[must_use]
+    #[inline]
+    pub const fn has(self, feature: Feature) -> bool {
+        self.0 >= feature.level().0
+    }
+
+    /// The opposite of [`Level::has`].
+    #[must_use]
+    #[inline]
+    pub const fn lacks(self, feature: Feature) -> bool {
+        !self.has(feature)
+    }
+
+    /// Whether this build has features that this level lacks.
+    #[must_use]
+    #[inline]
+    pub const fn is_outdated(self) -> bool {
+        self.0 < Self::CURRENT.0
+    }
 }
 
 impl fmt::Display for Level {

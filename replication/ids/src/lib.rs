@@ -4,11 +4,13 @@
 
 #![forbid(unsafe_code)]
 
+mod feature;
 mod level;
 mod mark;
 mod members;
 mod numbers;
 
+pub use feature::Feature;
 pub use level::Level;
 pub use mark::Mark;
 pub use members::{Configuration, Member};

@@ -33,7 +33,7 @@ use super::mark::Tail;
 use super::message::Message;
 use super::{Replica, STATUS_TICKS};
 use crate::link::Class;
-use crate::{Level, LogIndex, NodeId};
+use crate::{Feature, LogIndex, NodeId};
 
 /// Ticks between two requests.
 const ASK_TICKS: u64 = 4;
@@ -75,7 +75,7 @@ impl Replica {
 
     /// Tells a member what this node knows of its log, in case it has forgotten it.
     pub(super) fn remind(&mut self, node: NodeId) {
-        if self.level_of(node) < Level::V6 || self.number_of(node).is_none() {
+        if self.level_of(node).lacks(Feature::LOG_LINEAGE) || self.number_of(node).is_none() {
             return;
         }
         let Some(peer) = self.peers.get(&node) else {
@@ -136,7 +136,7 @@ impl Replica {
         let wants_entries = (self.ticks / ASK_TICKS).is_multiple_of(turns);
         // Members of the released build do not know the question.
         let others = self.others().into_iter();
-        let askable = others.filter(|node| self.level_of(*node) >= Level::V6);
+        let askable = others.filter(|node| self.level_of(*node).has(Feature::LOG_LINEAGE));
         for node in askable.collect::<Vec<_>>() {
             // Only one member has to send entries.
             let behind = if source == Some(node) && wants_entries {

@@ -12,7 +12,7 @@ use super::injected_bug::{self, InjectedBug};
 use super::message::{LeaseTerms, Message};
 use super::round_trips::MAX_ROUND_TRIP_NS;
 use crate::link::Class;
-use crate::{Level, NodeId};
+use crate::{Feature, NodeId};
 
 /// A leadership: its ballot, and the index that must be applied before reads are served.
 #[derive(Clone, Copy, Debug)]
@@ -164,7 +164,8 @@ impl Replica {
             .options
             .timing
             .long_lease_for(self.round_trip_ns(node))?;
-        (self.allows_long_leases && self.level_of(node) >= Level::V8).then_some(length_ns)
+        (self.allows_long_leases && self.level_of(node).has(Feature::LONG_LEASES))
+            .then_some(length_ns)
     }
 
     /// Asks the leader for a higher ballot. A node that durably promised a ballot above the

@@ -44,7 +44,7 @@ use super::injected_bug::{self, InjectedBug};
 use super::mark::{Marks, Origin};
 use super::message::Message;
 use crate::link::Class;
-use crate::{ConfigurationId, LogIndex, NodeId};
+use crate::{ConfigurationId, Feature, LogIndex, NodeId};
 
 /// Election periods for which a candidate waits for the remaining votes if logs differ. A lease, a
 /// long round trip or a short stall must not decide which log is discarded.
@@ -144,7 +144,7 @@ impl Replica {
 
     /// The marks to send with a promise to another member.
     pub(super) fn marks_for(&self, to: NodeId, promise: &Promise<LogSlot>) -> Marks {
-        if self.level_of(to) < crate::Level::V6 {
+        if self.level_of(to).lacks(Feature::LOG_LINEAGE) {
             return Marks::default();
         }
         let (index, _) = self
@@ -317,7 +317,7 @@ impl Replica {
 
     /// Tells a member that the log that counts does not contain its decided entries.
     fn reject(&mut self, node: NodeId, index: u64, mark: Mark, round: Ballot) {
-        if self.level_of(node) >= crate::Level::V6 {
+        if self.level_of(node).has(Feature::LOG_LINEAGE) {
             let index = LogIndex(index);
             let message = Message::Contradicted { round, index, mark };
             self.push(node, Class::Ordered, &message);
@@ -346,7 +346,7 @@ impl Replica {
     /// The origin of this log, for a node that fetches behind an entry.
     pub(super) fn origin(&self, to: NodeId, index: u64) -> Option<Origin> {
         let log = self.log.lock();
-        (self.level_of(to) >= crate::Level::V6).then(|| Origin {
+        (self.level_of(to).has(Feature::LOG_LINEAGE)).then(|| Origin {
             round: log.lineage(),
             mark: log.mark_at(index),
         })

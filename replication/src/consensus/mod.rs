@@ -91,7 +91,7 @@ pub use options::{Options, Timing};
 pub use round_trips::MAX_WINDOW_BYTES;
 
 use crate::link::{Class, SplitPayload};
-use crate::{ConfigurationId, Level, LogIndex, NodeId};
+use crate::{ConfigurationId, Feature, Level, LogIndex, NodeId};
 use catch_up::CatchUp;
 use distance::Distance;
 use engine::Engine;
@@ -428,7 +428,7 @@ impl Replica {
         if self.doubted_at.is_some() {
             self.choose_log();
         }
-        if self.lowest_level() >= Level::V6 {
+        if self.lowest_level().has(Feature::LOG_LINEAGE) {
             self.log.lock().meta.has_marks = true;
         }
         self.urge_leader(now);

@@ -23,7 +23,7 @@ use super::outdated::last_entry;
 use super::sessions::PeerSession;
 use super::{Outgoing, Ready, Replica};
 use crate::link::Class;
-use crate::{Level, LogIndex, NodeId};
+use crate::{Feature, LogIndex, NodeId};
 
 /// Maximum number of messages that wait for a write; beyond it their sessions begin anew.
 const MAX_LATE_MESSAGES: usize = 16_384;
@@ -177,7 +177,7 @@ impl Replica {
             CrateMessage::SequencePaxos(PaxosMessage {
                 msg: PaxosMsg::Prepare(prepare),
                 ..
-            }) if self.level_of(to) >= Level::V6 => Marks {
+            }) if self.level_of(to).has(Feature::LOG_LINEAGE) => Marks {
                 own: self.log.lock().mark_at(prepare.decided_idx as u64),
                 ..Marks::default()
             },

@@ -17,12 +17,12 @@ use omnipaxos::storage::SnapshotType;
 
 use super::entry::LogSlot;
 use super::{RETRY_TICKS, Replica};
-use crate::{Level, NodeId};
+use crate::NodeId;
 
 impl Replica {
     /// Whether an entry is above the level that a node has reported.
     pub(super) fn is_too_new(&self, entry: &Bytes, node: NodeId) -> bool {
-        let level = self.levels.get(&node).filter(|it| **it < Level::CURRENT);
+        let level = self.levels.get(&node).filter(|it| it.is_outdated());
         level.is_some_and(|it| entry.first() > Some(&it.0))
     }
 

@@ -5,7 +5,7 @@
 
 use super::catch_up::STEP_BYTES;
 use super::{RETRY_TICKS, Replica};
-use crate::{Level, NodeId};
+use crate::{Feature, NodeId};
 
 /// Longer round trips count as this one, which bounds leases and the time of a failover.
 pub(super) const MAX_ROUND_TRIP_NS: u64 = 1_000_000_000;
@@ -39,7 +39,7 @@ impl Replica {
 
     /// The number of bytes to request ahead from a node; 0 if it is near, or below level 8.
     pub fn window_bytes(&self, source: NodeId) -> usize {
-        if self.level_of(source) < Level::V8 {
+        if self.level_of(source).lacks(Feature::LONG_LEASES) {
             return 0;
         }
         window_for(self.round_trip_ns(source))

@@ -13,7 +13,7 @@ use super::catch_up::STEP_BYTES;
 use super::message::Message;
 use super::{MAX_WINDOW_BYTES, Replica};
 use crate::link::Class;
-use crate::{Level, LogIndex, NodeId};
+use crate::{Feature, LogIndex, NodeId};
 
 /// Ticks that a step's size is given to arrive, before steps are sent again.
 const TICKS_PER_STEP: u64 = 3;
@@ -88,7 +88,7 @@ impl Replica {
             let index = self.status.checkpoint.max(LogIndex(trimmed));
             let origin = self
                 .origin(to, index.0)
-                .filter(|_| self.level_of(to) >= Level::V8);
+                .filter(|_| self.level_of(to).has(Feature::FETCH_ORIGINS));
             self.push(
                 to,
                 Class::Bulk,

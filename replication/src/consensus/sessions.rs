@@ -118,7 +118,7 @@ impl Replica {
     /// has never been linked.
     #[must_use]
     pub fn lowest_level(&self) -> Level {
-        self.lowest_level_assuming(Level::V5)
+        self.lowest_level_assuming(Level::FIRST)
     }
 
     /// The lowest level among the members, if those that have never been linked have `unheard`.
@@ -143,7 +143,7 @@ impl Replica {
     /// The level that a node had when it was last linked, or this replica's if that is lower.
     #[must_use]
     pub fn level_of(&self, node: NodeId) -> Level {
-        self.levels.get(&node).copied().unwrap_or(Level::V5)
+        self.levels.get(&node).copied().unwrap_or(Level::FIRST)
     }
 
     /// Begins a new session with another member.

@@ -171,7 +171,7 @@ impl Answer {
             // Later versions may add words.
             let mut words = text.strip_prefix(LEVEL).unwrap_or_default().split(' ');
             let level = words.next().unwrap_or_default().parse();
-            identity.hello.level = level.map_or(Level::V5, Level);
+            identity.hello.level = level.map_or(Level::FIRST, Level);
             let version = words
                 .clone()
                 .find_map(|word| Version::parse(word.strip_prefix(BUILD)?));
@@ -235,7 +235,7 @@ fn identity(bytes: &[u8]) -> StampedNode {
             node: NodeId(number(16)),
             disk: number(24),
             incarnation: number(32),
-            level: Level::V5,
+            level: Level::FIRST,
             version: Version::FIRST,
             protection: Protection::Plain,
             session: 0,

@@ -22,7 +22,7 @@ use super::session::{Change, Session, Signal, Slot, Stamp};
 use super::status::{Cause, Cuts, Ended, LinkState, LinkStatus, Traffic};
 use super::transit::Transit;
 use super::types::{Frame, Hello, LinkEvents};
-use crate::{CausalClock, Level, NodeId};
+use crate::{CausalClock, Feature, NodeId};
 
 /// Minimum time between two reports of why a peer is still unreachable.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
@@ -172,7 +172,7 @@ impl PeerLink {
         self.state
             .lock()
             .hello
-            .is_some_and(|hello| hello.level < Level::V6)
+            .is_some_and(|hello| hello.level.lacks(Feature::LINK_LEVELS))
     }
 
     /// Changes the reasons for the link, and tells its tasks if that makes a difference.
@@ -512,8 +512,8 @@ impl PeerLink {
         drop(state);
         let mut queue = self.queue.lock();
         queue.open(session);
-        queue.clock = (hello.level >= Level::V7).then(CausalClock::of_process);
-        queue.uses_stamps = hello.level >= Level::V9;
+        queue.clock = (hello.level.has(Feature::CAUSAL_CLOCK)).then(CausalClock::of_process);
+        queue.uses_stamps = hello.level.has(Feature::LINK_STAMPS);
         drop(queue);
         events.up(self.node, &hello);
         self.state.lock().session.go();

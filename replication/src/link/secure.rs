@@ -8,7 +8,7 @@
 //! one. A recorded proof is worthless on any other connection.
 //!
 //! If both sides have certificates of the operator, TLS uses these, and the node's key follows the
-//! proof as a claim (`key`). With neither a secret nor certificates, nodes of [`Level::V7`] go on to
+//! proof as a claim (`key`). With neither a secret nor certificates, nodes of level 7 go on to
 //! prove a password (`gate`).
 //!
 //! ```text
@@ -31,7 +31,7 @@ use super::policy::{PeerEncryption, Policy, Protection};
 use super::secrets::{SECRET_IS_MISSING, SECRETS_DIFFER, SharedSecrets};
 use super::tls::{self, EncryptedStream, Endpoint};
 use super::types::{Hello, LinkEvents, LinkSecurity};
-use crate::Level;
+use crate::Feature;
 
 const PROOF_BYTES: usize = 32;
 const MAX_REASON_BYTES: usize = 1024;
@@ -159,7 +159,11 @@ impl Security {
         let is_proved = certificates.is_some()
             || key.is_ok()
                 && self
-                    .pass_gate(&mut stream, side, peer.level >= Level::V7)
+                    .pass_gate(
+                        &mut stream,
+                        side,
+                        peer.level.has(Feature::LINK_PASSWORD_PROOF),
+                    )
                     .await?;
         let verdict = admitted.and(key).and_then(|key| {
             if let Some(certificates) = certificates {

@@ -15,7 +15,7 @@ use bailiwick_group::group::{Group, Host, Observer, ROOT_GROUP, Tuning};
 use bailiwick_group::group_replicas::GroupReplicas;
 use bailiwick_group::proposal::{Proposal, Target, turn_away};
 use bailiwick_group::trace::Tracer;
-use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_replication::{Feature, GroupId, Level, NodeId};
 use bailiwick_runtime::{NextTurn, ticks};
 use bailiwick_state_machine::commands::CommandError;
 use bytes::Bytes;
@@ -158,9 +158,9 @@ impl NodeCore {
     ///
     /// # Errors
     /// The node is still loading, so it may not have learned the level yet.
-    pub fn lacks_level(&self, needed: Level) -> Result<bool, CommandError> {
+    pub fn lacks(&self, feature: Feature) -> Result<bool, CommandError> {
         let is_loading = self.attention.has(Condition::Loading);
-        match self.lasting_level() < needed {
+        match self.lasting_level().lacks(feature) {
             true if is_loading => Err(CommandError::Loading),
             lacks => Ok(lacks),
         }

@@ -11,7 +11,7 @@ use bailiwick_directory::cluster_file::{GroupRule, SpreadRule};
 use bailiwick_directory::directory::View;
 use bailiwick_group::group::Outsider;
 use bailiwick_replication::consensus::Member as MemberId;
-use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_replication::{Feature, GroupId, NodeId};
 use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
@@ -31,7 +31,10 @@ pub fn await_rules_and_records(node: &NodeCore, adds_rule: bool) {
     // Below level 7 there are no rules, and no node to confirm that.
     let lacks_rules = || {
         node.policies.unconfirmed_since().is_some_and(is_recent)
-            && cluster_node.host().lowest_level() >= Level::V7
+            && cluster_node
+                .host()
+                .lowest_level()
+                .has(Feature::PREFIX_POLICIES)
     };
     let has_rules = || adds_rule || Within::all(&node.policies()).next().is_some();
     wait_while(node, || {

@@ -17,7 +17,7 @@ use bailiwick_group::group::{ClusterLevel, Host};
 use bailiwick_group::service::Service;
 use bailiwick_keyspace::codec::Reader;
 use bailiwick_replication::link::Hello;
-use bailiwick_replication::{Level, NodeId};
+use bailiwick_replication::{Feature, Level, NodeId};
 use parking_lot::Mutex;
 
 /// The part of a node in deciding when an upgrade finishes by itself.
@@ -81,7 +81,7 @@ impl UpgradeNotices {
 
     /// Sends a notice to a linked node, if it knows them.
     pub fn tell(&self, host: &Host, to: &Hello, wants_answer: bool) {
-        if to.level >= Level::V7 {
+        if to.level.has(Feature::UPGRADE_NOTICES) {
             let mut notice = vec![wants_answer.into(), self.level.get().0];
             notice.extend((self.started.elapsed().as_millis() as u64).to_le_bytes());
             notice.extend(self.finish_after_s.load(Ordering::Relaxed).to_le_bytes());

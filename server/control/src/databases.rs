@@ -11,7 +11,7 @@
 use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::routing::internal_request::{self, Failure, Reply, SentRequest};
 use bailiwick_group::group::ROOT_GROUP;
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_state_machine::commands::FINISH_UPGRADE;
 
 /// The number of databases that clients of this node can select; 0 if it is not known yet.
@@ -26,7 +26,7 @@ pub fn in_force(node: &NodeCore) -> usize {
 /// # Errors
 /// An upgrade is not finished, or the root group does not take the number.
 pub fn raise(node: &NodeCore, databases: usize) -> Result<(), Failure> {
-    if node.lasting_level() < Level::V8 {
+    if node.lasting_level().lacks(Feature::GROWING_DATABASES) {
         return Err(Failure::Refused(format!(
             "ERR adding databases needs level 8; {FINISH_UPGRADE}"
         )));
@@ -49,7 +49,7 @@ pub fn raise(node: &NodeCore, databases: usize) -> Result<(), Failure> {
 
 /// Raises the number in one group, if it is lower there. Blocks.
 pub(crate) fn align(node: &NodeCore, group: GroupId, databases: usize) -> Result<(), Failure> {
-    if node.lasting_level() < Level::V8 {
+    if node.lasting_level().lacks(Feature::GROWING_DATABASES) {
         return Ok(());
     }
     match internal_request::run(node, group, &[b"_DATABASES"])? {

@@ -12,7 +12,7 @@ use bailiwick_cluster::routing::internal_request::{self, Failure, Reply};
 use bailiwick_frame::KnownError;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_keyspace::Thresholds;
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_state_machine::commands::{CommandError, FINISH_UPGRADE, parse_thresholds};
 
 /// Maximum wait of [`fetch`]. A node must be able to show its settings while groups are lost.
@@ -29,7 +29,7 @@ const UNLISTED: CommandError = CommandError::text(
 /// The error of the first group that does not take them; others may have.
 pub fn set(node: &NodeCore, pairs: &[(&'static str, i64)]) -> Result<(), CommandError> {
     let mut pairs = pairs.to_vec();
-    if node.lasting_level() < Level::V8 {
+    if node.lasting_level().lacks(Feature::EXTENDED_THRESHOLDS) {
         // Until then the extended settings have their defaults in all groups.
         for pair in pairs.extract_if(.., |(name, _)| Thresholds::is_extended(name)) {
             if !Thresholds::DEFAULT.iter().any(|default| default == pair) {

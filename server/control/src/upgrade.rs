@@ -13,7 +13,7 @@ use bailiwick_cluster::routing::internal_request::{self, Failure};
 use bailiwick_cluster::upgrade_notices::FinishTimer;
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::ROOT_GROUP;
-use bailiwick_replication::{Level, LogIndex, NodeId};
+use bailiwick_replication::{Feature, Level, LogIndex, NodeId};
 use bailiwick_runtime::{NextTurn, Task, Wait, rare, wait};
 use bailiwick_state_machine::commands::level_command;
 
@@ -90,7 +90,7 @@ impl UpgradeStatus {
             let all = cluster.nodes.iter().map(|it| it.id);
             for other in all.filter(|it| *it != host.me().node) {
                 match linked.get(&other) {
-                    Some(hello) if hello.level < Level::CURRENT => old.push(other),
+                    Some(hello) if hello.level.is_outdated() => old.push(other),
                     hello => match hello.and_then(|it| node.upgrade.of(it, since)) {
                         Some(timer) => timers.push(timer),
                         None => unreachable.push(other),
@@ -99,7 +99,7 @@ impl UpgradeStatus {
             }
         }
         let level = node.upgrade.level.get();
-        let may_finish = level < Level::CURRENT && old.is_empty() && unreachable.is_empty();
+        let may_finish = level.is_outdated() && old.is_empty() && unreachable.is_empty();
         Self {
             level,
             old,
@@ -213,7 +213,7 @@ impl UpgradeWatch {
         // Below level 7, no command can ask for an entry of a certain level.
         let level = node.upgrade.level.get();
         let is_recent = self.raised.is_some_and(|it| it.elapsed() < RAISE_INTERVAL);
-        if level < Level::V7 || is_recent && self.raised_to == Some(level) {
+        if level.lacks(Feature::UPGRADE_NOTICES) || is_recent && self.raised_to == Some(level) {
             return;
         }
         self.raised = Some(Instant::now());

@@ -21,7 +21,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use bailiwick_replication::link::{Hello, KEY_BYTES, Protection};
-use bailiwick_replication::{Level, NodeId};
+use bailiwick_replication::{Feature, NodeId};
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -98,7 +98,8 @@ impl PeerKeys {
     pub fn excuses(&self, hello: &Hello) -> bool {
         let is_unmet = self.unmet.lock().contains(&hello.node);
         let seen = self.seen.lock();
-        let is_upgrade = hello.level < Level::V7 || !seen.contains_key(&NEVER_UPGRADED);
+        let is_upgrade =
+            hello.level.lacks(Feature::LINK_PASSWORD_PROOF) || !seen.contains_key(&NEVER_UPGRADED);
         is_unmet && is_upgrade && !seen.contains_key(&ALL_KNOWN)
     }
 
@@ -199,6 +200,8 @@ fn parse(line: &str) -> Option<(NodeDisk, PublicKey)> {
 
 #[cfg(test)]
 mod tests {
+    use bailiwick_replication::Level;
+
     use super::*;
 
     #[test]

@@ -4,13 +4,13 @@
 //! the state. Redis's functions for effects replication (`set_repl`, `replicate_commands`) are
 //! accepted and ignored, since the scripts themselves are replicated.
 //!
-//! Since [`Level::V7`] the table is also called `server` and has Valkey's constants, and `os.clock`
+//! Since level 7 the table is also called `server` and has Valkey's constants, and `os.clock`
 //! tells a time that is computed from the script's steps.
 
 use std::ffi::c_int;
 
 use bailiwick_frame::Protocol;
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use mlua::ffi::{self, lua_State};
 use mlua::{Lua, MultiValue, Table, Value};
 use sha1::{Digest as _, Sha1};
@@ -54,7 +54,7 @@ pub(super) fn libraries(lua: &Lua, level: Level) -> mlua::Result<Table> {
     unwrapped.raw_set("cmsgpack", pack::library(lua)?)?;
     unwrapped.raw_set("bit", bits::library(lua)?)?;
     unwrapped.raw_set("struct", structs::library(lua)?)?;
-    if level >= Level::V7 {
+    if level.has(Feature::SCRIPT_API_8) {
         // SAFETY: this is a function as Lua wants it.
         let clock = unsafe { lua.create_c_function(clock)? };
         unwrapped.raw_set("os", lua.create_table_from([("clock", clock)])?)?;
@@ -123,14 +123,14 @@ fn redis(lua: &Lua, level: Level, functions: &[&[(&str, ApiFunction)]]) -> mlua:
     ] {
         table.raw_set(name, bits)?;
     }
-    let (text, number) = if level >= Level::V6 {
+    let (text, number) = if level.has(Feature::SCRIPT_API_7_2) {
         VERSION
     } else {
         RELEASED_VERSION
     };
     table.raw_set("REDIS_VERSION", text)?;
     table.raw_set("REDIS_VERSION_NUM", number)?;
-    if level >= Level::V7 {
+    if level.has(Feature::SCRIPT_API_8) {
         table.raw_set("SERVER_NAME", "bailiwick")?;
         table.raw_set("VALKEY_VERSION", VALKEY_VERSION.0)?;
         table.raw_set("VALKEY_VERSION_NUM", VALKEY_VERSION.1)?;

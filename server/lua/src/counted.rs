@@ -5,7 +5,7 @@
 //! that comparison. Work that has no other bound is charged in advance, the rest afterwards: a
 //! string cannot exceed a script's memory.
 //!
-//! This applies since [`Level::V6`]. Log entries of lower levels ran without these charges,
+//! This applies since level 6. Log entries of lower levels ran without these charges,
 //! and are replayed without them.
 //!
 //! The rule of `raw.rs` applies: no value here has a destructor. Upvalue 1 is the function
@@ -14,7 +14,7 @@
 use std::ffi::c_int;
 use std::mem::MaybeUninit;
 
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use mlua::ffi::{self, lua_State};
 
 use super::bounds::MAX_BYTES;
@@ -40,7 +40,7 @@ const PORTION: usize = 1000;
 
 /// Whether these charges apply to the running script.
 pub(super) fn is_counted() -> bool {
-    current::with(|running| running.level >= Level::V6)
+    current::with(|running| running.level.has(Feature::SCRIPT_WORK_CHARGES))
 }
 
 /// Charges steps, and aborts the script if it must end.
@@ -48,8 +48,9 @@ pub(super) fn is_counted() -> bool {
 /// # Safety
 /// The caller owns nothing that has to be dropped.
 pub(super) unsafe fn count(state: *mut lua_State, steps: usize) {
-    let goes_on =
-        current::with(|running| running.level < Level::V6 || running.goes_on(steps as u64));
+    let goes_on = current::with(|running| {
+        running.level.lacks(Feature::SCRIPT_WORK_CHARGES) || running.goes_on(steps as u64)
+    });
     if !goes_on {
         // SAFETY: as above.
         unsafe { stop(state) };

@@ -29,7 +29,7 @@ use std::ffi::c_int;
 use std::ptr;
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use mlua::ffi::{self, lua_State};
 use mlua::{Function, Lua, LuaOptions, MultiValue, RegistryKey, StdLib, Table};
 
@@ -44,7 +44,7 @@ use super::{api, bounds, hidden, json, memory, portable, raw, stock};
 
 /// Memory limit of an attempt in the thread's state.
 const QUICK_BYTES: usize = 32 << 20;
-/// Memory limit for checking that a text compiles, below [`Level::V7`]. Such entries may have stored
+/// Memory limit for checking that a text compiles, below level 7. Such entries may have stored
 /// scripts that are too large to run.
 const MAX_CHECKED_BYTES: usize = 2047 << 20;
 /// Garbage is collected between scripts if there is this much, and half of the live data.
@@ -155,10 +155,10 @@ impl Engine {
         api::add_base(&lua, &base)?;
         let libraries = api::libraries(&lua, level)?;
         let stock = stock::libraries(&lua, &real)?;
-        if level >= Level::V6 {
+        if level.has(Feature::SCRIPT_API_7_2) {
             hidden::add(&lua, &base)?;
         }
-        if level >= Level::V7 {
+        if level.has(Feature::SCRIPT_API_8) {
             base.raw_set("has_server", true)?;
             json::add_base(&lua, &base)?;
         }
@@ -205,7 +205,7 @@ impl Engine {
         source: ScriptSource<'_>,
         max_bytes: usize,
     ) -> mlua::Result<()> {
-        let limit = match self.is_own && self.level < Level::V7 {
+        let limit = match self.is_own && self.level.lacks(Feature::SCRIPT_SAMPLING) {
             true => MAX_CHECKED_BYTES,
             false => self.limit_within(max_bytes),
         };
@@ -309,7 +309,7 @@ impl Engine {
     ) -> mlua::Result<Finish> {
         self.code_of(source, self.limit())?;
         match self.code.loading(source) {
-            Loading::Kept(_) if self.level >= Level::V7 => {}
+            Loading::Kept(_) if self.level.has(Feature::SCRIPT_SAMPLING) => {}
             Loading::Kept(snapshot) => {
                 if !current::with(|running| running.charge(snapshot.load_steps)) {
                     return Ok(Finish::Ended);
@@ -343,7 +343,7 @@ impl Engine {
     /// The end of a call whose library has not registered the function. It may have computed another
     /// name at the level at which it was stored.
     fn unregistered(&self) -> Finish {
-        if self.level < Level::V8 {
+        if self.level.lacks(Feature::PORTABLE_SCRIPTS) {
             return Finish::Returned;
         }
         let text = "ERR Function not found".to_owned();
@@ -352,7 +352,7 @@ impl Engine {
 
     /// Loads a compiled library for a call, and keeps it if that can replace the next load.
     fn load(&mut self, source: ScriptSource<'_>) -> mlua::Result<Finish> {
-        let is_free = self.level >= Level::V7;
+        let is_free = self.level.has(Feature::SCRIPT_SAMPLING);
         let loading = self.code.loading(source);
         let may_keep = !self.is_own && !matches!(loading, Loading::Repeated);
         let budget = current::with(|running| running.budget);

@@ -1,6 +1,6 @@
 //! The flags and names of scripts and functions.
 
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 
 /// It does not write.
 pub const NO_WRITES: u32 = 1;
@@ -18,13 +18,13 @@ pub const NAMES: [&str; 6] = [
     "allow-cross-slot-keys",
     "allow-key-locking",
 ];
-/// Number of flags that are known below [`Level::V7`].
+/// Number of flags that are known below level 7.
 const NAMES_BEFORE_V7: usize = 5;
 
 /// The bit of a flag, if this level knows it.
 pub fn bit_of(name: &[u8], level: Level) -> Option<u32> {
     let at = NAMES.iter().position(|known| known.as_bytes() == name)?;
-    (at < NAMES_BEFORE_V7 || level >= Level::V7).then_some(1 << at)
+    (at < NAMES_BEFORE_V7 || level.has(Feature::SCRIPT_API_8)).then_some(1 << at)
 }
 
 /// The error for an invalid name.

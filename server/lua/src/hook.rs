@@ -11,7 +11,7 @@
 use std::ffi::{CStr, c_int};
 use std::mem::MaybeUninit;
 
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use mlua::ffi::{self, lua_Debug, lua_State};
 
 use super::compiled::{LIBRARY_NAME, SCRIPT_NAME};
@@ -28,7 +28,7 @@ pub(super) unsafe extern "C-unwind" fn count(state: *mut lua_State, _: *mut lua_
     // SAFETY: Lua calls a hook with room on the stack, and may be left from it.
     unsafe {
         let is_doomed = current::with(|running| {
-            let steps = match running.level >= Level::V7 {
+            let steps = match running.level.has(Feature::SCRIPT_SAMPLING) {
                 true => running.sampler.end_portion(state),
                 false => PORTION_STEPS.into(),
             };

@@ -3,14 +3,14 @@
 //! Settings such as `encode_max_depth` last for one script, so that no script depends on earlier
 //! ones.
 //!
-//! An empty table is encoded as an object. Since [`Level::V7`], a table whose metatable has
+//! An empty table is encoded as an object. Since level 7, a table whose metatable has
 //! [`ARRAY_MARK`] is an array, and `decode_array_with_array_mt` makes `decode` mark its arrays.
 
 mod decode;
 mod encode;
 mod scan;
 
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use mlua::{Function, Lua, MultiValue, Table, Value};
 
 use super::stack::on_stack;
@@ -138,7 +138,7 @@ const FUNCTIONS_SINCE_V7: &[(&str, JsonFunction)] =
 /// `cjson`.
 pub(super) fn library(lua: &Lua, level: Level) -> mlua::Result<Table> {
     let table = module(lua, 0, level)?;
-    if level >= Level::V6 {
+    if level.has(Feature::SCRIPT_API_7_2) {
         table.raw_set("new", function(lua, |lua, _| new(lua))?)?;
     }
     Ok(table)
@@ -172,7 +172,9 @@ fn new(lua: &Lua) -> Returns {
 
 fn module(lua: &Lua, which: usize, level: Level) -> mlua::Result<Table> {
     let table = lua.create_table()?;
-    let added = FUNCTIONS_SINCE_V7.iter().filter(|_| level >= Level::V7);
+    let added = FUNCTIONS_SINCE_V7
+        .iter()
+        .filter(|_| level.has(Feature::SCRIPT_API_8));
     for (name, run) in FUNCTIONS.iter().chain(added) {
         let run = function(lua, move |lua, arguments| run(lua, arguments, which))?;
         table.raw_set(*name, run)?;
@@ -215,7 +217,7 @@ fn integer(
     }
     let number = arguments.number(lua, at, name)?;
     let (start, end) = (*range.start(), *range.end());
-    let is_no_number = number.is_nan() && level() >= Level::V7;
+    let is_no_number = number.is_nan() && level().has(Feature::SCRIPT_API_8);
     if is_no_number || number < f64::from(start) || number > f64::from(end) {
         let what = format!("expected integer between {start} and {end}");
         return Err(bad_argument(at, name, &what));

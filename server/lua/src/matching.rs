@@ -1,6 +1,6 @@
 //! `string.find`, `match`, `gmatch` and `gsub`, with a matcher whose steps are counted.
 //!
-//! Log entries below [`Level::V6`](bailiwick_ids::Level::V6) use Lua's built-in
+//! Log entries below level 6 use Lua's built-in
 //! functions. Each function here is a closure with the built-in one as upvalue 1, and passes such
 //! calls to `stock.rs`.
 //!

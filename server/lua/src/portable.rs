@@ -1,6 +1,6 @@
 //! Portable Lua states, which compute the same bits on every processor, and hash all bytes of a string.
 //!
-//! Scripts can see both, the hash in the order of a table's keys. So only states of [`Level::V8`] or
+//! Scripts can see both, the hash in the order of a table's keys. So only states of level 8 or
 //! later are portable. *Invariant: a state never changes its kind,* since its strings, folded
 //! constants and loaded libraries depend on it.
 //!
@@ -8,7 +8,7 @@
 
 use std::cell::Cell;
 
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use mlua::Lua;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -26,7 +26,7 @@ thread_local! {
 
 /// Creates a state of the kind that a level has.
 pub(super) fn state_for(level: Level, create: impl FnOnce() -> Lua) -> Lua {
-    IS_NEW_STATE_PORTABLE.set(level >= Level::V8);
+    IS_NEW_STATE_PORTABLE.set(level.has(Feature::PORTABLE_SCRIPTS));
     let lua = create();
     IS_NEW_STATE_PORTABLE.set(false);
     lua
@@ -34,12 +34,12 @@ pub(super) fn state_for(level: Level, create: impl FnOnce() -> Lua) -> Lua {
 
 /// Whether the running script has a portable state.
 pub(super) fn is_portable() -> bool {
-    current::with(|running| running.level >= Level::V8)
+    current::with(|running| running.level.has(Feature::PORTABLE_SCRIPTS))
 }
 
-/// `math.pow` of the running script, which is the operator `^` from [`Level::V9`].
+/// `math.pow` of the running script, which is the operator `^` from level 9.
 pub(super) fn math_pow(base: f64, exponent: f64) -> f64 {
-    match current::with(|running| running.level >= Level::V9) {
+    match current::with(|running| running.level.has(Feature::EXACT_MATH_POW)) {
         true => power(base, exponent),
         false => libm::pow(base, exponent),
     }

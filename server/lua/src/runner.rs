@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use bailiwick_frame::{Encoder, Protocol};
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 
 use super::bounds::LuaMemory;
 use super::compiled::ScriptSource;
@@ -25,9 +25,9 @@ thread_local! {
 
 /// Index of the state for a level.
 fn place_of(level: Level) -> usize {
-    usize::from(level >= Level::V6)
-        + usize::from(level >= Level::V7)
-        + usize::from(level >= Level::V8)
+    usize::from(level.has(Feature::SCRIPT_API_7_2))
+        + usize::from(level.has(Feature::SCRIPT_SAMPLING))
+        + usize::from(level.has(Feature::PORTABLE_SCRIPTS))
 }
 
 /// The conditions of one attempt to run a script.

@@ -7,7 +7,7 @@
 
 use std::ffi::c_int;
 
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use mlua::ffi::{self, lua_State};
 use mlua::{IntoLuaMulti, Lua, MultiValue};
 
@@ -54,7 +54,9 @@ pub(super) fn on_stack(
         lua.exec_raw(values, |state| {
             outcome = f(&mut Stack {
                 state,
-                leaves_garbage: current::with(|running| running.level < Level::V7),
+                leaves_garbage: current::with(|running| {
+                    running.level.lacks(Feature::SCRIPT_SAMPLING)
+                }),
                 has_allocated: false,
             });
             if outcome.is_err() {

@@ -2,7 +2,7 @@
 //!
 //! * `find`, `match`, `gmatch` and `gsub` refuse patterns with more than [`MAX_QUANTIFIERS`]: Lua
 //!   5.1 recurses in C once for each, without a bound, and a thread's stack has one. Since
-//!   [`Level::V6`](bailiwick_ids::Level::V6) those of `matching.rs` take their
+//!   level 6 those of `matching.rs` take their
 //!   place, which could do with more but refuse what was refused.
 //! * Functions whose work grows with their arguments charge steps (`counted.rs`).
 //! * `insert` refuses read-only tables.
@@ -23,7 +23,7 @@
 use std::ffi::c_int;
 use std::mem::MaybeUninit;
 
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use mlua::ffi::{self, lua_State};
 use mlua::{Function, Lua, Result, Table};
 
@@ -357,7 +357,7 @@ unsafe fn make_room(state: *mut lua_State) {
             let mut frame = MaybeUninit::<ffi::lua_Debug>::zeroed();
             if ffi::lua_getstack(coroutine, 0, frame.as_mut_ptr()) == 0 {
                 current::with(|running| {
-                    if running.level >= Level::V7 {
+                    if running.level.has(Feature::SCRIPT_SAMPLING) {
                         running.sampler.begin_portion(coroutine);
                     }
                 });

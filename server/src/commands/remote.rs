@@ -8,7 +8,7 @@ use bailiwick_control::value_repair;
 use bailiwick_frame::Encoder;
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::{Eviction, Host, ROOT_GROUP};
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use super::cluster::plan;
@@ -62,7 +62,7 @@ fn answer(node: &Node, request: RemoteRequest, out: &mut Encoder<'_>) -> Outcome
         RemoteRequest::Limits(report) => {
             let now_ns = bailiwick_group::group::clock::boot_ns();
             let leads = member_of(ROOT_GROUP).is_some_and(|root| root.standing().leads());
-            if (leads || node.core.lasting_level() >= Level::V8)
+            if (leads || node.core.lasting_level().has(Feature::ISOLATED_GROUPS))
                 && let Some(answer) = node.core.limits.board.lock().post(&report, now_ns)
             {
                 // The array tells the answer of a substitute from that of the leader.

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use bailiwick_control::upgrade::UpgradeStatus;
-use bailiwick_replication::Level;
 use bailiwick_replication::link::{LinkState, LinkStatus};
 
 use super::exposition::{Exposition, Metric, label_value};
@@ -101,7 +100,7 @@ static UPGRADE: &[Metric<UpgradeStatus>] = &[
     (
         "bailiwick_upgrade_held",
         "1 until the upgrade to this node's version is finished.",
-        |it| Some((it.level < Level::CURRENT).into()),
+        |it| Some((it.level.is_outdated()).into()),
     ),
     (
         "bailiwick_upgrade_old_nodes",

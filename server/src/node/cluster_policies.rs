@@ -10,7 +10,7 @@ use bailiwick_cluster::routing::internal_request::{self, Reply};
 use bailiwick_control::handoff::order;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::service::Service;
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_services::cluster_table::{self, CopyState, TableCopy, TableKeeper, TableKind};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
@@ -21,7 +21,7 @@ static KIND: TableKind = TableKind {
     task: "policies-file",
     file: "POLICIES",
     service: Service::Policies,
-    level: Level::V7,
+    level: Feature::PREFIX_POLICIES.level(),
     command: b"_SETPOLICIES",
     of_root: |state| state.authority.policies().table(),
 };

@@ -8,7 +8,7 @@ use bailiwick_authority::cluster_table::ClusterTable;
 use bailiwick_frame::RequestBuf;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::service::Service;
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_runtime::{NextTurn, Task, Wait};
 use bailiwick_services::cluster_table::{self, CopyState, TableCopy, TableKeeper, TableKind};
 use bailiwick_settings::clock;
@@ -23,7 +23,7 @@ static KIND: TableKind = TableKind {
     task: "settings-file",
     file: "SETTINGS",
     service: Service::Settings,
-    level: Level::V7,
+    level: Feature::CLUSTER_SETTINGS.level(),
     command: b"_SETCONFIG",
     of_root: |state| &state.settings,
 };

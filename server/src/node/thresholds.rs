@@ -11,7 +11,7 @@ use bailiwick_control::thresholds::{fetch, fetch_newest, set};
 use bailiwick_frame::Args;
 use bailiwick_group::attention::Condition;
 use bailiwick_keyspace::Thresholds;
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_runtime::{NextTurn, Task};
 use bailiwick_settings::config::{Parameter, all};
 use bailiwick_state_machine::commands::{CommandError, Outcome, glob_matches};
@@ -47,7 +47,11 @@ fn was_inert(name: &str) -> bool {
 }
 
 fn awaits_upgrade(node: &Node, name: &str) -> bool {
-    Thresholds::is_extended(name) && node.core.lasting_level() < Level::V8
+    Thresholds::is_extended(name)
+        && node
+            .core
+            .lasting_level()
+            .lacks(Feature::EXTENDED_THRESHOLDS)
 }
 
 /// Updates the node's settings with the thresholds that are in force, as far as the node knows them
@@ -123,7 +127,11 @@ pub fn are_matched(patterns: Args<'_>) -> bool {
 
 /// Puts the thresholds of a group into the settings, and returns them as they are shown.
 fn note(node: &Node, mut thresholds: Thresholds) -> Thresholds {
-    if node.core.lasting_level() < Level::V8 {
+    if node
+        .core
+        .lasting_level()
+        .lacks(Feature::EXTENDED_THRESHOLDS)
+    {
         // These wait for the upgrade, and CONFIG REWRITE must not replace them with the defaults.
         for (name, value) in node.settings.load().encodings.given() {
             if Thresholds::is_extended(name) {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use bailiwick_cluster::NodeCore;
 use bailiwick_group::group::Host;
-use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_replication::{Feature, GroupId, NodeId};
 
 use super::{ClusterPeers, WritePath};
 use crate::pubsub::GroupRole;
@@ -74,7 +74,7 @@ impl ClusterView {
     pub(super) fn has_level_8(&self) -> bool {
         self.node
             .upgrade()
-            .is_some_and(|it| it.lasting_level() >= Level::V8)
+            .is_some_and(|it| it.lasting_level().has(Feature::ORDERED_MESSAGES))
     }
 
     pub(super) fn me(&self) -> NodeId {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bailiwick_control::databases::{in_force, raise};
 use bailiwick_group::attention::Condition;
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_runtime::{NextTurn, Task, Wait, threads};
 
 use crate::node::Node;
@@ -40,7 +40,7 @@ pub(super) fn apply_then(node: &Arc<Node>, open: fn(&Node)) {
         while is_short(&waiting) && wait.again() {}
         open(&waiting);
     };
-    let waits = is_short(node) && node.core.lasting_level() >= Level::V8;
+    let waits = is_short(node) && node.core.lasting_level().has(Feature::GROWING_DATABASES);
     if !waits || threads::spawn("databases", wait).is_err() {
         open(node);
     }

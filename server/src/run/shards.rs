@@ -24,7 +24,7 @@ use bailiwick_directory::node_key::PublicKey;
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_keyspace::SlotRange;
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_runtime::{NextTurn, Task};
 use bailiwick_state_machine::commands::CommandError;
 
@@ -48,7 +48,7 @@ pub(super) fn has_founded(own: &NodeEntry, cluster: &str) -> bool {
 
 /// Refuses data that an older version may still have to read.
 pub(super) fn check_level(core: &NodeCore) -> Result<(), JoinError> {
-    match core.lasting_level() < Level::V7 {
+    match core.lasting_level().lacks(Feature::SPREAD_PREFIXES) {
         true => Err(JoinError::refused(
             "shards: the upgrade of this data directory is not finished; start with shards 1, run \
              CLUSTER UPGRADE FINISH, and start again",

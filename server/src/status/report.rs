@@ -10,7 +10,7 @@ use bailiwick_directory::cluster_file::NodeEntry;
 use bailiwick_group::group::{Group, MemberDescription, ROOT_GROUP};
 use bailiwick_keyspace::slot_range::prefix_of;
 use bailiwick_replication::link::{LinkState, is_refused_for_cluster, is_refused_for_secret};
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_services::backup::BackupReport;
 use bailiwick_settings::config::{EvictionPolicy, Storage};
 use bailiwick_settings::{clock, system};
@@ -454,7 +454,7 @@ fn of_group(node: &Node, group: &Group, prefixes: &[(Vec<u8>, GroupId)]) -> Grou
         report.clock_offset_ms = Some(state.keyspace.clock_offset.0).filter(|it| *it != 0);
         let now_ms = group.time_ms(&state);
         let visible_ms = state.keyspace.clock_offset.visible(now_ms);
-        report.time_ms = (state.level >= Level::V8).then_some(visible_ms);
+        report.time_ms = (state.level.has(Feature::STEADY_TIME)).then_some(visible_ms);
         for (_, part) in state.authority.transactions.prepared() {
             if part.is_in_doubt(now_ms) {
                 let decider = node.core.group_name(part.decider);

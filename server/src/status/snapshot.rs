@@ -294,7 +294,7 @@ fn held_upgrade(node: &Node) -> Option<HeldUpgrade> {
         return None;
     }
     let known = UpgradeStatus::known_to(&node.core);
-    (known.level < Level::CURRENT).then(|| HeldUpgrade {
+    (known.level.is_outdated()).then(|| HeldUpgrade {
         level: known.level.0,
         newest_level: Level::CURRENT.0,
         finishes_in_s: known.finishes_in.map(|left| left.as_secs()),

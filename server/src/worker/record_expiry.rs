@@ -12,7 +12,7 @@ use bailiwick_group::group::Group;
 use bailiwick_group::proposal::Item;
 use bailiwick_keyspace::stream::Producers;
 use bailiwick_keyspace::{Entry, ObjectRef, SweepCursor, ValueRef};
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_state_machine::commands::lookup_logged;
 use tokio::task::{JoinHandle, spawn_local, yield_now};
 use tokio::time::sleep;
@@ -58,7 +58,7 @@ async fn sweep(worker: Rc<Worker>, group: Arc<Group>, rest: Duration) -> Option<
         let (at, mut due) = (cursor?, Vec::new());
         // A script that holds the state may do so for long.
         if let Some(state) = group.try_state() {
-            if state.level < Level::V9 {
+            if state.level.lacks(Feature::PRODUCER_RECORD_EXPIRY) {
                 return None;
             }
             let now_ms = group.time_ms(&state);

@@ -30,7 +30,7 @@ pub fn unserved_keys<'a>(
 
 /// What to log in place of a proxied proposal that has passed
 /// [`examine_proposal`](crate::state::examine_proposal); `None` if all its keys are served. Only for
-/// entries of [`Level::V7`](bailiwick_ids::Level::V7) and above.
+/// entries of level 7 and above.
 #[must_use]
 pub fn withhold_unserved(authority: &Authority, proposal: &[u8]) -> Option<Vec<u8>> {
     withhold(proposal, &|watched, call| {

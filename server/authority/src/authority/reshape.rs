@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use bailiwick_ids::{GroupId, Level};
+use bailiwick_ids::{Feature, GroupId, Level};
 use bailiwick_keyspace::SlotRange;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::slot_range::{RANGES, is_in_the_way};
@@ -133,7 +133,7 @@ impl Authority {
     ) -> Result<Vec<Repartition>, Refusal> {
         let mut changes = Vec::new();
         let epoch = self.domain_or_empty(prefix).owned.map_or(0, |it| it.epoch);
-        let moving_max = if level < Level::V8 {
+        let moving_max = if level.lacks(Feature::HANDOFF_BATCHES) {
             MOVING_MAX
         } else {
             RANGES

@@ -25,7 +25,7 @@ mod within;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::codec::DecodeError;
 use bailiwick_keyspace::{PrefixMap, Scopes};
 
@@ -221,8 +221,8 @@ impl Policies {
     #[must_use]
     pub fn level(&self) -> Level {
         match Feed::all(self).any(|it| it.rule.max_bytes.is_some()) {
-            true => Level::V8,
-            false => Level::V7,
+            true => Feature::FEED_SIZES.level(),
+            false => Feature::PREFIX_POLICIES.level(),
         }
     }
 

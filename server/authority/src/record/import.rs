@@ -1,7 +1,7 @@
 //! Storing the keys that another group hands over. `state::handoff` defines the chunks in which
 //! they arrive.
 
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::codec::DecodeError;
 use bailiwick_keyspace::{AccessClock, Entry, Expiry, Keyspace, Layout, Patch, Stamp, Unreadable};
 use xxhash_rust::xxh3::xxh3_64;
@@ -226,8 +226,9 @@ fn take_change<'a>(
     let start = *rest;
     match rest.first() {
         Some(&GONE) => {}
-        Some(&(PATCH | DISCARD)) if patches >= Some(Level::V7) => {}
-        Some(&(ACCESS | RENAME)) if patches >= Some(Level::V8) => {}
+        Some(&(PATCH | DISCARD)) if patches.is_some_and(|it| it.has(Feature::HANDOFF_PATCHES)) => {}
+        Some(&(ACCESS | RENAME)) if patches.is_some_and(|it| it.has(Feature::GUARDED_HANDOFFS)) => {
+        }
         _ => return take_record(rest, layout).map(Change::Set),
     }
     let [item] = take(rest)?;

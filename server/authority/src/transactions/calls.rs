@@ -1,7 +1,7 @@
 //! *Calls*: commands of central steps that run where their keys are, so that a participant lends
 //! replies instead of values. They belong to level 8.
 
-use bailiwick_ids::{GroupId, Level};
+use bailiwick_ids::{Feature, GroupId, Level};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 
 use super::messages::{decode, take_list};
@@ -16,7 +16,7 @@ pub const MANY_KEYS: usize = 4096;
 /// The longest loan, and the longest change of a group's lent keys.
 #[must_use]
 pub fn max_loan_bytes(level: Level) -> usize {
-    match level >= Level::V8 {
+    match level.has(Feature::TRANSACTION_CALLS) {
         true => 500 << 20,
         false => MAX_LOAN_BYTES,
     }

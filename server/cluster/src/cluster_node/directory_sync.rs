@@ -19,7 +19,7 @@ use bailiwick_group::group::{Founding, Group, GroupConfig, Host, clock};
 use bailiwick_group::group_replicas::GroupReplicas;
 use bailiwick_group::service::Service;
 use bailiwick_replication::link::{Frame, Hello};
-use bailiwick_replication::{ConfigurationId, GroupId, Level, NodeId};
+use bailiwick_replication::{ConfigurationId, Feature, GroupId, NodeId};
 use bailiwick_runtime::{ChangeSignal, NextTurn, Task, Wait, rare, ticks};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -290,9 +290,9 @@ impl SyncWorker<'_> {
     fn send(&mut self) {
         for (to, payload) in self.publisher.take_messages() {
             let payload = match self.directory_sync.host.linked(to) {
-                Some(hello) if hello.level >= Level::V8 => payload,
+                Some(hello) if hello.level.has(Feature::DIRECTORY_CLAIMS) => payload,
                 _ if flood::needs_level_8(&payload) => continue,
-                Some(hello) if hello.level >= Level::V6 => payload,
+                Some(hello) if hello.level.has(Feature::SIGNED_RECORD_EXTENSIONS) => payload,
                 _ => flood::for_released(payload),
             };
             self.send_as(Service::Directory, to, payload);
@@ -363,9 +363,18 @@ impl SyncWorker<'_> {
         facts.group_replicas = group_replicas.collect();
         facts.directory = self.digest.1;
         // Older builds would show these marks as parts of addresses.
-        facts.is_full = is_full && self.directory_sync.host.lowest_level() >= Level::V7;
-        facts.sentinel_port =
-            (self.ports.sentinel).filter(|_| self.directory_sync.host.lowest_level() >= Level::V8);
+        facts.is_full = is_full
+            && self
+                .directory_sync
+                .host
+                .lowest_level()
+                .has(Feature::FULL_DISK_GOSSIP);
+        facts.sentinel_port = (self.ports.sentinel).filter(|_| {
+            self.directory_sync
+                .host
+                .lowest_level()
+                .has(Feature::SENTINEL_GOSSIP)
+        });
         // Ports that are only set by flags are not in the cluster's file.
         let shown = |address: &Option<Address>| {
             address

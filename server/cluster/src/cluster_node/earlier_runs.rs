@@ -8,7 +8,7 @@
 use bailiwick_group::group::Host;
 use bailiwick_group::group_replicas::GroupReplicas;
 use bailiwick_group::service::Service;
-use bailiwick_replication::{Level, NodeId};
+use bailiwick_replication::{Feature, NodeId};
 use bailiwick_state_machine::state::{Origins, PROXIED};
 
 use super::ClusterMembers;
@@ -26,7 +26,7 @@ pub(super) fn check(host: &Host, members: &ClusterMembers, group_replicas: &Grou
         }
     }
     for (hello, (_, known)) in linked.iter().zip(&nodes) {
-        if *known > hello.incarnation && hello.level >= Level::V7 {
+        if *known > hello.incarnation && hello.level.has(Feature::INCARNATION_NOTICES) {
             let frame = Service::Incarnation.frame(known.to_le_bytes().to_vec().into());
             host.links().send(hello.node, frame);
         }

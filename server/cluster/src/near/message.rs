@@ -3,7 +3,7 @@
 
 use bailiwick_group::proposal::{Freshness, ReadBound};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_tagged};
-use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_replication::{Feature, GroupId, Level, NodeId};
 use bailiwick_state_machine::state::readers::{CopyChanges, CopyHead, KeyChecksums};
 use bytes::Bytes;
 
@@ -119,8 +119,8 @@ impl NearMessage {
             | Self::Compare { .. }
             | Self::Missing { .. }
             | Self::FindCopy { .. }
-            | Self::HasCopy { .. } => Level::V8,
-            _ => Level::V7,
+            | Self::HasCopy { .. } => Feature::READER_CHECKSUMS.level(),
+            _ => Feature::READ_REPLICAS.level(),
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bailiwick_group::group::clock::boot_ns;
 use bailiwick_group::proposal::{ReadBound, UNKNOWN_POSITION};
 use bailiwick_keyspace::AccessClock;
-use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_replication::{Feature, GroupId, NodeId};
 use bailiwick_runtime::{rare, threads};
 use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::readers::CopyView;
@@ -181,7 +181,9 @@ impl NearServer {
     fn read_as_member(&self, read: &WaitingRead) -> Option<ReadOutcome> {
         let group = self.around.group_replicas.get(read.group)?;
         // Members of an earlier build name no positions.
-        let state = group.readable(true).filter(|it| it.level >= Level::V7)?;
+        let state = group
+            .readable(true)
+            .filter(|it| it.level.has(Feature::READ_REPLICAS))?;
         let (now_ns, position) = (boot_ns(), read.bound.position);
         if state.applied.0 < position {
             let may_wait = position != UNKNOWN_POSITION && now_ns < read.asked_ns + MEMBER_WAIT_NS;

@@ -16,7 +16,7 @@ use bailiwick_group::proposal::{
     Freshness, Item, NearCopy, NearRead, Proposal, ProposalRequest, turn_away,
 };
 use bailiwick_replication::link::{Frame, Hello};
-use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_replication::{Feature, GroupId, NodeId};
 use bailiwick_runtime::threads::spawn_early;
 use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::readers::CopyView;
@@ -153,7 +153,9 @@ impl NearReads {
             incarnation: 0,
         };
         // Clients that cache do not read from copies, so nothing of a later level is needed.
-        let packed = pack_writes(std::slice::from_ref(&proposal), origin, 1, 0, || Level::V7);
+        let packed = pack_writes(std::slice::from_ref(&proposal), origin, 1, 0, || {
+            Feature::READ_REPLICAS.level()
+        });
         let is_own = node == running.around.me;
         // A thread that serves connections does not wait for an update to be applied.
         if let Some(readers) = is_own.then(|| running.readers.try_read()).flatten() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bailiwick_group::group_replicas::GroupReplicas;
 use bailiwick_group::proposal::{Freshness, Proposal};
 use bailiwick_group::service::Service;
-use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_replication::{Feature, GroupId, Level, NodeId};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{NearMessage, Regions};
@@ -37,7 +37,7 @@ impl Surroundings {
 
     /// Whether a node can be sent messages now. Its link is opened, or kept open.
     pub(super) fn reaches(&self, node: NodeId) -> bool {
-        self.reaches_at(node, Level::V7)
+        self.reaches_at(node, Feature::READ_REPLICAS.level())
     }
 
     fn reaches_at(&self, node: NodeId, level: Level) -> bool {
@@ -124,7 +124,10 @@ impl Regions for Surroundings {
 
     fn linked(&self, region: &str) -> Vec<NodeId> {
         let mut nodes = self.nodes_of(region);
-        nodes.retain(|node| self.level(*node) >= Some(Level::V7));
+        nodes.retain(|node| {
+            self.level(*node)
+                .is_some_and(|it| it.has(Feature::READ_REPLICAS))
+        });
         nodes
     }
 

@@ -23,7 +23,7 @@ use bailiwick_group::trace::Tracer;
 use bailiwick_keyspace::codec::{Reader, put_varint};
 use bailiwick_open::{Engine, Failure, Link, Now};
 use bailiwick_replication::link::Frame;
-use bailiwick_replication::{Level, NodeId};
+use bailiwick_replication::{Feature, NodeId};
 use bailiwick_runtime::{Wait, wait};
 use bailiwick_state_machine::commands::CommandError;
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -293,7 +293,7 @@ impl OpenReplica {
         let understands = self
             .host
             .linked(to)
-            .is_some_and(|hello| hello.level >= Level::V6);
+            .is_some_and(|hello| hello.level.has(Feature::OPEN_PREFIXES));
         understands && self.host.links().send(to, frame)
     }
 }

@@ -11,7 +11,7 @@ use bailiwick_group::group::clock::boot_ns;
 use bailiwick_group::proposal::{Proposal, deliver};
 use bailiwick_open::Link;
 use bailiwick_replication::link::{Frame, Hello};
-use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_replication::{Feature, GroupId, NodeId};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -182,10 +182,10 @@ impl NodeServices for OpenService {
 
     fn up(&self, hello: &Hello) {
         let link = match hello.level {
-            level if level >= Level::V9 => Link::Level9,
-            level if level >= Level::V8 => Link::Level8,
-            level if level >= Level::V7 => Link::Level7,
-            level if level >= Level::V6 => Link::Level6,
+            level if level.has(Feature::OPEN_EXPORT_HASHES) => Link::Level9,
+            level if level.has(Feature::OPEN_PREFIX_LEVEL_8) => Link::Level8,
+            level if level.has(Feature::OPEN_PREFIX_RULES) => Link::Level7,
+            level if level.has(Feature::OPEN_PREFIXES) => Link::Level6,
             _ => Link::Down,
         };
         self.set_link(hello.node, link);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bailiwick_group::group::Host;
 use bailiwick_group::service::Service;
 use bailiwick_replication::link::{Hello, LinkState, Links};
-use bailiwick_replication::{Level, NodeId};
+use bailiwick_replication::{Feature, NodeId};
 use bailiwick_ring::{Config, Id, Message, Ring};
 use bytes::Bytes;
 
@@ -91,7 +91,7 @@ impl Transport {
         for message in self.unsent.remove(&node).unwrap_or_default().messages {
             self.send(node, Service::Ring, message);
         }
-        if hello.level < Level::V6 {
+        if hello.level.lacks(Feature::CHORD_OVERLAY) {
             self.ring.fail(id);
         } else if self.ring.is_lost(id) || self.ring.awaited().any(|(it, _)| it == id) {
             // A probe that is still open may have gone over an earlier link.
@@ -123,7 +123,9 @@ impl Transport {
 
     /// Whether a linked node knows nothing of the ring.
     pub(super) fn has_outdated_peer(&self) -> bool {
-        self.sessions.values().any(|hello| hello.level < Level::V6)
+        self.sessions
+            .values()
+            .any(|hello| hello.level.lacks(Feature::CHORD_OVERLAY))
     }
 
     /// Sends a note to a node, if it is linked.
@@ -169,7 +171,7 @@ impl Transport {
         let session = self
             .sessions
             .get(&to)
-            .filter(|hello| hello.level >= Level::V6);
+            .filter(|hello| hello.level.has(Feature::CHORD_OVERLAY));
         session.is_some_and(|hello| self.links.send_in(hello.session, to, frame))
     }
 }

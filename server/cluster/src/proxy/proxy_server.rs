@@ -19,7 +19,7 @@ use bailiwick_group::group_replicas::GroupReplicas;
 use bailiwick_group::proposal::{Item, Mailbox, Proposal};
 use bailiwick_keyspace::AccessClock;
 use bailiwick_replication::link::Links;
-use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_replication::{Feature, GroupId, NodeId};
 use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::{
     ReadView, ReplyLimits, RequestPlace, TimedCommand, as_sent, decode_proposal_head, may_be_slow,
@@ -284,7 +284,10 @@ impl ProxyServer {
         (to, request_batch): (NodeId, RequestBatch),
         outcomes: Vec<u8>,
     ) -> ProxyMessage {
-        let is_new = self.host.linked(to).is_some_and(|it| it.level >= Level::V7);
+        let is_new = self
+            .host
+            .linked(to)
+            .is_some_and(|it| it.level.has(Feature::READ_REPLICAS));
         let standing = group.standing();
         ProxyMessage::Done {
             request_batch,

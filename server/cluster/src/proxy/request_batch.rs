@@ -3,12 +3,12 @@
 use bailiwick_frame::{Args, Protocol, put_request};
 use bailiwick_group::group::proxy_message::Section;
 use bailiwick_group::proposal::{Item, Proposal};
-use bailiwick_replication::Level;
+use bailiwick_replication::{Feature, Level};
 use bytes::Bytes;
 
 /// Whether a proposal has a command that a member of an earlier build would not know.
 pub(super) fn is_new_to_some(proposal: &Proposal) -> bool {
-    proposal.request.level() >= Level::V7
+    proposal.request.level().has(Feature::LEVEL_7_COMMANDS)
 }
 
 /// Returns the client of each proposal, and the number of its requests that are packed.

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use bailiwick_frame::{Encoder, Protocol};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_varint};
 use bailiwick_replication::link::{Frame, Hello};
-use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_replication::{Feature, GroupId, NodeId};
 use bailiwick_state_machine::commands::Outcome;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -104,7 +104,7 @@ impl RemoteCalls {
         } else {
             let hello = host.reach(node, Instant::now() + LINK_PATIENCE);
             hello
-                .filter(|hello| hello.level >= Level::V7)
+                .filter(|hello| hello.level.has(Feature::REMOTE_CALLS))
                 .ok_or(Unanswered::NotDone)?;
             let number = self.last.fetch_add(1, Ordering::Relaxed);
             let (sender, receiver) = mpsc::channel();

@@ -15,7 +15,7 @@ use bailiwick_authority::transactions::{
 };
 use bailiwick_frame::RequestBuf;
 use bailiwick_group::group::ROOT_GROUP;
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_state_machine::commands::PartCommand;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
@@ -63,7 +63,8 @@ impl FunctionHold {
     /// Whether changes take holds. Calls must not wait for another region.
     #[must_use]
     pub fn is_used(node: &NodeCore) -> bool {
-        node.lasting_level() >= Level::V8
+        node.lasting_level()
+            .has(Feature::SCRIPT_CHANGES_ACROSS_GROUPS)
             && node.host().is_some_and(|host| {
                 let cluster = host.cluster();
                 cluster

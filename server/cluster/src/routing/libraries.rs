@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_runtime::{Wait, rare};
 use bailiwick_state_machine::commands::{CommandError, Outcome, digest_of_dump};
 
@@ -197,7 +197,9 @@ pub fn root_dump(node: &NodeCore) -> Result<Vec<u8>, Failure> {
 }
 
 fn ask_for_dump(node: &NodeCore, group: GroupId) -> SentRequest {
-    match node.lasting_level() >= Level::V8
+    match node
+        .lasting_level()
+        .has(Feature::SCRIPT_CHANGES_ACROSS_GROUPS)
         && !injected_bug::is_on(InjectedBug::LibraryFailureIgnored)
     {
         true => internal_request::send(node, group, &[b"_LIBRARIES"]),
@@ -234,7 +236,9 @@ fn wait_for_dump(
 fn replace(node: &NodeCore, group: GroupId, seen: &[u8], dump: &[u8]) -> SentRequest {
     // A member's request shares its fate with those of clients, so it must not be refused.
     let replica = node.group_replicas.get(group);
-    if replica.is_some_and(|it| it.standing().serves() && it.state().level < Level::V7) {
+    if replica
+        .is_some_and(|it| it.standing().serves() && it.state().level.lacks(Feature::ROOT_SCRIPTS))
+    {
         return restore(node, group, dump);
     }
     internal_request::send(node, group, &[b"_SETLIBRARIES", seen, dump, b"FLUSH"])

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bailiwick_authority::authority::MAX_PREFIX_BYTES;
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
@@ -93,7 +93,11 @@ impl NodeCore {
         loop {
             match overlay.list(head, LOOKUP_TIMEOUT) {
                 ListingCoverage::Complete => return Ok(()),
-                ListingCoverage::Reachable if self.lasting_level() < Level::V8 => return Ok(()),
+                ListingCoverage::Reachable
+                    if self.lasting_level().lacks(Feature::ISOLATED_GROUPS) =>
+                {
+                    return Ok(());
+                }
                 _ if wait.again() => {}
                 _ => return Err(INCOMPLETE),
             }

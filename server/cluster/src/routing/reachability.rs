@@ -7,7 +7,7 @@ use bailiwick_authority::authority::ROOT_NAME;
 use bailiwick_directory::directory::ROOT_GROUP;
 use bailiwick_directory::directory::membership::Liveness;
 use bailiwick_replication::link::LinkState;
-use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_replication::{Feature, GroupId, NodeId};
 use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::CommandError;
 
@@ -66,7 +66,7 @@ impl NodeCore {
         gives_up: impl Fn() -> bool,
     ) -> Result<BTreeSet<GroupId>, CommandError> {
         let host = self.host().filter(|it| !it.is_lone());
-        let Some(host) = host.filter(|_| self.lasting_level() >= Level::V7) else {
+        let Some(host) = host.filter(|_| self.lasting_level().has(Feature::GROUP_CENSUS)) else {
             return self.await_groups();
         };
         let sent =

@@ -1,6 +1,6 @@
 //! Passes a `SCRIPT FLUSH` on to a group that was away or is new, without waiting for a client's call.
 
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_state_machine::commands::FoundScripts;
 
 use super::internal_request::{self, Failure, Reply};
@@ -15,7 +15,10 @@ pub fn align(
     (own, generation): (GroupId, u64),
     other: GroupId,
 ) -> Result<(), Failure> {
-    if node.lasting_level() < Level::V8 {
+    if node
+        .lasting_level()
+        .lacks(Feature::SCRIPT_CHANGES_ACROSS_GROUPS)
+    {
         return Ok(());
     }
     let aligned = internal_request::run(node, other, &[b"_FINDSCRIPTS"]).and_then(|reply| {

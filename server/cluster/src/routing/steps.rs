@@ -1,7 +1,7 @@
 //! Packs steps of the authority into one request, and unpacks their replies.
 
 use bailiwick_frame::KnownError;
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_state_machine::commands::{carrier_of, level_command, step_replies};
 
 use super::internal_request::{Failure, Reply, parse};
@@ -39,7 +39,9 @@ pub fn unpack(answer: Result<Reply, Failure>, steps: usize) -> Vec<Result<Reply,
 /// would take them without `Authority::refuse_outdated_neighbor`.
 #[must_use]
 pub fn pack_guarded(mut steps: Vec<Vec<Vec<u8>>>) -> Vec<Vec<u8>> {
-    steps.push(vec![level_command(Level::V8).to_vec()]);
+    steps.push(vec![
+        level_command(Feature::GUARDED_HANDOFFS.level()).to_vec(),
+    ]);
     pack(steps)
 }
 

@@ -12,7 +12,7 @@ use bailiwick_authority::transactions::{Priority, TransactionPart, max_loan_byte
 use bailiwick_frame::Encoder;
 use bailiwick_frame::RequestBuf;
 use bailiwick_group::proposal::{Proposal, ProposalOutcome, Unserved};
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId, Level};
 use bailiwick_runtime::{Backoff, rare};
 use bailiwick_state_machine::commands::CommandError;
 
@@ -242,7 +242,11 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             },
             request,
             priority: None,
-            level: groups.hints().map_or(Level::V7, |_| Level::V8),
+            level: groups
+                .hints()
+                .map_or(Feature::TRANSACTIONS_ACROSS_GROUPS.level(), |_| {
+                    Feature::TRANSACTION_CALLS.level()
+                }),
             borrowed_bytes: Cell::new(0),
             counted_discoveries: 0,
             effort: Effort::default(),
@@ -392,7 +396,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             decider_time: self.decider_time,
             predictor,
             open_prefixes: &self.findings.census.open_prefixes,
-            max_borrowed_bytes: match self.level >= Level::V8 {
+            max_borrowed_bytes: match self.level.has(Feature::TRANSACTION_CALLS) {
                 true if request.is_batch => MAX_BATCH_BORROWED_BYTES,
                 true => max_loan_bytes(self.level).saturating_sub(sent_bytes),
                 false => MAX_BORROWED_BYTES,
@@ -573,7 +577,8 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                 }
                 Setback::Missing(keys) => {
                     let is_progress = keys.iter().any(|key| !self.findings.keys.contains(key));
-                    self.counted_discoveries += u32::from(!is_progress || self.level < Level::V8);
+                    self.counted_discoveries +=
+                        u32::from(!is_progress || self.level.lacks(Feature::TRANSACTION_CALLS));
                     self.effort.discoveries += 1;
                     self.findings.keys.extend(keys);
                 }
@@ -760,7 +765,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
         // What is too large for the decider are the changes of borrowed keys.
         let candidates = if large == [decider] { lenders } else { large };
         let next = candidates.iter().find(|it| !self.tried.contains(it));
-        let error = match self.level >= Level::V8 {
+        let error = match self.level.has(Feature::TRANSACTION_CALLS) {
             true => TOO_LARGE_TO_MOVE,
             false => TOO_LARGE,
         };

@@ -7,7 +7,7 @@ use bailiwick_authority::transactions::Key;
 use bailiwick_frame::{Args, Protocol};
 use bailiwick_group::proposal::{Item, ProposalRequest};
 use bailiwick_keyspace::WatchState;
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId, Level};
 use bailiwick_state_machine::commands::{
     CommandRef, FanOut, Keys, Sources, finds_keys, is_listing, listed_head, needs_whole_groups,
     reaches_any,
@@ -93,13 +93,13 @@ pub fn locks_whole_groups(commands: impl Iterator<Item = CommandRef>, level: Lev
             needs_calls = true;
         } else if command.keys == Keys::None
             && command.fan_out != FanOut::Anywhere
-            && (command.fan_out != FanOut::Everywhere || level < Level::V8)
+            && (command.fan_out != FanOut::Everywhere || level.lacks(Feature::TRANSACTION_CALLS))
         {
             return false;
         }
     }
     match needs_calls {
-        true => level >= Level::V8 && !changes_all_keys,
+        true => level.has(Feature::TRANSACTION_CALLS) && !changes_all_keys,
         false => is_needed,
     }
 }

@@ -16,7 +16,7 @@ use bailiwick_cluster::residency;
 use bailiwick_cluster::routing::internal_request::{self, Failure};
 use bailiwick_group::group::Group;
 use bailiwick_keyspace::slot_range::prefix_of;
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_runtime::{Wait, wait};
 use bailiwick_state_machine::commands::level_command;
 
@@ -61,7 +61,7 @@ pub(super) fn hand_over(
         check_disks(node, group, batch.bytes, to)?;
         send_policies(node, group, to)?;
         // The freeze comes first, so the destination must prove that it can log a batch.
-        internal_request::run(node, to, &[level_command(Level::V8)])?;
+        internal_request::run(node, to, &[level_command(Feature::HANDOFF_BATCHES.level())])?;
     }
     let shift = clocks::shift_to(node, group, to)?;
     let started = Instant::now();

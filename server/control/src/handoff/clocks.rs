@@ -6,7 +6,7 @@ use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::routing::internal_request::{self, Failure, Reply};
 use bailiwick_group::group::Group;
 use bailiwick_keyspace::{ClockOffset, TimeShift};
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 
 use super::step::Answer;
 
@@ -71,8 +71,10 @@ impl TokenFloor {
 /// build cannot report its time.
 pub(super) fn shift_to(node: &NodeCore, source: &Group, to: GroupId) -> Result<TimeShift, Failure> {
     // An older node would log an error for each request.
-    let has_older_node = node.host().is_some_and(|it| it.lowest_level() < Level::V8);
-    if has_older_node && source.state().level < Level::V8 {
+    let has_older_node = node
+        .host()
+        .is_some_and(|it| it.lowest_level().lacks(Feature::STEADY_TIME));
+    if has_older_node && source.state().level.lacks(Feature::STEADY_TIME) {
         return Ok(TimeShift::ZERO);
     }
     let round_trip_ms = node.round_trip(to).unwrap_or_default().as_millis() as i64;

@@ -12,7 +12,7 @@
 
 use bailiwick_keyspace::TimeShift;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
-use bailiwick_replication::Level;
+use bailiwick_replication::{Feature, Level};
 use bailiwick_state_machine::state::tier::NeededValues;
 use bailiwick_state_machine::state::{ExportPosition, Exported, State};
 
@@ -81,7 +81,7 @@ impl Copying {
             prefix: prefix.to_vec(),
             chunk_bytes,
             pass: Some(ExportPosition::default()),
-            ledger: match state.level >= Level::V7 {
+            ledger: match state.level.has(Feature::HANDOFF_PATCHES) {
                 true => Exported::with_patches_above(chunk_bytes),
                 false => Exported::default(),
             },

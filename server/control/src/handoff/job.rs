@@ -12,7 +12,7 @@ use bailiwick_frame::ErrorCode;
 use bailiwick_group::group::{Group, ROOT_GROUP};
 use bailiwick_keyspace::slot_range::{prefix_of, slots_of};
 use bailiwick_keyspace::{SORT_STEP_KEYS, SlotRange};
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_runtime::{rare, wait};
 use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::State;
@@ -332,7 +332,8 @@ fn hand_over(
             // A node of level 5 lacks the command, and would also refuse the clients' reads that
             // share its request batch. After this answer, the check does without it.
             Step::Ask { command, .. }
-                if command[0] == b"_HELD" && host.lowest_level() < Level::V6 =>
+                if command[0] == b"_HELD"
+                    && host.lowest_level().lacks(Feature::HELD_PREFIX_QUERY) =>
             {
                 answer = Some(Err(Failure::Refused("ERR unknown command".to_owned())));
             }

@@ -70,7 +70,7 @@ use std::time::{Duration, Instant};
 use bailiwick_authority::authority::FamilyStage;
 use bailiwick_authority::authority::Phase;
 use bailiwick_keyspace::slot_range::prefix_of;
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_runtime::{Backoff, ChangeSignal, NextTurn, Task, ThreadPool, Wait, ticks, wait};
 use bailiwick_state_machine::state::State;
 use parking_lot::Mutex;
@@ -473,7 +473,7 @@ fn wanted(handoffs: &Handoffs, node: &NodeCore, pools: &mut TurnPools<'_>) -> Wa
             wanted.insert(Key::new(JobKind::Bootstrap, id, b""), Lane::within(id));
         }
         let lost = lost(handoffs, node, group);
-        let can_add_databases = node.lasting_level() >= Level::V8;
+        let can_add_databases = node.lasting_level().has(Feature::GROWING_DATABASES);
         let state = group.state();
         changes.push((id, state.authority.changes()));
         // Settlements fall due without any event.
@@ -606,7 +606,9 @@ pub fn duties(state: &State, may_batch: bool) -> Vec<(LeaderTask, Vec<u8>)> {
         .families()
         .filter(|it| it.1.stage != FamilyStage::Founding);
     duties.extend(families.map(|(it, _)| (LeaderTask::Family, it.to_vec())));
-    let batches = may_batch && state.level >= Level::V8 && authority.unsettled().nth(1).is_some();
+    let batches = may_batch
+        && state.level.has(Feature::HANDOFF_BATCHES)
+        && authority.unsettled().nth(1).is_some();
     let mut convoys = BTreeSet::new();
     for (prefix, domain) in authority.unsettled() {
         let owned = domain.owned.map(|owned| owned.phase);

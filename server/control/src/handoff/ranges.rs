@@ -13,7 +13,7 @@ use bailiwick_directory::directory::{ROOT_GROUP, View};
 use bailiwick_frame::ErrorCode;
 use bailiwick_keyspace::SlotRange;
 use bailiwick_keyspace::slot_range::RANGES;
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
@@ -44,7 +44,7 @@ impl RangeReport {
     /// # Errors
     /// It does not answer.
     pub fn ask(node: &NodeCore, group: GroupId, prefix: &[u8]) -> Result<Self, Failure> {
-        if node.upgrade.level.get() < Level::V7 {
+        if node.upgrade.level.get().lacks(Feature::SPREAD_PREFIXES) {
             return Ok(Self::default());
         }
         match internal_request::run(node, group, &[b"_RANGES", prefix]) {
@@ -223,8 +223,8 @@ pub(crate) fn fits_batch(bytes: u64) -> bool {
 
 /// The ranges of a prefix in a group that are known to be small enough for a batch.
 pub(crate) fn small_ranges(node: &NodeCore, prefix: &[u8], holder: GroupId) -> BTreeSet<SlotRange> {
-    let report =
-        (node.lasting_level() >= Level::V8).then(|| RangeReport::ask_sorted(node, holder, prefix));
+    let report = (node.lasting_level().has(Feature::HANDOFF_BATCHES))
+        .then(|| RangeReport::ask_sorted(node, holder, prefix));
     let report = report.and_then(Result::ok).filter(|it| !it.is_sorting);
     let held = report.into_iter().flat_map(|it| it.held);
     held.filter_map(|(range, (_, bytes))| fits_batch(bytes).then_some(range))

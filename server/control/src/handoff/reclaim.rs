@@ -39,7 +39,7 @@ use bailiwick_cluster::routing::steps::{pack, unpack};
 use bailiwick_directory::directory::OwnerClaim;
 use bailiwick_frame::ErrorCode;
 use bailiwick_keyspace::slot_range::{SlotRange, prefix_of};
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId, Level};
 
 use super::ranges::RangeReport;
 use super::step::{Answer, Order};
@@ -399,9 +399,9 @@ impl<'a> Reclaim<'a> {
                 .peek()
                 .is_none_or(|next| next[0].heir != some[0].heir);
             let fence = if is_last { fence + LEAP } else { fence };
-            match self.order_children(some, fence, Level::V8) {
+            match self.order_children(some, fence, Feature::HANDOFF_BATCHES.level()) {
                 Err(failure) if failure.code() == ErrorCode::Generic => {
-                    self.order_children(some, fence, Level::V7)?;
+                    self.order_children(some, fence, Feature::HANDOFF_PATCHES.level())?;
                 }
                 outcome => outcome?,
             }
@@ -420,7 +420,7 @@ impl<'a> Reclaim<'a> {
         let heir = children[0].heir;
         let steps = children.iter().map(|it| {
             let order = Order::new("_RECLAIM", &it.prefix).number(it.epoch);
-            let below = match level >= Level::V8 && it.keys == Keys::Served {
+            let below = match level.has(Feature::HANDOFF_BATCHES) && it.keys == Keys::Served {
                 true => Vec::new(),
                 false => it.below.encode(),
             };

@@ -38,7 +38,7 @@ use bailiwick_frame::ErrorCode;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::slot_range::prefix_of;
 use bailiwick_keyspace::{SlotRange, TimeShift};
-use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_replication::{Feature, GroupId, NodeId};
 use bailiwick_runtime::rare;
 use bailiwick_state_machine::state::State;
 use bailiwick_state_machine::state::tier::NeededValues;
@@ -318,7 +318,10 @@ impl Source {
             _ if answer.is_err() => self.abort(stage, answer),
             Stage::Marking => {
                 self.attempt = attempt_number(state.applied.0, self.node);
-                match (self.is_one_message, state.level < Level::V8) {
+                match (
+                    self.is_one_message,
+                    state.level.lacks(Feature::GUARDED_HANDOFFS),
+                ) {
                     (false, _) => self.arrive(state),
                     (true, false) => self.freeze(),
                     // The destination is probably as old, and clients need not wait for the check.
@@ -328,10 +331,10 @@ impl Source {
             Stage::Arriving => {
                 let copy = self.copy.as_mut().expect("it was made for the arrival");
                 if matches!(answer, Ok(Reply::Simple(it)) if it == "GUARDED") {
-                    copy.set_receiver_level(Level::V8);
+                    copy.set_receiver_level(Feature::GUARDED_HANDOFFS.level());
                     self.begin_sending(state)
                 } else {
-                    copy.set_receiver_level(Level::V7);
+                    copy.set_receiver_level(Feature::HANDOFF_PATCHES.level());
                     self.check_and_send(state)
                 }
             }
@@ -459,7 +462,7 @@ impl Source {
         sent.set_shift(self.shift);
         // Otherwise the request is guarded, and a destination below level 8 refuses it.
         if self.neighbors.is_some() {
-            sent.set_receiver_level(Level::V7);
+            sent.set_receiver_level(Feature::HANDOFF_PATCHES.level());
         }
         let (payload, _) = state.export_chunk(&self.prefix, first, usize::MAX, &mut sent);
         if let Some(why) = sent.failure() {
@@ -521,8 +524,8 @@ impl Source {
         let order = order.number(count).number(digest).bytes(delegations);
         // Arguments that are 0 are omitted for nodes of an earlier version, which do not take them.
         let order = match (state.keyspace.fence(), state.keyspace.stage_id()) {
-            (0, 0) if state.level < Level::V8 => order,
-            (fence, 0) if state.level < Level::V8 => order.number(fence),
+            (0, 0) if state.level.lacks(Feature::GUARDED_HANDOFFS) => order,
+            (fence, 0) if state.level.lacks(Feature::GUARDED_HANDOFFS) => order.number(fence),
             _ => self.with_shared_state(order, state),
         };
         order.ask(self.target().to)
@@ -533,7 +536,7 @@ impl Source {
     fn with_shared_state(&self, order: Order, state: &State) -> Order {
         let (keyspace, head) = (&state.keyspace, prefix_of(&self.prefix));
         let order = order.number(keyspace.fence()).number(keyspace.stage_id());
-        if state.level < Level::V8 {
+        if state.level.lacks(Feature::GUARDED_HANDOFFS) {
             return order;
         }
         let order = order.number(state.authority.feeds_digest(&self.prefix));

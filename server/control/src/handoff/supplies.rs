@@ -10,7 +10,7 @@ use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::routing::{libraries, script_generations};
 use bailiwick_frame::ErrorCode;
 use bailiwick_group::group::{Group, ROOT_GROUP};
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use parking_lot::Mutex;
 
 use super::End;
@@ -50,7 +50,8 @@ impl Supplies {
         });
         versions.retain(|group, _| !supplied.contains_key(group));
         // Earlier builds send each change to all groups themselves.
-        let has_earlier = || node.host().is_none() || node.lasting_level() < Level::V7;
+        let has_earlier =
+            || node.host().is_none() || node.lasting_level().lacks(Feature::ROOT_SCRIPTS);
         if versions.is_empty() || has_earlier() {
             return Vec::new();
         }

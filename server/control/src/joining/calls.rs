@@ -19,7 +19,7 @@ use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_keyspace::codec::{Reader, put_tagged};
 use bailiwick_replication::consensus::Member as MemberId;
 use bailiwick_replication::link::{self, CallMessage, LinkSecurity};
-use bailiwick_replication::{Level, NodeId};
+use bailiwick_replication::{Feature, Level, NodeId};
 
 use super::codec::take_node;
 use super::{JoinError, Roster, RosterRow, RosterService};
@@ -94,7 +94,9 @@ impl RosterService {
             [JOIN, row @ ..] => {
                 let mut reader = Reader::new(row);
                 let row = RosterRow::take(&mut reader);
-                let level = reader.array().map_or(Level::V6, |[level]| Level(level));
+                let level = reader
+                    .array()
+                    .map_or(Feature::JOINING.level(), |[level]| Level(level));
                 row.map(|row| self.admit(row.entry, level, request))
             }
             [COMPARE, card @ ..] => take_card(card, request).map(|card| self.accept(&card)),
@@ -110,7 +112,7 @@ impl RosterService {
     /// Runs a command in the root group, unless a node that could not follow is linked.
     pub(super) fn decide(&self, command: &[&[u8]]) -> Result<Reply, JoinError> {
         let outdated = || JoinError::Unavailable(OUTDATED.to_owned());
-        if self.host.lowest_level() < Level::V6 {
+        if self.host.lowest_level().lacks(Feature::JOINING) {
             return Err(outdated());
         }
         let reply = internal_request::run(&self.core, ROOT_GROUP, command);
@@ -146,7 +148,9 @@ impl RosterService {
             return Err(JoinError::refused(STRANGER));
         }
         let view = self.core.cluster_node().map(|it| it.directory.snapshot());
-        if level < Level::V7 && view.is_some_and(|it| it.spread_prefixes().next().is_some()) {
+        if level.lacks(Feature::SPREAD_PREFIXES)
+            && view.is_some_and(|it| it.spread_prefixes().next().is_some())
+        {
             return Err(JoinError::refused(TOO_OLD));
         }
         let known = roster.rows().chain(&self.given_rows);

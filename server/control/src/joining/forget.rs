@@ -14,7 +14,7 @@ use bailiwick_cluster::routing::internal_request::{self, Reply};
 use bailiwick_cluster::routing::listing::{self, ListingAnswer, ListingVerdict};
 use bailiwick_directory::cluster_file::NodeEntry;
 use bailiwick_group::group::ROOT_GROUP;
-use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_replication::{Feature, GroupId, NodeId};
 use bailiwick_runtime::wait;
 
 use super::{JoinError, RosterRow, RosterService};
@@ -68,7 +68,7 @@ impl RosterService {
 
     /// Records that a forgotten node has no data any more, if the cluster's level allows that.
     pub fn note_erased(&self, node: NodeId) {
-        if self.core.lasting_level() < Level::V8 {
+        if self.core.lasting_level().lacks(Feature::ERASED_NODES) {
             return;
         }
         self.update(&mut |exchange| {

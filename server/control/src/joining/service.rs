@@ -19,7 +19,7 @@ use bailiwick_group::attention::Condition;
 use bailiwick_group::group::{Host, NodeServices, ROOT_GROUP};
 use bailiwick_group::service::Service;
 use bailiwick_replication::link::{Frame, Hello, IncomingCall, LinkState};
-use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_replication::{Feature, GroupId, NodeId};
 use bailiwick_runtime::{ChangeSignal, FileWriter, Task, Wait, threads};
 use parking_lot::Mutex;
 
@@ -317,7 +317,7 @@ impl NodeServices for RosterService {
     }
 
     fn up(&self, hello: &Hello) {
-        if hello.level >= Level::V6 {
+        if hello.level.has(Feature::JOINING) {
             self.push(RosterEvent::Up(hello.node));
         }
     }

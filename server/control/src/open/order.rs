@@ -16,7 +16,7 @@ use bailiwick_cluster::routing::internal_request::Reply;
 use bailiwick_frame::ChangeRefusal;
 use bailiwick_frame::ErrorCode;
 use bailiwick_group::group::ROOT_GROUP;
-use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_replication::{Feature, GroupId, NodeId};
 use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
@@ -221,7 +221,7 @@ pub fn confined(
 
 /// Whether all nodes can read [`OpenSettings::spans_regions`], and none can go back.
 fn knows_rules(node: &NodeCore) -> bool {
-    node.lasting_level() >= Level::V7
+    node.lasting_level().has(Feature::OPEN_PREFIX_RULES)
 }
 
 /// Makes an open prefix strong.
@@ -280,7 +280,11 @@ fn first_settings(
     options: &OpenOptions,
 ) -> Result<OpenSettings, CommandError> {
     let cluster_node = cluster_node(node)?;
-    if cluster_node.host().lowest_level() < Level::V6 {
+    if cluster_node
+        .host()
+        .lowest_level()
+        .lacks(Feature::OPEN_PREFIXES)
+    {
         return Err(CommandError::text(
             "ERR a node runs a version without open prefixes; upgrade all nodes first",
         ));

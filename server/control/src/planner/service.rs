@@ -12,7 +12,7 @@ use bailiwick_cluster::residency;
 use bailiwick_directory::directory::ROOT_GROUP;
 use bailiwick_frame::ChangeRefusal;
 use bailiwick_group::group::{Group, clock};
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_runtime::{rare, threads, ticks, wait};
 use parking_lot::{Condvar, Mutex};
 
@@ -168,7 +168,7 @@ impl PlannerService {
         under_way: &mut usize,
     ) -> Option<Arc<Plan>> {
         let cluster_node = node.cluster_node()?;
-        if cluster_node.host().lowest_level() < Level::V7 {
+        if cluster_node.host().lowest_level().lacks(Feature::PLANNER) {
             return Some(Arc::new(Plan {
                 state: PlanState::Halted,
                 reason: "some nodes run an older version; see CLUSTER MEMBERS".to_owned(),

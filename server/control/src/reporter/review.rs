@@ -17,7 +17,7 @@ use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::routing::internal_request::Reply;
 use bailiwick_directory::cluster_file::{Cluster, GroupEntry, PrefixEntry, SpreadRule};
 use bailiwick_directory::directory::{ROOT_GROUP, View};
-use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_replication::{Feature, GroupId, NodeId};
 
 use crate::handoff::{bootstrap, order};
 use crate::planner;
@@ -93,7 +93,7 @@ impl Review {
         }
         // A root group of an older version has no rules.
         let placement = planner::order::placement(node)
-            .or_else(|| (node.lasting_level() < Level::V7).then(Placement::default));
+            .or_else(|| (node.lasting_level().lacks(Feature::PLANNER)).then(Placement::default));
         let is_settled =
             || !(cluster.prefixes.iter()).any(|it| may_be_moving(node, it, &cluster, &view));
         match placement.filter(|_| is_settled()) {

@@ -10,10 +10,10 @@
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use bailiwick_replication::Level;
+use bailiwick_replication::{Feature, Level};
 
 /// Builds of this level raise their groups by themselves, so no cluster is held below it.
-const LOWEST: Level = Level::V6;
+const LOWEST: Level = Feature::CLUSTER_LEVEL.level();
 
 /// The level of the cluster, or of a node that runs alone, as far as this node knows it.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ impl ClusterLevel {
     /// Whether the cluster stays below the level of this build.
     #[must_use]
     pub fn is_held(&self) -> bool {
-        self.get() < Level::CURRENT
+        self.get().is_outdated()
     }
 
     /// Notes that the cluster has at least this level.

@@ -54,7 +54,7 @@ use std::time::Duration;
 
 use arc_swap::Guard;
 use bailiwick_replication::steady_clock::ClockReadings;
-use bailiwick_replication::{ConfigurationId, DataDir, GroupId, Level, NodeId, SyncTimes, Wal};
+use bailiwick_replication::{ConfigurationId, DataDir, Feature, GroupId, NodeId, SyncTimes, Wal};
 use bailiwick_runtime::{ThreadPool, Wait, threads};
 use bytes::Bytes;
 
@@ -267,7 +267,10 @@ impl Group {
         if !known.load(Ordering::Relaxed)
             && let Some(state) = self.state_unless_held()
         {
-            known.store(state.level >= Level::V6, Ordering::Relaxed);
+            known.store(
+                state.level.has(Feature::LEVEL_6_COMMANDS),
+                Ordering::Relaxed,
+            );
         }
         known.load(Ordering::Relaxed)
     }

@@ -6,7 +6,7 @@
 //! reply can show a write before the observer has heard of it, and the observer must not lock the
 //! state.
 
-use bailiwick_replication::{GroupId, Level, LogIndex, NodeId};
+use bailiwick_replication::{Feature, GroupId, LogIndex, NodeId};
 use bailiwick_state_machine::commands::key_change::KeyChange;
 use bailiwick_state_machine::commands::{CallRecording, Counters, Published, ScriptCalls};
 use bailiwick_state_machine::state::State;
@@ -150,7 +150,7 @@ impl Shared {
             has_changes: counts.iter().any(|it| it.get() > 0),
             reporter: counters.reporter.take(),
         };
-        match state.level >= Level::V8 {
+        match state.level.has(Feature::ORDERED_MESSAGES) {
             true => self.report_events(group, counters, Some(entry), None),
             false => self.report_events(group, counters, None, Some(entry)),
         }

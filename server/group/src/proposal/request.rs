@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bailiwick_frame::{Args, Protocol, Requests};
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId, Level};
 use bailiwick_state_machine::commands::{Answers, CommandRef, Flag, Handler, finds_keys};
 use bailiwick_state_machine::state::{FreshExpiry, PipelineHead};
 
@@ -55,7 +55,7 @@ pub struct ProposalRequest {
     pub logs_reads_before: usize,
     /// The answers that this node has given to its scripts, and whether a script may ask for more;
     /// in that case it is the only item. Requires that the group's log supports such answers
-    /// ([`Level::V6`]).
+    /// (level 6).
     pub given: Option<(Arc<Answers>, bool)>,
     /// The parent of its spans, if it is traced.
     pub trace: Option<SpanContext>,
@@ -193,7 +193,7 @@ impl ProposalRequest {
     /// Whether other nodes, which have this level, are asked for the keys that its scripts read.
     #[must_use]
     pub fn asks_for_reads(&self, level: impl Fn() -> Level) -> bool {
-        self.reader > 0 && self.runs_script && level() >= Level::V8
+        self.reader > 0 && self.runs_script && level().has(Feature::SCRIPT_READS)
     }
 
     /// The first level that knows all of its commands.
@@ -203,7 +203,7 @@ impl ProposalRequest {
             Item::Transaction(it) => it.commands().map(|(command, ..)| command.since()).max(),
             Item::Expire(_) => None,
         });
-        levels.max().unwrap_or(Level::V5)
+        levels.max().unwrap_or(Level::FIRST)
     }
 
     /// Determines whether one of the items involves Lua.

@@ -1,6 +1,6 @@
 //! Values of Lua to JSON.
 
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 
 use super::{ARRAY_MARK, Config, Invalid, MAX_DEPTH, level};
 use crate::bounds;
@@ -76,7 +76,7 @@ impl Encoder<'_> {
             return Err(Fail::from(text));
         }
         stack.make_room();
-        if stack.has_marked_metatable(ARRAY_MARK) && level() >= Level::V7 {
+        if stack.has_marked_metatable(ARRAY_MARK) && level().has(Feature::SCRIPT_API_8) {
             return self.put_array(stack, stack.table_len() as i64, depth);
         }
         match self.array_len(stack)? {

@@ -16,7 +16,7 @@ use bailiwick_keyspace::rdb::file::put;
 use bailiwick_keyspace::rdb::portable::{Recipient, STREAM_LOSS};
 use bailiwick_keyspace::rdb::{self, Crc, ListpackForm};
 use bailiwick_keyspace::{Entry, Frozen, Keyspace, SharedSegment, SlotRange, TimeShift};
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_runtime::Wait;
 use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{CommandError, dump_libraries};
@@ -48,7 +48,10 @@ pub fn own_groups(core: &NodeCore) -> Vec<Arc<Group>> {
 /// # Errors
 /// A group has no leader.
 pub fn catch_up(core: &NodeCore, groups: &[Arc<Group>]) -> Result<(), CommandError> {
-    let read: &[&[u8]] = match core.host().is_some_and(|it| it.lowest_level() >= Level::V6) {
+    let read: &[&[u8]] = match core
+        .host()
+        .is_some_and(|it| it.lowest_level().has(Feature::REPLICATION_FROM_REDIS))
+    {
         // No move or lock holds it up.
         true => &[b"_COPIES"],
         // A node alone answers reads within an entry, where that one is refused.

@@ -16,7 +16,7 @@ use bailiwick_group::group::{Group, ROOT_GROUP};
 use bailiwick_keyspace::slot_range::quoted;
 use bailiwick_replication::log_tap::{EntryRun, LogTap, RUN_BYTES, entries_in};
 use bailiwick_replication::steady_clock::{STEP_MS, boot_ns, steady_ms};
-use bailiwick_replication::{CausalClock, Level};
+use bailiwick_replication::{CausalClock, Feature};
 use bailiwick_settings::clock;
 use bailiwick_state_machine::state::decode_head;
 
@@ -133,7 +133,7 @@ pub(super) fn database_of(core: &NodeCore) -> Result<u64, Error> {
 
 /// Older builds give their entries no moments by which groups could be cut together.
 pub(super) fn check_level(core: &NodeCore) -> Result<(), Error> {
-    match core.upgrade.level.get() >= Level::V7 || all_groups(core).len() == 1 {
+    match core.upgrade.level.get().has(Feature::CAUSAL_CLOCK) || all_groups(core).len() == 1 {
         true => Ok(()),
         false => Err(refused(
             "several groups have no common moment until the upgrade is finished; see CLUSTER UPGRADE",
@@ -249,7 +249,7 @@ impl TappedStream {
         let (state, tuning) = (group.state(), group.tuning());
         let offset_ms = state.keyspace.clock_offset.0;
         // Below level 8, a group's time stays ahead of clocks that were set back.
-        let time_lead_ms = if core.upgrade.level.get() >= Level::V8 {
+        let time_lead_ms = if core.upgrade.level.get().has(Feature::STEADY_TIME) {
             -offset_ms
         } else {
             time_lead_ms.max(0)

@@ -9,7 +9,7 @@ use bailiwick_frame::ErrorCode;
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::{NodeTier, ROOT_GROUP};
 use bailiwick_keyspace::codec::Reader;
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_runtime::{rare, wait};
 use bailiwick_state_machine::upstream::{MasterTime, Upstream};
 
@@ -74,7 +74,7 @@ impl GroupClient {
             .host
             .core()
             .host()
-            .is_some_and(|it| it.lowest_level() < Level::V6)
+            .is_some_and(|it| it.lowest_level().lacks(Feature::REPLICATION_FROM_REDIS))
         {
             self.pause("a node runs a version that cannot follow Redis; upgrade it first")?;
         }
@@ -98,7 +98,7 @@ impl GroupClient {
         time: impl Fn() -> Option<MasterTime>,
     ) -> Result<std::result::Result<Vec<u8>, String>> {
         let database = database.to_string();
-        let takes_time = self.host.core().lasting_level() >= Level::V8;
+        let takes_time = self.host.core().lasting_level().has(Feature::STEADY_TIME);
         loop {
             let group = self
                 .host
@@ -123,7 +123,7 @@ impl GroupClient {
     /// Runs `_FINGERPRINT`. `None` if the group is too old for that, or was given up.
     pub(super) fn fingerprint(&self, group: GroupId) -> Result<Option<Vec<u8>>> {
         let host = self.host.core().host();
-        if host.is_some_and(|it| it.lowest_level() < Level::V7) {
+        if host.is_some_and(|it| it.lowest_level().lacks(Feature::MASTER_FINGERPRINTS)) {
             return Ok(None);
         }
         loop {

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use bailiwick_directory::cluster_file::Address;
 use bailiwick_frame::reply::Resp2Frame;
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_runtime::{Backoff, Task, rare, wait};
 use bailiwick_state_machine::upstream::put_command;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
@@ -348,7 +348,7 @@ impl MasterSession<'_> {
         let stale = &decoder.stale;
         let is_resumable = stale.is_empty()
             || stale.bytes() <= LOGGED_STALE_MAX_BYTES
-                && self.host.core().lasting_level() >= Level::V8;
+                && self.host.core().lasting_level().has(Feature::STALE_KEYS);
         self.apply(ready.batch, &|master| {
             master.is_partial = !is_resumable;
             (master.position, master.stale) = match is_resumable {
@@ -406,8 +406,16 @@ impl MasterSession<'_> {
         Shard {
             slots: self.master().slots,
             skips_functions: self.index > 0,
-            skips_module_types: self.host.core().lasting_level() < Level::V7,
-            skips_producers: self.host.core().lasting_level() < Level::V8,
+            skips_module_types: self
+                .host
+                .core()
+                .lasting_level()
+                .lacks(Feature::MODULE_TYPES),
+            skips_producers: self
+                .host
+                .core()
+                .lasting_level()
+                .lacks(Feature::STREAM_PRODUCERS),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use bailiwick_control::joining::JoinError;
 use bailiwick_directory::cluster_file::{Address, Cluster, is_name};
-use bailiwick_replication::{Level, NodeId};
+use bailiwick_replication::{Feature, NodeId};
 use bailiwick_state_machine::commands::{CommandError, FINISH_UPGRADE, is_option};
 
 use super::links::NO_CLUSTER;
@@ -69,7 +69,7 @@ pub(crate) fn forget(context: &mut NodeContext<'_>) -> NodeOutcome {
     if context.args.len() > 3 && !is_erased {
         return Err(CommandError::arity("cluster|forget"));
     }
-    if is_erased && context.node.core.lacks_level(Level::V8)? {
+    if is_erased && context.node.core.lacks(Feature::ERASED_NODES)? {
         return Err(CommandError::composed(format!(
             "ERR ERASED needs level 8; {FINISH_UPGRADE}"
         )));

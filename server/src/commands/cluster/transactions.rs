@@ -6,7 +6,7 @@ use bailiwick_authority::transactions::{AttemptState, AttemptSummary, MAX_LISTED
 use bailiwick_cluster::NodeCore;
 use bailiwick_control::handoff::{attempt_list, order};
 use bailiwick_frame::Encoder;
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_state_machine::acl::Rules;
 
 use crate::commands::{NodeContext, NodeOutcome};
@@ -43,7 +43,11 @@ pub(crate) fn transactions(context: &mut NodeContext<'_>) -> NodeOutcome {
 /// Asks all groups. Blocks.
 fn gather(core: &NodeCore) -> ClusterAttempts {
     let mut found = ClusterAttempts::default();
-    if core.cluster_node().is_none() || core.lasting_level() < Level::V7 {
+    if core.cluster_node().is_none()
+        || core
+            .lasting_level()
+            .lacks(Feature::TRANSACTIONS_ACROSS_GROUPS)
+    {
         return found;
     }
     let groups = core.await_groups().unwrap_or_else(|_| core.known_groups());

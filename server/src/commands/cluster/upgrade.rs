@@ -43,7 +43,7 @@ pub(crate) fn finishes_in_s(status: &UpgradeStatus) -> i64 {
 }
 
 fn write_status(status: &UpgradeStatus, out: &mut Encoder<'_>) {
-    let is_held = status.level < Level::CURRENT;
+    let is_held = status.level.is_outdated();
     let numbers = [
         ("level", status.level.0.into()),
         ("newest-level", Level::CURRENT.0.into()),

@@ -4,7 +4,7 @@ use bailiwick_authority::policy::{Feed, Policies, PolicyChange};
 use bailiwick_cluster::routing::internal_request;
 use bailiwick_control::handoff::order;
 use bailiwick_group::group::ROOT_GROUP;
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_state_machine::commands::{CommandError, FINISH_UPGRADE, Outcome};
 
 use super::children::ask_owner;
@@ -19,7 +19,7 @@ pub(super) fn check_level(node: &Node, change: &PolicyChange) -> Outcome {
         .iter()
         .flatten()
         .any(|it| it.max_bytes.is_some());
-    match has_size && node.core.lacks_level(Level::V8)? {
+    match has_size && node.core.lacks(Feature::FEED_SIZES)? {
         true => Err(CommandError::composed(format!(
             "ERR MAXBYTES needs level 8; {FINISH_UPGRADE}"
         ))),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::routing::internal_request::Failure;
 use bailiwick_control::handoff::{ReclaimPlan, Survivors, order};
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 /// The groups whose transactions an order ends.
@@ -31,7 +31,10 @@ impl<'a> LostDeciders<'a> {
         let mut survivors = Vec::from_iter(core.known_groups());
         survivors.retain(|it| !plan.lost.contains(it) && !plan.silent.contains(it));
         // Below that level there are no transactions, and nodes that do not know these commands.
-        if core.lasting_level() < Level::V7 {
+        if core
+            .lasting_level()
+            .lacks(Feature::TRANSACTIONS_ACROSS_GROUPS)
+        {
             survivors.clear();
         }
         Self {

@@ -12,7 +12,7 @@ use bailiwick_cluster::routing::policies;
 use bailiwick_control::handoff::order;
 use bailiwick_control::planner;
 use bailiwick_frame::{Encoder, ErrorCode};
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_runtime::Wait;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
@@ -315,7 +315,7 @@ fn parse(context: &NodeContext<'_>, words: &[&[u8]]) -> Result<PolicyChange, Com
         order::cluster_node(&node.core)?;
     }
     // This comes before a prefix is created for them.
-    if node.core.lacks_level(Level::V7)? {
+    if node.core.lacks(Feature::PREFIX_POLICIES)? {
         return Err(RULES_NEED_UPGRADE);
     }
     feeds::check_level(node, &change)?;

@@ -18,7 +18,7 @@ use bailiwick_directory::directory::{Directory, OwnerClaim, View};
 use bailiwick_frame::ErrorCode;
 use bailiwick_keyspace::slot_range::{SlotRange, prefix_of, quoted, runs, slots_of};
 use bailiwick_replication::steady_clock::steady_ms;
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_runtime::Wait;
 use bailiwick_settings::clock::now_ms;
 use bailiwick_state_machine::commands::CommandError;
@@ -121,7 +121,7 @@ fn token_floor(core: &NodeCore, view: &View, plan: &ReclaimPlan) -> Result<u64, 
         }
     }
     // An older node would log an error for the request.
-    if core.lasting_level() >= Level::V8 {
+    if core.lasting_level().has(Feature::STEADY_TIME) {
         let mut living = Vec::from_iter(view.groups().map(|group| group.id));
         living.retain(|it| !plan.lost.contains(it) && !plan.silent.contains(it));
         for answer in order::run_in_all(core, &living, &[b"_CLOCK".to_vec()]) {

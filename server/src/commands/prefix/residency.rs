@@ -5,7 +5,7 @@ use bailiwick_authority::policy::Within;
 use bailiwick_control::handoff::order;
 use bailiwick_frame::Encoder;
 use bailiwick_group::attention::Condition;
-use bailiwick_replication::{Level, NodeId};
+use bailiwick_replication::{Feature, NodeId};
 use bailiwick_state_machine::commands::{CommandError, FINISH_UPGRADE};
 
 use super::open_info::text;
@@ -63,7 +63,7 @@ pub(crate) fn check(context: &mut NodeContext<'_>) -> NodeOutcome {
 /// `PREFIX PURGE prefix`.
 pub(crate) fn purge(context: &mut NodeContext<'_>) -> NodeOutcome {
     let (node, head) = (context.node.clone(), head(context)?);
-    if node.core.host().is_some() && node.core.lacks_level(Level::V7)? {
+    if node.core.host().is_some() && node.core.lacks(Feature::PREFIX_POLICIES)? {
         return Err(CommandError::composed(format!(
             "ERR nodes of an older version cannot purge their files; {FINISH_UPGRADE}"
         )));

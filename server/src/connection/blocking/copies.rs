@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bailiwick_cluster::routing::blocked_request::WaitEvent;
 use bailiwick_frame::{Encoder, Protocol, RequestBuf};
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_state_machine::commands::{WantedCopies, lookup};
 
 use super::{BlockedEvent, WaitDeadline};
@@ -122,7 +122,7 @@ impl Connection {
         let worker = self.guard.worker.clone();
         // Older nodes do not know this command, and refuse everything sent along with it.
         let host = worker.node.core.host();
-        if host.is_some_and(|host| host.lowest_level() < Level::V6) {
+        if host.is_some_and(|host| host.lowest_level().lacks(Feature::REMOTE_WAIT)) {
             // Do not wait for what cannot be known.
             seen.total = 0;
             return;

@@ -20,7 +20,7 @@ use bailiwick_group::attention::Condition;
 use bailiwick_group::group::{Eviction, ROOT_GROUP};
 use bailiwick_group::proposal::{Item, Target, Transaction};
 use bailiwick_keyspace::WatchState;
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_state_machine::commands::{
     CommandError, CommandRef, FanOut, Flag, Handler, Shortage,
 };
@@ -236,7 +236,7 @@ impl Connection {
             .clone()
             .find(|it| it.0.fan_out == FanOut::Everywhere)
             && !routes.view().is_undivided()
-            && (node.core.lasting_level() < Level::V8
+            && (node.core.lasting_level().lacks(Feature::TRANSACTION_CALLS)
                 || matches!(route, Ok(Route::To(Target::Open(_)))))
         {
             return Err(keyless_in_transaction(&command));

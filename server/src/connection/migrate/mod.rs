@@ -13,7 +13,7 @@ use std::rc::Rc;
 use bailiwick_cluster::routing::internal_request::{self, Reply};
 use bailiwick_frame::{Args, Encoder, Protocol, ReplyRef, RequestBuf};
 use bailiwick_keyspace::rdb::portable;
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_state_machine::commands::{CommandError, MigrateOptions, lookup};
 
 use super::Connection;
@@ -59,7 +59,7 @@ async fn migrate(
     let options = MigrateOptions::parse(args)?;
     MigrateOptions::timeout(args)?;
     let host = worker.node.core.host();
-    if host.is_some_and(|host| host.lowest_level() < Level::V6) {
+    if host.is_some_and(|host| host.lowest_level().lacks(Feature::MIGRATE)) {
         return Err(OLD_NODES);
     }
     let keys: BTreeSet<&[u8]> = options.keys.clone().map(|at| args.arg(at)).collect();

@@ -10,7 +10,7 @@ use bailiwick_cluster::transaction::{
 use bailiwick_frame::Args;
 use bailiwick_group::proposal::{Item, Proposal, ProposalRequest};
 use bailiwick_group::trace::Span;
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_state_machine::commands::{
     CommandRef, FanOut, Keys, changes_stage, check_flush_options, needs_whole_groups,
 };
@@ -34,7 +34,11 @@ pub(crate) fn can_span<'k>(worker: &Worker, mut keys: impl Iterator<Item = &'k [
             .as_ref()
             .is_some_and(|it| it.view().open().route(key).is_some())
     };
-    core.host().is_some() && core.lasting_level() >= Level::V7 && !keys.any(is_open)
+    core.host().is_some()
+        && core
+            .lasting_level()
+            .has(Feature::TRANSACTIONS_ACROSS_GROUPS)
+        && !keys.any(is_open)
 }
 
 /// Whether a command can be a transaction by itself. One that may wait does not do so there.
@@ -117,7 +121,11 @@ pub(super) async fn run(
     let (mut turn, mut conflicts) = (None, 0);
     if may_share && request.is_read_only() {
         let mut groups = NodeGroups::new(worker, request);
-        groups.batches_reads = worker.node.core.lasting_level() >= Level::V8;
+        groups.batches_reads = worker
+            .node
+            .core
+            .lasting_level()
+            .has(Feature::TRANSACTION_BATCHES);
         let conclusion = census::run(worker, &groups, proposal, None).await;
         if proposal.is_answered() {
             return finish(worker, proposal, groups, conclusion, span).await;

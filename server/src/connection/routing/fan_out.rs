@@ -15,7 +15,7 @@ use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_group::client_memory::Reservation;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Target};
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_state_machine::commands::{CommandError, CommandRef, FanOut, Keys, Outcome, lookup};
 
 use super::join::all;
@@ -250,7 +250,7 @@ impl FanOutRequest {
 impl FanOutRequest {
     fn has_earlier_builds(&self) -> bool {
         let core = &self.worker.node.core;
-        core.host().is_none() || core.lasting_level() < Level::V7
+        core.host().is_none() || core.lasting_level().lacks(Feature::ROOT_SCRIPTS)
     }
 
     async fn everywhere(

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bailiwick_cluster::transaction::{self, BatchFit, GroupAccess};
 use bailiwick_frame::{ErrorCode, ErrorRetry, Protocol, RequestBuf};
 use bailiwick_group::proposal::{Proposal, ProposalOutcome, ProposalRequest, Recipients};
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use tokio::sync::oneshot;
 use tokio::task::{spawn_local, yield_now};
 use tokio::time::{Instant, sleep, timeout};
@@ -35,7 +35,12 @@ const PROBE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Describes the first items of a proposal that may join a batch; `None` if there are none.
 pub(crate) fn fit(worker: &Rc<Worker>, request: &ProposalRequest) -> Option<BatchFit> {
-    if worker.node.core.lasting_level() < Level::V8 {
+    if worker
+        .node
+        .core
+        .lasting_level()
+        .lacks(Feature::TRANSACTION_BATCHES)
+    {
         return None;
     }
     let fit = transaction::fit(&NodeGroups::new(worker, request), request);

@@ -17,7 +17,7 @@ use bailiwick_cluster::transaction::{Distance, GroupAccess, Releases, ScriptHint
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_group::client_memory::{MemoryAccount, Reservation};
 use bailiwick_group::proposal::{Proposal, ProposalOutcome, ProposalRequest, Recipient};
-use bailiwick_replication::{CausalClock, GroupId, Level};
+use bailiwick_replication::{CausalClock, Feature, GroupId};
 use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{
     ANONYMOUS_READER, GroupView, Handler, LocalGroups, Outcome, PartCommand, Progress, Rehearsal,
@@ -145,7 +145,15 @@ impl NodeGroups {
     /// The priority of a request that arrives now.
     pub(super) fn priority(&self) -> Priority {
         // Wall clocks and steady times can differ by years, which would starve the nodes that are ahead.
-        let since_us = match self.worker.node.core.upgrade.level.get() >= Level::V8 {
+        let since_us = match self
+            .worker
+            .node
+            .core
+            .upgrade
+            .level
+            .get()
+            .has(Feature::STEADY_TIME)
+        {
             true => CausalClock::of_process().latest_ms().saturating_mul(1000),
             // Nodes of older releases use their wall clocks, and all must use the same scale.
             false => clock::now_us(),
@@ -249,7 +257,7 @@ impl GroupAccess for NodeGroups {
 
     fn hints(&self) -> Option<&ScriptHints> {
         let node = &self.worker.node;
-        (node.core.lasting_level() >= Level::V8).then_some(&node.script_hints)
+        (node.core.lasting_level().has(Feature::TRANSACTION_CALLS)).then_some(&node.script_hints)
     }
 
     async fn rehearse(&self, mut rehearsal: Rehearsal) -> (Rehearsal, Progress) {

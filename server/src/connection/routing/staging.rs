@@ -6,7 +6,7 @@
 use bailiwick_cluster::routing::fan_out::UNEXPECTED_REPLY;
 use bailiwick_cluster::transaction::Census;
 use bailiwick_frame::{Args, Encoder, RequestBuf};
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_state_machine::commands::{
     CommandError, CommandRef, FINISH_UPGRADE, Outcome, StageRequest,
 };
@@ -24,7 +24,14 @@ impl FanOutRequest {
         args: Args<'_>,
         out: &mut Encoder<'_>,
     ) -> Outcome {
-        if command.is_write() || self.worker.node.core.lasting_level() < Level::V7 {
+        if command.is_write()
+            || self
+                .worker
+                .node
+                .core
+                .lasting_level()
+                .lacks(Feature::TRANSACTIONS_ACROSS_GROUPS)
+        {
             return Err(CommandError::composed(format!(
                 "ERR keys cannot be restored during an upgrade; {FINISH_UPGRADE}"
             )));

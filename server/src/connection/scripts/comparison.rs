@@ -19,7 +19,7 @@ use bailiwick_cluster::routing::{fan_out, libraries};
 use bailiwick_frame::ErrorCode;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::group::clock::boot_ns;
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_runtime::blocking;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 use tokio::sync::watch;
@@ -334,7 +334,7 @@ async fn start_if_needed(
 ) -> Result<impl Future<Output = Result<(), Failure>>, Unconfirmed> {
     let node = node.clone();
     let started = blocking::start(move || {
-        let is_needed = node.core.lasting_level() >= Level::V7
+        let is_needed = node.core.lasting_level().has(Feature::ROOT_SCRIPTS)
             && !node.following.is_active(&(node.clone() as _));
         if is_needed { work(&node.core) } else { Ok(()) }
     });

@@ -14,7 +14,7 @@ use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::routing::fan_out;
 use bailiwick_frame::{ErrorCode, ReplyRef};
 use bailiwick_group::group::ROOT_GROUP;
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_state_machine::commands::FoundScripts;
 use tokio::task::spawn_local;
 
@@ -82,7 +82,12 @@ pub(super) fn found_in(reply: &[u8]) -> Option<FoundScripts> {
 /// Hears of the flushes that this node may have missed, once after each interruption that concerns a
 /// group. Its own replicas tell at once, and the other groups in the background.
 pub(super) fn survey(node: &Arc<Node>, group: GroupId) {
-    if !has_peers(&node.core) || node.core.lasting_level() < Level::V8 {
+    if !has_peers(&node.core)
+        || node
+            .core
+            .lasting_level()
+            .lacks(Feature::SCRIPT_CHANGES_ACROSS_GROUPS)
+    {
         return;
     }
     let connectivity = Some(Connectivity::of(&node.core, group));
@@ -117,7 +122,12 @@ pub(super) async fn catch_up(
     survey(node, group);
     let mut generation = 0;
     let mut has_asked = false;
-    while generation < latest() && node.core.lasting_level() >= Level::V8 {
+    while generation < latest()
+        && node
+            .core
+            .lasting_level()
+            .has(Feature::SCRIPT_CHANGES_ACROSS_GROUPS)
+    {
         let wanted = latest().to_string();
         // A read spares the log an entry for each thread of each node.
         let round = match std::mem::replace(&mut has_asked, true) {

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 use bailiwick_frame::{Args, Encoder, RequestBuf};
 use bailiwick_group::proposal::{Item, Proposal, Target};
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_state_machine::commands::{
     Answers, CommandError, CommandRef, Flag, Handler, Keys, Listening, NodeCommand, Question,
     is_question, lookup, text_may_ask,
@@ -82,7 +82,7 @@ impl Connection {
         let tells_any_group = || {
             target.group().is_some()
                 && node.shows_standalone(&self.guard.client)
-                && node.core.lasting_level() >= Level::V7
+                && node.core.lasting_level().has(Feature::SCRIPT_ANSWERS)
         };
         let is_told = proposal.request.runs_script && (self.tells(target) || tells_any_group());
         is_told.then(|| listeners_of(&self.guard.worker, proposal))?

@@ -6,7 +6,7 @@
 use bailiwick_cluster::routing::libraries;
 use bailiwick_frame::{Args, KnownError, ReplyRef, RequestBuf};
 use bailiwick_group::group::ROOT_GROUP;
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_runtime::blocking;
 use bailiwick_state_machine::commands::{CommandError, Scripts, is_option};
 
@@ -50,7 +50,11 @@ impl FanOutRequest {
     /// Returns true once on each node for each deletion of a library.
     async fn confirm_deletion(&self, library: &[u8]) -> bool {
         let node = &self.worker.node;
-        if node.core.lasting_level() < Level::V8 {
+        if node
+            .core
+            .lasting_level()
+            .lacks(Feature::SCRIPT_CHANGES_ACROSS_GROUPS)
+        {
             return false;
         }
         let request = RequestBuf::of([&b"_DELETEDAT"[..], library]);

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::routing::internal_request;
 use bailiwick_group::proposal::{Mailbox, Proposal};
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{Feature, GroupId};
 use tokio::time::{sleep, timeout_at};
 
 use super::{PATIENCE, POLL};
@@ -47,7 +47,11 @@ impl<'a> Round<'a> {
 
     /// Prefers these words where level 8 allows them.
     pub(super) fn at_level_8(mut self, words: &[&'a [u8]]) -> Self {
-        if self.core.lasting_level() >= Level::V8 {
+        if self
+            .core
+            .lasting_level()
+            .has(Feature::SCRIPT_CHANGES_ACROSS_GROUPS)
+        {
             self.fallback = Some(std::mem::replace(&mut self.words, words.to_vec()));
         }
         self

@@ -6,7 +6,7 @@
 use bailiwick_cluster::routing::function_hold::FunctionHold;
 use bailiwick_frame::{Args, Encoder, ErrorCode, RequestBuf};
 use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Transaction};
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_state_machine::commands::{Outcome, lookup};
 
 use super::libraries::{distribute_libraries, hold_functions};
@@ -44,7 +44,11 @@ impl Connection {
         if let [Item::Transaction(transaction)] = &proposal.request.items[..]
             && transaction.commands().any(|it| it.0.changes_scripts())
             && matches!(outcome.replies.get(start..), Some([b'*', b'1'..=b'9', ..]))
-            && worker.node.core.lasting_level() >= Level::V8
+            && worker
+                .node
+                .core
+                .lasting_level()
+                .has(Feature::SCRIPT_CHANGES_ACROSS_GROUPS)
             && let Err(error) = self.share_steps(transaction, hold).await
         {
             outcome.replies.truncate(start);

@@ -15,7 +15,7 @@ use bailiwick_group::group::NodeServices;
 use bailiwick_group::group::batch_clients::BatchName;
 use bailiwick_group::service::Service;
 use bailiwick_replication::link::{Frame, Hello};
-use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_replication::{Feature, GroupId, NodeId};
 use bailiwick_runtime::{threads, wait};
 use bailiwick_state_machine::state::{PROXIED, TimedCommand};
 
@@ -118,7 +118,7 @@ impl Node {
         if let Some(host) = self.core.host()
             && host
                 .linked(to)
-                .is_some_and(|hello| hello.level >= Level::V7)
+                .is_some_and(|hello| hello.level.has(Feature::REMOTE_CALLS))
         {
             host.links()
                 .send(to, Service::Diagnostics.frame(message.encode().into()));

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bailiwick_replication::link::Hello;
-use bailiwick_replication::{Level, NodeId};
+use bailiwick_replication::{Feature, NodeId};
 use bytes::Bytes;
 
 use super::{Exchange, ExchangeState};
@@ -154,7 +154,7 @@ impl Exchange {
             let mut state = self.state.lock();
             let mut payloads = match state.wants_all {
                 true => vec![wire::interest(state.version, true, [InterestChange::All])],
-                false => everything(tables, &state, hello.level >= Level::V8),
+                false => everything(tables, &state, hello.level.has(Feature::ORDERED_MESSAGES)),
             };
             let classes = InterestChange::Classes(state.classes);
             payloads.push(wire::interest(state.version, false, [classes]));

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bailiwick_replication::link::{Hello, Links};
-use bailiwick_replication::{Level, NodeId};
+use bailiwick_replication::{Feature, NodeId};
 use bailiwick_runtime::rare;
 use bytes::Bytes;
 
@@ -108,7 +108,7 @@ impl Exchange {
             .correspondents
             .get(&node)
             .and_then(|it| it.hello);
-        hello.is_none_or(|it| it.level >= Level::V8)
+        hello.is_none_or(|it| it.level.has(Feature::ORDERED_MESSAGES))
     }
 
     /// Adds a payload to a node's outbox.
@@ -201,7 +201,7 @@ impl Exchange {
         (other.hello, other.held_since) = (Some(*hello), None);
         let mut peer = Peer {
             session: hello.session,
-            has_level_8: hello.level >= Level::V8,
+            has_level_8: hello.level.has(Feature::ORDERED_MESSAGES),
             ..Peer::default()
         };
         match self.links.get().filter(|_| peer.has_level_8) {

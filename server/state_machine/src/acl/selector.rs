@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use bailiwick_authority::policy::{FeedRule, FeedShape};
 use bailiwick_frame::Args;
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 
 use super::RuleError;
 use crate::commands::docs::{KeyUse, key_uses};
@@ -219,7 +219,7 @@ impl Selector {
         if !self.allows_command(command, args) {
             return Some(Denied::Command);
         }
-        if level >= Level::V6
+        if level.has(Feature::PREFIX_AND_CHANNEL_PERMISSIONS)
             && changes_prefix(command)
             && args
                 .get(PREFIX_AT)
@@ -230,7 +230,8 @@ impl Selector {
         if changes_stage(&command) && !self.writes_all_keys() {
             return Some(Denied::Key(args.len() - 1));
         }
-        let names_keys = level < Level::V6 || !names_shard_channels(command);
+        let names_keys =
+            level.lacks(Feature::PREFIX_AND_CHANNEL_PERMISSIONS) || !names_shard_channels(command);
         if names_keys && !self.has_all_keys && !command.keys.are_hidden_at(level, args) {
             let uses = match command.name {
                 // The key uses of these commands depend on their options.

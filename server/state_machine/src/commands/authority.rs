@@ -33,7 +33,7 @@ use bailiwick_authority::record::{DecodedChunk, ImportRules};
 use bailiwick_frame::RequestBuf;
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Member;
-use bailiwick_ids::{GroupId, Level, NodeId};
+use bailiwick_ids::{Feature, GroupId, NodeId};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::slot_range::covers;
 use bailiwick_keyspace::{Fullness, Keyspace, Layout, SlotRange, Visibility};
@@ -268,7 +268,7 @@ fn depart(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
 fn reclaim(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let (epoch, fence) = (number(args, 2)?, number(args, 5)?);
     let groups = (group_at(args, 3)?, group_at(args, 4)?);
-    let below = if args.arg(6).is_empty() && ctx.level >= Level::V8 {
+    let below = if args.arg(6).is_empty() && ctx.level.has(Feature::HANDOFF_BATCHES) {
         let domain = ctx.authority.domain(args.arg(1));
         if domain.is_none_or(|it| it.owned.is_none()) {
             return Err(Refusal::Changed(args.arg(1).to_vec()).into());
@@ -307,7 +307,7 @@ fn arrive(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     let effect = ctx.authority.arrive(args.arg(1), epoch, from, attempt)?;
     let start = out.position();
     carry_out(ctx, args, effect, out)?;
-    if ctx.level >= Level::V8 {
+    if ctx.level.has(Feature::GUARDED_HANDOFFS) {
         out.rewind(start);
         out.simple("GUARDED");
     }
@@ -322,10 +322,12 @@ fn import(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
         let payload = if is_lost { b"" } else { args.arg(5) };
         // A label with another number stays, which makes the chunk malformed.
         let rest = payload.strip_prefix(&ctx.keyspace.databases_label());
-        let payload = rest.filter(|_| ctx.level >= Level::V8).unwrap_or(payload);
+        let payload = rest
+            .filter(|_| ctx.level.has(Feature::GROWING_DATABASES))
+            .unwrap_or(payload);
         // Members whose build does not support thresholds only accept values within the defaults.
         let layout = match ctx.level {
-            Level::V5 => Layout::new(ctx.keyspace.seed()),
+            level if level.lacks(Feature::ENCODING_THRESHOLDS) => Layout::new(ctx.keyspace.seed()),
             _ => Layout::of_anything(ctx.keyspace.seed()),
         };
         let rules = ImportRules {
@@ -362,13 +364,13 @@ fn commit(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     }
     // Their streams would miss the marks of the change, which only one of the groups has logged.
     if is_arriving
-        && ctx.level >= Level::V8
+        && ctx.level.has(Feature::GUARDED_HANDOFFS)
         && args.len() > 9
         && ctx.authority.feeds_digest(args.arg(1)) != number::<u64>(args, 9)?
     {
         return Err(Refusal::FeedsChanging(args.arg(1).to_vec()).into());
     }
-    if is_arriving && ctx.level >= Level::V8 {
+    if is_arriving && ctx.level.has(Feature::GUARDED_HANDOFFS) {
         ctx.authority
             .refuse_outdated_neighbor(args.arg(1), &delegations)?;
     }
@@ -391,7 +393,7 @@ fn commit(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
 
 /// Keeps arriving prefixes full until this group has counted their keys.
 fn mark_full<'a>(ctx: &mut WriteContext<'_>, prefixes: impl Iterator<Item = &'a [u8]>) {
-    if ctx.level >= Level::V8 {
+    if ctx.level.has(Feature::GUARDED_HANDOFFS) {
         let ledger = &mut ctx.keyspace.ledger;
         for prefix in prefixes {
             let mark = ledger.full().get(prefix).copied();
@@ -406,7 +408,7 @@ fn receive(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         std::array::from_fn(|at| args.arg(at + 1));
     let (start, none) = (out.position(), Delegations::default().encode());
     let mut commit_words = vec![b"_COMMIT", child, epoch, attempt, count, digest];
-    let has_delegations = ctx.level >= Level::V8
+    let has_delegations = ctx.level.has(Feature::HANDOFF_BATCHES)
         && SlotRange::parse(child).is_some()
         && !is_child_epoch(number(args, 2)?);
     commit_words.extend((!has_delegations).then_some(&none[..]));
@@ -466,7 +468,7 @@ pub(super) fn apply_effect(ctx: &mut WriteContext<'_>, prefix: &[u8], effect: Ef
         ctx.authority.note_residue(prefix, ctx.now_ms);
     }
     let keyspace = &mut *ctx.keyspace;
-    let is_gentle = ctx.level >= Level::V7;
+    let is_gentle = ctx.level.has(Feature::HANDOFF_PATCHES);
     // Keys that are absent here may have existed in another group.
     let admit = |keyspace: &mut Keyspace| {
         keyspace.show_partition(prefix, Visibility::Served);

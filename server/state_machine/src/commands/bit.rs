@@ -4,7 +4,7 @@
 //! BITOP and BITFIELD are in modules of their own and share [`offset`].
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 
 use super::bit_scan::{count_ones, first_bit};
 use super::flags::{DENYOOM, FAST, READONLY, WRITE};
@@ -134,7 +134,7 @@ fn bitcount(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
             // Earlier levels find such a range empty before they check the unit.
             let range = BitRange::parse(args.before(4), 2).ok();
             range
-                .filter(|it| it.is_reversed() && ctx.level < Level::V7)
+                .filter(|it| it.is_reversed() && ctx.level.lacks(Feature::REDIS_8_REPLIES))
                 .ok_or(error)
         }),
         _ => Err(CommandError::Syntax),
@@ -176,13 +176,13 @@ fn bitpos(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outco
     Ok(())
 }
 
-/// Looks the string up. Below [`Level::V7`], an absent key or a wrong type hides a bad range.
+/// Looks the string up. Below level 7, an absent key or a wrong type hides a bad range.
 fn string_and_range<'c>(
     ctx: &ReadContext<'c>,
     key: &[u8],
     range: Result<BitRange, CommandError>,
 ) -> Result<Option<(StringRef<'c>, BitRange)>, CommandError> {
-    if ctx.level >= Level::V7 {
+    if ctx.level.has(Feature::REDIS_8_REPLIES) {
         range.clone()?;
     }
     ctx.string(key)?

@@ -1,7 +1,7 @@
 //! BITOP: bitwise operations on strings.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_keyspace::{Expiry, NewValue, Object};
 
 use super::flags::{DENYOOM, WRITE};
@@ -58,7 +58,7 @@ impl BitOperation {
 fn bitop(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let operation = operation(args)?;
     let is_new = operation.sets_first_apart() || operation == BitOperation::One;
-    if is_new && ctx.level < Level::V6 {
+    if is_new && ctx.level.lacks(Feature::REDIS_8_OPTIONS) {
         return Err(CommandError::Syntax);
     }
     if operation.sets_first_apart() && args.len() < 5 {

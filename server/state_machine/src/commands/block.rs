@@ -21,7 +21,7 @@
 //! are handled by the client's node; here they are only validated.
 
 use bailiwick_frame::{Args, Encoder, Protocol};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 
 use super::decimal::Decimal;
 use super::flags::{DENYOOM, INTERNAL, WRITE};
@@ -370,7 +370,7 @@ fn block(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
 /// served first.
 fn arrival_here(ctx: &WriteContext<'_>, arrival_ms: i64) -> i64 {
     const MAX_SKEW_MS: i64 = 1000;
-    let is_ahead = ctx.level >= Level::V8 && arrival_ms > ctx.now_ms + MAX_SKEW_MS;
+    let is_ahead = ctx.level.has(Feature::STEADY_TIME) && arrival_ms > ctx.now_ms + MAX_SKEW_MS;
     match arrival_ms == 0 || is_ahead {
         true => ctx.now_ms,
         false => arrival_ms,

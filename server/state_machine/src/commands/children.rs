@@ -7,7 +7,7 @@ use bailiwick_authority::authority::{
     Adoption, CHILD_EPOCHS, ChildHome, Delegations, Effect, FamilyStage, NotServed, Refusal,
 };
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_keyspace::codec::{put_bytes, put_varint};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 
@@ -175,8 +175,8 @@ fn home_of(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outc
         .domain(args.arg(1))
         .and_then(|it| it.delegated);
     // Its record looks like a founding, but the child has keys, and must not be adopted empty.
-    let is_reclaimed =
-        ctx.level >= Level::V8 && delegated.is_some_and(|it| it.is_being_reclaimed());
+    let is_reclaimed = ctx.level.has(Feature::GUARDED_HANDOFFS)
+        && delegated.is_some_and(|it| it.is_being_reclaimed());
     out.simple(&match ctx.authority.home_of(args.arg(1))? {
         ChildHome::None => "none".to_owned(),
         ChildHome::At(group) => group.0.to_string(),
@@ -260,7 +260,8 @@ fn family(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outco
 
 fn adopt(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let (epoch, policies) = (number(args, 2)?, number(args, 3)?);
-    if ctx.level >= Level::V8 && !ctx.authority.has_committed(args.arg(1), epoch) {
+    if ctx.level.has(Feature::GUARDED_HANDOFFS) && !ctx.authority.has_committed(args.arg(1), epoch)
+    {
         ctx.authority
             .refuse_outdated_neighbor(args.arg(1), &Delegations::default())?;
     }
@@ -293,7 +294,7 @@ fn release(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         .domain(child)
         .is_some_and(|it| it.owned.is_some());
     match is_served
-        || ctx.level < Level::V8
+        || ctx.level.lacks(Feature::GUARDED_HANDOFFS)
         || injected_bug::is_on(InjectedBug::ChildFenceForgotten)
     {
         true => out.integer(is_served.into()),

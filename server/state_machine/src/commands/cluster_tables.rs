@@ -4,7 +4,7 @@
 use bailiwick_authority::cluster_table::ClusterTable;
 use bailiwick_authority::policy::Policies;
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bytes::Bytes;
 
 use super::parse;
@@ -53,7 +53,7 @@ fn copy_policies(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'
 fn adopt_policies(ctx: &mut WriteContext<'_>, table: ClusterTable) -> Outcome {
     if table.version > ctx.authority.policies().version() {
         let policies = Policies::decode(table).map_err(|_| CommandError::Syntax)?;
-        if ctx.level >= Level::V8 {
+        if ctx.level.has(Feature::GUARDED_HANDOFFS) {
             ctx.authority.keep_frozen_policies(&policies);
         }
         let before = ctx.authority.policies().clone();

@@ -1,7 +1,7 @@
 //! [`Command`]: a row of the command table.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::Entry;
 
 use super::key_uses::KeyUses;
@@ -51,15 +51,15 @@ pub enum Flag {
     Movablekeys = 1 << 16,
     NoAsyncLoading = 1 << 17,
     NoMandatoryKeys = 1 << 18,
-    /// Does not occur in log entries below [`Level::V6`],
+    /// Does not occur in log entries below level 6,
     /// because earlier builds do not know it. A group with such members refuses it, and scripts do
     /// not find it.
     Level6 = 1 << 30,
-    /// The same for [`Level::V7`].
+    /// The same for level 7.
     Level7 = 1 << 29,
-    /// The same for [`Level::V8`].
+    /// The same for level 8.
     Level8 = 1 << 28,
-    /// The same for [`Level::V9`].
+    /// The same for level 9.
     Level9 = 1 << 27,
     /// Only occurs in logs: nodes submit it by themselves, and for clients it does not exist.
     Internal = 1 << 31,
@@ -314,11 +314,11 @@ impl Command {
     #[must_use]
     pub fn since(&self) -> Level {
         match () {
-            () if self.has(Flag::Level9) => Level::V9,
-            () if self.has(Flag::Level8) => Level::V8,
-            () if self.has(Flag::Level7) => Level::V7,
-            () if self.has(Flag::Level6) => Level::V6,
-            () => Level::V5,
+            () if self.has(Flag::Level9) => Feature::LEVEL_9_COMMANDS.level(),
+            () if self.has(Flag::Level8) => Feature::LEVEL_8_COMMANDS.level(),
+            () if self.has(Flag::Level7) => Feature::LEVEL_7_COMMANDS.level(),
+            () if self.has(Flag::Level6) => Feature::LEVEL_6_COMMANDS.level(),
+            () => Level::FIRST,
         }
     }
 

@@ -10,7 +10,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::Unreadable;
 
 use super::{CommandError, Outcome, damage_refusal};
@@ -85,7 +85,8 @@ impl DamageWatch {
 
     #[inline]
     pub(crate) fn begin_proposal(&self, position: usize, level: Level) {
-        self.catches.set(self.catches.get() && level >= Level::V9);
+        self.catches
+            .set(self.catches.get() && level.has(Feature::FAILED_WRITES));
         if self.is_on.replace(self.catches.get()) {
             self.known.take();
         }

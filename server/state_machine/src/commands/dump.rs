@@ -5,7 +5,7 @@
 //! eviction, and are kept as far as the node's policy records them. Times within a dump are visible.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::rdb::{self, Edition, ListpackForm, Value, portable, stream_value};
 use bailiwick_keyspace::{
     Entry, Expiry, Layout, NewValue, Object, Sketch, Stamp, Thresholds, TimeShift,
@@ -60,12 +60,14 @@ pub(super) static COMMANDS: &[Command] = &[
 
 fn dump(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     match ctx.get(args.arg(1)) {
-        Some(entry) if ctx.level >= Level::V8 => put_dump(
+        Some(entry) if ctx.level.has(Feature::STEADY_TIME) => put_dump(
             &TimeShift(ctx.keyspace.clock_offset.0).entry(entry),
             Some(ListpackForm::of(&ctx.keyspace.thresholds)),
             out,
         ),
-        Some(entry) if ctx.level >= Level::V7 => out.bulk(&rdb::dump_with_active_times(entry)),
+        Some(entry) if ctx.level.has(Feature::REDIS_8_REPLIES) => {
+            out.bulk(&rdb::dump_with_active_times(entry))
+        }
         Some(entry) => out.bulk(&rdb::dump(entry)),
         None => out.null(),
     }
@@ -178,10 +180,10 @@ fn restore(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
 /// Returns the formats that all members of a group at this level can read.
 pub(super) fn edition_at(level: Level) -> Edition {
     match level {
-        level if level >= Level::V9 => Edition::LaterVersions,
-        Level::V8 => Edition::Templates,
-        Level::V7 => Edition::Modules,
-        Level::V6 => Edition::FieldExpiry,
+        level if level.has(Feature::LATER_DUMP_VERSIONS) => Edition::LaterVersions,
+        level if level.has(Feature::VALKEY_9_VALUES) => Edition::Templates,
+        level if level.has(Feature::MODULE_TYPES) => Edition::Modules,
+        level if level.has(Feature::FIELD_EXPIRY) => Edition::FieldExpiry,
         _ => Edition::Basic,
     }
 }
@@ -198,7 +200,7 @@ pub(super) fn decode(ctx: &mut WriteContext<'_>, dump: &[u8]) -> Result<Value, C
     let value = restored.map_err(|error| CommandError::composed(format!("ERR {error}")))?;
     // The text of a document can be several times as long as its CBOR.
     if let Value::Object(Object::Json(document)) = &value
-        && ctx.level >= Level::V8
+        && ctx.level.has(Feature::VALKEY_9_VALUES)
     {
         ctx.claim(
             document

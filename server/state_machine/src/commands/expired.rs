@@ -4,7 +4,7 @@
 //! items remove the others in bounded steps. A hash whose fields have all expired counts as an
 //! expired key, and goes in one step whatever its size.
 
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::{
     AccessClock, Aggregate, Entry, Hash, Keyspace, Object, PageNeeds, Unreadable,
 };
@@ -70,7 +70,7 @@ pub(crate) fn remove_fields(
             // A light hash is freed here, which takes a step for each leaf. A replica that has it
             // on disk must count the same.
             let fields = entry.expired_fields(now_ms);
-            if level >= Level::V9 {
+            if level.has(Feature::COLD_FIELD_EXPIRY) {
                 visited = fields.min(FREED_FIELDS_MAX) / 32;
             } else if !entry.is_heavy() {
                 visited = fields / 32;

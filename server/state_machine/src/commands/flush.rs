@@ -5,7 +5,7 @@
 
 use bailiwick_authority::transactions::DatabaseChange;
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_keyspace::Keyspace;
 
 use super::flags::{FAST, INTERNAL, LEVEL_8, READONLY, WRITE};
@@ -146,10 +146,10 @@ fn swap(ctx: &mut WriteContext<'_>, first: usize, second: usize) {
     if first != second {
         ctx.note(first, b"", ChangeKind::Cleared);
         match ctx.level {
-            Level::V5 => ctx.keyspace.forget_absences(),
+            level if level.lacks(Feature::EXACT_SWAPDB_WATCH) => ctx.keyspace.forget_absences(),
             _ => ctx.keyspace.note_exchange(first, second, ctx.now_ms),
         }
-        if ctx.level >= Level::V7 {
+        if ctx.level.has(Feature::TRANSACTIONS_ACROSS_GROUPS) {
             ctx.keyspace.count_swap(first, second);
         }
         ctx.keyspace.swap(first, second);

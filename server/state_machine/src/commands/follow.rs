@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use bailiwick_frame::{Args, Encoder, Protocol, ReplyRef};
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_varint};
 use bailiwick_keyspace::hash_slot::slot_of;
 use bailiwick_keyspace::{ClockOffset, LOOK_AHEAD, TimeShift, rdb};
@@ -140,7 +140,7 @@ fn follow(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
 /// clocks in each deadline, where the correction does not reach it.
 fn master_offset(time: Option<&[u8]>, own: ClockOffset, now_ms: i64, level: Level) -> ClockOffset {
     match time.and_then(MasterTime::decode) {
-        Some(time) if level >= Level::V8 => time.offset(own, now_ms),
+        Some(time) if level.has(Feature::STEADY_TIME) => time.offset(own, now_ms),
         _ => own,
     }
 }
@@ -192,7 +192,7 @@ fn run_batch(
         let outcome = found.and_then(|command| {
             let changes_before = ctx.counters.changes.get();
             let outcome = run(ctx, &command, next.args, &mut reply);
-            if command.group != Group::Json || ctx.level < Level::V9 {
+            if command.group != Group::Json || ctx.level.lacks(Feature::UNMATCHED_KEYS) {
                 return outcome;
             }
             let changes = ctx.counters.changes.get() - changes_before;

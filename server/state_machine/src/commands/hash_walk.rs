@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use bailiwick_frame::{Args, Encoder, Protocol};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_keyspace::{Elements, Hash, HashField, HashRef};
 
 use super::flags::READONLY;
@@ -126,7 +126,7 @@ fn hscan(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcom
         scan::write_head(0, 0, out);
         return Ok(());
     };
-    let walk = if ctx.level >= Level::V6 {
+    let walk = if ctx.level.has(Feature::FIELD_EXPIRY) {
         Walk::Fields
     } else {
         Walk::Elements

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bailiwick_frame::Args;
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 
 use super::parse::int32;
 use super::{MigrateOptions, is_option, lookup_logged};
@@ -64,7 +64,7 @@ impl Keys {
     #[must_use]
     #[inline]
     pub fn are_hidden_at(self, level: Level, args: Args<'_>) -> bool {
-        level < Level::V6
+        level.lacks(Feature::REDIS_8_OPTIONS)
             && matches!(self, Self::Streams { .. })
             && stream_keys(args, level).is_empty()
     }
@@ -231,7 +231,7 @@ fn stream_keys(args: Args<'_>, level: Level) -> Range<usize> {
     while at < args.len() {
         at += match () {
             () if is_option(args, at, "block") || is_option(args, at, "count") => 2,
-            () if is_option(args, at, "claim") && level >= Level::V6 => 2,
+            () if is_option(args, at, "claim") && level.has(Feature::REDIS_8_OPTIONS) => 2,
             () if is_option(args, at, "group") => 3,
             () if is_option(args, at, "noack") => 1,
             () if is_option(args, at, "streams") => {

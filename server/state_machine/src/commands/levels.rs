@@ -1,7 +1,7 @@
 //! The levels from which commands are known, and the internal commands that raise a group's level.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 
 use super::categories::is_module_category;
 use super::flags::{INTERNAL, LEVEL_7, LEVEL_8, LEVEL_9, WRITE};
@@ -42,8 +42,8 @@ pub(super) static COMMANDS: &[Command] = &[
 #[must_use]
 pub fn level_command(level: Level) -> &'static [u8] {
     match level {
-        _ if level >= Level::V9 => b"_LEVEL9",
-        Level::V8 => b"_LEVEL8",
+        _ if level.has(Feature::LEVEL_9_COMMANDS) => b"_LEVEL9",
+        level if level.has(Feature::LEVEL_8_COMMANDS) => b"_LEVEL8",
         _ => b"_LEVEL",
     }
 }
@@ -69,11 +69,13 @@ pub(super) fn known_at(level: Level, command: CommandRef) -> Result<CommandRef, 
 pub(super) fn is_newer(name: &[u8], subcommand: Option<&[u8]>, level: Level) -> bool {
     let is_named =
         |it: &&Command| subcommand.is_some_and(|sub| sub.eq_ignore_ascii_case(it.name.as_bytes()));
-    level < Level::CURRENT
+    level.is_outdated()
         && find(name).is_some_and(|command| {
             let named = command.subcommands.iter().find(is_named);
-            let since = named.map(Command::since).filter(|it| *it >= Level::V7);
-            level < since.unwrap_or(Level::V5).max(command.since())
+            let since = named
+                .map(Command::since)
+                .filter(|it| it.has(Feature::LEVEL_7_COMMANDS));
+            level < since.unwrap_or(Level::FIRST).max(command.since())
         })
 }
 
@@ -83,11 +85,11 @@ pub fn names_new_command(rules: &[u8], level: Level) -> bool {
     let mut names = rules
         .split(|byte| b" ()".contains(byte))
         .filter_map(|rule| rule.strip_prefix(b"+").or(rule.strip_prefix(b"-")));
-    level < Level::CURRENT
+    level.is_outdated()
         && names.any(|name| {
             if let Some(category) = name.strip_prefix(b"@") {
                 // Builds of level 6 accept and drop these.
-                return level < Level::V6 && is_module_category(category);
+                return level.lacks(Feature::LEVEL_6_COMMANDS) && is_module_category(category);
             }
             // Builds from level 6 on accept and drop these names.
             let dropped = ["xnack", "xcfgset", "xidmprecord"];
@@ -95,7 +97,7 @@ pub fn names_new_command(rules: &[u8], level: Level) -> bool {
                 .iter()
                 .any(|it| name.eq_ignore_ascii_case(it.as_bytes()))
             {
-                return level < Level::V6;
+                return level.lacks(Feature::LEVEL_6_COMMANDS);
             }
             let mut words = name.split(|byte| *byte == b'|');
             is_newer(words.next().unwrap_or_default(), words.next(), level)

@@ -4,7 +4,7 @@
 
 use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_keyspace::{Entry, ValueRef};
 
 use super::flags::READONLY;
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::commands::key_uses;
 
-/// Redis 7 shares objects for numbers below this, which entries below [`Level::V7`] imitate.
+/// Redis 7 shares objects for numbers below this, which entries below level 7 imitate.
 const SHARED_INTEGERS: i64 = 10_000;
 
 /// The reference count of a shared object in Redis.
@@ -148,7 +148,9 @@ fn check_has_access_clocks(ctx: &ReadContext<'_>) -> Outcome {
 fn refcount(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     inspect(ctx, args, out, |entry, out| {
         out.integer(match entry.value() {
-            ValueRef::Int(0..SHARED_INTEGERS) if ctx.level < Level::V7 => SHARED_REFCOUNT,
+            ValueRef::Int(0..SHARED_INTEGERS) if ctx.level.lacks(Feature::REDIS_8_REPLIES) => {
+                SHARED_REFCOUNT
+            }
             _ => 1,
         });
         Ok(())

@@ -4,7 +4,7 @@
 //! stamped like any other write. All checks are made before the first change.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_keyspace::{Elements, Entry};
 
 use super::flags::{DENYOOM, FAST, WRITE};
@@ -144,7 +144,7 @@ fn copy(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
 fn claim_of_copy(ctx: &WriteContext<'_>, source: &Entry, target: &[u8]) -> usize {
     let (policies, value) = (ctx.authority.policies(), source.value());
     let may_page = |key: &[u8]| {
-        ctx.level >= Level::V8 && policies.stores_on_disk(key).unwrap_or(ctx.is_tiered)
+        ctx.level.has(Feature::PAGING) && policies.stores_on_disk(key).unwrap_or(ctx.is_tiered)
     };
     let elements = value.elements().filter(|_| may_page(source.key()));
     let bytes = match elements.map(Elements::least_bytes) {

@@ -15,7 +15,7 @@ use std::ops::Range;
 
 use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_keyspace::list::{Element, End};
 use bailiwick_keyspace::{
     Elements, Entry, List, Member, ObjectRef, Set, SortedSetRef, ValueRef, catch_damage,
@@ -153,8 +153,10 @@ fn show_sorted<'a>(
     // script, nor the key at which the command is not served.
     let checks_keys = ctx.script.scope.is_some() || !ctx.authority.serves_all();
     let is_ordered = options.store.is_some()
-        || ctx.level >= Level::V6 && ctx.is_scripted
-        || ctx.level >= Level::V7 && checks_keys && !options.get.is_empty();
+        || ctx.level.has(Feature::SCRIPT_API_7_2) && ctx.is_scripted
+        || ctx.level.has(Feature::TRANSACTIONS_ACROSS_GROUPS)
+            && checks_keys
+            && !options.get.is_empty();
     let order = match options.order {
         SortOrder::Kept if is_ordered && matches!(source, SortSource::Set(_)) => {
             SortOrder::Elements { alpha: true }
@@ -389,7 +391,7 @@ fn look_up<'a>(
     })
 }
 
-/// Refuses a key that the group does not serve. Nothing has changed yet, so from [`Level::V7`] on the
+/// Refuses a key that the group does not serve. Nothing has changed yet, so from level 7 on the
 /// command can be repeated as a transaction across groups.
 fn check_place(ctx: &ReadContext<'_>, key: &[u8]) -> Outcome {
     if let Some(scope) = ctx.script.scope {
@@ -400,8 +402,10 @@ fn check_place(ctx: &ReadContext<'_>, key: &[u8]) -> Outcome {
     }
     let not_served = match ctx.authority.not_served(key) {
         None => return Ok(()),
-        Some(NotServed::Gone { .. }) if ctx.level < Level::V7 => return Err(CROSSSLOT),
-        Some(held) if ctx.level < Level::V7 => {
+        Some(NotServed::Gone { .. }) if ctx.level.lacks(Feature::TRANSACTIONS_ACROSS_GROUPS) => {
+            return Err(CROSSSLOT);
+        }
+        Some(held) if ctx.level.lacks(Feature::TRANSACTIONS_ACROSS_GROUPS) => {
             return Err(CommandError::composed(held.to_string()));
         }
         Some(NotServed::Gone { .. }) => NotServed::Scattered { key: key.to_vec() },

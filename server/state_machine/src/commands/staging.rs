@@ -8,7 +8,7 @@
 use bailiwick_authority::authority::Share;
 use bailiwick_authority::transactions::{DatabaseChange, StageChange};
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_keyspace::codec::put_varint;
 use bailiwick_keyspace::rdb::Value;
 use bailiwick_keyspace::{Expiry, NewValue, Patch, TimeShift};
@@ -233,12 +233,14 @@ fn stage_key(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) 
         return Err(stale(id, ctx.keyspace.stage_id()));
     }
     match payload {
-        [STAGE_PATCH] if ctx.level >= Level::V8 => {
+        [STAGE_PATCH] if ctx.level.has(Feature::STAGE_PATCHES) => {
             join_restore(ctx, id);
             begin_patches(ctx, key, out);
             Ok(())
         }
-        [STAGE_PATCH, rest @ ..] if ctx.level >= Level::V8 => stage_patch(ctx, id, key, rest, out),
+        [STAGE_PATCH, rest @ ..] if ctx.level.has(Feature::STAGE_PATCHES) => {
+            stage_patch(ctx, id, key, rest, out)
+        }
         _ => stage_dump(ctx, id, args, out),
     }
 }
@@ -246,7 +248,7 @@ fn stage_key(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) 
 /// A group that has not seen the beginning would keep the keys of an earlier restore, and let that
 /// go on changing them.
 fn join_restore(ctx: &mut WriteContext<'_>, id: u64) {
-    if ctx.level >= Level::V8 && ctx.keyspace.stage_id() < id {
+    if ctx.level.has(Feature::STAGE_PATCHES) && ctx.keyspace.stage_id() < id {
         apply(ctx, &StageChange::Begin(id, 0));
     }
 }

@@ -8,7 +8,7 @@
 
 use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::codec::{Reader, put_bytes};
 
 use super::authority::{MALFORMED, number};
@@ -104,8 +104,10 @@ fn run_steps(
         }
         // No leader has examined the steps, and members of an older build reject unknown ones.
         let step = lookup_logged(args.from(at + 1).before(words));
-        let travels_alone = level < Level::V8 && args.arg(at + 1) == b"_SETTLE";
-        if travels_alone || step.is_ok_and(|it| it.since() > level.max(Level::V7)) {
+        let travels_alone = level.lacks(Feature::HANDOFF_BATCHES) && args.arg(at + 1) == b"_SETTLE";
+        if travels_alone
+            || step.is_ok_and(|it| it.since() > level.max(Feature::LEVEL_7_COMMANDS.level()))
+        {
             return Err(MALFORMED);
         }
         steps.push((at + 1, words));

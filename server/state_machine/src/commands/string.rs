@@ -4,7 +4,7 @@
 //! options that SET and GETEX share. Values that look like integers are stored as such.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_keyspace::{Entry, Expiry, Fenced, NewValue, Object};
 
 use super::comparison::Comparison;
@@ -163,7 +163,7 @@ fn set_with_options(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encode
     // The released level only knows IFEQ.
     if let Some(Condition::Compared(comparison, _)) = options.condition
         && comparison != Comparison::Equal
-        && ctx.level < Level::V6
+        && ctx.level.lacks(Feature::REDIS_8_OPTIONS)
     {
         return Err(CommandError::Syntax);
     }
@@ -201,7 +201,7 @@ fn set_with_options(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encode
         }))),
         None => NewValue::from_arg(args, 2),
     };
-    match ctx.has_passed(expiry) && ctx.level >= Level::V9 {
+    match ctx.has_passed(expiry) && ctx.level.has(Feature::CREATION_AND_REMOVAL_EVENTS) {
         true => _ = ctx.remove(key),
         false => ctx.set(key, value, expiry),
     }

@@ -1,7 +1,7 @@
 //! Commands on several strings: MGET, MSET, MSETNX, MSETEX.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_keyspace::{Expiry, NewValue};
 
 use super::events::AFTER_EXPIRY;
@@ -138,7 +138,7 @@ fn msetex(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     if is_allowed {
         for at in keys {
             ctx.set(args.arg(at), NewValue::from_arg(args, at + 1), expiry);
-            if ctx.level >= Level::V8 {
+            if ctx.level.has(Feature::REDIS_8_EVENTS) {
                 let event = (class::STRING | AFTER_EXPIRY, "set");
                 ctx.counters.key_changes.name_last(args.arg(at), event);
             }

@@ -4,7 +4,7 @@
 //! way; nodes ensure that all groups have the same ones.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_keyspace::Thresholds;
 
 use super::flags::{INTERNAL, READONLY, WRITE};
@@ -44,7 +44,8 @@ fn set(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
     for at in (1..args.len()).step_by(2) {
         let value = args.get(at + 1).ok_or(CommandError::Syntax)?;
         let name = std::str::from_utf8(args.arg(at)).unwrap_or_default();
-        let is_known = ctx.level >= Level::V8 || !Thresholds::is_extended(name);
+        let is_known =
+            ctx.level.has(Feature::EXTENDED_THRESHOLDS) || !Thresholds::is_extended(name);
         if !(thresholds.set(name, parse::integer(value)?) && is_known) {
             return Err(CommandError::Syntax);
         }

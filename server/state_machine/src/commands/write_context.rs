@@ -4,7 +4,7 @@
 
 use bailiwick_authority::authority::Authority;
 use bailiwick_authority::cluster_table::ClusterTable;
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::list::PackLimit;
 use bailiwick_keyspace::{
     AccessClock, Aggregate, Edit, Entry, Expiry, Keyspace, Layout, NewValue, Object, ObjectRef,
@@ -311,7 +311,7 @@ impl WriteContext<'_> {
             self.note(self.database, key, ChangeKind::Changed { is_new, expires });
         } else if is_reencoded {
             self.note_unwatched_edit(key);
-        } else if is_new && self.level >= Level::V9 {
+        } else if is_new && self.level.has(Feature::CREATION_AND_REMOVAL_EVENTS) {
             (self.counters.key_changes).announce(self.database, key, (class::NEW, "new"));
         }
         Ok(result)
@@ -381,7 +381,7 @@ impl WriteContext<'_> {
     /// removed now, since no other change may come before the edit.
     #[inline]
     pub(super) fn prepare_member_undo(&mut self, key: &[u8]) -> bool {
-        let is_wanted = self.is_scripted && self.level >= Level::V8;
+        let is_wanted = self.is_scripted && self.level.has(Feature::TRANSACTION_CALLS);
         if is_wanted {
             self.drop_if_expired(self.database, key);
         }
@@ -433,7 +433,7 @@ impl WriteContext<'_> {
 
     /// Records a change that WATCH ignores, but that reads across groups must notice.
     pub(super) fn note_unwatched_edit(&mut self, key: &[u8]) {
-        if self.level >= Level::V8 {
+        if self.level.has(Feature::TRANSACTION_CALLS) {
             self.keyspace.count_unwatched_edit(self.database, key);
         }
     }

@@ -4,7 +4,7 @@ use bailiwick_authority::authority::Authority;
 use bailiwick_authority::configuration::Configuration;
 use bailiwick_authority::policy::{FEED_DATABASE, Feed};
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::{ConfigurationId, GroupId, Level, LogIndex};
+use bailiwick_ids::{ConfigurationId, Feature, GroupId, LogIndex};
 use bailiwick_keyspace::AccessClock;
 
 use super::execute::PipelineProgress;
@@ -193,12 +193,13 @@ impl<'a> Applier<'a> {
         }
     }
 
-    /// The shortage for which a command is refused. Below [`Level::V6`] only proxied ones are.
+    /// The shortage for which a command is refused. Below level 6 only proxied ones are.
     #[inline]
     pub(super) fn shortage_for(&self, command: &Command) -> Option<Shortage> {
-        self.progress
-            .shortage
-            .filter(|_| command.may_grow() && (self.is_proxied || self.head.level >= Level::V6))
+        self.progress.shortage.filter(|_| {
+            command.may_grow()
+                && (self.is_proxied || self.head.level.has(Feature::LOGGED_MEMORY_REFUSALS))
+        })
     }
 
     /// Creates the context of a writing command, without its random sequence.
@@ -329,7 +330,7 @@ impl<'a> Applier<'a> {
         let is_due = is_wanted || index.0.is_multiple_of(DIGEST_EVERY);
         if takes_digests
             && is_due
-            && self.state.level > Level::V5
+            && self.state.level.has(Feature::STATE_DIGESTS)
             && let Some(digest) = digest::digest(self.state)
         {
             self.state.digests.remember(index, digest);

@@ -42,7 +42,7 @@ mod writer;
 use std::sync::Arc;
 
 use bailiwick_ids::Mark;
-use bailiwick_ids::{ConfigurationId, GroupId, Level, LogIndex};
+use bailiwick_ids::{ConfigurationId, Feature, GroupId, Level, LogIndex};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bailiwick_keyspace::{
     AccessPolicy, CREATION_SLOTS, ClockOffset, Entry, Expiry, Frozen, FrozenKeyspace, Fullness,
@@ -188,7 +188,7 @@ impl FrozenState {
             pages: state
                 .tier
                 .as_ref()
-                .filter(|_| state.level >= Level::V8)
+                .filter(|_| state.level.has(Feature::PAGING))
                 .map(Tier::page_store),
         }
     }
@@ -242,7 +242,7 @@ impl FrozenState {
             }
             out.extend_from_slice(bytes);
         }
-        if self.level > Level::V5 && self.last_entry != Mark::Unknown {
+        if self.level.has(Feature::STATE_DIGESTS) && self.last_entry != Mark::Unknown {
             out.push(LAST_ENTRY);
             out.extend_from_slice(&self.last_entry.to_number().to_le_bytes());
         }
@@ -605,7 +605,7 @@ fn take_head(rest: &mut &[u8], version: u32) -> Result<State, Stop> {
         applied,
         last_entry: Mark::Unknown,
         time_ms,
-        level: Level(version as u8).max(Level::V5),
+        level: Level(version as u8).max(Level::FIRST),
         origins,
         configuration,
         waiters,
@@ -720,7 +720,7 @@ fn read_next(
 fn may_have_pages(state: &State, key: &[u8]) -> bool {
     let takes_all_keys = state.tier.as_deref().is_some_and(Tier::takes_all_keys);
     let rule = state.authority.policies().stores_on_disk(key);
-    state.level >= Level::V8 && rule.unwrap_or(takes_all_keys)
+    state.level.has(Feature::PAGING) && rule.unwrap_or(takes_all_keys)
 }
 
 /// Returns what a state leaves to a value that is being loaded; `None` without a tier.

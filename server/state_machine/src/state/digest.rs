@@ -31,7 +31,7 @@ use std::collections::VecDeque;
 
 use bailiwick_authority::configuration::put_members;
 use bailiwick_authority::policy::Policies;
-use bailiwick_ids::{Level, LogIndex};
+use bailiwick_ids::{Feature, LogIndex};
 use bailiwick_keyspace::codec::put_varint;
 use bailiwick_keyspace::{
     Elements, Entry, ObjectRef, RawString, Sketch, Table, Thresholds, ValueRef,
@@ -137,7 +137,7 @@ pub(super) fn digest(state: &State) -> Option<u64> {
     let round = state.applied.0 / DIGEST_EVERY;
     let keyspace = &state.keyspace;
     let mut collections = Collections {
-        are_apart: state.level >= Level::V8,
+        are_apart: state.level.has(Feature::PAGING),
         round,
         ..Collections::default()
     };

@@ -4,7 +4,7 @@
 //! differ from then on. So the leader accepts nothing that it could not run itself: invalid
 //! proposals, from newer or faulty nodes, are refused, and their clients get an error.
 
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 
 use super::entry::{ItemReader, LoggedItem, with_refusals};
@@ -78,7 +78,7 @@ pub fn refusing_long_replies(
 
 /// The number of databases that an entry may name. From level 8, the group adds those that it lacks.
 pub(super) fn usable_databases(present: usize, level: Level) -> usize {
-    match level >= Level::V8 && present > 0 {
+    match level.has(Feature::GROWING_DATABASES) && present > 0 {
         true => MAX_DATABASES,
         false => present,
     }

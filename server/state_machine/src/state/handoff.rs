@@ -30,7 +30,7 @@ use std::collections::HashMap;
 
 use bailiwick_authority::record::{DISCARD, GONE, put_key_item, put_transferred};
 use bailiwick_frame::RequestBuf;
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::{Entry, Table, TimeShift, Unreadable};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -86,12 +86,17 @@ impl Exported {
     }
 
     fn has_receiver_of_level_8(&self) -> bool {
-        self.receiver_level >= Some(Level::V8)
+        self.receiver_level
+            .is_some_and(|it| it.has(Feature::GUARDED_HANDOFFS))
     }
 
     /// Fails the export if an older build at the receiver would refuse or misread this value.
     fn check_level(&mut self, entry: &Entry) {
-        if self.receiver_level.is_some_and(|it| it < Level::V8) && needs_level_8(entry) {
+        if self
+            .receiver_level
+            .is_some_and(|it| it.lacks(Feature::GUARDED_HANDOFFS))
+            && needs_level_8(entry)
+        {
             self.failure = Some(TOO_NEW);
         }
     }
@@ -178,7 +183,9 @@ impl State {
     /// It gets one anyway, since it cannot tell its number, and might take keys for shadow keys.
     #[must_use]
     pub fn label_chunk(&self, prefix: &[u8], mut chunk: Vec<u8>) -> Vec<u8> {
-        if self.level >= Level::V8 && self.keyspace.partition_tables(prefix).len() > 1 {
+        if self.level.has(Feature::GROWING_DATABASES)
+            && self.keyspace.partition_tables(prefix).len() > 1
+        {
             chunk.splice(..0, self.keyspace.databases_label());
         }
         chunk

@@ -40,7 +40,7 @@ use std::sync::Arc;
 
 use bailiwick_frame::Args;
 use bailiwick_ids::Mark;
-use bailiwick_ids::{GroupId, Level, LogIndex};
+use bailiwick_ids::{Feature, GroupId, Level, LogIndex};
 use bailiwick_keyspace::{AccessClock, Keyspace};
 
 pub use bailiwick_authority::record::MovedKey;
@@ -145,7 +145,7 @@ fn empty_keyspace(databases: usize, seed: u64, authority: &Authority) -> Keyspac
     keyspace
 }
 
-/// Like [`State::not_served`], by the rules of this level. Below [`Level::V6`] a command
+/// Like [`State::not_served`], by the rules of this level. Below level 6 a command
 /// about all keys runs on those that the group has, and waits only while some are frozen.
 #[inline(always)]
 fn not_served_by(
@@ -171,7 +171,7 @@ fn not_served_by_part(
     if command.keys.are_hidden_at(level, args) {
         return None;
     }
-    if level >= Level::V6 && command.concerns_all_keys() {
+    if level.has(Feature::WHOLE_KEYSPACE_CHECK) && command.concerns_all_keys() {
         return Some(NotServed::Gone {
             prefix: Vec::new(),
             group: None,
@@ -197,7 +197,7 @@ impl State {
             applied: LogIndex(0),
             last_entry: Mark::Unknown,
             time_ms: 0,
-            level: Level::V5,
+            level: Level::FIRST,
             origins: Origins::default(),
             configuration: None,
             waiters: Waiters::default(),

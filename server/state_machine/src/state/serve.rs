@@ -11,12 +11,12 @@
 //! there. While a key is frozen its waiters wait.
 //!
 //! **Limits.** Every replica makes the replies of all waiters, and one entry of a stream can go to
-//! any number of them. From [`Level::V7`] on, a step makes only so many bytes of replies. Waiters
+//! any number of them. From level 7 on, a step makes only so many bytes of replies. Waiters
 //! beyond that are dismissed, too: their requests come again, under the limits of their own nodes.
 
 use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_keyspace::AccessClock;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 
@@ -72,7 +72,7 @@ impl Applier<'_> {
             self.dismiss_unserved();
             self.state.keyspace.awaited.note_all();
         }
-        let mut left_bytes = match self.head.level >= Level::V7 {
+        let mut left_bytes = match self.head.level.has(Feature::MEMORY_BUDGETS) {
             true => STEP_BYTES,
             false => usize::MAX,
         };
@@ -119,7 +119,7 @@ impl Applier<'_> {
             return self.state.waiters.dismiss(id, awaited);
         }
         // A read can be made again, whereas a write has taken what it replies with.
-        let is_repeatable = !command.is_write() && self.head.level >= Level::V7;
+        let is_repeatable = !command.is_write() && self.head.level.has(Feature::MEMORY_BUDGETS);
         let room = match is_repeatable {
             true => *left_bytes,
             false => ReplyLimits::default().each_bytes,

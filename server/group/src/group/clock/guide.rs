@@ -1,7 +1,7 @@
 //! [`Guide`]: what this node's own clocks say about a group's steady time.
 
 use bailiwick_keyspace::ClockOffset;
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_replication::steady_clock::{ClockReadings, STEP_MS, SteadyClock};
 use bailiwick_state_machine::state::State;
 
@@ -28,7 +28,7 @@ impl KnownTime {
         Self {
             time_ms: state.time_ms,
             offset: state.keyspace.clock_offset,
-            follows_steps: state.level < Level::V8,
+            follows_steps: state.level.lacks(Feature::STEADY_TIME),
         }
     }
 

@@ -12,7 +12,7 @@ use bailiwick_authority::transactions::Key;
 use bailiwick_frame::{RequestBuf, Splices};
 use bailiwick_keyspace::{AccessClock, ClockOffset};
 use bailiwick_replication::consensus::Member;
-use bailiwick_replication::{ConfigurationId, GroupId, Level, LogIndex};
+use bailiwick_replication::{ConfigurationId, Feature, GroupId, Level, LogIndex};
 use bailiwick_state_machine::commands::Shortage;
 use bailiwick_state_machine::state::{
     EntryBytes, EntryHead, EntryWriter, MAX_DATABASES, Origin, ProposalWriter, State,
@@ -182,7 +182,7 @@ impl EntryBuilder {
         let (origin, sequence, floor) = draft.own;
         let mut own = writer.proposal(origin, sequence, floor);
         // A seal is the only item of its entry, and changes no key.
-        let may_lead = head.level >= Level::V7 && draft.housekeeping.seal.is_none();
+        let may_lead = head.level.has(Feature::CAUSAL_CLOCK) && draft.housekeeping.seal.is_none();
         if let Some(clock) = shared.hooks.causal_clock.filter(|_| may_lead)
             && let lead_ms @ 1.. = joint_moment_ms
                 .unwrap_or_else(|| clock.moment_at(head.time_ms))
@@ -204,14 +204,17 @@ impl EntryBuilder {
         let has_work = own.items() > idle_items;
         if room.short {
             match shared.shortage() {
-                Shortage::TierDisk if head.level >= Level::V8 => own.tier_full(),
+                Shortage::TierDisk if head.level.has(Feature::PAGING) => own.tier_full(),
                 _ => own.refuse_growth(),
             }
         }
-        if let Some(budget) = room.budget.filter(|_| head.level >= Level::V7) {
+        if let Some(budget) = room
+            .budget
+            .filter(|_| head.level.has(Feature::MEMORY_BUDGETS))
+        {
             own.budget(budget);
         }
-        if head.level >= Level::V8
+        if head.level.has(Feature::PAGING)
             && draft.housekeeping.seal.is_none()
             && let Some(node) = shared.choose_reporter(group)
         {

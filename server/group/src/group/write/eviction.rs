@@ -7,7 +7,7 @@
 use bailiwick_authority::policy::Feed;
 use bailiwick_authority::transactions::Key;
 use bailiwick_keyspace::{AccessClock, Entry, Sampler};
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_state_machine::commands::MemoryBudget;
 use bailiwick_state_machine::state::State;
 
@@ -82,7 +82,7 @@ pub fn make_room(
     room.budget = Some(MemoryBudget {
         growth_bytes: peak_bytes.saturating_sub(bytes),
         script_bytes: tuning.script_bytes(),
-        is_tiered: tuning.is_tiered && state.level >= Level::V8,
+        is_tiered: tuning.is_tiered && state.level.has(Feature::PAGING),
     });
     room
 }

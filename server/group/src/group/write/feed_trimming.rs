@@ -10,7 +10,7 @@ use bailiwick_authority::policy::FEED_DATABASE;
 use bailiwick_frame::RequestBuf;
 use bailiwick_keyspace::stream::Stream;
 use bailiwick_keyspace::{Aggregate, Entry, Object, ValueRef};
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_state_machine::state::State;
 use parking_lot::Mutex;
 
@@ -89,7 +89,9 @@ impl TrimmedSize {
         now_ns: u64,
     ) -> Option<Self> {
         let prefix = scope.unwrap_or_default();
-        if state.level < Level::V8 || !state.authority.policies().has_feed_streams_under(prefix) {
+        if state.level.lacks(Feature::FEED_SIZES)
+            || !state.authority.policies().has_feed_streams_under(prefix)
+        {
             return None;
         }
         let names = state.authority.feed_streams_under(prefix);
@@ -148,7 +150,7 @@ impl FeedTrimmer {
     ) -> Vec<FeedTrim> {
         let head = excess.scope.unwrap_or_default();
         if excess.bytes == 0
-            || state.level < Level::V8
+            || state.level.lacks(Feature::FEED_SIZES)
             || state.upstream.is_following()
             || !state.authority.policies().has_feed_streams_under(head)
         {

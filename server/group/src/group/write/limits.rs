@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bailiwick_keyspace::{AccessClock, AccountSampler, Entry, Fullness, KeyHash};
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_state_machine::state::State;
 
 use super::eviction::{MAX_MISSES, MAX_VICTIMS, Victim, may_evict, priority};
@@ -214,7 +214,9 @@ impl LimitKeeper {
 fn next_mark(state: &State, name: &[u8]) -> Option<Fullness> {
     let ledger = &state.keyspace.ledger;
     let limit_bytes = state.authority.policies().memory_limits().named(name)?.rule;
-    let account = ledger.account(name).filter(|_| state.level >= Level::V8)?;
+    let account = ledger
+        .account(name)
+        .filter(|_| state.level.has(Feature::OVERDRAWN_PREFIXES))?;
     Some(account.fullness(limit_bytes))
 }
 
@@ -223,7 +225,7 @@ fn next_mark(state: &State, name: &[u8]) -> Option<Fullness> {
 #[must_use]
 pub fn evictable_fraction(state: &State, prefix: &[u8], seed: u64) -> Option<f64> {
     let eviction = state.authority.policies().eviction(prefix)?;
-    if eviction == Eviction::None || state.level < Level::V8 {
+    if eviction == Eviction::None || state.level.lacks(Feature::OVERDRAWN_PREFIXES) {
         return None;
     }
     let usage = state.keyspace.ledger.account(prefix)?.usage;

@@ -8,7 +8,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use bailiwick_replication::{Level, NodeId};
+use bailiwick_replication::{Feature, NodeId};
 use bailiwick_state_machine::state::{PROXIED, proposals_of};
 use bytes::Bytes;
 
@@ -183,7 +183,10 @@ fn is_applied(shared: &Shared, notice: &TraceNotice) -> bool {
 impl Host {
     /// Sends a notice ahead of the requests that it concerns, unless the node is too old for it.
     pub fn send_trace_notice(&self, to: NodeId, notice: &TraceNotice) {
-        if let Some(hello) = self.linked(to).filter(|it| it.level > Level::V5) {
+        if let Some(hello) = self
+            .linked(to)
+            .filter(|it| it.level.has(Feature::TRACE_NOTICES))
+        {
             let frame = Service::Trace.frame(notice.encode());
             self.links.send_in(hello.session, to, frame);
         }

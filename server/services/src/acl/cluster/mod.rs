@@ -16,7 +16,7 @@ use bailiwick_authority::cluster_table::ClusterTable;
 use bailiwick_cluster::NodeCore;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::service::Service;
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_replication::steady_clock::steady_ms;
 use bailiwick_settings::clock;
 use bailiwick_state_machine::acl::DEFAULT_USER;
@@ -33,7 +33,7 @@ pub static KIND: TableKind = TableKind {
     task: "users-file",
     file: "USERS",
     service: Service::Users,
-    level: Level::V6,
+    level: Feature::CLUSTER_USERS.level(),
     command: b"_SETUSERS",
     of_root: |state| &state.users,
 };

@@ -15,7 +15,7 @@ use bailiwick_backup::layout::StreamId;
 use bailiwick_cluster::NodeCore;
 use bailiwick_control::open::OpenSettings;
 use bailiwick_group::group::ROOT_GROUP;
-use bailiwick_replication::{Level, NodeId};
+use bailiwick_replication::{Feature, NodeId};
 use bailiwick_state_machine::acl::Rules;
 
 use super::BackupReport;
@@ -64,7 +64,7 @@ impl ClusterActivity {
         rest: Duration,
         report: &mut BackupReport,
     ) -> bool {
-        report.is_active = core.upgrade.level.get() < Level::V8
+        report.is_active = core.upgrade.level.get().lacks(Feature::BACKUP_COORDINATION)
             || self.changed_at.is_none_or(|it| it.elapsed() < ACTIVE_FOR);
         // An active node does not ask, so it cannot tell who stays silent.
         let earlier = std::mem::take(&mut self.silent_since);

@@ -11,7 +11,7 @@ use bailiwick_backup::layout::UploaderId;
 use bailiwick_backup::upload::{NodeDirectories, Uploaders};
 use bailiwick_cluster::NodeCore;
 use bailiwick_replication::link::LinkStatus;
-use bailiwick_replication::{Level, NodeId};
+use bailiwick_replication::{Feature, NodeId};
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -73,7 +73,10 @@ impl UploaderIdentity {
     /// be called regularly.
     pub(super) fn has_met_earlier_version(&self) -> bool {
         let mut met = self.earlier_version_met.lock();
-        let is_earlier = |link: &LinkStatus| link.build.is_some_and(|(_, it)| it < Level::V8);
+        let is_earlier = |link: &LinkStatus| {
+            link.build
+                .is_some_and(|(_, it)| it.lacks(Feature::BACKUP_COORDINATION))
+        };
         if self.links().iter().any(is_earlier) {
             *met = Some(Instant::now());
         }

@@ -11,7 +11,7 @@ use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::remote::RemoteRequest;
 use bailiwick_frame::{Protocol, ReplyRef};
 use bailiwick_group::group::ROOT_GROUP;
-use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_replication::{Feature, GroupId, NodeId};
 use bailiwick_runtime::threads;
 use parking_lot::Mutex;
 
@@ -108,7 +108,7 @@ impl PeerReports {
         // An earlier version does not know the request.
         let can_be_called = |node: &NodeId| {
             let link = core.host().and_then(|it| it.linked(*node));
-            link.is_some_and(|it| it.level >= Level::V8)
+            link.is_some_and(|it| it.level.has(Feature::BACKUP_COORDINATION))
         };
         let uploads = |peer: &PeerReport| {
             let reports = peer.last.iter().filter(|(_, it)| it.targets == targets);

@@ -16,7 +16,7 @@ use bailiwick_backup::upload::{
 };
 use bailiwick_backup::{BackupKey, Error, Repository};
 use bailiwick_cluster::NodeCore;
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_runtime::{threads, wait};
 use bailiwick_settings::config::BackupSettings;
 use parking_lot::Mutex;
@@ -190,7 +190,11 @@ impl UploadSetup {
 
     /// Until the upgrade is finished, the previous version has to be able to read the backup.
     fn shares_heads(&self) -> bool {
-        self.core.upgrade.level.get() >= Level::V8
+        self.core
+            .upgrade
+            .level
+            .get()
+            .has(Feature::BACKUP_COORDINATION)
     }
 
     pub(super) fn repositories(&self) -> impl Iterator<Item = &Repository> {

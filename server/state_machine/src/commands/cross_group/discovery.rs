@@ -8,7 +8,7 @@ use std::iter::once;
 use bailiwick_authority::authority::Place;
 use bailiwick_authority::transactions::{PartReport, WriteSet};
 use bailiwick_frame::{Encoder, RequestBuf};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 
 use super::part::ParsedPart;
 use super::scope::Deviation;
@@ -99,7 +99,7 @@ pub(super) fn run_decisive(
                 )
         };
         found.extend(missing.iter().filter(|key| is_free(key)).cloned());
-        if ctx.level >= Level::V8 {
+        if ctx.level.has(Feature::TRANSACTION_CALLS) {
             (authority.transactions).overtake(found.iter().map(|key| &**key), priority);
         }
         // A further run could only find more keys, and a rehearsal does that outside the log.

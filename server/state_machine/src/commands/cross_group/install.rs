@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use bailiwick_authority::authority::Place;
 use bailiwick_authority::transactions::{DatabaseChange, KeyWrite, PreparedEffects, WriteSet};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_keyspace::codec::{Reader, put_bytes, put_varint};
 use bailiwick_keyspace::{Entry, Expiry, LOOK_AHEAD, NewValue};
 
@@ -165,7 +165,9 @@ fn write_key(ctx: &mut WriteContext<'_>, write: &KeyWrite, repeated: Option<&Pre
             };
             ctx.keyspace.put(database, key, entry, access);
         }
-        (None, None) if ctx.level >= Level::V8 => ctx.keyspace.note_transient(database, key),
+        (None, None) if ctx.level.has(Feature::TRANSACTION_CALLS) => {
+            ctx.keyspace.note_transient(database, key)
+        }
         (None, _) => drop(ctx.keyspace.remove(database, key)),
     }
     ctx.note_changes(1);

@@ -2,7 +2,7 @@
 
 use bailiwick_authority::record::{GONE, put_key_item};
 use bailiwick_authority::transactions::{Loan, LoanClock, WriteSet};
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::{Entry, ObjectRef, ValueRef};
 
 use crate::commands::{CommandError, Outcome};
@@ -28,7 +28,7 @@ fn has_new_value(set: &WriteSet) -> bool {
 
 /// Marks a loan that needs level 8 with a deletion, which every build refuses below that level.
 pub(super) fn mark_loan(values: &WriteSet, level: Level, encoded: &mut Vec<u8>) {
-    if level >= Level::V8 && has_new_value(values) {
+    if level.has(Feature::TRANSACTION_CALLS) && has_new_value(values) {
         put_key_item(GONE, 0, b"", encoded);
     }
 }
@@ -36,7 +36,10 @@ pub(super) fn mark_loan(values: &WriteSet, level: Level, encoded: &mut Vec<u8>) 
 /// Refuses changes that their lender cannot take. Only lenders of level 8 send their clock.
 pub(super) fn check_changes(changes: &[WriteSet], loans: &[Loan<'_>], level: Level) -> Outcome {
     for (set, loan) in changes.iter().zip(loans) {
-        if level >= Level::V8 && LoanClock::of_loan(loan.values).is_none() && has_new_value(set) {
+        if level.has(Feature::TRANSACTION_CALLS)
+            && LoanClock::of_loan(loan.values).is_none()
+            && has_new_value(set)
+        {
             return Err(TOO_NEW);
         }
     }

@@ -43,7 +43,7 @@ mod whole_group;
 use std::collections::BTreeSet;
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::{GroupId, Level};
+use bailiwick_ids::{Feature, GroupId, Level};
 use bailiwick_keyspace::{Entry, Keyspace};
 use bytes::Bytes;
 
@@ -329,7 +329,7 @@ fn obstacle<'a>(
     if part.is_written_after_pin(part.keys.iter(), transactions, ctx.keyspace, ctx.now_ms) {
         return Ok(Some(PartReport::Aborted));
     }
-    if ctx.level >= Level::V8 {
+    if ctx.level.has(Feature::TRANSACTION_CALLS) {
         transactions.overtake(part.keys.iter(), priority);
     }
     if part.lacks_shift(&ctx.reader()) {
@@ -349,7 +349,7 @@ fn due_ms(ctx: &WriteContext<'_>, part: &ParsedPart<'_>) -> i64 {
 /// The end of a reservation that is made now. An attempt with more patience takes longer to come back.
 fn reserved_until_ms(ctx: &WriteContext<'_>, patience_ms: u64) -> i64 {
     let usual_ms = ctx.now_ms + RESERVED_MS;
-    match ctx.level >= Level::V8 {
+    match ctx.level.has(Feature::TRANSACTION_CALLS) {
         true => usual_ms.max(ctx.now_ms.saturating_add_unsigned(patience_ms)),
         false => usual_ms,
     }
@@ -410,7 +410,7 @@ fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
             values: &values,
             versions: 0,
             lacks_memory: ctx.lacks_memory,
-            has_blocked_move: ctx.level >= Level::V8
+            has_blocked_move: ctx.level.has(Feature::TRANSACTION_CALLS)
                 && ctx.waiters.has_moves()
                 && (part.keys.iter()).any(|key| ctx.waiters.ties_to_others(key, |_| false)),
             replies,

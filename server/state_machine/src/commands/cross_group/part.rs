@@ -8,7 +8,7 @@ use bailiwick_authority::transactions::{
     TransactionPart, Transactions, WriteSet, max_loan_bytes,
 };
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::{Entry, Keyspace, Stamp, TimeShift};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -66,7 +66,7 @@ impl<'a> ParsedPart<'a> {
         };
         let (keys, mut steps) = (take(count)?, Vec::with_capacity(head.steps.len()));
         if let Some(marks) = head.batch
-            && (level < Level::V8
+            && (level.lacks(Feature::TRANSACTION_BATCHES)
                 || head.whole_group.is_some()
                 || marks.steps.len() != head.steps.len()
                 || marks.keys.len() != keys.len())
@@ -113,7 +113,8 @@ impl<'a> ParsedPart<'a> {
         if database_count > usable_databases(keyspace, level) {
             return Err(CommandError::DatabaseOutOfRange);
         }
-        if head.lent > keys.len() || head.calls.is_some() && level < Level::V8 {
+        if head.lent > keys.len() || head.calls.is_some() && level.lacks(Feature::TRANSACTION_CALLS)
+        {
             return Err(MALFORMED);
         }
         let databases = head.database.map_or(0..database_count, |it| it..it + 1);
@@ -135,7 +136,8 @@ impl<'a> ParsedPart<'a> {
 
     /// Whether its steps load or remove scripts or libraries, which have no scratch copy.
     pub(super) fn changes_scripts(&self, level: Level) -> bool {
-        level >= Level::V8 && self.steps.iter().any(|it| it.command.changes_scripts())
+        level.has(Feature::SCRIPT_CHANGES_ACROSS_GROUPS)
+            && self.steps.iter().any(|it| it.command.changes_scripts())
     }
 
     /// Whether it is part of a lone transaction, and has [many keys](MANY_KEYS) of any groups.
@@ -420,7 +422,7 @@ impl<'a> ParsedPart<'a> {
 }
 
 fn loan_clock(ctx: &ReadContext<'_>) -> Option<LoanClock> {
-    (ctx.level >= Level::V8).then_some(LoanClock {
+    (ctx.level.has(Feature::STEADY_TIME)).then_some(LoanClock {
         steady_ms: ctx.now_ms,
         offset: ctx.keyspace.clock_offset,
     })
@@ -429,7 +431,7 @@ fn loan_clock(ctx: &ReadContext<'_>) -> Option<LoanClock> {
 /// The number of databases that a transaction may name. From level 8, a group that has missed an
 /// increase adds those that it lacks.
 pub(super) fn usable_databases(keyspace: &Keyspace, level: Level) -> usize {
-    match level >= Level::V8 {
+    match level.has(Feature::GROWING_DATABASES) {
         true => Keyspace::MAX_DATABASES,
         false => keyspace.databases(),
     }

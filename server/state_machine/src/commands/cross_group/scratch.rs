@@ -11,7 +11,7 @@ use bailiwick_authority::transactions::{
     BatchMarks, CallReply, DatabaseChange, KeyWrite, PreparedEffects, TimePin, WriteSet,
 };
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::{GroupId, Level};
+use bailiwick_ids::{Feature, GroupId, Level};
 use bailiwick_keyspace::{
     AccessClock, Entry, Expiry, Keyspace, LOOK_AHEAD, NewValue, Object, Stamp, TimeShift,
 };
@@ -160,7 +160,7 @@ impl<'a> Scratch<'a> {
                         );
                     }
                     // See `levels::mark_loan`.
-                    None if ctx.level < Level::V8 => return Err(TOO_NEW),
+                    None if ctx.level.lacks(Feature::TRANSACTION_CALLS) => return Err(TOO_NEW),
                     None => {}
                 }
             }
@@ -409,7 +409,7 @@ impl<'a> Scratch<'a> {
         }
         // After a swap, the group and the loans have their keys in other databases.
         let has_swap = (own.databases.iter()).any(|it| matches!(it, DatabaseChange::Swap(..)));
-        if level >= Level::V8 && !has_swap {
+        if level.has(Feature::TRANSACTION_CALLS) && !has_swap {
             // The removal of an absent key then says that it was created, which its watchers have to notice.
             let lent = self.borrowed.iter().flatten();
             let lent = LazyCell::new(|| {

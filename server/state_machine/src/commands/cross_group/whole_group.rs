@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use bailiwick_authority::transactions::DatabaseChange;
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::Keyspace;
 
 use super::part::PartStep;
@@ -30,7 +30,7 @@ pub fn needs_whole_groups(command: &Command) -> bool {
 
 /// Begins to note the keys that are written in a scratch keyspace. The part bounds their number.
 pub(super) fn track_written(scratch: &mut Keyspace, level: Level) {
-    match level >= Level::V8 {
+    match level.has(Feature::TRANSACTION_CALLS) {
         true => scratch.track_all_changes(),
         false => drop(scratch.track_changes(b"")),
     }
@@ -132,8 +132,12 @@ impl<'a> WholeGroup<'a> {
         }
         let follow = |(database, key): (usize, Box<[u8]>)| match change {
             // From level 8 a cleared key stays, since the watchers of an absent one have to notice it.
-            DatabaseChange::ClearAll if level < Level::V8 => None,
-            DatabaseChange::Clear(cleared) if database == cleared && level < Level::V8 => None,
+            DatabaseChange::ClearAll if level.lacks(Feature::TRANSACTION_CALLS) => None,
+            DatabaseChange::Clear(cleared)
+                if database == cleared && level.lacks(Feature::TRANSACTION_CALLS) =>
+            {
+                None
+            }
             DatabaseChange::Swap(first, second) if database == first => Some((second, key)),
             DatabaseChange::Swap(first, second) if database == second => Some((first, key)),
             _ => Some((database, key)),

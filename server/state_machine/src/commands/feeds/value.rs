@@ -1,7 +1,7 @@
 //! [`NewState`]: what an entry of a feed with `VALUES` says about its key.
 
 use bailiwick_authority::record::put_record_within;
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_keyspace::{Entry, Stamp, TimeShift, catch_damage, rdb};
 
 use crate::commands::{StringRef, WriteContext};
@@ -75,7 +75,7 @@ fn dump_within(ctx: &WriteContext<'_>, entry: &Entry, max_bytes: usize) -> Optio
         version: rdb::FIELD_EXPIRY_VERSION,
         form: Some(rdb::ListpackForm::of(&ctx.keyspace.thresholds)),
     };
-    let dump = match ctx.level >= Level::V8 {
+    let dump = match ctx.level.has(Feature::STEADY_TIME) {
         true => recipient.dump(&TimeShift(ctx.keyspace.clock_offset.0).entry(entry), 0),
         false => rdb::dump(entry),
     };

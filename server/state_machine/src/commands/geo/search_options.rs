@@ -1,7 +1,7 @@
 //! The arguments of GEOSEARCH, GEOSEARCHSTORE and the older GEORADIUS family.
 
 use bailiwick_frame::Args;
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::SortedSetRef;
 
 use super::position::Position;
@@ -220,7 +220,11 @@ impl<'a> GeoRequest<'a> {
         let is_first = self.origin.is_none() && self.extent.is_none();
         match () {
             () if matches!(self.extent, Some(Extent::Polygon(_))) => Err(CommandError::Syntax),
-            () if is("bypolygon") && behind >= 2 && is_first && self.level >= Level::V7 => {
+            () if is("bypolygon")
+                && behind >= 2
+                && is_first
+                && self.level.has(Feature::REDIS_8_REPLIES) =>
+            {
                 self.set_polygon(args, at + 1)
             }
             () if is("frommember") && behind >= 1 && !is_around_position => {

@@ -12,7 +12,7 @@ mod sketch;
 use std::borrow::Cow;
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_keyspace::{RawString, Threshold};
 use registers::Corrupted;
 use sketch::Values;
@@ -139,7 +139,7 @@ fn find<'c>(ctx: &'c WriteContext<'_>, key: &[u8]) -> Result<Option<Cow<'c, [u8]
 /// Like [`find`], but publishes an event if the key is absent.
 fn read<'c>(ctx: &'c WriteContext<'_>, key: &[u8]) -> Result<Option<Cow<'c, [u8]>>, CommandError> {
     let found = find(ctx, key)?;
-    if found.is_none() && ctx.level >= Level::V8 {
+    if found.is_none() && ctx.level.has(Feature::REDIS_8_EVENTS) {
         ctx.note(ctx.database, key, ChangeKind::Missed);
     }
     Ok(found)
@@ -157,7 +157,7 @@ fn edit<R>(
 /// Publishes no event for the change just made, which has left the registers as they were. As in
 /// Redis, WATCH and client tracking still notice it.
 fn suppress_event(ctx: &WriteContext<'_>, key: &[u8]) {
-    if ctx.level >= Level::V8 {
+    if ctx.level.has(Feature::REDIS_8_EVENTS) {
         ctx.counters.key_changes.name_last(key, (0, ""));
     }
 }

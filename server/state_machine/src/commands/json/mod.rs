@@ -14,7 +14,7 @@ pub(super) mod set;
 mod tests;
 
 use bailiwick_frame::Args;
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_json::{
     Document, DocumentRef, Editor, JsonError, Kind, Node, Path, Place, Printer, Results, Style,
     Work,
@@ -167,8 +167,8 @@ fn document_of(entry: Option<&Entry>) -> Result<Option<DocumentRef<'_>>, Command
 #[inline]
 fn metered<R>(counters: &Counters, level: Level, bytes: usize, run: impl FnOnce(&Work) -> R) -> R {
     let mut work = Work::for_bytes(bytes);
-    work.matches_bare_names = level < Level::V8;
-    work.divides_strings = level >= Level::V8;
+    work.matches_bare_names = level.lacks(Feature::VALKEY_9_VALUES);
+    work.divides_strings = level.has(Feature::VALKEY_9_VALUES);
     let result = run(&work);
     counters.work.set(work.spent());
     result

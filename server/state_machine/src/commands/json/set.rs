@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_json::{Condition, Document, Editor, JsonError, Node, Path, Precision, Text, Work};
 
 use super::{
@@ -103,7 +103,7 @@ fn options(args: Args<'_>, takes_precision: bool) -> Result<JsonSetOptions, Comm
 }
 
 fn set(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let options = options(args, ctx.level >= Level::V8)?;
+    let options = options(args, ctx.level.has(Feature::VALKEY_9_VALUES))?;
     let (path, condition) = (args.arg(2), options.condition);
     let exists = document_of(ctx.peek(args.arg(1)))?.is_some();
     let mut value = Text::parse(args.arg(3))?;
@@ -144,7 +144,7 @@ fn set_root(
     if !Path::is_root(args.arg(2)) {
         return Err(NOT_AT_ROOT);
     }
-    let document = Document::new(value, ctx.level >= Level::V8);
+    let document = Document::new(value, ctx.level.has(Feature::VALKEY_9_VALUES));
     GrowthRoom::of(ctx, args).claim(ctx, document.view().text_len())?;
     store(ctx, args.arg(1), document)?;
     confirm(true, out)

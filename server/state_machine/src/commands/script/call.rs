@@ -17,7 +17,7 @@
 use bailiwick_authority::authority::{Authority, NotServed, Place};
 use bailiwick_authority::transactions::KeyCall;
 use bailiwick_frame::{Args, Encoder, KnownError, Protocol};
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 
 use super::context::{Access, Ended, ScriptContext};
 use super::node_calls::{answer_to, belongs_into_log, end_by_question, is_debug, run_node_command};
@@ -59,7 +59,7 @@ const MEASURED_SLACK_BYTES: usize = 128;
 static REPEATING_WRITES: &[&str] = &["sort", "hgetex", "xclaim", "xreadgroup"];
 const REPEATED_BYTES: usize = 64 << 20;
 
-/// Commands that scripts may call only since [`Level::V6`], as container and name.
+/// Commands that scripts may call only since level 6, as container and name.
 static REFUSED_BEFORE: &[(&str, &str)] = &[
     ("object", "freq"),
     ("object", "idletime"),
@@ -187,7 +187,7 @@ fn execute_call(
         return Err(Failure::End);
     }
     // A script that went on without this reply would lose the jobs that it has taken.
-    if running.level >= Level::V9
+    if running.level.has(Feature::REPLY_BUDGETS)
         && running.input.calls.is_none()
         && (outcome.as_ref()).is_err_and(|it| *it == CALL_REPLY_TOO_LONG || *it == REPLY_LEFT_OUT)
     {
@@ -214,8 +214,10 @@ fn admitted(
     if running.level < command.since() {
         return Err(UNKNOWN);
     }
-    let is_released = running.level < Level::V6;
-    if running.level < Level::V8 && !released::takes(&command, args.len(), running.level) {
+    let is_released = running.level.lacks(Feature::SCRIPT_API_7_2);
+    if running.level.lacks(Feature::LEVEL_8_COMMANDS)
+        && !released::takes(&command, args.len(), running.level)
+    {
         return Err(WRONG_ARITY);
     }
     if let Some(limits) = running.input.limits {
@@ -252,7 +254,7 @@ fn check_allowed(
     command: &Command,
     args: Args<'_>,
 ) -> Result<(), CommandError> {
-    let is_released = running.level < Level::V6;
+    let is_released = running.level.lacks(Feature::SCRIPT_API_7_2);
     let name = (command.parent, command.name);
     let is_refused = match is_released {
         true => command.has(Flag::Noscript) || REFUSED_BEFORE.contains(&name),
@@ -267,7 +269,7 @@ fn check_allowed(
     if command.has(Flag::Denyoom) && !running.may_grow {
         return Err(CommandError::OUT_OF_MEMORY);
     }
-    if running.level < Level::V7 && asks_to_wait(command, args) {
+    if running.level.lacks(Feature::SCRIPT_API_8) && asks_to_wait(command, args) {
         return Err(no_waiting(args.arg(0)));
     }
     Ok(())
@@ -294,7 +296,8 @@ fn known(args: Args<'_>) -> Result<CommandRef, CommandError> {
 /// Whether builds of this level do not know the command, and so would not check its arity either.
 fn is_too_new(args: Args<'_>, level: Level) -> bool {
     let is_newer = |name| levels::is_newer(name, args.get(1), level);
-    level < Level::V7 && released::lacks(args, level) || args.get(0).is_some_and(is_newer)
+    level.lacks(Feature::LEVEL_7_COMMANDS) && released::lacks(args, level)
+        || args.get(0).is_some_and(is_newer)
 }
 
 fn is_unknown(error: &CommandError) -> bool {
@@ -322,7 +325,7 @@ fn end_by_keys(
     {
         return Ok(None);
     }
-    if running.level >= Level::V8 && is_listing(command) {
+    if running.level.has(Feature::TRANSACTION_CALLS) && is_listing(command) {
         match scope {
             None => {
                 return Ok(Some(Ended::NotServed(NotServed::Scattered {
@@ -337,27 +340,33 @@ fn end_by_keys(
     if command.keys == Keys::None {
         // A script can store the text, so it belongs to the level. " script: ..." is appended to it.
         let name = command.name;
-        return Err(CommandError::composed(match running.level >= Level::V9 {
-            true => format!(
-                "ERR '{name}' is not allowed in scripts while keys are in several groups; send it as a \
+        return Err(CommandError::composed(
+            match running.level.has(Feature::UNDECLARED_KEY_ADVICE) {
+                true => format!(
+                    "ERR '{name}' is not allowed in scripts while keys are in several groups; send it as a \
                  command of its own, or in MULTI."
-            ),
-            false => {
-                format!("ERR '{name}' concerns the keys of all groups, of which a script sees one")
-            }
-        }));
+                ),
+                false => {
+                    format!(
+                        "ERR '{name}' concerns the keys of all groups, of which a script sees one"
+                    )
+                }
+            },
+        ));
     }
     let mut keys = command.keys.indexes(args).map(|index| args.arg(index));
     if let Some(scope) = scope {
         return Ok((!scope.admits_keys(command, args)).then_some(Ended::Several));
     }
     Ok(match not_served_of(authority, command, args) {
-        Some(NotServed::Gone { .. }) if running.is_at_home && running.level < Level::V7 => {
+        Some(NotServed::Gone { .. })
+            if running.is_at_home && running.level.lacks(Feature::TRANSACTIONS_ACROSS_GROUPS) =>
+        {
             Some(Ended::Several)
         }
         // Otherwise the script may belong to that other group as a whole.
         Some(NotServed::Gone { .. })
-            if running.level >= Level::V7
+            if running.level.has(Feature::TRANSACTIONS_ACROSS_GROUPS)
                 && (running.is_at_home
                     || command
                         .keys
@@ -478,8 +487,8 @@ fn run_bounded(
     reply: &mut Vec<u8>,
 ) -> Result<(), CommandError> {
     let is_logged = matches!(running.access, Access::Write(_));
-    let read_bytes =
-        (!is_logged || running.level >= Level::V7).then(|| running.input.memory().text_bytes());
+    let read_bytes = (!is_logged || running.level.has(Feature::MEMORY_BUDGETS))
+        .then(|| running.input.memory().text_bytes());
     let (chance, protocol) = (running.chance.get(), running.protocol);
     bound_reply(command, read_bytes, protocol, reply, |out| {
         running.chance.set(chance);

@@ -1,7 +1,7 @@
 //! EVAL, EVALSHA, their read-only forms, and SCRIPT.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::{GroupId, Level};
+use bailiwick_ids::{Feature, GroupId, Level};
 use bailiwick_lua::Call;
 use bailiwick_lua::Job;
 use bailiwick_lua::flags::{ALLOW_OOM, NO_WRITES};
@@ -351,7 +351,9 @@ pub fn check_script_flush(args: Args<'_>) -> Outcome {
 fn flush(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     check_script_flush(args)?;
     // While the root group has all keys, only it gets the command. Its leader passes the generation on.
-    match ctx.level >= Level::V8 && ctx.authority.groups().any(|(id, _)| id != GroupId(0)) {
+    match ctx.level.has(Feature::SCRIPT_CHANGES_ACROSS_GROUPS)
+        && ctx.authority.groups().any(|(id, _)| id != GroupId(0))
+    {
         true => ctx.scripts.raise_generation(ctx.scripts.generation() + 1),
         false => ctx.scripts.flush(),
     }

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_lua::flags::{ALLOW_OOM, BAD_NAME, NO_WRITES, bit_of, checked_name};
 
 use crate::commands::CommandError;
@@ -59,7 +59,7 @@ pub(super) fn of_script(text: &[u8], level: Level) -> Result<(&[u8], Option<u32>
             let text = format!("ERR Unknown lua shebang option: {}", lossy(option));
             return Err(CommandError::composed(text));
         };
-        if names.is_empty() && level >= Level::V6 {
+        if names.is_empty() && level.has(Feature::SCRIPT_API_7_2) {
             continue;
         }
         for name in names.split(|byte| *byte == b',') {

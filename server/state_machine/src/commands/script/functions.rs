@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_lua::Call;
 use bailiwick_lua::Job;
 use bailiwick_lua::flags::{ALLOW_OOM, NO_WRITES};
@@ -251,7 +251,7 @@ fn too_many(subcommand: &str) -> CommandError {
 fn library_of(ctx: &WriteContext<'_>, code: &[u8]) -> Result<Library, CommandError> {
     let (body, name) = flags::of_library(code)?;
     // Each change of one library is copied to the other groups as a restore of all.
-    if ctx.level >= Level::V8
+    if ctx.level.has(Feature::SCRIPT_CHANGES_ACROSS_GROUPS)
         && let Some(loaded) = ctx.scripts.library(&name).filter(|it| it.code == code)
     {
         return Ok(Library::clone(loaded));

@@ -4,7 +4,7 @@
 //! (`answers.rs`).
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 
 use super::answers::Question;
 use super::call::{NOT_ALLOWED, READ_ONLY, TOO_LONG};
@@ -59,7 +59,7 @@ pub(super) fn end_by_question(
     args: Args<'_>,
 ) -> Result<Option<Ended>, CommandError> {
     let is_refused = is_publishing(command) && !running.may_write;
-    if is_refused || running.level < Level::V6 {
+    if is_refused || running.level.lacks(Feature::SCRIPT_API_7_2) {
         return Ok(None);
     }
     let Some(question) = question_of(running, command, args) else {
@@ -120,7 +120,7 @@ pub(super) fn run_node_command(
         Access::Read(context) => context.keyspace.databases(),
         Access::Nothing => return Err(NOT_ALLOWED),
     };
-    let is_released = running.level < Level::V6;
+    let is_released = running.level.lacks(Feature::SCRIPT_API_7_2);
     let now_us = match which {
         NodeCommand::Time => running.unix_us(),
         _ => 0,
@@ -172,7 +172,9 @@ impl ScriptContext<'_, '_> {
             router.has_read_time.set(true);
         }
         let told_us = match &mut self.access {
-            Access::Write(context) if context.level < Level::V6 => context.now_ms * 1000,
+            Access::Write(context) if context.level.lacks(Feature::SCRIPT_API_7_2) => {
+                context.now_ms * 1000
+            }
             Access::Write(context) => {
                 // The entry's time is in milliseconds, so any microsecond within it is valid.
                 let moment_us = (self.chance.get() % 1000) as i64;

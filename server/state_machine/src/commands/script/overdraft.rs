@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use bailiwick_authority::authority::Authority;
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_keyspace::Fullness;
 
 use super::context::Ended;
@@ -44,7 +44,7 @@ impl Overdraft {
         out: &mut Encoder<'_>,
     ) -> Outcome {
         let command = call.command;
-        if ctx.keyspace.ledger.full().is_empty() || ctx.level < Level::V8 {
+        if ctx.keyspace.ledger.full().is_empty() || ctx.level.lacks(Feature::OVERDRAWN_PREFIXES) {
             check_room(ctx.keyspace, ctx.authority, command, args)?;
             return call.run(ctx, args, out);
         }

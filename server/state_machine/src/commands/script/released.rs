@@ -4,7 +4,7 @@
 //! scripts may not call has to fail exactly as in the released build, or the replicas diverge.
 
 use bailiwick_frame::Args;
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 
 use crate::commands::registry::find;
 use crate::commands::{Command, DEFAULT, Flag, Keys, is_option};
@@ -51,21 +51,21 @@ pub(super) fn lacks(args: Args<'_>, level: Level) -> bool {
     let has_flag = || {
         args.get(0)
             .and_then(find)
-            .is_some_and(|it| it.since() > Level::V5)
+            .is_some_and(|it| it.since() > Level::FIRST)
     };
-    level < Level::V6 && (has_flag() || ADDED.iter().any(is_named))
-        || level < Level::V7 && ADDED_IN_7.iter().any(is_named)
+    level.lacks(Feature::LEVEL_6_COMMANDS) && (has_flag() || ADDED.iter().any(is_named))
+        || level.lacks(Feature::LEVEL_7_COMMANDS) && ADDED_IN_7.iter().any(is_named)
 }
 
 /// Whether the released build of this level also accepts this number of words for a command.
 pub(super) fn takes(command: &Command, words: usize, level: Level) -> bool {
     match (command.parent, command.name) {
         ("cluster", "forget") => words == 3,
-        _ if level >= Level::V7 => true,
+        _ if level.has(Feature::SCRIPT_API_8) => true,
         ("", "replicaof" | "slaveof") => words == 3,
         ("group", "replace") => words == 4,
         ("", "readonly") => words == 1,
-        _ if level >= Level::V6 => true,
+        _ if level.has(Feature::SCRIPT_API_7_2) => true,
         ("prefix", "create") => words >= 5,
         ("prefix", "drop") => words == 3,
         ("prefix", "move") => words == 5,

@@ -1,7 +1,7 @@
 //! The options of BF.RESERVE and BF.INSERT.
 
 use bailiwick_frame::Args;
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_sketch::BloomOptions;
 
 use super::arguments::{
@@ -73,18 +73,20 @@ pub(super) fn of_insert<'a>(
             }
             [b'n', _, b'c', ..] => creates = false,
             [b'n', ..] => options.scales = false,
-            b"tightening" if ctx.level >= Level::V8 => {
+            b"tightening" if ctx.level.has(Feature::VALKEY_9_VALUES) => {
                 options.valkey.get_or_insert_default().tightening =
                     probability(next()?, "ERR bad tightening ratio")?;
             }
-            b"seed" if ctx.level >= Level::V8 => {
+            b"seed" if ctx.level.has(Feature::VALKEY_9_VALUES) => {
                 let seed = next()?
                     .try_into()
                     .map_err(|_| CommandError::text("ERR invalid seed"))?;
                 options.valkey.get_or_insert_default().seed = seed;
             }
             // It only concerns a new filter, but Valkey replicates it with additions to an old one.
-            b"validatescaleto" if ctx.level >= Level::V8 && ctx.peek(args.arg(1)).is_some() => {
+            b"validatescaleto"
+                if ctx.level.has(Feature::VALKEY_9_VALUES) && ctx.peek(args.arg(1)).is_some() =>
+            {
                 integer(next()?, "Bad capacity")?;
             }
             _ => return Err(UNKNOWN_OPTION),

@@ -4,7 +4,7 @@
 //! the number of the byte behind it.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_keyspace::{PageNeeds, parse_canonical_int};
 use bailiwick_sketch::{Bloom, Cuckoo, Kind, Stored};
 
@@ -62,7 +62,9 @@ pub(super) fn load_bloom(
     let (key, chunk) = (args.arg(1), args.arg(3));
     let iterator = integer(args.arg(2), "ERR Second argument must be numeric")?;
     match (found::<Bloom>(ctx.peek(key))?, iterator) {
-        (None, HEADER) if ctx.level < Level::V8 && Bloom::is_valkey_header(chunk) => {
+        (None, HEADER)
+            if ctx.level.lacks(Feature::VALKEY_9_VALUES) && Bloom::is_valkey_header(chunk) =>
+        {
             return Err(CommandError::text(BAD_DATA));
         }
         (None, HEADER) => create(ctx, key, BAD_DATA, |room| Bloom::from_header(chunk, room))?,

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::{Elements, PageNeeds, Scored, SortedSetPages, SortedSetRef};
 
 use crate::commands::CommandError;
@@ -132,7 +132,7 @@ impl<'a> LexEnd<'a> {
         match self {
             Self::Lowest => 0,
             Self::Highest => set.len(),
-            _ if level >= Level::V8 => set.lex_point(before),
+            _ if level.has(Feature::PAGING) => set.lex_point(before),
             _ => set.partition_point(before),
         }
     }

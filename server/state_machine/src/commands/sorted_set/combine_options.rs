@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bailiwick_frame::Args;
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 
 use crate::commands::double::double;
 use crate::commands::parse::integer;
@@ -28,7 +28,9 @@ impl Aggregate {
             () if is_option(args, at, "sum") => Ok(Self::Sum),
             () if is_option(args, at, "min") => Ok(Self::Min),
             () if is_option(args, at, "max") => Ok(Self::Max),
-            () if is_option(args, at, "count") && level > Level::V5 => Ok(Self::Count),
+            () if is_option(args, at, "count") && level.has(Feature::REDIS_8_OPTIONS) => {
+                Ok(Self::Count)
+            }
             () => Err(CommandError::Syntax),
         }
     }

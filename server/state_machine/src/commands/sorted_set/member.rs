@@ -1,7 +1,7 @@
 //! Commands on single members and scores: ZSCORE, ZMSCORE, ZCARD, ZRANK, ZREVRANK, ZSCAN.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_keyspace::{Elements, Scored, SortedSet};
 
 use super::{ROW, write_score};
@@ -151,7 +151,7 @@ fn zscan(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcom
         scan::write_head(0, 0, out);
         return Ok(());
     };
-    let walk = match ctx.level >= Level::V7 {
+    let walk = match ctx.level.has(Feature::REDIS_8_REPLIES) {
         true => Walk::Members,
         false => Walk::Elements,
     };
@@ -186,7 +186,7 @@ fn zscan(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcom
             found.push((member, score));
         }
     };
-    let next = match ctx.level >= Level::V8 {
+    let next = match ctx.level.has(Feature::PAGING) {
         true => set.scan_exact(cursor, options.count, visit),
         false => set.scan(cursor, options.count, visit),
     };

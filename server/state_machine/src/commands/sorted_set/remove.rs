@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bailiwick_frame::{Args, Encoder, Protocol};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_keyspace::{Elements, SortedSet, SortedSetRef};
 
 use super::range_query::{By, RangeBounds};
@@ -158,7 +158,7 @@ fn remove_range(
     let removed = ranks.len();
     if removed == len {
         // Removes the key with the whole set: the members of a large one are not freed here.
-        match ctx.level >= Level::V9 {
+        match ctx.level.has(Feature::CREATION_AND_REMOVAL_EVENTS) {
             true => ctx.remove_emptied(key),
             false => _ = ctx.remove(key),
         }

@@ -1,7 +1,7 @@
 //! XADD and XTRIM: adding entries and trimming old ones.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::stream::{Kept, ProducerRecord, References, Stream, Trim, Trimmed};
 use bailiwick_keyspace::{StreamId, Threshold, Thresholds};
 
@@ -142,11 +142,11 @@ impl<'a> AddOptions<'a> {
             } else if is_add && is_option(args, at, "nomkstream") {
                 options.create = false;
             } else if let (None, Some(given)) = (options.references, references_at(args, at))
-                && level >= Level::V6
+                && level.has(Feature::REDIS_8_OPTIONS)
             {
                 options.references = Some(given);
             } else if is_add
-                && level >= Level::V8
+                && level.has(Feature::STREAM_PRODUCERS)
                 && let Some(given) = ProducerOption::at(args, at)
             {
                 if options.producer.replace(given).is_some() {

@@ -1,7 +1,7 @@
 //! XCLAIM and XAUTOCLAIM: transfer of pending entries to another consumer.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::{Entries, Group, Pending, Slot, Stream};
 
@@ -59,7 +59,9 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
 
 /// Returns the number of deliveries after another one.
 pub(super) fn redelivered(deliveries: u64, level: Level) -> u64 {
-    deliveries.wrapping_add(u64::from(deliveries != MAX_DELIVERIES || level < Level::V8))
+    deliveries.wrapping_add(u64::from(
+        deliveries != MAX_DELIVERIES || level.lacks(Feature::REDIS_8_EVENTS),
+    ))
 }
 
 /// Parameters of a claim.

@@ -1,7 +1,7 @@
 //! XGROUP and XACK: consumer groups, their consumers, and acknowledgements.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_keyspace::stream::{Group, Stream};
 use bailiwick_keyspace::{Aggregate, Expiry, NewValue, StreamId};
 
@@ -283,7 +283,7 @@ fn xack(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
     let ids = args.iter().skip(3).map(|arg| id::strict(arg, 0));
     let ids = ids.collect::<Result<smallvec::SmallVec<[_; 4]>, _>>();
     // Without the group, a bad ID is no error, and below level 8 the key is not accessed.
-    if ids.is_err() || ctx.level < Level::V8 {
+    if ids.is_err() || ctx.level.lacks(Feature::REDIS_8_EVENTS) {
         let stream = ctx.peek_object::<Stream>(key)?;
         if stream.and_then(|stream| stream.group(name)).is_none() {
             out.integer(0);

@@ -6,7 +6,7 @@
 //! and may be lost or repeated.
 
 use bailiwick_frame::{Args, Encoder, RequestBuf};
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::stream::{Pending, Stream};
 use bailiwick_keyspace::{Keyspace, StreamId};
 
@@ -69,7 +69,7 @@ fn recheck(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     // An entry that is delivered from now on is not due any sooner.
     let mut wait_ms = min_idle_ms;
     for (key, _) in request.streams() {
-        let (is_due, left_ms) = match ctx.level >= Level::V7 {
+        let (is_due, left_ms) = match ctx.level.has(Feature::REDIS_8_REPLIES) {
             true => first_due(ctx, (key, name), min_idle_ms)?,
             false => first_due_of_all(ctx, (key, name), min_idle_ms)?,
         };
@@ -98,7 +98,7 @@ fn first_due(
     Ok((left_ms <= 0, left_ms.max(0)))
 }
 
-/// [`first_due`] below [`Level::V7`], where deleted entries count and the time is that of the first
+/// [`first_due`] below level 7, where deleted entries count and the time is that of the first
 /// entry that is not due yet.
 fn first_due_of_all(
     ctx: &WriteContext<'_>,

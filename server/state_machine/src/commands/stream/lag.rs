@@ -4,10 +4,10 @@
 //! holds while none vanishes unread, so the counter is worked out anew after a deletion or a trim
 //! ahead of the group. Where the ends of the stream do not tell, both are unknown.
 //!
-//! Invariant from [`Level::V7`] on: `0 <= lag <= length`. Earlier levels count as Redis 7.2 does,
+//! Invariant from level 7 on: `0 <= lag <= length`. Earlier levels count as Redis 7.2 does,
 //! which overlooks trims; a counter that they left too low is not believed.
 
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::{Entries, Group};
 
@@ -16,7 +16,7 @@ pub(super) fn of(group: &Group, entries: &Entries<'_>, level: Level) -> Option<i
     if entries.added() == 0 {
         return Some(0);
     }
-    if level < Level::V7 {
+    if level.lacks(Feature::REDIS_8_REPLIES) {
         let counted = group.entries_read;
         let counted = counted.filter(|_| !entries.has_gaps_from(group.last_id));
         let read = counted.or_else(|| entries.added_up_to(group.last_id))?;
@@ -34,7 +34,7 @@ pub(super) fn advance(group: &mut Group, entries: &Entries<'_>, id: StreamId, le
     if id <= group.last_id {
         return;
     }
-    let counted = match level >= Level::V7 {
+    let counted = match level.has(Feature::REDIS_8_REPLIES) {
         true => counted(group, entries),
         false => group.entries_read.filter(|_| !entries.has_gaps_from(id)),
     };
@@ -49,7 +49,7 @@ pub(super) fn advance(group: &mut Group, entries: &Entries<'_>, id: StreamId, le
 /// Returns the counter for the option ENTRIESREAD, in a stream that has had `added` entries.
 pub(super) fn given(entries_read: Option<u64>, added: u64, level: Level) -> Option<u64> {
     entries_read.map(|read| {
-        if level >= Level::V7 {
+        if level.has(Feature::REDIS_8_REPLIES) {
             read.min(added)
         } else {
             read

@@ -1,7 +1,7 @@
 //! XREAD, the rows of XREAD and XREADGROUP, and the arguments that both share.
 
 use bailiwick_frame::{Args, Encoder, Protocol};
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::{EntryRange, Stream};
 
@@ -112,7 +112,10 @@ impl<'a> ReadRequest<'a> {
                     request.group = Some((args.arg(at + 1), args.arg(at + 2)));
                     3
                 }
-                () if behind > 0 && is_option(args, at, "claim") && level >= Level::V6 => {
+                () if behind > 0
+                    && is_option(args, at, "claim")
+                    && level.has(Feature::REDIS_8_OPTIONS) =>
+                {
                     request.min_idle_ms = Some(min_idle_ms(args.arg(at + 1), is_group)?);
                     2
                 }
@@ -194,7 +197,7 @@ fn only_in_group(option: &str) -> CommandError {
 fn unbalanced(is_group: bool, level: Level) -> CommandError {
     let (name, marks) = match is_group {
         true => ("xreadgroup", " or '>'"),
-        false if level >= Level::V7 => ("xread", ", '+', or '$'"),
+        false if level.has(Feature::REDIS_8_REPLIES) => ("xread", ", '+', or '$'"),
         false => ("xread", " or '$'"),
     };
     CommandError::composed(format!(
@@ -240,7 +243,7 @@ pub(in crate::commands) fn position_in(
 ) -> Result<StreamId, CommandError> {
     match word {
         b"$" => Ok(stream.map_or(StreamId::MIN, Stream::last_id)),
-        b"+" if level >= Level::V6 => Ok(stream
+        b"+" if level.has(Feature::REDIS_8_OPTIONS) => Ok(stream
             .and_then(|it| it.top_id().previous())
             .unwrap_or(StreamId::MIN)),
         b">" => Err(NEW_ONLY),

@@ -1,6 +1,6 @@
 //! Decoding of the heads of entries and proposals, for those who need not look at the items.
 
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::codec::{DecodeError, Reader};
 
 use super::{
@@ -95,7 +95,9 @@ pub fn moment_of(entry: &[u8]) -> i64 {
         return 0;
     };
     let lead_ms = match entry.get(FIRST_ITEM_AT..) {
-        Some([MOMENT, lead @ ..]) if head.level >= Level::V7 => Reader::new(lead).varint().ok(),
+        Some([MOMENT, lead @ ..]) if head.level.has(Feature::CAUSAL_CLOCK) => {
+            Reader::new(lead).varint().ok()
+        }
         _ => None,
     };
     head.time_ms.saturating_add_unsigned(lead_ms.unwrap_or(0))
@@ -165,7 +167,7 @@ pub(super) fn entry_head(reader: &mut Reader<'_>) -> Result<(u8, EntryHead), Dec
     let time_ms = i64::from_le_bytes(reader.array()?);
     let seed = u64::from_le_bytes(reader.array()?);
     let head = EntryHead {
-        level: Level(version).max(Level::V5),
+        level: Level(version).max(Level::FIRST),
         time_ms,
         seed,
     };

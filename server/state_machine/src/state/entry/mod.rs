@@ -168,7 +168,7 @@ impl Origin {
     }
 }
 
-/// Precedes consecutive requests of one client. From [`Level::V7`] on, those behind one that is not
+/// Precedes consecutive requests of one client. From level 7 on, those behind one that is not
 /// served are [postponed](bailiwick_authority::authority::NotServed::Postponed).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PipelineHead {
@@ -179,7 +179,7 @@ pub struct PipelineHead {
     pub hides_reads: bool,
     /// True if its transactions may run across groups.
     pub is_atomic: bool,
-    /// From [`Level::V8`] on: the number of following proxied requests whose replies are kept together
+    /// From level 8 on: the number of following proxied requests whose replies are kept together
     /// with the keys that their scripts read. `requests` is 0 if they need no order.
     pub tracked: u32,
 }

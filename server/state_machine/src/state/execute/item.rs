@@ -4,7 +4,7 @@ use std::iter::once;
 
 use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{Args, Encoder, Protocol};
-use bailiwick_ids::{Level, LogIndex};
+use bailiwick_ids::{Feature, LogIndex};
 use bailiwick_keyspace::{LOOK_AHEAD, Unreadable};
 
 use super::error::EntryFault;
@@ -105,7 +105,7 @@ impl<'a> Execution<'a> {
     fn begin_pipeline(&mut self, head: PipelineHead, sink: &mut impl ReplySink) {
         let (level, authority) = (self.applier.head.level, &self.applier.state.authority);
         self.applier.progress.pipeline = PipelineProgress::begin(head, level, authority);
-        if level >= Level::V8 {
+        if level.has(Feature::SCRIPT_READS) {
             sink.track(head.tracked);
         }
     }

@@ -6,7 +6,7 @@
 //! are not logged do not count, nor do the keys that a read-only script meets.
 
 use bailiwick_authority::authority::Authority;
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 
 use crate::state::PipelineHead;
 
@@ -22,7 +22,7 @@ pub(in crate::state) struct PipelineProgress {
 
 impl PipelineProgress {
     pub(super) fn begin(head: PipelineHead, level: Level, authority: &Authority) -> Self {
-        if level < Level::V7 {
+        if level.lacks(Feature::PIPELINE_RESUMPTION) {
             return Self::default();
         }
         let left = head.requests as usize;

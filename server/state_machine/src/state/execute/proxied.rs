@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 
 use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{Args, Encoder, Protocol};
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes};
 
 use super::{Ran, ReplySink, as_sent};
@@ -93,7 +93,7 @@ impl Default for ReplyLimits {
     }
 }
 
-/// Counts the replies of a proxied proposal's writes that return data. From [`Level::V9`] on, such
+/// Counts the replies of a proxied proposal's writes that return data. From level 9 on, such
 /// writes are postponed once it is spent, and their node asks again when it has room.
 ///
 /// Invariant: all replicas count the same. So it counts whole replies even if they were cut, and none
@@ -106,7 +106,7 @@ pub(super) struct ReplyBudget {
 impl ReplyBudget {
     /// Whether the reply of a proxied request counts.
     pub(super) fn covers(level: Level, command: CommandRef, args: Args<'_>) -> bool {
-        level >= Level::V9
+        level.has(Feature::REPLY_BUDGETS)
             && match as_sent(command, args) {
                 Some((command, args)) => returns_data(&command, args),
                 // These fetch the reply of a waiter.

@@ -1,13 +1,13 @@
 //! Runs a transaction of a proposal.
 //!
 //! Its named keys are checked before it begins. A script or SORT may meet others that are not served.
-//! From [`Level::V7`] on, the whole transaction is then undone, and counts as not served.
+//! From level 7 on, the whole transaction is then undone, and counts as not served.
 
 use std::iter::once;
 
 use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{Encoder, Protocol};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use smallvec::SmallVec;
 
 use super::error::EntryFault;
@@ -88,11 +88,14 @@ impl Execution<'_> {
             applier.progress.pipeline.is_atomic(),
         );
         let may_be_undone = !authority.serves_all()
-            && applier.head.level >= Level::V7
+            && applier.head.level.has(Feature::TRANSACTIONS_ACROSS_GROUPS)
             && (is_atomic || authority.transactions.has_locks())
             && commands.iter().any(|(it, args)| finds_keys(it, *args));
         let restores_scripts = may_be_undone
-            && applier.head.level >= Level::V8
+            && applier
+                .head
+                .level
+                .has(Feature::SCRIPT_CHANGES_ACROSS_GROUPS)
             && commands.iter().any(|(it, _)| it.changes_scripts());
         let scripts = restores_scripts.then(|| applier.state.scripts.clone());
         let before = may_be_undone.then(|| {

@@ -8,7 +8,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use bailiwick_authority::record::{ACCESS, PATCH, RENAME, put_key_item};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_keyspace::codec::{put_bytes, put_varint};
 use bailiwick_keyspace::{Entry, KeyRename, Keyspace, PatchSender, PatchWriter};
 use xxhash_rust::xxh3::xxh3_64;
@@ -269,7 +269,7 @@ impl State {
         chunk: &mut Vec<u8>,
         exported: &mut Exported,
     ) -> bool {
-        if self.level >= Level::V8 {
+        if self.level.has(Feature::GUARDED_HANDOFFS) {
             exported.check_level(entry);
         }
         let hash = key_hash(database, entry.key());

@@ -9,7 +9,7 @@
 //! `FRESH` stream is *dormant* while it has nothing to read: it does not run, and so changes nothing.
 
 use bailiwick_authority::authority::{Coverage, KeySet};
-use bailiwick_ids::Level;
+use bailiwick_ids::Feature;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 
 use crate::commands::{drained_stream, lookup_logged};
@@ -45,7 +45,7 @@ impl State {
         let policies = self.authority.policies();
         let stream = || drained_stream(&self.keyspace, waiter, self.time_ms);
         policies.has_readers()
-            && self.level >= Level::V8
+            && self.level.has(Feature::DORMANT_WAITERS)
             && stream()
                 .is_some_and(|key| policies.is_fresh(key) && !policies.is_like_feed_stream(key))
     }

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use bailiwick_ids::Level;
+use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::{
     AccessClock, AccessPolicy, ColdValue, Entry, Object, PageStore, Segment, SegmentCursor,
     TierMove,
@@ -120,13 +120,15 @@ impl SpillWalk {
     /// Chooses the next moves.
     pub fn plan(&mut self, tier: &Arc<Tier>, state: &State, goal: SpillGoal<'_>) -> SpillStep {
         tier.seed.store(state.keyspace.seed(), Relaxed);
-        (tier.keeps_access_clocks).store(state.level >= Level::V8, Relaxed);
+        (tier.keeps_access_clocks).store(state.level.has(Feature::PAGING), Relaxed);
         let (mut step, mut candidates, mut looks) = (SpillStep::default(), Vec::new(), 0);
         let policies = state.authority.policies();
         let is_tiered = |key: &[u8]| policies.stores_on_disk(key).unwrap_or(tier.takes_all_keys);
         let mut recalled_bytes = 0;
         let (has_pages, level) = (tier.usage().pages > 0, state.level);
-        let page_room = goal.writable_bytes.filter(|_| state.level >= Level::V8);
+        let page_room = goal
+            .writable_bytes
+            .filter(|_| state.level.has(Feature::PAGING));
         let can_page =
             |entry: &Entry| page_room.is_some_and(|room| can_go_in_pages(entry, tier, room, level));
         let last_resort = self.residue.last_resort;
@@ -355,7 +357,7 @@ impl State {
     pub fn may_spill(&self) -> bool {
         let has_keys = |it: &Tier| it.takes_all_keys || self.authority.policies().has_disk_rules();
         // An older build could not read the checkpoints.
-        self.tier.as_deref().is_some_and(has_keys) && self.level >= Level::V7
+        self.tier.as_deref().is_some_and(has_keys) && self.level.has(Feature::DISK_TIER)
     }
 
     /// Keeps a state that serves nobody yet within [`Tier::limit_loading`], as far as it can.
@@ -404,7 +406,7 @@ fn can_go_whole(entry: &Entry, level: Level) -> bool {
 
 /// Below level 9, cold records have no place for the expiries of fields.
 fn suits_level(entry: &Entry, level: Level) -> bool {
-    level >= Level::V9 || entry.next_field_expiry_ms().is_none()
+    level.has(Feature::COLD_FIELD_EXPIRY) || entry.next_field_expiry_ms().is_none()
 }
 
 fn whole_bytes(entry: &Entry) -> usize {

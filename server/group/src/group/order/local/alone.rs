@@ -10,7 +10,7 @@
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use bailiwick_keyspace::ClockOffset;
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_replication::steady_clock::ClockReadings;
 use bailiwick_state_machine::state::State;
 use parking_lot::{Condvar, Mutex};
@@ -55,7 +55,7 @@ impl Shared {
     /// Advances the time of a node that runs alone, and returns it.
     pub fn steer_clock(&self, readings: ClockReadings) -> i64 {
         let (now, mut guide_ms) = (readings.boot_ns, readings.wall_ms);
-        if self.hooks.cluster_level.get() >= Level::V8 {
+        if self.hooks.cluster_level.get().has(Feature::STEADY_TIME) {
             let known = KnownTime {
                 time_ms: self.clock.now_ms(now),
                 ..KnownTime::default()
@@ -75,7 +75,8 @@ impl Shared {
     /// Starts that time, no earlier than the time in the log.
     pub fn begin_own_time(&self, readings: ClockReadings) {
         let logged = KnownTime::of(&self.state.read());
-        let is_steady = logged.time_ms == 0 || self.hooks.cluster_level.get() >= Level::V8;
+        let is_steady =
+            logged.time_ms == 0 || self.hooks.cluster_level.get().has(Feature::STEADY_TIME);
         let offset = match is_steady {
             true => self.observe_clocks(readings, logged).offset(),
             false => ClockOffset::ZERO,
@@ -90,7 +91,8 @@ impl Shared {
     /// The offset of a node that runs alone, if its state has another.
     pub(crate) fn unlogged_offset(&self, state: &State) -> Option<ClockOffset> {
         let guide = self.clock.guide();
-        let is_steady = guide.is_aligned() && self.hooks.cluster_level.get() >= Level::V8;
+        let is_steady =
+            guide.is_aligned() && self.hooks.cluster_level.get().has(Feature::STEADY_TIME);
         Some(guide.offset()).filter(|it| is_steady && *it != state.keyspace.clock_offset)
     }
 }

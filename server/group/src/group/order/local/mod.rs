@@ -149,7 +149,7 @@ impl LocalOrder {
             cluster_level.raise(Level::CURRENT);
         }
         let mut refusals = Refusals {
-            above: Some(cluster_level.get()).filter(|it| *it < Level::CURRENT),
+            above: Some(cluster_level.get()).filter(|it| it.is_outdated()),
             ..Refusals::default()
         };
         // If the entry is refused, a second one is tried with only its removals.

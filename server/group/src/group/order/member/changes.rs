@@ -27,7 +27,7 @@ use bailiwick_directory::cluster_file::GROUP_MEMBERS_MAX;
 use bailiwick_frame::ChangeRefusal;
 use bailiwick_replication::consensus::{Configuration, Member as MemberId};
 use bailiwick_replication::link::Class;
-use bailiwick_replication::{ConfigurationId, Level, LogIndex, NodeId};
+use bailiwick_replication::{ConfigurationId, Feature, LogIndex, NodeId};
 use bailiwick_runtime::rare;
 
 use super::guard::ChangeGuard;
@@ -102,7 +102,13 @@ impl Member {
         now: u64,
     ) {
         // A leader of an earlier version does not check this itself.
-        let is_older = |it| self.peers.contains_key(&it) && self.replica.level_of(it) < Level::V8;
+        let is_older = |it| {
+            self.peers.contains_key(&it)
+                && self
+                    .replica
+                    .level_of(it)
+                    .lacks(Feature::LEADER_CHECKS_REMOVAL)
+        };
         if matches!(change, Change::Remove(_))
             && guard.is_none()
             && self.replica.is_member()
@@ -140,7 +146,8 @@ impl Member {
         let has_left = self.replica.configuration_id().0 > 0 && !self.replica.is_member();
         let (is_led, is_sealing) = (self.is_led(), self.replica.is_sealing());
         let next_deadline = now + self.options.request_timeout_ns;
-        let is_older = |leader| leader != own && self.replica.level_of(leader) < Level::V7;
+        let is_older =
+            |leader| leader != own && self.replica.level_of(leader).lacks(Feature::PLANNER);
         let older = leader.filter(|it| self.peers.contains_key(it) && is_older(*it));
         let mut has_given_up = false;
         let mut to_handle = Vec::new();

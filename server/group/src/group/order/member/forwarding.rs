@@ -3,7 +3,7 @@
 
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::link::Class;
-use bailiwick_replication::{ConfigurationId, Level, NodeId};
+use bailiwick_replication::{ConfigurationId, NodeId};
 use bailiwick_state_machine::state::{
     PROPOSAL_HEAD_BYTES, PROXIED, ProposalHead, decode_proposal_head,
 };
@@ -162,7 +162,7 @@ impl Member {
         // The leader refuses a whole batch for a command that a member does not know, so such a
         // proposal gets a batch of its own.
         let level = self.shared.state().level;
-        let is_new = |it: &Proposal| level < Level::CURRENT && it.request.level() > level;
+        let is_new = |it: &Proposal| level.is_outdated() && it.request.level() > level;
         let max_batches = match self.replica.far_round_trip_ns() {
             Some(_) => MAX_FAR_PROPOSAL_BATCHES,
             None => MAX_PROPOSAL_BATCHES,

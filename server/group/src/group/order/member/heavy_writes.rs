@@ -10,7 +10,7 @@
 
 use bailiwick_replication::consensus::Outgoing;
 use bailiwick_replication::link::Class;
-use bailiwick_replication::{Level, NodeId};
+use bailiwick_replication::{Feature, NodeId};
 
 use super::Member;
 use super::message::Message;
@@ -61,7 +61,9 @@ impl Member {
         self.note_busy(own, length_ns, now);
         for member in self.replica.configuration().members {
             let node = member.node;
-            if self.peers.contains_key(&node) && self.replica.level_of(node) >= Level::V6 {
+            if self.peers.contains_key(&node)
+                && self.replica.level_of(node).has(Feature::MEMBER_REPORTS)
+            {
                 self.send(node, Class::Urgent, &Message::Busy { length_ns });
             }
         }

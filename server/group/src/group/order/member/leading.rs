@@ -12,7 +12,7 @@ mod unserved;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::consensus::{LogWrite, Member as MemberId};
 use bailiwick_replication::link::Class;
-use bailiwick_replication::{ConfigurationId, Level, LogIndex, NodeId};
+use bailiwick_replication::{ConfigurationId, Feature, Level, LogIndex, NodeId};
 use bailiwick_state_machine::commands::{CommandError, may_claim};
 use bailiwick_state_machine::state::{
     MAX_DATABASES, ProposalHead, commands_of, examine_proposal, may_move_keys,
@@ -84,7 +84,7 @@ impl Leading {
         Self {
             builder: EntryBuilder::new(seed),
             since: None,
-            level: Level::V5,
+            level: Level::FIRST,
             digest: LogIndex::ZERO,
             in_flight: EntriesInFlight::default(),
             spliced: SplicedEntries::default(),
@@ -166,7 +166,7 @@ impl Member {
             self.leading.in_flight = EntriesInFlight::default();
         } else if self.leading.since.is_none_or(|(of, _)| of != ballot) {
             self.leading.since = Some((ballot, self.replica.end()));
-            self.leading.level = Level::V5;
+            self.leading.level = Level::FIRST;
             self.roll_calls = RollCalls::of_new_leader();
             self.leading.in_flight = EntriesInFlight::default();
             self.leading.linger = None;
@@ -270,7 +270,10 @@ impl Member {
             own: self.proposal_batches.next_own(),
             housekeeping: Housekeeping {
                 genesis: (self.replica.end() == LogIndex::ZERO).then_some(genesis),
-                clock_offset: self.time.next_offset().filter(|_| level >= Level::V8),
+                clock_offset: self
+                    .time
+                    .next_offset()
+                    .filter(|_| level.has(Feature::STEADY_TIME)),
                 commands: &commands,
                 digest: digest.filter(|(index, _)| *index > self.leading.digest),
                 seal: None,
@@ -450,7 +453,7 @@ impl Member {
     /// its own setting.
     pub(super) fn refusals(&mut self) -> Refusals {
         let state = self.shared.state.read();
-        let judges = self.replica.is_leader() || state.level < Level::V6;
+        let judges = self.replica.is_leader() || state.level.lacks(Feature::LOGGED_MEMORY_REFUSALS);
         let builder = &mut self.leading.builder;
         Refusals {
             growth: judges
@@ -505,9 +508,9 @@ impl Member {
         let is_new = self.options.group != ROOT_GROUP && self.replica.end() == LogIndex::ZERO;
         // Level 6 is also what a node assumes before it knows better, so it proves nothing.
         let cluster_level = self.shared.hooks.cluster_level.get();
-        match is_new && cluster_level >= Level::V7 {
+        match is_new && cluster_level.has(Feature::UPGRADE_NOTICES) {
             true => cluster_level,
-            false => Level::V5,
+            false => Level::FIRST,
         }
     }
 
@@ -566,7 +569,7 @@ impl Member {
                     Err(reason) => unfit.push((forwarded.head, reason)),
                 }
                 if forwarded.head.origin.is_proxied()
-                    && let Some(bytes) = limit_bytes.filter(|_| level >= Level::V9)
+                    && let Some(bytes) = limit_bytes.filter(|_| level.has(Feature::REPLY_BUDGETS))
                     && let Some(marked) = refusing_long_replies(&forwarded.proposal, &state, bytes)
                 {
                     forwarded.proposal = marked.into();

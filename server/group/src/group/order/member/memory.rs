@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use bailiwick_keyspace::AccessClock;
 use bailiwick_replication::link::Class;
-use bailiwick_replication::{Level, NodeId};
+use bailiwick_replication::{Feature, NodeId};
 
 use super::Member;
 use super::message::Message;
@@ -145,7 +145,12 @@ impl Member {
         let payload = message.encode();
         for member in self.replica.configuration().members {
             let node = member.node;
-            if self.peers.contains_key(&node) && self.replica.level_of(node) >= Level::V7 {
+            if self.peers.contains_key(&node)
+                && self
+                    .replica
+                    .level_of(node)
+                    .has(Feature::MEMBER_MEMORY_REPORTS)
+            {
                 self.replica.send(node, Class::Ordered, payload.clone());
             }
         }

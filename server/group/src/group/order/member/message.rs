@@ -51,20 +51,20 @@ pub enum Message {
     },
     /// The outcome of a change: an empty text if it is done.
     Answered { request: u64, error: String },
-    /// A member's report on itself. Only sent to members of [`Level::V6`].
+    /// A member's report on itself. Only sent to members of level 6.
     Report(Report),
-    /// An operator wants the receiver to lead. Only sent to members of [`Level::V6`].
+    /// An operator wants the receiver to lead. Only sent to members of level 6.
     Chosen,
-    /// The leader may be silent for this long. Only sent to members of [`Level::V6`].
+    /// The leader may be silent for this long. Only sent to members of level 6.
     Busy { length_ns: u64 },
-    /// What else takes memory on the sender's node. Only sent to members of [`Level::V7`].
+    /// What else takes memory on the sender's node. Only sent to members of level 7.
     Pressure(MemoryPressure),
-    /// Notes on the keys that were read there. Only sent to members of [`Level::V7`].
+    /// Notes on the keys that were read there. Only sent to members of level 7.
     Reads(Bytes),
-    /// Asks for [`Message::Members`]. Only sent to nodes of [`Level::V7`].
+    /// Asks for [`Message::Members`]. Only sent to nodes of level 7.
     MembersWanted,
     /// The sender's configuration, and the group's shape if the sender is a member that needs no
-    /// node outside it. Only sent to nodes of [`Level::V7`].
+    /// node outside it. Only sent to nodes of level 7.
     Members(Configuration, Option<GroupShape>),
 }
 

@@ -336,7 +336,7 @@ impl Member {
         self.proposal_batches.forget_sent_to(node);
         self.reports.told = None;
         self.replica.link_up(node, level);
-        if level < Level::CURRENT
+        if level.is_outdated()
             && self.replica.configuration().member(node).is_some()
             && level < self.shared.state().level
         {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::link::Class;
-use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_replication::{Feature, GroupId, NodeId};
 use bailiwick_state_machine::state::{Origin, PROXIED, ProposalHead, decode_proposal_head};
 use bytes::Bytes;
 
@@ -158,7 +158,7 @@ impl Member {
             let message = proxy_message::ProxyMessage::Done {
                 request_batch: self.request_batch(sequence),
                 leader: self.replica.leader(),
-                applied: (self.replica.level_of(to) >= Level::V7)
+                applied: (self.replica.level_of(to).has(Feature::READ_REPLICAS))
                     .then(|| self.shared.readers.applied()),
                 body,
             };

@@ -10,7 +10,7 @@ use bailiwick_keyspace::ClockOffset;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::link::Class;
 use bailiwick_replication::steady_clock::ClockReadings;
-use bailiwick_replication::{ConfigurationId, Level, NodeId};
+use bailiwick_replication::{ConfigurationId, Feature, NodeId};
 
 use super::Member;
 use super::message::{Message, Report};
@@ -134,7 +134,7 @@ impl Member {
     }
 
     fn tell(&mut self, node: NodeId, report: Report) {
-        let understands = self.replica.level_of(node) >= Level::V6
+        let understands = self.replica.level_of(node).has(Feature::MEMBER_REPORTS)
             || injected_bug::is_on(InjectedBug::NewerMessageSent);
         if understands && self.peers.contains_key(&node) {
             self.send(node, Class::Ordered, &Message::Report(report));

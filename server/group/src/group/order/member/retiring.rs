@@ -22,7 +22,7 @@ use std::sync::atomic::Ordering;
 
 use bailiwick_replication::consensus::{Configuration, GroupShape, Member as MemberId, Meta};
 use bailiwick_replication::link::Class;
-use bailiwick_replication::{ConfigurationId, Level, LogIndex, NodeId};
+use bailiwick_replication::{ConfigurationId, Feature, LogIndex, NodeId};
 use bailiwick_runtime::rare;
 use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::{Executor, State};
@@ -169,7 +169,7 @@ impl Member {
             (self.retiring.allowed, self.retiring.asks_at) = (None, now + ASK_NS / 10);
         }
         for node in nodes {
-            if self.replica.level_of(node) >= Level::V7 {
+            if self.replica.level_of(node).has(Feature::RETIRING_REPLICAS) {
                 self.send(node, Class::Ordered, &Message::MembersWanted);
             }
         }
@@ -204,7 +204,9 @@ impl Member {
     /// Answers [`Message::MembersWanted`].
     pub(super) fn name_members(&mut self, to: NodeId) {
         let configuration = self.replica.configuration();
-        if configuration.members.is_empty() || self.replica.level_of(to) < Level::V7 {
+        if configuration.members.is_empty()
+            || self.replica.level_of(to).lacks(Feature::RETIRING_REPLICAS)
+        {
             return;
         }
         // A former member of the root group vouches for these members later, which it may only do
@@ -216,8 +218,9 @@ impl Member {
             databases: state.keyspace.databases() as u32,
             hash_seed: state.keyspace.seed(),
         };
-        let needs_nobody =
-            state.level >= Level::V7 && is_known && self.replica.has_stored_configuration();
+        let needs_nobody = state.level.has(Feature::RETIRING_REPLICAS)
+            && is_known
+            && self.replica.has_stored_configuration();
         drop(state);
         let message = Message::Members(configuration, needs_nobody.then_some(shape));
         self.send(to, Class::Ordered, &message);

@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 
 use bailiwick_frame::RequestBuf;
-use bailiwick_replication::{Level, NodeId};
+use bailiwick_replication::{Feature, NodeId};
 
 use super::Member;
 use super::contacts::node_of;
@@ -143,7 +143,8 @@ impl Member {
         let mut own_roll = None;
         for node in waiting.chain(held.map(|it| node_of(it.head.origin))) {
             let can_answer = node == node_of(own)
-                || self.peers.contains_key(&node) && self.replica.level_of(node) >= Level::V8;
+                || self.peers.contains_key(&node)
+                    && self.replica.level_of(node).has(Feature::ROLL_CALLS);
             if !can_answer || !call.called.insert(node) {
                 continue;
             }

@@ -17,7 +17,7 @@
 //!   which names the disks.
 
 use bailiwick_replication::consensus::QueueLimits;
-use bailiwick_replication::{Level, LogIndex, NodeId};
+use bailiwick_replication::{Feature, LogIndex, NodeId};
 use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::only_removes;
 
@@ -110,7 +110,7 @@ impl Member {
             return true;
         }
         // Members of older builds would not write them.
-        let spares_removals = self.next_level() >= Level::V7;
+        let spares_removals = self.next_level().has(Feature::REMOVALS_ON_FULL_DISKS);
         self.refuse_for_want_of_room(spares_removals, now);
         // The genesis uses the reserve too, because members with space can only be added after it.
         let is_idle = self.waiting.is_empty()

@@ -1,7 +1,7 @@
 //! The timeouts and margins of a member that follow the links to other nodes.
 
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
-use bailiwick_replication::{Level, NodeId};
+use bailiwick_replication::{Feature, NodeId};
 
 use super::Member;
 
@@ -28,7 +28,7 @@ impl Member {
             self.replica.measure_round_trips(&mut measure);
         }
         self.proposal_batches.resend_after = self.answer_timeout_ns();
-        if self.replica.is_leader() && self.shared.state().level >= Level::V8 {
+        if self.replica.is_leader() && self.shared.state().level.has(Feature::LONG_LEASES) {
             self.replica.allow_long_leases();
         }
     }

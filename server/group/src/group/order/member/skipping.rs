@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_state_machine::state::ASK_FOR_DIGEST;
 
 use super::Member;
@@ -38,7 +38,7 @@ impl Member {
             || now < self.skipping.ask_at
             || self.replica.leader().is_none()
             || !self.replica.is_member()
-            || self.shared.state.read().level < Level::V6
+            || self.shared.state.read().level.lacks(Feature::STATE_DIGESTS)
         {
             return;
         }

@@ -17,7 +17,7 @@
 //! until it loses the lead. The planner moves neither such a leader nor one that has a priority.
 
 use bailiwick_replication::link::Class;
-use bailiwick_replication::{ConfigurationId, Level, NodeId};
+use bailiwick_replication::{ConfigurationId, Feature, NodeId};
 use bailiwick_runtime::rare;
 
 use super::Member;
@@ -133,7 +133,10 @@ impl Member {
             priority,
             durable,
             node,
-            is_upgraded: self.replica.level_of(node) >= Level::V8,
+            is_upgraded: self
+                .replica
+                .level_of(node)
+                .has(Feature::LEADER_CHECKS_REMOVAL),
         })
     }
 
@@ -203,7 +206,7 @@ impl Member {
     pub(super) fn choose(&mut self, node: NodeId) {
         if node == self.replica.member().node {
             self.reports.is_chosen = true;
-        } else if self.replica.level_of(node) >= Level::V6 {
+        } else if self.replica.level_of(node).has(Feature::MEMBER_REPORTS) {
             self.send(node, Class::Ordered, &Message::Chosen);
         }
     }

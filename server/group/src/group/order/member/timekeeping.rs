@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use bailiwick_keyspace::ClockOffset;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::steady_clock::{ClockReadings, STEP_MS};
-use bailiwick_replication::{Level, NodeId};
+use bailiwick_replication::{Feature, NodeId};
 
 use super::Member;
 use super::message::Report;
@@ -124,7 +124,7 @@ impl Member {
     fn has_older_leader(&self) -> bool {
         let leader = self.replica.leader();
         let leader = leader.filter(|leader| self.peers.contains_key(leader));
-        leader.is_some_and(|leader| self.replica.level_of(leader) < Level::V6)
+        leader.is_some_and(|leader| self.replica.level_of(leader).lacks(Feature::MEMBER_REPORTS))
     }
 
     /// Steers the group's time, and returns this node's guide afterwards.
@@ -136,7 +136,7 @@ impl Member {
         let mut clocks = Vec::from_iter(nodes.clone().map(clock_of));
         // Until then, neither the level nor the offset is known.
         let knows_log = self.leading.has_applied_earlier(self.replica.applied());
-        let has_level_8 = self.next_level() >= Level::V8;
+        let has_level_8 = self.next_level().has(Feature::STEADY_TIME);
         let is_steady = knows_log
             && (guide.is_aligned() || has_level_8)
             && !injected_bug::is_on(InjectedBug::ClockStepFollowed);

@@ -3,7 +3,7 @@
 use bailiwick_authority::policy::{Policies, PolicyChange};
 use bailiwick_frame::RequestBuf;
 use bailiwick_keyspace::{AccessPolicy, AccountShare, ShareBasis};
-use bailiwick_replication::GroupId;
+use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::{EntryHead, EntryWriter, Executor, Origin};
 

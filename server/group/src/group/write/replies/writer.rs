@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::Encoder;
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Outcome, ScriptInput};
 use bailiwick_state_machine::state::{Ran, ReadView, TransactionRefusal, as_step, replace_reply};
 
@@ -108,7 +108,7 @@ impl<'a> ReplyWriter<'a> {
         }
         let is_atomic = self.asked.keeps_order && self.asked.is_atomic;
         let script = &ScriptInput {
-            is_step: view.state.level >= Level::V7,
+            is_step: view.state.level.has(Feature::TRANSACTIONS_ACROSS_GROUPS),
             ..*script
         };
         let (begun, mut obstacle) = (self.position(), None);

@@ -4,7 +4,7 @@
 //! requests of the next entry, so no such reason arises in between.
 
 use bailiwick_frame::Args;
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_state_machine::commands::CommandRef;
 use bailiwick_state_machine::state::State;
 
@@ -55,7 +55,7 @@ impl Member {
             return None;
         }
         let state = self.shared.state.read();
-        let is_refused = state.level < Level::V8
+        let is_refused = state.level.lacks(Feature::JOINT_COMMIT)
             || state.upstream.is_following()
             || !state.keyspace.ledger.full().is_empty()
             || self.shared.has_policies() && self.may_break_rule(&state, parts)

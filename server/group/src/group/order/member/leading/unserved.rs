@@ -9,8 +9,8 @@
 //! the batches of members, who may be behind, and refuses them as a whole.
 
 use bailiwick_authority::authority::{Authority, NotServed};
-use bailiwick_replication::Level;
 use bailiwick_replication::consensus::Replica;
+use bailiwick_replication::{Feature, Level};
 use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::removes;
 use bailiwick_state_machine::withhold::{
@@ -139,7 +139,7 @@ pub(super) fn substitute(
 ) -> Option<Vec<u8>> {
     let has_policies = shared.has_policies();
     if shared.serves_all() && !has_policies
-        || level < Level::V7
+        || level.lacks(Feature::PIPELINE_RESUMPTION)
         || !forwarded.head.origin.is_proxied()
     {
         return None;
