@@ -6,11 +6,14 @@
 //!
 //! Failures: anything but a reply is a panic.
 
+use std::thread;
+use std::time::Instant;
+
 use bailiwick_frame::Protocol;
 
 use crate::client::{Address, Client};
 use crate::cluster::Cluster;
-use crate::server::Server;
+use crate::server::{DEADLINE, POLL, Server};
 
 /// A connection.
 pub struct Lines(Client);
@@ -51,6 +54,81 @@ impl Lines {
     pub fn call(&mut self, line: &str) -> String {
         self.send(line);
         self.read()
+    }
+
+    /// Sends requests one by one, none of which may fail.
+    ///
+    /// # Panics
+    /// If a reply is an error.
+    #[track_caller]
+    pub fn run_all(&mut self, lines: &[&str]) {
+        for line in lines {
+            let reply = self.call(line);
+            assert!(!reply.starts_with('-'), "{line}: {reply}");
+        }
+    }
+
+    /// Sends requests one by one, each with a text that its reply must contain.
+    ///
+    /// # Panics
+    /// If a reply lacks its text.
+    #[track_caller]
+    pub fn expect_texts(&mut self, steps: &[(&str, &str)]) {
+        for (line, text) in steps {
+            let reply = self.call(line);
+            assert!(reply.contains(text), "{line}: {reply}");
+        }
+    }
+
+    /// Repeats a request until it has exactly this reply.
+    ///
+    /// # Panics
+    /// If it does not in time.
+    #[track_caller]
+    pub fn await_reply(&mut self, line: &str, wanted: &str) {
+        self.repeat(line, wanted, |reply| reply == wanted);
+    }
+
+    /// Repeats a request until its reply contains a text, and returns that reply. A `|` in the text
+    /// also matches the end of the reply.
+    ///
+    /// # Panics
+    /// If it does not in time.
+    #[track_caller]
+    pub fn await_text(&mut self, line: &str, text: &str) -> String {
+        self.repeat(line, text, |reply| format!("{reply}|").contains(text))
+    }
+
+    /// Repeats a request until its reply is accepted, and returns that reply.
+    ///
+    /// # Panics
+    /// If none is in time.
+    #[track_caller]
+    pub fn await_accepted(&mut self, line: &str, accepts: impl FnMut(&str) -> bool) -> String {
+        self.repeat(line, "another reply", accepts)
+    }
+
+    #[track_caller]
+    fn repeat(
+        &mut self,
+        line: &str,
+        wanted: &str,
+        mut accepts: impl FnMut(&str) -> bool,
+    ) -> String {
+        let start = Instant::now();
+        loop {
+            let reply = self.call(line);
+            if accepts(&reply) {
+                return reply;
+            }
+            let waited = start.elapsed();
+            assert!(
+                waited < DEADLINE,
+                "{line}: waited in vain for {wanted}: {reply}"
+            );
+            // Some requests make several nodes work, so a long wait asks less often.
+            thread::sleep((waited / 10).clamp(POLL, 10 * POLL));
+        }
     }
 
     /// The next reply.

@@ -8,8 +8,8 @@ use bailiwick_harness::relay::{Relay, Rule};
 use bailiwick_harness::server::{self, Launch, wait_until};
 
 use super::{
-    await_moment, await_status, expect_tool, moment, path_in, quoted_after, restored_node, run_all,
-    s3, start_s3,
+    await_moment, await_status, expect_tool, moment, path_in, quoted_after, restored_node, s3,
+    start_s3,
 };
 
 const KEYS: &[&str] = &[
@@ -43,7 +43,7 @@ fn a_flush_is_undone_by_the_moment_in_the_log_and_so_is_the_restore() {
     let node = backing_up(&target).start().unwrap();
     let (client, port) = (&mut node.lines(), node.port().to_string());
     await_status(client, "ok");
-    run_all(client, KEYS);
+    client.run_all(KEYS);
     for flush in ["FLUSHALL", "MULTI\nFLUSHDB\nEXEC"] {
         let (digest, lines) = (
             client.call("DEBUG DIGEST"),
@@ -77,7 +77,7 @@ fn backups_and_saves_go_on_while_writes_wait_for_the_disk() {
     let node = server::start(&["--backup-to", &target, "--backup-interval", "100ms"]).unwrap();
     let mut client = node.lines();
     await_status(&mut client, "ok");
-    let saves = std::thread::spawn(move || run_all(&mut client, &["SAVE"; 20]));
+    let saves = std::thread::spawn(move || client.run_all(&["SAVE"; 20]));
     let mut writers = [(); 8].map(|()| node.lines());
     while !saves.is_finished() {
         writers.iter_mut().for_each(|it| it.send("INCR n"));
@@ -95,14 +95,14 @@ fn a_repeated_restore_does_not_send_a_large_collection_again() {
     let (client, port) = (&mut node.lines(), node.port().to_string());
     await_status(client, "ok");
     let fill = "EVAL \"for i = 1, 2500 do redis.call('SET', 'k' .. i, i) redis.call('RPUSH', 'list', ('x'):rep(2000)) end\" 0";
-    run_all(client, &[fill]);
+    client.run_all(&[fill]);
     let at = moment(client);
-    run_all(client, &["DEL list k1", "ACL SETUSER default -stagecommit"]);
+    client.run_all(&["DEL list k1", "ACL SETUSER default -stagecommit"]);
     await_moment(&[&target], &at);
     let words = ["restore", &target, "--at", &at, "--to", &port];
     let output = super::tool(&words).1;
     assert!(output.contains("NOPERM"), "{output}");
-    run_all(client, &["ACL SETUSER default +@all", "CONFIG RESETSTAT"]);
+    client.run_all(&["ACL SETUSER default +@all", "CONFIG RESETSTAT"]);
     expect_tool(&words, 0, "continuing after 2501 keys");
     let received = client.info("stats", "total_net_input_bytes");
     assert!(received.parse::<u64>().unwrap() < 1 << 20, "{received}");
@@ -117,9 +117,9 @@ fn a_restore_keeps_the_stream_of_a_feed_and_tells_its_consumers() {
     let node = backing_up(&target).start().unwrap();
     let (client, port) = (&mut node.lines(), node.port().to_string());
     await_status(client, "ok");
-    run_all(client, &["PREFIX SET doc: FEED changes", "SET doc:1 old"]);
+    client.run_all(&["PREFIX SET doc: FEED changes", "SET doc:1 old"]);
     let at = moment(client);
-    run_all(client, &["SET doc:1 new", "XGROUP CREATE changes mirror $"]);
+    client.run_all(&["SET doc:1 new", "XGROUP CREATE changes mirror $"]);
     expect_tool(
         &["restore", &target, "--at", &at, "--to", &port],
         0,
@@ -165,14 +165,11 @@ fn a_restore_neither_evicts_keys_nor_falls_back_to_older_users() {
     let node = backing_up(&target).start().unwrap();
     let (client, port) = (&mut node.lines(), node.port().to_string());
     await_status(client, "ok");
-    run_all(
-        client,
-        &[
-            "ACL SETUSER app on",
-            "CONFIG SET maxmemory 5mb maxmemory-policy allkeys-lru",
-            "SETRANGE large 3000000 x",
-        ],
-    );
+    client.run_all(&[
+        "ACL SETUSER app on",
+        "CONFIG SET maxmemory 5mb maxmemory-policy allkeys-lru",
+        "SETRANGE large 3000000 x",
+    ]);
     // A round that is under way may have read the users before.
     (0..2).for_each(|_| await_moment(&[&target], &moment(client)));
     expect_tool(
@@ -180,7 +177,7 @@ fn a_restore_neither_evicts_keys_nor_falls_back_to_older_users() {
         1,
         "could be evicted",
     );
-    run_all(client, &["CONFIG SET maxmemory 1gb"]);
+    client.run_all(&["CONFIG SET maxmemory 1gb"]);
     expect_tool(
         &["restore", &target, "--at", "latest", "--to", &port],
         0,
@@ -202,16 +199,14 @@ fn a_lost_node_comes_back_from_an_encrypted_backup_and_does_not_overwrite_it() {
         .unwrap();
     let launch = backing_up(&target).args(["--backup-key-file", &key]);
     let mut node = launch.start().unwrap();
-    run_all(&mut node.lines(), KEYS);
+    node.lines().run_all(KEYS);
     await_status(&mut node.lines(), "ok");
     node.kill().unwrap();
     let node = launch.start().unwrap();
     let library =
         r##"FUNCTION LOAD "#!lua name=l\nredis.register_function('f', function() return 7 end)""##;
-    run_all(
-        &mut node.lines(),
-        &[library, "ACL SETUSER app on >secret ~* +get"],
-    );
+    node.lines()
+        .run_all(&[library, "ACL SETUSER app on >secret ~* +get"]);
     let backup = [&*target, "--backup-key-file", &key];
     await_moment(&backup, &moment(&mut node.lines()));
     drop(node);
@@ -241,19 +236,16 @@ fn a_lost_node_comes_back_from_an_encrypted_backup_and_does_not_overwrite_it() {
         replies.map(|it| client.call(it)),
         [":7", "*1|:4000000000", ":1995", ":8", ":1"]
     );
-    run_all(
-        client,
-        &[&format!(
-            "CONFIG SET backup-key-file '{key}' backup-to '{target}'"
-        )],
-    );
+    client.run_all(&[&format!(
+        "CONFIG SET backup-key-file '{key}' backup-to '{target}'"
+    )]);
     await_status(client, "err");
     expect_tool(
         &["status", "--from", &restored.port().to_string()],
         3,
         "another database",
     );
-    run_all(client, &["CLUSTER FOUND", "AUTH app secret"]);
+    client.run_all(&["CLUSTER FOUND", "AUTH app secret"]);
     assert_eq!(client.call("GET text"), "$5|hello");
 }
 
@@ -263,7 +255,7 @@ fn damage_is_named_with_the_last_good_moment() {
     let [target, data] = ["backup", "data"].map(|it| path_in(&directory, it));
     let node = backing_up(&target).start().unwrap();
     for _ in 0..3 {
-        run_all(&mut node.lines(), &["INCR n"]);
+        node.lines().run_all(&["INCR n"]);
         await_moment(&[&target], &moment(&mut node.lines()));
     }
     drop(node);
@@ -319,7 +311,7 @@ fn a_target_that_hangs_or_is_gone_stops_no_write_and_is_caught_up_with() {
     let at = moment(client);
     relay.set(1, 2, Rule::CUT);
     await_status(client, "err");
-    run_all(client, &["FLUSHALL"]);
+    client.run_all(&["FLUSHALL"]);
     relay.heal();
     await_moment(&[&target], &at);
     assert_eq!(
@@ -341,9 +333,9 @@ fn without_a_backup_the_files_of_a_node_go_back() {
     let mut node = launch.start().unwrap();
     let client = &mut node.lines();
     let early = moment(client);
-    run_all(client, &["SET a 1", "SAVE", "SET b 1"]);
+    client.run_all(&["SET a 1", "SAVE", "SET b 1"]);
     let at = moment(client);
-    run_all(client, &["FLUSHALL", "SAVE"]);
+    client.run_all(&["FLUSHALL", "SAVE"]);
     node.kill().unwrap();
     let data = launch.data_path().to_str().unwrap();
     assert_eq!(
@@ -375,10 +367,7 @@ fn a_cache_is_backed_up_and_a_user_with_few_rights_gets_no_snapshot() {
     let node = server::start(&["--storage", "memory", "--backup-to", &target]).unwrap();
     let (client, port) = (&mut node.lines(), node.port().to_string());
     await_status(client, "ok");
-    run_all(
-        client,
-        &["MSET a:1 1 b:1 1", "ACL SETUSER app on nopass ~a:* +@all"],
-    );
+    client.run_all(&["MSET a:1 1 b:1 1", "ACL SETUSER app on nopass ~a:* +@all"]);
     expect_tool(
         &["backup", "now", &single, "--from", &port, "--user", "app"],
         1,

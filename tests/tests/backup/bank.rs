@@ -15,7 +15,7 @@ use bailiwick_harness::wrong_clock::WrongClock;
 use bailiwick_harness::{cores, seeds};
 
 use super::{
-    await_moment, await_status, expect_tool, moment, path_in, restored_node, run_all, s3, start_s3,
+    await_moment, await_status, expect_tool, moment, path_in, restored_node, s3, start_s3,
 };
 
 const GROUPS: [&str; 3] = ["a", "b", "c"];
@@ -79,7 +79,7 @@ fn open_bank(options: Options, target: &str, members: [&str; 3]) -> Cluster {
         client.call("PREFIX OWNER m:1").contains("|m:|")
     })
     .unwrap();
-    run_all(client, &[&format!("MSET {} 1000", ACCOUNTS.join(" 1000 "))]);
+    client.run_all(&[&format!("MSET {} 1000", ACCOUNTS.join(" 1000 "))]);
     cluster
         .nodes()
         .for_each(|node| await_status(&mut cluster.lines(node), "ok"));
@@ -107,7 +107,7 @@ fn trade(
         });
         for group in GROUPS.iter().cycle().skip(1).take(rounds) {
             let order = format!("PREFIX MOVE m: GROUP {group}");
-            wait_until("the move", || cluster.lines(1).call(&order) == "+OK").unwrap();
+            cluster.lines(1).await_reply(&order, "+OK");
             meanwhile(cluster, group);
             let goal = done.load(Ordering::Relaxed) + 100;
             wait_until("transfers", || done.load(Ordering::Relaxed) > goal).unwrap();

@@ -5,7 +5,7 @@ use std::fs;
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::{self, wait_until};
 
-use super::{await_status, path_in, run_all};
+use super::{await_status, path_in};
 
 #[test]
 fn a_replaced_key_file_takes_effect() {
@@ -14,7 +14,7 @@ fn a_replaced_key_file_takes_effect() {
     fs::write(&key, "k".repeat(32)).unwrap();
     let node = server::start(&["--backup-to", &target, "--backup-key-file", &key]).unwrap();
     let client = &mut node.lines();
-    run_all(client, &["SET a 1"]);
+    client.run_all(&["SET a 1"]);
     for (letter, status) in [("k", "ok"), ("w", "err"), ("k", "ok")] {
         fs::write(&key, letter.repeat(32)).unwrap();
         await_status(client, status);
@@ -27,7 +27,7 @@ fn lost_users_and_failed_pruning_are_reported() {
     let target = path_in(&directory, "backup");
     let node = server::start(&["--backup-to", &target, "--backup-keep", "2s"]).unwrap();
     let client = &mut node.lines();
-    run_all(client, &["SET a 1"]);
+    client.run_all(&["SET a 1"]);
     await_status(client, "ok");
     // Only pruning lists the folder of another stream, and fails if that is a file.
     let obstacle = format!("{target}/group-9");
@@ -65,7 +65,7 @@ fn a_directory_that_the_nodes_do_not_share_is_not_safe() {
         path_in(&directories[0], "shared")
     );
     for node in cluster.nodes() {
-        run_all(&mut cluster.lines(node), &[&shared]);
+        cluster.lines(node).run_all(&[&shared]);
     }
     for node in cluster.nodes() {
         await_status(&mut cluster.lines(node), "ok");

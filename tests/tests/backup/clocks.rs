@@ -9,8 +9,7 @@ use bailiwick_harness::server::{self, Launch, wait_until};
 use bailiwick_harness::wrong_clock::WrongClock;
 
 use super::{
-    await_moment, await_status, expect_tool, moment, path_in, quoted_after, restored_node, run_all,
-    tool,
+    await_moment, await_status, expect_tool, moment, path_in, quoted_after, restored_node, tool,
 };
 
 const DAY: i64 = 86_400;
@@ -56,10 +55,7 @@ fn times_and_lifetimes_are_restored_after_a_wrong_clock_is_corrected() {
             .start()
             .unwrap();
         let (client, address) = (&mut node.lines(), node.port().to_string());
-        run_all(
-            client,
-            &["SET k v EX 3600", "HSET h f v", "HEXPIRE h 3600 FIELDS 1 f"],
-        );
+        client.run_all(&["SET k v EX 3600", "HSET h f v", "HEXPIRE h 3600 FIELDS 1 f"]);
         await_status(client, "ok");
         clock.set_ahead(0).unwrap();
         wait_until("the record of the step", || {
@@ -73,7 +69,7 @@ fn times_and_lifetimes_are_restored_after_a_wrong_clock_is_corrected() {
             tool(&["restore", &target, "--at", &at, "--rdb", &file]).0 == 0
         })
         .unwrap();
-        run_all(client, &["DEL k h"]);
+        client.run_all(&["DEL k h"]);
         await_moment(&[&target], &moment(client));
         let refuse = |at: &str, code: i32, text: &str| {
             expect_tool(
@@ -118,7 +114,7 @@ fn an_open_prefix_that_is_ahead_of_all_groups_shares_their_moments() {
     let client = &mut cluster.lines(1);
     let setting = format!("CONFIG CLUSTER SET backup-to {target}");
     for line in ["PREFIX CREATE open: OPEN", "SET open:k v", &setting] {
-        wait_until(line, || client.call(line) == "+OK").unwrap();
+        client.await_reply(line, "+OK");
     }
     clock.set_ahead(0).unwrap();
     wait_until("a complete moment", || {
@@ -147,7 +143,7 @@ fn a_group_whose_clock_stays_wrong_gets_its_keys_back_by_its_own_undo_moment() {
             &format!("CONFIG CLUSTER SET backup-to {target}"),
             "SET us:k v EX 3600",
         ] {
-            wait_until(line, || client.call(line) == "+OK").unwrap();
+            client.await_reply(line, "+OK");
         }
         await_status(client, "ok");
         await_status(&mut cluster.lines(1), "ok");
@@ -157,7 +153,7 @@ fn a_group_whose_clock_stays_wrong_gets_its_keys_back_by_its_own_undo_moment() {
         .unwrap();
         wait_until("an exact moment", || moment(client).contains("Z@")).unwrap();
         let (at, file) = (moment(client), path_in(&directory, "keys.rdb"));
-        run_all(client, &["DEL us:k"]);
+        client.run_all(&["DEL us:k"]);
         wait_until("the upload", || {
             tool(&["restore", &target, "--at", &at, "--rdb", &file]).0 == 0
         })
@@ -175,14 +171,14 @@ fn the_files_of_a_node_keep_the_lifetimes_of_a_moment_with_a_wrong_clock() {
         let launch = Launch::unsynced().unwrap().through(clock.settable());
         let mut node = launch.start().unwrap();
         let client = &mut node.lines();
-        run_all(client, &["SET k v EX 3600"]);
+        client.run_all(&["SET k v EX 3600"]);
         let expiry = integer(client, "EXPIRETIME k");
         let written_ms = integer(client, "PEXPIRETIME k") - 3_600_000;
         let early = format!("{0}@{0}-0000", written_ms + 20);
         wait_until("a later moment", || integer(client, "PTTL k") < 3_599_950).unwrap();
         clock.set_ahead(second).unwrap();
         wait_until("the step", || integer(client, "EXPIRETIME k") != expiry).unwrap();
-        run_all(client, &["SET later v", "SAVE"]);
+        client.run_all(&["SET later v", "SAVE"]);
         node.kill().unwrap();
         let data = launch.data_path().to_str().unwrap();
         for at in [early.as_str(), "latest"] {
@@ -210,10 +206,10 @@ fn a_group_that_was_always_behind_keeps_its_keys_even_without_node_heads() {
         "PREFIX CREATE late: GROUP late",
         &setting,
     ] {
-        wait_until(line, || client.call(line) == "+OK").unwrap();
+        client.await_reply(line, "+OK");
     }
     await_moment(&[&target], &moment(client));
-    run_all(client, &["SET late:k v EX 3600"]);
+    client.run_all(&["SET late:k v EX 3600"]);
     await_moment(&[&target], &moment(client));
     let assert_alive = |words: &[&str], code: i32, key: &str| {
         let node = restored_node(words, code);
@@ -230,7 +226,7 @@ fn a_group_that_was_always_behind_keeps_its_keys_even_without_node_heads() {
     .unwrap();
     // A stub is written after the node head of its round.
     for _ in 0..2 {
-        run_all(client, &["SET late:last v EX 3600"]);
+        client.run_all(&["SET late:last v EX 3600"]);
         await_moment(&[&target], &moment(client));
     }
     drop(cluster);
@@ -246,7 +242,7 @@ fn two_groups(clock: &WrongClock) -> Cluster {
     let cluster = Cluster::start(&options).unwrap();
     let client = &mut cluster.lines(1);
     for line in ["GROUP CREATE us NODES 2", "PREFIX CREATE us: GROUP us"] {
-        wait_until(line, || client.call(line) == "+OK").unwrap();
+        client.await_reply(line, "+OK");
     }
     wait_until("the move", || {
         client.call("PREFIX OWNER us:k").contains("|group|$2|us")
@@ -271,9 +267,9 @@ fn the_files_of_groups_whose_clocks_disagree_keep_times_and_lifetimes() {
         let mut cluster = two_groups(&clock);
         // The node that is ahead prints its times without a suffix.
         let client = &mut cluster.lines(if error < 0 { 1 } else { 2 });
-        run_all(client, &["SET k v EX 3600", "SET us:k v EX 3600"]);
+        client.run_all(&["SET k v EX 3600", "SET us:k v EX 3600"]);
         let at = moment(client);
-        run_all(client, &["DEL us:k", "DEL k"]);
+        client.run_all(&["DEL us:k", "DEL k"]);
         let [root, us] = kill_both(&mut cluster);
         let node = restored_node(&["--from-data", &root, "--from-data", &us, "--at", &at], 0);
         for (line, extra) in [("TTL k", 0), ("TTL us:k", error.max(0))] {
@@ -300,7 +296,7 @@ fn a_group_that_is_still_behind_keeps_its_keys_without_node_heads() {
     );
     // A stub is written after the node head of its round.
     for line in [setting.as_str(), write, write] {
-        wait_until(line, || client.call(line) == "+OK").unwrap();
+        client.await_reply(line, "+OK");
         await_moment(&[&target], &moment(client));
     }
     kill_both(&mut cluster);
@@ -317,9 +313,9 @@ fn the_undo_time_of_a_cluster_without_a_backup_is_exact() {
     let target = path_in(&directory, "backup");
     let mut cluster = two_groups(&clock);
     let (client, to) = (&mut cluster.lines(2), cluster.address(2).to_string());
-    run_all(client, &["SET us:k 1"]);
+    client.run_all(&["SET us:k 1"]);
     expect_tool(&["backup", "now", &target, "--from", &to], 0, "written");
-    run_all(client, &["SET us:k 2"]);
+    client.run_all(&["SET us:k 2"]);
     let restore = [
         "restore", &target, "--at", "latest", "--prefix", "us:", "--to", &to,
     ];
@@ -337,7 +333,7 @@ fn directories_with_half_a_transaction_are_refused() {
     let [copy, file] = ["copy", "keys.rdb"].map(|it| path_in(&directory, it));
     let mut cluster = two_groups(&clock);
     // The write waits for the key's lock, so the copy has all of this transaction.
-    run_all(&mut cluster.lines(1), &["MSET k 1 us:k 1", "SET us:k 1"]);
+    cluster.lines(1).run_all(&["MSET k 1 us:k 1", "SET us:k 1"]);
     let [root, us] = kill_both(&mut cluster);
     let copied = std::process::Command::new("cp")
         .args(["-a", &us, &copy])
@@ -347,8 +343,8 @@ fn directories_with_half_a_transaction_are_refused() {
         cluster.restart(node).unwrap();
     }
     let client = &mut cluster.lines(1);
-    wait_until("the write", || client.call("MSET k 2 us:k 2") == "+OK").unwrap();
-    run_all(client, &["GET k", "SAVE"]);
+    client.await_reply("MSET k 2 us:k 2", "+OK");
+    client.run_all(&["GET k", "SAVE"]);
     kill_both(&mut cluster);
     let source = ["--from-data", &root, "--from-data", &copy];
     let restore = [&["restore", "--rdb", &file], &source[..]].concat();
@@ -368,7 +364,7 @@ fn a_restore_counts_the_keys_that_have_expired_since_its_moment() {
     clock.set_ahead(-DAY).unwrap();
     let launch = Launch::unsynced().unwrap().through(clock.settable());
     let node = launch.start().unwrap();
-    run_all(&mut node.lines(), &["SET a v EX 3600", "SET b v"]);
+    node.lines().run_all(&["SET a v EX 3600", "SET b v"]);
     expect_tool(
         &["backup", "now", &target, "--from", &node.port().to_string()],
         0,

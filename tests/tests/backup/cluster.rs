@@ -6,7 +6,7 @@ use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::server::{self, wait_until};
 
-use super::{await_moment, await_status, expect_tool, moment, path_in, restored_node, run_all};
+use super::{await_moment, await_status, expect_tool, moment, path_in, restored_node};
 
 const READ: &str = "MGET plain eu:1 us:1 s:1 s:2 s:3 room:1:a room:2:a cart:1";
 
@@ -26,7 +26,7 @@ fn regions(names: &[&str], targets: &str) -> World {
 fn await_all(world: &World, streams: &str) {
     for node in world.cluster.nodes() {
         let client = &mut world.cluster.lines(node);
-        wait_until(streams, || client.call("INFO backup").contains(streams)).unwrap();
+        client.await_text("INFO backup", streams);
         await_status(client, "ok");
     }
 }
@@ -45,17 +45,14 @@ fn everything_comes_back_in_the_same_cluster_and_in_one_of_another_shape() {
         &mut world.cluster.lines(2),
         world.cluster.address(2).to_string(),
     );
-    run_all(
-        client,
-        &[
-            "PREFIX CREATE cart: OPEN COPIES 2 READ 2 WRITE 2",
-            "PREFIX CREATE room: GROUP eu EACH :",
-            "PREFIX CREATE s: SPREAD GROUPS eu",
-            "ACL SETUSER app on >secret ~* +@read",
-            "MSET plain 1 eu:1 2 us:1 3 s:1 4 s:2 5 s:3 6 room:1:a 7 room:2:a 8",
-            "SET cart:1 grey",
-        ],
-    );
+    client.run_all(&[
+        "PREFIX CREATE cart: OPEN COPIES 2 READ 2 WRITE 2",
+        "PREFIX CREATE room: GROUP eu EACH :",
+        "PREFIX CREATE s: SPREAD GROUPS eu",
+        "ACL SETUSER app on >secret ~* +@read",
+        "MSET plain 1 eu:1 2 us:1 3 s:1 4 s:2 5 s:3 6 room:1:a 7 room:2:a 8",
+        "SET cart:1 grey",
+    ]);
     let context = client
         .call("VERSIONS cart:1")
         .rsplit('|')
@@ -63,7 +60,7 @@ fn everything_comes_back_in_the_same_cluster_and_in_one_of_another_shape() {
         .unwrap()
         .to_owned();
     for colour in ["red", "blue"] {
-        run_all(client, &[&format!("SET cart:1 {colour} CONTEXT {context}")]);
+        client.run_all(&[&format!("SET cart:1 {colour} CONTEXT {context}")]);
     }
     await_all(&world, "open prefix");
     let (at, values) = (moment(client), client.call(READ));
@@ -72,10 +69,7 @@ fn everything_comes_back_in_the_same_cluster_and_in_one_of_another_shape() {
         0,
         "written",
     );
-    run_all(
-        client,
-        &["FLUSHALL", "MSET eu:new 1 us:new 1", "SET cart:new 1"],
-    );
+    client.run_all(&["FLUSHALL", "MSET eu:new 1 us:new 1", "SET cart:new 1"]);
     await_moment(&[&target], &at);
 
     expect_tool(
@@ -116,7 +110,7 @@ fn everything_comes_back_in_the_same_cluster_and_in_one_of_another_shape() {
         client.call("PREFIX POLICIES").contains("EACH") && siblings(client),
         "{said}"
     );
-    run_all(client, &["AUTH app secret"]);
+    client.run_all(&["AUTH app secret"]);
     assert_eq!(client.call(READ), values);
 }
 
@@ -127,14 +121,14 @@ fn pruning_keeps_the_last_moment_of_a_region_that_is_down_with_its_target() {
     let both = format!("{main},us={american}");
     let mut world = regions(&["eu", "us"], &path_in(&directory, "first"));
     let client = &mut world.cluster.lines(1);
-    run_all(client, &["PREFIX SET us: WITHIN us", "SET us:1 1"]);
-    run_all(client, &[&format!("CONFIG CLUSTER SET backup-to '{both}'")]);
+    client.run_all(&["PREFIX SET us: WITHIN us", "SET us:1 1"]);
+    client.run_all(&[&format!("CONFIG CLUSTER SET backup-to '{both}'")]);
     await_all(&world, "group");
     let at = moment(client);
     await_moment(&[&both], &at);
     world.cluster.kill(2).unwrap();
     std::fs::rename(&american, &away).unwrap();
-    run_all(client, &["CONFIG SET backup-keep 2s"]);
+    client.run_all(&["CONFIG SET backup-keep 2s"]);
     let warning = "finds no recent backup of group";
     world.cluster.wait_for_output(1, warning).unwrap();
     await_status(client, "err");
@@ -155,18 +149,15 @@ fn confined_keys_go_only_to_a_target_of_their_region_and_a_lost_region_holds_up_
         &mut world.cluster.lines(1),
         world.cluster.address(1).to_string(),
     );
-    run_all(
-        client,
-        &[
-            "PREFIX SET us: WITHIN us",
-            "SET us:1 Qz7secret",
-            "SET eu:1 1",
-        ],
-    );
+    client.run_all(&[
+        "PREFIX SET us: WITHIN us",
+        "SET us:1 Qz7secret",
+        "SET eu:1 1",
+    ]);
     await_status(&mut world.cluster.lines(2), "err");
     expect_tool(&["backup", "now", &main, "--from", &address], 1, "WITHIN");
     let both = format!("{main},us={american}");
-    run_all(client, &[&format!("CONFIG CLUSTER SET backup-to '{both}'")]);
+    client.run_all(&[&format!("CONFIG CLUSTER SET backup-to '{both}'")]);
     await_all(&world, "group");
     let at = moment(client);
     await_moment(&[&both], &at);
@@ -192,9 +183,9 @@ fn confined_keys_go_only_to_a_target_of_their_region_and_a_lost_region_holds_up_
     );
 
     world.cluster.kill(2).unwrap();
-    run_all(client, &["SET eu:1 2"]);
+    client.run_all(&["SET eu:1 2"]);
     let at = moment(client);
-    run_all(client, &["DEL eu:1"]);
+    client.run_all(&["DEL eu:1"]);
     expect_tool(
         &[
             "restore", &main, "--at", &at, "--prefix", "eu:", "--to", &address,

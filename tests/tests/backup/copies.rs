@@ -6,7 +6,7 @@ use bailiwick_harness::ports::free_address;
 use bailiwick_harness::server::{self, Launch, wait_until};
 
 use super::{
-    await_moment, await_status, expect_tool, moment, path_in, quoted_after, restored_node, run_all,
+    await_moment, await_status, expect_tool, moment, path_in, quoted_after, restored_node,
 };
 
 /// Returns a node with a copy of the directory of a stopped one.
@@ -38,11 +38,11 @@ fn a_copy_is_refused_while_the_original_uploads_and_is_named_when_it_takes_over(
     await_status(&mut original.lines(), "ok");
 
     let mut copy = copied.start().unwrap();
-    run_all(&mut copy.lines(), &["SET who copy"]);
+    copy.lines().run_all(&["SET who copy"]);
     // The heads of an idle original would be rare.
     let [owner, rival] = &mut [original.lines(), copy.lines()];
     wait_until("the refusal", || {
-        run_all(owner, &["INCR n"]);
+        owner.run_all(&["INCR n"]);
         rival.call("INFO backup").contains("backup_status:err")
     })
     .unwrap();
@@ -51,7 +51,7 @@ fn a_copy_is_refused_while_the_original_uploads_and_is_named_when_it_takes_over(
         3,
         "is in use by",
     );
-    run_all(&mut original.lines(), &["SET who original"]);
+    original.lines().run_all(&["SET who original"]);
     await_moment(&[&target], &moment(&mut original.lines()));
     expect_tool(&["backup", "verify", &target], 0, "Nothing is damaged");
 
@@ -116,16 +116,16 @@ fn the_writes_of_a_node_that_waits_after_a_reboot_can_be_restored() {
     let flags = ["--backup-to", &target, "--backup-interval", "200ms"];
     let launch = Launch::bailiwick().unwrap().args(flags);
     let mut node = launch.start().unwrap();
-    run_all(&mut node.lines(), &["SET key before"]);
+    node.lines().run_all(&["SET key before"]);
     await_moment(&[&target], &moment(&mut node.lines()));
     // Afterwards, only a checkpoint has the last entry that the backup has.
-    run_all(&mut node.lines(), &["PREFIX PURGE gone:"]);
+    node.lines().run_all(&["PREFIX PURGE gone:"]);
     await_moment(&[&target], &moment(&mut node.lines()));
     node.kill().unwrap();
     node = copy_of(&launch).args(flags).start().unwrap();
-    run_all(&mut node.lines(), &["SET key waiting"]);
+    node.lines().run_all(&["SET key waiting"]);
     let at = moment(&mut node.lines());
-    run_all(&mut node.lines(), &["SET key later"]);
+    node.lines().run_all(&["SET key later"]);
     await_moment(&[&target], &at);
     assert_eq!(
         restored_node(&[&target, "--at", &at], 0)

@@ -8,7 +8,7 @@ use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::server::{self, wait_until};
 
-use super::{await_moment, await_status, moment, path_in, restored_node, run_all};
+use super::{await_moment, await_status, moment, path_in, restored_node};
 
 fn is_idle(client: &mut Lines) -> bool {
     let info = client.call("INFO backup");
@@ -28,7 +28,7 @@ fn a_write_wakes_a_node_that_shares_no_group_with_it() {
     let [writer, other] = &mut [2, 3].map(|it| world.cluster.lines(it));
     wait_until("an age of zero", || is_idle(writer) && is_idle(other)).unwrap();
     wait_until("the end of the rest", || {
-        run_all(writer, &["SET us:1 new"]);
+        writer.run_all(&["SET us:1 new"]);
         !is_idle(other)
     })
     .unwrap();
@@ -41,7 +41,7 @@ fn an_idle_time_is_restored_and_a_broken_target_is_noticed() {
     // The rest is a quarter of that.
     let node = server::start(&["--backup-to", &target, "--backup-keep", "16s"]).unwrap();
     let client = &mut node.lines();
-    run_all(client, &["SET a 1"]);
+    client.run_all(&["SET a 1"]);
     wait_until("an age of zero", || is_idle(client)).unwrap();
     let at = UNIX_EPOCH.elapsed().unwrap().as_millis().to_string();
     let restored = restored_node(&[&target, "--at", &at], 0);
@@ -62,7 +62,7 @@ fn a_quiet_group_is_sealed_without_being_woken() {
     let cluster = Cluster::start(&Options::direct(3)).unwrap();
     let client = &mut cluster.lines(1);
     let setting = format!("CONFIG CLUSTER SET backup-interval 100ms backup-to {target}");
-    run_all(client, &["SET a 1", &setting]);
+    client.run_all(&["SET a 1", &setting]);
     await_status(client, "ok");
     // Each moment keeps the backup from resting.
     wait_until("a quiet group", || {
@@ -81,7 +81,7 @@ fn a_cluster_rests_while_a_minority_is_down() {
     let mut cluster = Cluster::start(&Options::direct(3)).unwrap();
     let client = &mut cluster.lines(1);
     let setting = format!("CONFIG CLUSTER SET backup-to {target}");
-    run_all(client, &["SET a 1", &setting]);
+    client.run_all(&["SET a 1", &setting]);
     await_status(client, "ok");
     cluster.kill(3).unwrap();
     wait_until("an age of zero", || is_idle(client)).unwrap();

@@ -3,7 +3,7 @@
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::wait_until;
 
-use super::{expect_tool, run_all};
+use super::expect_tool;
 
 const LIBRARY: &str = "#!lua name=it\nredis.register_function('seven', function() return 7 end)";
 
@@ -26,19 +26,19 @@ fn the_other_groups_are_restored_into_a_new_cluster_without_the_root_group() {
         "ACL SETUSER app on >secret ~* +@all",
         "SET in-root 1",
     ];
-    run_all(&mut client, &setup);
+    client.run_all(&setup);
     let keys = Vec::from_iter((0..40).map(|n| format!("{}:{n}", ["s", "t"][n % 2])));
     for key in &keys {
         let owner = format!("PREFIX OWNER {key}");
         wait_until(&owner, || !client.call(&owner).contains("|group|$4|root")).unwrap();
-        run_all(&mut client, &[&format!("SET {key} {key}")]);
+        client.run_all(&[&format!("SET {key} {key}")]);
     }
     // Some ranges are still moving when the root group is lost.
     let spread = "PREFIX SET s: SPREAD GROUPS a b";
-    wait_until(spread, || client.call(spread) == "+OK").unwrap();
+    client.await_reply(spread, "+OK");
     let is_open = || client.call("CLUSTER STATUS").contains(r#""stage":"open""#);
     wait_until("the prefix is open", is_open).unwrap();
-    run_all(&mut client, &["SET cart:1 shoes"]);
+    client.run_all(&["SET cart:1 shoes"]);
     let loaded = old.connect(2).unwrap().call(["FUNCTION", "LOAD", LIBRARY]);
     assert_eq!(loaded.unwrap().text(), "it");
     let fence = |reply: String| reply[1..].parse::<u64>().expect(&reply);

@@ -5,7 +5,7 @@ use std::fs;
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::{self, wait_until};
 
-use super::{await_moment, await_status, expect_tool, moment, path_in, restored_node, run_all};
+use super::{await_moment, await_status, expect_tool, moment, path_in, restored_node};
 
 #[test]
 fn another_member_continues_without_a_gap_when_the_uploader_returns_with_an_empty_disk() {
@@ -29,9 +29,9 @@ fn another_member_continues_without_a_gap_when_the_uploader_returns_with_an_empt
     .unwrap();
     let uploader = uploaders[0];
     let client = &mut cluster.lines(uploader % 3 + 1);
-    run_all(client, &["SET key unsaved"]);
+    client.run_all(&["SET key unsaved"]);
     let before = moment(client);
-    run_all(client, &["SET key later"]);
+    client.run_all(&["SET key later"]);
 
     // No member can take over until the uploader is back.
     fs::rename(&target, &aside).unwrap();
@@ -40,13 +40,13 @@ fn another_member_continues_without_a_gap_when_the_uploader_returns_with_an_empt
     cluster.wipe(uploader).unwrap();
     cluster.restart(uploader).unwrap();
     let replace = format!("GROUP REPLACE root {uploader}");
-    wait_until("the replacement", || client.call(&replace) == "+OK").unwrap();
+    client.await_reply(&replace, "+OK");
     cluster.wait_for_agreement().unwrap();
     for node in cluster.nodes() {
         let client = &mut cluster.lines(node);
         await_status(client, "err");
         // Two checkpoints would let it trim the log that the backup lacks.
-        run_all(client, &["SAVE", "INCR writes", "SAVE", "INCR writes"]);
+        client.run_all(&["SAVE", "INCR writes", "SAVE", "INCR writes"]);
     }
     wait_until("the target is back", || {
         // A node may create the directory in between.

@@ -5,16 +5,15 @@ use std::process::{Command, Stdio};
 
 use bailiwick_harness::server::{self, Directory, Server, bailiwick_program, wait_until};
 
-use super::{expect_tool, path_in, run_all};
+use super::{expect_tool, path_in};
 
 /// The target with the backup of one database, and another database.
 fn two_databases(directory: &Directory) -> (String, Server) {
     let [test, live] = [(); 2].map(|()| server::start(&[]).unwrap());
-    run_all(&mut test.lines(), &["SET t 1", "ACL SETUSER app on >test"]);
-    run_all(
-        &mut live.lines(),
-        &["MSET a 1 b 2", "ACL SETUSER app on >live"],
-    );
+    test.lines()
+        .run_all(&["SET t 1", "ACL SETUSER app on >test"]);
+    live.lines()
+        .run_all(&["MSET a 1 b 2", "ACL SETUSER app on >live"]);
     let (target, port) = (path_in(directory, "backup"), test.port().to_string());
     expect_tool(&["backup", "now", &target, "--from", &port], 0, "written");
     (target, live)
@@ -31,19 +30,16 @@ fn a_protected_database_is_only_replaced_on_request() {
     };
     restore(&["--dry-run"], 0, "and has 2 keys");
     restore(&["--dry-run", "--cancel"], 2, "either");
-    run_all(
-        client,
-        &[
-            "CONFIG SET restore-protection yes",
-            "ACL SETUSER default -config -dbsize -info",
-        ],
-    );
+    client.run_all(&[
+        "CONFIG SET restore-protection yes",
+        "ACL SETUSER default -config -dbsize -info",
+    ]);
     restore(&[], 1, "needs --replace");
     restore(&["--only", "users"], 1, "needs --replace");
     restore(&["--dry-run"], 0, "needs --replace");
     restore(&["--dry-run", "--replace"], 0, "ANOTHER database");
     assert_eq!(client.call("EXISTS a b t"), ":2");
-    run_all(&mut live.lines(), &["AUTH app live"]);
+    live.lines().run_all(&["AUTH app live"]);
     // The line for undoing needs the flag, too.
     restore(&["--replace", "--only", "keys"], 0, " --replace");
     assert_eq!(client.call("EXISTS a b t"), ":1");
@@ -87,9 +83,10 @@ fn a_dry_run_refuses_for_lack_of_memory_where_the_restore_does() {
     let directory = server::directory().unwrap();
     let node = server::start(&["--maxmemory-policy", "allkeys-lru"]).unwrap();
     let (target, port) = (path_in(&directory, "backup"), node.port().to_string());
-    run_all(&mut node.lines(), &["SETRANGE large 3000000 x"]);
+    node.lines().run_all(&["SETRANGE large 3000000 x"]);
     expect_tool(&["backup", "now", &target, "--from", &port], 0, "written");
-    run_all(&mut node.lines(), &["FLUSHALL", "CONFIG SET maxmemory 2mb"]);
+    node.lines()
+        .run_all(&["FLUSHALL", "CONFIG SET maxmemory 2mb"]);
     for flag in ["--dry-run", "--replace"] {
         let words = ["restore", &target, "--at", "latest", "--to", &port, flag];
         expect_tool(&words, 1, "could be evicted");

@@ -56,15 +56,6 @@ pub(crate) fn path_in(directory: &Directory, name: &str) -> String {
     directory.path().join(name).to_str().unwrap().to_owned()
 }
 
-/// Sends each line, and expects no error.
-#[track_caller]
-pub(crate) fn run_all(client: &mut Lines, lines: &[&str]) {
-    for line in lines {
-        let reply = client.call(line);
-        assert!(!reply.starts_with('-'), "{line}: {reply}");
-    }
-}
-
 /// A moment after all that this client has done, and before all that it does next.
 pub(crate) fn moment(client: &mut Lines) -> String {
     let reply = client.call("SNAPSHOT MOMENT");
@@ -83,13 +74,7 @@ fn quoted_after(text: &str, words: &str) -> String {
 
 #[track_caller]
 pub(crate) fn await_status(client: &mut Lines, status: &str) {
-    let is_so = || {
-        client
-            .call("INFO backup")
-            .contains(&format!("backup_status:{status}"))
-    };
-    let waited = wait_until(status, is_so);
-    assert!(waited.is_ok(), "{}", client.call("INFO backup"));
+    client.await_text("INFO backup", &format!("backup_status:{status}"));
 }
 
 /// Waits until a backup reaches a moment.

@@ -5,7 +5,7 @@ use bailiwick_harness::lines::Lines;
 use bailiwick_harness::server::{self, wait_until};
 use bailiwick_harness::wrong_clock::WrongClock;
 
-use super::{expect_tool, path_in, run_all, s3, start_s3};
+use super::{expect_tool, path_in, s3, start_s3};
 
 const SETUP: &[&str] = &[
     "GROUP CREATE eu REGIONS eu:1",
@@ -55,8 +55,7 @@ fn options_of(arguments: &[&str]) -> Options {
 /// Repeats each line until it is accepted, since nodes may be starting and keys moving.
 fn arrange(client: &mut Lines, lines: &[&str]) {
     for line in lines {
-        let waited = wait_until(line, || !client.call(line).starts_with('-'));
-        assert!(waited.is_ok(), "{line}: {}", client.call(line));
+        client.await_accepted(line, |it| !it.starts_with('-'));
     }
 }
 
@@ -133,7 +132,7 @@ fn three_regions_return_from_s3_with_their_groups_rules_homes_users_and_settings
     );
     for (node, stream) in [(1, "open prefix"), (2, "open prefix"), (3, "group")] {
         let client = &mut old.lines(node);
-        wait_until(stream, || client.call("INFO backup").contains(stream)).unwrap();
+        client.await_text("INFO backup", stream);
         super::await_status(client, "ok");
     }
     let (before, at) = (shape_of(client), super::moment(client));
@@ -152,14 +151,11 @@ fn three_regions_return_from_s3_with_their_groups_rules_homes_users_and_settings
     assert_eq!(client.call("CONFIG CLUSTER GET backup-to"), "*0");
 
     // Now it has keys.
-    run_all(
-        client,
-        &[
-            "GROUP SET ap MANUAL",
-            "CONFIG CLUSTER UNSET slowlog-max-len",
-            "PREFIX MOVE room:2: GROUP eu",
-        ],
-    );
+    client.run_all(&[
+        "GROUP SET ap MANUAL",
+        "CONFIG CLUSTER UNSET slowlog-max-len",
+        "PREFIX MOVE room:2: GROUP eu",
+    ]);
     wait_until("the changes", || {
         client.call("PREFIX OWNER room:2:").ends_with("eu")
             && !client.call("GROUP LIST").contains("REGIONS ap")
@@ -319,11 +315,6 @@ fn the_root_group_skips_a_node_that_is_down_and_grows_on_after_an_interruption()
     expect_restore(&new, &target, 0, "GROUP ADD root 3\n");
 }
 
-fn await_reply(client: &mut Lines, line: &str, accepts: impl Fn(&str) -> bool) {
-    let waited = wait_until(line, || accepts(&client.call(line)));
-    assert!(waited.is_ok(), "{line}: {}", client.call(line));
-}
-
 #[test]
 fn a_second_run_finishes_one_that_ended_after_its_commit_and_groups_keep_their_regions() {
     let directory = server::directory().unwrap();
@@ -344,7 +335,7 @@ fn a_second_run_finishes_one_that_ended_after_its_commit_and_groups_keep_their_r
     options.regions = (1..).zip(["eu", "ap", "us"].map(String::from)).collect();
     let new = Cluster::start(&options).unwrap();
     let client = &mut new.lines(1);
-    await_reply(client, "CLUSTER STATUS", |it| {
+    client.await_accepted("CLUSTER STATUS", |it| {
         it.matches(r#""connected":true"#).count() >= 3
     });
     arrange(client, &["ACL SETUSER default -function"]);
@@ -372,12 +363,12 @@ fn lifetimes_of_an_open_prefix_with_an_offset_return_once_all_clocks_are_right()
     let client = &mut old.lines(1);
     let number = |reply: &str| reply[1..].parse::<i64>().unwrap_or(0);
     arrange(client, &["PREFIX CREATE o: OPEN NODES 1 COPIES 1"]);
-    await_reply(client, "PREFIX INFO o:", |it| it.contains("balanced"));
+    client.await_accepted("PREFIX INFO o:", |it| it.contains("balanced"));
     arrange(client, &["SET o:k v EX 3600", "SET k v EX 3600"]);
     let deadline = number(&client.call("EXPIRETIME k"));
     clock.set_ahead(0).unwrap();
     for line in ["EXPIRETIME k", "EXPIRETIME o:k"] {
-        await_reply(client, line, |it| number(it) > deadline + DAY / 2);
+        client.await_accepted(line, |it| number(it) > deadline + DAY / 2);
     }
     back_up(&old, &target);
     drop(old);
@@ -392,10 +383,10 @@ fn lifetimes_of_an_open_prefix_with_an_offset_return_once_all_clocks_are_right()
             "PREFIX CREATE k GROUP us LITERAL",
         ],
     );
-    await_reply(client, "PREFIX OWNER k", |it| it.ends_with("us"));
+    client.await_accepted("PREFIX OWNER k", |it| it.ends_with("us"));
     for (error, code, text) in [(DAY, 1, "the clock of group us"), (0, 0, "2 keys")] {
         clock.set_ahead(error).unwrap();
-        await_reply(client, "CLUSTER STATUS", |it| {
+        client.await_accepted("CLUSTER STATUS", |it| {
             it.contains("clock_offset_ms") == (error != 0)
         });
         expect_restore(&new, &target, code, text);
@@ -411,7 +402,7 @@ fn a_time_before_the_backup_gets_no_advice_to_take_a_part() {
     let directory = server::directory().unwrap();
     let [target, file] = ["backup", "keys.rdb"].map(|it| path_in(&directory, it));
     let node = server::Launch::unsynced().unwrap().start().unwrap();
-    run_all(&mut node.lines(), &["SET a 1"]);
+    node.lines().run_all(&["SET a 1"]);
     let from = node.port().to_string();
     expect_tool(&["backup", "now", &target, "--from", &from], 0, "written");
     let said = expect_tool(

@@ -5,7 +5,7 @@ use std::fs;
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::{self, Launch, Server, wait_until};
 
-use super::{await_status, path_in, restored_node, run_all};
+use super::{await_status, path_in, restored_node};
 use crate::process::shards::groups;
 
 const WARNING: &str = "the last writes may not be in the backup yet";
@@ -33,7 +33,7 @@ fn shut_down_after_a_write(kills_uploader_first: bool) {
     .unwrap();
     let uploader = found[0];
     let others = Vec::from_iter(cluster.nodes().filter(|it| *it != uploader));
-    run_all(&mut cluster.lines(others[0]), &["SET last 1"]);
+    cluster.lines(others[0]).run_all(&["SET last 1"]);
     if kills_uploader_first {
         cluster.kill(uploader).unwrap();
     }
@@ -76,7 +76,7 @@ fn groups_that_have_just_been_created_are_uploaded_too() {
     let mut server = start(&target, "2");
     wait_until("slots move", || !groups(&server).1.is_empty()).unwrap();
     let pairs = String::from_iter((0..200).map(|key| format!(" {key} 1")));
-    run_all(&mut server.lines(), &[&format!("MSET{pairs}")]);
+    server.lines().run_all(&[&format!("MSET{pairs}")]);
     shut_down(&mut server);
     let restored = restored_node(&[&target], 0);
     assert_eq!(restored.lines().call("DBSIZE"), ":200");
@@ -90,7 +90,7 @@ fn a_node_that_cannot_upload_the_last_writes_warns() {
     await_status(&mut server.lines(), "ok");
     fs::rename(&target, path_in(&directory, "moved")).unwrap();
     fs::write(&target, "not a directory").unwrap();
-    run_all(&mut server.lines(), &["SET last 1"]);
+    server.lines().run_all(&["SET last 1"]);
     shut_down(&mut server);
     assert!(server.output().contains(WARNING), "{}", server.output());
 }

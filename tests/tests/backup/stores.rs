@@ -5,7 +5,7 @@ use std::path::Path;
 
 use bailiwick_harness::server::{self, Launch};
 
-use super::{await_status, expect_tool, path_in, restored_node, run_all, s3, start_s3};
+use super::{await_status, expect_tool, path_in, restored_node, s3, start_s3};
 
 fn count_parts(path: &Path) -> usize {
     let entries = fs::read_dir(path).into_iter().flatten();
@@ -19,10 +19,8 @@ fn count_parts(path: &Path) -> usize {
 fn large_strings_are_spread_over_parts() {
     let launch = Launch::unsynced().unwrap();
     let (node, directory) = (launch.start().unwrap(), server::directory().unwrap());
-    run_all(
-        &mut node.lines(),
-        &["SETRANGE a 6999999 x", "SETRANGE b 6999999 x"],
-    );
+    node.lines()
+        .run_all(&["SETRANGE a 6999999 x", "SETRANGE b 6999999 x"]);
     let (target, from) = (
         path_in(&directory, "backup"),
         format!("127.0.0.1:{}", node.port()),
@@ -46,6 +44,6 @@ fn a_bucket_without_tls_needs_no_certificates() {
     let node = launch.start().unwrap();
     let client = &mut node.lines();
     let setting = format!("CONFIG SET backup-to {}", s3::target(s3.address));
-    run_all(client, &["SET a 1", &setting]);
+    client.run_all(&["SET a 1", &setting]);
     await_status(client, "ok");
 }

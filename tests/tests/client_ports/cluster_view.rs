@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bailiwick_harness::cluster::Cluster;
 
 use super::{spread_cluster, three_nodes, transfer};
-use crate::spreading::{await_reply, move_range, order, three_groups};
+use crate::spreading::{move_range, order, three_groups};
 
 /// Node 1 leads both the root group and `jobs`, which has this prefix.
 fn two_groups(prefix: &str) -> Cluster {
@@ -117,7 +117,7 @@ fn without_redirects_requests_are_forwarded() {
     order(&cluster, "PREFIX SET '' SPREAD GROUPS root a");
     let mut client = cluster.redirecting_lines(2);
     let moved = format!("-MOVED 12182 {}", cluster.redirecting_address(1));
-    await_reply(&mut client, "SET foo 1", &moved);
+    client.await_reply("SET foo 1", &moved);
     // The read must not overtake the write that the client will resend.
     client.send("SET foo 1\r\nCONFIG SET cluster-redirects no\r\nGET foo");
     assert_eq!(
@@ -163,7 +163,7 @@ fn shard_subscribers_stay_through_a_move_if_only_keys_are_redirected() {
     assert_eq!(listener.call("SSUBSCRIBE b"), "*3|$10|ssubscribe|$1|b|:1");
     move_range(&cluster, "", "{b}", "a");
     let moved = format!("-MOVED 3300 {}", cluster.redirecting_address(1));
-    await_reply(&mut client, "GET b", &moved);
+    client.await_reply("GET b", &moved);
     cluster.lines(1).call("SPUBLISH b 1");
     assert_eq!(listener.read(), "*3|$8|smessage|$1|b|$1|1");
 }

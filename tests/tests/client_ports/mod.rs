@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::wait_until;
 
-use crate::spreading::{await_reply, move_range, order};
+use crate::spreading::{move_range, order};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Port {
@@ -39,7 +39,7 @@ fn three_nodes(view: &str) -> Cluster {
     let mut options = Options::direct(3).steady().with("--fsync", "never");
     (options.redirects, options.sentinel) = (true, true);
     let cluster = Cluster::start(&options.with("--client-view", view)).unwrap();
-    await_reply(&mut cluster.lines(1), "CLUSTER PLAN PAUSE", "+OK");
+    cluster.lines(1).await_reply("CLUSTER PLAN PAUSE", "+OK");
     cluster
 }
 

@@ -5,7 +5,7 @@ use bailiwick_harness::server::{Launch, wait_until};
 
 use super::three_nodes;
 use crate::backup::tool;
-use crate::spreading::{await_reply, order, three_groups};
+use crate::spreading::{order, three_groups};
 
 const DISABLED: &str = "-ERR This instance has cluster support disabled";
 const NOTICE: &str = "client-view is member";
@@ -22,7 +22,7 @@ fn each_plain_port_is_a_master_without_cluster_replicas_or_sentinel() {
     for node in cluster.nodes() {
         cluster.wait_for_output(node, NOTICE).unwrap();
         let mut client = cluster.lines(node);
-        await_reply(&mut client, "ASKING", DISABLED);
+        client.await_reply("ASKING", DISABLED);
         for what in [
             "INFO",
             "NODES",
@@ -107,9 +107,9 @@ fn event_classes_take_effect_without_the_root_group_and_then_spread() {
     })
     .unwrap();
     assert_eq!(other.call("CONFIG CLUSTER GET *"), classes("gxE"));
-    await_reply(&mut client, "CONFIG CLUSTER GET *", &classes("gxE"));
+    client.await_reply("CONFIG CLUSTER GET *", &classes("gxE"));
     order(&cluster, "CONFIG CLUSTER SET notify-keyspace-events lK");
-    await_reply(&mut client, GET_CLASSES, &classes("lK"));
+    client.await_reply(GET_CLASSES, &classes("lK"));
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn the_later_event_classes_win_whichever_reach_the_root_group_first() {
     for (slow, fast, letters) in [(2, 3, ["gK", "lK"]), (3, 2, ["gE", "lE"])] {
         let values = "CONFIG CLUSTER GET notify*";
         for node in [2, 3] {
-            await_reply(&mut cluster.lines(node), "ASKING", DISABLED);
+            cluster.lines(node).await_reply("ASKING", DISABLED);
         }
         cluster.kill(1).unwrap();
         for (node, letters) in (2..).zip(letters) {
@@ -128,10 +128,14 @@ fn the_later_event_classes_win_whichever_reach_the_root_group_first() {
         }
         cluster.stop(slow).unwrap();
         cluster.restart(1).unwrap();
-        await_reply(&mut cluster.lines(1), values, &classes(letters[fast - 2]));
+        cluster
+            .lines(1)
+            .await_reply(values, &classes(letters[fast - 2]));
         cluster.cont(slow).unwrap();
         for node in [2, 3, 1] {
-            await_reply(&mut cluster.lines(node), GET_CLASSES, &classes(letters[1]));
+            cluster
+                .lines(node)
+                .await_reply(GET_CLASSES, &classes(letters[1]));
         }
     }
 }
@@ -144,11 +148,7 @@ fn a_joining_node_takes_the_view_of_its_cluster_and_another_view_is_only_advised
     };
     let founder = start(["--found", "shop"]);
     let mut client = founder.lines();
-    await_reply(
-        &mut client,
-        "CONFIG CLUSTER SET client-view standalone",
-        "+OK",
-    );
+    client.await_reply("CONFIG CLUSTER SET client-view standalone", "+OK");
     let address = format!("127.0.0.1:{}", founder.port());
     let joiner = start(["--join", &address]);
     wait_until("it is ready", || {

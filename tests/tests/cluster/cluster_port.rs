@@ -81,7 +81,7 @@ fn only_the_cluster_port_is_that_of_a_cluster_node() {
     // A copy may be asked by who says so.
     let mut client = cluster.redirecting_lines(follower);
     assert_eq!(client.call("READONLY"), "+OK");
-    wait_until("the copy has it", || client.call("GET foo") == "$3|bar").unwrap();
+    client.await_reply("GET foo", "$3|bar");
     let redirect = format!("-MOVED {SLOT} {}", cluster.redirecting_address(leader));
     assert_eq!(client.call("SET foo baz"), redirect);
     // A transaction is redirected when its first command is queued.

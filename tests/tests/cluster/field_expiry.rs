@@ -13,7 +13,7 @@ fn fields_move_with_their_times_and_are_removed_on_every_replica() {
     for key in ["eu:large", "eu:small"] {
         // A group refuses the command until it knows the versions of all its members.
         let line = format!("HSETEX {key} PXAT 4000000000001 FIELDS 1 late v");
-        wait_until("the field is set", || client.call(&line) == ":1").unwrap();
+        client.await_reply(&line, ":1");
     }
     assert_eq!(client.call("COPY eu:large large"), ":1");
     assert_eq!(client.call("PREFIX CREATE eu: NODES 2 AS eu"), "+OK");

@@ -21,23 +21,6 @@ fn joining(launch: &Launch, seed: &Server) -> Launch {
         .args(["--join", &format!("127.0.0.1:{}", seed.port())])
 }
 
-/// Repeats a request until its reply contains a text.
-#[track_caller]
-fn eventually(server: &Server, line: &str, text: &str) {
-    let (mut client, mut reply) = (server.lines(), String::new());
-    let waited = wait_until(line, || {
-        reply = client.call(line);
-        reply.contains(text)
-    });
-    assert!(waited.is_ok(), "{line}: {reply}\n{}", server.output());
-}
-
-/// Repeats an order until it is carried out: the links that it needs may be new.
-fn order(cluster: &Cluster, node: u32, line: &str) {
-    let mut client = cluster.lines(node);
-    wait_until(line, || client.call(line) == "+OK").unwrap();
-}
-
 #[track_caller]
 fn expect(server: &Server, line: &str, text: &str) {
     let reply = server.lines().call(line);
@@ -92,7 +75,9 @@ fn a_single_node_becomes_a_cluster_of_three_and_its_clients_notice_nothing() {
     blocked.send("BLPOP jobs 0");
     subscribed.call("SUBSCRIBE news");
     watching.call("WATCH a");
-    eventually(&first, "INFO clients", "blocked_clients:1");
+    first
+        .lines()
+        .await_text("INFO clients", "blocked_clients:1");
     let mut others = Vec::new();
     let count = counting(&first, || {
         for number in [2, 3] {
@@ -105,7 +90,7 @@ fn a_single_node_becomes_a_cluster_of_three_and_its_clients_notice_nothing() {
             expect(&first, &format!("GROUP ADD root {number}"), "+OK");
         }
     });
-    eventually(&first, "CLUSTER MEMBERS", "|us|");
+    first.lines().await_text("CLUSTER MEMBERS", "|us|");
     expect(&others[1], "RPUSH jobs x", ":1");
     assert_eq!(blocked.read(), "*2|$4|jobs|$1|x");
     let (message, mut publisher) = (thread::spawn(move || subscribed.read()), others[0].lines());
@@ -117,8 +102,8 @@ fn a_single_node_becomes_a_cluster_of_three_and_its_clients_notice_nothing() {
         "*1|:2"
     );
     for other in &others {
-        eventually(other, "GROUP INFO", "member3:");
-        eventually(other, "AUTH app pw", "+OK");
+        other.lines().await_text("GROUP INFO", "member3:");
+        other.lines().await_text("AUTH app pw", "+OK");
     }
     first.kill().unwrap();
     expect(&others[0], "INCR n", &format!(":{}", count + 1));
@@ -129,7 +114,7 @@ fn a_single_node_becomes_a_cluster_of_three_and_its_clients_notice_nothing() {
 fn a_node_outside_a_group_has_all_databases_and_passes_orders_on() {
     let first = node().args(["--databases", "4"]).start().unwrap();
     let second = joining(&node(), &first).start().unwrap();
-    eventually(&second, "SELECT 3", "+OK");
+    second.lines().await_text("SELECT 3", "+OK");
     expect(&second, "SELECT 4", "out of range");
     let (mut writer, mut reader) = (second.lines(), first.lines());
     assert_eq!(
@@ -147,8 +132,10 @@ fn a_node_outside_a_group_has_all_databases_and_passes_orders_on() {
         transaction.map(|line| writer.call(line))[4],
         "*3|+OK|+OK|:1"
     );
-    eventually(&first, "GROUP CREATE other NODES 1", "+OK");
-    eventually(&second, "GROUP TRANSFER other 1", "+OK");
+    first
+        .lines()
+        .await_text("GROUP CREATE other NODES 1", "+OK");
+    second.lines().await_text("GROUP TRANSFER other 1", "+OK");
 }
 
 #[test]
@@ -177,7 +164,7 @@ fn nodes_that_run_alone_meet_unless_both_have_keys() {
     // Its log has become that of a member, without any checkpoint.
     full.kill().unwrap();
     let full = launch.start().unwrap();
-    eventually(&full, "GROUP ADD root 3", "+OK");
+    full.lines().await_text("GROUP ADD root 3", "+OK");
     assert_eq!(client.call("MGET k old"), "*2|$4|full|$-1");
 }
 
@@ -195,11 +182,13 @@ fn nodes_find_each_other_at_new_addresses_without_a_majority_or_their_founder() 
         "SET eu:k v",
         "PREFIX CREATE eu: GROUP eu",
     ] {
-        eventually(&founder, line, "+OK");
+        founder.lines().await_text(line, "+OK");
     }
-    eventually(&nodes[0], "CLUSTER FORGET 1", "first GROUP REMOVE root 1");
-    eventually(&founder, "GROUP REMOVE root 1", "+OK");
-    eventually(&nodes[0], "CLUSTER FORGET 1", "+OK");
+    nodes[0]
+        .lines()
+        .await_text("CLUSTER FORGET 1", "first GROUP REMOVE root 1");
+    founder.lines().await_text("GROUP REMOVE root 1", "+OK");
+    nodes[0].lines().await_text("CLUSTER FORGET 1", "+OK");
     assert_eq!(founder.wait_for_end().unwrap(), 0);
     nodes.iter_mut().for_each(|it| it.kill().unwrap());
     let [second, third] =
@@ -210,15 +199,13 @@ fn nodes_find_each_other_at_new_addresses_without_a_majority_or_their_founder() 
         .args(["--advertise", "localhost"])
         .start()
         .unwrap();
-    eventually(&second, "GET eu:k", "$1|v");
-    eventually(
-        &second,
-        "CLUSTER NODES",
-        &format!("localhost:{}", third.port()),
-    );
+    second.lines().await_text("GET eu:k", "$1|v");
+    second
+        .lines()
+        .await_text("CLUSTER NODES", &format!("localhost:{}", third.port()));
     let fourth = joining(&node(), &third).start().unwrap();
-    eventually(&fourth, "GET eu:k", "$1|v");
-    eventually(&second, "GROUP ADD root 4", "+OK");
+    fourth.lines().await_text("GET eu:k", "$1|v");
+    second.lines().await_text("GROUP ADD root 4", "+OK");
 }
 
 #[test]
@@ -236,7 +223,7 @@ fn a_node_with_a_secret_does_not_make_a_cluster_of_one_without() {
         "+OK",
     );
     let second = launch.start().unwrap();
-    eventually(&second, "SET k v", "+OK");
+    second.lines().await_text("SET k v", "+OK");
     expect(&first, "CONFIG SET cluster-secret-file other", "restart");
 }
 
@@ -310,7 +297,7 @@ fn joining_needs_the_secret_and_a_restart_needs_no_flags() {
             }
         }
         let again = launch.start().unwrap();
-        eventually(&again, "GET k", "$1|v");
+        again.lines().await_text("GET k", "$1|v");
         expect(&again, "CONFIG GET region", "|ap");
         expect(&again, "CLUSTER FORGET 2", "cannot forget itself");
     }
@@ -331,16 +318,16 @@ fn a_cluster_of_a_file_takes_nodes_that_join_and_forgets_its_own() {
     cluster.restart(3).unwrap();
     cluster.wait_for_link(3, 4, "state", "up").unwrap();
     for line in ["SET k v", "GROUP ADD root 4", "GROUP REMOVE root 2"] {
-        order(&cluster, 1, line);
+        cluster.lines(1).await_reply(line, "+OK");
     }
-    eventually(&joined, "CLUSTER FORGET 2", "+OK");
+    joined.lines().await_text("CLUSTER FORGET 2", "+OK");
     cluster
         .wait_for_output(2, "has forgotten this node")
         .unwrap();
     cluster.kill(1).unwrap();
     cluster.kill(3).unwrap();
     cluster.restart(3).unwrap();
-    eventually(&joined, "GET k", "$1|v");
+    joined.lines().await_text("GET k", "$1|v");
     assert!(joined.lines().call("CLUSTER MEMBERS").starts_with("*3|"));
 }
 
@@ -361,9 +348,9 @@ fn a_node_is_not_forgotten_while_a_group_that_may_have_taken_it_in_is_silent() {
         cluster.nodes().all(is_known)
     })
     .unwrap();
-    order(&cluster, 1, "SET b:k kept");
+    cluster.lines(1).await_reply("SET b:k kept", "+OK");
     cluster.relay().set_all_of(1, Rule::CUT);
-    order(&cluster, 2, "GROUP ADD b 3");
+    cluster.lines(2).await_reply("GROUP ADD b 3", "+OK");
     let refused = cluster.lines(1).call("CLUSTER FORGET 3");
     assert!(refused.contains("'b' does not answer"), "{refused}");
     cluster.relay().heal();
@@ -385,7 +372,7 @@ fn joined_nodes_lose_no_write_when_a_prefix_moves_and_the_leader_dies() {
     let (leader, others) = super::leader_and_others(&cluster);
     let counting = Counting::start(&cluster, "eu", others, 2).unwrap();
     for line in ["GROUP CREATE eu NODES 1 2 3", "PREFIX CREATE eu: GROUP eu"] {
-        order(&cluster, leader, line);
+        cluster.lines(leader).await_reply(line, "+OK");
     }
     cluster.kill(leader).unwrap();
     cluster.wait_for_leader().unwrap();
@@ -402,7 +389,7 @@ fn a_member_that_has_not_heard_of_a_join_yet_adds_the_node() {
     expect(&others[1], "SET k v", "+OK");
     let mut operator = others[1].lines();
     others[1].signal(libc::SIGSTOP).unwrap();
-    eventually(&first, "CLUSTER STATUS", "is unreachable");
+    first.lines().await_text("CLUSTER STATUS", "is unreachable");
     let _fourth = joining(&node(), &first).start().unwrap();
     operator.send("GROUP ADD root 4");
     others[1].signal(libc::SIGCONT).unwrap();

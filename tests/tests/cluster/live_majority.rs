@@ -60,7 +60,7 @@ fn a_member_without_its_data_counts_neither_for_a_change_nor_in_the_status() {
     let leader = cluster.wait_for_leader().unwrap();
     let mut client = cluster.lines(leader);
     let mut await_status = |text| {
-        wait_until(text, || client.call("CLUSTER STATUS").contains(text)).unwrap();
+        client.await_text("CLUSTER STATUS", text);
     };
     await_status("Node 3 does not participate in group root");
     cluster.kill(if leader == 1 { 2 } else { 1 }).unwrap();

@@ -168,7 +168,7 @@ fn a_write_through_a_follower_gets_its_reply_after_checkpoints_during_an_outage(
     let mut client = cluster.lines(away);
     // After a stall, the silent links may have been closed before the request.
     let write_is_applied = || {
-        wait_until("the follower serves", || client.call("SET n 0") == "+OK").unwrap();
+        client.await_reply("SET n 0", "+OK");
         (staying.iter()).for_each(|node| cluster.relay().hold_one_way(*node, away));
         client.send("INCR n");
         let until = Instant::now() + Duration::from_secs(5);

@@ -71,17 +71,6 @@ fn strangers(cluster: &Cluster, node: u32) -> Vec<u32> {
     .collect()
 }
 
-#[track_caller]
-fn until_reply(cluster: &Cluster, node: u32, line: &str, part: &str) {
-    let mut client = cluster.lines(node);
-    let waited = wait_until(line, || client.call(line).contains(part));
-    assert!(
-        waited.is_ok(),
-        "{line} on node {node}: {}",
-        client.call(line)
-    );
-}
-
 #[test]
 fn links_open_for_requests_messages_and_new_members() {
     let cluster = start("full");
@@ -117,8 +106,8 @@ fn links_open_for_requests_messages_and_new_members() {
     assert_eq!(first.call("ACL SETUSER ann on >secret"), "+OK");
     assert_eq!(first.call(&format!("GROUP ADD root {}", far[1])), "+OK");
     for node in cluster.nodes() {
-        until_reply(&cluster, node, "PREFIX LIST", "shop:");
-        until_reply(&cluster, node, "AUTH ann secret", "+OK");
+        cluster.lines(node).await_text("PREFIX LIST", "shop:");
+        cluster.lines(node).await_text("AUTH ann secret", "+OK");
         assert_eq!(cluster.lines(node).call("INCR shop:n"), format!(":{node}"));
     }
 }
@@ -141,7 +130,7 @@ fn all_hear_that_nodes_are_gone_and_that_they_are_back() {
     cluster.restart(5).unwrap();
     cluster.restart(next).unwrap();
     until_closed(&cluster, &Vec::from_iter(1..=NODES));
-    until_reply(&cluster, 5, "PREFIX LIST", "missed:");
+    cluster.lines(5).await_text("PREFIX LIST", "missed:");
 }
 
 #[test]
@@ -153,9 +142,11 @@ fn a_partial_directory_drops_records_and_finds_them_again() {
     for n in 1..PREFIXES {
         assert_eq!(first.call(&format!("PREFIX CREATE p{n}: GROUP two")), "+OK");
     }
-    (0..PREFIXES).for_each(|n| until_reply(&cluster, 2, &format!("SET p{n}:k v"), "+OK"));
+    for n in 0..PREFIXES {
+        cluster.lines(2).await_text(&format!("SET p{n}:k v"), "+OK");
+    }
     assert_eq!(first.call("PREFIX CREATE p0:deep: NODES 3 AS three"), "+OK");
-    until_reply(&cluster, 3, "SET p0:deep:k v", "+OK");
+    cluster.lines(3).await_text("SET p0:deep:k v", "+OK");
     let known = |node| {
         cluster
             .lines(node)
@@ -179,9 +170,15 @@ fn a_partial_directory_drops_records_and_finds_them_again() {
     })
     .unwrap();
     let pairs: Vec<String> = (0..PREFIXES).map(|n| format!("p{n}:k w")).collect();
-    until_reply(&cluster, 5, &format!("MSET {}", pairs.join(" ")), "+OK");
-    until_reply(&cluster, 6, "ROUTE EXPLAIN p0:deep:k", "three");
-    until_reply(&cluster, 7, "PREFIX LIST", &format!("*{}|", PREFIXES + 2));
+    cluster
+        .lines(5)
+        .await_text(&format!("MSET {}", pairs.join(" ")), "+OK");
+    cluster
+        .lines(6)
+        .await_text("ROUTE EXPLAIN p0:deep:k", "three");
+    cluster
+        .lines(7)
+        .await_text("PREFIX LIST", &format!("*{}|", PREFIXES + 2));
     assert_eq!(
         cluster.lines(8).call("DBSIZE"),
         format!(":{}", PREFIXES + 1)
@@ -196,6 +193,8 @@ fn a_partial_directory_drops_records_and_finds_them_again() {
         cluster.lines(10).call("PREFIX MOVE p0:deep: GROUP two"),
         "+OK"
     );
-    until_reply(&cluster, 6, "ROUTE EXPLAIN p0:deep:k", "two");
+    cluster
+        .lines(6)
+        .await_text("ROUTE EXPLAIN p0:deep:k", "two");
     assert_eq!(cluster.lines(11).call("GET p0:deep:k"), "$1|v");
 }

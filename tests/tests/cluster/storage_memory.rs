@@ -25,13 +25,6 @@ fn persistence(cluster: &Cluster, node: u32, name: &str) -> String {
     field(&info.text(), name).unwrap().to_owned()
 }
 
-/// Repeats a request until it has this reply.
-#[track_caller]
-fn eventually(cluster: &Cluster, node: u32, line: &str, reply: &str) {
-    let ask = || cluster.connect(node)?.run(line);
-    wait_until(line, || ask().is_ok_and(|it| it.text() == reply)).unwrap();
-}
-
 /// Waits until all members have begun a configuration; before that, they can spare no other one.
 fn wait_for_configuration(cluster: &Cluster, number: u32) {
     for node in cluster.nodes() {
@@ -79,18 +72,17 @@ fn the_log_is_trimmed_and_a_restarted_member_gets_a_checkpoint() {
 
     cluster.kill(others[0]).unwrap();
     cluster.spawn(others[0]).unwrap();
-    eventually(
-        &cluster,
-        others[1],
-        &format!("GROUP REPLACE root {}", others[0]),
-        "OK",
-    );
+    cluster
+        .lines(others[1])
+        .await_reply(&format!("GROUP REPLACE root {}", others[0]), "+OK");
     wait_for_configuration(&cluster, 2);
     cluster
         .wait_for_output(others[0], "installed a checkpoint")
         .unwrap();
     // With a rule, no command is needed.
-    eventually(&cluster, others[1], "GROUP SET root REGIONS here:3", "OK");
+    cluster
+        .lines(others[1])
+        .await_reply("GROUP SET root REGIONS here:3", "+OK");
     cluster.kill(leader).unwrap();
     cluster.spawn(leader).unwrap();
     wait_for_configuration(&cluster, 3);
@@ -119,8 +111,10 @@ fn restarted_members_make_no_majority_and_all_together_begin_empty() {
     }
     let refused = connect(&cluster, 3).run("SET other 1").unwrap();
     assert!(matches!(refused, Value::Error(_)), "{refused:?}");
-    eventually(&cluster, 3, "GROUP RECOVER root FORCE", "OK");
-    eventually(&cluster, 3, "GET k", "1");
+    cluster
+        .lines(3)
+        .await_reply("GROUP RECOVER root FORCE", "+OK");
+    cluster.lines(3).await_reply("GET k", "$1|1");
 
     for node in cluster.nodes() {
         cluster.kill(node).unwrap();
@@ -128,8 +122,11 @@ fn restarted_members_make_no_majority_and_all_together_begin_empty() {
     for node in cluster.nodes() {
         cluster.spawn(node).unwrap();
     }
-    eventually(&cluster, 3, "SET new 1", "OK");
-    eventually(&cluster, 1, "TYPE k", "none");
+    for node in cluster.nodes() {
+        cluster.wait_until_ready(node).unwrap();
+    }
+    cluster.lines(3).await_reply("SET new 1", "+OK");
+    cluster.lines(1).await_reply("TYPE k", "+none");
 }
 
 #[test]
@@ -153,7 +150,7 @@ fn a_node_that_joins_has_a_new_number_after_each_restart() {
         .args(["--join", &format!("127.0.0.1:{}", first.port())]);
     launch.start().unwrap().kill().unwrap();
     let again = launch.start().unwrap();
-    wait_until("it is added", || client.call("GROUP ADD root 3") == "+OK").unwrap();
+    client.await_reply("GROUP ADD root 3", "+OK");
     assert_eq!(again.lines().call("INCR k"), ":2");
     assert!(!launch.data_path().exists());
 }

@@ -13,7 +13,6 @@ use bailiwick_workloads::queueing::Queueing;
 
 use super::{connect, expect, expect_error, leader_and_others};
 use crate::backup::await_status;
-use crate::spreading::await_reply;
 
 /// Number of answers that each client gets before, during and after the absence of a node.
 const ANSWERS: u64 = 300;
@@ -173,13 +172,7 @@ struct Rolling {
 
 impl Rolling {
     fn order(&self, node: u32, line: &str) {
-        let mut client = self.cluster.lines(node);
-        let mut reply = String::new();
-        let done = wait_until(line, || {
-            reply = client.call(line);
-            reply == "+OK"
-        });
-        assert!(done.is_ok(), "{line}: {reply}");
+        self.cluster.lines(node).await_reply(line, "+OK");
     }
 
     /// Runs `meanwhile` under load from these nodes, with checkpoints and snapshots.
@@ -344,7 +337,7 @@ fn a_node_alone_and_one_that_has_joined_it_return_to_the_released_build() {
         .start()
         .unwrap();
     let mut client = first.lines();
-    wait_until("it is added", || client.call("GROUP ADD root 2") == "+OK").unwrap();
+    client.await_reply("GROUP ADD root 2", "+OK");
     second.kill().unwrap();
     let second = joiner.program(Some(released())).start().unwrap();
     assert_eq!(second.lines().call("INCR starts"), ":6");
@@ -361,7 +354,7 @@ fn a_released_node_needs_level_7_to_join_while_a_prefix_is_spread() {
         "GROUP CREATE a NODES 1",
         "PREFIX SET s: SPREAD GROUPS root a",
     ] {
-        wait_until(line, || client.call(line) == "+OK").unwrap();
+        client.await_reply(line, "+OK");
     }
     let joiner = Launch::bailiwick().unwrap().at(free_address().unwrap());
     let joiner = joiner.args(["--join", &format!("127.0.0.1:{}", founder.port())]);
@@ -431,14 +424,14 @@ fn scripts_borrow_large_values_and_list_no_keys_while_level_7_is_held() {
         cluster.kill(node).unwrap();
         cluster.restart_as(node, program).unwrap();
         let client = &mut cluster.lines(1);
-        await_reply(client, "DEL none b:none", ":0");
+        client.await_reply("DEL none b:none", ":0");
         assert_eq!(client.call(grow), format!(":{round}0000"));
         let refusal = client.call(list);
         assert!(refusal.contains("the keys of all groups"), "{refusal}");
     }
     let client = &mut cluster.lines(1);
-    await_reply(client, "CLUSTER UPGRADE FINISH", "+OK");
-    await_reply(client, list, ":2");
+    client.await_reply("CLUSTER UPGRADE FINISH", "+OK");
+    client.await_reply(list, ":2");
     assert_eq!(client.call(grow), ":50000");
 }
 
@@ -458,7 +451,7 @@ fn scripts_are_loaded_copied_and_flushed_while_level_7_is_held() {
     let check = |cluster: &Cluster| {
         for node in [1, 2] {
             let client = &mut cluster.lines(node);
-            await_reply(client, "DEL none b:none", ":0");
+            client.await_reply("DEL none b:none", ":0");
             let name = client.call("SCRIPT LOAD return(5)").replace("$40|", "");
             let (call, exists) = (
                 format!("EVALSHA {name} 1 b:k"),
@@ -476,6 +469,8 @@ fn scripts_are_loaded_copied_and_flushed_while_level_7_is_held() {
         cluster.restart_as(node, program).unwrap();
         check(&cluster);
     }
-    await_reply(&mut cluster.lines(1), "CLUSTER UPGRADE FINISH", "+OK");
+    cluster
+        .lines(1)
+        .await_reply("CLUSTER UPGRADE FINISH", "+OK");
     check(&cluster);
 }

@@ -39,17 +39,6 @@ fn joining(seed: &Server) -> Launch {
     empty_node().args(["--join", &format!("127.0.0.1:{}", seed.port())])
 }
 
-/// Repeats a request until its reply contains a text.
-#[track_caller]
-fn eventually(server: &Server, line: &str, text: &str) {
-    let (mut client, mut reply) = (server.lines(), String::new());
-    let waited = wait_until(line, || {
-        reply = client.call(line);
-        reply.contains(text)
-    });
-    assert!(waited.is_ok(), "{line}: {reply}\n{}", server.output());
-}
-
 /// Whether the group of a key logs at the new level.
 #[track_caller]
 fn is_new(server: &Server, key: &str) -> bool {
@@ -96,8 +85,10 @@ fn nodes_and_groups_that_are_added_keep_the_level_until_any_node_finishes() {
     let mut second_launch = joining(&first);
     let mut second = second_launch.clone().args(["--zone", "a"]).start().unwrap();
     let third = joining(&first).start().unwrap();
-    eventually(&first, "GROUP CREATE eu NODES 2", "+OK");
-    eventually(&first, "PREFIX CREATE eu: GROUP eu", "+OK");
+    first.lines().await_text("GROUP CREATE eu NODES 2", "+OK");
+    first
+        .lines()
+        .await_text("PREFIX CREATE eu: GROUP eu", "+OK");
     assert!(!is_new(&third, "k") && !is_new(&third, "eu:k"));
     let mut piped = third.lines();
     piped.send("INCR piped\nINCR eu:piped\nINCR piped");
@@ -126,7 +117,7 @@ fn nodes_and_groups_that_are_added_keep_the_level_until_any_node_finishes() {
     assert!(!joined.contains("zone"), "the old build reads {joined}");
     let held = "*12|$5|state|$4|held|$5|level|:6|$12|newest-level|:9|$11|finishes-in|:-1|\
                 $9|old-nodes|*0|$17|unreachable-nodes|*0";
-    eventually(&third, "CLUSTER UPGRADE STATUS", held);
+    third.lines().await_text("CLUSTER UPGRADE STATUS", held);
     assert!(!is_new(&second, "k") && !is_new(&second, "eu:k"));
 
     assert_eq!(third.lines().call("CLUSTER UPGRADE FINISH"), "+OK");
@@ -134,8 +125,10 @@ fn nodes_and_groups_that_are_added_keep_the_level_until_any_node_finishes() {
     assert_eq!(third.lines().call(rule), "+OK");
     // A node that joins now learns the level from the others.
     let fourth = joining(&first).start().unwrap();
-    eventually(&first, "GROUP CREATE us NODES 4", "+OK");
-    eventually(&first, "PREFIX CREATE us: GROUP us", "+OK");
+    first.lines().await_text("GROUP CREATE us NODES 4", "+OK");
+    first
+        .lines()
+        .await_text("PREFIX CREATE us: GROUP us", "+OK");
     assert!(is_new(&fourth, "us:k"));
 }
 
@@ -146,8 +139,10 @@ fn a_cluster_finishes_by_itself_and_raises_its_idle_groups() {
         let flags = ["--mesh-nodes", mesh_nodes];
         let first = released_node().args(flags).start().unwrap();
         let second = joining(&first).args(flags).start().unwrap();
-        eventually(&first, "GROUP CREATE eu NODES 2", "+OK");
-        eventually(&first, "PREFIX CREATE eu: GROUP eu", "+OK");
+        first.lines().await_text("GROUP CREATE eu NODES 2", "+OK");
+        first
+            .lines()
+            .await_text("PREFIX CREATE eu: GROUP eu", "+OK");
         // Only the new level knows this option, and a read makes no entry.
         let read = "GEOSEARCH eu:places BYPOLYGON 3 0 0 1 1 0 1";
         assert!(second.lines().call(read).starts_with("-ERR"));
@@ -156,9 +151,11 @@ fn a_cluster_finishes_by_itself_and_raises_its_idle_groups() {
         })
         .unwrap();
         for server in [&second, &first] {
-            eventually(server, "CONFIG SET upgrade-finish-after 1", "+OK");
+            server
+                .lines()
+                .await_text("CONFIG SET upgrade-finish-after 1", "+OK");
         }
-        eventually(&second, read, "*0");
+        second.lines().await_text(read, "*0");
         assert_eq!(second.lines().info("server", "upgrade_level"), "9");
     }
 }
@@ -214,7 +211,7 @@ fn settings_of_the_new_level_are_accepted_and_rewritten_and_take_effect_with_it(
     assert_eq!(client.call("CONFIG REWRITE"), "+OK");
     assert!(fs::read_to_string(file).unwrap().contains("3600"));
 
-    eventually(&server, "CLUSTER UPGRADE FINISH", "+OK");
+    server.lines().await_text("CLUSTER UPGRADE FINISH", "+OK");
     assert_eq!(client.call("CONFIG SET bf-initial-size 66"), "+OK");
     wait_until("new streams have the limits", || {
         client.call("DEL s");
@@ -234,7 +231,7 @@ fn a_new_member_repeats_no_events_from_before_the_upgrade() {
     let second = joining(&first).args(events).start().unwrap();
     let (mut writer, mut subscriber) = (first.lines(), second.lines());
     assert_eq!(writer.call("SET held 1"), "+OK");
-    eventually(&first, "CLUSTER UPGRADE FINISH", "+OK");
+    first.lines().await_text("CLUSTER UPGRADE FINISH", "+OK");
     assert!(is_new(&second, "k"));
     subscriber.call("SUBSCRIBE __keyevent@0__:set");
     let mut check = |key: &str| {
@@ -243,6 +240,6 @@ fn a_new_member_repeats_no_events_from_before_the_upgrade() {
         assert!(event.ends_with(key), "{event} instead of {key}");
     };
     check("finished");
-    eventually(&first, "GROUP ADD root 2", "+OK");
+    first.lines().await_text("GROUP ADD root 2", "+OK");
     check("added");
 }

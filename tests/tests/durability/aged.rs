@@ -36,17 +36,6 @@ pub fn order(client: &mut Lines, line: &str) {
     assert_eq!(client.call(line), "+OK", "{line:.40}");
 }
 
-/// Repeats a request until its reply contains a text.
-#[track_caller]
-pub fn eventually(client: &mut Lines, line: &str, text: &str) {
-    let mut reply = String::new();
-    let waited = wait_until(line, || {
-        reply = client.call(line) + "|";
-        reply.contains(text)
-    });
-    assert!(waited.is_ok(), "{line}: {reply}");
-}
-
 pub fn await_cold_values(client: &mut Lines, count: usize) {
     let are_cold = || {
         client.info("tier", "tier_values").parse::<usize>().unwrap() >= count
@@ -60,15 +49,14 @@ pub fn age(node: &Server, data: &Path, members: &[&str]) {
     let client = &mut node.lines();
     if !members.is_empty() {
         let (nodes, copies) = (members.join(" "), members.len());
-        eventually(
-            client,
+        client.await_text(
             &format!("PREFIX CREATE quiet: NODES {nodes} AS quiet"),
             "+OK",
         );
-        eventually(client, "PREFIX OWNER quiet:", "|quiet|");
+        client.await_text("PREFIX OWNER quiet:", "|quiet|");
         let open = format!("PREFIX CREATE open: OPEN COPIES {copies} READ 1 WRITE {copies}");
-        eventually(client, &open, "+OK");
-        eventually(client, "VERSIONS open:0", "*2|");
+        client.await_text(&open, "+OK");
+        client.await_text("VERSIONS open:0", "*2|");
     }
     order(client, "PREFIX SET cold: STORE disk");
     write_keys(client, &["cold:"], 0..KEYS);
@@ -84,7 +72,7 @@ pub fn age(node: &Server, data: &Path, members: &[&str]) {
     })
     .unwrap();
     order(client, "CONFIG SET checkpoint-log-size 1gb");
-    eventually(client, "INFO persistence", "rdb_bgsave_in_progress:0");
+    client.await_text("INFO persistence", "rdb_bgsave_in_progress:0");
     write_keys(client, &HOT_PREFIXES, KEYS / 2..KEYS);
     // The end of the newest log file, where damage looks like a crash.
     overwrite("busy:filler");

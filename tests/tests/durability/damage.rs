@@ -11,7 +11,7 @@ use bailiwick_harness::server::{Launch, Server, wait_until};
 use bailiwick_harness::unsynced_log::used_len;
 use bailiwick_replication::DataDir;
 
-use super::aged::{SETTINGS, age, eventually, founder, order, read_errors};
+use super::aged::{SETTINGS, age, founder, order, read_errors};
 use super::{Which, files, log_file, refused, used_bytes};
 
 /// A cut of the newest log file looks like a crash, so it is kept to this end, which has no key.
@@ -180,11 +180,8 @@ fn a_member_of_three_heals() {
         let node = launch.start().unwrap();
         // Only a full member can lead, and a leader reads its own data.
         for group in ["root", "quiet"] {
-            eventually(
-                &mut node.lines(),
-                &format!("GROUP TRANSFER {group} 3"),
-                "+OK",
-            );
+            node.lines()
+                .await_text(&format!("GROUP TRANSFER {group} 3"), "+OK");
         }
         await_all_keys(&node);
     });
@@ -212,7 +209,11 @@ fn the_files_of_a_membership_are_repaired_from_their_spare_copies() {
                 _ => fs::write(path, bytes).unwrap(),
             }
         }
-        eventually(&mut launch.start().unwrap().lines(), "GET key", "value");
+        launch
+            .start()
+            .unwrap()
+            .lines()
+            .await_text("GET key", "value");
         assert_eq!(read_all(), whole, "{harm:?} {extension}");
     }
 }
@@ -232,7 +233,9 @@ fn a_node_that_runs_alone_repairs_its_identity() {
 fn two_damaged_members_of_three_keep_their_files_and_one_heals() {
     let mut cluster = Cluster::start(&Options::direct(3)).unwrap();
     cluster.kill(1).unwrap();
-    eventually(&mut cluster.lines(2), "SET key unknown-to-node-1", "+OK");
+    cluster
+        .lines(2)
+        .await_text("SET key unknown-to-node-1", "+OK");
     let logs = [2, 3].map(|node| {
         cluster.kill(node).unwrap();
         let log = log_file(cluster.launch(node).data_path(), Which::Last);
@@ -249,8 +252,8 @@ fn two_damaged_members_of_three_keep_their_files_and_one_heals() {
     cluster.restart(2).unwrap();
     cluster.restart(3).unwrap();
     cluster.wait_for_agreement().unwrap();
-    eventually(&mut cluster.lines(3), "GROUP TRANSFER root 3", "+OK");
-    eventually(&mut cluster.lines(3), "GET key", "unknown-to-node-1");
+    cluster.lines(3).await_text("GROUP TRANSFER root 3", "+OK");
+    cluster.lines(3).await_text("GET key", "unknown-to-node-1");
 }
 
 #[test]
@@ -269,8 +272,8 @@ fn the_rest_of_the_only_copy_of_an_open_prefix_can_be_salvaged() {
     let launch = founder();
     let node = launch.start().unwrap();
     let client = &mut node.lines();
-    eventually(client, "PREFIX CREATE open: OPEN COPIES 1", "+OK");
-    eventually(client, "VERSIONS open:0", "*2|");
+    client.await_text("PREFIX CREATE open: OPEN COPIES 1", "+OK");
+    client.await_text("VERSIONS open:0", "*2|");
     order(client, "SET open:1 damaged");
     order(client, "SET open:2 intact");
     drop(node);
@@ -286,7 +289,11 @@ fn the_rest_of_the_only_copy_of_an_open_prefix_can_be_salvaged() {
     let salvage = journal.with_file_name("SALVAGE");
     refused(&launch, &["is damaged", salvage.to_str().unwrap()]);
     fs::write(salvage, "").unwrap();
-    eventually(&mut launch.start().unwrap().lines(), "GET open:2", "intact");
+    launch
+        .start()
+        .unwrap()
+        .lines()
+        .await_text("GET open:2", "intact");
 }
 
 #[test]
@@ -294,8 +301,8 @@ fn the_loss_of_all_files_of_an_only_copy_is_reported() {
     let launch = founder();
     let node = launch.start().unwrap();
     let client = &mut node.lines();
-    eventually(client, "PREFIX CREATE open: OPEN COPIES 1", "+OK");
-    eventually(client, "VERSIONS open:0", "*2|");
+    client.await_text("PREFIX CREATE open: OPEN COPIES 1", "+OK");
+    client.await_text("VERSIONS open:0", "*2|");
     order(client, "SET open:1 lost");
     drop(node);
     let journal = files(&launch.data_path().join("open"))

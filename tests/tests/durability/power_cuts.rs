@@ -10,7 +10,7 @@ use bailiwick_harness::power_cut::{DiskModel, SyncWatch};
 use bailiwick_harness::seeds::seeds;
 use bailiwick_harness::server::{ALL_COLD, Launch, directory};
 
-use super::aged::{await_cold_values, eventually, founder, order, value};
+use super::aged::{await_cold_values, founder, order, value};
 
 /// A seed cuts before every so many syncs, so that as many seeds in a row cover all steps.
 const STRIDE: u64 = 24;
@@ -84,10 +84,10 @@ fn check_seed(fsync: &str, seed: u64, has_groups: bool) {
         .unwrap();
     let client = &mut node.lines();
     if has_groups {
-        eventually(client, "PREFIX CREATE quiet: NODES 1 AS quiet", "+OK");
-        eventually(client, "PREFIX OWNER quiet:", "|quiet|");
-        eventually(client, "PREFIX CREATE open: OPEN COPIES 1", "+OK");
-        eventually(client, "VERSIONS open:0", "*2|");
+        client.await_text("PREFIX CREATE quiet: NODES 1 AS quiet", "+OK");
+        client.await_text("PREFIX OWNER quiet:", "|quiet|");
+        client.await_text("PREFIX CREATE open: OPEN COPIES 1", "+OK");
+        client.await_text("VERSIONS open:0", "*2|");
     }
     let upkeep = [
         "SAVE",
@@ -126,11 +126,8 @@ fn check_seed(fsync: &str, seed: u64, has_groups: bool) {
         } else {
             "$".to_owned()
         };
-        eventually(
-            &mut node.lines(),
-            &format!("GET open:{}", cut.synced_rounds),
-            &expected,
-        );
+        node.lines()
+            .await_text(&format!("GET open:{}", cut.synced_rounds), &expected);
     }
 }
 

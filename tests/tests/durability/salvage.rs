@@ -4,7 +4,7 @@ use std::fs;
 
 use bailiwick_harness::server::{Launch, Server, wait_until};
 
-use super::aged::{eventually, founder, order};
+use super::aged::{founder, order};
 use super::{Which, assert_filled, files, flip, log_file, refused, write_keys};
 use crate::backup::expect_tool;
 use crate::process::shards::groups;
@@ -65,8 +65,8 @@ fn the_log_before_the_damage_and_open_prefixes_are_recovered() {
         let node = launch.start().unwrap();
         let client = &mut node.lines();
         if is_member {
-            eventually(client, "PREFIX CREATE key:1 OPEN COPIES 1", "+OK");
-            eventually(client, "VERSIONS key:1", "*2|");
+            client.await_text("PREFIX CREATE key:1 OPEN COPIES 1", "+OK");
+            client.await_text("VERSIONS key:1", "*2|");
         }
         write_keys(&mut node.connect().unwrap(), 20);
         for key in ["damaged", "later", "last"] {
@@ -87,11 +87,8 @@ fn the_log_before_the_damage_and_open_prefixes_are_recovered() {
 fn a_partial_restore_deletes_no_key_that_its_source_knows_nothing_of() {
     let source = founder();
     let node = source.start().unwrap();
-    eventually(
-        &mut node.lines(),
-        "PREFIX CREATE open: OPEN COPIES 1",
-        "+OK",
-    );
+    node.lines()
+        .await_text("PREFIX CREATE open: OPEN COPIES 1", "+OK");
     order(&mut node.lines(), "SET key old");
     drop(node);
     let live = Launch::unsynced().unwrap().start().unwrap();

@@ -9,7 +9,7 @@ use bailiwick_harness::server::{
     ALL_COLD, Launch, Server, bailiwick_program, directory, wait_until,
 };
 
-use super::aged::{await_cold_values, eventually, founder, order, value};
+use super::aged::{await_cold_values, founder, order, value};
 use super::{assert_filled, files, fill, refused, write_keys};
 
 fn alone_and_in_a_cluster() -> [Launch; 2] {
@@ -72,7 +72,7 @@ fn a_node_refuses_writes_while_its_files_are_gone() {
             );
             assert_eq!(client.call("GET key"), "$3|old");
             fs::rename(&away, &path).unwrap();
-            eventually(client, "SET other 1", "+OK");
+            client.await_text("SET other 1", "+OK");
             await_status(&node, "healthy");
         }
     }
@@ -142,8 +142,8 @@ fn removed_checkpoints_and_journals_are_written_again() {
     let client = &mut node.lines();
     order(client, "SET key strong");
     order(client, "PREFIX PURGE gone:");
-    eventually(client, "PREFIX CREATE open: OPEN COPIES 1", "+OK");
-    eventually(client, "VERSIONS open:0", "*2|");
+    client.await_text("PREFIX CREATE open: OPEN COPIES 1", "+OK");
+    client.await_text("VERSIONS open:0", "*2|");
     order(client, "SET open:key merged");
     for (folder, renewed) in [("checkpoint", "/checkpoint-"), ("open", "/snapshot-")] {
         let path = launch.data_path().join(folder);
@@ -158,8 +158,8 @@ fn removed_checkpoints_and_journals_are_written_again() {
     }
     drop(node);
     let node = launch.start().unwrap();
-    eventually(&mut node.lines(), "GET key", "strong");
-    eventually(&mut node.lines(), "GET open:key", "merged");
+    node.lines().await_text("GET key", "strong");
+    node.lines().await_text("GET open:key", "merged");
 }
 
 #[test]

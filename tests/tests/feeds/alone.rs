@@ -2,7 +2,7 @@
 
 use bailiwick_harness::server::{Launch, wait_until};
 
-use super::{column, expect};
+use super::column;
 use crate::http::client::Http;
 use crate::way_out::replica_of;
 
@@ -10,26 +10,20 @@ use crate::way_out::replica_of;
 fn a_feed_outlasts_a_crash_and_the_founding_of_a_cluster() {
     let launch = Launch::unsynced().unwrap();
     let mut server = launch.start().unwrap();
-    expect(
-        &mut server.lines(),
-        &[
-            ("SET taken 1", "+OK"),
-            ("PREFIX SET d: FEED taken", "-WRONGTYPE"),
-            ("PREFIX SET d: EACH :", "without a cluster"),
-            ("PREFIX SET d: FEED log MAXLEN 1000", "+OK"),
-            ("SET d:1 a", "+OK"),
-        ],
-    );
+    server.lines().expect_texts(&[
+        ("SET taken 1", "+OK"),
+        ("PREFIX SET d: FEED taken", "-WRONGTYPE"),
+        ("PREFIX SET d: EACH :", "without a cluster"),
+        ("PREFIX SET d: FEED log MAXLEN 1000", "+OK"),
+        ("SET d:1 a", "+OK"),
+    ]);
     server.kill().unwrap();
     let server = launch.start().unwrap();
-    expect(
-        &mut server.lines(),
-        &[
-            ("PREFIX POLICIES", "FEED log MAXLEN 1000"),
-            ("PREFIX INFO \"\"", "FEED log MAXLEN 1000"),
-            ("DEL d:1", ":1"),
-        ],
-    );
+    server.lines().expect_texts(&[
+        ("PREFIX POLICIES", "FEED log MAXLEN 1000"),
+        ("PREFIX INFO \"\"", "FEED log MAXLEN 1000"),
+        ("DEL d:1", ":1"),
+    ]);
     let seed = format!("127.0.0.1:{}", server.port());
     let joined = Launch::unsynced()
         .unwrap()
@@ -37,14 +31,11 @@ fn a_feed_outlasts_a_crash_and_the_founding_of_a_cluster() {
         .start()
         .unwrap();
     let client = &mut joined.lines();
-    expect(
-        client,
-        &[
-            ("INCR d:2", ":1"),
-            ("PREFIX SET d: FEED NO", "+OK"),
-            ("DEL d:2", ":1"),
-        ],
-    );
+    client.expect_texts(&[
+        ("INCR d:2", ":1"),
+        ("PREFIX SET d: FEED NO", "+OK"),
+        ("DEL d:2", ":1"),
+    ]);
     assert_eq!(column(client, "log", "event"), "start set del incrby stop");
 }
 
@@ -54,7 +45,7 @@ fn blocked_consumers_wake_also_for_the_pop_of_another_waiter() {
     let (mut http, mut client) = (Http::connect(address), server.lines());
     http.call("POST /", &[], r#"["PREFIX", "SET", "d:", "FEED", "log"]"#)
         .assert(200, "OK");
-    expect(&mut client, &[("XGROUP CREATE log g $", "+OK")]);
+    client.expect_texts(&[("XGROUP CREATE log g $", "+OK")]);
     let lines = [
         "XREAD BLOCK 0 STREAMS log $",
         "XREADGROUP GROUP g c BLOCK 0 STREAMS log >",
@@ -81,25 +72,22 @@ fn blocked_consumers_wake_also_for_the_pop_of_another_waiter() {
 #[test]
 fn setting_a_feed_needs_the_rights_to_copy_the_keys() {
     let server = Launch::unsynced().unwrap().start().unwrap();
-    expect(
-        &mut server.lines(),
-        &[
-            ("ACL SETUSER placer on nopass +@all", "+OK"),
-            (
-                "ACL SETUSER app on nopass +@all ~own:* %W~secret:* %R~log",
-                "+OK",
-            ),
-            ("PREFIX SET secret: FEED audit", "+OK"),
-            ("AUTH placer x", "+OK"),
-            ("PREFIX SET secret: FEED log", "-NOPERM"),
-            ("AUTH app x", "+OK"),
-            ("PREFIX SET secret: FEED own:log", "-NOPERM"),
-            ("PREFIX SET own: FEED log", "-NOPERM"),
-            ("PREFIX SET own: FEED own:log", "+OK"),
-            ("SET secret:1 a", "+OK"),
-            ("XLEN audit", "-NOPERM"),
-        ],
-    );
+    server.lines().expect_texts(&[
+        ("ACL SETUSER placer on nopass +@all", "+OK"),
+        (
+            "ACL SETUSER app on nopass +@all ~own:* %W~secret:* %R~log",
+            "+OK",
+        ),
+        ("PREFIX SET secret: FEED audit", "+OK"),
+        ("AUTH placer x", "+OK"),
+        ("PREFIX SET secret: FEED log", "-NOPERM"),
+        ("AUTH app x", "+OK"),
+        ("PREFIX SET secret: FEED own:log", "-NOPERM"),
+        ("PREFIX SET own: FEED log", "-NOPERM"),
+        ("PREFIX SET own: FEED own:log", "+OK"),
+        ("SET secret:1 a", "+OK"),
+        ("XLEN audit", "-NOPERM"),
+    ]);
     assert_eq!(column(&mut server.lines(), "audit", "key"), "secret:1");
 }
 

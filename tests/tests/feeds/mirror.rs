@@ -9,8 +9,6 @@ use bailiwick_harness::cores;
 use bailiwick_harness::regions::{Layout, World, in_map};
 use bailiwick_harness::server::wait_until;
 
-use super::expect;
-
 /// What a consumer has saved: its keys, up to the end of a transaction.
 #[derive(Clone)]
 struct Mirror {
@@ -112,19 +110,16 @@ fn a_mirror_ends_with_equal_data_after_kills_and_moves() {
     })
     .unwrap();
     let admin = &mut world.cluster.lines(4);
-    expect(
-        admin,
-        &[
-            ("GROUP CREATE a NODES 1 2 3", "+OK"),
-            ("GROUP CREATE b NODES 1 2 3", "+OK"),
-            ("SET eu:doc:old 1", "+OK"),
-            (
-                "PREFIX SET eu:doc: FEED eu:changes MAXLEN 1000000 VALUES",
-                "+OK",
-            ),
-            ("PREFIX MOVE eu: GROUP a", "+OK"),
-        ],
-    );
+    admin.expect_texts(&[
+        ("GROUP CREATE a NODES 1 2 3", "+OK"),
+        ("GROUP CREATE b NODES 1 2 3", "+OK"),
+        ("SET eu:doc:old 1", "+OK"),
+        (
+            "PREFIX SET eu:doc: FEED eu:changes MAXLEN 1000000 VALUES",
+            "+OK",
+        ),
+        ("PREFIX MOVE eu: GROUP a", "+OK"),
+    ]);
     let (is_over, rounds) = (AtomicBool::new(false), AtomicU64::new(0));
     let [mut writer, mut client] = [4, 4].map(|it| world.cluster.connect(it).unwrap());
     let mut mirror = thread::scope(|scope| {
@@ -140,7 +135,7 @@ fn a_mirror_ends_with_equal_data_after_kills_and_moves() {
             world.wait_for_owner("eu:", from).unwrap();
             world.wait_until_settled(4, "eu:").unwrap();
             let leader = world.wait_for_leader("a").unwrap();
-            expect(admin, &[(&format!("PREFIX MOVE eu: GROUP {to}"), "+OK")]);
+            admin.expect_texts(&[(&format!("PREFIX MOVE eu: GROUP {to}"), "+OK")]);
             world.cluster.kill(leader).unwrap();
             let wanted = rounds.load(Ordering::Relaxed) + 30;
             wait_until("writes go on", || {

@@ -6,15 +6,6 @@ pub(crate) mod places;
 
 use bailiwick_harness::lines::Lines;
 
-/// Sends each line, and expects its reply to contain the text.
-#[track_caller]
-pub(crate) fn expect(client: &mut Lines, script: &[(&str, &str)]) {
-    for (line, text) in script {
-        let reply = client.call(line);
-        assert!(reply.contains(text), "{line}: {reply}");
-    }
-}
-
 /// The values of a field in all entries of a stream.
 fn column(client: &mut Lines, stream: &str, field: &str) -> String {
     let reply = client.call(&format!("XRANGE {stream} - +"));

@@ -5,7 +5,7 @@ use std::fs;
 use bailiwick_harness::client::request;
 
 use super::scripted::{ScriptedMaster, file_with};
-use super::{Redis, assert_refuses, assert_same, node, run, settle, wait_for_info};
+use super::{Redis, assert_refuses, assert_same, node, run, settle};
 
 #[test]
 fn a_fetched_key_takes_effect_at_its_offset_even_after_a_restart() {
@@ -73,7 +73,7 @@ fn paths_that_the_master_creates_are_fetched_and_others_are_not() {
                RENAME old moved; JSON.MSET one $.a 1 two $.a.b 2; "
             + r#"JSON.SET each $ [{"n":1},{}]; JSON.NUMINCRBY each $[*].n 1"#;
         master.send(master.append(&creating), &mut client);
-        wait_for_info(&mut client, "master_stale_keys:0");
+        client.await_text("INFO replication", "master_stale_keys:0");
         run(&mut client, "REPLICAOF NO ONE");
         for (key, text) in documents {
             let expected = format!("${}|{text}", text.len());
@@ -111,15 +111,15 @@ fn a_fetch_is_retried_while_the_master_is_busy_and_stops_the_switch_if_it_is_den
         master.append("JSON.SET a $ [1,2,3]; JSON.DEL a $[0,0]"),
         &mut client,
     );
-    wait_for_info(&mut client, "BUSY");
+    client.await_text("INFO replication", "BUSY");
     assert_eq!(client.call("JSON.GET a"), "$5|[2,3]");
     master.script.lock().refusal = None;
-    wait_for_info(&mut client, "master_stale_keys:0");
+    client.await_text("INFO replication", "master_stale_keys:0");
     assert_eq!(client.call("JSON.GET a"), "$3|[3]");
 
     master.script.lock().refusal = Some("NOPERM no dump");
     master.send(master.append("JSON.DEL a $..x"), &mut client);
-    wait_for_info(&mut client, "master_failed_commands:1");
+    client.await_text("INFO replication", "master_failed_commands:1");
     assert_refuses(&mut client, "REPLICAOF NO ONE", "NOPERM no dump");
 }
 
@@ -160,7 +160,7 @@ fn keys_that_keep_changing_are_fetched_from_a_real_master_without_losing_or_repe
     }
     run(&mut master, "json.numpowby last 1; SWAPDB 2 4");
     settle(&mut master);
-    wait_for_info(&mut client, "master_stale_keys:0");
+    client.await_text("INFO replication", "master_stale_keys:0");
     run(&mut client, "REPLICAOF NO ONE");
     assert_same(&mut client, &mut master, "DEBUG DIGEST");
     assert_eq!(master.info("stats", "sync_full"), "1");

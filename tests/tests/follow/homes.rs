@@ -3,7 +3,7 @@
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::server::wait_until;
 
-use super::{Redis, assert_same, run, settle, wait_for_info};
+use super::{Redis, assert_same, run, settle};
 
 const READS: &str = "MGET n eu:n us:n shop:n eu:a us:a ap:a ap:b us:gone; LRANGE us:q 0 -1; \
     LRANGE ap:q 0 -1; SMEMBERS ap:s; PEXPIRETIME ap:b; DBSIZE; SELECT 2; GET us:c; SELECT 0";
@@ -66,10 +66,10 @@ fn commands_reach_their_homes_once_while_prefixes_move_and_nodes_die() {
     settle(&mut master);
     world.wait_until_serving().unwrap();
     let order = format!("REPLICAOF 127.0.0.1 {}", redis.port);
-    wait_until("another node follows", || third.call(&order) == "+OK").unwrap();
+    third.await_reply(&order, "+OK");
     run(&mut master, "INCR us:n");
     settle(&mut master);
-    wait_for_info(&mut third, "master_link_status:up");
+    third.await_text("INFO replication", "master_link_status:up");
     assert_same(&mut third, &mut master, READS);
     assert_eq!(master.info("stats", "sync_full"), "1");
     run(&mut third, "REPLICAOF NO ONE");

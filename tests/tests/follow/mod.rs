@@ -75,22 +75,12 @@ fn assert_refuses(client: &mut Lines, command: &str, text: &str) {
 /// Waits until a replica has acknowledged everything that the master has done.
 #[track_caller]
 pub(crate) fn settle(master: &mut Lines) {
-    wait_for_info(master, "state=online");
+    master.await_text("INFO replication", "state=online");
     run(master, "PUBLISH settle now");
     wait_until("the replica acknowledges", || {
         master.call("WAIT 1 200") != ":0"
     })
     .unwrap();
-}
-
-#[track_caller]
-fn wait_for_info(client: &mut Lines, text: &str) {
-    let found = wait_until(text, || client.call("INFO replication").contains(text));
-    assert!(
-        found.is_ok(),
-        "no {text} in {}",
-        client.call("INFO replication")
-    );
 }
 
 #[track_caller]

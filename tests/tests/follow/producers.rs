@@ -3,7 +3,7 @@
 use bailiwick_harness::server::wait_until;
 
 use super::scripted::{ScriptedMaster, file_with};
-use super::{Redis, assert_same, node, run, wait_for_info};
+use super::{Redis, assert_same, node, run};
 use crate::backup::expect_tool;
 
 /// An empty stream of Redis 8.6 that remembers the message `i` of the producer `p` as [`ORIGINAL`].
@@ -79,7 +79,7 @@ fn replicas_get_as_much_as_they_understand() {
     run(&mut master, &fill.replace('@', "early"));
     for replica in &mut replicas {
         run(replica, &format!("REPLICAOF 127.0.0.1 {}", ours.port()));
-        wait_for_info(replica, "master_link_status:up");
+        replica.await_text("INFO replication", "master_link_status:up");
     }
     run(&mut master, &fill.replace('@', "late"));
     assert_eq!(master.call("WAIT 2 0"), ":2");

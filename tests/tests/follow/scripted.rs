@@ -11,7 +11,7 @@ use bailiwick_harness::lines::Lines;
 use bailiwick_keyspace::rdb;
 use parking_lot::Mutex;
 
-use super::{run, wait_for_info};
+use super::run;
 
 /// The ids of the JSON type in version 3, and of a type that no server has.
 pub(super) const JSON: u64 = 0x45e2_5238_df91_2c03;
@@ -85,7 +85,7 @@ impl ScriptedMaster {
 
     pub(super) fn lead(&self, replica: &mut Lines) {
         run(replica, &format!("REPLICAOF 127.0.0.1 {}", self.port));
-        wait_for_info(replica, "master_link_status:up");
+        replica.await_text("INFO replication", "master_link_status:up");
     }
 
     /// Adds commands to the stream without sending them, and returns the offset after them.
@@ -102,7 +102,7 @@ impl ScriptedMaster {
         script.replica.as_ref().unwrap().write_all(bytes).unwrap();
         script.sent = offset;
         drop(script);
-        wait_for_info(replica, &format!("slave_repl_offset:{offset}"));
+        replica.await_text("INFO replication", &format!("slave_repl_offset:{offset}"));
     }
 }
 

@@ -5,7 +5,7 @@ use std::process::Command;
 use bailiwick_harness::ports::free_address;
 use bailiwick_harness::server::{bailiwick_program, wait_until};
 
-use super::{Redis, assert_refuses, node, run, settle, wait_for_info};
+use super::{Redis, assert_refuses, node, run, settle};
 
 #[test]
 fn all_masters_are_followed_and_each_flushes_only_its_slots() {
@@ -85,7 +85,7 @@ fn the_switch_is_refused_when_keys_have_moved_to_a_master_that_is_not_followed()
     );
     run(&mut old, &format!("MIGRATE 127.0.0.1 {new_port} a 0 60000"));
     assert_refuses(&mut replica, "REPLICAOF NO ONE", "Following goes on");
-    wait_for_info(&mut replica, "master_failed_commands:1");
+    replica.await_text("INFO replication", "master_failed_commands:1");
     servers[0].server.kill().unwrap();
     assert_refuses(&mut replica, "REPLICAOF NO ONE", "slots have moved");
 }

@@ -9,8 +9,7 @@ use bailiwick_harness::slots::{keys_by_group, slot_of};
 
 use super::{Redis, assert_same, run, settle};
 use crate::spreading::{
-    PAUSE, await_owner_at, await_ranges, await_reply, await_shares, move_range, order, order_move,
-    three_groups,
+    PAUSE, await_owner_at, await_ranges, await_shares, move_range, order, order_move, three_groups,
 };
 
 #[test]
@@ -92,11 +91,11 @@ fn commands_across_ranges_are_applied_and_a_flush_reaches_a_new_group() {
     // the first step after the new group was made.
     cluster.stop(2).unwrap();
     run(&mut master, "MSET x held z held");
-    await_reply(&mut replica, "GET z", "$4|held");
+    replica.await_reply("GET z", "$4|held");
     order(&cluster, "GROUP CREATE new NODES 3");
     order_move(&cluster, "", "y", "new");
     await_owner_at(&cluster, 1, "y", "new");
-    await_reply(&mut replica, "LLEN {y}l", ":1");
+    replica.await_reply("LLEN {y}l", ":1");
     run(&mut master, "FLUSHALL; SET y 1");
     cluster.cont(2).unwrap();
     settle(&mut master);

@@ -3,7 +3,7 @@
 use bailiwick_harness::server::wait_until;
 use bailiwick_workloads::differential::{DATABASES, sequence};
 
-use super::{Redis, assert_same, node, run, settle, wait_for_info};
+use super::{Redis, assert_same, node, run, settle};
 
 #[test]
 fn random_commands_lead_to_the_same_data_with_either_kind_of_snapshot() {
@@ -73,7 +73,7 @@ fn a_replica_serves_reads_and_messages_but_no_writes() {
     let role = format!("*5|$5|slave|$9|127.0.0.1|:{}|$9|connected|", redis.port);
     assert!(replica.call("ROLE").starts_with(&role));
     run(&mut replica, "CONFIG SET replica-read-only no");
-    wait_until("writes are accepted", || replica.call("SET k 2") == "+OK").unwrap();
+    replica.await_reply("SET k 2", "+OK");
 }
 
 #[test]
@@ -121,8 +121,8 @@ fn a_key_outlives_its_time_until_the_master_has_decided() {
         &mut master,
         "RPUSH late a; PEXPIRE late 500; RPUSH late b; PERSIST late",
     );
-    wait_for_info(&mut replica, "check masterauth");
-    wait_until("the key is hidden", || replica.call("GET early") == "$-1").unwrap();
+    replica.await_text("INFO replication", "check masterauth");
+    replica.await_reply("GET early", "$-1");
     run(&mut master, "ACL SETUSER copy on");
     settle(&mut master);
     assert_same(&mut replica, &mut master, "GET early; LRANGE late 0 -1");
@@ -158,7 +158,7 @@ fn a_node_that_is_told_to_follow_itself_keeps_its_data() {
         &mut client,
         &format!("INCR n; REPLICAOF 127.0.0.1 {}", ours.port()),
     );
-    wait_for_info(&mut client, "own address");
+    client.await_text("INFO replication", "own address");
     run(&mut client, "REPLICAOF NO ONE");
     assert_eq!(client.call("INCR n"), ":2");
 }

@@ -9,7 +9,7 @@ use bailiwick_harness::lines::Lines;
 use bailiwick_harness::ports::free_address;
 use bailiwick_harness::server::{Launch, wait_until};
 
-use super::{DEBUG, Redis, assert_refuses, node, run, settle, wait_for_info};
+use super::{DEBUG, Redis, assert_refuses, node, run, settle};
 
 /// Sends the order as Sentinel does, and checks that it is refused.
 #[track_caller]
@@ -30,7 +30,7 @@ fn after_the_switch_and_a_write_only_force_follows_again() {
     run(&mut master, "MSET old 1 gone 1");
     for write in ["PING", "DEL gone"] {
         old.lead(&mut client);
-        wait_for_info(&mut client, "master_link_status:up");
+        client.await_text("INFO replication", "master_link_status:up");
         run(&mut client, "REPLICAOF NO ONE");
         let mut sentinel = ours.lines();
         run(&mut sentinel, "CLIENT SETNAME sentinel-0a1b2c3d-cmd");
@@ -58,7 +58,7 @@ fn after_the_switch_and_a_write_only_force_follows_again() {
         &mut client,
         &format!("REPLICAOF 127.0.0.1 {} FORCE", old.port),
     );
-    wait_for_info(&mut client, "master_link_status:up");
+    client.await_text("INFO replication", "master_link_status:up");
     assert_eq!(client.call("MGET gone new"), "*2|$1|1|$-1");
 }
 
@@ -76,7 +76,7 @@ fn no_node_of_a_cluster_follows_again_after_a_write_to_any_group() {
     .unwrap();
     for _ in 0..2 {
         redis.lead(&mut outsider);
-        wait_for_info(&mut outsider, "master_link_status:up");
+        outsider.await_text("INFO replication", "master_link_status:up");
         run(&mut member, "REPLICAOF NO ONE");
     }
     run(&mut member, "SET far:k 1");
@@ -138,7 +138,7 @@ fn data_stays_when_a_snapshot_has_a_fault_at_its_end() {
         &mut client,
         &format!("SET own 1; REPLICAOF 127.0.0.1 {port}"),
     );
-    wait_for_info(&mut client, "then repeat REPLICAOF");
+    client.await_text("INFO replication", "then repeat REPLICAOF");
     master.join().unwrap();
     assert_eq!(client.call("KEYS *"), "*1|$3|own");
     assert_refuses(&mut client, "REPLICAOF NO ONE", "has not been copied");
@@ -152,13 +152,13 @@ fn data_stays_when_the_master_uses_a_database_that_does_not_exist_here() {
     run(&mut master, "SELECT 2; SET far 1");
     run(&mut client, "SET own 1");
     redis.lead(&mut client);
-    wait_for_info(&mut client, "it has keys in database 2");
+    client.await_text("INFO replication", "it has keys in database 2");
     let status = ["status", "--from", &ours.port().to_string()];
     crate::backup::expect_tool(&status, 0, "is incomplete");
     assert_eq!(client.call("KEYS *"), "*1|$3|own");
     run(&mut master, "MOVE far 1");
     redis.lead(&mut client);
-    wait_for_info(&mut client, "master_link_status:up");
+    client.await_text("INFO replication", "master_link_status:up");
     assert_eq!(master.info("stats", "sync_full"), "2");
 }
 

@@ -6,8 +6,6 @@ use bailiwick_harness::cluster::Cluster;
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::server::wait_until;
 
-use super::{await_reply, expect};
-
 /// The nodes of the healthy region.
 pub(super) const HEALTHY: [u32; 3] = [1, 2, 3];
 /// Those of them that are in the group of the prefix.
@@ -40,7 +38,7 @@ impl Probe<'_> {
     #[track_caller]
     fn await_reply(&mut self, line: &str, text: &str) {
         let line = self.tagged(line);
-        await_reply(&mut self.client, &line, text);
+        self.client.await_text(&line, text);
     }
 
     fn second_client(&self) -> Lines {
@@ -52,22 +50,19 @@ impl Probe<'_> {
 pub(super) fn prepare(cluster: &Cluster) {
     let load = "FUNCTION LOAD \"#!lua name=app\\nredis.register_function('bump', \
                 function(keys) return redis.call('INCR', keys[1]) end)\"";
-    expect(
-        &mut cluster.lines(1),
-        &[
-            (load, "$3|app"),
-            (
-                "PREFIX SET org:eu:cache: MAXMEMORY 16kb MAXMEMORY-POLICY allkeys-lru",
-                "+OK",
-            ),
-            ("PREFIX SET org:eu:quota: MAXMEMORY 16kb", "+OK"),
-            ("PREFIX SET org:eu:rate: MAXOPS 100", "+OK"),
-            ("PREFIX SET org:eu:doc: FEED org:eu:changes", "+OK"),
-            ("SET org:eu:kept yes", "+OK"),
-        ],
-    );
+    cluster.lines(1).expect_texts(&[
+        (load, "$3|app"),
+        (
+            "PREFIX SET org:eu:cache: MAXMEMORY 16kb MAXMEMORY-POLICY allkeys-lru",
+            "+OK",
+        ),
+        ("PREFIX SET org:eu:quota: MAXMEMORY 16kb", "+OK"),
+        ("PREFIX SET org:eu:rate: MAXOPS 100", "+OK"),
+        ("PREFIX SET org:eu:doc: FEED org:eu:changes", "+OK"),
+        ("SET org:eu:kept yes", "+OK"),
+    ]);
     for node in HEALTHY {
-        await_reply(&mut cluster.lines(node), "PREFIX POLICIES", "FEED");
+        cluster.lines(node).await_text("PREFIX POLICIES", "FEED");
     }
 }
 
@@ -136,7 +131,7 @@ fn eviction(probe: &mut Probe<'_>) {
     let set_limit = |limit| {
         let line = format!("CONFIG SET maxmemory-policy volatile-lru maxmemory {limit}");
         for node in MEMBERS {
-            expect(&mut cluster.lines(node), &[(&line, "+OK")]);
+            cluster.lines(node).expect_texts(&[(&line, "+OK")]);
         }
     };
     set_limit("1500kb");

@@ -12,10 +12,6 @@ mod shared;
 use std::fmt::Write as _;
 
 use bailiwick_harness::cluster::{Cluster, Options};
-use bailiwick_harness::lines::Lines;
-use bailiwick_harness::server::{POLL, wait_until};
-
-use crate::feeds::expect;
 
 /// A group, with the prefix that it owns.
 struct OwningGroup {
@@ -56,28 +52,10 @@ fn start(mut options: Options, root: &[u32], groups: &[OwningGroup]) -> Cluster 
     for node in cluster.nodes() {
         let client = &mut cluster.lines(node);
         for OwningGroup { name, prefix, .. } in groups {
-            await_reply(
-                client,
-                &format!("PREFIX OWNER {prefix}"),
-                &format!("|{name}|"),
-            );
-            await_reply(client, &format!("PREFIX INFO {prefix}"), "|handoff|$-1");
-            expect(client, &[(&format!("GET {prefix}absent"), "$-1")]);
+            client.await_text(&format!("PREFIX OWNER {prefix}"), &format!("|{name}|"));
+            client.await_text(&format!("PREFIX INFO {prefix}"), "|handoff|$-1");
+            client.expect_texts(&[(&format!("GET {prefix}absent"), "$-1")]);
         }
     }
     cluster
-}
-
-/// Repeats a request until its reply contains the text.
-#[track_caller]
-fn await_reply(client: &mut Lines, line: &str, text: &str) {
-    let waited = wait_until(line, || {
-        let is_so = (client.call(line) + "|").contains(text);
-        if !is_so {
-            // Some of these requests make several nodes work.
-            std::thread::sleep(10 * POLL);
-        }
-        is_so
-    });
-    assert!(waited.is_ok(), "{line}: {}", client.call(line));
 }

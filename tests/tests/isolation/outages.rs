@@ -12,7 +12,7 @@ use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::wait_until;
 
 use super::checks::{self, HEALTHY, MEMBERS};
-use super::{await_reply, expect, group, start};
+use super::{group, start};
 
 const MAX_CLIENTS: u64 = 16;
 /// Time after which a client of a lost group disconnects and retries.
@@ -132,10 +132,9 @@ fn run(loss: Loss, fault: Fault) {
     checks::prepare(cluster);
     for prefix in scenario.lost_prefixes {
         // These fall due when their group can no longer remove them.
-        expect(
-            &mut cluster.lines(1),
-            &[(&format!("SET {prefix}due 1 PX 500"), "+OK")],
-        );
+        cluster
+            .lines(1)
+            .expect_texts(&[(&format!("SET {prefix}due 1 PX 500"), "+OK")]);
     }
     for node in scenario.lost_nodes {
         fault.inject(cluster, *node);
@@ -155,7 +154,7 @@ fn run(loss: Loss, fault: Fault) {
             .for_each(|node| cluster.spawn(node).unwrap());
         for node in HEALTHY {
             cluster.wait_until_ready(node).unwrap();
-            await_reply(&mut cluster.lines(node), "GET org:eu:kept", "$3|yes");
+            cluster.lines(node).await_text("GET org:eu:kept", "$3|yes");
         }
         checks::run_all(cluster, "after");
     });

@@ -7,7 +7,7 @@ use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::server::wait_until;
 
-use super::{await_reply, expect, group, start};
+use super::{group, start};
 
 /// Starts two nodes. Without node 2, `eu` is healthy, root has no majority, and `us` no member.
 fn two_nodes(options: Options) -> Cluster {
@@ -33,24 +33,18 @@ fn keys_expire_while_a_lost_group_has_keys_that_are_due() {
     let mut cluster = two_nodes(Options::direct(2));
     let client = &mut cluster.lines(1);
     // A pause also suspends expiry.
-    expect(
-        client,
-        &[
-            ("SET due 1 PX 300", "+OK"),
-            ("CLIENT PAUSE 600000 WRITE", "+OK"),
-        ],
-    );
+    client.expect_texts(&[
+        ("SET due 1 PX 300", "+OK"),
+        ("CLIENT PAUSE 600000 WRITE", "+OK"),
+    ]);
     cluster.stop(2).unwrap();
-    expect(
-        client,
-        &[
-            ("CLIENT UNPAUSE", "+OK"),
-            ("CONFIG SET notify-keyspace-events Ex", "+OK"),
-        ],
-    );
+    client.expect_texts(&[
+        ("CLIENT UNPAUSE", "+OK"),
+        ("CONFIG SET notify-keyspace-events Ex", "+OK"),
+    ]);
     let mut subscriber = cluster.lines(1);
     subscriber.call("SUBSCRIBE __keyevent@0__:expired");
-    expect(client, &[("SET eu:k 1 PX 600", "+OK")]);
+    client.expect_texts(&[("SET eu:k 1 PX 600", "+OK")]);
     while !subscriber.read().ends_with("|eu:k") {}
 }
 
@@ -63,7 +57,7 @@ fn closed_connections_make_room_and_their_queued_writes_are_dropped() {
     for line in ["INCR n", "INCR us:n"].repeat(60) {
         drop(begin(&cluster, client, line));
     }
-    expect(&mut cluster.lines(1), &[("INCR eu:n", ":1")]);
+    cluster.lines(1).expect_texts(&[("INCR eu:n", ":1")]);
     wait_until("the link is down", || {
         cluster.link(1, 2, "state").unwrap() != "up"
     })
@@ -107,7 +101,9 @@ fn a_half_closed_connection_gets_its_replies_while_there_is_room() {
     client.send(b"INCR us:n\r\nINCR n\r\n").unwrap();
     client.finish_writing().unwrap();
     // Long enough for the periodic check of waiting connections.
-    expect(&mut cluster.lines(1), &[("BLPOP eu:absent 2.2", "*-1")]);
+    cluster
+        .lines(1)
+        .expect_texts(&[("BLPOP eu:absent 2.2", "*-1")]);
     cluster.cont(2).unwrap();
     assert_eq!(client.read_to_end().unwrap(), b":1\r\n:1\r\n");
 }
@@ -120,7 +116,7 @@ fn a_change_of_users_inside_multi_holds_up_no_other_client() {
     let lines =
         "MULTI\nINCR eu:n\nACL SETUSER app on\nSELECT 1\nACL DELUSER app\nINCR eu:n\nEXEC\nPING";
     let mut admin = begin(&cluster, client, lines);
-    expect(client, &[("INCR eu:n", ":1")]);
+    client.expect_texts(&[("INCR eu:n", ":1")]);
     cluster.cont(2).unwrap();
     let replies = [(); 8].map(|()| admin.read());
     assert_eq!(replies[6..], ["*5|:2|+OK|+OK|:1|:1", "+PONG"]);
@@ -134,7 +130,7 @@ fn commands_that_wait_for_root_leave_threads_for_other_commands() {
     for _ in 0..300 {
         drop(begin(&cluster, client, "ACL SETUSER app on"));
     }
-    expect(client, &[("GROUP INFO eu", "leader:1")]);
+    client.expect_texts(&[("GROUP INFO eu", "leader:1")]);
     let threads = std::fs::read_dir(format!("/proc/{}/task", cluster.pid(1).unwrap()));
     assert!(threads.unwrap().count() < 256);
 }
@@ -146,14 +142,14 @@ fn a_waiter_is_removed_while_those_of_a_lost_group_cannot_be() {
     let client = &mut cluster.lines(1);
     let [lost, healthy] = ["us", "eu"].map(|name| {
         let waiter = begin(&cluster, client, &format!("BLPOP {name}:list 0"));
-        await_reply(client, &format!("GROUP INFO {name}"), "|waiters:1|");
+        client.await_text(&format!("GROUP INFO {name}"), "|waiters:1|");
         waiter
     });
     cluster.stop(3).unwrap();
     drop(lost);
-    await_reply(client, "INFO clients", "blocked_clients:1|");
+    client.await_text("INFO clients", "blocked_clients:1|");
     drop(healthy);
-    await_reply(client, "GROUP INFO eu", "|waiters:0|");
+    client.await_text("GROUP INFO eu", "|waiters:0|");
 }
 
 #[test]
@@ -168,19 +164,18 @@ fn info_holds_up_no_other_client_while_a_group_runs_a_script() {
     let script = "EVAL \"local s = string.rep('a', 200) for i=1,4e6 do s:find('a-b') end \
                   redis.call('SET', KEYS[1], 1)\" 1 us:k";
     let _runner = begin(&cluster, client, script);
-    await_reply(client, "FUNCTION STATS", "-BUSY");
+    client.await_text("FUNCTION STATS", "-BUSY");
     let _monitors = ["INFO keyspace", "MEMORY STATS"].map(|it| begin(&cluster, client, it));
-    expect(client, &[("INCR eu:n", ":1"), ("FUNCTION STATS", "-BUSY")]);
+    client.expect_texts(&[("INCR eu:n", ":1"), ("FUNCTION STATS", "-BUSY")]);
 }
 
 #[test]
 fn nodes_divide_a_rate_limit_without_the_root_group() {
     let mut cluster = start(Options::direct(3), &[3], &[group("eu", "eu:", &[1])]);
-    expect(
-        &mut cluster.lines(1),
-        &[("PREFIX SET eu: MAXOPS 10", "+OK")],
-    );
-    await_reply(&mut cluster.lines(2), "PREFIX POLICIES", "MAXOPS");
+    cluster
+        .lines(1)
+        .expect_texts(&[("PREFIX SET eu: MAXOPS 10", "+OK")]);
+    cluster.lines(2).await_text("PREFIX POLICIES", "MAXOPS");
     cluster.kill(3).unwrap();
     // A node queues one second of its share: nine requests fit the whole rate, but not half of it.
     let mut clients = Vec::from_iter([1, 2].repeat(9).into_iter().map(|it| cluster.lines(it)));

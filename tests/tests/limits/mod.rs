@@ -12,8 +12,6 @@ use std::ops::Range;
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::server::wait_until;
 
-use crate::feeds::expect;
-
 /// The end of the error for a write into the full prefix `t:`.
 const FULL: &str = "OOM command not allowed when used memory > MAXMEMORY of prefix 't:'";
 

@@ -6,7 +6,7 @@ use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::World;
 use bailiwick_harness::server::{Launch, wait_until};
 
-use super::{FULL, await_figure, expect, fill, present};
+use super::{FULL, await_figure, fill, present};
 use crate::feeds::places::two_regions;
 use crate::process::shards::groups;
 
@@ -14,10 +14,10 @@ use crate::process::shards::groups;
 fn three_parts(limit: &str) -> (World, Lines) {
     let world = two_regions();
     let mut client = world.cluster.lines(1);
-    expect(&mut client, &[(&format!("PREFIX SET t: {limit}"), "+OK")]);
+    client.expect_texts(&[(&format!("PREFIX SET t: {limit}"), "+OK")]);
     for (prefix, group) in [("t:a:", "eu"), ("t:b:", "us"), ("t:c:", "us")] {
         let line = format!("PREFIX CREATE {prefix} GROUP {group}");
-        expect(&mut client, &[(&line, "+OK")]);
+        client.expect_texts(&[(&line, "+OK")]);
         world.wait_for_owner(prefix, group).unwrap();
         assert_eq!(fill(&mut client, prefix, 0..30), 30);
     }
@@ -29,7 +29,7 @@ fn move_around(world: &World, client: &mut Lines, mut probe: impl FnMut(&mut Lin
     for group in ["eu", "us"] {
         world.wait_until_settled(1, "t:b:").unwrap();
         let line = format!("PREFIX MOVE t:b: GROUP {group}");
-        expect(client, &[(&line, "+OK")]);
+        client.expect_texts(&[(&line, "+OK")]);
         wait_until("the move", || {
             probe(client);
             world.owner(1, "t:b:").unwrap().group == group
@@ -47,11 +47,11 @@ fn move_around(world: &World, client: &mut Lines, mut probe: impl FnMut(&mut Lin
 #[test]
 fn a_full_prefix_stays_full_in_all_groups_while_its_keys_move() {
     let (world, mut client) = three_parts("MAXMEMORY 100kb");
-    expect(&mut client, &[("PREFIX SET t: MAXMEMORY 85kb", "+OK")]);
+    client.expect_texts(&[("PREFIX SET t: MAXMEMORY 85kb", "+OK")]);
     await_figure(&mut client, "t:", "full", 2);
     move_around(&world, &mut client, |client| {
         for prefix in ["t:a:", "t:b:", "t:c:"] {
-            expect(client, &[(&format!("SET {prefix}new 1"), FULL)]);
+            client.expect_texts(&[(&format!("SET {prefix}new 1"), FULL)]);
         }
     });
 }
@@ -67,7 +67,7 @@ fn a_full_prefix_stays_full_when_the_shard_that_its_keys_have_left_is_dropped() 
     })
     .unwrap();
     assert_eq!(fill(&mut client, "t:", 0..100), 100);
-    expect(&mut client, &[("PREFIX SET t: MAXMEMORY 90kb", "+OK")]);
+    client.expect_texts(&[("PREFIX SET t: MAXMEMORY 90kb", "+OK")]);
     wait_until("all shards refuse", || fill(&mut client, "t:", 0..100) == 0).unwrap();
     server.kill().unwrap();
 
@@ -85,14 +85,11 @@ fn a_full_prefix_stays_full_when_the_shard_that_its_keys_have_left_is_dropped() 
 #[test]
 fn a_group_without_keys_of_a_full_prefix_refuses_the_first_one() {
     let (_world, mut client) = three_parts("MAXMEMORY 100kb");
-    expect(&mut client, &[("PREFIX SET t: MAXMEMORY 85kb", "+OK")]);
+    client.expect_texts(&[("PREFIX SET t: MAXMEMORY 85kb", "+OK")]);
     // The root group has none of the keys, and this script leaves it so.
     let script = "EVAL \"redis.call('SET',KEYS[1],1) redis.call('DEL',KEYS[1])\" 1 t:new";
-    wait_until("the refusal", || client.call(script).contains(FULL)).unwrap();
-    expect(
-        &mut client,
-        &[("SET t:new 1", FULL), ("EXISTS t:new", ":0")],
-    );
+    client.await_text(script, FULL);
+    client.expect_texts(&[("SET t:new 1", FULL), ("EXISTS t:new", ":0")]);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::{Launch, wait_until};
 
-use super::{FULL, await_figure, expect, figure, fill, pipeline, present};
+use super::{FULL, await_figure, figure, fill, pipeline, present};
 use crate::feeds::places::two_regions;
 use crate::process::shards::groups;
 
@@ -16,17 +16,14 @@ fn reads_through_a_follower_keep_keys_and_the_next_leader_keeps_the_limits() {
         &mut cluster.lines(leader % 3 + 1),
         &mut cluster.lines(leader),
     );
-    expect(
-        client,
-        &[
-            ("CONFIG CLUSTER SET maxmemory-samples 32", "+OK"),
-            ("PREFIX SET t: MAXMEMORY 10kb", "+OK"),
-            (
-                "PREFIX SET c: MAXMEMORY 30kb MAXMEMORY-POLICY allkeys-lfu",
-                "+OK",
-            ),
-        ],
-    );
+    client.expect_texts(&[
+        ("CONFIG CLUSTER SET maxmemory-samples 32", "+OK"),
+        ("PREFIX SET t: MAXMEMORY 10kb", "+OK"),
+        (
+            "PREFIX SET c: MAXMEMORY 30kb MAXMEMORY-POLICY allkeys-lfu",
+            "+OK",
+        ),
+    ]);
     assert_eq!(fill(client, "t:", 0..20), 11);
     assert_eq!(fill(client, "c:", 0..1), 1);
     wait_until("the leader knows of the reads", || {
@@ -42,14 +39,11 @@ fn reads_through_a_follower_keep_keys_and_the_next_leader_keeps_the_limits() {
     cluster.wait_for_leader().unwrap();
     assert_eq!(fill(client, "c:", 150..160), 10);
     await_figure(client, "c:", "keys", 30);
-    expect(
-        client,
-        &[
-            ("SET t:new 1", FULL),
-            ("EXISTS c:0", ":1"),
-            ("DBSIZE", ":41"),
-        ],
-    );
+    client.expect_texts(&[
+        ("SET t:new 1", FULL),
+        ("EXISTS c:0", ":1"),
+        ("DBSIZE", ":41"),
+    ]);
     cluster.restart(leader).unwrap();
     cluster.wait_for_agreement().unwrap();
 }
@@ -73,13 +67,10 @@ fn a_deposed_leader_does_not_refuse_writes_for_which_there_is_room() {
 fn a_full_prefix_stops_transactions_across_groups_also_after_a_move() {
     let world = two_regions();
     let client = &mut world.cluster.lines(1);
-    expect(
-        client,
-        &[
-            ("PREFIX CREATE t: GROUP us MAXMEMORY 10kb", "+OK"),
-            ("SET eu:a 1", "+OK"),
-        ],
-    );
+    client.expect_texts(&[
+        ("PREFIX CREATE t: GROUP us MAXMEMORY 10kb", "+OK"),
+        ("SET eu:a 1", "+OK"),
+    ]);
     assert_eq!(fill(client, "t:", 0..20), 11);
     let script = "EVAL \"redis.call('DEL',KEYS[1]) redis.call('SET','t:new',1)\" 1 eu:a";
     let refusals = [
@@ -94,50 +85,44 @@ fn a_full_prefix_stops_transactions_across_groups_also_after_a_move() {
         ("COPY t:0 eu:copy REPLACE", ":1"),
     ];
     for node in [1, 2] {
-        expect(&mut world.cluster.lines(node), &refusals);
+        world.cluster.lines(node).expect_texts(&refusals);
     }
-    expect(client, &[("PREFIX MOVE t: GROUP eu", "+OK")]);
+    client.expect_texts(&[("PREFIX MOVE t: GROUP eu", "+OK")]);
     wait_until("it has moved", || {
-        expect(client, &[("SET t:new 1", FULL)]);
+        client.expect_texts(&[("SET t:new 1", FULL)]);
         world.owner(1, "t:").unwrap().group == "eu"
     })
     .unwrap();
     world.wait_until_settled(1, "t:").unwrap();
-    expect(client, &refusals);
-    expect(
-        client,
-        &[
-            ("RENAME t:0 us:0", "+OK"),
-            ("EXISTS t:0", ":0"),
-            ("SET t:new 1", "+OK"),
-            ("PREFIX MOVE t: OPEN", "does not go together"),
-            ("PREFIX CREATE t:o OPEN", "does not go together"),
-            (
-                "PREFIX CREATE o: OPEN MAXMEMORY 1mb",
-                "does not go together",
-            ),
-            ("PREFIX CREATE o: OPEN", "+OK"),
-            ("PREFIX SET o MAXMEMORY 1mb", "does not go together"),
-            ("PREFIX SET o:a MAXMEMORY 1mb", "does not go together"),
-        ],
-    );
+    client.expect_texts(&refusals);
+    client.expect_texts(&[
+        ("RENAME t:0 us:0", "+OK"),
+        ("EXISTS t:0", ":0"),
+        ("SET t:new 1", "+OK"),
+        ("PREFIX MOVE t: OPEN", "does not go together"),
+        ("PREFIX CREATE t:o OPEN", "does not go together"),
+        (
+            "PREFIX CREATE o: OPEN MAXMEMORY 1mb",
+            "does not go together",
+        ),
+        ("PREFIX CREATE o: OPEN", "+OK"),
+        ("PREFIX SET o MAXMEMORY 1mb", "does not go together"),
+        ("PREFIX SET o:a MAXMEMORY 1mb", "does not go together"),
+    ]);
 }
 
 #[test]
 fn each_child_has_the_limit_and_groups_share_one_above_them() {
     let world = two_regions();
     let (eu, us) = (&mut world.cluster.lines(1), &mut world.cluster.lines(2));
-    expect(
-        eu,
-        &[
-            ("PREFIX SET t: MAXMEMORY 30kb", "+OK"),
-            ("PREFIX SET t:c EACH : MAXMEMORY 5kb", "+OK"),
-            ("PREFIX SET t:c3: MAXMEMORY 1mb", "+OK"),
-        ],
-    );
+    eu.expect_texts(&[
+        ("PREFIX SET t: MAXMEMORY 30kb", "+OK"),
+        ("PREFIX SET t:c EACH : MAXMEMORY 5kb", "+OK"),
+        ("PREFIX SET t:c3: MAXMEMORY 1mb", "+OK"),
+    ]);
     assert_eq!(fill(eu, "t:c1:", 0..10), 6);
     assert_eq!(fill(us, "t:c2:", 0..10), 6);
-    expect(eu, &[("SET t:c2:new 1", "prefix 't:c2:'")]);
+    eu.expect_texts(&[("SET t:c2:new 1", "prefix 't:c2:'")]);
     assert_eq!(figure(eu, "t:c2:", "keys"), Some(6));
     assert_eq!(figure(eu, "t:c", "full"), Some(2));
     wait_until("the status", || {
@@ -146,14 +131,11 @@ fn each_child_has_the_limit_and_groups_share_one_above_them() {
     .unwrap();
     assert_eq!(fill(us, "t:c3:", 0..19), 19);
     await_figure(eu, "t:", "full", 2);
-    expect(
-        eu,
-        &[
-            ("SET t:c1:new 1", "prefix 't:c1:'"),
-            ("SET t:c3:new 1", FULL),
-            ("DEL t:c1:0", ":1"),
-        ],
-    );
+    eu.expect_texts(&[
+        ("SET t:c1:new 1", "prefix 't:c1:'"),
+        ("SET t:c3:new 1", FULL),
+        ("DEL t:c1:0", ":1"),
+    ]);
     await_figure(eu, "t:", "full", 0);
 }
 
@@ -161,19 +143,16 @@ fn each_child_has_the_limit_and_groups_share_one_above_them() {
 fn a_cache_in_one_group_makes_room_for_the_durable_keys_of_another() {
     let world = two_regions();
     let client = &mut world.cluster.lines(1);
-    expect(
-        client,
-        &[
-            (
-                "PREFIX CREATE t: GROUP us MAXMEMORY 100kb MAXMEMORY-POLICY allkeys-lru",
-                "+OK",
-            ),
-            (
-                "PREFIX CREATE t:db: GROUP eu MAXMEMORY 1mb MAXMEMORY-POLICY noeviction",
-                "+OK",
-            ),
-        ],
-    );
+    client.expect_texts(&[
+        (
+            "PREFIX CREATE t: GROUP us MAXMEMORY 100kb MAXMEMORY-POLICY allkeys-lru",
+            "+OK",
+        ),
+        (
+            "PREFIX CREATE t:db: GROUP eu MAXMEMORY 1mb MAXMEMORY-POLICY noeviction",
+            "+OK",
+        ),
+    ]);
     // A key that moves is briefly in the reports of two groups, which could evict one too many.
     for (prefix, group) in [("t:", "us"), ("t:db:", "eu")] {
         world.wait_for_owner(prefix, group).unwrap();
@@ -187,7 +166,7 @@ fn a_cache_in_one_group_makes_room_for_the_durable_keys_of_another() {
     }
     assert_eq!(fill(client, "t:db:", 80..120), 21);
     await_figure(client, "t:", "keys", 101);
-    expect(client, &[("SET t:db:new 1", FULL)]);
+    client.expect_texts(&[("SET t:db:new 1", FULL)]);
     assert_eq!(present(client, "t:db:", 0..120), 101);
 }
 
@@ -220,10 +199,7 @@ fn shards_share_the_limit_of_a_cache() {
 fn the_status_counts_the_keys_of_children_in_all_groups() {
     let world = two_regions();
     let client = &mut world.cluster.lines(1);
-    expect(
-        client,
-        &[("PREFIX SET t: EACH :", "+OK"), ("SET t:count 1", "+OK")],
-    );
+    client.expect_texts(&[("PREFIX SET t: EACH :", "+OK"), ("SET t:count 1", "+OK")]);
     fill(client, "t:1:", 0..10);
     fill(&mut world.cluster.lines(2), "t:2:", 0..20);
     // Prefixes are named in base64.

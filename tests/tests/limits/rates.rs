@@ -4,14 +4,14 @@ use std::time::Instant;
 
 use bailiwick_harness::server::{Launch, wait_until};
 
-use super::{FULL, expect, figure, pipeline};
+use super::{FULL, figure, pipeline};
 use crate::feeds::places::two_regions;
 
 #[test]
 fn a_pipeline_is_slowed_to_the_rate_without_errors() {
     let server = Launch::unsynced().unwrap().start().unwrap();
     let client = &mut server.lines();
-    expect(client, &[("PREFIX SET t: MAXOPS 500", "+OK")]);
+    client.expect_texts(&[("PREFIX SET t: MAXOPS 500", "+OK")]);
     let lines = ["MULTI", "INCR t:n", "EXEC", "GET t:n", "INCR other"].repeat(300);
     let started = Instant::now();
     let replies = pipeline(client, &Vec::from_iter(lines.into_iter().map(String::from)));
@@ -32,7 +32,7 @@ fn a_pipeline_is_slowed_to_the_rate_without_errors() {
 fn a_request_whose_turn_is_far_away_is_refused_with_its_transaction() {
     let server = Launch::unsynced().unwrap().start().unwrap();
     let (admin, mut clients) = (&mut server.lines(), [(); 8].map(|()| server.lines()));
-    expect(admin, &[("PREFIX SET t: MAXOPS 2", "+OK")]);
+    admin.expect_texts(&[("PREFIX SET t: MAXOPS 2", "+OK")]);
     let (mut done, mut refused) = (0, 0);
     wait_until("too many wait", || {
         clients
@@ -64,14 +64,11 @@ fn a_request_whose_turn_is_far_away_is_refused_with_its_transaction() {
 fn a_user_can_neither_lift_its_limits_nor_use_up_those_of_another() {
     let server = Launch::unsynced().unwrap().start().unwrap();
     let (admin, client) = (&mut server.lines(), &mut server.lines());
-    expect(
-        admin,
-        &[
-            ("ACL SETUSER t on >p ~t:* +@all", "+OK"),
-            ("ACL SETUSER u on >p ~u:* +@all", "+OK"),
-            ("PREFIX SET t: MAXOPS 20 MAXMEMORY 1", "+OK"),
-        ],
-    );
+    admin.expect_texts(&[
+        ("ACL SETUSER t on >p ~t:* +@all", "+OK"),
+        ("ACL SETUSER u on >p ~u:* +@all", "+OK"),
+        ("PREFIX SET t: MAXOPS 20 MAXMEMORY 1", "+OK"),
+    ]);
     let mut flood_as = |user: &str| {
         pipeline(
             client,
@@ -90,26 +87,20 @@ fn a_user_can_neither_lift_its_limits_nor_use_up_those_of_another() {
     assert_eq!(figure(admin, "t:", "delayed-requests"), Some(0));
     assert_eq!(flood_as("t")[1..], ["$-1"; 10]);
     assert!(figure(admin, "t:", "delayed-requests") > Some(0));
-    expect(
-        client,
-        &[
-            ("PREFIX SET t: MAXOPS NO", "-NOPERM"),
-            ("PREFIX SET t:a MAXMEMORY 1gb", "+OK"),
-            ("SET t:a 1", "+OK"),
-            ("EVAL \"return redis.call('SET','t:a',2)\" 0", FULL),
-            ("EVAL \"return redis.call('DEL',KEYS[1])\" 1 t:a", ":1"),
-        ],
-    );
+    client.expect_texts(&[
+        ("PREFIX SET t: MAXOPS NO", "-NOPERM"),
+        ("PREFIX SET t:a MAXMEMORY 1gb", "+OK"),
+        ("SET t:a 1", "+OK"),
+        ("EVAL \"return redis.call('SET','t:a',2)\" 0", FULL),
+        ("EVAL \"return redis.call('DEL',KEYS[1])\" 1 t:a", ":1"),
+    ]);
 }
 
 #[test]
 fn the_clients_of_two_nodes_share_the_rate_of_an_open_prefix() {
     let world = two_regions();
     let mut clients = [1, 2].map(|it| world.cluster.lines(it));
-    expect(
-        &mut clients[0],
-        &[("PREFIX CREATE t: OPEN MAXOPS 100", "+OK")],
-    );
+    clients[0].expect_texts(&[("PREFIX CREATE t: OPEN MAXOPS 100", "+OK")]);
     // With the whole rate, a node would need less than a second for these.
     wait_until("each node has half", || {
         let started = Instant::now();

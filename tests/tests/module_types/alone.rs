@@ -2,10 +2,8 @@
 
 use bailiwick_harness::server::{self, Launch};
 
-use super::{check, check_small, expect, fill};
-use crate::backup::{
-    await_moment, await_status, expect_tool, moment, path_in, restored_node, run_all,
-};
+use super::{check, check_small, fill};
+use crate::backup::{await_moment, await_status, expect_tool, moment, path_in, restored_node};
 
 #[test]
 fn the_keys_of_redis_come_in() {
@@ -38,14 +36,14 @@ fn they_outlast_crashes_and_come_back_from_backups_and_exports() {
     check(&mut restored_node(&[&backup], 0).lines());
     // First from the log, and then from a checkpoint.
     for last in ["PING", "SAVE"] {
-        run_all(&mut node.lines(), &[last]);
+        node.lines().run_all(&[last]);
         node.kill().unwrap();
         node = launch.start().unwrap();
         check(&mut node.lines());
     }
     let port = node.port().to_string();
     expect_tool(&["export", &file, "--from", &port], 0, "8 keys");
-    run_all(&mut node.lines(), &["FLUSHALL"]);
+    node.lines().run_all(&["FLUSHALL"]);
     expect_tool(&["import", &file, "--to", &port], 0, "8 keys imported");
     check(&mut node.lines());
 }
@@ -53,25 +51,22 @@ fn they_outlast_crashes_and_come_back_from_backups_and_exports() {
 #[test]
 fn feeds_users_and_libraries_know_of_them() {
     let node = server::start(&[]).unwrap();
-    expect(
-        &mut node.lines(),
-        &[
-            ("MODULE LIST", "ReJSON|$3|ver|:80400"),
-            ("INFO", "module:name=bf,ver=80400"),
-            ("COMMAND LIST FILTERBY MODULE ReJSON", "json.mset"),
-            ("FT.SEARCH index word", "search is not available"),
-            ("PREFIX SET a: FEED a:changes", "+OK"),
-            ("JSON.SET a:1 $ {}", "+OK"),
-            ("BF.ADD a:2 x", ":1"),
-            ("XRANGE a:changes - +", "json.set"),
-            ("XRANGE a:changes - +", "bf.add"),
-            ("ACL SETUSER reader on nopass ~a:* +@json -@write", "+OK"),
-            ("AUTH reader x", "+OK"),
-            ("JSON.MGET a:1 $", "[{}]"),
-            ("JSON.MGET a:1 b:1 $", "-NOPERM"),
-            ("JSON.DEBUG MEMORY b:1", "-NOPERM"),
-            ("JSON.CLEAR a:1", "-NOPERM"),
-            ("BF.CARD a:2", "-NOPERM"),
-        ],
-    );
+    node.lines().expect_texts(&[
+        ("MODULE LIST", "ReJSON|$3|ver|:80400"),
+        ("INFO", "module:name=bf,ver=80400"),
+        ("COMMAND LIST FILTERBY MODULE ReJSON", "json.mset"),
+        ("FT.SEARCH index word", "search is not available"),
+        ("PREFIX SET a: FEED a:changes", "+OK"),
+        ("JSON.SET a:1 $ {}", "+OK"),
+        ("BF.ADD a:2 x", ":1"),
+        ("XRANGE a:changes - +", "json.set"),
+        ("XRANGE a:changes - +", "bf.add"),
+        ("ACL SETUSER reader on nopass ~a:* +@json -@write", "+OK"),
+        ("AUTH reader x", "+OK"),
+        ("JSON.MGET a:1 $", "[{}]"),
+        ("JSON.MGET a:1 b:1 $", "-NOPERM"),
+        ("JSON.DEBUG MEMORY b:1", "-NOPERM"),
+        ("JSON.CLEAR a:1", "-NOPERM"),
+        ("BF.CARD a:2", "-NOPERM"),
+    ]);
 }

@@ -3,48 +3,36 @@
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::{ALL_COLD, Launch, wait_until};
 
-use super::expect;
-use crate::backup::run_all;
 use crate::tier::{await_move, order_move};
 
 #[test]
 fn settings_apply_on_all_members_and_in_new_groups() {
     let cluster = Cluster::start(&Options::direct(3).steady()).unwrap();
     let client = &mut cluster.lines(1);
-    run_all(
-        client,
-        &[
-            "SET a:first 1",
-            "CONFIG SET bf-error-rate 0.002 bf-initial-size 777 bf-expansion-factor 5",
-            "CONFIG SET cf-bucket-size 4 cf-initial-size 64 cf-max-iterations 9 cf-expansion-factor 2",
-        ],
-    );
+    client.run_all(&[
+        "SET a:first 1",
+        "CONFIG SET bf-error-rate 0.002 bf-initial-size 777 bf-expansion-factor 5",
+        "CONFIG SET cf-bucket-size 4 cf-initial-size 64 cf-max-iterations 9 cf-expansion-factor 2",
+    ]);
     order_move(client);
     await_move(client);
-    run_all(
-        &mut cluster.lines(2),
-        &["BF.ADD a:bloom x", "CF.ADD cuckoo x"],
-    );
+    cluster
+        .lines(2)
+        .run_all(&["BF.ADD a:bloom x", "CF.ADD cuckoo x"]);
     for node in cluster.nodes() {
-        expect(
-            &mut cluster.lines(node),
-            &[
-                ("BF.DEBUG a:bloom", "capacity:777 size:1 ratio:0.001"),
-                ("BF.INFO a:bloom EXPANSION", ":5"),
-                ("CF.DEBUG cuckoo", "bktsize:4 buckets:16"),
-                ("CF.DEBUG cuckoo", "max_iterations:9 expansion:2"),
-                ("CONFIG GET bf-error-rate", "|0.002"),
-            ],
-        );
+        cluster.lines(node).expect_texts(&[
+            ("BF.DEBUG a:bloom", "capacity:777 size:1 ratio:0.001"),
+            ("BF.INFO a:bloom EXPANSION", ":5"),
+            ("CF.DEBUG cuckoo", "bktsize:4 buckets:16"),
+            ("CF.DEBUG cuckoo", "max_iterations:9 expansion:2"),
+            ("CONFIG GET bf-error-rate", "|0.002"),
+        ]);
     }
-    expect(
-        client,
-        &[
-            ("CONFIG SET bf-error-rate 1", "between 0 and 1"),
-            ("CONFIG SET cf-max-expansions 1", "+OK"),
-            ("CF.ADD cuckoo y", "Maximum expansions reached"),
-        ],
-    );
+    client.expect_texts(&[
+        ("CONFIG SET bf-error-rate 1", "between 0 and 1"),
+        ("CONFIG SET cf-max-expansions 1", "+OK"),
+        ("CF.ADD cuckoo y", "Maximum expansions reached"),
+    ]);
     cluster.wait_for_agreement().unwrap();
 }
 
@@ -56,30 +44,24 @@ fn settings_and_filters_of_valkey_outlast_crashes_on_disk() {
         .args(["--bf-expansion-factor", "7"]);
     let mut node = launch.start().unwrap();
     let client = &mut node.lines();
-    run_all(
-        client,
-        &[
-            "CONFIG SET bf-initial-size 5000",
-            "BF.INSERT v TIGHTENING 0.4 ITEMS x",
-        ],
-    );
+    client.run_all(&[
+        "CONFIG SET bf-initial-size 5000",
+        "BF.INSERT v TIGHTENING 0.4 ITEMS x",
+    ]);
     wait_until("the disk", || client.info("tier", "tier_values") == "1").unwrap();
     // First from the log, and then from a checkpoint.
     for last in ["PING", "SAVE"] {
-        run_all(&mut node.lines(), &[last]);
+        node.lines().run_all(&[last]);
         node.kill().unwrap();
         node = launch.start().unwrap();
-        expect(
-            &mut node.lines(),
-            &[
-                ("TYPE v", "+bloomfltr"),
-                ("BF.MEXISTS v x y", "*2|:1|:0"),
-                ("BF.ADD new x", ":1"),
-                ("BF.INFO new CAPACITY", ":5000"),
-                ("BF.INFO new EXPANSION", ":7"),
-                ("DEL new", ":1"),
-            ],
-        );
+        node.lines().expect_texts(&[
+            ("TYPE v", "+bloomfltr"),
+            ("BF.MEXISTS v x y", "*2|:1|:0"),
+            ("BF.ADD new x", ":1"),
+            ("BF.INFO new CAPACITY", ":5000"),
+            ("BF.INFO new EXPANSION", ":7"),
+            ("DEL new", ":1"),
+        ]);
     }
 }
 
@@ -91,12 +73,9 @@ fn invalid_settings_of_filters_do_not_prevent_a_start() {
         node.output().matches("the default is used").count() == 2
     })
     .unwrap();
-    expect(
-        &mut node.lines(),
-        &[
-            ("BF.ADD b x", ":1"),
-            ("BF.DEBUG b", "capacity:100 size:1 ratio:0.005"),
-            ("CONFIG SET bf-initial-size 0", "must be between 1 and"),
-        ],
-    );
+    node.lines().expect_texts(&[
+        ("BF.ADD b x", ":1"),
+        ("BF.DEBUG b", "capacity:100 size:1 ratio:0.005"),
+        ("CONFIG SET bf-initial-size 0", "must be between 1 and"),
+    ]);
 }

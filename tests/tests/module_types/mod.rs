@@ -7,8 +7,6 @@ mod filters;
 
 use bailiwick_harness::lines::Lines;
 
-use crate::backup::run_all;
-
 const WRITES: &[&str] = &[
     r#"JSON.SET a:json $ '{"z":1.0,"n":[1,"é"]}'"#,
     "BF.MADD a:bloom x y",
@@ -23,11 +21,8 @@ const WRITES: &[&str] = &[
 
 /// Writes a small key of each type, and a document and a filter of more than a megabyte.
 fn fill(client: &mut Lines) {
-    run_all(client, WRITES);
-    run_all(
-        client,
-        &["JSON.SET a:long $ []", "BF.RESERVE a:wide 0.01 1000000"],
-    );
+    client.run_all(WRITES);
+    client.run_all(&["JSON.SET a:long $ []", "BF.RESERVE a:wide 0.01 1000000"]);
     for first in (1..3000).step_by(100) {
         let (mut append, mut add) = (
             "JSON.ARRAPPEND a:long $".to_owned(),
@@ -37,43 +32,29 @@ fn fill(client: &mut Lines) {
             append += &format!(" '[{number},\"{number:0400}\"]'");
             add += &format!(" {number}");
         }
-        run_all(client, &[&append, &add]);
-    }
-}
-
-#[track_caller]
-fn expect(client: &mut Lines, script: &[(&str, &str)]) {
-    for (line, expected) in script {
-        let reply = client.call(line);
-        assert!(reply.contains(expected), "{line}: {reply}");
+        client.run_all(&[&append, &add]);
     }
 }
 
 #[track_caller]
 fn check_small(client: &mut Lines) {
-    expect(
-        client,
-        &[
-            ("TYPE a:json", "+ReJSON-RL"),
-            ("TYPE a:bloom", "+MBbloom--"),
-            ("JSON.GET a:json", r#"|{"z":1.0,"n":[1,"é"]}"#),
-            ("BF.MEXISTS a:bloom x z", "*2|:1|:0"),
-            ("CF.COUNT a:cuckoo x", ":2"),
-            ("CMS.QUERY a:cms x", "*1|:7"),
-            ("TOPK.LIST a:topk WITHCOUNT", "x|:9"),
-            ("TDIGEST.QUANTILE a:tdigest 0.5", "*1|$1|2"),
-        ],
-    );
+    client.expect_texts(&[
+        ("TYPE a:json", "+ReJSON-RL"),
+        ("TYPE a:bloom", "+MBbloom--"),
+        ("JSON.GET a:json", r#"|{"z":1.0,"n":[1,"é"]}"#),
+        ("BF.MEXISTS a:bloom x z", "*2|:1|:0"),
+        ("CF.COUNT a:cuckoo x", ":2"),
+        ("CMS.QUERY a:cms x", "*1|:7"),
+        ("TOPK.LIST a:topk WITHCOUNT", "x|:9"),
+        ("TDIGEST.QUANTILE a:tdigest 0.5", "*1|$1|2"),
+    ]);
 }
 
 #[track_caller]
 fn check(client: &mut Lines) {
     check_small(client);
-    expect(
-        client,
-        &[
-            ("JSON.GET a:long $[999::1000][0]", "[1000,2000,3000]"),
-            ("BF.MEXISTS a:wide 1 3000 0", "*3|:1|:1|:0"),
-        ],
-    );
+    client.expect_texts(&[
+        ("JSON.GET a:long $[999::1000][0]", "[1000,2000,3000]"),
+        ("BF.MEXISTS a:wide 1 3000 0", "*3|:1|:1|:0"),
+    ]);
 }

@@ -37,7 +37,7 @@ fn the_planner_does_not_return_the_lead_to_a_node_that_keeps_losing_it() {
     };
     let mut cluster = Cluster::start(&options).unwrap();
     let mut operator = cluster.lines(2);
-    let mut order = |line: &str| wait_until(line, || operator.call(line) == "+OK").unwrap();
+    let mut order = |line: &str| operator.await_reply(line, "+OK");
     // The probation of the fourth loss outlasts the test.
     for _ in 0..4 {
         order("GROUP TRANSFER root 2");

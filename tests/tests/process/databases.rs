@@ -126,7 +126,7 @@ fn a_group_that_has_missed_the_increase_takes_part_in_transactions_in_new_databa
     world.cluster.kill(1).unwrap();
     world.cluster.spawn(3).unwrap();
     let mut client = world.cluster.lines(2);
-    wait_until("the group is back", || client.call("EXISTS ap:k") == ":0").unwrap();
+    client.await_reply("EXISTS ap:k", ":0");
     assert_eq!(in_new.call("MGET ap:k us:k"), "*2|$-1|$3|old");
     assert_eq!(in_new.call("SUNION ap:s ap:t us:s"), "*0");
     assert_eq!(

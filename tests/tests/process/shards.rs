@@ -6,7 +6,7 @@ use bailiwick_harness::client::Value;
 use bailiwick_harness::server::{Launch, Server, directory, wait_until};
 
 use super::run;
-use crate::backup::{expect_tool, restored_node, run_all};
+use crate::backup::{expect_tool, restored_node};
 
 const KEYS: usize = 100;
 
@@ -31,7 +31,7 @@ pub(super) fn fill(server: &Server) {
     }
     let code = "#!lua name=app\nredis.register_function('one', function() return 1 end)";
     client.call(["FUNCTION", "LOAD", code]).unwrap();
-    run_all(&mut server.lines(), &["SELECT 1", "SET k v EX 3600"]);
+    server.lines().run_all(&["SELECT 1", "SET k v EX 3600"]);
 }
 
 pub(super) fn assert_has_all_keys(server: &Server) {
@@ -117,7 +117,7 @@ fn a_rule_that_names_dropped_shards_is_replaced() {
         "PREFIX MOVE \"\" SLOTS 0-16383 GROUP shard-1",
         "GROUP DROP shard-2",
     ] {
-        wait_until(order, || server.lines().call(order) == "+OK").unwrap();
+        server.lines().await_reply(order, "+OK");
     }
     server.kill().unwrap();
     assert_has_all_keys(&start_with_shards(&launch, 2));

@@ -152,7 +152,7 @@ fn a_member_serves_and_links_to_a_restarted_peer() {
     cluster.kill(1).unwrap();
     cluster.restart(1).unwrap();
     let mut client = cluster.lines(2);
-    wait_until("a write", || client.call("SET k v") == "+OK").unwrap();
+    client.await_reply("SET k v", "+OK");
     assert_eq!(client.call("ACL SETUSER app on >pw"), "+OK");
     assert_eq!(client.call("AUTH app pw"), "+OK");
 }

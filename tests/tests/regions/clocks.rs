@@ -71,26 +71,9 @@ fn clock() -> WrongClock {
     WrongClock::new(env!("CARGO_TARGET_TMPDIR")).unwrap()
 }
 
-/// Repeats a request until its reply is accepted, and returns that.
-#[track_caller]
-fn await_reply(client: &mut Lines, line: &str, mut accepts: impl FnMut(&str) -> bool) -> String {
-    let mut reply = String::new();
-    let waited = wait_until(line, || {
-        reply = client.call(line);
-        accepts(&reply)
-    });
-    assert!(waited.is_ok(), "{line}: {reply}");
-    reply
-}
-
-#[track_caller]
-fn order(client: &mut Lines, line: &str) {
-    await_reply(client, line, |it| it == "+OK");
-}
-
 #[track_caller]
 fn number(client: &mut Lines, line: &str) -> i64 {
-    let reply = await_reply(client, line, |it| it.starts_with(':'));
+    let reply = client.await_accepted(line, |it| it.starts_with(':'));
     reply[1..].parse().unwrap()
 }
 
@@ -99,7 +82,7 @@ fn number(client: &mut Lines, line: &str) -> i64 {
 fn await_time(client: &mut Lines, key: &str, seconds: i64) {
     let script = "local now = redis.call('TIME') return now[1] * 1000 + now[2] / 1000";
     let mut sent_ms = now_ms();
-    await_reply(client, &format!("EVAL \"{script}\" 1 {key}"), |reply| {
+    client.await_accepted(&format!("EVAL \"{script}\" 1 {key}"), |reply| {
         // A slow reply could hide an error of a second.
         let right = now_ms() - STEP_MS..=sent_ms + STEP_MS;
         sent_ms = now_ms();
@@ -163,12 +146,12 @@ fn an_idle_group_shows_the_steps_of_its_majority() {
         wait_until("the group is quiet", || cluster.nodes().all(is_quiet)).unwrap();
         clocks[0].set_ahead(seconds).unwrap();
         // A read of the node's own replica does not wake the group.
-        order(&mut client, "READONLY");
+        client.await_reply("READONLY", "+OK");
         wait_until("the step is shown", || {
             (key.deadline(&mut client) - deadline - seconds * 1000).abs() < SLACK_MS
         })
         .unwrap();
-        order(&mut client, "READWRITE");
+        client.await_reply("READWRITE", "+OK");
         key.check_ahead(&mut client, seconds);
     }
     assert_eq!(key.deadline(&mut client), deadline);
@@ -203,7 +186,7 @@ fn lifetimes_survive_a_reboot_of_one_member_ahead_and_of_all_behind() {
     cluster.restart(3).unwrap();
     let mut client = cluster.lines(3);
     key.check(&mut client);
-    order(&mut client, "GROUP TRANSFER root 3");
+    client.await_reply("GROUP TRANSFER root 3", "+OK");
     key.check_ahead(&mut client, 0);
     assert_eq!(key.deadline(&mut client), deadline);
 
@@ -228,10 +211,13 @@ fn a_single_node_passes_its_lifetimes_to_nodes_that_join_during_and_after_a_step
     let replace = |old: &Server, id: u32| {
         let seed = format!("127.0.0.1:{}", old.port());
         let new = launch().args(["--join", &seed]).start().unwrap();
-        order(&mut old.lines(), &format!("GROUP ADD root {}", id + 1));
-        order(&mut old.lines(), &format!("GROUP REMOVE root {id}"));
+        old.lines()
+            .await_reply(&format!("GROUP ADD root {}", id + 1), "+OK");
+        old.lines()
+            .await_reply(&format!("GROUP REMOVE root {id}"), "+OK");
         let leader = format!("|leader:{}|", id + 1);
-        await_reply(&mut new.lines(), "GROUP INFO", |it| it.contains(&leader));
+        new.lines()
+            .await_accepted("GROUP INFO", |it| it.contains(&leader));
         new
     };
     let first = launch().start().unwrap();
@@ -276,7 +262,7 @@ fn check_transfers(world: &World, is_exact: bool) {
         lock.check(client);
         Mortal::set_by(client, &key, &take).check(client);
 
-        order(client, &format!("PREFIX MOVE moving: GROUP {to}"));
+        client.await_reply(&format!("PREFIX MOVE moving: GROUP {to}"), "+OK");
         world.wait_for_owner("moving:", to).unwrap();
         world.wait_until_settled(node, "moving:").unwrap();
         moving.check(client);
@@ -311,10 +297,10 @@ fn lifetimes_travel_unchanged_between_groups_whose_steady_times_differ_by_a_year
     key.check_ahead(&mut client, 0);
     check_transfers(&world, true);
 
-    order(&mut client, "PREFIX MOVE us: OPEN");
-    await_reply(&mut client, "PREFIX INFO us:", |it| it.contains("balanced"));
+    client.await_reply("PREFIX MOVE us: OPEN", "+OK");
+    client.await_accepted("PREFIX INFO us:", |it| it.contains("balanced"));
     key.check(&mut client);
-    order(&mut client, "PREFIX MOVE us: GROUP eu");
+    client.await_reply("PREFIX MOVE us: GROUP eu", "+OK");
     world.wait_for_owner("us:", "eu").unwrap();
     key.check(&mut client);
 }
@@ -325,10 +311,10 @@ fn a_child_keeps_its_lifetimes_in_a_group_that_is_a_year_ahead() {
     clock.set_ahead(YEAR).unwrap();
     let world = regions(&clock, &[2]);
     let mut client = world.cluster.lines(1);
-    order(&mut client, "PREFIX SET room: EACH :");
+    client.await_reply("PREFIX SET room: EACH :", "+OK");
     let key = Mortal::set(&mut client, "room:1:key");
     for to in ["us", "eu"] {
-        order(&mut client, &format!("PREFIX MOVE room:1: GROUP {to}"));
+        client.await_reply(&format!("PREFIX MOVE room:1: GROUP {to}"), "+OK");
         let has_arrived = || world.owner(1, &key.key).is_ok_and(|it| it.group == to);
         wait_until("the child has moved", has_arrived).unwrap();
         key.check(&mut client);
@@ -340,9 +326,9 @@ fn an_open_prefix_keeps_its_lifetimes_through_the_steps_of_a_majority() {
     let clock = clock();
     let world = regions(&clock, &[1, 2]);
     let mut clients = [1, 3].map(|it| world.cluster.lines(it));
-    order(&mut clients[0], "PREFIX CREATE open: OPEN READ 2 WRITE 2");
+    clients[0].await_reply("PREFIX CREATE open: OPEN READ 2 WRITE 2", "+OK");
     for client in &mut clients {
-        await_reply(client, "PREFIX INFO open:", |it| it.contains("balanced"));
+        client.await_accepted("PREFIX INFO open:", |it| it.contains("balanced"));
     }
     let mut keys = vec![Mortal::set(&mut clients[0], "open:first")];
     let deadline = keys[0].deadline(&mut clients[0]);

@@ -25,41 +25,28 @@ fn start(options: Options) -> Cluster {
     cluster
 }
 
-/// Repeats a command until its reply contains `part`.
-#[track_caller]
-fn insist(cluster: &Cluster, node: u32, line: &str, part: &str) {
-    let (mut client, mut reply) = (cluster.lines(node), String::new());
-    let waited = wait_until(line, || {
-        reply = client.call(line);
-        reply.contains(part)
-    });
-    assert!(waited.is_ok(), "{line} on node {node}: {reply}");
-}
-
 /// Creates the groups `g2` and `g3` on the nodes with these numbers.
 fn create_groups(cluster: &Cluster) {
     for node in [2, 3] {
-        insist(
-            cluster,
-            1,
-            &format!("GROUP CREATE g{node} NODES {node}"),
-            "+OK",
-        );
+        cluster
+            .lines(1)
+            .await_text(&format!("GROUP CREATE g{node} NODES {node}"), "+OK");
     }
 }
 
 /// Creates a prefix through a node, waits until it has arrived, and writes its key `k`.
 #[track_caller]
 fn hand_out(cluster: &Cluster, node: u32, prefix: &str, group: &str) {
-    insist(
-        cluster,
-        node,
-        &format!("PREFIX CREATE {prefix} GROUP {group}"),
-        "+OK",
-    );
+    cluster
+        .lines(node)
+        .await_text(&format!("PREFIX CREATE {prefix} GROUP {group}"), "+OK");
     let arrived = format!("|{prefix}|$5|epoch|:2|$5|group|$2|{group}");
-    insist(cluster, node, &format!("PREFIX OWNER {prefix}"), &arrived);
-    insist(cluster, node, &format!("SET {prefix}k v"), "+OK");
+    cluster
+        .lines(node)
+        .await_text(&format!("PREFIX OWNER {prefix}"), &arrived);
+    cluster
+        .lines(node)
+        .await_text(&format!("SET {prefix}k v"), "+OK");
 }
 
 /// Seven partial nodes on a ring. Group `g2` owns `a:`, and `g3` the prefixes `a:0:` and so on, most
@@ -92,7 +79,9 @@ fn start_partial() -> Cluster {
 fn start_with_a_parent() -> Cluster {
     let cluster = start(Options::direct(4));
     create_groups(&cluster);
-    insist(&cluster, 1, "GROUP CREATE g4 NODES 4", "+OK");
+    cluster
+        .lines(1)
+        .await_text("GROUP CREATE g4 NODES 4", "+OK");
     hand_out(&cluster, 1, "a:", "g2");
     cluster
 }
@@ -116,11 +105,13 @@ fn saved_directory(cluster: &Cluster, node: u32, prefix: &str) -> PathBuf {
 
 /// Checks that nodes 3 and 4 can read, list and divide `a:b:`.
 fn check_served_and_divided(cluster: &Cluster) {
-    insist(cluster, 4, "GET a:b:k", "$1|v");
+    cluster.lines(4).await_text("GET a:b:k", "$1|v");
     hand_out(cluster, 4, "a:b:c:", "g4");
     for node in [3, 4] {
-        insist(cluster, node, "KEYS a:b:*", "*2|");
-        insist(cluster, node, "PREFIX LIST a:b:", "|a:b:c:|");
+        cluster.lines(node).await_text("KEYS a:b:*", "*2|");
+        cluster
+            .lines(node)
+            .await_text("PREFIX LIST a:b:", "|a:b:c:|");
     }
 }
 
@@ -143,8 +134,8 @@ fn a_prefix_is_served_and_divided_although_its_record_was_lost_with_the_groups_a
         cluster.restart(node).unwrap();
     }
     for node in cluster.nodes() {
-        insist(&cluster, node, "KEYS *", "*3|");
-        insist(&cluster, node, "PREFIX LIST", "|a:b:c:|");
+        cluster.lines(node).await_text("KEYS *", "*3|");
+        cluster.lines(node).await_text("PREFIX LIST", "|a:b:c:|");
     }
 }
 
@@ -180,11 +171,17 @@ fn a_partial_directory_finds_a_prefix_without_its_parent_or_the_holders_of_its_r
         cluster.restart(node).unwrap();
     }
     for n in (0..PREFIXES).step_by(2) {
-        insist(&cluster, 5, &format!("GET a:{n}:k"), "$1|v");
-        insist(&cluster, 5, &format!("KEYS a:{}:*", n + 1), "*1|");
+        cluster.lines(5).await_text(&format!("GET a:{n}:k"), "$1|v");
+        cluster
+            .lines(5)
+            .await_text(&format!("KEYS a:{}:*", n + 1), "*1|");
     }
-    insist(&cluster, 5, "PREFIX CREATE a:0:new: GROUP g3", "+OK");
-    insist(&cluster, 5, "PREFIX LIST a:0:", "|a:0:new:|");
+    cluster
+        .lines(5)
+        .await_text("PREFIX CREATE a:0:new: GROUP g3", "+OK");
+    cluster
+        .lines(5)
+        .await_text("PREFIX LIST a:0:", "|a:0:new:|");
     // The lost groups may have handed out prefixes of which no record is left.
     let reply = cluster.lines(5).call("PREFIX LIST");
     assert!(reply.starts_with("-TRYAGAIN"), "{reply}");
@@ -193,12 +190,9 @@ fn a_partial_directory_finds_a_prefix_without_its_parent_or_the_holders_of_its_r
 #[test]
 fn a_partial_directory_lists_all_prefixes_or_fails_while_a_node_hangs() {
     let mut cluster = start_partial();
-    insist(
-        &cluster,
-        4,
-        "PREFIX LIST CURSOR 0",
-        &format!("|*{}|", PREFIXES + 2),
-    );
+    cluster
+        .lines(4)
+        .await_text("PREFIX LIST CURSOR 0", &format!("|*{}|", PREFIXES + 2));
     cluster.stop(4).unwrap();
     let whole = format!("*{}|", PREFIXES + 1);
     let mut clients = [5, 6, 7].map(|node| cluster.lines(node));
@@ -209,16 +203,18 @@ fn a_partial_directory_lists_all_prefixes_or_fails_while_a_node_hangs() {
             "{reply}"
         );
     }
-    insist(&cluster, 5, "PREFIX LIST a:", &whole);
+    cluster.lines(5).await_text("PREFIX LIST a:", &whole);
 }
 
 #[test]
 fn children_are_found_and_listed_from_any_region_without_the_group_of_their_parent() {
     let mut cluster = start(Options::direct(4));
     create_groups(&cluster);
-    insist(&cluster, 1, "PREFIX SET t: EACH :", "+OK");
+    cluster.lines(1).await_text("PREFIX SET t: EACH :", "+OK");
     for child in ["read", "written", "listed", "left", "right"] {
-        insist(&cluster, 2, &format!("SET t:{child}:k v"), "+OK");
+        cluster
+            .lines(2)
+            .await_text(&format!("SET t:{child}:k v"), "+OK");
         // Node 2 may not have known the rule yet.
         let mut admin = cluster.lines(1);
         wait_until("the child's home", || {
@@ -230,21 +226,22 @@ fn children_are_found_and_listed_from_any_region_without_the_group_of_their_pare
         .unwrap();
     }
     for node in 2..=4 {
-        insist(&cluster, node, "PREFIX POLICIES", "t:");
+        cluster.lines(node).await_text("PREFIX POLICIES", "t:");
     }
     cluster.kill(1).unwrap();
     // The region of node 3 has another group, and that of node 4 has none.
     for node in 2..=4 {
-        insist(&cluster, node, "KEYS t:listed:*", "t:listed:k");
-        insist(
-            &cluster,
-            node,
-            "SCAN 0 MATCH t:listed:k* COUNT 1000",
-            "t:listed:k",
-        );
-        insist(&cluster, node, "GET t:read:k", "$1|v");
-        insist(&cluster, node, "SET t:written:k w", "+OK");
-        insist(&cluster, node, "MSET t:left:k 1 t:right:k 2", "+OK");
+        cluster
+            .lines(node)
+            .await_text("KEYS t:listed:*", "t:listed:k");
+        cluster
+            .lines(node)
+            .await_text("SCAN 0 MATCH t:listed:k* COUNT 1000", "t:listed:k");
+        cluster.lines(node).await_text("GET t:read:k", "$1|v");
+        cluster.lines(node).await_text("SET t:written:k w", "+OK");
+        cluster
+            .lines(node)
+            .await_text("MSET t:left:k 1 t:right:k 2", "+OK");
     }
     // Only the parent's group knows that a child does not exist.
     for line in ["GET t:none:k", "KEYS t:none:*", "KEYS t:*"] {
@@ -256,8 +253,10 @@ fn children_are_found_and_listed_from_any_region_without_the_group_of_their_pare
 #[test]
 fn a_node_in_no_group_brings_no_old_records_into_a_rebuilt_cluster() {
     let mut cluster = start(Options::direct(2));
-    insist(&cluster, 1, "PREFIX CREATE old: GROUP root", "+OK");
-    insist(&cluster, 2, "PREFIX LIST", "|old:|");
+    cluster
+        .lines(1)
+        .await_text("PREFIX CREATE old: GROUP root", "+OK");
+    cluster.lines(2).await_text("PREFIX LIST", "|old:|");
     assert_eq!(cluster.terminate(2).unwrap(), 0);
     cluster.kill(1).unwrap();
     cluster.wipe(1).unwrap();
@@ -267,8 +266,10 @@ fn a_node_in_no_group_brings_no_old_records_into_a_rebuilt_cluster() {
     for node in [1, 2] {
         cluster.wait_until_ready(node).unwrap();
     }
-    insist(&cluster, 1, "PREFIX CREATE new: GROUP root", "+OK");
-    insist(&cluster, 2, "PREFIX LIST", "|new:|");
+    cluster
+        .lines(1)
+        .await_text("PREFIX CREATE new: GROUP root", "+OK");
+    cluster.lines(2).await_text("PREFIX LIST", "|new:|");
     assert!(!cluster.lines(2).call("PREFIX LIST").contains("|old:|"));
 }
 
@@ -278,8 +279,8 @@ fn without_the_root_group_a_prefix_is_described_and_refused_commands_change_noth
     create_groups(&cluster);
     hand_out(&cluster, 1, "a:", "g2");
     for node in [2, 4] {
-        insist(&cluster, node, "PREFIX OWNER a:", "|g2");
-        insist(&cluster, node, "GET a:k", "$1|v");
+        cluster.lines(node).await_text("PREFIX OWNER a:", "|g2");
+        cluster.lines(node).await_text("GET a:k", "$1|v");
     }
     cluster.kill(1).unwrap();
     let [mut client, mut outsider] = [2, 4].map(|node| cluster.lines(node));
@@ -324,12 +325,12 @@ fn a_listing_of_prefixes_fails_while_no_reachable_node_has_the_records() {
     cluster.nodes().for_each(|node| cluster.kill(node).unwrap());
     fs::remove_file(file).unwrap();
     cluster.restart(3).unwrap();
-    insist(&cluster, 3, "GET b:k", "$1|v");
-    insist(&cluster, 3, "PREFIX LIST b:", "|b:|");
+    cluster.lines(3).await_text("GET b:k", "$1|v");
+    cluster.lines(3).await_text("PREFIX LIST b:", "|b:|");
     for line in ["PREFIX LIST", "PREFIX LIST a: CURSOR 0"] {
         let reply = cluster.lines(3).call(line);
         assert!(reply.starts_with("-TRYAGAIN"), "{line}: {reply}");
     }
     cluster.restart(1).unwrap();
-    insist(&cluster, 3, "PREFIX LIST", "|a:|");
+    cluster.lines(3).await_text("PREFIX LIST", "|a:|");
 }

@@ -364,7 +364,7 @@ fn with_outsider() -> Cluster {
 
 fn lead(cluster: &Cluster, node: u32) {
     let line = format!("GROUP TRANSFER root {node}");
-    wait_until(&line, || cluster.lines(node).call(&line) == "+OK").unwrap();
+    cluster.lines(node).await_reply(&line, "+OK");
 }
 
 fn set_and_publish(cluster: &Cluster, number: u32, repeats: usize) {

@@ -6,8 +6,6 @@ use bailiwick_harness::cluster::field;
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::relay::Rule;
 
-use crate::spreading::await_reply;
-
 const NO_SCRIPT: &str = "-NOSCRIPT No matching script. Please use EVAL.";
 
 /// Node 1 has the root group and `eu:`, node 2 has `us:`, and node 3 has `ap:`.
@@ -132,7 +130,7 @@ fn a_node_that_returns_hears_of_the_flush_also_without_the_root_group() {
     world.cluster.spawn(3).unwrap();
     assert_eq!(first_reply(&world, 3, "GET ap:k"), Value::Null);
     let call = format!("EVALSHA {name} 1 ap:k");
-    await_reply(&mut world.cluster.lines(3), &call, NO_SCRIPT);
+    world.cluster.lines(3).await_reply(&call, NO_SCRIPT);
     // Alone, it still loads and runs scripts.
     world.cluster.kill(2).unwrap();
     let mut client = world.cluster.lines(3);

@@ -5,7 +5,6 @@ use bailiwick_harness::lines::Lines;
 use bailiwick_harness::server::{Launch, wait_until};
 
 use super::{files_with, nodes_with};
-use crate::feeds::expect;
 use crate::feeds::places::two_regions;
 
 const SECRET: &str = "secret-5f1c";
@@ -16,7 +15,7 @@ fn purge_as_advised(client: &mut Lines, head: &str, stream: &str) {
     let purge = &format!("PREFIX PURGE {head}");
     let reply = client.call(purge);
     let advice = reply.find(&format!("XTRIM \"{stream}\"")).expect(&reply);
-    expect(client, &[(&reply[advice..], ":"), (purge, "+OK")]);
+    client.expect_texts(&[(&reply[advice..], ":"), (purge, "+OK")]);
 }
 
 #[test]
@@ -32,10 +31,7 @@ fn a_purge_names_the_feed_that_has_former_data() {
         ("VALUES", "SET u:7 #", "PREFIX SET u: FEED NO,DEL u:7"),
         ("", "SET u:7:# 1", "DEL u:7:#"),
     ] {
-        expect(
-            client,
-            &[(&format!("PREFIX SET u: FEED log {rule}"), "+OK")],
-        );
+        client.expect_texts(&[(&format!("PREFIX SET u: FEED log {rule}"), "+OK")]);
         for line in format!("{write},{removal},SET u:8 kept")
             .replace('#', SECRET)
             .split(',')
@@ -46,21 +42,18 @@ fn a_purge_names_the_feed_that_has_former_data() {
         purge_as_advised(client, "u:7", "log");
         let files = files_with(launch.data_path(), SECRET);
         assert!(files.is_empty(), "{removal}: {files:?}");
-        expect(client, &[("PREFIX PURGE u:8", "+OK")]);
+        client.expect_texts(&[("PREFIX PURGE u:8", "+OK")]);
     }
 }
 
 #[test]
 fn a_purge_finds_the_feed_of_a_child_in_another_group() {
     let world = two_regions();
-    expect(
-        &mut world.cluster.lines(2),
-        &[
-            ("PREFIX SET t: EACH : FEED t:*:log VALUES", "+OK"),
-            (&format!("SET t:1:a {SECRET}"), "+OK"),
-            ("DEL t:1:a", ":1"),
-        ],
-    );
+    world.cluster.lines(2).expect_texts(&[
+        ("PREFIX SET t: EACH : FEED t:*:log VALUES", "+OK"),
+        (&format!("SET t:1:a {SECRET}"), "+OK"),
+        ("DEL t:1:a", ":1"),
+    ]);
     purge_as_advised(&mut world.cluster.lines(1), "t:1:", "t:1:log");
     assert_eq!(nodes_with(&world, SECRET), [0_u32; 0]);
 }
@@ -73,7 +66,7 @@ fn a_forgotten_node_is_purged_or_named() {
     };
     let mut cluster = Cluster::start(&options).unwrap();
     let client = &mut cluster.lines(1);
-    let mut insist = |line: &str| wait_until(line, || client.call(line) == "+OK").unwrap();
+    let mut insist = |line: &str| client.await_reply(line, "+OK");
     insist("PREFIX CREATE g: NODES 2 AS g MAXOPS 1000");
     insist(&format!("SET g:a {SECRET}"));
     insist("PREFIX DROP g:");
@@ -85,14 +78,11 @@ fn a_forgotten_node_is_purged_or_named() {
     insist("PREFIX PURGE g:");
     cluster.kill(3).unwrap();
     insist("CLUSTER FORGET 3");
-    expect(
-        client,
-        &[
-            ("PREFIX PURGE g:", "'g:': node 3."),
-            ("PREFIX CHECK g:", "forgotten without being purged"),
-            ("CLUSTER FORGET 3 ERASED", "+OK"),
-        ],
-    );
+    client.expect_texts(&[
+        ("PREFIX PURGE g:", "'g:': node 3."),
+        ("PREFIX CHECK g:", "forgotten without being purged"),
+        ("CLUSTER FORGET 3 ERASED", "+OK"),
+    ]);
     wait_until("another node knows", || {
         cluster.lines(4).call("PREFIX PURGE g:") == "+OK"
     })

@@ -85,7 +85,7 @@ fn no_marked_value_is_outside_after_faults_restarts_and_moves() {
         ] {
             go_on();
             world.cluster.kill(victim).unwrap();
-            wait_until(line, || world.cluster.lines(1).call(line) == "+OK").unwrap();
+            world.cluster.lines(1).await_reply(line, "+OK");
             world.cluster.restart(victim).unwrap();
         }
         go_on();

@@ -3,7 +3,6 @@
 use bailiwick_harness::server::wait_until;
 
 use super::{order, refused};
-use crate::feeds::expect;
 use crate::feeds::places::two_regions;
 
 #[test]
@@ -74,7 +73,7 @@ fn a_refused_command_leaves_no_prefix_group_or_rule() {
         assert_eq!(layout(), before, "{line}");
         refused(&world, 1, "PREFIX MOVE eu: GROUP new", "unknown group");
     }
-    expect(client, &[("GET a:log", "text")]);
+    client.expect_texts(&[("GET a:log", "text")]);
 }
 
 #[test]
@@ -102,28 +101,23 @@ fn an_application_user_neither_creates_groups_nor_stops_backups() {
                 && app.call("MSET us:a 1 shop:own:a 1") == "+OK"
         })
         .unwrap();
-        expect(&mut app, &[("AUTH app pw", "+OK")]);
+        app.expect_texts(&[("AUTH app pw", "+OK")]);
         app
     };
     let stops = "would stop the backup of group 'us'";
-    expect(
-        &mut back_up_to(&format!("{path}/all")),
-        &[
-            ("PREFIX CREATE shop:a: NODES 2", "-NOPERM NODES"),
-            (
-                "PREFIX CREATE shop:a: SPREAD REGION us",
-                "-NOPERM SPREAD REGION",
-            ),
-            ("PREFIX CREATE shop:a: GROUP us WITHIN us", stops),
-            ("PREFIX CREATE shop:own:a: GROUP us", stops),
-            ("PREFIX MOVE shop:own: GROUP us", stops),
-            ("PREFIX SET shop:own: SPREAD GROUPS own us", stops),
-            ("PREFIX SET shop:own: EACH :", stops),
-            ("PREFIX CREATE shop:b: NODES 2 AS own", "+OK"),
-        ],
-    );
-    expect(
-        &mut back_up_to(&format!("us={path}/us")),
-        &[("PREFIX CREATE shop:a: GROUP us WITHIN us", "+OK")],
-    );
+    back_up_to(&format!("{path}/all")).expect_texts(&[
+        ("PREFIX CREATE shop:a: NODES 2", "-NOPERM NODES"),
+        (
+            "PREFIX CREATE shop:a: SPREAD REGION us",
+            "-NOPERM SPREAD REGION",
+        ),
+        ("PREFIX CREATE shop:a: GROUP us WITHIN us", stops),
+        ("PREFIX CREATE shop:own:a: GROUP us", stops),
+        ("PREFIX MOVE shop:own: GROUP us", stops),
+        ("PREFIX SET shop:own: SPREAD GROUPS own us", stops),
+        ("PREFIX SET shop:own: EACH :", stops),
+        ("PREFIX CREATE shop:b: NODES 2 AS own", "+OK"),
+    ]);
+    back_up_to(&format!("us={path}/us"))
+        .expect_texts(&[("PREFIX CREATE shop:a: GROUP us WITHIN us", "+OK")]);
 }

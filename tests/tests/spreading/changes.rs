@@ -9,8 +9,8 @@ use bailiwick_harness::slots::{holder_of, keys_by_group, slot_of};
 use bailiwick_workloads::counting::{self, Counting};
 
 use super::{
-    PAUSE, assert_filled, await_owner, await_ranges, await_reply, await_shares, fill, move_range,
-    order, spread_by_hand, three_groups, three_groups_with,
+    PAUSE, assert_filled, await_owner, await_ranges, await_shares, fill, move_range, order,
+    spread_by_hand, three_groups, three_groups_with,
 };
 
 /// All keys that a whole SCAN returns, in order, each as often as it came.
@@ -105,11 +105,11 @@ fn prefixes_below_a_spread_one_take_their_keys_and_give_them_back() {
     await_spread_keys(200);
 
     let mut client = cluster.lines(2);
-    await_reply(&mut client, "PREFIX DROP s:open:", "+OK");
+    client.await_reply("PREFIX DROP s:open:", "+OK");
     await_spread_keys(400);
-    await_reply(&mut client, "PREFIX DROP s:own:", "+OK");
+    client.await_reply("PREFIX DROP s:own:", "+OK");
     await_spread_keys(602);
-    await_reply(&mut client, "PREFIX DROP s:", "+OK");
+    client.await_reply("PREFIX DROP s:", "+OK");
     wait_until("the prefix is gone", || {
         !client.call("PREFIX LIST").contains("s:")
     })
@@ -129,8 +129,8 @@ fn orders_that_do_not_fit_are_refused_with_their_reason() {
     order(&cluster, "PREFIX CREATE room: GROUP b");
     await_owner(&cluster, "room:", "b");
     let mut client = cluster.lines(2);
-    await_reply(&mut client, "PREFIX SET room: EACH :", "+OK");
-    await_reply(&mut client, "SET room:7:topic cats", "+OK");
+    client.await_reply("PREFIX SET room: EACH :", "+OK");
+    client.await_reply("SET room:7:topic cats", "+OK");
     for (line, told) in [
         ("PREFIX SET room:7: SPREAD NO", "there is no prefix"),
         ("PREFIX MOVE room:7: SLOTS 0-63 GROUP a", "is not spread"),

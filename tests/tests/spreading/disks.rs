@@ -4,7 +4,7 @@ use bailiwick_harness::cluster::Options;
 use bailiwick_harness::server::wait_until;
 
 use super::{
-    assert_filled, await_owner, await_owner_at, await_reply, fill, move_range, order, three_groups,
+    assert_filled, await_owner, await_owner_at, fill, move_range, order, three_groups,
     three_groups_with,
 };
 
@@ -23,7 +23,7 @@ fn keys_move_only_to_a_disk_that_holds_their_log_and_their_checkpoint() {
     let mut client = cluster.lines(1);
     for key in ["own:large", "s:large", "new:large"] {
         let line = format!("SETRANGE {key} 6000000 x");
-        await_reply(&mut client, &line, ":6000001");
+        client.await_reply(&line, ":6000001");
     }
     // Each key would fit once above the reserve.
     disk.fill_except((64 + 14) << 20).unwrap();
@@ -96,16 +96,12 @@ fn a_full_group_redirects_writes_that_reach_it_by_an_outdated_route() {
     order(&cluster, "PREFIX CREATE room: GROUP b");
     await_owner(&cluster, "room:", "b");
     let (mut client, mut operator) = (cluster.lines(1), cluster.lines(3));
-    await_reply(&mut operator, "PREFIX SET room: EACH :", "+OK");
+    operator.await_reply("PREFIX SET room: EACH :", "+OK");
     let children = ["room:1:", "room:2:"];
     // Node 1 remembers the home of a child, and is not told when the child moves.
     for child in children {
         assert_eq!(operator.call(&format!("SET {child}key 0")), "+OK");
-        await_reply(
-            &mut operator,
-            &format!("PREFIX MOVE {child} GROUP a"),
-            "+OK",
-        );
+        operator.await_reply(&format!("PREFIX MOVE {child} GROUP a"), "+OK");
         await_owner_at(&cluster, 3, &format!("{child}key"), "a");
         assert_eq!(client.call(&format!("INCR {child}key")), ":1");
     }
@@ -114,11 +110,7 @@ fn a_full_group_redirects_writes_that_reach_it_by_an_outdated_route() {
     let is_refused = || client.call("SET own:key 1").starts_with("-MISCONF");
     wait_until("the group is full", is_refused).unwrap();
     for child in children {
-        await_reply(
-            &mut operator,
-            &format!("PREFIX MOVE {child} GROUP b"),
-            "+OK",
-        );
+        operator.await_reply(&format!("PREFIX MOVE {child} GROUP b"), "+OK");
         await_owner_at(&cluster, 3, &format!("{child}key"), "b");
     }
 

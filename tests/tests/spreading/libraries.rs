@@ -7,7 +7,7 @@ use std::thread;
 use bailiwick_harness::slots::keys_by_group;
 use bailiwick_workloads::libraries::{self, SCRIPTS, run};
 
-use super::{await_ranges, await_reply, fill, four_nodes, has_no_steps, order};
+use super::{await_ranges, fill, four_nodes, has_no_steps, order};
 
 /// Directory in which libraries are installed.
 const INSTALLED: &str = env!("CARGO_TARGET_TMPDIR");
@@ -34,7 +34,7 @@ fn redis_py_ioredis_and_bullmq_work_while_groups_come_and_go() {
             scope.spawn(move || run(command.arg(port)).unwrap());
         }
         let changes = scope.spawn(|| {
-            await_reply(&mut cluster.lines(1), "GET running", "$1|2");
+            cluster.lines(1).await_reply("GET running", "$1|2");
             order(&cluster, "PREFIX SET '' SPREAD REGION here");
             await_groups(4);
             order(&cluster, "CLUSTER DRAIN 2");

@@ -19,7 +19,6 @@ use std::time::{Duration, Instant};
 
 use bailiwick_harness::client::{Value, request};
 use bailiwick_harness::cluster::{Cluster, Options};
-use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::in_map;
 use bailiwick_harness::server::{DEADLINE, wait_until};
 use bailiwick_harness::slots::{HeldSlots, held_slots, holder_of, keys_by_group, slot_of};
@@ -43,7 +42,7 @@ fn three_groups_with(options: Options) -> Cluster {
         "GROUP CREATE b NODES 3",
         "CLUSTER PLAN PAUSE",
     ] {
-        await_reply(&mut client, order, "+OK");
+        client.await_reply(order, "+OK");
     }
     cluster
 }
@@ -57,27 +56,15 @@ fn four_nodes_with(options: Options) -> Cluster {
     let mut options = options.with("--fsync", "never");
     (options.group, options.redirects) = (vec![1, 2, 3], true);
     let cluster = Cluster::start(&options).unwrap();
-    await_reply(
-        &mut cluster.lines(1),
-        "GROUP SET root REGIONS here:3",
-        "+OK",
-    );
+    cluster
+        .lines(1)
+        .await_reply("GROUP SET root REGIONS here:3", "+OK");
     cluster
 }
 
 #[track_caller]
 pub(crate) fn order(cluster: &Cluster, line: &str) {
     assert_eq!(cluster.lines(1).call(line), "+OK", "{line}");
-}
-
-#[track_caller]
-pub(crate) fn await_reply(client: &mut Lines, line: &str, wanted: &str) {
-    let mut reply = String::new();
-    let waited = wait_until(line, || {
-        reply = client.call(line);
-        reply == wanted
-    });
-    assert!(waited.is_ok(), "{line}: {reply} instead of {wanted}");
 }
 
 /// Waits until the ranges of a prefix rest and are as wanted, and returns them.

@@ -8,8 +8,8 @@ use bailiwick_harness::server::{Launch, bailiwick_program, directory};
 use bailiwick_harness::slots::{holder_of, keys_by_group, slot_of};
 
 use super::{
-    assert_filled, await_ranges, await_reply, fill, move_range, order, spread_by_hand,
-    three_groups, three_groups_with,
+    assert_filled, await_ranges, fill, move_range, order, spread_by_hand, three_groups,
+    three_groups_with,
 };
 
 #[track_caller]
@@ -39,7 +39,7 @@ fn ranges_outlast_a_restart_from_checkpoints_and_a_backup_returns_into_them() {
     cluster.heal().unwrap();
     for node in cluster.nodes() {
         cluster.wait_until_ready(node).unwrap();
-        await_reply(&mut cluster.lines(node), "DBSIZE", ":500");
+        cluster.lines(node).await_reply("DBSIZE", ":500");
     }
     await_ranges(&cluster, "", |it| it == before);
     let in_a = keys.iter().find(|it| slot_of(it) < 512).unwrap();

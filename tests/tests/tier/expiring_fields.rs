@@ -6,7 +6,7 @@ use bailiwick_harness::server::{directory, wait_until};
 use super::alone::small;
 use super::cluster::start;
 use super::{MAXMEMORY, accepts, await_move, each, figure, order_move, value};
-use crate::backup::{await_moment, moment, restored_node, run_all};
+use crate::backup::{await_moment, moment, restored_node};
 
 /// They take about three times [`MAXMEMORY`], as does the large hash.
 const HASHES: u32 = 300;
@@ -89,12 +89,12 @@ fn they_outgrow_the_memory_and_expire_on_disk_after_a_restart() {
             "*2|:1|:1".to_owned(),
         ),
     });
-    run_all(client, &["HPEXPIRE a:large 1 FIELDS 2 100 200"]);
+    client.run_all(&["HPEXPIRE a:large 1 FIELDS 2 100 200"]);
     wait_until("cold hashes", || {
         figure(client, "tier_values") - figure(client, "tier_pages") == u64::from(HASHES)
     })
     .unwrap();
-    wait_until("the time", || client.call("HLEN a:large") == ":298").unwrap();
+    client.await_reply("HLEN a:large", ":298");
     assert_eq!(client.call("EXISTS a:0 a:1"), ":1");
     events.call("SUBSCRIBE __keyevent@0__:hexpired");
     accepts(client, &["DEBUG SET-ACTIVE-EXPIRE 1"]);

@@ -11,7 +11,7 @@ use bailiwick_harness::slow_disk::SlowDisk;
 use super::{
     accepts, await_files, await_flush, damage, each, figure, files_under, fill, places_of, value,
 };
-use crate::backup::{await_moment, moment, restored_node, run_all};
+use crate::backup::{await_moment, moment, restored_node};
 use crate::follow::{Redis, settle};
 use crate::process::shards::groups;
 use crate::way_out::replica_of;
@@ -45,7 +45,7 @@ impl Shape {
                 wait_until("the shards", is_spread).unwrap();
             }
             Self::Joined => {
-                run_all(&mut node.lines(), &["CLUSTER FOUND"]);
+                node.lines().run_all(&["CLUSTER FOUND"]);
                 let join = ["--join", &format!("127.0.0.1:{}", node.port())];
                 other = Some(Launch::unsynced().unwrap().args(join).start().unwrap());
             }
@@ -67,7 +67,7 @@ fn fill_master(master: &mut Lines) -> [u32; 2] {
         let line = format!("RPUSH a:{NEAR}:list {}", value(at));
         (line, format!(":{}", at + 1))
     });
-    run_all(master, &["RPUSH {x}ids value", "MSET {x} 0 a 0 b 0"]);
+    master.run_all(&["RPUSH {x}ids value", "MSET {x} 0 a 0 b 0"]);
     [1000, 100]
 }
 
@@ -88,7 +88,7 @@ fn meet_damage(client: &mut Lines) {
             fails(client, &format!("{SCRIPT} {counter} {call}"));
         }
         fails(client, &format!("RENAME a:{NEAR}:value {counter}"));
-        run_all(client, &[&format!("{SCRIPT} {counter} LLEN a:{NEAR}:list")]);
+        client.run_all(&[&format!("{SCRIPT} {counter} LLEN a:{NEAR}:list")]);
     }
     fails(client, "SORT {x}ids BY nosort GET a:{x}:* STORE {x}sorted");
     fails(client, "SORT_RO {x}ids BY nosort GET a:{x}:*");
@@ -164,9 +164,9 @@ fn fail_alike_everywhere(shape: Shape) {
         damage(launch.data_path(), number);
     }
 
-    run_all(master, &["APPEND a:{x}:value x"]);
+    master.run_all(&["APPEND a:{x}:value x"]);
     for counter in COUNTERS {
-        run_all(master, &[&format!("COPY a:{NEAR}:value {counter} REPLACE")]);
+        master.run_all(&[&format!("COPY a:{NEAR}:value {counter} REPLACE")]);
     }
     settle(master);
     let refusal = client.call("REPLICAOF NO ONE");
@@ -207,7 +207,7 @@ fn an_acknowledged_write_does_not_fail_in_its_replay() {
     accepts(client, &["PREFIX SET a: STORE disk"]);
     fill(client, 0..1);
     await_files(client, 1);
-    run_all(client, &["SAVE", &format!("{SCRIPT} runs GET a:0")]);
+    client.run_all(&["SAVE", &format!("{SCRIPT} runs GET a:0")]);
     node.kill().unwrap();
     damage(launch.data_path(), 0);
     let mut node = launch.spawn().unwrap();
@@ -259,7 +259,7 @@ fn random_pops_woken_clients_and_feeds_get_past_a_damaged_page() {
     accepts(client, &["RENAME a:list a:queue"]);
     assert!(waiting.read().starts_with("-IOERR"));
     accepts(client, &["PREFIX SET a: FEED a:changes VALUES 1048576"]);
-    run_all(client, &["EXPIRE a:queue 9000"]);
+    client.run_all(&["EXPIRE a:queue 9000"]);
     let change = client.call("XRANGE a:changes - +");
     assert!(change.contains("a:queue") && !change.contains("dump"));
     node.kill().unwrap();

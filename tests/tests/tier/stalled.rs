@@ -44,7 +44,7 @@ fn a_node_whose_spilling_hangs_still_reports_its_status() {
         thread::sleep(Duration::from_millis(1500));
         assert!(admin.call("CLUSTER STATUS").contains("health"));
     });
-    wait_until("a write", || admin.call("SET k v") == "+OK").unwrap();
+    admin.await_reply("SET k v", "+OK");
 }
 
 #[test]

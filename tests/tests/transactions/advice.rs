@@ -25,9 +25,9 @@ fn take_advice(mut operator: Lines, mut client: Lines, request: &str) -> String 
     .unwrap();
     assert_eq!(advice.matches("|command|").count(), 1, "{advice}");
     let command = advice.rsplit('|').next().unwrap();
-    wait_until(command, || operator.call(command) == "+OK").unwrap();
+    operator.await_reply(command, "+OK");
     assert_eq!(client.call("ROUTE ATOMIC OFF"), "+OK");
-    wait_until("the keys are together", || client.call(request) == "+OK").unwrap();
+    client.await_reply(request, "+OK");
     command.to_owned()
 }
 

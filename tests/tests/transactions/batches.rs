@@ -46,7 +46,7 @@ fn expect_whole_batch(client: &mut Lines) {
 fn pipelines_in_batches_behave_as_they_do_alone() {
     let world = three_regions();
     let client = &mut world.cluster.lines(1);
-    wait_until("a write abroad", || client.call("DEL us:n") == ":0").unwrap();
+    client.await_reply("DEL us:n", ":0");
     expect_whole_batch(client);
     each_client_gets_its_replies_and_waiters_are_served_in_between(&world);
     wait_covers_the_release(&world);
@@ -140,7 +140,7 @@ fn a_hung_group_holds_up_a_pipeline_only_from_its_own_request_on(world: &World) 
 fn keys_of_different_rules_are_not_brought_together(client: &mut Lines) {
     for region in ["eu", "us"] {
         let rule = format!("PREFIX SET {region}: WITHIN {region}");
-        wait_until(&rule, || client.call(&rule) == "+OK").unwrap();
+        client.await_reply(&rule, "+OK");
     }
     client.send("INCR eu:r\nINCR us:r\nINCR eu:r\nRENAME us:r eu:r\nINCR us:r");
     expect_replies(client, &[":1", ":1", ":2"]);
@@ -153,7 +153,7 @@ fn keys_of_different_rules_are_not_brought_together(client: &mut Lines) {
 fn a_key_in_doubt_fails_only_its_own_request() {
     let world = impatient_world(2);
     let client = &mut world.cluster.lines(2);
-    wait_until("a write abroad", || client.call("DEL eu:n") == ":0").unwrap();
+    client.await_reply("DEL eu:n", ":0");
     let _holder = lock_for_ap(&world, &[2], "MSET us:lock 1 ap:a 1");
     client.send("INCR us:n\nINCR eu:n\nINCR us:lock\nINCR eu:n\nINCR us:n");
     expect_replies(client, &[":1"; 2]);
@@ -167,7 +167,7 @@ fn a_key_in_doubt_fails_only_its_own_request() {
 fn short_pipelines_stop_joining_batches_that_a_waiter_returns() {
     let world = three_regions();
     let (client, waiter) = (&mut world.cluster.lines(1), &mut world.cluster.lines(1));
-    wait_until("a write abroad", || client.call("DEL us:n") == ":0").unwrap();
+    client.await_reply("DEL us:n", ":0");
     waiter.send("BZPOPMIN eu:marker 0");
     wait_until("the waiter", || {
         client.info("clients", "blocked_clients") == "1"

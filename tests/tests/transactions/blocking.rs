@@ -390,7 +390,7 @@ fn waits_outlast_a_leader_whose_own_clients_take_nothing_along() {
     let mut clients = [leader % 3 + 1, 4].map(|node| waiting(&world, node, line));
     world.cluster.kill(leader).unwrap();
     let other = &mut world.cluster.lines(5);
-    wait_until("eu serves", || other.call("SET eu:a 1") == "+OK").unwrap();
+    other.await_reply("SET eu:a 1", "+OK");
     assert_eq!(other.call("RPUSH eu:l a b c"), ":3");
     let mut replies = clients.each_mut().map(Lines::read);
     replies.sort();

@@ -119,7 +119,7 @@ fn reads_of_local_replicas_see_acknowledged_writes_and_an_mget_sees_them_in_orde
     (layout.nodes_each, layout.root) = (3, vec![1, 2, 3]);
     let world = World::start(&layout).unwrap();
     let mut client = world.cluster.lines(1);
-    wait_until("both groups", || client.call("MSET n 0 eu:n 0") == "+OK").unwrap();
+    client.await_reply("MSET n 0 eu:n 0", "+OK");
     let acknowledged = AtomicU32::new(0);
     thread::scope(|scope| {
         let writer = scope.spawn(|| {

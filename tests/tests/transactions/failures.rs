@@ -1,9 +1,7 @@
 //! Nodes and links that break in the middle of a transaction.
 
-use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::World;
 use bailiwick_harness::relay::Rule;
-use bailiwick_harness::server::wait_until;
 
 use super::operating::{impatient_world, reset_and_lock_for_ap};
 use super::{exec, expect_all, layout, three_regions};
@@ -11,26 +9,18 @@ use super::{exec, expect_all, layout, three_regions};
 /// Three regions whose requests give up soon.
 fn world() -> World {
     let world = World::start(&layout().with("--request-timeout", "1500")).unwrap();
-    await_reply(
-        &mut world.cluster.lines(3),
-        "MSET eu:a 0 us:a 0 ap:a 0",
-        "+OK",
-    );
+    world
+        .cluster
+        .lines(3)
+        .await_reply("MSET eu:a 0 us:a 0 ap:a 0", "+OK");
     // Unlike MGET, these leave no locks for a fault to catch.
     for key in ["eu:a", "us:a", "ap:a"] {
-        await_reply(&mut world.cluster.lines(2), &format!("GET {key}"), "$1|0");
+        world
+            .cluster
+            .lines(2)
+            .await_reply(&format!("GET {key}"), "$1|0");
     }
     world
-}
-
-#[track_caller]
-fn await_reply(client: &mut Lines, line: &str, start: &str) {
-    let mut reply = String::new();
-    let waited = wait_until(line, || {
-        reply = client.call(line);
-        reply.starts_with(start)
-    });
-    assert!(waited.is_ok(), "{line}: {reply}");
 }
 
 #[test]
@@ -38,25 +28,25 @@ fn keys_wait_for_a_lost_decider_and_others_do_not() {
     let mut world = impatient_world(2);
     let reader = &mut world.cluster.lines(2);
     // Its first write abroad waits for the directory of others, which the fault would hold up.
-    await_reply(reader, "SET eu:a 0", "+OK");
+    reader.await_reply("SET eu:a 0", "+OK");
     let _client = reset_and_lock_for_ap(&world, &[2], "MSET us:a 0 ap:a 0", "MSET us:a 1 ap:a 1");
-    await_reply(reader, "GET us:a", "-TRYAGAIN Key 'us:a' is locked");
+    reader.await_text("GET us:a", "-TRYAGAIN Key 'us:a' is locked");
     world.cluster.kill(3).unwrap();
     world.cluster.relay().heal();
-    await_reply(reader, "MSET us:b 1 eu:a 1", "+OK");
+    reader.await_reply("MSET us:b 1 eu:a 1", "+OK");
 
     // The lock outlasts a restart, too.
     world.cluster.terminate(2).unwrap();
     world.cluster.restart(2).unwrap();
     let reader = &mut world.cluster.lines(2);
-    await_reply(reader, "GET us:b", "$1|1");
+    reader.await_reply("GET us:b", "$1|1");
     assert!(
         reader
             .call("SET us:a 2")
             .starts_with("-TRYAGAIN Key 'us:a' is locked")
     );
     world.cluster.restart(3).unwrap();
-    await_reply(reader, "MGET us:a ap:a", "*2|$1|0|$1|0");
+    reader.await_reply("MGET us:a ap:a", "*2|$1|0|$1|0");
 }
 
 #[test]
@@ -72,9 +62,9 @@ fn a_transaction_that_needs_a_lost_group_has_no_effect() {
         let reply = client.call(line);
         assert!(reply.starts_with("-CLUSTERDOWN"), "{line}: {reply}");
     }
-    await_reply(client, "MGET eu:a ap:a", "*2|$1|0|$1|0");
+    client.await_reply("MGET eu:a ap:a", "*2|$1|0|$1|0");
     world.cluster.relay().heal();
-    await_reply(client, "MGET eu:a us:a ap:a", "*3|$1|0|$1|0|$1|0");
+    client.await_reply("MGET eu:a us:a ap:a", "*3|$1|0|$1|0|$1|0");
     expect_all(client, &[("EXISTS ap:b", ":0")]);
 }
 
@@ -87,7 +77,7 @@ fn a_full_group_only_refuses_what_would_grow_in_it() {
         full,
         &[("SET us:a 1", "+OK"), ("CONFIG SET maxmemory 1", "+OK")],
     );
-    await_reply(full, "SET us:a 1", "-OOM");
+    full.await_text("SET us:a 1", "-OOM");
     assert_eq!(client.call("SET ap:a 1"), "+OK");
     for line in [
         "MSET us:b 1 ap:b 1",
@@ -117,7 +107,7 @@ fn a_later_stream_does_not_give_the_error_while_the_first_is_lost() {
         let mut world = world();
         let client = &mut world.cluster.lines(1);
         let line = format!("XREADGROUP GROUP g c STREAMS {first}:s {later}:s eu:s > > >");
-        await_reply(client, &line, &format!("-NOGROUP No such key '{first}:s'"));
+        client.await_text(&line, &format!("-NOGROUP No such key '{first}:s'"));
         world.cluster.kill(node).unwrap();
         let reply = client.call(&line);
         assert!(reply.starts_with("-CLUSTERDOWN"), "{line}: {reply}");

@@ -3,7 +3,6 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::World;
 use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::wait_until;
@@ -18,16 +17,6 @@ const WRITES: usize = 30;
 /// Three regions whose requests outlast a stall.
 fn world() -> World {
     World::start(&layout().with("--request-timeout", "30000")).unwrap()
-}
-
-#[track_caller]
-fn await_reply(client: &mut Lines, line: &str, start: &str) {
-    let mut reply = String::new();
-    let waited = wait_until(line, || {
-        reply = client.call(line);
-        reply.starts_with(start)
-    });
-    assert!(waited.is_ok(), "{line}: {reply}");
 }
 
 /// Ends the loops of other threads, also if the test fails.
@@ -138,13 +127,13 @@ fn a_key_in_doubt_stops_only_the_listings_that_may_have_it() {
     world.cluster.restart_with(2, &impatient).unwrap();
 
     let client = &mut world.cluster.lines(2);
-    await_reply(client, "KEYS us:*", "-TRYAGAIN Key 'us:a' is locked");
-    await_reply(client, "KEYS us:b*", "*1|$4|us:b");
+    client.await_text("KEYS us:*", "-TRYAGAIN Key 'us:a' is locked");
+    client.await_reply("KEYS us:b*", "*1|$4|us:b");
     let refused = client.call("FLUSHALL");
     assert!(refused.starts_with('-'), "{refused}");
-    await_reply(client, "MGET eu:b us:b", "*2|$1|1|$1|1");
+    client.await_reply("MGET eu:b us:b", "*2|$1|1|$1|1");
     world.cluster.restart(3).unwrap();
-    await_reply(client, "DBSIZE", ":2");
+    client.await_reply("DBSIZE", ":2");
 }
 
 #[test]

@@ -10,7 +10,6 @@ use super::exec;
 use super::shards::{joint_commits, key_of_each_shard};
 use crate::backup::{await_moment, await_status, moment, path_in, restored_node};
 use crate::process::shards::groups;
-use crate::spreading::await_reply;
 
 /// Starts two shards, and returns a hash tag of each.
 fn start(launch: &Launch) -> (Server, [String; 2]) {
@@ -60,7 +59,7 @@ fn a_restart_repeats_the_random_choices_and_times_of_scripts() {
     server.kill().unwrap();
     let server = launch.start().unwrap();
     let client = &mut server.lines();
-    await_reply(client, &overlap, "*2|:0|:1900");
+    client.await_reply(&overlap, "*2|:0|:1900");
     assert_eq!(client.call(&format!("XRANGE {stream} - +")), entries);
 }
 

@@ -13,7 +13,7 @@ use super::shards::key_of_each_shard;
 use super::{exec, expect_all, layout, three_regions};
 use crate::http::client::Http;
 use crate::monitoring::scrape::Scrape;
-use crate::spreading::{await_reply, await_shares, three_groups};
+use crate::spreading::{await_shares, three_groups};
 
 /// Adds 10 KB to a value of each type under the prefix `KEYS[1]`.
 const FILL: &str = "local p = KEYS[1] for i = 1, 50 do local v = p .. i .. string.rep('.', 200) \
@@ -57,7 +57,7 @@ const SCRIPTS: &[&str] = &[
 ];
 
 fn fill(client: &mut Lines, prefixes: [&str; 2]) {
-    await_reply(client, "FLUSHALL", "+OK");
+    client.await_reply("FLUSHALL", "+OK");
     for prefix in prefixes {
         assert_eq!(client.call(&format!("EVAL \"{FILL}\" 1 {prefix}")), "+OK");
     }
@@ -153,14 +153,10 @@ fn names_of_keys_can_follow_from_the_time() {
         .into_iter()
         .zip((1..=3).cycle())
     {
-        await_reply(client, &format!("GROUP CREATE {group} NODES {node}"), "+OK");
+        client.await_reply(&format!("GROUP CREATE {group} NODES {node}"), "+OK");
     }
-    await_reply(client, "CLUSTER PLAN RESUME", "+OK");
-    await_reply(
-        client,
-        "PREFIX SET event: SPREAD GROUPS a b c d e f g h",
-        "+OK",
-    );
+    client.await_reply("CLUSTER PLAN RESUME", "+OK");
+    client.await_reply("PREFIX SET event: SPREAD GROUPS a b c d e f g h", "+OK");
     await_shares(&cluster, "event:", 8);
     for count in 1..=40 {
         let reply = client.call(&format!("EVAL \"{RECORD}\" 1 count"));
@@ -183,8 +179,8 @@ fn calls_of_a_resp3_client_survive_a_restart() {
     server.kill().unwrap();
     let server = launch.start().unwrap();
     let client = &mut server.lines();
-    await_reply(client, &format!("SCARD {a}set"), ":49");
-    await_reply(client, &format!("SCARD {b}set"), ":51");
+    client.await_reply(&format!("SCARD {a}set"), ":49");
+    client.await_reply(&format!("SCARD {b}set"), ":51");
 }
 
 #[test]
@@ -225,7 +221,7 @@ fn listed_or_confined_keys_do_not_take_a_round_each() {
         n = n + redis.call('get', key) end return n\" 0";
     assert_eq!(client.call(sum), ":4000");
 
-    await_reply(client, "PREFIX SET eu: WITHIN eu", "+OK");
+    client.await_reply("PREFIX SET eu: WITHIN eu", "+OK");
     let count = "EVAL \"local n = redis.call('exists', KEYS[1]) for i = 1, 4000 do \
         n = n + redis.call('exists', 'eu:' .. i) end return n\" 1 us:none";
     assert_eq!(world.cluster.lines(1).call(count), ":4000");
@@ -282,8 +278,8 @@ fn replicated_groups_reply_like_one_also_with_cold_values() {
     fill(client, ["a:", "b:"]);
     compare_with_one_group(client, ["a:", "b:"]);
 
-    await_reply(client, "PREFIX SET a: STORE disk", "+OK");
-    await_reply(client, "PREFIX SET b: STORE disk", "+OK");
+    client.await_reply("PREFIX SET a: STORE disk", "+OK");
+    client.await_reply("PREFIX SET b: STORE disk", "+OK");
     fill(client, ["a:", "b:"]);
     let are_cold = || client.info("tier", "tier_values").parse::<u32>().unwrap() >= 10;
     wait_until("the values are on disk", are_cold).unwrap();

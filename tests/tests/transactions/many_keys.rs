@@ -6,7 +6,6 @@ use std::thread;
 use bailiwick_harness::lines::Lines;
 
 use super::three_regions;
-use crate::spreading::await_reply;
 
 const JOBS: u64 = 2000;
 /// Adds `ARGV[1]` jobs to the queue `KEYS[1]`. Every 100th is too large to be lent cheaply.
@@ -78,11 +77,10 @@ fn a_long_queue_is_drained_while_its_jobs_move() {
 #[test]
 fn a_script_gives_homes_to_several_children() {
     let world = three_regions();
-    await_reply(
-        &mut world.cluster.lines(1),
-        "PREFIX SET room: EACH :",
-        "+OK",
-    );
+    world
+        .cluster
+        .lines(1)
+        .await_reply("PREFIX SET room: EACH :", "+OK");
     let script = "local n = 0 for i = 1, ARGV[2] do n = n + redis.call('incr', 'us:' .. ARGV[1] .. i) \
         + redis.call('incr', 'room:' .. ARGV[1] .. i % 20 .. ':' .. i) end return n";
     for (node, name, rounds) in [(3, "a", 2), (1, "b", 40), (3, "c", 600)] {

@@ -26,22 +26,14 @@ pub(super) fn impatient_world(node: u32) -> World {
     world
 }
 
-#[track_caller]
-fn await_part(client: &mut Lines, line: &str, part: &str) -> String {
-    let mut reply = String::new();
-    let waited = wait_until(line, || {
-        reply = client.call(line);
-        reply.contains(part)
-    });
-    assert!(waited.is_ok(), "{line}: {reply}");
-    reply
-}
-
 /// Waits until a node's groups have this figure.
 #[track_caller]
 fn await_figure(world: &World, node: u32, figure: &str) {
     let line = format!("|{figure}|");
-    await_part(&mut world.cluster.lines(node), "INFO transactions", &line);
+    world
+        .cluster
+        .lines(node)
+        .await_text("INFO transactions", &line);
 }
 
 /// Has node 3 begin a transaction that `ap` decides, and keeps the answers of these participants from
@@ -116,7 +108,7 @@ fn an_operator_sees_what_is_in_doubt_and_reclaim_ends_it() {
     }
     let problem = "Group us has 1 transaction in doubt, whose keys stay locked until there is an answer \
                    from ap; see CLUSTER TRANSACTIONS.";
-    await_part(operator, "CLUSTER STATUS", problem);
+    operator.await_text("CLUSTER STATUS", problem);
     let scrape = Scrape::of(world.cluster.http_address(2));
     assert_eq!(
         scrape.sum("bailiwick_group_transactions_in_doubt group=us"),
@@ -125,7 +117,7 @@ fn an_operator_sees_what_is_in_doubt_and_reclaim_ends_it() {
 
     let mut limited = world.cluster.connect(1).unwrap();
     let rules = "ACL SETUSER limited on >secret +cluster|transactions %R~us:* %W~eu:*";
-    await_part(operator, rules, "+OK");
+    operator.await_text(rules, "+OK");
     assert_eq!(limited.run("AUTH limited secret").unwrap(), Value::ok());
     limited.hello(bailiwick_frame::Protocol::Resp3).unwrap();
     let mut shown = Vec::new();
@@ -156,16 +148,16 @@ fn an_operator_sees_what_is_in_doubt_and_reclaim_ends_it() {
     );
 
     let plan = "locked keys of group 'us' and wait for group 'ap': 1";
-    await_part(operator, "PREFIX RECLAIM ap:", plan);
+    operator.await_text("PREFIX RECLAIM ap:", plan);
     assert_eq!(operator.info("transactions", "locked_keys"), "1");
-    await_part(operator, "PREFIX RECLAIM ap: FORCE", "+OK");
-    await_part(operator, "MGET eu:a us:a ap:a", "*3|$-1|$-1|$-1");
-    await_part(operator, "MSET eu:a 2 us:a 2 ap:a 2", "+OK");
-    await_part(operator, "CLUSTER TRANSACTIONS", "|count|:0|");
+    operator.await_text("PREFIX RECLAIM ap: FORCE", "+OK");
+    operator.await_text("MGET eu:a us:a ap:a", "*3|$-1|$-1|$-1");
+    operator.await_text("MSET eu:a 2 us:a 2 ap:a 2", "+OK");
+    operator.await_text("CLUSTER TRANSACTIONS", "|count|:0|");
     await_figure(&world, 1, "transaction_memory:0");
     world.cluster.restart(3).unwrap();
     let returned = &mut world.cluster.lines(3);
-    await_part(returned, "MGET eu:a us:a ap:a", "*3|$1|2|$1|2|$1|2");
+    returned.await_text("MGET eu:a us:a ap:a", "*3|$1|2|$1|2|$1|2");
 }
 
 #[test]
@@ -173,14 +165,14 @@ fn a_group_is_not_dropped_while_locks_wait_for_it() {
     let mut world = impatient_world(1);
     let _client = lock_for_ap(&world, &[2], "MSET us:a 1 ap:a 1");
     let operator = &mut world.cluster.lines(1);
-    await_part(operator, "PREFIX MOVE ap: GROUP eu", "+OK");
+    operator.await_text("PREFIX MOVE ap: GROUP eu", "+OK");
     world.wait_until_settled(1, "ap:").unwrap();
-    await_part(operator, "PREFIX OWNER ap:", "|eu");
+    operator.await_text("PREFIX OWNER ap:", "|eu");
     world.cluster.kill(3).unwrap();
-    await_part(operator, "GROUP DROP ap", "-TRYAGAIN Transactions wait for");
-    await_part(operator, "PREFIX RECLAIM us: FORCE", "+OK");
-    await_part(operator, "MGET us:a ap:a", "*2|$-1|$-1");
-    await_part(operator, "GROUP DROP ap", "+OK");
+    operator.await_text("GROUP DROP ap", "-TRYAGAIN Transactions wait for");
+    operator.await_text("PREFIX RECLAIM us: FORCE", "+OK");
+    operator.await_text("MGET us:a ap:a", "*2|$-1|$-1");
+    operator.await_text("GROUP DROP ap", "+OK");
 }
 
 #[test]
@@ -205,7 +197,7 @@ fn a_commit_that_one_participant_has_reaches_the_other_without_the_decider() {
     };
     wait_until("only eu hears of the commit", is_committed).unwrap();
     world.cluster.kill(3).unwrap();
-    await_part(&mut world.cluster.lines(2), "GET us:a", "$3|new");
+    world.cluster.lines(2).await_text("GET us:a", "$3|new");
     await_figure(&world, 1, "transactions_unconfirmed:0");
 }
 

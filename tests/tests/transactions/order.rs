@@ -24,7 +24,7 @@ pub(super) fn expect_replies(client: &mut Lines, replies: &[&str]) {
 /// others, which a fault would hold up.
 fn informed(world: &World, node: u32) -> Lines {
     let mut client = world.cluster.lines(node);
-    wait_until("a write abroad", || client.call("DEL us:none") == ":0").unwrap();
+    client.await_reply("DEL us:none", ":0");
     client
 }
 

@@ -58,11 +58,6 @@ fn refuses(client: &mut Lines, line: &str, reason: &str) {
     );
 }
 
-#[track_caller]
-fn await_reply(client: &mut Lines, line: &str, wanted: &str) {
-    wait_until(line, || client.call(line) == wanted).unwrap();
-}
-
 #[test]
 fn a_reader_of_several_groups_sees_all_of_a_restore_or_nothing_also_during_a_move() {
     let world = world();
@@ -118,7 +113,7 @@ fn staged_keys_outlast_a_flush_a_move_and_a_checkpoint_and_need_no_other_region(
     world.cluster.restart(3).unwrap();
 
     let client = &mut world.cluster.lines(3);
-    await_reply(client, "STAGECOUNT us:", ":2");
+    client.await_reply("STAGECOUNT us:", ":2");
     assert_eq!(client.info("persistence", "restore_staged_keys"), "2");
     world.cluster.kill(1).unwrap();
     let steps = [
@@ -141,7 +136,7 @@ fn children_and_ranges_are_restored_and_open_prefixes_are_left_alone() {
         &["PREFIX CREATE room: GROUP eu", "PREFIX CREATE o: OPEN"],
     );
     world.wait_for_owner("room:", "eu").unwrap();
-    await_reply(client, "PREFIX SET room: EACH :", "+OK");
+    client.await_reply("PREFIX SET room: EACH :", "+OK");
     wait_until("it is open", || {
         !client.call("VERSIONS o:a").starts_with('-')
     })
@@ -161,7 +156,7 @@ fn children_and_ranges_are_restored_and_open_prefixes_are_left_alone() {
     stage(client, 2, "p:a");
     refuses(client, "PREFIX CREATE p: OPEN", "staged keys");
     accepts(client, &["PREFIX CREATE s: SPREAD GROUPS us ap"]);
-    await_reply(client, "PREFIX MOVE room:2: GROUP ap", "+OK");
+    client.await_reply("PREFIX MOVE room:2: GROUP ap", "+OK");
     for key in ["room:2:a", "s:a", "s:b", "s:c"] {
         let has_moved = |group: &str| group == "ap" || group == "us" && key.starts_with("s:");
         wait_until(key, || {
@@ -169,7 +164,7 @@ fn children_and_ranges_are_restored_and_open_prefixes_are_left_alone() {
         })
         .unwrap();
     }
-    await_reply(client, "STAGECOUNT", ":6");
+    client.await_reply("STAGECOUNT", ":6");
     let steps = [
         ("STAGECOUNT room:2:", ":1"),
         ("STAGECOUNT s:a", ":1"),
@@ -251,22 +246,22 @@ fn a_redis_replica_of_a_follower_gets_the_keys_with_the_commit() {
     let reader = &mut replica.lines();
     stage(client, 2, "b");
     accepts(client, &["SET old 1"]);
-    await_reply(reader, "MGET a b old", "*3|$-1|$-1|$1|1");
+    reader.await_reply("MGET a b old", "*3|$-1|$-1|$1|1");
     accepts(client, &["STAGECOMMIT 2 ''"]);
-    await_reply(reader, "MGET a b old", "*3|$1|2|$1|2|$-1");
+    reader.await_reply("MGET a b old", "*3|$1|2|$1|2|$-1");
 
     // With a second group, the commit is a transaction.
     accepts(client, &["GROUP CREATE other NODES 1 2 3"]);
-    await_reply(client, "PREFIX CREATE b GROUP other", "+OK");
+    client.await_reply("PREFIX CREATE b GROUP other", "+OK");
     wait_until("it has moved", || {
         client.call("PREFIX OWNER b").contains("other")
     })
     .unwrap();
     accepts(client, &["SET b 3", "STAGEBEGIN 4 0"]);
-    await_reply(reader, "GET b", "$1|3");
+    reader.await_reply("GET b", "$1|3");
     stage(client, 4, "b");
     accepts(client, &["STAGECOMMIT 4 ''"]);
-    await_reply(reader, "MGET a b", "*2|$-1|$1|4");
+    reader.await_reply("MGET a b", "*2|$-1|$1|4");
 }
 
 #[test]

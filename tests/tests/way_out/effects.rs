@@ -8,7 +8,7 @@ use bailiwick_harness::seeds::seeds;
 use bailiwick_harness::server::{Server, wait_until};
 use bailiwick_workloads::differential::{DATABASES, sequence};
 
-use super::{await_reply, node, replica_of, run_all};
+use super::{node, replica_of};
 
 /// Everything about each key, by database and key.
 fn content(server: &Server) -> BTreeMap<String, Vec<Value>> {
@@ -108,7 +108,7 @@ fn random_commands_have_the_same_result_on_a_replica() {
 fn served_waiters_scripts_and_functions_reach_a_replica() {
     let master = node();
     let (replica, mut client) = (replica_of(master.port()), master.lines());
-    run_all(&mut client, &["XGROUP CREATE x g $ MKSTREAM"]);
+    client.run_all(&["XGROUP CREATE x g $ MKSTREAM"]);
     let waiting = [
         "BLMOVE a b LEFT RIGHT 0",
         "BZPOPMIN z 0",
@@ -123,9 +123,7 @@ fn served_waiters_scripts_and_functions_reach_a_replica() {
         client.info("clients", "blocked_clients") == "3"
     })
     .unwrap();
-    run_all(
-        &mut client,
-        &[
+    client.run_all(&[
             "RPUSH a 1 2",
             "ZADD z 1 a 2 b",
             "XADD x * f v",
@@ -136,8 +134,7 @@ fn served_waiters_scripts_and_functions_reach_a_replica() {
             "FCALL f 0",
             r#"EVAL "redis.call('select', 2) redis.call('set', 't', redis.call('time')[2])" 0"#,
             "DEBUG POPULATE 10",
-        ],
-    );
+        ]);
     for mut waiter in waiting {
         assert!(!waiter.read().starts_with('-'));
     }
@@ -152,56 +149,41 @@ fn served_waiters_scripts_and_functions_reach_a_replica() {
 fn expired_and_evicted_keys_leave_a_replica() {
     let master = node();
     let (replica, mut client) = (replica_of(master.port()), master.lines());
-    run_all(
-        &mut client,
-        &[
-            "DEBUG SET-ACTIVE-EXPIRE 0",
-            "SADD a 1",
-            "SADD b 2",
-            "SET k v PX 1",
-            "PEXPIRE a 1",
-        ],
-    );
-    await_reply(&mut client, "EXISTS a k", ":0");
-    run_all(
-        &mut client,
-        &["SUNIONSTORE c a b", "DEBUG SET-ACTIVE-EXPIRE 1"],
-    );
+    client.run_all(&[
+        "DEBUG SET-ACTIVE-EXPIRE 0",
+        "SADD a 1",
+        "SADD b 2",
+        "SET k v PX 1",
+        "PEXPIRE a 1",
+    ]);
+    client.await_reply("EXISTS a k", ":0");
+    client.run_all(&["SUNIONSTORE c a b", "DEBUG SET-ACTIVE-EXPIRE 1"]);
     assert_same(&master, &replica, "with an expired source");
-    await_reply(&mut replica.lines(), "DBSIZE", ":2");
-    run_all(
-        &mut client,
-        &["CONFIG SET maxmemory-policy allkeys-random maxmemory 1"],
-    );
-    await_reply(&mut replica.lines(), "DBSIZE", ":0");
+    replica.lines().await_reply("DBSIZE", ":2");
+    client.run_all(&["CONFIG SET maxmemory-policy allkeys-random maxmemory 1"]);
+    replica.lines().await_reply("DBSIZE", ":0");
 }
 
 #[test]
 fn a_replica_follows_commands_that_it_does_not_have() {
     let master = node();
     let mut client = master.lines();
-    run_all(
-        &mut client,
-        &[
-            "CONFIG SET rdb-field-version 10",
-            "HSETEX h EX 9999 FIELDS 3 a 1 b 2 c 3",
-        ],
-    );
+    client.run_all(&[
+        "CONFIG SET rdb-field-version 10",
+        "HSETEX h EX 9999 FIELDS 3 a 1 b 2 c 3",
+    ]);
     let replica = replica_of(master.port());
-    run_all(
-        &mut client,
-        &[
-            "HPEXPIRE h 1 FIELDS 1 a",
-            "HGETDEL h FIELDS 1 b",
-            "HINCRBYFLOAT h c 0.5",
-            "HPERSIST h FIELDS 1 c",
-            "HSETEX gone PX 1 FIELDS 1 f v",
-            "MSETEX 2 m 1 n 2 EX 9999",
-            "DELEX m IFEQ 1",
-        ],
-    );
-    await_reply(&mut client, "HLEN h", ":1");
-    await_reply(&mut client, "EXISTS gone", ":0");
+    client.run_all(&[
+        "HPEXPIRE h 1 FIELDS 1 a",
+        "HGETDEL h FIELDS 1 b",
+        "HINCRBYFLOAT h c 0.5",
+        "HPERSIST h FIELDS 1 c",
+        "HSETEX gone PX 1 FIELDS 1 f v",
+        "MSETEX 2 m 1 n 2 EX 9999",
+        "DELEX m IFEQ 1",
+    ]);
+    client.await_reply("HLEN h", ":1");
+    client.await_reply("EXISTS gone", ":0");
     assert_same(&master, &replica, "after the writes");
 }
 
@@ -209,20 +191,17 @@ fn a_replica_follows_commands_that_it_does_not_have() {
 fn a_replica_follows_trims_that_regard_groups() {
     let master = node();
     let (replica, mut client) = (replica_of(master.port()), master.lines());
-    run_all(
-        &mut client,
-        &[
-            r#"EVAL "for i = 1, 500 do redis.call('xadd', 'x', i, 'f', 'v') end" 0"#,
-            "XDEL x 2",
-            "XGROUP CREATE x g 0 ENTRIESREAD 9999",
-            "XGROUP CREATE x h 300",
-            r#"EVAL "redis.call('xreadgroup', 'group', 'g', 'c', 'streams', 'x', '>')" 0"#,
-            "XACK x g 1 4 5 250 400",
-            "XADD x ACKED MAXLEN 10 * f v",
-        ],
-    );
+    client.run_all(&[
+        r#"EVAL "for i = 1, 500 do redis.call('xadd', 'x', i, 'f', 'v') end" 0"#,
+        "XDEL x 2",
+        "XGROUP CREATE x g 0 ENTRIESREAD 9999",
+        "XGROUP CREATE x h 300",
+        r#"EVAL "redis.call('xreadgroup', 'group', 'g', 'c', 'streams', 'x', '>')" 0"#,
+        "XACK x g 1 4 5 250 400",
+        "XADD x ACKED MAXLEN 10 * f v",
+    ]);
     assert_eq!(client.call("XLEN x"), ":496");
     assert_same(&master, &replica, "with holes");
-    run_all(&mut client, &["XTRIM x MINID 120 DELREF"]);
+    client.run_all(&["XTRIM x MINID 120 DELREF"]);
     assert_same(&master, &replica, "with fewer pending entries");
 }

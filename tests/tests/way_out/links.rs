@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bailiwick_harness::client::{Client, request};
 use bailiwick_harness::server::wait_until;
 
-use super::{await_info, await_reply, node, replica_of, run_all};
+use super::{await_info, node, replica_of};
 
 /// Reads a snapshot that begins with its length.
 fn read_snapshot(client: &mut Client) -> Vec<u8> {
@@ -22,18 +22,15 @@ fn read_snapshot(client: &mut Client) -> Vec<u8> {
 fn no_write_is_lost_or_repeated_by_snapshot_reconnection_or_shutdown() {
     let mut master = node();
     let (mut client, mut writer) = (master.lines(), master.lines());
-    run_all(
-        &mut client,
-        &[
-            "DEBUG POPULATE 5000",
-            "CONFIG SET repl-backlog-size 1gb",
-            "SELECT 2",
-        ],
-    );
+    client.run_all(&[
+        "DEBUG POPULATE 5000",
+        "CONFIG SET repl-backlog-size 1gb",
+        "SELECT 2",
+    ]);
     static IS_DONE: AtomicBool = AtomicBool::new(false);
     let writing = std::thread::spawn(move || {
         while !IS_DONE.load(Ordering::Relaxed) {
-            run_all(&mut writer, &["SELECT 2", "INCR n"]);
+            writer.run_all(&["SELECT 2", "INCR n"]);
         }
     });
     let replica = replica_of(master.port());
@@ -52,23 +49,21 @@ fn no_write_is_lost_or_repeated_by_snapshot_reconnection_or_shutdown() {
     let digest = client.call("DEBUG DIGEST");
     client.send("SHUTDOWN NOSAVE");
     assert_eq!(master.wait_for_end().unwrap(), 0);
-    await_reply(&mut replica.lines(), "DEBUG DIGEST", &digest);
+    replica.lines().await_reply("DEBUG DIGEST", &digest);
 }
 
 #[test]
 fn a_tool_gets_a_length_then_changes_and_pings() {
     let master = node();
     let mut tool = master.connect().unwrap();
-    run_all(
-        &mut master.lines(),
-        &["CONFIG SET repl-ping-replica-period 9999"],
-    );
+    master
+        .lines()
+        .run_all(&["CONFIG SET repl-ping-replica-period 9999"]);
     tool.send(b"SYNC\r\n").unwrap();
     assert!(read_snapshot(&mut tool).starts_with(b"REDIS0010"));
-    run_all(
-        &mut master.lines(),
-        &["SET k v NX", "CONFIG SET repl-ping-replica-period 1"],
-    );
+    master
+        .lines()
+        .run_all(&["SET k v NX", "CONFIG SET repl-ping-replica-period 1"]);
     for line in ["SELECT 0", "SET k v", "PING"] {
         assert_eq!(tool.read_raw().unwrap(), request(line.split(' ')));
     }
@@ -86,7 +81,7 @@ fn wait_counts_what_replicas_have_acknowledged() {
             .starts_with("FULLRESYNC")
     );
     read_snapshot(&mut replica);
-    run_all(&mut client, &["SET k v"]);
+    client.run_all(&["SET k v"]);
     assert_eq!(client.call("WAIT 1 20"), ":0");
     let offset = client.info("replication", "master_repl_offset");
     replica
@@ -98,7 +93,7 @@ fn wait_counts_what_replicas_have_acknowledged() {
         .send(&request(["REPLCONF", "ACK", &offset, "FACK", &offset]))
         .unwrap();
     assert!(client.call("WAITAOF 0 1 0").ends_with(":1"));
-    run_all(&mut client, &["CONFIG SET repl-timeout 1"]);
+    client.run_all(&["CONFIG SET repl-timeout 1"]);
     await_info(&mut client, "connected_slaves", "0");
 }
 
@@ -106,10 +101,7 @@ fn wait_counts_what_replicas_have_acknowledged() {
 fn a_replica_that_does_not_read_is_dropped_and_then_costs_nothing() {
     let master = node();
     let (mut client, mut writer) = (master.lines(), master.connect().unwrap());
-    run_all(
-        &mut client,
-        &["CONFIG SET client-output-buffer-limit 'replica 2mb 0 0'"],
-    );
+    client.run_all(&["CONFIG SET client-output-buffer-limit 'replica 2mb 0 0'"]);
     let mut replica = master.lines();
     let began = replica.call("PSYNC ? -1");
     wait_until("the backlog is dropped", || {

@@ -4,25 +4,19 @@ use std::net::TcpListener;
 
 use bailiwick_harness::client::{Client, Value};
 
-use super::{node, run_all};
+use super::node;
 
 #[test]
 fn keys_move_with_all_options_and_stay_after_errors() {
     let (source, target) = (node(), node());
     let (mut here, mut there) = (source.lines(), target.lines());
-    run_all(
-        &mut here,
-        &[
-            "SET a 1 EX 9999",
-            "RPUSH b x",
-            "SET c 1",
-            "CONFIG SET slowlog-log-slower-than 0",
-        ],
-    );
-    run_all(
-        &mut there,
-        &["SELECT 3", "CONFIG SET requirepass secret", "AUTH secret"],
-    );
+    here.run_all(&[
+        "SET a 1 EX 9999",
+        "RPUSH b x",
+        "SET c 1",
+        "CONFIG SET slowlog-log-slower-than 0",
+    ]);
+    there.run_all(&["SELECT 3", "CONFIG SET requirepass secret", "AUTH secret"]);
     for (rest, reply, left) in [
         ("absent 3 60000", "+NOKEY", ":3"),
         ("a 3 60000", "NOAUTH", ":3"),
@@ -45,7 +39,7 @@ fn keys_move_with_all_options_and_stay_after_errors() {
         source.port()
     );
     assert!(here.call(&to_itself).contains("The target is this server"));
-    run_all(&mut here, &["ACL SETUSER u on nopass +@all ~a", "AUTH u x"]);
+    here.run_all(&["ACL SETUSER u on nopass +@all ~a", "AUTH u x"]);
     assert!(here.call(&to_itself).starts_with("-NOPERM"));
 }
 
@@ -61,7 +55,7 @@ fn a_write_during_the_transfer_is_not_lost() {
         target.send(b"+OK\r\n").unwrap();
         target
     };
-    run_all(&mut mover, &["XADD k 1 f v"]);
+    mover.run_all(&["XADD k 1 f v"]);
     mover.send(&order);
     accept().read().unwrap();
     assert!(mover.read().starts_with("-IOERR"));

@@ -38,20 +38,3 @@ fn await_info(client: &mut Lines, field: &str, wanted: &str) {
     let is_so = || client.info("replication stats persistence", field) == wanted;
     wait_until(&format!("{field} is {wanted}"), is_so).unwrap();
 }
-
-#[track_caller]
-fn await_reply(client: &mut Lines, line: &str, wanted: &str) {
-    wait_until(&format!("{line} gives {wanted}"), || {
-        client.call(line) == wanted
-    })
-    .unwrap();
-}
-
-/// Runs lines, none of which may fail.
-#[track_caller]
-fn run_all(client: &mut Lines, lines: &[&str]) {
-    for line in lines {
-        let reply = client.call(line);
-        assert!(!reply.starts_with('-'), "{line}: {reply}");
-    }
-}

@@ -10,7 +10,7 @@ use bailiwick_harness::regions::in_map;
 use bailiwick_harness::relay::Rule;
 use bailiwick_workloads::counting::Counting;
 
-use super::{Listed, column, eventually, groups, order, plan};
+use super::{Listed, await_plan, column, groups, order, plan};
 
 const REGIONS: [&str; 3] = ["eu", "us", "ap"];
 const GROUPS: usize = 30;
@@ -184,7 +184,7 @@ fn nine_nodes_in_three_regions_look_after_themselves() {
         cluster.kill(8).unwrap();
         await_rest(cluster, "killed", |_, it| !it.members.contains(&8));
     });
-    eventually(&cluster, 1, "the dead node can be forgotten", || {
+    await_plan(&cluster, 1, "the dead node can be forgotten", || {
         cluster
             .connect(1)
             .unwrap()

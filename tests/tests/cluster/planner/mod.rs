@@ -57,7 +57,7 @@ fn column(plan: &Value, part: &str, name: &str) -> Vec<String> {
 }
 
 #[track_caller]
-fn eventually(cluster: &Cluster, node: u32, what: &str, holds: impl FnMut() -> bool) {
+fn await_plan(cluster: &Cluster, node: u32, what: &str, holds: impl FnMut() -> bool) {
     let waited = wait_until(what, holds);
     assert!(
         waited.is_ok(),
@@ -73,7 +73,7 @@ fn order(cluster: &Cluster, node: u32, line: &str) {
 }
 
 fn await_members(cluster: &Cluster, node: u32, group: &str, members: &[u32]) {
-    eventually(cluster, node, &format!("{group} has {members:?}"), || {
+    await_plan(cluster, node, &format!("{group} has {members:?}"), || {
         groups(cluster, node)
             .get(group)
             .is_some_and(|it| it.members == members)
@@ -119,13 +119,13 @@ fn group_commands_work_through_a_node_that_is_in_no_group() {
 
     // Only a rule lets the planner at the members.
     order(&cluster, 4, "GROUP SET g REGIONS eu:2 us:1");
-    eventually(&cluster, 4, "the step is shown", || {
+    await_plan(&cluster, 4, "the step is shown", || {
         column(&plan(&cluster, 4), "steps", "command") == ["GROUP ADD g 4"]
     });
     assert_eq!(column(&plan(&cluster, 4), "steps", "state"), ["waiting"]);
     order(&cluster, 4, "CLUSTER PLAN RESUME");
     await_members(&cluster, 1, "g", &[2, 3, 4]);
-    eventually(&cluster, 1, "the rule is listed as met", || {
+    await_plan(&cluster, 1, "the rule is listed as met", || {
         let listed = &groups(&cluster, 1)["g"];
         (&*listed.regions, &*listed.rule) == ("eu:2 us:1", "REGIONS eu:2 us:1")
     });
@@ -150,7 +150,7 @@ fn a_drained_node_hands_over_everything_and_clients_notice_nothing() {
     (0..40).for_each(|number| order(&cluster, 1, &format!("SET open:{number} kept")));
     let clients = ["root", "one"].map(|name| Counting::start(&cluster, name, [1, 2], 1).unwrap());
     let await_drained = || {
-        eventually(&cluster, 1, "the node is empty", || {
+        await_plan(&cluster, 1, "the node is empty", || {
             column(&plan(&cluster, 1), "draining", "remaining") == ["0"]
         });
     };
@@ -160,7 +160,7 @@ fn a_drained_node_hands_over_everything_and_clients_notice_nothing() {
     // change at a time. A step that has begun goes on in the pause.
     order(&cluster, 1, "CLUSTER PLAN PAUSE");
     order(&cluster, 1, "CLUSTER DRAIN 4 CANCEL");
-    eventually(&cluster, 1, "node 3 takes the lead", || {
+    await_plan(&cluster, 1, "node 3 takes the lead", || {
         connect(&cluster, 1).run("GROUP TRANSFER root 3").unwrap() == Value::ok()
     });
     order(&cluster, 1, "CLUSTER DRAIN 3");
@@ -190,12 +190,12 @@ fn an_emptied_node_is_taken_in_again_and_a_dead_one_is_replaced() {
     cluster.kill(3).unwrap();
     cluster.wipe(3).unwrap();
     cluster.spawn(3).unwrap();
-    eventually(&cluster, 1, "the loss is reported", || {
+    await_plan(&cluster, 1, "the loss is reported", || {
         let reasons = column(&plan(&cluster, 1), "unmet", "reason").concat();
         reasons.starts_with("node 3 has lost its data directory, but the group has no rule")
     });
     order(&cluster, 4, "GROUP SET root REGIONS eu:3");
-    eventually(&cluster, 1, "node 3 is a member again", || {
+    await_plan(&cluster, 1, "node 3 is a member again", || {
         groups(&cluster, 4)["root"].configuration == 2
             && cluster.group_info(3, "is_member") == Some(1)
     });
@@ -214,7 +214,7 @@ fn no_group_is_put_on_a_node_without_room_for_it() {
         .unwrap();
     order(&cluster, 4, "CONFIG SET maxmemory 4mb");
     order(&cluster, 1, "GROUP SET root REGIONS eu:4");
-    eventually(&cluster, 1, "the lack of memory is reported", || {
+    await_plan(&cluster, 1, "the lack of memory is reported", || {
         let reasons = column(&plan(&cluster, 1), "unmet", "reason").concat();
         reasons.contains("node 4 has no room below maxmemory")
     });

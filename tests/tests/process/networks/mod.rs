@@ -4,7 +4,7 @@ mod names;
 mod ports;
 
 use bailiwick_harness::ports::free_address;
-use bailiwick_harness::server::{Launch, Server, wait_until};
+use bailiwick_harness::server::Launch;
 
 fn node(flags: &str) -> Launch {
     Launch::unsynced().unwrap().args(flags.split_whitespace())
@@ -12,11 +12,4 @@ fn node(flags: &str) -> Launch {
 
 fn free_port() -> u16 {
     free_address().unwrap().port()
-}
-
-#[track_caller]
-fn await_reply(server: &Server, line: &str, text: &str) {
-    let mut client = server.lines();
-    let waited = wait_until(text, || client.call(line).contains(text));
-    assert!(waited.is_ok(), "no {text} in {}", client.call(line));
 }

@@ -9,7 +9,7 @@ use bailiwick_harness::name_server::NameServer;
 use bailiwick_harness::ports::free_address;
 use bailiwick_harness::server::{Directory, Launch, Server, directory, wait_until};
 
-use super::{await_reply, free_port, node};
+use super::{free_port, node};
 
 const NAME: &str = "db.test";
 
@@ -38,12 +38,12 @@ fn links_try_every_address_and_return_without_a_name_server() {
         .through(names.through())
         .start()
         .unwrap();
-    await_reply(&second, "SET k 1", "+OK");
+    second.lines().await_text("SET k 1", "+OK");
     for answer in [NameServer::SILENT, NameServer::DOWN, "127.0.0.2"] {
         names.set(NAME, answer).unwrap();
         first.kill().unwrap();
         first = named.start().unwrap();
-        await_reply(&second, "SET k 1", "+OK");
+        second.lines().await_text("SET k 1", "+OK");
     }
     await_output(&second, "cannot resolve db.test");
     await_output(&second, "cannot connect to another node");
@@ -108,7 +108,7 @@ fn a_node_waits_for_the_names_in_join_peer_and_bind() {
     names.set(NAME, "127.0.0.1").unwrap();
     for mut server in servers {
         server.wait_until_ready().unwrap();
-        await_reply(&server, "SET k 1", "+OK");
+        server.lines().await_text("SET k 1", "+OK");
     }
 }
 
@@ -144,7 +144,7 @@ fn nodes_join_and_move_by_one_name_whose_first_address_is_their_own() {
         first.wait_until_ready().unwrap();
         let mut second = pod(&homes[1], &names[1], "127.0.0.2", ports, &join);
         second.wait_until_ready().unwrap();
-        await_reply(&second, "SET k value", "+OK");
+        second.lines().await_text("SET k value", "+OK");
         first.kill().unwrap();
         second.kill().unwrap();
 
@@ -153,7 +153,7 @@ fn nodes_join_and_move_by_one_name_whose_first_address_is_their_own() {
         let _first = pod(&homes[0], &names[0], "127.0.0.3", ports, &join);
         let mut second = pod(&homes[1], &names[1], "127.0.0.4", ports, &join);
         second.wait_until_ready().unwrap();
-        await_reply(&second, "GET k", "value");
+        second.lines().await_text("GET k", "value");
     }
 }
 

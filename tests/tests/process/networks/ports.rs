@@ -10,7 +10,7 @@ use bailiwick_harness::ports::free_address;
 use bailiwick_harness::relay::Relay;
 use bailiwick_harness::server::wait_until;
 
-use super::{await_reply, free_port, node};
+use super::{free_port, node};
 
 #[test]
 fn nodes_join_at_every_address_of_bind() {
@@ -28,7 +28,7 @@ fn nodes_join_at_every_address_of_bind() {
         let other = node(&format!("--join {host}:{}", peer.port()))
             .start()
             .unwrap();
-        await_reply(&other, "SET k 1", "+OK");
+        other.lines().await_text("SET k 1", "+OK");
     }
 }
 
@@ -61,10 +61,11 @@ fn nodes_and_clients_are_told_the_published_ports_also_after_a_restart() {
         redirecting.port()
     );
     let second = node(&flags).start().unwrap();
-    await_reply(&second, "SET k 1", "+OK");
-    await_reply(&second, "CLUSTER LINKS", &peer.to_string());
-    await_reply(
-        &second,
+    second.lines().await_text("SET k 1", "+OK");
+    second
+        .lines()
+        .await_text("CLUSTER LINKS", &peer.to_string());
+    second.lines().await_text(
         "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster",
         &format!("|{client}"),
     );
@@ -89,7 +90,7 @@ fn a_configuration_file_decides_about_published_ports() {
     for (text, port) in [("advertise-port = 30001", "|30001"), ("", "|0")] {
         fs::write(&file, text).unwrap();
         let server = launch.clone().start().unwrap();
-        await_reply(&server, "SET k 1", "+OK");
-        await_reply(&server, "CONFIG GET advertise-port", port);
+        server.lines().await_text("SET k 1", "+OK");
+        server.lines().await_text("CONFIG GET advertise-port", port);
     }
 }

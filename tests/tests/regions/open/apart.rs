@@ -8,17 +8,15 @@ use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::wait_until;
 
-use super::{check, eventually, everywhere, fill, start};
+use super::{check, everywhere, fill, start};
 
 /// Cuts a region off, and waits until its node has noticed.
 fn cut(world: &World, region: &str) {
     world.set_around(region, Rule::CUT);
-    eventually(
-        world,
-        world.node_in(region),
-        "INFO cluster",
-        "cluster_links_up:0",
-    );
+    world
+        .cluster
+        .lines(world.node_in(region))
+        .await_text("INFO cluster", "cluster_links_up:0");
 }
 
 #[test]
@@ -42,7 +40,7 @@ fn both_sides_of_a_cut_write_also_after_a_restart_and_nothing_is_lost() {
     );
     world.cluster.kill(2).unwrap();
     world.cluster.restart(2).unwrap();
-    eventually(&world, 2, "GET c:n", "$1|1|");
+    world.cluster.lines(2).await_text("GET c:n", "$1|1|");
     let alone = [
         ("SADD c:cart pen", ":1"),
         ("SET c:s us", "+OK"),
@@ -134,8 +132,14 @@ fn a_cut_snapshot_is_counted_as_damage_and_its_keys_come_back() {
         .cluster
         .wait_for_output(2, "has lost its end")
         .unwrap();
-    eventually(&world, 2, "INFO cluster", "lost_copies=0,");
-    eventually(&world, 2, "INFO cluster", ",keys=60,");
+    world
+        .cluster
+        .lines(2)
+        .await_text("INFO cluster", "lost_copies=0,");
+    world
+        .cluster
+        .lines(2)
+        .await_text("INFO cluster", ",keys=60,");
 }
 
 #[test]

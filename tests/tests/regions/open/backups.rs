@@ -5,7 +5,7 @@ use std::process::Command;
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::server::{bailiwick_program, directory};
 
-use super::{check, eventually, everywhere, fill, start};
+use super::{check, everywhere, fill, start};
 
 #[test]
 fn save_is_refused_and_an_export_is_imported_again() {
@@ -92,5 +92,5 @@ fn directories_that_were_copied_at_different_times_keep_all_keys() {
     (1..=3).for_each(|node| world.cluster.spawn(node).unwrap());
     (1..=3).for_each(|node| world.cluster.wait_until_ready(node).unwrap());
     everywhere(&world, "PREFIX INFO c:", "balanced");
-    eventually(&world, 1, "KEYS c:*", "*50|");
+    world.cluster.lines(1).await_text("KEYS c:*", "*50|");
 }

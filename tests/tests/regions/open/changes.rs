@@ -8,7 +8,7 @@ use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::server::wait_until;
 
-use super::{PAUSE, check, eventually, everywhere, fill, start};
+use super::{PAUSE, check, everywhere, fill, start};
 
 /// Increments `c:n` until the result is called, which returns how often. An error fails the test.
 fn count(mut client: Lines) -> impl FnOnce() -> u64 {
@@ -80,7 +80,10 @@ fn what_an_open_prefix_cannot_do_is_refused_and_leaves_nothing_waiting() {
     let world = patient();
     let (mut client, mut waiting) = (world.cluster.lines(1), world.cluster.lines(2));
     waiting.send("BLPOP c:empty 0");
-    eventually(&world, 2, "INFO clients", "blocked_clients:1");
+    world
+        .cluster
+        .lines(2)
+        .await_text("INFO clients", "blocked_clients:1");
     check(
         &mut client,
         &[
@@ -154,8 +157,14 @@ fn nodes_join_and_leave_under_load_and_a_lost_one_is_forgotten() {
     everywhere(&world, "PREFIX INFO c:", "balanced");
     let sum: u64 = counters.map(|stop| stop()).iter().sum();
     everywhere(&world, "GET c:n", &format!("|{sum}|"));
-    eventually(&world, 1, "INFO cluster", ",keys=0,");
-    eventually(&world, 3, "INFO cluster", ",keys=301,");
+    world
+        .cluster
+        .lines(1)
+        .await_text("INFO cluster", ",keys=0,");
+    world
+        .cluster
+        .lines(3)
+        .await_text("INFO cluster", ",keys=301,");
     world.cluster.kill(3).unwrap();
     wait_until("the link is down", || {
         world.cluster.link(2, 3, "state").unwrap() != "up"
@@ -164,7 +173,10 @@ fn nodes_join_and_leave_under_load_and_a_lost_one_is_forgotten() {
     let refusal = client.call("PREFIX SET c: NODES 3 COPIES 1");
     assert!(refusal.starts_with("-CLUSTERDOWN Node 3"), "{refusal}");
     check(&mut client, &[("PREFIX SET c: NODES 1 2 FORGET 3", "+OK")]);
-    eventually(&world, 1, "INFO cluster", ",keys=301,");
+    world
+        .cluster
+        .lines(1)
+        .await_text("INFO cluster", ",keys=301,");
 }
 
 #[test]
@@ -177,13 +189,16 @@ fn the_keys_outlive_their_home_group() {
     };
     bailiwick_harness::server::wait_until("the prefix is open", is_open).unwrap();
     world.cluster.kill(3).unwrap();
-    eventually(&world, 1, "SET ap:k kept", "+OK");
+    world.cluster.lines(1).await_text("SET ap:k kept", "+OK");
     let is_reclaimed = || {
         client.call("PREFIX RECLAIM ap: FORCE");
         client.call("PREFIX OWNER ap:").contains("root")
     };
     bailiwick_harness::server::wait_until("the prefix is reclaimed", is_reclaimed).unwrap();
-    eventually(&world, 1, "PREFIX SET ap: READ 2", "+OK");
-    eventually(&world, 2, "GET ap:k", "kept");
-    eventually(&world, 2, "DBSIZE", ":1|");
+    world
+        .cluster
+        .lines(1)
+        .await_text("PREFIX SET ap: READ 2", "+OK");
+    world.cluster.lines(2).await_text("GET ap:k", "kept");
+    world.cluster.lines(2).await_text("DBSIZE", ":1|");
 }

@@ -6,10 +6,8 @@ mod backups;
 mod changes;
 mod serving;
 
-use std::thread;
 use std::time::Duration;
 
-use anyhow::ensure;
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::{Layout, World};
 
@@ -43,23 +41,10 @@ fn check(client: &mut Lines, steps: &[(&str, &str)]) {
     }
 }
 
-/// Waits until a node's reply contains a text.
-#[track_caller]
-fn eventually(world: &World, node: u32, line: &str, wanted: &str) {
-    let mut client = world.cluster.lines(node);
-    let waited = world.wait_for(&format!("{line} on node {node} lacks {wanted}"), || {
-        thread::sleep(PAUSE);
-        let reply = client.call(line) + "|";
-        ensure!(reply.contains(wanted), "{reply}");
-        Ok(())
-    });
-    waited.unwrap();
-}
-
 #[track_caller]
 fn everywhere(world: &World, line: &str, wanted: &str) {
     for node in world.cluster.nodes() {
-        eventually(world, node, line, wanted);
+        world.cluster.lines(node).await_text(line, wanted);
     }
 }
 
