@@ -30,6 +30,7 @@ mod large_values;
 mod limits;
 mod module_types;
 mod monitoring;
+mod no_cliffs;
 mod node_commands;
 mod notifications;
 mod packages;
