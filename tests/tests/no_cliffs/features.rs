@@ -9,7 +9,7 @@ use super::ROUNDS;
 use super::application::{Application, Habits};
 use super::site::{FAR, Site};
 use super::workloads::{COUNTERS, bulk, profiles};
-use crate::backup::{await_moment, await_status, moment, path_in, run_all};
+use crate::backup::{await_moment, await_status, moment, path_in};
 use crate::way_out::replica_of;
 
 /// Switches a feature on, and returns when it is in force.
@@ -69,7 +69,7 @@ struct RestrictedUser;
 impl RestrictedUser {
     fn start(site: &mut Site) -> Box<dyn Feature> {
         let user = "ACL SETUSER app reset on >secret ~app:* &app:* +@all -@dangerous";
-        run_all(&mut site.admin, &[user]);
+        site.admin.run_all(&[user]);
         Box::new(Self)
     }
 }
@@ -101,7 +101,7 @@ struct Tracking(Lines);
 impl Tracking {
     fn start(site: &mut Site) -> Box<dyn Feature> {
         let mut other = site.lines().resp3();
-        run_all(&mut other, &["CLIENT TRACKING ON BCAST PREFIX app:"]);
+        other.run_all(&["CLIENT TRACKING ON BCAST PREFIX app:"]);
         Box::new(Self(other))
     }
 }
@@ -129,10 +129,11 @@ struct Subscriber(Lines);
 
 impl Subscriber {
     fn start(site: &mut Site) -> Box<dyn Feature> {
-        run_all(&mut site.admin, &["CONFIG SET notify-keyspace-events KEA"]);
+        site.admin
+            .run_all(&["CONFIG SET notify-keyspace-events KEA"]);
         let mut subscriber = site.lines();
-        run_all(&mut subscriber, &["SUBSCRIBE app:news"]);
-        run_all(&mut subscriber, &["PSUBSCRIBE __keyspace@0__:app:*"]);
+        subscriber.run_all(&["SUBSCRIBE app:news"]);
+        subscriber.run_all(&["PSUBSCRIBE __keyspace@0__:app:*"]);
         Box::new(Self(subscriber))
     }
 }
@@ -152,7 +153,8 @@ impl Feature for Subscriber {
     }
 
     fn stop(self: Box<Self>, site: &mut Site) {
-        run_all(&mut site.admin, &["CONFIG SET notify-keyspace-events ''"]);
+        site.admin
+            .run_all(&["CONFIG SET notify-keyspace-events ''"]);
     }
 }
 
@@ -161,7 +163,7 @@ struct Monitor(Lines);
 impl Monitor {
     fn start(site: &mut Site) -> Box<dyn Feature> {
         let mut monitor = site.lines();
-        run_all(&mut monitor, &["MONITOR"]);
+        monitor.run_all(&["MONITOR"]);
         Box::new(Self(monitor))
     }
 }
@@ -192,7 +194,7 @@ struct Quota;
 impl Quota {
     fn start(site: &mut Site) -> Box<dyn Feature> {
         let rule = "PREFIX SET app: MAXMEMORY 4mb MAXOPS 10000000";
-        run_all(&mut site.admin, &[rule]);
+        site.admin.run_all(&[rule]);
         let is_counted = || {
             let info = site.admin.call("PREFIX INFO app:");
             info.contains("|used-memory|:") && !info.contains("|used-memory|:0|")
@@ -210,7 +212,8 @@ impl Feature for Quota {
     }
 
     fn stop(self: Box<Self>, site: &mut Site) {
-        run_all(&mut site.admin, &["PREFIX SET app: MAXMEMORY NO MAXOPS NO"]);
+        site.admin
+            .run_all(&["PREFIX SET app: MAXMEMORY NO MAXOPS NO"]);
     }
 }
 
@@ -218,7 +221,7 @@ struct Feed;
 
 impl Feed {
     fn start(site: &mut Site) -> Box<dyn Feature> {
-        run_all(&mut site.admin, &["PREFIX SET app: FEED changes VALUES"]);
+        site.admin.run_all(&["PREFIX SET app: FEED changes VALUES"]);
         Box::new(Self)
     }
 }
@@ -231,12 +234,13 @@ impl Feature for Feed {
             let count = entries.matches(&change).count() as u64;
             ensure!(count == ROUNDS, "{count} changes of {key}");
         }
-        run_all(&mut site.admin, &["XTRIM changes MAXLEN 0"]);
+        site.admin.run_all(&["XTRIM changes MAXLEN 0"]);
         Ok(())
     }
 
     fn stop(self: Box<Self>, site: &mut Site) {
-        run_all(&mut site.admin, &["PREFIX SET app: FEED NO", "DEL changes"]);
+        site.admin
+            .run_all(&["PREFIX SET app: FEED NO", "DEL changes"]);
     }
 }
 
@@ -276,7 +280,7 @@ impl Feature for ExpiringFields {
         for key in profiles() {
             let line = format!("HPERSIST {key} FIELDS 1 name");
             assert_eq!(site.admin.call(&line), "*1|:1");
-            run_all(&mut site.admin, &[&format!("HDEL {key} code")]);
+            site.admin.run_all(&[&format!("HDEL {key} code")]);
         }
     }
 }
@@ -292,7 +296,7 @@ impl RedisReplica {
         let redis = replica_of(site.address().port());
         // Redis 7 does not know the commands for expiring fields.
         let tolerance = "CONFIG SET propagation-error-behavior ignore";
-        run_all(&mut redis.lines(), &[tolerance]);
+        redis.lines().run_all(&[tolerance]);
         let snapshots = site.admin.info("stats", "sync_full");
         Box::new(Self { redis, snapshots })
     }
@@ -321,7 +325,7 @@ impl Backup {
             backup.target()
         );
         for node in &mut site.lines_to_all() {
-            run_all(node, &[&order]);
+            node.run_all(&[&order]);
         }
         await_status(&mut site.admin, "ok");
         Box::new(backup)
@@ -340,7 +344,7 @@ impl Feature for Backup {
 
     fn stop(self: Box<Self>, site: &mut Site) {
         for node in &mut site.lines_to_all() {
-            run_all(node, &["CONFIG SET backup-to ''"]);
+            node.run_all(&["CONFIG SET backup-to ''"]);
             let has_ended = || node.info("backup", "backup_enabled") == "0";
             wait_until("the backup has ended", has_ended).unwrap();
         }
@@ -353,7 +357,7 @@ struct ReadReplica(Lines);
 impl ReadReplica {
     fn start(site: &mut Site) -> Box<dyn Feature> {
         let rule = format!("PREFIX SET app: READERS {FAR} FRESH");
-        run_all(&mut site.admin, &[&rule]);
+        site.admin.run_all(&[&rule]);
         let mut replica = Self(site.lines_to_all().pop().unwrap());
         replica.await_answer("app:0:name", &bulk("ada"));
         Box::new(replica)
@@ -379,7 +383,7 @@ impl Feature for ReadReplica {
     }
 
     fn stop(self: Box<Self>, site: &mut Site) {
-        run_all(&mut site.admin, &["PREFIX SET app: READERS NO"]);
+        site.admin.run_all(&["PREFIX SET app: READERS NO"]);
     }
 }
 

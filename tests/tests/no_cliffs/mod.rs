@@ -24,9 +24,9 @@ use workloads::{Digests, Workload};
 /// Number of pipelines of a workload in a cell.
 const ROUNDS: u64 = 6;
 
-/// Number of entries and syncs that do not grow with the number of pipelines: the removal of expired
-/// fields, the time marker with which a follower confirms their expiry, a comparison of digests. It
-/// is less than [`ROUNDS`], so an entry for each pipeline of reads exceeds it.
+/// Allowance for entries and syncs that do not belong to a pipeline: the removal of expired fields,
+/// the time marker with which a follower confirms their expiry, and the leader's own entries. It is
+/// less than [`ROUNDS`], so an entry for each pipeline of reads exceeds it.
 const BACKGROUND: u64 = 4;
 
 #[test]

@@ -9,8 +9,6 @@ use std::ops::Range;
 
 use bailiwick_harness::lines::Lines;
 
-use crate::backup::run_all;
-
 const ACCOUNTS: Range<u32> = 0..5;
 
 /// For each workload that writes, a key that each of its pipelines increments once.
@@ -61,7 +59,7 @@ pub(super) struct Digests {
 
 /// Loads the scripts, and writes the keys that the workloads expect.
 pub(super) fn prepare(admin: &mut Lines) -> Digests {
-    run_all(admin, &[&format!("FUNCTION LOAD \"{LIBRARY}\"")]);
+    admin.run_all(&[&format!("FUNCTION LOAD \"{LIBRARY}\"")]);
     for key in prefixes() {
         let lines = [
             &*format!("SET {key}:name ada"),
@@ -70,7 +68,7 @@ pub(super) fn prepare(admin: &mut Lines) -> Digests {
             &format!("ZADD {key}:ranks 1 a 2 b"),
             &format!("RPUSH {key}:history a b"),
         ];
-        run_all(admin, &lines);
+        admin.run_all(&lines);
     }
     let mut load = |text| {
         let reply = admin.call(&format!("SCRIPT LOAD \"{text}\""));
