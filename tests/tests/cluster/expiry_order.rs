@@ -26,6 +26,8 @@ fn set_expiring(client: &mut Lines, life_ms: u32) {
 }
 
 const PERSIST: &str = "PERSIST k\nHPERSIST h FIELDS 1 f";
+const PERSIST_DECLARED: &str = r#"EVAL "return redis.call('PERSIST', KEYS[1])" 1 k
+EVAL "return redis.call('HPERSIST', KEYS[1], 'FIELDS', 1, 'f')" 1 h"#;
 const PERSIST_UNDECLARED: &str = r#"EVAL "return redis.call('PERSIST', 'k')" 0
 EVAL "return redis.call('HPERSIST', 'h', 'FIELDS', 1, 'f')" 0"#;
 
@@ -86,7 +88,7 @@ impl Patient {
         }
     }
 
-    fn without_decisions<T>(&self, act: impl FnOnce() -> T) -> T {
+    fn hold_decisions(&self) {
         for node in self
             .cluster
             .group()
@@ -94,6 +96,10 @@ impl Patient {
         {
             self.cluster.relay().set_both(self.leader, node, Rule::HELD);
         }
+    }
+
+    fn without_decisions<T>(&self, act: impl FnOnce() -> T) -> T {
+        self.hold_decisions();
         let result = act();
         self.cluster.relay().heal();
         result
@@ -131,7 +137,7 @@ fn a_read_waits_only_for_the_writes_being_replicated_that_could_revive_what_has_
         assert!(!is_written || writer.read() == "*1|:-1");
     }
 
-    for persist in [PERSIST, PERSIST_UNDECLARED] {
+    for persist in [PERSIST, PERSIST_DECLARED, PERSIST_UNDECLARED] {
         set_expiring(&mut writer, LIFE_MS);
         let readers = patient.without_decisions(|| {
             writer.send(persist);
@@ -154,6 +160,76 @@ fn a_read_waits_only_for_the_writes_being_replicated_that_could_revive_what_has_
         sleep(Duration::from_millis(100));
     });
     assert_eq!(reader.read(), ":2");
+}
+
+/// Sets keys that expire after `script` is logged, and returns when they have, with it in flight.
+fn expire_behind(patient: &Patient, writer: &mut Lines, script: &str) {
+    set_expiring(writer, LIFE_MS);
+    patient.hold_decisions();
+    writer.send(script);
+    sleep(Duration::from_millis(u64::from(LIFE_MS) + 50));
+}
+
+/// Reads while `script` cannot be decided, and after it has replied. Then `PTTL` replies `ttl`, and
+/// other reads `count`.
+fn read_beside(script: &str, replies: &[&str], ttl: &str, count: &str) {
+    let patient = Patient::start();
+    let (cluster, leader) = (&patient.cluster, patient.leader);
+    let mut writer = cluster.lines(leader);
+    let mut readers = [leader, patient.follower].map(|node| cluster.lines(node));
+    let mut timer = cluster.lines(leader);
+
+    expire_behind(&patient, &mut writer, script);
+    timer.send("PTTL k");
+    for reader in &mut readers {
+        assert_eq!(reader.call("HGETALL h"), "*2|$1|f|$1|v");
+        assert_eq!(reader.call("EXISTS k"), ":1");
+    }
+    cluster.relay().heal();
+    for reply in replies {
+        assert_eq!(writer.read(), *reply);
+    }
+    assert_eq!(timer.read(), ttl);
+    for reader in &mut readers {
+        assert_eq!(reader.call("HLEN h"), count);
+        assert_eq!(reader.call("EXISTS k"), count);
+    }
+}
+
+#[test]
+fn a_read_does_not_wait_for_an_unrelated_script() {
+    let script = r#"EVAL "return redis.call('INCR', KEYS[1])" 1 visits"#;
+    read_beside(script, &[":1"], ":-2", ":0");
+}
+
+#[test]
+fn a_read_shows_no_expiry_that_a_script_in_flight_undoes_without_declaring_the_key() {
+    read_beside(PERSIST_UNDECLARED, &[":1", "*1|:1"], ":-1", ":1");
+}
+
+#[test]
+fn the_script_of_a_deposed_leader_does_not_bring_back_what_its_successor_has_shown_expired() {
+    let patient = Patient::start();
+    let cluster = &patient.cluster;
+    let minority = [patient.leader, patient.follower];
+    let mut writer = cluster.lines(patient.leader);
+    expire_behind(&patient, &mut writer, PERSIST_UNDECLARED);
+    assert_eq!(cluster.lines(patient.leader).call("HLEN h"), ":1");
+
+    let majority = Vec::from_iter(cluster.group().filter(|it| !minority.contains(it)));
+    for node in &majority {
+        (cluster.relay()).set_both(patient.follower, *node, Rule::HELD);
+    }
+    let mut reader = cluster.lines(majority[0]);
+    wait_until("a new leader", || reader.call("HLEN h") == ":0").unwrap();
+
+    // These two still have the script at the end of their logs.
+    let mut readers = minority.map(|node| cluster.lines(node));
+    readers.iter_mut().for_each(|it| it.send("HLEN h"));
+    cluster.relay().heal();
+    for reader in &mut readers {
+        assert_eq!(reader.read(), ":0");
+    }
 }
 
 #[test]

@@ -65,7 +65,23 @@ impl<'a> FreshExpiry<'a> {
             || self.has_named(command, database, args, |_, _| true)
     }
 
-    /// Whether an entry may extend the life of one that a command reads.
+    /// Whether a command may be answered as if they had not expired yet.
+    ///
+    /// It must not see the time itself, or a client would overrate what is left of a lock; Redis's
+    /// tip marks such replies. Nor may it have a key of a read replica, which goes by the clock.
+    #[must_use]
+    pub fn may_be_ignored_by(self, command: &Command, args: Args<'_>) -> bool {
+        let sees_time = command.runs_script()
+            || command.has(Flag::Internal)
+            || command.tips.contains(&"nondeterministic_output");
+        let policies = self.state.authority.policies();
+        let mut keys = command.keys.indexes(args).map(|at| args.arg(at));
+        let is_copied = policies.has_readers()
+            && (has_patterns(command, args) || keys.any(|key| policies.readers(key).is_some()));
+        !sees_time && !is_copied
+    }
+
+    /// Whether an entry names one that a command reads, and so may extend its life.
     #[must_use]
     pub fn may_be_undone(
         self,
@@ -77,10 +93,6 @@ impl<'a> FreshExpiry<'a> {
         let fresh = self.after(by.time_ms);
         if !fresh.may_exist() {
             return false;
-        }
-        // A script may use keys that it does not declare.
-        if by.arguments().has_script {
-            return fresh.affects(command, database, args);
         }
         let uses = |writer: &Command, written: Args<'_>, entry: &Entry| {
             fresh.has_key(entry)
@@ -152,9 +164,11 @@ impl<'a> FreshExpiry<'a> {
 }
 
 /// Whether the fields of a command's keys may be extended elsewhere afterwards. A part of a
-/// transaction across groups may lend its keys, or have such a command as a step.
+/// transaction across groups may lend its keys, or have such a command as a step, as may a script.
 fn may_copy_fields(command: &Command) -> bool {
-    command.has(Flag::Internal) || matches!(command.name, "rename" | "renamenx" | "copy")
+    command.has(Flag::Internal)
+        || command.runs_script()
+        || matches!(command.name, "rename" | "renamenx" | "copy")
 }
 
 fn has_patterns(command: &Command, args: Args<'_>) -> bool {
@@ -196,6 +210,12 @@ impl UndecidedEntry {
     #[must_use]
     pub fn time_ms(&self) -> i64 {
         self.time_ms
+    }
+
+    /// Whether it has a script, which may use keys that it does not name.
+    #[must_use]
+    pub fn has_script(&self) -> bool {
+        self.arguments().has_script
     }
 
     fn arguments(&self) -> &LoggedArguments {

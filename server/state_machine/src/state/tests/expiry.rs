@@ -1,5 +1,6 @@
 //! Which entries in flight hold up the read of a field that has just expired.
 
+use bailiwick_authority::policy::{Policies, PolicyChange};
 use bailiwick_frame::Protocol;
 use bailiwick_ids::{GroupId, Level};
 
@@ -46,10 +47,39 @@ fn a_part_of_a_transaction_may_revive_any_field_of_its_keys() {
         ("_DECIDE part 2 h renamed RENAME h renamed", true),
         ("_PREPARE part 1 h", true),
         ("_PREPARE part 1 other", false),
+        ("EVAL script 1 h", true),
+        ("EVAL script 1 other", false),
     ] {
         let waits = with_words("HLEN h", |args| {
             fresh.may_be_undone(&lookup_logged(args).unwrap(), 0, args, &in_flight(line))
         });
         assert_eq!(waits, expected, "{line}");
+    }
+}
+
+#[test]
+fn reads_that_show_the_time_or_a_key_of_a_read_replica_are_not_backdated() {
+    let mut state = State::empty();
+    let readers = PolicyChange::parse(&[&b"READERS"[..], b"us"], &|_| true).unwrap();
+    let policies = Policies::default().with(b"copied:", &readers).unwrap();
+    state.authority.set_policies(policies);
+    let fresh = state.fresh_expiry(HEAD.time_ms);
+    for (line, expected) in [
+        ("HGETALL h", true),
+        ("MGET a b", true),
+        ("PEXPIRETIME k", true),
+        ("TTL k", false),
+        ("PTTL k", false),
+        ("HTTL h FIELDS 1 f", false),
+        ("HPTTL h FIELDS 1 f", false),
+        ("TIME", false),
+        ("EVAL_RO script 1 k", false),
+        ("MGET a copied:b", false),
+        ("SORT_RO names GET *", false),
+    ] {
+        let is_backdated = with_words(line, |args| {
+            fresh.may_be_ignored_by(&lookup_logged(args).unwrap(), args)
+        });
+        assert_eq!(is_backdated, expected, "{line}");
     }
 }

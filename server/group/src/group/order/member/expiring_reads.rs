@@ -7,6 +7,10 @@
 //! answered it again, and its own log has an entry from after the expiry. To get one, it proposes a
 //! *time marker*: an empty proposal. While full disks leave no room for that, it goes by its log as
 //! it is.
+//!
+//! A script may use any key. *Invariant: no read finds something expired that was alive at the time
+//! of the first undecided script.* So that time only advances from read to read, on whichever
+//! member, and a read can be *backdated* to it instead of waiting for the script.
 
 use bailiwick_runtime::rare;
 use bailiwick_state_machine::state::UndecidedEntry;
@@ -91,6 +95,13 @@ impl Member {
                 .last()
                 .map_or(state.time_ms, UndecidedEntry::time_ms),
         };
+        let script = undecided.iter().find(|it| it.has_script());
+        let script_ms = script.map_or(now_ms, UndecidedEntry::time_ms);
+        // The script of a deposed leader may be older than an expiry that another member has shown.
+        let max_backdating_ms = match self.replica.takes_part() {
+            true => (self.options.resend_after_ns / 2 / 1_000_000) as i64,
+            false => 0,
+        };
         let (mut needs_marker, mut ready) = (false, Vec::new());
         self.reads.asked.retain_mut(|batch| {
             // A follower's time goes back when it adopts that of the leader.
@@ -106,15 +117,27 @@ impl Member {
                         .any(|entry| fresh.may_be_undone(&command, database, args, entry))
                 })
             };
-            let settled = Vec::from_iter(batch.proposals.extract_if(.., |it| {
+            let overdue = state.fresh_expiry(time_ms - max_backdating_ms);
+            let may_be_backdated = |request: &ProposalRequest| {
+                !request.meets(overdue.after(script_ms))
+                    && !request
+                        .has_command(|command, _, args| !fresh.may_be_ignored_by(&command, args))
+            };
+            let needs_backdating = |it: &Proposal| it.request.meets(fresh.after(script_ms));
+            let settled = batch.proposals.extract_if(.., |it| {
                 let is_unknown = it.request.meets(fresh.after(known_ms));
-                needs_marker |= is_unknown;
+                let has_safe_time = match needs_backdating(it) {
+                    true => may_be_backdated(&it.request),
+                    false => !is_unknown,
+                };
+                needs_marker |= is_unknown && !has_safe_time;
                 !it.request.meets(fresh)
-                    || is_confirmed && !is_unknown && !is_contested(&it.request)
-            }));
-            if !settled.is_empty() {
-                ready.push((settled, time_ms));
-            }
+                    || is_confirmed && has_safe_time && !is_contested(&it.request)
+            });
+            let (backdated, timely): (Vec<_>, Vec<_>) =
+                settled.partition(|it| needs_backdating(it));
+            let runs = [(backdated, script_ms), (timely, time_ms)].into_iter();
+            ready.extend(runs.filter(|(proposals, _)| !proposals.is_empty()));
             if batch.proposals.is_empty() {
                 self.replica.forget_read(batch.token);
             }
