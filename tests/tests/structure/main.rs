@@ -7,13 +7,16 @@
     reason = "a test that fails by panicking fails as it should"
 )]
 
+mod branches;
 mod circles;
 mod crates;
 mod docs;
 mod links;
 mod marks;
+mod methods;
 mod names;
 mod settings;
+mod tokens;
 mod troubleshooting;
 mod versions;
 
@@ -57,7 +60,7 @@ fn sources(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).unwrap();
     let paths = entries.map(|entry| entry.unwrap().path()).filter(|path| {
         let name = path.file_stem().unwrap().to_string_lossy();
-        !name.ends_with("tests") && !["testing", "simulation"].contains(&&*name)
+        !name.ends_with("tests") && !["testing", "simulation", "recorded"].contains(&&*name)
     });
     let inner = |path: PathBuf| match path.is_dir() {
         true => sources(&path),
