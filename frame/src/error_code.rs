@@ -202,6 +202,8 @@ pub enum KnownError {
     ClusterDisabled,
     /// `RESTORE` cannot decode its payload.
     BadDataFormat,
+    /// `RESTORE` refuses the version or checksum of its payload.
+    BadDumpFooter,
     /// A missing, wrong or unneeded password, in the words of any version of Redis.
     Authentication,
     GroupBeingDropped,
@@ -212,11 +214,22 @@ pub enum KnownError {
     NotAPeer,
     /// A node refuses a link because the caller is a copy of a running node.
     CopyOfRunningNode,
+    /// A node refuses a link because the caller belongs to another cluster.
+    OtherCluster,
+    /// A node refuses a link because the two do not share a secret.
+    OtherSecret,
+    /// A client without TLS has connected to a port for TLS.
+    TlsPort,
+    /// A group refuses a move because a reclaim of the prefix has taken the last attempt.
+    BarredAttempt,
+    NoJsonMatch,
     /// rustls has no variant for a CA certificate that is used as a node's own.
     AuthorityAsCertificate,
     /// The S3 client has no variant for a timeout.
     TimedOut,
     LuaOutOfMemory,
+    /// The same, after a script has passed it on as an error reply.
+    ScriptOutOfMemory,
     LibraryExists,
     LibraryNotFound,
 }
@@ -239,14 +252,24 @@ impl KnownError {
             Self::UpgradeAdvised => text.contains("CLUSTER UPGRADE"),
             Self::ClusterDisabled => text.contains("cluster support disabled"),
             Self::BadDataFormat => text.contains("Bad data format"),
+            Self::BadDumpFooter => text.starts_with("ERR DUMP"),
             Self::Authentication => text.contains("AUTH") || text.contains("password"),
             Self::GroupBeingDropped => text.starts_with("TRYAGAIN GROUP DROP "),
             Self::NotAPeer => text.contains("is not a peer of"),
             Self::CopyOfRunningNode => text
                 .ends_with("is already running, and this process has a copy of its data directory"),
+            Self::OtherCluster => text.contains("belong to different clusters"),
+            Self::OtherSecret => {
+                text.contains("the cluster secrets of the two nodes differ")
+                    || text.contains("the other node has a cluster secret")
+            }
+            Self::TlsPort => text.contains("This port is for TLS"),
+            Self::BarredAttempt => text.ends_with(&format!(" is at attempt {} here", u64::MAX)),
+            Self::NoJsonMatch => text == "ERR Path does not exist",
             Self::AuthorityAsCertificate => text.contains("CaUsedAsEndEntity"),
             Self::TimedOut => text.contains("timed out"),
             Self::LuaOutOfMemory => text.starts_with("not enough memory"),
+            Self::ScriptOutOfMemory => text == "ERR not enough memory",
             Self::LibraryExists => {
                 text.starts_with("ERR Library ") && text.ends_with(" already exists")
             }

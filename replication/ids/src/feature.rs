@@ -10,6 +10,22 @@ use crate::Level;
 #[derive(Clone, Copy, Debug)]
 pub struct Feature(Level);
 
+impl Level {
+    /// Whether a feature is in force at this level.
+    #[must_use]
+    #[inline]
+    pub const fn has(self, feature: Feature) -> bool {
+        self.0 >= feature.level().0
+    }
+
+    /// The opposite of [`Level::has`].
+    #[must_use]
+    #[inline]
+    pub const fn lacks(self, feature: Feature) -> bool {
+        !self.has(feature)
+    }
+}
+
 impl Feature {
     /// The first level that has it.
     #[must_use]
@@ -23,7 +39,7 @@ impl Feature {
     pub const LOG_LINEAGE: Self = Self(Level::V6);
     /// A link's handshake names the level, so a node can tell that it is behind its peer.
     pub const LINK_LEVELS: Self = Self(Level::V6);
-    /// Floods of the directory have the fields that the first release lacks.
+    /// Floods of the directory have the fields that the first level lacks.
     pub const SIGNED_RECORD_EXTENSIONS: Self = Self(Level::V6);
     /// Open prefixes.
     pub const OPEN_PREFIXES: Self = Self(Level::V6);
@@ -91,8 +107,14 @@ impl Feature {
     pub const INCARNATION_NOTICES: Self = Self(Level::V7);
     /// Readers, and the positions of entries in answers to other nodes.
     pub const READ_REPLICAS: Self = Self(Level::V7);
-    /// Rules of open prefixes, and their messages.
+    /// Rules of open prefixes.
     pub const OPEN_PREFIX_RULES: Self = Self(Level::V7);
+    /// The members of an open prefix tell each other their clocks.
+    pub const OPEN_CLOCKS: Self = Self(Level::V7);
+    /// The members of an open prefix exchange the differences of large collections.
+    pub const OPEN_DIFFERENCES: Self = Self(Level::V7);
+    /// A member of an open prefix can answer that it has lost its copy.
+    pub const OPEN_LOST_COPIES: Self = Self(Level::V7);
     /// Remote calls, and the messages about slow commands and hot keys.
     pub const REMOTE_CALLS: Self = Self(Level::V7);
     /// The cluster's level is held, flooded and raised by an operator.
@@ -157,8 +179,10 @@ impl Feature {
     pub const SENTINEL_GOSSIP: Self = Self(Level::V8);
     /// Readers get checksums and the clock offset, and search for a copy.
     pub const READER_CHECKSUMS: Self = Self(Level::V8);
-    /// The messages of open prefixes of this level.
-    pub const OPEN_PREFIX_LEVEL_8: Self = Self(Level::V8);
+    /// Messages of open prefixes carry traces.
+    pub const OPEN_TRACES: Self = Self(Level::V8);
+    /// `DELEX` with a context, in open prefixes.
+    pub const OPEN_CONTEXT_REMOVALS: Self = Self(Level::V8);
     /// Listings, limits and libraries do without groups that cannot be reached.
     pub const ISOLATED_GROUPS: Self = Self(Level::V8);
     /// A leader calls the roll of the nodes that have waiters.

@@ -5,11 +5,9 @@
 //! previous level does not know (a kind of message, an entry of the log) is only written for nodes
 //! that understand it. An entry begins with a byte that is its level.
 //!
-//! [`Feature`] lists what each level has added.
+//! [`Feature`](crate::Feature) lists what each level has added.
 
 use std::fmt;
-
-use crate::Feature;
 
 /// A level of understanding; each level includes those below.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -28,23 +26,9 @@ impl Level {
     pub const V9: Level = Level(9);
     /// The lowest level, which is assumed of anything whose level is not known.
     pub const FIRST: Level = Level::V5;
-    /// The level of this build. A rule names a [`Feature`], never this level, or it would change for
+    /// The level of this build. A rule names a `Feature`, never this level, or it would change for
     /// old logs and old nodes with the next one.
     pub const CURRENT: Level = Level::V9;
-
-    /// Whether a feature is in force at this level.
-    #[must_use]
-    #[inline]
-    pub const fn has(self, feature: Feature) -> bool {
-        self.0 >= feature.level().0
-    }
-
-    /// The opposite of [`Level::has`].
-    #[must_use]
-    #[inline]
-    pub const fn lacks(self, feature: Feature) -> bool {
-        !self.has(feature)
-    }
 
     /// Whether this build has features that this level lacks.
     #[must_use]

@@ -75,7 +75,7 @@ impl Replica {
 
     /// Tells a member what this node knows of its log, in case it has forgotten it.
     pub(super) fn remind(&mut self, node: NodeId) {
-        if self.level_of(node).lacks(Feature::LOG_LINEAGE) || self.number_of(node).is_none() {
+        if !self.knows(node, Feature::LOG_LINEAGE) || self.number_of(node).is_none() {
             return;
         }
         let Some(peer) = self.peers.get(&node) else {
@@ -134,9 +134,9 @@ impl Replica {
         // A second answer with entries must not be requested while the first is on its way.
         let turns = 1 + self.longest_round_trip_ns() / (ASK_TICKS * self.options.timing.tick_ns);
         let wants_entries = (self.ticks / ASK_TICKS).is_multiple_of(turns);
-        // Members of the released build do not know the question.
+        // Older members do not know the question.
         let others = self.others().into_iter();
-        let askable = others.filter(|node| self.level_of(*node).has(Feature::LOG_LINEAGE));
+        let askable = others.filter(|node| self.knows(*node, Feature::LOG_LINEAGE));
         for node in askable.collect::<Vec<_>>() {
             // Only one member has to send entries.
             let behind = if source == Some(node) && wants_entries {

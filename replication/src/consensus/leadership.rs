@@ -164,8 +164,7 @@ impl Replica {
             .options
             .timing
             .long_lease_for(self.round_trip_ns(node))?;
-        (self.allows_long_leases && self.level_of(node).has(Feature::LONG_LEASES))
-            .then_some(length_ns)
+        (self.allows_long_leases && self.knows(node, Feature::LONG_LEASES)).then_some(length_ns)
     }
 
     /// Asks the leader for a higher ballot. A node that durably promised a ballot above the

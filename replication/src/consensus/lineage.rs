@@ -27,7 +27,7 @@
 //!
 //! If disks forget nothing, these checks never find anything: they verify the safety of consensus.
 //!
-//! Members of the released level send no marks, and are trusted.
+//! Members without `Feature::LOG_LINEAGE` send no marks, and are trusted.
 
 use std::collections::BTreeMap;
 
@@ -144,7 +144,7 @@ impl Replica {
 
     /// The marks to send with a promise to another member.
     pub(super) fn marks_for(&self, to: NodeId, promise: &Promise<LogSlot>) -> Marks {
-        if self.level_of(to).lacks(Feature::LOG_LINEAGE) {
+        if !self.knows(to, Feature::LOG_LINEAGE) {
             return Marks::default();
         }
         let (index, _) = self
@@ -317,7 +317,7 @@ impl Replica {
 
     /// Tells a member that the log that counts does not contain its decided entries.
     fn reject(&mut self, node: NodeId, index: u64, mark: Mark, round: Ballot) {
-        if self.level_of(node).has(Feature::LOG_LINEAGE) {
+        if self.knows(node, Feature::LOG_LINEAGE) {
             let index = LogIndex(index);
             let message = Message::Contradicted { round, index, mark };
             self.push(node, Class::Ordered, &message);
@@ -346,7 +346,7 @@ impl Replica {
     /// The origin of this log, for a node that fetches behind an entry.
     pub(super) fn origin(&self, to: NodeId, index: u64) -> Option<Origin> {
         let log = self.log.lock();
-        (self.level_of(to).has(Feature::LOG_LINEAGE)).then(|| Origin {
+        self.knows(to, Feature::LOG_LINEAGE).then(|| Origin {
             round: log.lineage(),
             mark: log.mark_at(index),
         })

@@ -42,8 +42,8 @@ pub struct Meta {
     pub(crate) decided: u64,
     pub(crate) trimmed: u64,
     pub(crate) end: u64,
-    /// True if the record has the fields below. The released build cannot read them, and a node may
-    /// go back to that build while the group has members that run it.
+    /// True if the record has the fields below. A build of the first level cannot read them, and a
+    /// node may go back to it while the group has members that run it.
     pub(crate) has_marks: bool,
     /// Mark of the entry at `trimmed`.
     pub(crate) trimmed_mark: Mark,

@@ -177,7 +177,7 @@ impl Replica {
             CrateMessage::SequencePaxos(PaxosMessage {
                 msg: PaxosMsg::Prepare(prepare),
                 ..
-            }) if self.level_of(to).has(Feature::LOG_LINEAGE) => Marks {
+            }) if self.knows(to, Feature::LOG_LINEAGE) => Marks {
                 own: self.log.lock().mark_at(prepare.decided_idx as u64),
                 ..Marks::default()
             },

@@ -79,7 +79,7 @@ impl Replica {
         }
         let linked = self.linked_members();
         for node in &linked {
-            if self.level_of(*node).has(Feature::QUIET_GROUPS) {
+            if self.knows(*node, Feature::QUIET_GROUPS) {
                 self.push(*node, Class::Urgent, &Message::Wake);
             }
         }
@@ -155,7 +155,7 @@ impl Replica {
         };
         let (linked, majority, end) = (self.linked_members(), self.majority(), self.end());
         let is_ready = |node: &NodeId| {
-            self.level_of(*node).has(Feature::QUIET_GROUPS)
+            self.knows(*node, Feature::QUIET_GROUPS)
                 && self.status_of(*node).is_some_and(|(it, _)| {
                     (it.applied, it.durable) == (end, end) && !it.is_idle && !it.is_full
                 })

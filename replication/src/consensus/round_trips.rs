@@ -39,7 +39,7 @@ impl Replica {
 
     /// The number of bytes to request ahead from a node; 0 if it is near, or below level 8.
     pub fn window_bytes(&self, source: NodeId) -> usize {
-        if self.level_of(source).lacks(Feature::LONG_LEASES) {
+        if !self.knows(source, Feature::LONG_LEASES) {
             return 0;
         }
         window_for(self.round_trip_ns(source))

@@ -88,7 +88,7 @@ impl Replica {
             let index = self.status.checkpoint.max(LogIndex(trimmed));
             let origin = self
                 .origin(to, index.0)
-                .filter(|_| self.level_of(to).has(Feature::FETCH_ORIGINS));
+                .filter(|_| self.knows(to, Feature::FETCH_ORIGINS));
             self.push(
                 to,
                 Class::Bulk,

@@ -20,7 +20,7 @@ use super::message::{Message, Status};
 use super::thrift::HeldMessages;
 use super::{RETRY_TICKS, Replica};
 use crate::link::Class;
-use crate::{Level, NodeId};
+use crate::{Feature, Level, NodeId};
 
 /// Number of bits that count the sessions since the last start; the incarnation, which may be a
 /// time in milliseconds, is stored above them.
@@ -114,7 +114,7 @@ impl Replica {
         self.reads.ask_again();
     }
 
-    /// The lowest level among the members, as far as it is known; the released level if one of them
+    /// The lowest level among the members, as far as it is known; the first level if one of them
     /// has never been linked.
     #[must_use]
     pub fn lowest_level(&self) -> Level {
@@ -144,6 +144,12 @@ impl Replica {
     #[must_use]
     pub fn level_of(&self, node: NodeId) -> Level {
         self.levels.get(&node).copied().unwrap_or(Level::FIRST)
+    }
+
+    /// Whether [`Replica::level_of`] a node has a feature.
+    #[must_use]
+    pub fn knows(&self, node: NodeId, feature: Feature) -> bool {
+        self.level_of(node).has(feature)
     }
 
     /// Begins a new session with another member.

@@ -29,14 +29,6 @@ use crate::{ConfigurationId, Level, NodeId, Version};
 /// Additional time for the steps of a handshake after the first, which take several round trips.
 const SECURING_TIME: Duration = Duration::from_secs(4);
 
-const CLUSTERS_DIFFER: &str = "belong to different clusters";
-
-/// Whether a link's last error says that the other node is one of another cluster.
-#[must_use]
-pub fn is_refused_for_cluster(error: &str) -> bool {
-    error.contains(CLUSTERS_DIFFER)
-}
-
 /// A request of another thread.
 enum Request {
     Cut(NodeId, Ended),
@@ -302,8 +294,8 @@ impl Hub {
         let judge = || {
             if hello.cluster != self.hello.cluster {
                 return Err(format!(
-                    "nodes {} and {} {CLUSTERS_DIFFER}: compare the name of the cluster in their \
-                     cluster files",
+                    "nodes {} and {} belong to different clusters: compare the name of the \
+                     cluster in their cluster files",
                     hello.node.0, self.hello.node.0
                 ));
             }

@@ -77,11 +77,10 @@ pub use certificates::Certificates;
 pub use duplicates::is_refused_as_copy;
 pub use gate::{Gate, GateRules, PasswordDigest, ProofDemand};
 use hub::Hub;
-pub use hub::is_refused_for_cluster;
 pub use key::KEY_BYTES;
 pub use payload::SplitPayload;
 pub use policy::{PeerEncryption, Protection};
-pub use secrets::{Secrets, SharedSecrets, is_refused_for_secret};
+pub use secrets::{Secrets, SharedSecrets};
 pub use status::{Cuts, LinkState, LinkStatus, Traffic};
 pub use types::{Class, Frame, Hello, LinkConfig, LinkEvents, LinkLimits, LinkSecurity, Peer};
 

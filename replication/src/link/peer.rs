@@ -167,7 +167,7 @@ impl PeerLink {
         (has(Slot::In) || has(Slot::Out)).then_some(state.protection)
     }
 
-    /// Whether the peer ran a build of an earlier level when it was last linked.
+    /// Whether the peer ran a build without [`Feature::LINK_LEVELS`] when it was last linked.
     pub(super) fn is_outdated(&self) -> bool {
         self.state
             .lock()

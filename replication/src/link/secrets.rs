@@ -14,12 +14,6 @@ pub(super) const SECRETS_DIFFER: &str =
 pub(super) const SECRET_IS_MISSING: &str =
     "the other node has a cluster secret, or the handshake was changed on its way";
 
-/// Whether a link's last error says that the two nodes do not share a secret.
-#[must_use]
-pub fn is_refused_for_secret(error: &str) -> bool {
-    error.contains(SECRETS_DIFFER) || error.contains(SECRET_IS_MISSING)
-}
-
 /// The secrets of a node at one time.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secrets {

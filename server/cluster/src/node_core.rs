@@ -154,6 +154,12 @@ impl NodeCore {
         linked.min(self.upgrade.level.get())
     }
 
+    /// Whether the [lasting level](Self::lasting_level) has a feature.
+    #[must_use]
+    pub fn has(&self, feature: Feature) -> bool {
+        self.lasting_level().has(feature)
+    }
+
     /// Whether the [lasting level](Self::lasting_level) is too low for a feature.
     ///
     /// # Errors

@@ -31,10 +31,7 @@ pub fn await_rules_and_records(node: &NodeCore, adds_rule: bool) {
     // Below level 7 there are no rules, and no node to confirm that.
     let lacks_rules = || {
         node.policies.unconfirmed_since().is_some_and(is_recent)
-            && cluster_node
-                .host()
-                .lowest_level()
-                .has(Feature::PREFIX_POLICIES)
+            && cluster_node.host().all_know(Feature::PREFIX_POLICIES)
     };
     let has_rules = || adds_rule || Within::all(&node.policies()).next().is_some();
     wait_while(node, || {

@@ -26,7 +26,7 @@ pub fn in_force(node: &NodeCore) -> usize {
 /// # Errors
 /// An upgrade is not finished, or the root group does not take the number.
 pub fn raise(node: &NodeCore, databases: usize) -> Result<(), Failure> {
-    if node.lasting_level().lacks(Feature::GROWING_DATABASES) {
+    if !node.has(Feature::GROWING_DATABASES) {
         return Err(Failure::Refused(format!(
             "ERR adding databases needs level 8; {FINISH_UPGRADE}"
         )));
@@ -49,7 +49,7 @@ pub fn raise(node: &NodeCore, databases: usize) -> Result<(), Failure> {
 
 /// Raises the number in one group, if it is lower there. Blocks.
 pub(crate) fn align(node: &NodeCore, group: GroupId, databases: usize) -> Result<(), Failure> {
-    if node.lasting_level().lacks(Feature::GROWING_DATABASES) {
+    if !node.has(Feature::GROWING_DATABASES) {
         return Ok(());
     }
     match internal_request::run(node, group, &[b"_DATABASES"])? {

@@ -252,7 +252,7 @@ fn post(node: &NodeCore, report: &[u8]) -> Option<BoardAnswer> {
     };
     let members = cluster_node.members_to_ask(ROOT_GROUP).into_iter();
     let of_root = members.filter_map(ask).find(|it| it.is_from_root);
-    if of_root.is_some() || node.lasting_level().lacks(Feature::ISOLATED_GROUPS) {
+    if of_root.is_some() || !node.has(Feature::ISOLATED_GROUPS) {
         return of_root;
     }
     rare::mark("limit-report-sent-to-substitute");
@@ -272,7 +272,7 @@ fn divide(node: &NodeCore, exchange: &Mutex<UseExchange>) {
         let until = Instant::now() + DIVIDE_EVERY;
         groups.values().for_each(|group| count_keys(group, until));
         let (id, now_ns, mut uses) = (own_id(node), boot_ns(), LimitUses::default());
-        let hears_relocations = node.lasting_level().has(Feature::LIMIT_RELOCATIONS);
+        let hears_relocations = node.has(Feature::LIMIT_RELOCATIONS);
         seen.retain(|id, _| groups.contains_key(id));
         for (id, group) in groups.iter() {
             let (seen, leads) = (seen.entry(*id).or_default(), group.standing().leads());

@@ -29,7 +29,7 @@ const UNLISTED: CommandError = CommandError::text(
 /// The error of the first group that does not take them; others may have.
 pub fn set(node: &NodeCore, pairs: &[(&'static str, i64)]) -> Result<(), CommandError> {
     let mut pairs = pairs.to_vec();
-    if node.lasting_level().lacks(Feature::EXTENDED_THRESHOLDS) {
+    if !node.has(Feature::EXTENDED_THRESHOLDS) {
         // Until then the extended settings have their defaults in all groups.
         for pair in pairs.extract_if(.., |(name, _)| Thresholds::is_extended(name)) {
             if !Thresholds::DEFAULT.iter().any(|default| default == pair) {

@@ -260,7 +260,7 @@ pub fn watch_alone(node: &Arc<NodeCore>) {
     let core = node.clone();
     let mut watch = UpgradeWatch::default();
     let thread = Task::new("upgrade").spawn_early(Wait::unlimited(), move || {
-        if watch.raised_to == Some(Level::CURRENT)
+        if watch.raised_to.is_some_and(|it| !it.is_outdated())
             || core.place().is_some()
             || core.attention.has(Condition::Closing)
         {

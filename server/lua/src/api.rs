@@ -30,8 +30,8 @@ const LEVELS: [&str; 4] = ["LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNIN
 
 /// The Redis version that scripts see, which is the one reported to clients.
 const VERSION: (&str, i64) = ("8.4.0", 0x0008_0400);
-/// The one that they see in entries of the released level.
-const RELEASED_VERSION: (&str, i64) = ("7.2.5", 0x0007_0205);
+/// The one that they see without `Feature::SCRIPT_API_7_2`.
+const FIRST_VERSION: (&str, i64) = ("7.2.5", 0x0007_0205);
 
 /// The Valkey version whose names scripts find.
 const VALKEY_VERSION: (&str, i64) = ("9.0.0", 0x0009_0000);
@@ -126,7 +126,7 @@ fn redis(lua: &Lua, level: Level, functions: &[&[(&str, ApiFunction)]]) -> mlua:
     let (text, number) = if level.has(Feature::SCRIPT_API_7_2) {
         VERSION
     } else {
-        RELEASED_VERSION
+        FIRST_VERSION
     };
     table.raw_set("REDIS_VERSION", text)?;
     table.raw_set("REDIS_VERSION_NUM", number)?;

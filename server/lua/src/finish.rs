@@ -49,7 +49,7 @@ pub(super) fn raised(problem: &Value) -> mlua::Result<Finish> {
         Value::String(text) => text.to_string_lossy(),
         _ => "ERR unknown error".to_owned(),
     };
-    if text == "ERR not enough memory" {
+    if KnownError::ScriptOutOfMemory.matches(&text) {
         return Ok(Finish::OutOfMemory);
     }
     let source = table.raw_get::<Option<mlua::String>>("source")?;

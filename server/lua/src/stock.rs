@@ -152,7 +152,7 @@ pub(super) unsafe fn pass_on(state: *mut lua_State, upvalue: c_int) -> c_int {
     }
 }
 
-/// `find` of the released level.
+/// `find` in entries of the first level.
 pub(super) unsafe extern "C-unwind" fn find(state: *mut lua_State) -> c_int {
     // SAFETY: as `matching`.
     unsafe {
@@ -164,7 +164,7 @@ pub(super) unsafe extern "C-unwind" fn find(state: *mut lua_State) -> c_int {
     }
 }
 
-/// `match`, `gmatch` and `gsub` of the released level.
+/// `match`, `gmatch` and `gsub` in entries of the first level.
 pub(super) unsafe extern "C-unwind" fn matching(state: *mut lua_State) -> c_int {
     // SAFETY: upvalue 1 is the function that is replaced.
     unsafe {

@@ -167,18 +167,6 @@ impl Options {
     }
 }
 
-/// The link to another node, with the level of its build.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Link {
-    #[default]
-    Down,
-    Level6,
-    Level7,
-    Level8,
-    /// Or a later one.
-    Level9,
-}
-
 /// The clocks of a node.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Now {

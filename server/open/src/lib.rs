@@ -38,7 +38,7 @@ mod wire;
 
 pub use archive::{Archive, ArchivedKey};
 pub use commands::{check_step, command_names};
-pub use config::{Config, Conflicts, Link, MAX_COPIES, Member, NodeId, Now, Options};
+pub use config::{Config, Conflicts, MAX_COPIES, Member, NodeId, Now, Options};
 pub use engine::{Engine, Listing};
 pub use export::{ExportHashes, ExportedKey};
 pub use failure::{Failure, Reply};

@@ -3,7 +3,9 @@
 //! A message is its type, the number of the exchange that it belongs to, and a body. The module of
 //! the engine that sends a type also reads its body.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+
+use bailiwick_ids::{Feature, Level};
 
 use crc32c::crc32c;
 
@@ -129,8 +131,8 @@ pub(crate) struct Outbox {
     /// For each node, the lowest generation whose versions are accepted.
     pub fences: BTreeMap<NodeId, u64>,
     pub closed: Vec<(NodeId, Vec<u8>)>,
-    /// The nodes whose last link had level 8 or a later one.
-    pub level_8_nodes: BTreeSet<NodeId>,
+    /// The level of each node, as of its last link.
+    pub levels: BTreeMap<NodeId, Level>,
     /// The span that the next messages belong to.
     pub trace: Option<TraceContext>,
     /// The buffers keep their capacity from frame to frame.
@@ -150,7 +152,12 @@ impl Outbox {
                 &[header.sequence, header.epoch, header.generation, fence],
             );
         }
-        if let Some(trace) = self.trace.filter(|_| self.level_8_nodes.contains(&to)) {
+        if let Some(trace) = self.trace
+            && self
+                .levels
+                .get(&to)
+                .is_some_and(|it| it.has(Feature::OPEN_TRACES))
+        {
             frame.push(Message::Traced as u8);
             put_varint(frame, trace.span_id.get());
             put_bytes(frame, &trace.trace_id);

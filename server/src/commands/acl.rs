@@ -11,8 +11,8 @@ use bailiwick_services::acl::{self, UserChange};
 use bailiwick_settings::clock;
 use bailiwick_state_machine::acl::{DEFAULT_USER, Denied, Reason};
 use bailiwick_state_machine::commands::{
-    CommandError, CommandRef, FINISH_UPGRADE, NodeCommand, all, categories_of, category_names,
-    is_option, lookup, names_new_command,
+    CommandError, FINISH_UPGRADE, NodeCommand, all, categories_of, category_names, is_option,
+    lookup, names_new_command,
 };
 
 use super::{Flow, NodeContext, NodeOutcome};
@@ -188,11 +188,11 @@ fn dry_run(context: &mut NodeContext<'_>) -> NodeOutcome {
         CommandError::composed(format!("ERR User '{}' not found", shown(args.arg(2))))
     })?;
     let request = args.from(3);
-    let command: CommandRef = lookup(request).map_err(|error| match error.to_string() {
-        text if KnownError::UnknownName.matches(&text) => {
+    let command = lookup(request).map_err(|error| match error.is(KnownError::UnknownName) {
+        true => {
             CommandError::composed(format!("ERR Command '{}' not found", shown(request.arg(0))))
         }
-        _ => error,
+        false => error,
     })?;
     let name = &user.name;
     let text = match user.denies(command, request) {

@@ -179,31 +179,12 @@ pub(super) fn allocator_stats(context: &mut NodeContext<'_>) -> NodeOutcome {
 
 /// Returns the bytes that the allocator holds from the system.
 pub(super) fn committed_bytes() -> u64 {
-    let mut figures = [0usize; 8];
-    let [
-        elapsed,
-        user,
-        system,
-        resident,
-        peak_resident,
-        committed,
-        peak_committed,
-        faults,
-    ] = figures.each_mut();
-    // SAFETY: each pointer is good for a write.
+    let (mut bytes, none) = (0, std::ptr::null_mut());
+    // SAFETY: it skips null pointers, and the other one is good for a write.
     unsafe {
-        libmimalloc_sys::mi_process_info(
-            elapsed,
-            user,
-            system,
-            resident,
-            peak_resident,
-            committed,
-            peak_committed,
-            faults,
-        );
+        libmimalloc_sys::mi_process_info(none, none, none, none, none, &raw mut bytes, none, none);
     }
-    figures[5] as u64
+    bytes as u64
 }
 
 #[cfg(test)]

@@ -62,7 +62,7 @@ fn answer(node: &Node, request: RemoteRequest, out: &mut Encoder<'_>) -> Outcome
         RemoteRequest::Limits(report) => {
             let now_ns = bailiwick_group::group::clock::boot_ns();
             let leads = member_of(ROOT_GROUP).is_some_and(|root| root.standing().leads());
-            if (leads || node.core.lasting_level().has(Feature::ISOLATED_GROUPS))
+            if (leads || node.core.has(Feature::ISOLATED_GROUPS))
                 && let Some(answer) = node.core.limits.board.lock().post(&report, now_ns)
             {
                 // The array tells the answer of a substitute from that of the leader.

@@ -1,7 +1,7 @@
 //! The commands of one request, and which commands HTTP can carry.
 
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf, put_request};
-use bailiwick_state_machine::commands::{Flag, Handler, NodeCommand, lookup};
+use bailiwick_state_machine::commands::{Flag, Group, Handler, NodeCommand, lookup};
 
 use super::json::{self, Elements, Strings};
 use super::response::HttpError;
@@ -110,14 +110,15 @@ impl CommandBatch {
                     let text = format!("ERR '{name}' cannot be used like this over HTTP; {advice}");
                     return Err(HttpError::bad_request(text));
                 }
-                self.changes_session |= command.parent == "client"
-                    || matches!(
-                        which,
-                        C::Select | C::Readonly | C::RouteMode | C::RouteAtomic | C::Debug
-                    );
+                self.changes_session |= match which {
+                    C::Readonly | C::RouteMode | C::RouteAtomic | C::Debug => true,
+                    C::Ping | C::Echo => false,
+                    _ => command.group == Group::Connection,
+                };
+                self.may_block |= matches!(which, C::Wait | C::Waitaof);
             }
             self.has_write |= command.is_write();
-            self.may_block |= command.has(Flag::Blocking) || command.name.starts_with("wait");
+            self.may_block |= command.has(Flag::Blocking);
         }
         self.count += 1;
         Ok(())

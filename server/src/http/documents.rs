@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use bailiwick_directory::text_file;
-use bailiwick_frame::ReplyRef;
-use bailiwick_json::{JsonError, Path};
+use bailiwick_frame::{KnownError, ReplyRef};
+use bailiwick_json::Path;
 use bailiwick_state_machine::acl::User;
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
@@ -114,8 +114,8 @@ impl DocumentResource<'_> {
 
     /// The text in the reply of JSON.GET, if the path has a match.
     fn found(&self, reply: &Bytes) -> Result<Option<Bytes>, HttpError> {
-        if ReplyRef::error(reply).is_some_and(|it| it == JsonError::NoMatch.to_string().as_bytes())
-        {
+        let error = ReplyRef::error(reply).map(String::from_utf8_lossy);
+        if error.is_some_and(|it| KnownError::NoJsonMatch.matches(&it)) {
             return Ok(None);
         }
         Ok(value_of(reply)?.filter(|it| Path::is_legacy(&self.path) || it != "[]"))

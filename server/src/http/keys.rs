@@ -145,8 +145,8 @@ impl KeyResource<'_> {
 /// Returns the parameter `ttl`. Others are refused: a misspelt one would keep a key for ever.
 fn ttl_parameter(request: &HttpRequest) -> Result<Option<Vec<u8>>, HttpError> {
     let mut ttl = None;
-    for (name, value) in query(request) {
-        match &*name {
+    for (parameter, value) in query(request) {
+        match &*parameter {
             TOKEN_PARAMETER => {}
             b"ttl" if request.method() == Method::PUT => ttl = Some(value.unwrap_or_default()),
             _ => {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use bailiwick_frame::{Args, Encoder, Protocol, ReplyRef, RequestBuf};
 use bailiwick_state_machine::acl::User;
-use bailiwick_state_machine::commands::{Flag, lookup};
+use bailiwick_state_machine::commands::NodeCommand::{Echo, Info, Ping, Time};
+use bailiwick_state_machine::commands::{Flag, Handler, lookup};
 use hyper::{Method, StatusCode};
 
 use super::auth::Login;
@@ -199,7 +200,7 @@ fn lacks_value(words: &[Vec<u8>], in_path: usize) -> bool {
 fn only_reads(args: Args<'_>) -> bool {
     lookup(args).ok().is_none_or(|command| {
         let reads_keys = command.has(Flag::Readonly) && !command.runs_script();
-        reads_keys || matches!(&*command.full_name(), "ping" | "echo" | "info" | "time")
+        reads_keys || matches!(command.handler, Handler::Node(Ping | Echo | Info | Time))
     })
 }
 

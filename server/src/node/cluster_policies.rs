@@ -21,7 +21,7 @@ static KIND: TableKind = TableKind {
     task: "policies-file",
     file: "POLICIES",
     service: Service::Policies,
-    level: Feature::PREFIX_POLICIES.level(),
+    feature: Feature::PREFIX_POLICIES,
     command: b"_SETPOLICIES",
     of_root: |state| state.authority.policies().table(),
 };

@@ -23,7 +23,7 @@ static KIND: TableKind = TableKind {
     task: "settings-file",
     file: "SETTINGS",
     service: Service::Settings,
-    level: Feature::CLUSTER_SETTINGS.level(),
+    feature: Feature::CLUSTER_SETTINGS,
     command: b"_SETCONFIG",
     of_root: |state| &state.settings,
 };

@@ -47,11 +47,7 @@ fn was_inert(name: &str) -> bool {
 }
 
 fn awaits_upgrade(node: &Node, name: &str) -> bool {
-    Thresholds::is_extended(name)
-        && node
-            .core
-            .lasting_level()
-            .lacks(Feature::EXTENDED_THRESHOLDS)
+    Thresholds::is_extended(name) && !node.core.has(Feature::EXTENDED_THRESHOLDS)
 }
 
 /// Updates the node's settings with the thresholds that are in force, as far as the node knows them
@@ -127,11 +123,7 @@ pub fn are_matched(patterns: Args<'_>) -> bool {
 
 /// Puts the thresholds of a group into the settings, and returns them as they are shown.
 fn note(node: &Node, mut thresholds: Thresholds) -> Thresholds {
-    if node
-        .core
-        .lasting_level()
-        .lacks(Feature::EXTENDED_THRESHOLDS)
-    {
+    if !node.core.has(Feature::EXTENDED_THRESHOLDS) {
         // These wait for the upgrade, and CONFIG REWRITE must not replace them with the defaults.
         for (name, value) in node.settings.load().encodings.given() {
             if Thresholds::is_extended(name) {

@@ -71,10 +71,10 @@ impl ClusterView {
         serving.map(|it| it.id()).collect()
     }
 
-    pub(super) fn has_level_8(&self) -> bool {
+    pub(super) fn has_series(&self) -> bool {
         self.node
             .upgrade()
-            .is_some_and(|it| it.lasting_level().has(Feature::ORDERED_MESSAGES))
+            .is_some_and(|it| it.has(Feature::ORDERED_MESSAGES))
     }
 
     pub(super) fn me(&self) -> NodeId {

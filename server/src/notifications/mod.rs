@@ -226,7 +226,7 @@ impl ExchangeObserver for Notifications {
     fn has_series(&self) -> bool {
         self.cluster_peers
             .get()
-            .is_some_and(ClusterView::has_level_8)
+            .is_some_and(ClusterView::has_series)
     }
 
     fn shows_standalone(&self) -> bool {

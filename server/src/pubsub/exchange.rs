@@ -96,7 +96,8 @@ struct ExchangeState {
 #[derive(Default)]
 struct Peer {
     session: u64,
-    has_level_8: bool,
+    /// It has [`Feature::ORDERED_MESSAGES`](bailiwick_replication::Feature::ORDERED_MESSAGES).
+    has_series: bool,
     /// The version of this node's interest that the peer has reported.
     heard: u64,
     /// The last version that it did not report in time.

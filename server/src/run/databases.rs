@@ -40,7 +40,7 @@ pub(super) fn apply_then(node: &Arc<Node>, open: fn(&Node)) {
         while is_short(&waiting) && wait.again() {}
         open(&waiting);
     };
-    let waits = is_short(node) && node.core.lasting_level().has(Feature::GROWING_DATABASES);
+    let waits = is_short(node) && node.core.has(Feature::GROWING_DATABASES);
     if !waits || threads::spawn("databases", wait).is_err() {
         open(node);
     }

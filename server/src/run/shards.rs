@@ -48,12 +48,12 @@ pub(super) fn has_founded(own: &NodeEntry, cluster: &str) -> bool {
 
 /// Refuses data that an older version may still have to read.
 pub(super) fn check_level(core: &NodeCore) -> Result<(), JoinError> {
-    match core.lasting_level().lacks(Feature::SPREAD_PREFIXES) {
-        true => Err(JoinError::refused(
+    match core.has(Feature::SPREAD_PREFIXES) {
+        true => Ok(()),
+        false => Err(JoinError::refused(
             "shards: the upgrade of this data directory is not finished; start with shards 1, run \
              CLUSTER UPGRADE FINISH, and start again",
         )),
-        false => Ok(()),
     }
 }
 

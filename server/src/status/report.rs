@@ -7,9 +7,10 @@ use std::sync::atomic::Ordering;
 
 use bailiwick_authority::authority::Placement;
 use bailiwick_directory::cluster_file::NodeEntry;
+use bailiwick_frame::KnownError;
 use bailiwick_group::group::{Group, MemberDescription, ROOT_GROUP};
 use bailiwick_keyspace::slot_range::prefix_of;
-use bailiwick_replication::link::{LinkState, is_refused_for_cluster, is_refused_for_secret};
+use bailiwick_replication::link::LinkState;
 use bailiwick_replication::{Feature, GroupId};
 use bailiwick_services::backup::BackupReport;
 use bailiwick_settings::config::{EvictionPolicy, Storage};
@@ -294,8 +295,8 @@ pub(super) fn of(node: &Node) -> NodeReport {
             .flat_map(|host| host.link_status())
             .filter_map(|link| Some((link.node.0, link.address_error?)))
             .collect(),
-        refused_for_secret: refused_peers(node, is_refused_for_secret),
-        of_other_clusters: refused_peers(node, is_refused_for_cluster),
+        refused_for_secret: refused_peers(node, KnownError::OtherSecret),
+        of_other_clusters: refused_peers(node, KnownError::OtherCluster),
         has_certificate_of: other_owner_of_certificate(node),
         certificate_mismatch: CertificateMismatch::of(node),
         expiring_certificates: (node.certificate_expiries().into_iter())
@@ -339,13 +340,13 @@ fn other_owner_of_certificate(node: &Node) -> Option<u64> {
     alike.filter(is_named).map(|it| it.id.0).next()
 }
 
-fn refused_peers(node: &Node, is_reason: fn(&str) -> bool) -> Vec<u64> {
+fn refused_peers(node: &Node, reason: KnownError) -> Vec<u64> {
     let links = node.core.host().map(|host| host.link_status());
     let down = links
         .into_iter()
         .flatten()
         .filter(|it| it.state != LinkState::Up);
-    let refused = down.filter(|it| it.last_error.as_deref().is_some_and(is_reason));
+    let refused = down.filter(|it| it.last_error.as_ref().is_some_and(|it| reason.matches(it)));
     refused.map(|it| it.node.0).collect()
 }
 

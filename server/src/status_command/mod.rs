@@ -2,7 +2,7 @@
 //!
 //! **Invariant: nothing that a node sends reaches the terminal as a control character.**
 
-mod released;
+mod from_gossip;
 mod screen;
 mod table;
 
@@ -68,7 +68,7 @@ fn ask(node: &mut NodeClient, address: &str) -> Result<String, NodeError> {
     match node.call(&[b"CLUSTER", b"STATUS"])? {
         Resp2Frame::BulkString(json) => Ok(String::from_utf8_lossy(&json).into_owned()),
         Resp2Frame::Error(reply) if KnownError::UnknownSubcommand.matches(&reply) => {
-            Ok(released::ask(node, address)?.to_json())
+            Ok(from_gossip::ask(node, address)?.to_json())
         }
         Resp2Frame::Error(reply) if ErrorCode::of(&reply) == ErrorCode::NoPerm => {
             let advice = "allow it with ACL SETUSER name +cluster|status, or choose another --user";

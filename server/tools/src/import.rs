@@ -15,6 +15,7 @@ use bailiwick_frame::{ErrorCode, KnownError};
 use bailiwick_keyspace::rdb::file::{FileError, Item};
 use bailiwick_keyspace::rdb::newer::{Converted, keep};
 use bailiwick_keyspace::rdb::{self, Malformed};
+use bailiwick_replication::{Feature, Level};
 use bailiwick_services::node_client::{NodeClient, Requests};
 use bailiwick_services::rdb_input::{Source, SourceError};
 use bailiwick_services::rdb_input::{loss_of, shown_key};
@@ -194,7 +195,8 @@ impl Import<'_> {
             return Ok(());
         }
         if self.skips_producers.is_none() && rdb::has_producers(kind, value) {
-            self.skips_producers = Some(self.target_level()? < Some(8));
+            let level = self.target_level()?.map_or(Level::FIRST, Level);
+            self.skips_producers = Some(level.lacks(Feature::STREAM_PRODUCERS));
         }
         let Some(mut dump) = self.kept(key, kind, value, offset) else {
             return Ok(());

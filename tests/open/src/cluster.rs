@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use bailiwick_frame::{Protocol, RequestBuf};
-use bailiwick_open::{Config, Conflicts, Engine, Link, Member, Options};
+use bailiwick_ids::Level;
+use bailiwick_open::{Config, Conflicts, Engine, Member, Options};
 use bailiwick_state_machine::commands::{CommandError, lookup};
 use fastrand::Rng;
 
@@ -190,7 +191,7 @@ impl Cluster {
     }
 
     /// Sets the level of all links of a node.
-    pub fn set_level(&mut self, node: usize, level: Link) {
+    pub fn set_level(&mut self, node: usize, level: Level) {
         self.nodes[node].level = level;
     }
 
@@ -311,9 +312,9 @@ impl Cluster {
         for peer in 0..self.nodes.len() {
             let is_cut = (self.cuts[node] >> peer | self.cuts[peer] >> node) & 1 == 1;
             let link = if is_cut || self.nodes[peer].engine.is_none() {
-                Link::Down
+                None
             } else {
-                self.nodes[node].level.min(self.nodes[peer].level)
+                Some(self.nodes[node].level.min(self.nodes[peer].level))
             };
             if peer != node && !self.happens(self.weather.lag) {
                 self.engine(node).set_link(peer as u64, link);

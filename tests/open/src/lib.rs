@@ -13,7 +13,7 @@ mod faults;
 mod node;
 mod oracle;
 
-use bailiwick_open::Link;
+use bailiwick_ids::Level;
 pub use bailiwick_open::injected_bug::Bug;
 use bailiwick_open::injected_bug::inject;
 pub use cluster::{Cluster, config};
@@ -57,7 +57,7 @@ fn run_storms(seed: u64) -> Result<u64, String> {
     if steps_clocks {
         faults.allow_clock_steps(&mut cluster);
     } else if cluster.happens(15) {
-        cluster.set_level(1, Link::Level6);
+        cluster.set_level(1, Level::V6);
     }
     let mut outcome = || {
         for storm in 1..=STORMS {

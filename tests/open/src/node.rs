@@ -1,6 +1,7 @@
 //! A simulated node: an engine, a clock and a disk.
 
-use bailiwick_open::{Config, Engine, Link, Now, Options};
+use bailiwick_ids::Level;
+use bailiwick_open::{Config, Engine, Now, Options};
 use fastrand::Rng;
 
 /// The true time at the start of a run.
@@ -25,7 +26,7 @@ pub(crate) struct Node {
     /// How far the clock is wrong, in addition to its skew.
     pub error_ms: i64,
     /// The others take it for a build of this level, and it takes them for such.
-    pub level: Link,
+    pub level: Level,
     /// The disk takes nothing, and reports no error.
     pub is_stalled: bool,
     pub max_memory_bytes: u64,
@@ -43,7 +44,7 @@ impl Node {
             disk: Disk::default(),
             skew_ms: 0,
             error_ms: 0,
-            level: Link::Level9,
+            level: Level::CURRENT,
             is_stalled: false,
             max_memory_bytes: u64::MAX,
             is_full: false,
@@ -52,7 +53,7 @@ impl Node {
     }
 
     pub(crate) fn is_level_6(&self) -> bool {
-        self.level == Link::Level6
+        self.level == Level::V6
     }
 
     pub(crate) fn now(&self, steady_ms: u64) -> Now {

@@ -32,7 +32,7 @@ pub(crate) enum Message {
         from_session: u64,
         to_session: u64,
         message: Box<Crate<LogSlot>>,
-        /// Marks of the sender's log, with a Prepare or a promise. Not sent to the released level.
+        /// Marks of the sender's log, with a Prepare or a promise. Needs `Feature::LOG_LINEAGE`.
         marks: Marks,
     },
     /// The leader asks for a lease.
@@ -64,7 +64,7 @@ pub(crate) enum Message {
         behind: LogIndex,
         decided: LogIndex,
         entries: Vec<Bytes>,
-        /// Not sent to the released level.
+        /// Needs `Feature::LOG_LINEAGE`.
         origin: Option<Origin>,
     },
     /// The log does not reach back that far, but there is a checkpoint at this index.
@@ -89,7 +89,7 @@ pub(crate) enum Message {
     },
     /// The sender has lost a part of its log, and asks for the receiver's entries behind this one.
     AskTail { behind: LogIndex },
-    /// The answer to [`Message::AskTail`]. The released level does not know these four messages.
+    /// The answer to [`Message::AskTail`]. These four messages need `Feature::LOG_LINEAGE`.
     Tail(Tail),
     /// The leader lets the group fall quiet, with its log at this end. From level 7.
     Quiet {

@@ -291,9 +291,9 @@ impl SyncWorker<'_> {
         for (to, payload) in self.publisher.take_messages() {
             let payload = match self.directory_sync.host.linked(to) {
                 Some(hello) if hello.level.has(Feature::DIRECTORY_CLAIMS) => payload,
-                _ if flood::needs_level_8(&payload) => continue,
+                _ if flood::has_claims(&payload) => continue,
                 Some(hello) if hello.level.has(Feature::SIGNED_RECORD_EXTENSIONS) => payload,
-                _ => flood::for_released(payload),
+                _ => flood::without_extensions(payload),
             };
             self.send_as(Service::Directory, to, payload);
         }
@@ -363,18 +363,9 @@ impl SyncWorker<'_> {
         facts.group_replicas = group_replicas.collect();
         facts.directory = self.digest.1;
         // Older builds would show these marks as parts of addresses.
-        facts.is_full = is_full
-            && self
-                .directory_sync
-                .host
-                .lowest_level()
-                .has(Feature::FULL_DISK_GOSSIP);
-        facts.sentinel_port = (self.ports.sentinel).filter(|_| {
-            self.directory_sync
-                .host
-                .lowest_level()
-                .has(Feature::SENTINEL_GOSSIP)
-        });
+        facts.is_full = is_full && self.directory_sync.host.all_know(Feature::FULL_DISK_GOSSIP);
+        facts.sentinel_port = (self.ports.sentinel)
+            .filter(|_| self.directory_sync.host.all_know(Feature::SENTINEL_GOSSIP));
         // Ports that are only set by flags are not in the cluster's file.
         let shown = |address: &Option<Address>| {
             address

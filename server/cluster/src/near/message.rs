@@ -3,7 +3,7 @@
 
 use bailiwick_group::proposal::{Freshness, ReadBound};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_tagged};
-use bailiwick_replication::{Feature, GroupId, Level, NodeId};
+use bailiwick_replication::{Feature, GroupId, NodeId};
 use bailiwick_state_machine::state::readers::{CopyChanges, CopyHead, KeyChecksums};
 use bytes::Bytes;
 
@@ -111,16 +111,16 @@ pub enum NearMessage {
 }
 
 impl NearMessage {
-    /// The lowest level of a node that can read it.
+    /// What a node needs to read it.
     #[must_use]
-    pub fn level(&self) -> Level {
+    pub fn feature(&self) -> Feature {
         match self {
             Self::Accessed { .. }
             | Self::Compare { .. }
             | Self::Missing { .. }
             | Self::FindCopy { .. }
-            | Self::HasCopy { .. } => Feature::READER_CHECKSUMS.level(),
-            _ => Feature::READ_REPLICAS.level(),
+            | Self::HasCopy { .. } => Feature::READER_CHECKSUMS,
+            _ => Feature::READ_REPLICAS,
         }
     }
 

@@ -37,21 +37,21 @@ impl Surroundings {
 
     /// Whether a node can be sent messages now. Its link is opened, or kept open.
     pub(super) fn reaches(&self, node: NodeId) -> bool {
-        self.reaches_at(node, Feature::READ_REPLICAS.level())
+        self.reaches_with(node, Feature::READ_REPLICAS)
     }
 
-    fn reaches_at(&self, node: NodeId, level: Level) -> bool {
+    fn reaches_with(&self, node: NodeId, feature: Feature) -> bool {
         let host = self.cluster_node.host();
         if !host.links().is_mesh() {
             host.links().need(node);
         }
-        host.linked(node).is_some_and(|it| it.level >= level)
+        host.knows(node, feature)
     }
 
     /// Sends a message; false if there is no link for it.
     pub(super) fn send(&self, to: NodeId, message: &NearMessage) -> bool {
         let host = self.cluster_node.host();
-        self.reaches_at(to, message.level())
+        self.reaches_with(to, message.feature())
             && host.links().send(to, Service::Near.frame(message.encode()))
     }
 
@@ -124,10 +124,8 @@ impl Regions for Surroundings {
 
     fn linked(&self, region: &str) -> Vec<NodeId> {
         let mut nodes = self.nodes_of(region);
-        nodes.retain(|node| {
-            self.level(*node)
-                .is_some_and(|it| it.has(Feature::READ_REPLICAS))
-        });
+        let host = self.cluster_node.host();
+        nodes.retain(|node| host.knows(*node, Feature::READ_REPLICAS));
         nodes
     }
 

@@ -21,9 +21,9 @@ use bailiwick_group::proposal::{Proposal, deliver};
 use bailiwick_group::service::Service;
 use bailiwick_group::trace::Tracer;
 use bailiwick_keyspace::codec::{Reader, put_varint};
-use bailiwick_open::{Engine, Failure, Link, Now};
+use bailiwick_open::{Engine, Failure, Now};
 use bailiwick_replication::link::Frame;
-use bailiwick_replication::{Feature, NodeId};
+use bailiwick_replication::{Feature, Level, NodeId};
 use bailiwick_runtime::{Wait, wait};
 use bailiwick_state_machine::commands::CommandError;
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -48,7 +48,7 @@ const ENDED: CommandError = CommandError::text("TRYAGAIN The open prefix was cha
 
 /// News from the links.
 pub(crate) enum OpenEvent {
-    Link(NodeId, Link),
+    Link(NodeId, Option<Level>),
     /// A message without its tag.
     Message(NodeId, Frame),
 }
@@ -290,10 +290,7 @@ impl OpenReplica {
     fn send(&self, service: Service, to: NodeId, mut content: Vec<u8>) -> bool {
         content.extend(self.tag.to_le_bytes());
         let frame = service.frame(content.into());
-        let understands = self
-            .host
-            .linked(to)
-            .is_some_and(|hello| hello.level.has(Feature::OPEN_PREFIXES));
+        let understands = self.host.knows(to, Feature::OPEN_PREFIXES);
         understands && self.host.links().send(to, frame)
     }
 }

@@ -9,9 +9,8 @@ use bailiwick_directory::node_key::PublicKey;
 use bailiwick_group::group::NodeServices;
 use bailiwick_group::group::clock::boot_ns;
 use bailiwick_group::proposal::{Proposal, deliver};
-use bailiwick_open::Link;
 use bailiwick_replication::link::{Frame, Hello};
-use bailiwick_replication::{Feature, GroupId, NodeId};
+use bailiwick_replication::{Feature, GroupId, Level, NodeId};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -35,7 +34,7 @@ pub struct OpenService {
 struct OpenTable {
     /// Replicas with their prefixes, by the numbers that routing uses.
     replicas: BTreeMap<OpenPrefixId, (Vec<u8>, Arc<OpenReplica>)>,
-    links: BTreeMap<NodeId, Link>,
+    links: BTreeMap<NodeId, Level>,
     early: VecDeque<EarlyMessage>,
     early_bytes: usize,
 }
@@ -130,7 +129,7 @@ impl OpenService {
         let mut state = replica.state.lock();
         state.engine.set_time(now());
         for (node, link) in &table.links {
-            state.engine.set_link(node.0, *link);
+            state.engine.set_link(node.0, Some(*link));
         }
         drop(state);
         table.trim_early();
@@ -151,14 +150,13 @@ impl OpenService {
         self.table.lock().replicas.remove(&route);
     }
 
-    fn set_link(&self, node: NodeId, link: Link) {
+    fn set_link(&self, node: NodeId, link: Option<Level>) {
         let mut table = self.table.lock();
         let before = match link {
-            Link::Down => table.links.remove(&node),
-            _ => table.links.insert(node, link),
+            None => table.links.remove(&node),
+            Some(level) => table.links.insert(node, level),
         };
-        let is_news = before.unwrap_or(Link::Down) != link;
-        for (_, replica) in table.replicas.values().filter(|_| is_news) {
+        for (_, replica) in table.replicas.values().filter(|_| before != link) {
             replica.push(OpenEvent::Link(node, link));
         }
     }
@@ -181,18 +179,12 @@ impl NodeServices for OpenService {
     }
 
     fn up(&self, hello: &Hello) {
-        let link = match hello.level {
-            level if level.has(Feature::OPEN_EXPORT_HASHES) => Link::Level9,
-            level if level.has(Feature::OPEN_PREFIX_LEVEL_8) => Link::Level8,
-            level if level.has(Feature::OPEN_PREFIX_RULES) => Link::Level7,
-            level if level.has(Feature::OPEN_PREFIXES) => Link::Level6,
-            _ => Link::Down,
-        };
+        let link = Some(hello.level).filter(|it| it.has(Feature::OPEN_PREFIXES));
         self.set_link(hello.node, link);
     }
 
     fn down(&self, node: NodeId) {
-        self.set_link(node, Link::Down);
+        self.set_link(node, None);
     }
 
     fn received(&self, from: NodeId, frames: Vec<Frame>) {

@@ -284,10 +284,7 @@ impl ProxyServer {
         (to, request_batch): (NodeId, RequestBatch),
         outcomes: Vec<u8>,
     ) -> ProxyMessage {
-        let is_new = self
-            .host
-            .linked(to)
-            .is_some_and(|it| it.level.has(Feature::READ_REPLICAS));
+        let is_new = self.host.knows(to, Feature::READ_REPLICAS);
         let standing = group.standing();
         ProxyMessage::Done {
             request_batch,

@@ -63,8 +63,7 @@ impl FunctionHold {
     /// Whether changes take holds. Calls must not wait for another region.
     #[must_use]
     pub fn is_used(node: &NodeCore) -> bool {
-        node.lasting_level()
-            .has(Feature::SCRIPT_CHANGES_ACROSS_GROUPS)
+        node.has(Feature::SCRIPT_CHANGES_ACROSS_GROUPS)
             && node.host().is_some_and(|host| {
                 let cluster = host.cluster();
                 cluster

@@ -197,9 +197,7 @@ pub fn root_dump(node: &NodeCore) -> Result<Vec<u8>, Failure> {
 }
 
 fn ask_for_dump(node: &NodeCore, group: GroupId) -> SentRequest {
-    match node
-        .lasting_level()
-        .has(Feature::SCRIPT_CHANGES_ACROSS_GROUPS)
+    match node.has(Feature::SCRIPT_CHANGES_ACROSS_GROUPS)
         && !injected_bug::is_on(InjectedBug::LibraryFailureIgnored)
     {
         true => internal_request::send(node, group, &[b"_LIBRARIES"]),

@@ -93,9 +93,7 @@ impl NodeCore {
         loop {
             match overlay.list(head, LOOKUP_TIMEOUT) {
                 ListingCoverage::Complete => return Ok(()),
-                ListingCoverage::Reachable
-                    if self.lasting_level().lacks(Feature::ISOLATED_GROUPS) =>
-                {
+                ListingCoverage::Reachable if !self.has(Feature::ISOLATED_GROUPS) => {
                     return Ok(());
                 }
                 _ if wait.again() => {}

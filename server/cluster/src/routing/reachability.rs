@@ -66,7 +66,7 @@ impl NodeCore {
         gives_up: impl Fn() -> bool,
     ) -> Result<BTreeSet<GroupId>, CommandError> {
         let host = self.host().filter(|it| !it.is_lone());
-        let Some(host) = host.filter(|_| self.lasting_level().has(Feature::GROUP_CENSUS)) else {
+        let Some(host) = host.filter(|_| self.has(Feature::GROUP_CENSUS)) else {
             return self.await_groups();
         };
         let sent =

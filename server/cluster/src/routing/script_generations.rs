@@ -15,10 +15,7 @@ pub fn align(
     (own, generation): (GroupId, u64),
     other: GroupId,
 ) -> Result<(), Failure> {
-    if node
-        .lasting_level()
-        .lacks(Feature::SCRIPT_CHANGES_ACROSS_GROUPS)
-    {
+    if !node.has(Feature::SCRIPT_CHANGES_ACROSS_GROUPS) {
         return Ok(());
     }
     let aligned = internal_request::run(node, other, &[b"_FINDSCRIPTS"]).and_then(|reply| {

@@ -260,7 +260,7 @@ fn may_have_committed(error: &CommandError) -> bool {
         || error.is(KnownError::MalformedInternal)
         || error.is(KnownError::LeaderTooOld)
         || error.is(KnownError::TooLargeToCommit)
-        || error.to_string() == WITHDRAWN.to_string();
+        || *error == WITHDRAWN;
     !is_refusal
 }
 

@@ -26,7 +26,7 @@ use bailiwick_keyspace::list::End;
 use bailiwick_keyspace::slot_range::covers;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{
-    CommandError, Keys, SourceUse, Sources, needs_whole_groups,
+    CommandError, Flag, Keys, SourceUse, Sources, needs_whole_groups,
 };
 
 use super::census::Census;
@@ -414,7 +414,7 @@ fn split_sources<'a>(
         SourceUse::Read => sources.is_divisible(),
         SourceUse::ReadGroup { .. } => request.is_command && sources.is_divisible(),
         // The pieces would not check a time-out.
-        SourceUse::Move { .. } => request.is_command && !step.command.name.starts_with('b'),
+        SourceUse::Move { .. } => request.is_command && !step.command.has(Flag::Blocking),
         SourceUse::PopList | SourceUse::PopSortedSet => false,
     })
 }

@@ -53,9 +53,7 @@ impl PartAnswer {
         let replacements = [CommandError::REPLY_TOO_LONG, CommandError::REPLY_DROPPED];
         let replies = &self.outcome.replies;
         let mut errors = (self.steps.iter()).filter_map(|it| error_of(&replies[it.clone()]));
-        self.report_at > MAX_BATCH_REPLY_BYTES
-            || errors
-                .any(|error| (replacements.iter()).any(|it| it.to_string() == error.to_string()))
+        self.report_at > MAX_BATCH_REPLY_BYTES || errors.any(|error| replacements.contains(&error))
     }
 
     /// The string with which its first step has replied.

@@ -73,7 +73,7 @@ pub(super) fn shift_to(node: &NodeCore, source: &Group, to: GroupId) -> Result<T
     // An older node would log an error for each request.
     let has_older_node = node
         .host()
-        .is_some_and(|it| it.lowest_level().lacks(Feature::STEADY_TIME));
+        .is_some_and(|it| !it.all_know(Feature::STEADY_TIME));
     if has_older_node && source.state().level.lacks(Feature::STEADY_TIME) {
         return Ok(TimeShift::ZERO);
     }

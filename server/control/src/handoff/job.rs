@@ -332,8 +332,7 @@ fn hand_over(
             // A node of level 5 lacks the command, and would also refuse the clients' reads that
             // share its request batch. After this answer, the check does without it.
             Step::Ask { command, .. }
-                if command[0] == b"_HELD"
-                    && host.lowest_level().lacks(Feature::HELD_PREFIX_QUERY) =>
+                if command[0] == b"_HELD" && !host.all_know(Feature::HELD_PREFIX_QUERY) =>
             {
                 answer = Some(Err(Failure::Refused("ERR unknown command".to_owned())));
             }

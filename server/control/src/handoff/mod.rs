@@ -473,7 +473,7 @@ fn wanted(handoffs: &Handoffs, node: &NodeCore, pools: &mut TurnPools<'_>) -> Wa
             wanted.insert(Key::new(JobKind::Bootstrap, id, b""), Lane::within(id));
         }
         let lost = lost(handoffs, node, group);
-        let can_add_databases = node.lasting_level().has(Feature::GROWING_DATABASES);
+        let can_add_databases = node.has(Feature::GROWING_DATABASES);
         let state = group.state();
         changes.push((id, state.authority.changes()));
         // Settlements fall due without any event.

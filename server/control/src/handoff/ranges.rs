@@ -223,7 +223,8 @@ pub(crate) fn fits_batch(bytes: u64) -> bool {
 
 /// The ranges of a prefix in a group that are known to be small enough for a batch.
 pub(crate) fn small_ranges(node: &NodeCore, prefix: &[u8], holder: GroupId) -> BTreeSet<SlotRange> {
-    let report = (node.lasting_level().has(Feature::HANDOFF_BATCHES))
+    let report = node
+        .has(Feature::HANDOFF_BATCHES)
         .then(|| RangeReport::ask_sorted(node, holder, prefix));
     let report = report.and_then(Result::ok).filter(|it| !it.is_sorting);
     let held = report.into_iter().flat_map(|it| it.held);

@@ -32,9 +32,9 @@
 
 use std::collections::VecDeque;
 
-use bailiwick_authority::authority::{BARRING_ATTEMPT, Delegations, Phase, Refusal};
+use bailiwick_authority::authority::{Delegations, Phase};
 use bailiwick_cluster::routing::internal_request::Reply;
-use bailiwick_frame::ErrorCode;
+use bailiwick_frame::{ErrorCode, KnownError};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::slot_range::prefix_of;
 use bailiwick_keyspace::{SlotRange, TimeShift};
@@ -571,7 +571,7 @@ impl Source {
         let Step::End(End::Failed(reason)) = failed(answer) else {
             unreachable!("a failure has a reason");
         };
-        if reason == Refusal::Attempt(self.prefix.clone(), BARRING_ATTEMPT).to_string() {
+        if KnownError::BarredAttempt.matches(&reason) {
             return self.give_up(&unfinished_reclaim(&self.prefix));
         }
         self.give_up(&format!("{}: {reason}", stage.name()))
@@ -640,4 +640,20 @@ fn is_in_doubt(state: &State, prefix: &[u8]) -> bool {
 /// The number is unique: a node begins each attempt behind a new entry of the log.
 fn attempt_number(applied: u64, node: NodeId) -> u64 {
     applied << NODE_BITS | node.0 & ((1 << NODE_BITS) - 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use bailiwick_authority::authority::{BARRING_ATTEMPT, Refusal};
+
+    use super::*;
+
+    #[test]
+    fn a_barred_attempt_is_told_from_a_later_one() {
+        let is_barred = |attempt| {
+            let refusal = Refusal::Attempt(b"a:".to_vec(), attempt);
+            KnownError::BarredAttempt.matches(&refusal.to_string())
+        };
+        assert!(is_barred(BARRING_ATTEMPT) && !is_barred(7));
+    }
 }

@@ -50,8 +50,7 @@ impl Supplies {
         });
         versions.retain(|group, _| !supplied.contains_key(group));
         // Earlier builds send each change to all groups themselves.
-        let has_earlier =
-            || node.host().is_none() || node.lasting_level().lacks(Feature::ROOT_SCRIPTS);
+        let has_earlier = || node.host().is_none() || !node.has(Feature::ROOT_SCRIPTS);
         if versions.is_empty() || has_earlier() {
             return Vec::new();
         }

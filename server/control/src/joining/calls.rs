@@ -112,7 +112,7 @@ impl RosterService {
     /// Runs a command in the root group, unless a node that could not follow is linked.
     pub(super) fn decide(&self, command: &[&[u8]]) -> Result<Reply, JoinError> {
         let outdated = || JoinError::Unavailable(OUTDATED.to_owned());
-        if self.host.lowest_level().lacks(Feature::JOINING) {
+        if !self.host.all_know(Feature::JOINING) {
             return Err(outdated());
         }
         let reply = internal_request::run(&self.core, ROOT_GROUP, command);

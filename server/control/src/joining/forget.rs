@@ -68,7 +68,7 @@ impl RosterService {
 
     /// Records that a forgotten node has no data any more, if the cluster's level allows that.
     pub fn note_erased(&self, node: NodeId) {
-        if self.core.lasting_level().lacks(Feature::ERASED_NODES) {
+        if !self.core.has(Feature::ERASED_NODES) {
             return;
         }
         self.update(&mut |exchange| {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bailiwick_cluster::routing::internal_request::{self, Failure, Reply};
 use bailiwick_directory::cluster_file::Address;
-use bailiwick_frame::{Encoder, ErrorCode, Protocol, ReplyRef};
+use bailiwick_frame::{Encoder, ErrorCode, KnownError, Protocol, ReplyRef};
 use bailiwick_replication::link::{self, CallError, LinkSecurity};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -132,7 +132,7 @@ impl Seed {
     ) -> Result<Self, JoinError> {
         let mut node = LoneNode::connect(address)?;
         let greeting = node.ask(&[b"PING"])?;
-        if (greeting.as_ref()).is_err_and(|it| it.to_string().contains("This port is for TLS")) {
+        if (greeting.as_ref()).is_err_and(|it| KnownError::TlsPort.matches(&it.to_string())) {
             return Err(JoinError::refused(
                 "that is a port for TLS clients; join through the node's peer port, which INFO shows \
                  as cluster_peer_address, and is usually the client port plus 10000",

@@ -221,7 +221,7 @@ pub fn confined(
 
 /// Whether all nodes can read [`OpenSettings::spans_regions`], and none can go back.
 fn knows_rules(node: &NodeCore) -> bool {
-    node.lasting_level().has(Feature::OPEN_PREFIX_RULES)
+    node.has(Feature::OPEN_PREFIX_RULES)
 }
 
 /// Makes an open prefix strong.
@@ -280,11 +280,7 @@ fn first_settings(
     options: &OpenOptions,
 ) -> Result<OpenSettings, CommandError> {
     let cluster_node = cluster_node(node)?;
-    if cluster_node
-        .host()
-        .lowest_level()
-        .lacks(Feature::OPEN_PREFIXES)
-    {
+    if !cluster_node.host().all_know(Feature::OPEN_PREFIXES) {
         return Err(CommandError::text(
             "ERR a node runs a version without open prefixes; upgrade all nodes first",
         ));

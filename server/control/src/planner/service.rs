@@ -168,7 +168,7 @@ impl PlannerService {
         under_way: &mut usize,
     ) -> Option<Arc<Plan>> {
         let cluster_node = node.cluster_node()?;
-        if cluster_node.host().lowest_level().lacks(Feature::PLANNER) {
+        if !cluster_node.host().all_know(Feature::PLANNER) {
             return Some(Arc::new(Plan {
                 state: PlanState::Halted,
                 reason: "some nodes run an older version; see CLUSTER MEMBERS".to_owned(),

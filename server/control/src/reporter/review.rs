@@ -93,7 +93,7 @@ impl Review {
         }
         // A root group of an older version has no rules.
         let placement = planner::order::placement(node)
-            .or_else(|| (node.lasting_level().lacks(Feature::PLANNER)).then(Placement::default));
+            .or_else(|| (!node.has(Feature::PLANNER)).then(Placement::default));
         let is_settled =
             || !(cluster.prefixes.iter()).any(|it| may_be_moving(node, it, &cluster, &view));
         match placement.filter(|_| is_settled()) {

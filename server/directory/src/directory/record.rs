@@ -43,9 +43,9 @@ const GROUP: u8 = 2;
 const KEY: u8 = 3;
 const OPEN: u8 = 5;
 
-/// Whether nodes of the released level know the kind of an encoded record.
-pub(super) fn is_released(record: &[u8]) -> bool {
-    record.get(1).is_some_and(|kind| *kind <= KEY)
+/// Whether nodes of the first level do not know the kind of an encoded record.
+pub(super) fn is_extension(record: &[u8]) -> bool {
+    record.get(1).is_none_or(|kind| *kind > KEY)
 }
 
 /// A node with its data directory: the members of groups and the owners of keys.

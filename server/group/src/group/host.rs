@@ -27,7 +27,7 @@ use bailiwick_replication::link::{
     LinkSecurity, LinkStatus, Links, Peer, PeerEncryption, Protection,
 };
 use bailiwick_replication::net::ListeningPort;
-use bailiwick_replication::{DataDir, GroupId, Level, Membership, NodeId, Wal};
+use bailiwick_replication::{DataDir, Feature, GroupId, Level, Membership, NodeId, Wal};
 use bailiwick_runtime::{NextTurn, Task, Wait, rare};
 use parking_lot::{Mutex, RwLock};
 
@@ -333,6 +333,18 @@ impl Host {
         let table = self.router.table.read_recursive();
         let levels = table.up.values().map(|hello| hello.level);
         levels.min().unwrap_or(Level::CURRENT)
+    }
+
+    /// Whether all linked nodes have a feature.
+    #[must_use]
+    pub fn all_know(&self, feature: Feature) -> bool {
+        self.lowest_level().has(feature)
+    }
+
+    /// Whether a node is linked, and has a feature.
+    #[must_use]
+    pub fn knows(&self, node: NodeId, feature: Feature) -> bool {
+        self.linked(node).is_some_and(|it| it.level.has(feature))
     }
 
     /// The groups that have entries in this node's log.

@@ -54,7 +54,9 @@ use std::time::Duration;
 
 use arc_swap::Guard;
 use bailiwick_replication::steady_clock::ClockReadings;
-use bailiwick_replication::{ConfigurationId, DataDir, Feature, GroupId, NodeId, SyncTimes, Wal};
+use bailiwick_replication::{
+    ConfigurationId, DataDir, Feature, GroupId, Level, NodeId, SyncTimes, Wal,
+};
 use bailiwick_runtime::{ThreadPool, Wait, threads};
 use bytes::Bytes;
 
@@ -260,19 +262,17 @@ impl Group {
         self.shared.lacks_keys()
     }
 
-    /// Whether the group's log may contain features of level 6. Once true, this stays true.
+    /// Whether the group's log may contain a feature. Once true, this stays true.
     #[must_use]
-    pub fn has_level_6(&self) -> bool {
-        let known = &self.shared.has_level_6;
-        if !known.load(Ordering::Relaxed)
+    pub fn has(&self, feature: Feature) -> bool {
+        let known = &self.shared.known_level;
+        let is_known = || Level(known.load(Ordering::Relaxed)).has(feature);
+        if !is_known()
             && let Some(state) = self.state_unless_held()
         {
-            known.store(
-                state.level.has(Feature::LEVEL_6_COMMANDS),
-                Ordering::Relaxed,
-            );
+            known.fetch_max(state.level.0, Ordering::Relaxed);
         }
-        known.load(Ordering::Relaxed)
+        is_known()
     }
 
     /// The time that decides which keys have expired for a reader of this state now, in

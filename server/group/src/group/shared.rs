@@ -3,7 +3,9 @@
 
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{
+    AtomicBool, AtomicI64, AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering,
+};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
@@ -56,8 +58,8 @@ pub struct Shared {
     pub(super) script_monitor: ScriptMonitor,
     /// Runs read-only scripts.
     pub(super) read_scripts: ReadScriptWorker,
-    /// True once the group's log is known to support level 6.
-    pub(super) has_level_6: AtomicBool,
+    /// A level that the group's log is known to have reached.
+    pub(super) known_level: AtomicU8,
     /// Number of databases; 0 until it has been read.
     pub(super) databases: AtomicUsize,
     /// The group's name for people; empty until it is known.
@@ -110,7 +112,7 @@ impl Shared {
             clock: GroupClock::default(),
             script_monitor: ScriptMonitor::new(hooks.on_script.clone()),
             read_scripts: ReadScriptWorker::default(),
-            has_level_6: AtomicBool::new(false),
+            known_level: AtomicU8::new(0),
             databases: AtomicUsize::new(0),
             name: RwLock::default(),
             published: AtomicU64::new(u64::MAX),

@@ -220,7 +220,7 @@ impl Standby {
             if supply == Supply::Nothing {
                 return;
             }
-            if command.name == "swapdb" || command.concerns_all_keys() {
+            if command.concerns_all_keys() {
                 numbers.extend(table.requests.keys());
                 return table.summon_all();
             }

@@ -140,7 +140,7 @@ impl Restore for Hash {
     }
 }
 
-/// A group with members of the released level must refuse what these refuse.
+/// A group without `Feature::FIELD_EXPIRY` must refuse what these refuse.
 fn allows_expiries(layout: &Layout) -> bool {
     *layout == Layout::of_anything(layout.seed)
 }

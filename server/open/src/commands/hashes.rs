@@ -10,10 +10,10 @@ use super::{Outcome, Row};
 use crate::edit::Edit;
 use crate::state::Kind::Hash;
 
+pub(super) const REMOVALS: &[Row] = &[("hdel", Some(Hash), remove)];
 pub(super) const HANDLERS: &[Row] = &[
     ("hset", None, hset),
     ("hmset", None, hset),
-    ("hdel", Some(Hash), remove),
     ("hincrby", None, |edit, args, out| {
         add(edit, (Hash, args.arg(2)), integer(args.arg(3))?, out)
     }),

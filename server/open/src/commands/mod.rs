@@ -24,8 +24,7 @@ use bailiwick_state_machine::commands::{self as table, CommandError, CommandRef}
 use crate::edit::{Edit, Refusal};
 use crate::state::Kind;
 pub(crate) use moves::{EXPORT, IMPORT, RESTORE, resolve};
-pub(crate) use split::Split;
-pub(crate) use versions::DELEX;
+pub(crate) use split::{Access, Split};
 
 pub(crate) type Outcome = Result<(), Refusal>;
 type Handler = fn(&mut Edit<'_>, Args<'_>, &mut Encoder<'_>) -> Outcome;
@@ -36,15 +35,31 @@ type Row = (&'static str, Option<Kind>, Handler);
 /// A command for one key.
 pub(crate) struct Command {
     pub name: &'static str,
+    pub role: Role,
     pub is_write: bool,
     kind: Option<Kind>,
     handler: Handler,
 }
 
+/// How the engine treats a command, apart from running it.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Role {
+    Ordinary,
+    /// It is the way to make room, so it runs when other writes are refused.
+    Removal,
+    /// A removal of the versions that the client has seen.
+    ContextRemoval,
+    /// It moves a key into the prefix, and needs all owners.
+    Import,
+    /// It reads a key for a move or a backup.
+    Export,
+}
+
 impl Command {
-    const fn new((name, kind, handler): Row, is_write: bool) -> Self {
+    const fn new((name, kind, handler): Row, role: Role, is_write: bool) -> Self {
         Self {
             name,
+            role,
             is_write,
             kind,
             handler,
@@ -74,14 +89,20 @@ pub(crate) enum Plan {
     Restore,
 }
 
-static HANDLERS: [&[Row]; 7] = [
-    strings::HANDLERS,
-    keys::HANDLERS,
-    sets::HANDLERS,
-    hashes::HANDLERS,
-    sorted_sets::HANDLERS,
-    ranges::HANDLERS,
-    versions::HANDLERS,
+static ROWS: [(Role, &[Row]); 13] = [
+    (Role::Ordinary, strings::HANDLERS),
+    (Role::Ordinary, keys::HANDLERS),
+    (Role::Ordinary, sets::HANDLERS),
+    (Role::Ordinary, hashes::HANDLERS),
+    (Role::Ordinary, sorted_sets::HANDLERS),
+    (Role::Ordinary, ranges::HANDLERS),
+    (Role::Ordinary, versions::HANDLERS),
+    (Role::Removal, strings::REMOVALS),
+    (Role::Removal, keys::REMOVALS),
+    (Role::Removal, sets::REMOVALS),
+    (Role::Removal, hashes::REMOVALS),
+    (Role::Removal, sorted_sets::REMOVALS),
+    (Role::ContextRemoval, versions::REMOVALS),
 ];
 
 /// What open prefixes have for a row of the command table.
@@ -91,29 +112,29 @@ struct Support {
     split: Option<&'static Split>,
     is_dump: bool,
     is_restore: bool,
-    needs_context: bool,
 }
 
 /// By [`CommandRef::id`].
 static SUPPORT: LazyLock<Vec<Support>> = LazyLock::new(|| {
     let find = |name: &str| table::find(name.as_bytes()).expect("the table has every command");
     let mut all = Vec::from_iter((0..table::count()).map(|_| Support::default()));
-    for row in HANDLERS.into_iter().flatten() {
-        let known = find(row.0);
-        all[known.id()].single = Some(Command::new(*row, known.is_write()));
+    for (role, rows) in ROWS {
+        for row in rows {
+            let known = find(row.0);
+            all[known.id()].single = Some(Command::new(*row, role, known.is_write()));
+        }
     }
     for split in split::COMMANDS {
         all[find(split.name).id()].split = Some(split);
     }
     all[find("dump").id()].is_dump = true;
     all[find("restore").id()].is_restore = true;
-    all[find(DELEX).id()].needs_context = true;
     all
 });
 
 /// The names of all commands that open prefixes have, in lower case. Some come twice.
 pub fn command_names() -> impl Iterator<Item = &'static str> {
-    let single = HANDLERS.into_iter().flatten().map(|row| row.0);
+    let single = ROWS.into_iter().flat_map(|it| it.1).map(|row| row.0);
     single.chain(split::COMMANDS.iter().map(|it| it.name))
 }
 
@@ -130,7 +151,9 @@ pub(crate) fn plan(command: CommandRef, args: Args<'_>) -> Result<Plan, CommandE
     let support = &SUPPORT[command.id()];
     let has_context = || args.len() == 4 && table::is_option(args, 2, "context");
     match (&support.single, support.split) {
-        _ if support.needs_context && !has_context() => Err(unsupported::error(args.arg(0))),
+        (Some(single), _) if single.role == Role::ContextRemoval && !has_context() => {
+            Err(unsupported::error(args.arg(0)))
+        }
         (Some(single), _) if support.is_dump => Ok(Plan::Dump(single)),
         (Some(single), split) if split.is_none() || args.len() == 2 => Ok(Plan::Single(single)),
         (_, Some(split)) if (args.len() - 1).is_multiple_of(split.step) => Ok(Plan::Split(split)),

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_state_machine::commands::CommandError;
 
-use super::{Command, Outcome};
+use super::{Command, Outcome, Role};
 use crate::config::Conflicts;
 use crate::edit::{Edit, Refusal};
 use crate::export::ExportedKey;
@@ -14,15 +14,24 @@ use crate::state::{Kind, WHOLE};
 
 /// Takes a key, and an encoded [`ResolvedKey`] unless the key is to be removed.
 pub(crate) const IMPORT: &str = "open.import";
-/// Takes a key, `newest` or `error`, and from level 9 the hash that the caller knows, if any.
+/// Takes a key, `newest` or `error`, and the hash that the caller knows, if any.
 pub(crate) const EXPORT: &str = "open.export";
 /// Takes a key, an encoded [`ResolvedKey`], and `replace` or `keep`. It is a write like a client's.
 pub(crate) const RESTORE: &str = "open.restore";
 
 static COMMANDS: [(Command, RangeInclusive<usize>); 3] = [
-    (Command::new((IMPORT, None, import), true), 2..=3),
-    (Command::new((EXPORT, None, export), false), 3..=4),
-    (Command::new((RESTORE, None, restore), true), 4..=4),
+    (
+        Command::new((IMPORT, None, import), Role::Import, true),
+        2..=3,
+    ),
+    (
+        Command::new((EXPORT, None, export), Role::Export, false),
+        3..=4,
+    ),
+    (
+        Command::new((RESTORE, None, restore), Role::Ordinary, true),
+        4..=4,
+    ),
 ];
 
 /// The command of such a request, if it has the right number of arguments.

@@ -7,9 +7,9 @@ use super::{Outcome, Row};
 use crate::edit::Edit;
 use crate::state::Kind::Set;
 
+pub(super) const REMOVALS: &[Row] = &[("srem", Some(Set), remove)];
 pub(super) const HANDLERS: &[Row] = &[
     ("sadd", Some(Set), sadd),
-    ("srem", Some(Set), remove),
     ("smembers", Some(Set), smembers),
     ("sismember", Some(Set), contains),
     ("smismember", Some(Set), smismember),

@@ -12,10 +12,10 @@ use crate::state::Kind::{self, SortedSet};
 pub(super) const ZSET: Option<Kind> = Some(SortedSet);
 const NOT_A_NUMBER: Refusal = Refusal::new("ERR resulting score is not a number (NaN)");
 
+pub(super) const REMOVALS: &[Row] = &[("zrem", ZSET, remove)];
 pub(super) const HANDLERS: &[Row] = &[
     ("zadd", None, zadd),
     ("zincrby", None, zincrby),
-    ("zrem", ZSET, remove),
     ("zscore", ZSET, zscore),
     ("zmscore", ZSET, zmscore),
     ("zcard", ZSET, count),

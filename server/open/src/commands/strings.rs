@@ -15,6 +15,7 @@ use crate::state::{Kind, Slot, Value, WHOLE};
 
 const STRING: Option<Kind> = Some(Kind::String);
 
+pub(super) const REMOVALS: &[Row] = &[("getdel", STRING, getdel)];
 pub(super) const HANDLERS: &[Row] = &[
     ("set", None, set),
     ("get", STRING, |edit, _, out| get(edit, WHOLE, out)),
@@ -29,7 +30,6 @@ pub(super) const HANDLERS: &[Row] = &[
         setex(edit, args, "psetex", Milliseconds, out)
     }),
     ("getset", STRING, getset),
-    ("getdel", STRING, getdel),
     ("getex", STRING, getex),
     ("strlen", STRING, |edit, _, out| length(edit, WHOLE, out)),
     ("getrange", STRING, getrange),

@@ -20,10 +20,9 @@ use crate::state::{Kind, Slot, Tally, Version, WHOLE};
 const INVALID: Refusal =
     Refusal::new("ERR invalid context; use the one that VERSIONS returns for this key");
 
-pub(super) const HANDLERS: &[Row] = &[("versions", None, versions), (DELEX, None, delex)];
-
+pub(super) const HANDLERS: &[Row] = &[("versions", None, versions)];
 /// Open prefixes have this command only in the form `DELEX key CONTEXT context`.
-pub(crate) const DELEX: &str = "delex";
+pub(super) const REMOVALS: &[Row] = &[("delex", None, delex)];
 
 pub(super) fn remove_seen(edit: &mut Edit<'_>, text: &[u8]) -> Outcome {
     let byte = |pair: &[u8]| u8::from_str_radix(str::from_utf8(pair.get(..2)?).ok()?, 16).ok();

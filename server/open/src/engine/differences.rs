@@ -9,9 +9,11 @@
 
 use std::collections::BTreeMap;
 
+use bailiwick_ids::Feature;
+
 use super::Engine;
 use crate::codec::{Input, put_bytes, put_fixed, put_numbers};
-use crate::config::{Link, NodeId};
+use crate::config::NodeId;
 use crate::context::Context;
 use crate::key::Key;
 use crate::state::RemovalPosition;
@@ -111,7 +113,7 @@ impl Engine {
 
     /// Writes the marks for a question about a key, if it needs any.
     pub(super) fn put_question_marks(&mut self, key: &Key, to: NodeId, out: &mut Vec<u8>) {
-        if self.has_level(to, Link::Level7) {
+        if self.knows(to, Feature::OPEN_DIFFERENCES) {
             self.put_marks(key, to, None, out);
         }
     }

@@ -7,9 +7,11 @@
 //! *Invariant: such a copy counts for no read or listing until it is complete again, unless all
 //! members answer.* A node without files cannot know what it had, and assumes the worst.
 
+use bailiwick_ids::Feature;
+
 use super::Engine;
 use crate::codec::Input;
-use crate::config::{Link, NodeId};
+use crate::config::NodeId;
 use crate::injected_bug::Bug;
 
 /// What a node's copy of a range is worth.
@@ -76,6 +78,6 @@ impl Engine {
     /// `None` if the peer must get no answer, because it would count a lost copy like any other.
     pub(super) fn standing_for(&self, peer: NodeId, range: usize) -> Option<Standing> {
         Some(self.standing(range))
-            .filter(|it| *it != Standing::Lost || self.has_level(peer, Link::Level7))
+            .filter(|it| *it != Standing::Lost || self.knows(peer, Feature::OPEN_LOST_COPIES))
     }
 }

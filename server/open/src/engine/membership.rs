@@ -3,10 +3,12 @@
 
 use std::collections::VecDeque;
 
+use bailiwick_ids::{Feature, Level};
+
 use super::Engine;
 use crate::clock::Basis;
 use crate::codec::{Input, put_numbers};
-use crate::config::{Config, Link, NodeId};
+use crate::config::{Config, NodeId};
 use crate::injected_bug::Bug;
 use crate::placement::{Placement, tokens_of};
 use crate::status::{MemberStatus, Status};
@@ -20,8 +22,6 @@ pub(super) struct Peer {
     is_reachable: bool,
     /// Time until which requests wait for its link to come back; `None` before its first link.
     expected_until_ms: Option<u64>,
-    /// As of its last link.
-    level: Link,
     /// Its last heartbeat of the current epoch.
     report: Option<Report>,
     /// It has had no strays at some time in this epoch.
@@ -91,22 +91,15 @@ impl Engine {
         self.pump();
     }
 
-    /// Tells the state of the link to a node.
-    pub fn set_link(&mut self, node: NodeId, link: Link) {
-        let (peer, reachable) = (self.peers.entry(node).or_default(), link != Link::Down);
-        if reachable {
-            peer.level = link;
-            self.timekeeping.note_level(node, link);
-            match link >= Link::Level8 {
-                true => self.outbox.level_8_nodes.insert(node),
-                false => self.outbox.level_8_nodes.remove(&node),
-            };
-        }
+    /// Tells the level of the build of a node whose link is up, or that the link is down.
+    pub fn set_link(&mut self, node: NodeId, level: Option<Level>) {
+        let (peer, reachable) = (self.peers.entry(node).or_default(), level.is_some());
+        self.outbox.levels.extend(level.map(|it| (node, it)));
         if std::mem::replace(&mut peer.is_reachable, reachable) == reachable {
             return;
         }
         peer.expected_until_ms = Some(self.now.steady_ms + self.options.link_wait_ms());
-        if link >= Link::Level7 {
+        if level.is_some_and(|it| it.has(Feature::OPEN_CLOCKS)) {
             self.expect_clock();
         }
         self.next_period_ms = 0;
@@ -157,12 +150,14 @@ impl Engine {
         self.all_report(|it| it.strays == 0 && it.ranges_to_take == 0)
     }
 
-    pub(super) fn has_level(&self, node: NodeId, level: Link) -> bool {
+    /// Whether a node had a feature when it was last linked.
+    pub(super) fn knows(&self, node: NodeId, feature: Feature) -> bool {
         node == self.me()
             || self
-                .peers
+                .outbox
+                .levels
                 .get(&node)
-                .is_some_and(|peer| peer.level >= level)
+                .is_some_and(|it| it.has(feature))
     }
 
     pub(super) fn members(&self) -> impl Iterator<Item = NodeId> {

@@ -28,6 +28,7 @@ mod writes;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use bailiwick_frame::ErrorCode;
 use bailiwick_keyspace::{KeyHash, LOOK_AHEAD};
 use bailiwick_runtime::SendWindow;
 
@@ -185,7 +186,7 @@ impl Engine {
     pub fn set_refusal(&mut self, error: Option<&str>, spares_removals: bool) {
         self.spares_removals = spares_removals;
         self.refusal = error.map(str::to_owned);
-        let is_disk_full = error.is_some_and(|it| it.starts_with("MISCONF"));
+        let is_disk_full = error.map(ErrorCode::of) == Some(ErrorCode::Misconf);
         let since = self.disk_full_since.unwrap_or(self.journal.position);
         self.disk_full_since = is_disk_full.then_some(since);
     }

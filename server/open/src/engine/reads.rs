@@ -13,7 +13,7 @@ use super::losses::Standing;
 use super::requests::{Origin, Request};
 use super::{Engine, TOO_FEW};
 use crate::codec::Input;
-use crate::commands::{EXPORT, IMPORT};
+use crate::commands::Role;
 use crate::config::NodeId;
 use crate::context::Dot;
 use crate::key::Key;
@@ -226,7 +226,8 @@ impl Engine {
     }
 
     fn needs_all(&self, request: &Request) -> bool {
-        request.command.name == IMPORT || self.config.sealed && request.command.name == EXPORT
+        request.command.role == Role::Import
+            || self.config.sealed && request.command.role == Role::Export
     }
 
     /// Asks whom a read has yet to ask, and executes what is ready at the head of its key's queue.

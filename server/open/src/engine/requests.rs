@@ -9,7 +9,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use bailiwick_frame::{Args, Encoder, Protocol, ReplyRef, RequestBuf};
+use bailiwick_frame::{Args, Encoder, ErrorCode, Protocol, ReplyRef, RequestBuf};
+use bailiwick_ids::Feature;
 use bailiwick_keyspace::{Layout, TimeShift, rdb};
 use bailiwick_state_machine::commands::{CommandError, CommandRef, restored_entry};
 
@@ -18,8 +19,8 @@ use super::limits::{DISK_BEHIND, TOO_MANY};
 use super::writes::OTHERS_FULL;
 use super::{Engine, TOO_FEW, UNCERTAIN, take_where};
 use crate::codec::{Input, put_bytes, put_varint};
-use crate::commands::{self, Command, DELEX, EXPORT, IMPORT, Plan, RESTORE, Split};
-use crate::config::{Conflicts, Link, NodeId};
+use crate::commands::{self, Access, Command, EXPORT, IMPORT, Plan, RESTORE, Role, Split};
+use crate::config::{Conflicts, NodeId};
 use crate::export::ExportHashes;
 use crate::failure::{Failure, Reply};
 use crate::key::Key;
@@ -29,7 +30,7 @@ use crate::wire::Message;
 
 /// Size up to which the reply of a write is kept even if there is no room.
 const SHORT_BYTES: usize = 1024;
-/// A node below level 9 would discard an export with further arguments as malformed.
+/// A node without [`Feature::OPEN_EXPORT_HASHES`] would discard a longer export as malformed.
 const EXPORT_ARGS_WITHOUT_HASH: usize = 3;
 const NO_TIME: CommandError =
     CommandError::text("TRYAGAIN this node is still asking for the time of the open prefix");
@@ -109,8 +110,9 @@ impl Requests {
 /// Whether a coordinator has not executed a request because of its own links or disk. The node
 /// that chose it knows nothing of the links, and learns of the disk only with the next report.
 fn is_local_refusal(error: &[u8]) -> bool {
-    let known = [TOO_FEW, OTHERS_FULL, DISK_BEHIND].map(str::as_bytes);
-    known.contains(&error) || error.starts_with(b"MISCONF ")
+    let known = [TOO_FEW, OTHERS_FULL, DISK_BEHIND];
+    let error = &*String::from_utf8_lossy(error);
+    known.contains(&error) || ErrorCode::of(error) == ErrorCode::Misconf
 }
 
 impl Engine {
@@ -128,7 +130,7 @@ impl Engine {
     pub(super) fn reply_room(&self, request: &Request) -> Option<usize> {
         match self.requests.reply_limits {
             // A move or a backup must not fail because of clients.
-            Some((each_bytes, total_bytes)) if request.command.name != EXPORT => {
+            Some((each_bytes, total_bytes)) if request.command.role != Role::Export => {
                 let total_bytes = match request.command.is_write {
                     true => total_bytes.max(self.requests.writes_bytes),
                     false => total_bytes,
@@ -305,7 +307,7 @@ impl Engine {
                     .get_mut(&id)
                     .expect("each part is answered once");
                 whole.bytes += reply.len();
-                let is_too_long = !matches!(whole.split.part, "set" | "del")
+                let is_too_long = whole.split.access != Access::Write
                     && (requests.reply_limits).is_some_and(|(each, _)| whole.bytes >= each);
                 match is_too_long {
                     true => whole.parts.fill(Vec::new()),
@@ -534,14 +536,16 @@ impl Engine {
 
     /// Whether a node would discard the request and the rest of its frame as malformed.
     fn is_too_old(&self, node: NodeId, request: &Request) -> bool {
-        request.command.name == DELEX && !self.outbox.level_8_nodes.contains(&node)
+        request.command.role == Role::ContextRemoval
+            && !self.knows(node, Feature::OPEN_CONTEXT_REMOVALS)
     }
 
     fn forward(&mut self, to: NodeId, request: Request, args: Args<'_>, refused_by: Vec<NodeId>) {
         let (id, mut body) = (self.new_id(), Vec::with_capacity(256));
         body.push((request.protocol == Protocol::Resp3).into());
         put_varint(&mut body, request.key.db.into());
-        let understood = match request.command.name == EXPORT && !self.has_level(to, Link::Level9) {
+        let is_export = request.command.role == Role::Export;
+        let understood = match is_export && !self.knows(to, Feature::OPEN_EXPORT_HASHES) {
             true => EXPORT_ARGS_WITHOUT_HASH,
             false => args.len(),
         };

@@ -3,10 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use bailiwick_ids::Feature;
+
 use super::Engine;
 use crate::clock::{AGREED_MS, Basis, Memory, Reading};
 use crate::codec::{Input, put_numbers};
-use crate::config::{Link, NodeId, Now};
+use crate::config::{NodeId, Now};
 use crate::steady_time::{SteadyTime, TimeClaim, TimeNote};
 use crate::wire::Message;
 
@@ -32,18 +34,8 @@ pub(super) struct Timekeeping {
     pub recorded_steady: Option<TimeNote>,
     /// The nodes that have told their steady time.
     heard: BTreeSet<NodeId>,
-    below_level_8: BTreeSet<NodeId>,
-    /// A member is below level 8, so all must put the visible time into versions, as it does.
+    /// A member lacks the steady time, so all must put the visible time into versions, as it does.
     follows_steps: bool,
-}
-
-impl Timekeeping {
-    pub(super) fn note_level(&mut self, node: NodeId, link: Link) {
-        match link < Link::Level8 {
-            true => self.below_level_8.insert(node),
-            false => self.below_level_8.remove(&node),
-        };
-    }
 }
 
 impl Engine {
@@ -215,8 +207,9 @@ impl Engine {
             self.clock.trust_own_if_cut_off();
         }
         self.clock.steer(max_age_ms, self.config.members.len() == 1);
-        let mut earlier = self.timekeeping.below_level_8.iter();
-        self.timekeeping.follows_steps = earlier.any(|it| self.config.has(*it));
+        let mut levels = self.outbox.levels.iter();
+        self.timekeeping.follows_steps =
+            levels.any(|(node, it)| it.lacks(Feature::STEADY_TIME) && self.config.has(*node));
         self.update_now();
     }
 
@@ -248,7 +241,7 @@ impl Engine {
 
     fn nodes_with_clocks(&self) -> Vec<NodeId> {
         let can_tell = |it: &NodeId| {
-            *it != self.me() && self.is_reachable(*it) && self.has_level(*it, Link::Level7)
+            *it != self.me() && self.is_reachable(*it) && self.knows(*it, Feature::OPEN_CLOCKS)
         };
         let mut nodes: Vec<NodeId> = self.members().filter(can_tell).collect();
         let others = self.peers.keys().copied().filter(can_tell);

@@ -12,7 +12,7 @@ use super::limits::{DISK_BEHIND, DISK_STALLED};
 use super::persistence::Held;
 use super::requests::{Origin, Request};
 use super::{BATCH_BYTES, Engine, SEALED, TOO_FEW, UNCERTAIN};
-use crate::commands::{DELEX, IMPORT};
+use crate::commands::Role;
 use crate::config::NodeId;
 use crate::context::Dot;
 use crate::edit::{Edit, Refusal};
@@ -203,7 +203,8 @@ impl Engine {
     }
 
     fn quorum(&self, request: &Request) -> Quorum {
-        let is_import = request.command.name == IMPORT;
+        let role = request.command.role;
+        let is_import = role == Role::Import;
         Quorum {
             copies: if is_import {
                 self.config.copies
@@ -211,10 +212,7 @@ impl Engine {
                 self.config.write
             },
             only_owners: is_import || self.config.is_strict(),
-            is_removal: matches!(
-                request.command.name,
-                "del" | DELEX | "getdel" | "srem" | "hdel" | "zrem"
-            ),
+            is_removal: matches!(role, Role::Removal | Role::ContextRemoval),
         }
     }
 
@@ -239,13 +237,13 @@ impl Engine {
         relies_on_others: bool,
     ) -> Option<String> {
         let is_spared = relies_on_others || quorum.is_removal && self.spares_removals;
-        if self.config.sealed && request.command.name != IMPORT {
+        if self.config.sealed && request.command.role != Role::Import {
             return Some(SEALED.to_owned());
         } else if self.refusal.is_some() && !is_spared {
             return self.refusal.as_ref().map(|it| self.explain(it));
         } else if self.journal.is_stalled {
             return Some(DISK_STALLED.to_owned());
-        } else if self.is_disk_behind() && request.command.name != IMPORT {
+        } else if self.is_disk_behind() && request.command.role != Role::Import {
             return Some(DISK_BEHIND.to_owned());
         } else if quorum.copies == 1 && !quorum.only_owners {
             return None;

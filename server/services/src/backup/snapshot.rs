@@ -50,7 +50,7 @@ pub fn own_groups(core: &NodeCore) -> Vec<Arc<Group>> {
 pub fn catch_up(core: &NodeCore, groups: &[Arc<Group>]) -> Result<(), CommandError> {
     let read: &[&[u8]] = match core
         .host()
-        .is_some_and(|it| it.lowest_level().has(Feature::REPLICATION_FROM_REDIS))
+        .is_some_and(|it| it.all_know(Feature::REPLICATION_FROM_REDIS))
     {
         // No move or lock holds it up.
         true => &[b"_COPIES"],

@@ -22,7 +22,7 @@ use bailiwick_authority::cluster_table::ClusterTable;
 use bailiwick_cluster::NodeCore;
 use bailiwick_group::attention::Condition;
 use bailiwick_group::service::Service;
-use bailiwick_replication::Level;
+use bailiwick_replication::Feature;
 use bailiwick_runtime::{FileWriter, ticks};
 use bailiwick_state_machine::state::State;
 use bytes::Bytes;
@@ -39,8 +39,8 @@ pub struct TableKind {
     /// Name of its copy in the data directory.
     pub file: &'static str,
     pub service: Service,
-    /// The first level whose nodes know it.
-    pub level: Level,
+    /// What a node needs to know it.
+    pub feature: Feature,
     /// The internal command that stores it.
     pub command: &'static [u8],
     /// Finds it in the root group's state.

@@ -94,7 +94,7 @@ impl<L> TableCopy<L> {
 
     fn compare_and_set(&self, base: u64, content: Bytes) -> Result<CasOutcome, CommandError> {
         let host = self.core.host().ok_or(CommandError::Loading)?;
-        if base == 0 && host.lowest_level() < self.kind.level {
+        if base == 0 && !host.all_know(self.kind.feature) {
             return Ok(CasOutcome::Unsupported);
         }
         rare::delay("cluster-table-change");

@@ -208,9 +208,9 @@ fn take_turn(
 }
 
 fn handle<K: TableKeeper>(keeper: &K, state: &mut CopyState<K::Local>, event: TableEvent) {
-    let level = keeper.copy().kind.level;
+    let feature = keeper.copy().kind.feature;
     match event {
-        TableEvent::Up(hello) if hello.level >= level => state.exchange.link_up(hello.node),
+        TableEvent::Up(hello) if hello.level.has(feature) => state.exchange.link_up(hello.node),
         // No table is made while such a node is linked, and it will never confirm that.
         TableEvent::Up(_) => set_ready(state),
         TableEvent::Table(table, _installed) => {

@@ -74,7 +74,7 @@ impl GroupClient {
             .host
             .core()
             .host()
-            .is_some_and(|it| it.lowest_level().lacks(Feature::REPLICATION_FROM_REDIS))
+            .is_some_and(|it| !it.all_know(Feature::REPLICATION_FROM_REDIS))
         {
             self.pause("a node runs a version that cannot follow Redis; upgrade it first")?;
         }
@@ -98,7 +98,7 @@ impl GroupClient {
         time: impl Fn() -> Option<MasterTime>,
     ) -> Result<std::result::Result<Vec<u8>, String>> {
         let database = database.to_string();
-        let takes_time = self.host.core().lasting_level().has(Feature::STEADY_TIME);
+        let takes_time = self.host.core().has(Feature::STEADY_TIME);
         loop {
             let group = self
                 .host
@@ -123,7 +123,7 @@ impl GroupClient {
     /// Runs `_FINGERPRINT`. `None` if the group is too old for that, or was given up.
     pub(super) fn fingerprint(&self, group: GroupId) -> Result<Option<Vec<u8>>> {
         let host = self.host.core().host();
-        if host.is_some_and(|it| it.lowest_level().lacks(Feature::MASTER_FINGERPRINTS)) {
+        if host.is_some_and(|it| !it.all_know(Feature::MASTER_FINGERPRINTS)) {
             return Ok(None);
         }
         loop {

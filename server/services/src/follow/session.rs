@@ -347,8 +347,7 @@ impl MasterSession<'_> {
         // Without the stale keys in the log, only a new snapshot is safe after an interruption.
         let stale = &decoder.stale;
         let is_resumable = stale.is_empty()
-            || stale.bytes() <= LOGGED_STALE_MAX_BYTES
-                && self.host.core().lasting_level().has(Feature::STALE_KEYS);
+            || stale.bytes() <= LOGGED_STALE_MAX_BYTES && self.host.core().has(Feature::STALE_KEYS);
         self.apply(ready.batch, &|master| {
             master.is_partial = !is_resumable;
             (master.position, master.stale) = match is_resumable {
@@ -406,16 +405,8 @@ impl MasterSession<'_> {
         Shard {
             slots: self.master().slots,
             skips_functions: self.index > 0,
-            skips_module_types: self
-                .host
-                .core()
-                .lasting_level()
-                .lacks(Feature::MODULE_TYPES),
-            skips_producers: self
-                .host
-                .core()
-                .lasting_level()
-                .lacks(Feature::STREAM_PRODUCERS),
+            skips_module_types: !self.host.core().has(Feature::MODULE_TYPES),
+            skips_producers: !self.host.core().has(Feature::STREAM_PRODUCERS),
         }
     }
 

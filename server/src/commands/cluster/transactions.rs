@@ -43,11 +43,7 @@ pub(crate) fn transactions(context: &mut NodeContext<'_>) -> NodeOutcome {
 /// Asks all groups. Blocks.
 fn gather(core: &NodeCore) -> ClusterAttempts {
     let mut found = ClusterAttempts::default();
-    if core.cluster_node().is_none()
-        || core
-            .lasting_level()
-            .lacks(Feature::TRANSACTIONS_ACROSS_GROUPS)
-    {
+    if core.cluster_node().is_none() || !core.has(Feature::TRANSACTIONS_ACROSS_GROUPS) {
         return found;
     }
     let groups = core.await_groups().unwrap_or_else(|_| core.known_groups());

@@ -31,10 +31,7 @@ impl<'a> LostDeciders<'a> {
         let mut survivors = Vec::from_iter(core.known_groups());
         survivors.retain(|it| !plan.lost.contains(it) && !plan.silent.contains(it));
         // Below that level there are no transactions, and nodes that do not know these commands.
-        if core
-            .lasting_level()
-            .lacks(Feature::TRANSACTIONS_ACROSS_GROUPS)
-        {
+        if !core.has(Feature::TRANSACTIONS_ACROSS_GROUPS) {
             survivors.clear();
         }
         Self {

@@ -121,7 +121,7 @@ fn token_floor(core: &NodeCore, view: &View, plan: &ReclaimPlan) -> Result<u64, 
         }
     }
     // An older node would log an error for the request.
-    if core.lasting_level().has(Feature::STEADY_TIME) {
+    if core.has(Feature::STEADY_TIME) {
         let mut living = Vec::from_iter(view.groups().map(|group| group.id));
         living.retain(|it| !plan.lost.contains(it) && !plan.silent.contains(it));
         for answer in order::run_in_all(core, &living, &[b"_CLOCK".to_vec()]) {

@@ -12,6 +12,7 @@ use bailiwick_frame::{Protocol, RequestBuf};
 use bailiwick_group::group::Group;
 use bailiwick_group::group::standby::{StandbyPlace, Summoned};
 use bailiwick_group::proposal::ProposalRequest;
+use bailiwick_replication::Feature;
 use bailiwick_state_machine::commands::CommandRef;
 
 use crate::connection::routing::ask::prepared;
@@ -66,7 +67,7 @@ pub(super) async fn catch_up(worker: &Rc<Worker>, group: &Group) -> Result<bool,
     if group.readable(false).is_some() {
         return Ok(true);
     }
-    if !group.standing().serves() || !group.has_level_6() || group.lacks_keys() {
+    if !group.standing().serves() || !group.has(Feature::LEVEL_6_COMMANDS) || group.lacks_keys() {
         return Ok(false);
     }
     // Any read would do. This one has no keys, so it shows in no statistics.

@@ -42,7 +42,8 @@ impl Connection {
         let (worker, name) = (&self.guard.worker, args.arg(1));
         let state = || {
             let group_replica = worker.node.core.group_replicas.get(group)?;
-            Some(group_replica.clone()).filter(|group_replica| group_replica.has_level_6())
+            Some(group_replica.clone())
+                .filter(|group_replica| group_replica.has(Feature::LEVEL_6_COMMANDS))
         };
         match command.name {
             "eval" | "eval_ro" => text_may_ask(name),
@@ -73,7 +74,7 @@ impl Connection {
     /// Whether scripts of a group may receive answers from this node.
     pub(super) fn tells(&self, target: Target) -> bool {
         let group_replica = self.guard.worker.node.core.group_replicas.get(target);
-        group_replica.is_some_and(|group_replica| group_replica.has_level_6())
+        group_replica.is_some_and(|group_replica| group_replica.has(Feature::LEVEL_6_COMMANDS))
     }
 
     /// Returns the listeners to send along with a proposal's scripts; `None` if there are none.

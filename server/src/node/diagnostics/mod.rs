@@ -116,9 +116,7 @@ impl Node {
 
     fn send_diagnostic(&self, to: NodeId, message: &DiagnosticMessage) {
         if let Some(host) = self.core.host()
-            && host
-                .linked(to)
-                .is_some_and(|hello| hello.level.has(Feature::REMOTE_CALLS))
+            && host.knows(to, Feature::REMOTE_CALLS)
         {
             host.links()
                 .send(to, Service::Diagnostics.frame(message.encode().into()));

@@ -141,7 +141,7 @@ impl Exchange {
         };
         let mut encoded = [None, None];
         for (node, peer) in &state.peers {
-            let counts = peer.has_level_8;
+            let counts = peer.has_series;
             for payload in encoded[usize::from(counts)].get_or_insert_with(|| encode(counts)) {
                 links.send_in(peer.session, *node, wire::frame(payload.clone()));
             }

@@ -129,7 +129,7 @@ impl PubSub {
         for node in state.correspondents.keys() {
             match (state.peers.get(node), state.distant.summaries.get(node)) {
                 (Some(peer), _)
-                    if !peer.has_level_8
+                    if !peer.has_series
                         || is_settled && peer.is_ready && !peer.wants.is_unlisted() =>
                 {
                     let names = peer.wants.names(query.kind);

@@ -133,7 +133,7 @@ impl Exchange {
         let linked = self.links.get().zip(state.peers.get(&node));
         state.has_sent_all(node)
             && linked.is_some_and(|(links, peer)| {
-                peer.has_level_8 && links.send_in(peer.session, node, wire::frame(payload))
+                peer.has_series && links.send_in(peer.session, node, wire::frame(payload))
             })
     }
 
@@ -201,10 +201,10 @@ impl Exchange {
         (other.hello, other.held_since) = (Some(*hello), None);
         let mut peer = Peer {
             session: hello.session,
-            has_level_8: hello.level.has(Feature::ORDERED_MESSAGES),
+            has_series: hello.level.has(Feature::ORDERED_MESSAGES),
             ..Peer::default()
         };
-        match self.links.get().filter(|_| peer.has_level_8) {
+        match self.links.get().filter(|_| peer.has_series) {
             Some(links) => {
                 peer.sent = other.outbox.resume(|payload| {
                     links.send_in(hello.session, hello.node, wire::frame(payload));
@@ -237,7 +237,7 @@ impl Exchange {
             return;
         };
         other.outbox.confirm(peer.received);
-        other.outbox.drain(peer.has_level_8, |it: &Bytes| {
+        other.outbox.drain(peer.has_series, |it: &Bytes| {
             peer.transmit(links, node, it, WINDOW_BYTES)
         });
         // Messages for a process that has ended had no subscribers left, and are not counted.
@@ -269,7 +269,7 @@ impl Exchange {
     pub(super) fn note_publisher(&self, node: NodeId) {
         let mut state = self.state.lock();
         // An earlier build says no farewell, so each restart would look like a crash.
-        if state.peers.get(&node).is_some_and(|it| it.has_level_8) {
+        if state.peers.get(&node).is_some_and(|it| it.has_series) {
             state.publishers.note_message(node);
         }
     }
@@ -386,7 +386,7 @@ impl Peer {
         payload: &Bytes,
         window: u64,
     ) -> Option<u64> {
-        let payload = match (!self.has_level_8).then(|| wire::decode(payload)) {
+        let payload = match (!self.has_series).then(|| wire::decode(payload)) {
             Some(Ok(PeerMessage::Series(_, SeriesNote::Message(it)))) => wire::publish(&it.message),
             Some(Ok(PeerMessage::Series(..))) => return Some(self.sent),
             _ => payload.clone(),

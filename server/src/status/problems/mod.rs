@@ -18,7 +18,7 @@ mod tier;
 use std::collections::BTreeMap;
 
 use bailiwick_keyspace::hash_slot::SLOTS;
-use bailiwick_replication::Feature;
+use bailiwick_replication::{Feature, Level};
 use serde::{Deserialize, Serialize};
 
 use super::report::{MemberReport, NodeReport};
@@ -153,10 +153,8 @@ pub(super) fn missing_reports(status: &ClusterStatus) -> Vec<Problem> {
     let nodes = status.nodes.iter();
     let silent = nodes.filter(|node| node.connected && node.report.is_none());
     let problem = |node: &NodeStatus| {
-        let (severity, reason) = match node
-            .level
-            .is_some_and(|level| level < Feature::STATUS_REPORTS.level().0)
-        {
+        let is_old = |level| Level(level).lacks(Feature::STATUS_REPORTS);
+        let (severity, reason) = match node.level.is_some_and(is_old) {
             true => (Severity::Notice, "is too old to report"),
             false => (Severity::Warning, "has not reported in time"),
         };

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use bailiwick_replication::Feature;
+use bailiwick_replication::{Feature, Level};
 use bailiwick_services::backup::BackupReport;
 
 use super::{Problem, Severity, groups_have, nodes_named};
@@ -88,8 +88,8 @@ fn no_backup(status: &ClusterStatus) -> Option<String> {
 /// A node that only stands by reads no object, so nothing else shows that it could not take over.
 fn differing_backup_keys(status: &ClusterStatus) -> Option<String> {
     // Earlier versions do not report their keys.
-    let current =
-        (status.nodes.iter()).filter(|it| it.level >= Some(Feature::BACKUP_COORDINATION.level().0));
+    let reports = |level| Level(level).has(Feature::BACKUP_COORDINATION);
+    let current = (status.nodes.iter()).filter(|it| it.level.is_some_and(reports));
     let keyed = current.filter_map(|it| Some((it.id, it.report.as_ref()?.backup.as_ref()?)));
     let uploads = |backup: &BackupReport| {
         (backup.streams.iter()).any(|it| it.is_uploader && it.failure().is_none())

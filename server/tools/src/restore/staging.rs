@@ -11,7 +11,7 @@ use anyhow::{Result, anyhow};
 use bailiwick_backup::moment::{Moment, RecoveryPoint};
 use bailiwick_backup::restore::Image;
 use bailiwick_frame::reply::Resp2Frame;
-use bailiwick_frame::{ErrorCode, ErrorRetry};
+use bailiwick_frame::{ErrorCode, ErrorRetry, KnownError};
 use bailiwick_keyspace::{Entry, PatchSender, PatchWriter, TimeShift, Unreadable, rdb};
 use bailiwick_runtime::wait;
 use bailiwick_services::node_client::{NodeClient, NodeError, Requests};
@@ -236,7 +236,7 @@ impl<'a> Staging<'a> {
         let offset = match self.stage(entry.key(), &[STAGE_PATCH]) {
             Ok(Resp2Frame::Integer(offset)) => offset,
             // A group below level 8 takes it for a damaged dump.
-            Err(NodeError::Refused { reply, .. }) if reply.starts_with("ERR DUMP") => {
+            Err(NodeError::Refused { reply, .. }) if KnownError::BadDumpFooter.matches(&reply) => {
                 return Ok(None);
             }
             // The node has all of it.

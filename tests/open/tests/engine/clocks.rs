@@ -1,6 +1,7 @@
 //! One wrong clock of three.
 
-use bailiwick_open::{Link, Listing};
+use bailiwick_ids::Level;
+use bailiwick_open::Listing;
 use bailiwick_open_simulator::{Cluster, config};
 
 use crate::{cut_off, list, pass, run, started};
@@ -95,7 +96,7 @@ fn nodes_without_copies_outvote_the_clock_of_the_only_member() {
 fn the_time_follows_most_clocks_while_a_member_is_below_level_8() {
     for error_ms in [HOUR_MS, -HOUR_MS] {
         let cluster = &mut started(3, config(3, 3, 1, 1));
-        cluster.set_level(1, Link::Level7);
+        cluster.set_level(1, Level::V7);
         pass(cluster, 50);
         run(cluster, 0, "SET k 1 EX 7200");
         (0..2).for_each(|node| cluster.set_clock(node, error_ms));

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use bailiwick_frame::{Protocol, ReplyRef};
-use bailiwick_open::{Conflicts, ExportHashes, ExportedKey, Link, Listing};
+use bailiwick_ids::Level;
+use bailiwick_open::{Conflicts, ExportHashes, ExportedKey, Listing};
 use bailiwick_open_simulator::{Cluster, config};
 
 use crate::{cut_off, pass, run, started, total};
@@ -179,7 +180,7 @@ fn a_second_export_brings_only_changed_values_unless_their_node_is_too_old() {
     assert_eq!(names, [&b"0"[..], b"1", b"new"]);
     assert_eq!(unchanged, 17);
 
-    cluster.set_level(1, Link::Level8);
+    cluster.set_level(1, Level::V8);
     pass(cluster, 100);
     let (third, unchanged) = export(cluster, &first);
     assert_eq!(third.len() + unchanged, 20);

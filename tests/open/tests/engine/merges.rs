@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use bailiwick_open::{Conflicts, Link, Listing, command_names};
+use bailiwick_ids::Level;
+use bailiwick_open::{Conflicts, Listing, command_names};
 use bailiwick_open_simulator::config;
 
 use crate::{cut_off, pass, run, started, words};
@@ -171,7 +172,7 @@ fn a_delete_with_a_context_keeps_what_the_client_has_not_seen() {
 #[test]
 fn a_delete_with_a_context_is_not_forwarded_to_an_older_build() {
     let cluster = &mut started(2, config(1, 1, 1, 1));
-    cluster.engine(1).set_link(0, Link::Level7);
+    cluster.engine(1).set_link(0, Some(Level::V7));
     let reply = run(cluster, 1, "DELEX k CONTEXT 00");
     assert!(reply.contains("too old"), "{reply}");
 }

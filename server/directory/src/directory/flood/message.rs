@@ -59,9 +59,9 @@ pub(super) enum FloodMessage {
     Claims(Vec<PrefixRecord>),
 }
 
-/// Whether a message is unknown to nodes below level 8.
+/// Whether a message has unsigned claims, which older nodes do not know.
 #[must_use]
-pub fn needs_level_8(payload: &[u8]) -> bool {
+pub fn has_claims(payload: &[u8]) -> bool {
     payload.starts_with(&[FLOOD_VERSION, CLAIMS])
 }
 

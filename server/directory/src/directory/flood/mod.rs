@@ -28,11 +28,11 @@ use bailiwick_replication::{GroupId, NodeId};
 use bytes::Bytes;
 
 use super::digest::Digests;
-use super::record::{DirectoryMember, RecordError, SignedRecord, Topic, is_released};
+use super::record::{DirectoryMember, RecordError, SignedRecord, Topic, is_extension};
 use super::{Directory, Offered, Outcome};
 use crate::node_key::NodeKey;
 use message::{BRANCHES_MAX, FloodMessage, LEAVES_MAX};
-pub use message::{FLOOD_VERSION, MESSAGE_BYTES_MAX, needs_level_8};
+pub use message::{FLOOD_VERSION, MESSAGE_BYTES_MAX, has_claims};
 use peer::{ExpectedAnswer, FloodPeer};
 
 /// Interval for comparing with a random peer, in nanoseconds.
@@ -48,8 +48,8 @@ const PULL_LEAVES: usize = 1024;
 /// Maximum number of orphans that are signed again at a time.
 const ADOPTED_MAX: usize = 1000;
 
-/// Returns a message without the records that nodes of the released level do not know.
-pub fn for_released(payload: Bytes) -> Bytes {
+/// Returns a message without the records that nodes of the first level do not know.
+pub fn without_extensions(payload: Bytes) -> Bytes {
     let Ok(mut message) = FloodMessage::decode(&payload) else {
         return payload;
     };
@@ -57,7 +57,7 @@ pub fn for_released(payload: Bytes) -> Bytes {
     | FloodMessage::Pulled(records, _)
     | FloodMessage::Scanned(records, _) = &mut message
     {
-        records.retain(|record| is_released(record));
+        records.retain(|record| !is_extension(record));
     }
     message.encode()
 }

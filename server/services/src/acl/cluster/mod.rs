@@ -33,7 +33,7 @@ pub static KIND: TableKind = TableKind {
     task: "users-file",
     file: "USERS",
     service: Service::Users,
-    level: Feature::CLUSTER_USERS.level(),
+    feature: Feature::CLUSTER_USERS,
     command: b"_SETUSERS",
     of_root: |state| &state.users,
 };

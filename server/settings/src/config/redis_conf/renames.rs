@@ -1,6 +1,6 @@
 //! `rename-command`: the names under which this node's clients know commands.
 
-use bailiwick_state_machine::commands::{self, Command, Flag};
+use bailiwick_state_machine::commands::{self, Command, Flag, Handler, NodeCommand};
 
 /// The commands that have another name, or none. Invariant: no name stands for two commands.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -73,8 +73,9 @@ impl Renames {
 }
 
 fn runs_in_scripts(command: &Command) -> bool {
+    let is_help = matches!(command.handler, Handler::Node(NodeCommand::Help));
     match command.subcommands {
-        [] => !command.has(Flag::Noscript) && command.name != "help",
+        [] => !command.has(Flag::Noscript) && !is_help,
         subcommands => subcommands.iter().any(runs_in_scripts),
     }
 }

@@ -103,11 +103,7 @@ impl Member {
     ) {
         // A leader of an earlier version does not check this itself.
         let is_older = |it| {
-            self.peers.contains_key(&it)
-                && self
-                    .replica
-                    .level_of(it)
-                    .lacks(Feature::LEADER_CHECKS_REMOVAL)
+            self.peers.contains_key(&it) && !self.replica.knows(it, Feature::LEADER_CHECKS_REMOVAL)
         };
         if matches!(change, Change::Remove(_))
             && guard.is_none()
@@ -146,8 +142,7 @@ impl Member {
         let has_left = self.replica.configuration_id().0 > 0 && !self.replica.is_member();
         let (is_led, is_sealing) = (self.is_led(), self.replica.is_sealing());
         let next_deadline = now + self.options.request_timeout_ns;
-        let is_older =
-            |leader| leader != own && self.replica.level_of(leader).lacks(Feature::PLANNER);
+        let is_older = |leader| leader != own && !self.replica.knows(leader, Feature::PLANNER);
         let older = leader.filter(|it| self.peers.contains_key(it) && is_older(*it));
         let mut has_given_up = false;
         let mut to_handle = Vec::new();

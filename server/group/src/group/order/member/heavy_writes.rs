@@ -61,9 +61,7 @@ impl Member {
         self.note_busy(own, length_ns, now);
         for member in self.replica.configuration().members {
             let node = member.node;
-            if self.peers.contains_key(&node)
-                && self.replica.level_of(node).has(Feature::MEMBER_REPORTS)
-            {
+            if self.reaches(node, Feature::MEMBER_REPORTS) {
                 self.send(node, Class::Urgent, &Message::Busy { length_ns });
             }
         }

@@ -518,7 +518,7 @@ impl Member {
     /// return to one, proposals that it could not run are refused.
     fn due(&mut self, post: LeaderTerm, level: Level, now: u64) -> Vec<u64> {
         let mut due = self.proposal_batches.due(post, now);
-        if level == Level::CURRENT {
+        if !level.is_outdated() {
             return due;
         }
         let databases = self.databases();

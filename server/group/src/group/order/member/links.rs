@@ -1,10 +1,15 @@
 //! The links that a member needs, in a cluster whose nodes do not all link with each other.
 
-use bailiwick_replication::NodeId;
+use bailiwick_replication::{Feature, NodeId};
 
 use super::Member;
 
 impl Member {
+    /// Whether a node is linked, and has a feature.
+    pub(super) fn reaches(&self, node: NodeId, feature: Feature) -> bool {
+        self.peers.contains_key(&node) && self.replica.knows(node, feature)
+    }
+
     /// The other members, a node that is being added, and the nodes whose clients wait
     /// for keys; on a node that is no member, those that it asks before it retires. This node may be
     /// among them.

@@ -145,12 +145,7 @@ impl Member {
         let payload = message.encode();
         for member in self.replica.configuration().members {
             let node = member.node;
-            if self.peers.contains_key(&node)
-                && self
-                    .replica
-                    .level_of(node)
-                    .has(Feature::MEMBER_MEMORY_REPORTS)
-            {
+            if self.reaches(node, Feature::MEMBER_MEMORY_REPORTS) {
                 self.replica.send(node, Class::Ordered, payload.clone());
             }
         }

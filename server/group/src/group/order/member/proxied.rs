@@ -158,7 +158,7 @@ impl Member {
             let message = proxy_message::ProxyMessage::Done {
                 request_batch: self.request_batch(sequence),
                 leader: self.replica.leader(),
-                applied: (self.replica.level_of(to).has(Feature::READ_REPLICAS))
+                applied: (self.replica.knows(to, Feature::READ_REPLICAS))
                     .then(|| self.shared.readers.applied()),
                 body,
             };

@@ -134,7 +134,7 @@ impl Member {
     }
 
     fn tell(&mut self, node: NodeId, report: Report) {
-        let understands = self.replica.level_of(node).has(Feature::MEMBER_REPORTS)
+        let understands = self.replica.knows(node, Feature::MEMBER_REPORTS)
             || injected_bug::is_on(InjectedBug::NewerMessageSent);
         if understands && self.peers.contains_key(&node) {
             self.send(node, Class::Ordered, &Message::Report(report));

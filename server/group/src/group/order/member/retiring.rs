@@ -169,7 +169,7 @@ impl Member {
             (self.retiring.allowed, self.retiring.asks_at) = (None, now + ASK_NS / 10);
         }
         for node in nodes {
-            if self.replica.level_of(node).has(Feature::RETIRING_REPLICAS) {
+            if self.replica.knows(node, Feature::RETIRING_REPLICAS) {
                 self.send(node, Class::Ordered, &Message::MembersWanted);
             }
         }
@@ -204,9 +204,7 @@ impl Member {
     /// Answers [`Message::MembersWanted`].
     pub(super) fn name_members(&mut self, to: NodeId) {
         let configuration = self.replica.configuration();
-        if configuration.members.is_empty()
-            || self.replica.level_of(to).lacks(Feature::RETIRING_REPLICAS)
-        {
+        if configuration.members.is_empty() || !self.replica.knows(to, Feature::RETIRING_REPLICAS) {
             return;
         }
         // A former member of the root group vouches for these members later, which it may only do

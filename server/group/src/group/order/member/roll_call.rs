@@ -143,8 +143,7 @@ impl Member {
         let mut own_roll = None;
         for node in waiting.chain(held.map(|it| node_of(it.head.origin))) {
             let can_answer = node == node_of(own)
-                || self.peers.contains_key(&node)
-                    && self.replica.level_of(node).has(Feature::ROLL_CALLS);
+                || self.peers.contains_key(&node) && self.replica.knows(node, Feature::ROLL_CALLS);
             if !can_answer || !call.called.insert(node) {
                 continue;
             }

@@ -133,10 +133,7 @@ impl Member {
             priority,
             durable,
             node,
-            is_upgraded: self
-                .replica
-                .level_of(node)
-                .has(Feature::LEADER_CHECKS_REMOVAL),
+            is_upgraded: self.replica.knows(node, Feature::LEADER_CHECKS_REMOVAL),
         })
     }
 
@@ -206,7 +203,7 @@ impl Member {
     pub(super) fn choose(&mut self, node: NodeId) {
         if node == self.replica.member().node {
             self.reports.is_chosen = true;
-        } else if self.replica.level_of(node).has(Feature::MEMBER_REPORTS) {
+        } else if self.replica.knows(node, Feature::MEMBER_REPORTS) {
             self.send(node, Class::Ordered, &Message::Chosen);
         }
     }

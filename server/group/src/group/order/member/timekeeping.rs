@@ -124,7 +124,7 @@ impl Member {
     fn has_older_leader(&self) -> bool {
         let leader = self.replica.leader();
         let leader = leader.filter(|leader| self.peers.contains_key(leader));
-        leader.is_some_and(|leader| self.replica.level_of(leader).lacks(Feature::MEMBER_REPORTS))
+        leader.is_some_and(|leader| !self.replica.knows(leader, Feature::MEMBER_REPORTS))
     }
 
     /// Steers the group's time, and returns this node's guide afterwards.
@@ -136,9 +136,9 @@ impl Member {
         let mut clocks = Vec::from_iter(nodes.clone().map(clock_of));
         // Until then, neither the level nor the offset is known.
         let knows_log = self.leading.has_applied_earlier(self.replica.applied());
-        let has_level_8 = self.next_level().has(Feature::STEADY_TIME);
+        let has_steady_time = self.next_level().has(Feature::STEADY_TIME);
         let is_steady = knows_log
-            && (guide.is_aligned() || has_level_8)
+            && (guide.is_aligned() || has_steady_time)
             && !injected_bug::is_on(InjectedBug::ClockStepFollowed);
         if knows_log && !is_steady {
             (clocks.iter_mut().flatten()).for_each(|it| it.offset = ClockOffset::ZERO);
@@ -171,7 +171,7 @@ impl Member {
             next_round_at: now,
         });
         leading.next_offset =
-            changed_offset(&clocks, time_ms, leading.offset).filter(|_| has_level_8);
+            changed_offset(&clocks, time_ms, leading.offset).filter(|_| has_steady_time);
         if now >= leading.next_round_at {
             let known = nodes.zip(clocks).filter_map(|(node, it)| Some((node, it?)));
             let linked = known.filter(|(_, clock)| clock.is_linked);
