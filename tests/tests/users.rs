@@ -142,3 +142,74 @@ fn users_are_read_from_their_file_and_written_there() {
             .contains("no permissions to run the 'get'")
     );
 }
+
+#[test]
+fn pipelined_scripts_share_a_commit_and_each_has_the_rights_of_its_user() {
+    let node = start(&["--slowlog-log-slower-than", "0"]).unwrap();
+    set_user(&node, "one on >pw ~one:* +@all");
+    set_user(&node, "two on >pw ~two:* +@all");
+    let (mut admin, mut client) = (node.lines(), client_of(&node, "one"));
+    let script = r#""return redis.call('incr', ARGV[1])""#;
+    let digest = admin.call(&format!("SCRIPT LOAD {script}"));
+    let digest = digest.trim_start_matches("$40|");
+    admin.run_all(&["CONFIG RESETSTAT"]);
+    let entries = |admin: &mut Lines| -> u64 {
+        let count = admin.info("everything", "log_entries_appended");
+        count.parse().unwrap()
+    };
+    let before = entries(&mut admin);
+
+    let calls = format!("EVAL {script} 0 one:n\nEVALSHA {digest} 0 two:n\n").repeat(20);
+    client.send(&format!("{calls}AUTH two pw\n{}", calls.trim_end()));
+    for allowed in [0, 1] {
+        for call in 0..40 {
+            let reply = client.read();
+            match call % 2 == allowed {
+                true => assert_eq!(reply, format!(":{}", call / 2 + 1)),
+                false => assert!(reply.contains("No permissions to access a key"), "{reply}"),
+            }
+        }
+        assert!(allowed == 1 || client.read() == "+OK");
+    }
+    // AUTH divides the pipeline, and so may the network.
+    assert!(entries(&mut admin) - before <= 4);
+
+    let log = admin.call("ACL LOG");
+    assert_eq!(log.matches("count|:20|").count(), 2, "{log}");
+    let (of_two, of_one) = log.split_once("two:n").unwrap();
+    assert!(
+        of_two.contains("one:n") && of_two.contains(" cmd=eval "),
+        "{log}"
+    );
+    assert!(of_one.contains(" cmd=evalsha "), "{log}");
+    for command in ["cmdstat_eval", "cmdstat_evalsha"] {
+        let counts = admin.info("commandstats", command);
+        assert!(
+            counts.starts_with("calls=40,") && counts.ends_with("failed_calls=20"),
+            "{counts}"
+        );
+    }
+    let slow = admin.call("SLOWLOG GET 200");
+    assert!(slow.contains("EVALSHA") && !slow.contains("_AS"), "{slow}");
+}
+
+#[test]
+fn a_script_that_only_reads_has_the_rights_of_its_user() {
+    let node = start(&[]).unwrap();
+    set_user(&node, "one on >pw ~one:* +@all");
+    let (mut admin, mut client) = (node.lines(), client_of(&node, "one"));
+    admin.run_all(&["SET one:k a", "SET secret b"]);
+    let read = |key| format!(r#"EVAL_RO "return redis.call('get', ARGV[1])" 0 {key}"#);
+    let (own, secret) = (read("one:k"), read("secret"));
+    client.send(&format!("{own}\n{secret}\nMULTI\n{secret}\nEXEC"));
+    client.send(&format!("MULTI\nDEL one:other\n{secret}\nEXEC"));
+    let replies = [(); 9].map(|()| client.read());
+    assert_eq!(replies[0], "$1|a");
+    for denied in [1, 4, 8].map(|at| &replies[at]) {
+        assert!(
+            denied.contains("No permissions to access a key"),
+            "{denied}"
+        );
+    }
+    assert!(admin.call("ACL LOG").contains("count|:3|"));
+}

@@ -59,7 +59,7 @@ pub(super) fn acl(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutc
         C::AclSave => save(context),
         C::AclSetuser => change(context),
         C::AclWhoami => {
-            let user = context.session.user.clone();
+            let user = context.session.login.user.clone();
             context.encoder().bulk(user.name.as_bytes());
             Ok(Flow::Continue)
         }

@@ -67,7 +67,7 @@ pub(super) fn hello(context: &mut NodeContext<'_>) -> NodeOutcome {
     if let Some((user, password)) = credentials {
         authenticate(context, user, password)?;
     }
-    if !context.session.is_authenticated {
+    if !context.session.login.is_authenticated {
         return Err(CommandError::text(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the \
              HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and \
@@ -195,8 +195,7 @@ fn authenticate(
         note_failed_login(context, user);
         return Err(WRONG_PASSWORD);
     };
-    context.session.set_user(found);
-    context.session.is_authenticated = true;
+    context.session.log_in(found);
     Ok(())
 }
 
@@ -243,8 +242,9 @@ pub(super) fn reset(context: &mut NodeContext<'_>) -> NodeOutcome {
     *session.client.traceparent.lock() = None;
     session.client.reads.lock().max_age_ms = None;
     let user = context.node.users.default_user().clone();
-    session.is_authenticated = user.needs_no_password();
-    session.set_user(user);
+    let needs_no_password = user.needs_no_password();
+    session.log_in(user);
+    session.login.is_authenticated = needs_no_password;
     session.client.name.lock().clear();
     if session.client.has(ClientFlag::Monitor) {
         let node = context.node;

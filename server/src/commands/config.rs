@@ -178,7 +178,7 @@ pub(super) fn cluster(context: &mut NodeContext<'_>) -> NodeOutcome {
 fn check_rights(context: &NodeContext<'_>, subcommand: &str) -> Result<(), CommandError> {
     let request = RequestBuf::of([b"config", subcommand.as_bytes(), b"name", b"value"]);
     let command = lookup(request.get(0)).expect("it is a command");
-    match context.session.user.denies(command, request.get(0)) {
+    match context.session.login.denies(command, request.get(0)) {
         None => Ok(()),
         Some(_) => Err(CommandError::composed(format!(
             "NOPERM this user has no permissions to run the 'config|{subcommand}' command"

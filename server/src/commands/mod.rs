@@ -69,8 +69,8 @@ pub enum Pending {
     Exec,
     /// The state of the keys, as their groups report it; they are then watched.
     Watch,
-    /// A script that goes to its group separately, with the rights of its client.
-    Limited,
+    /// A script that goes to its group separately.
+    Script,
     /// The parts of a request that concerns several groups.
     FanOut,
     /// The result of the request, or the keys that it waits for.

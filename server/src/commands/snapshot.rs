@@ -83,7 +83,7 @@ pub(super) fn answer(node: &Node, step: &[u8], out: &mut Encoder<'_>) -> Outcome
 
 /// A snapshot has all keys, and the hashes of all passwords.
 fn check_rights(context: &NodeContext<'_>) -> Outcome {
-    let user = &context.session.user;
+    let user = &context.session.login.user;
     let may_send = |words: &str| {
         let request = RequestBuf::of(words.split(' ').map(str::as_bytes));
         lookup(request.get(0)).is_ok_and(|it| user.denies(it, request.get(0)).is_none())

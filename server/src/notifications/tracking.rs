@@ -6,7 +6,7 @@
 //!
 //! * A key is remembered before it is read. A write that the read did not see is applied later and
 //!   finds the key remembered. Its invalidation comes after the reply, or is repeated after it
-//!   (`connection::execute::track`). A write that the read did see may cause an invalidation as
+//!   (`connection::pushes::track`). A write that the read did see may cause an invalidation as
 //!   well, which costs the copy and nothing else.
 //! * Each write to a group that this node is a member of is applied here, or skipped by a
 //!   checkpoint, after which all copies of that group's keys are invalidated. The same happens when

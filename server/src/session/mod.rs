@@ -1,5 +1,6 @@
 //! The state that a connection keeps between requests.
 
+mod login;
 pub(crate) mod marks;
 
 use std::collections::BTreeMap;
@@ -10,12 +11,14 @@ use bailiwick_directory::cluster_file::Port;
 use bailiwick_frame::{ArgRange, Args, Protocol, RequestBuf};
 use bailiwick_group::proposal::Target;
 use bailiwick_state_machine::acl::User;
+use bailiwick_state_machine::commands::CommandRef;
 use bailiwick_state_machine::state::Watched;
 
 use crate::clients::{Client, ClientFlag};
 use crate::notifications::Mode;
 use crate::pubsub::{Publication, Subscriptions, UnconfirmedSubscriptions};
 use crate::replicas::ReplicaOptions;
+use login::Login;
 use marks::Marks;
 
 /// Number of keys that each group has in a database.
@@ -54,12 +57,7 @@ impl Queued {
     /// Adds a request. A broken transaction ignores it, since it will not run. If the transaction
     /// would take more than `max_bytes`, it breaks, drops its contents, and the result is false.
     #[must_use]
-    pub fn push(
-        &mut self,
-        command: bailiwick_state_machine::commands::CommandRef,
-        args: Args<'_>,
-        max_bytes: usize,
-    ) -> bool {
+    pub fn push(&mut self, command: CommandRef, args: Args<'_>, max_bytes: usize) -> bool {
         if self.is_broken {
             return true;
         }
@@ -85,7 +83,7 @@ impl Queued {
 
 /// A request between MULTI and EXEC.
 pub struct QueuedStep {
-    pub command: bailiwick_state_machine::commands::CommandRef,
+    pub command: CommandRef,
     /// Index into the arguments.
     pub request: usize,
 }
@@ -98,10 +96,7 @@ pub struct Session {
     pub protocol: Protocol,
     /// The selected database.
     pub database: usize,
-    /// User of the client.
-    pub user: Arc<User>,
-    /// True if the client may run commands.
-    pub is_authenticated: bool,
+    pub login: Login,
     /// The transaction between MULTI and EXEC.
     pub queued: Option<Queued>,
     /// Keys watched by WATCH.
@@ -146,8 +141,7 @@ impl Session {
             client,
             protocol: Protocol::Resp2,
             database: 0,
-            is_authenticated: user.needs_no_password(),
-            user,
+            login: Login::new(user),
             queued: None,
             watched: Vec::new(),
             watched_in: Vec::new(),
@@ -179,13 +173,71 @@ impl Session {
         watched.sum::<usize>() + self.queued.as_ref().map_or(0, Queued::held_bytes)
     }
 
-    /// Whether requests need more than to be run, so that the fast path does not apply.
+    /// Whether the state of the connection may keep any request from running.
     #[must_use]
+    #[inline]
     pub fn needs_attention(&self) -> bool {
-        !self.is_authenticated
+        !self.login.is_authenticated
             || self.queued.is_some()
-            || !matches!(self.reply_mode, ReplyMode::On | ReplyMode::Off)
+            || self.skips_reply()
             || self.only_listens()
+    }
+
+    /// Whether `CLIENT REPLY SKIP` applies to the next request.
+    #[must_use]
+    #[inline]
+    pub fn skips_reply(&self) -> bool {
+        matches!(self.reply_mode, ReplyMode::SkipNext | ReplyMode::SkipThis)
+    }
+
+    /// Ends the reply that begins at `start`: removes it, unless `CLIENT REPLY` wants it.
+    #[inline]
+    pub fn end_reply(&mut self, out: &mut Vec<u8>, start: usize) {
+        if self.reply_mode != ReplyMode::On {
+            out.truncate(start);
+            self.reply_mode = match self.reply_mode {
+                ReplyMode::SkipNext => ReplyMode::SkipThis,
+                ReplyMode::SkipThis => ReplyMode::On,
+                mode => mode,
+            };
+        }
+    }
+
+    /// Returns the client's number if it may get pushes about keys, or else 0.
+    #[must_use]
+    #[inline]
+    pub fn listener(&self) -> u64 {
+        match self.tracking.is_some() || self.client.has(ClientFlag::Pubsub) {
+            true => self.client.id,
+            false => 0,
+        }
+    }
+
+    /// Returns the client's number if it caches what it reads next, or else 0.
+    #[must_use]
+    pub fn caching_client(&self) -> u64 {
+        let remembers = self.tracking.as_ref().is_some_and(|mode| mode.remembers());
+        if remembers { self.client.id } else { 0 }
+    }
+
+    /// Ends the effect of CLIENT CACHING after a command other than CLIENT, except in a transaction.
+    #[inline]
+    pub fn end_caching(&mut self, command: impl Into<Option<CommandRef>>) {
+        if let Some(mode) = &mut self.tracking
+            && self.queued.is_none()
+            && command
+                .into()
+                .is_none_or(|it| ![it.parent, it.name].contains(&"client"))
+        {
+            mode.caching = false;
+        }
+    }
+
+    /// Has EXEC refuse the transaction, if there is one, because one of its requests was refused.
+    pub fn break_transaction(&mut self) {
+        if let Some(queued) = &mut self.queued {
+            queued.is_broken = true;
+        }
     }
 
     /// Whether the client has subscriptions, and its protocol cannot distinguish messages from
@@ -208,10 +260,10 @@ impl Session {
         self.client.protocol.store(number, Ordering::Relaxed);
     }
 
-    /// Changes the user of the client.
-    pub fn set_user(&mut self, user: Arc<User>) {
+    /// Makes the client this user, whose password or certificate has been checked.
+    pub fn log_in(&mut self, user: Arc<User>) {
         user.name.clone_into(&mut self.client.user.lock());
-        self.user = user;
+        (self.login.user, self.login.is_authenticated) = (user, true);
     }
 
     /// Selects a database.

@@ -1,5 +1,7 @@
 //! The parts of a proposal that are run one after the other.
 
+use std::ops::Range;
+
 use bailiwick_frame::{Args, RequestBuf};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandRef, finds_keys};
@@ -50,6 +52,16 @@ impl Item {
             Self::Command { request, .. } => Some(*request),
             Self::Transaction(transaction) => transaction.multi,
             Self::Expire(_) => None,
+        }
+    }
+
+    /// The indexes of its requests; none for a transaction that was queued.
+    #[must_use]
+    pub fn requests(&self) -> Range<usize> {
+        match (self.first_request(), self) {
+            (None, _) => 0..0,
+            (Some(multi), Self::Transaction(it)) => multi..multi + it.steps.len() + 2,
+            (Some(request), _) => request..request + 1,
         }
     }
 

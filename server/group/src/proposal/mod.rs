@@ -32,11 +32,11 @@ pub use item::{Item, Transaction, TransactionStep};
 pub use mailbox::Mailbox;
 pub use mailbox::deliver;
 pub use near::{Freshness, NearCopy, NearRead, ReadBound, UNKNOWN_POSITION};
-pub use outcome::{ProposalOutcome, Timing, Unserved};
+pub use outcome::{ItemCall, ProposalOutcome, Timing, Unserved};
 pub use packing::pack_writes;
 pub(crate) use recipient::has_more_blanks;
 pub use recipient::{Recipient, Recipients, Withdrawals};
-pub use request::ProposalRequest;
+pub use request::{ProposalRequest, Substitutes};
 pub use target::Target;
 
 /// Size of a proposal's replies from which on its last reads are handed back.

@@ -5,7 +5,8 @@ use std::ops::Range;
 
 use bailiwick_authority::authority::NotServed;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::{CommandError, CommandRef, DeniedCalls};
+use bailiwick_state_machine::acl::Reason;
+use bailiwick_state_machine::commands::{CommandError, CommandRef};
 
 use super::ProposalRequest;
 use crate::client_memory::Reservation;
@@ -44,8 +45,11 @@ pub struct ProposalOutcome {
     pub position: Option<u64>,
     /// The groups of its keys, if it ran as a transaction across groups.
     pub involved: Vec<GroupId>,
-    /// The calls that its scripts were denied, if this node ran it.
-    pub denied: DeniedCalls,
+    /// The calls that its scripts were denied, if this node ran it, each behind the index of its item.
+    /// That is 0 unless the request itemizes calls.
+    pub denied: Vec<(usize, (Reason, Vec<u8>))>,
+    /// If it does: the calls that the connection has to show to monitors, in order.
+    pub calls: Vec<ItemCall>,
     /// Commands that were refused or failed, for statistics.
     pub failures: Vec<(CommandRef, CommandError)>,
     /// Time taken by the commands, for statistics.
@@ -61,6 +65,14 @@ pub struct Unserved {
     pub reply: Range<usize>,
     /// The key, and where it may be.
     pub not_served: NotServed,
+}
+
+/// A command that a script has called.
+pub struct ItemCall {
+    /// Index into the proposal's items.
+    pub item: usize,
+    pub database: usize,
+    pub words: Vec<Box<[u8]>>,
 }
 
 /// Consecutive calls of one command.

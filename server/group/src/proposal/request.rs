@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use bailiwick_frame::{Args, Protocol, Requests};
+use bailiwick_frame::{Args, Protocol, RequestBuf, Requests};
 use bailiwick_replication::{Feature, GroupId, Level};
 use bailiwick_state_machine::commands::{Answers, CommandRef, Flag, Handler, finds_keys};
 use bailiwick_state_machine::state::{FreshExpiry, PipelineHead};
@@ -19,6 +19,8 @@ pub struct ProposalRequest {
     pub buffer: Vec<u8>,
     /// The requests, including those that are not part of this proposal.
     pub requests: Requests,
+    /// Internal requests that are proposed in place of some of them.
+    pub substitutes: Option<Box<Substitutes>>,
     pub items: Vec<Item>,
     /// Index of the first of the items that may be handed back; beyond the items if none may.
     pub repeatable_from: usize,
@@ -28,6 +30,8 @@ pub struct ProposalRequest {
     pub wants_ends: bool,
     /// True if the outcome is to have the time of each command that runs on this node.
     pub times_each: bool,
+    /// True if the outcome is to say which item has made each call of a script.
+    pub itemizes_calls: bool,
     /// The id of its client, for the slow logs of other nodes; 0 if there is none.
     pub client: u64,
     /// Its client, if the only item takes elements for a blocking command.
@@ -61,6 +65,27 @@ pub struct ProposalRequest {
     pub trace: Option<SpanContext>,
 }
 
+/// Requests that stand in for those of a client.
+#[derive(Default)]
+pub struct Substitutes {
+    pub requests: RequestBuf,
+    /// For each, the index and the command of the request that it replaces, in ascending order.
+    pub replaced: Vec<(usize, CommandRef)>,
+}
+
+impl Substitutes {
+    /// The command of the request at this index, if that has a substitute.
+    #[must_use]
+    pub fn replaced_command(&self, request: usize) -> Option<CommandRef> {
+        self.position(request).map(|at| self.replaced[at].1)
+    }
+
+    #[inline(never)]
+    fn position(&self, request: usize) -> Option<usize> {
+        self.replaced.binary_search_by_key(&request, |it| it.0).ok()
+    }
+}
+
 impl Default for ProposalRequest {
     /// No requests, for the root group.
     fn default() -> Self {
@@ -68,11 +93,13 @@ impl Default for ProposalRequest {
             target: Target::Group(GroupId(0)),
             buffer: Vec::new(),
             requests: Requests::default(),
+            substitutes: None,
             items: Vec::new(),
             repeatable_from: usize::MAX,
             protocol: Protocol::Resp2,
             wants_ends: false,
             times_each: false,
+            itemizes_calls: false,
             client: 0,
             recipient: None,
             author: 0,
@@ -97,11 +124,39 @@ impl ProposalRequest {
         self.target.group().expect("the request is for a group")
     }
 
-    /// The arguments of the request at this index.
+    /// The arguments of the request at this index, or of its substitute.
     #[must_use]
     #[inline]
     pub fn args(&self, request: usize) -> Args<'_> {
+        if let Some(substitutes) = &self.substitutes
+            && let Some(at) = substitutes.position(request)
+        {
+            return substitutes.requests.get(at);
+        }
         self.requests.args(request, &self.buffer)
+    }
+
+    /// The commands of an item, with their arguments.
+    pub fn commands_of<'a>(
+        &'a self,
+        item: &'a Item,
+    ) -> impl Iterator<Item = (CommandRef, Args<'a>)> {
+        let (single, transaction) = match item {
+            Item::Command {
+                request, command, ..
+            } => (Some((*command, self.args(*request))), None),
+            Item::Transaction(transaction) => (None, Some(transaction)),
+            Item::Expire(_) => (None, None),
+        };
+        let steps = transaction.into_iter().flat_map(|it| it.commands());
+        single
+            .into_iter()
+            .chain(steps.map(|(command, _, args)| (command, args)))
+    }
+
+    /// The commands of all items, with their arguments.
+    pub fn commands(&self) -> impl Iterator<Item = (CommandRef, Args<'_>)> {
+        self.items.iter().flat_map(|item| self.commands_of(item))
     }
 
     /// For prefetching: the databases and likely keys of the reads among these items.
@@ -134,7 +189,11 @@ impl ProposalRequest {
             Item::Transaction(transaction) => transaction.arguments.bytes_len(),
             _ => 0,
         });
-        self.buffer.len() + self.requests.shared_bytes() + queued.sum::<usize>()
+        let substituted = self
+            .substitutes
+            .as_ref()
+            .map_or(0, |it| it.requests.bytes_len());
+        self.buffer.len() + self.requests.shared_bytes() + substituted + queued.sum::<usize>()
     }
 
     /// Whether it changes nothing, so that it needs no log entry.
@@ -230,7 +289,9 @@ impl ProposalRequest {
     #[must_use]
     pub fn may_be_turned_away(&self) -> bool {
         let is_clients = |item: &Item| match item {
-            Item::Command { command, .. } => !command.has(Flag::Internal),
+            Item::Command { command, .. } => {
+                !command.has(Flag::Internal) || self.substitutes.is_some()
+            }
             Item::Transaction(_) => true,
             Item::Expire(_) => false,
         };
@@ -269,19 +330,8 @@ impl ProposalRequest {
     /// The first key named by the items.
     #[must_use]
     pub fn first_key(&self) -> Option<&[u8]> {
-        let key_of = |command: &CommandRef, args: Args<'_>| command.keys.indexes(args).next();
-        self.items.iter().find_map(|item| match item {
-            Item::Command {
-                request, command, ..
-            } => {
-                let args = self.args(*request);
-                key_of(command, args).and_then(|at| args.get(at))
-            }
-            Item::Transaction(transaction) => transaction
-                .commands()
-                .find_map(|(command, _, args)| key_of(&command, args).and_then(|at| args.get(at))),
-            Item::Expire(_) => None,
-        })
+        self.commands()
+            .find_map(|(command, args)| args.get(command.keys.indexes(args).next()?))
     }
 
     /// Replaces all requests with a copy of this one.

@@ -23,7 +23,7 @@ struct ClusterAttempts {
 }
 
 pub(crate) fn transactions(context: &mut NodeContext<'_>) -> NodeOutcome {
-    let (node, user) = (context.node.clone(), context.session.user.rules());
+    let (node, user) = (context.node.clone(), context.session.login.user.rules());
     context.blocking(move |out| {
         let (core, found) = (&node.core, gather(&node.core));
         out.map(3);

@@ -77,7 +77,7 @@ pub(in crate::commands) fn advise(context: &mut NodeContext<'_>) -> NodeOutcome 
         context.node.clone(),
         bounded(count, USUAL_COUNT, COUNT_MAX)?,
     );
-    let user = context.session.user.clone();
+    let user = context.session.login.user.clone();
     context.blocking(move |out| {
         let (mut moves, mut gatherings) = ask_for_advice(&node.core, &head, period)?;
         // New prefixes are parts of keys, which may be those of another tenant.

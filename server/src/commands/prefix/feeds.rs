@@ -29,7 +29,7 @@ pub(super) fn check_level(node: &Node, change: &PolicyChange) -> Outcome {
 
 /// Refuses a feed that would show a user more than it may read, or write where it may not.
 pub(super) fn check_rights(context: &NodeContext<'_>, change: &PolicyChange) -> Outcome {
-    let (user, prefix) = (&context.session.user, context.args.arg(2));
+    let (user, prefix) = (&context.session.login.user, context.args.arg(2));
     match &change.feed {
         Some(Some(rule)) if !user.rules().may_feed(prefix, rule) => {
             Err(CommandError::composed(format!(

@@ -31,6 +31,7 @@ pub(super) fn check_rights(context: &NodeContext<'_>, change: &PolicyChange) -> 
     if change.limits == LimitChange::default()
         || context
             .session
+            .login
             .user
             .rules()
             .may_limit(context.command, request.get(0))

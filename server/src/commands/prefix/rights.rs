@@ -37,7 +37,7 @@ impl Rights {
         let may_run = |line: &str| {
             let request = RequestBuf::of(line.split(' ').map(str::as_bytes));
             let args = request.get(0);
-            lookup(args).is_ok_and(|command| context.session.user.denies(command, args).is_none())
+            lookup(args).is_ok_and(|command| context.session.login.denies(command, args).is_none())
         };
         Self {
             creates_groups: may_run("GROUP CREATE name NODES 1"),

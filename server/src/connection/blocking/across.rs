@@ -15,16 +15,18 @@ use bailiwick_cluster::routing::blocked_request::{
 };
 use bailiwick_frame::Args;
 use bailiwick_settings::clock;
-use bailiwick_state_machine::commands::{
-    CommandError, CommandRef, SourceUse, Sources, lookup, timeout_of,
-};
+use bailiwick_state_machine::commands::{CommandError, CommandRef, SourceUse, Sources, timeout_of};
 use bailiwick_state_machine::waiters::WaiterId;
 use tokio::time::Instant;
 
+use super::deadline::WaitDeadline;
 use super::taking::{Taking, WaitLength};
-use super::{BlockedEvent, BlockingEnd, WaitDeadline, lookout};
+use super::{BlockedClient, BlockedEvent, BlockingEnd, lookout};
 use crate::clients::ClientFlag;
-use crate::connection::{Connection, End};
+use crate::connection::End;
+use crate::connection::caller::Caller;
+use crate::connection::routing::across::runs_across;
+use crate::connection::routing::note_involved;
 use crate::node::wait_lines::LinePlaces;
 
 /// A wait that is shorter may end before the verdict of an acknowledged transaction has arrived.
@@ -32,53 +34,43 @@ const BRIEF_WAIT: Duration = Duration::from_millis(500);
 /// Stands for no timer.
 const NEVER: Duration = Duration::from_secs(3600);
 
-impl Connection {
-    /// Whether a request that no single group can run is one for [`Connection::run_taking`].
-    pub(in crate::connection) fn is_taking(&self, request: usize) -> bool {
-        let proposal = self.proposal.as_ref().expect("nothing is under way");
-        let args = proposal.request.args(request);
-        lookup(args).is_ok_and(|command| self.takes_across(command, args))
-    }
+/// Whether a request that no single group can run takes from its keys, or may wait for them.
+pub(crate) fn takes_across(caller: &Caller, command: CommandRef, args: Args<'_>) -> bool {
+    let now_ms = clock::now_ms();
+    Sources::of(&command, args, now_ms).is_some_and(|sources| {
+        // These need no look, so they are ordinary transactions unless they wait.
+        let is_ordinary = matches!(sources.usage, SourceUse::Read | SourceUse::Move { .. })
+            && timeout_of(&command, args, now_ms).is_none();
+        !is_ordinary && runs_across(caller, command, args)
+    })
+}
 
-    pub(super) fn takes_across(&self, command: CommandRef, args: Args<'_>) -> bool {
-        let now_ms = clock::now_ms();
-        Sources::of(&command, args, now_ms).is_some_and(|sources| {
-            // These need no look, so they are ordinary transactions unless they wait.
-            let is_ordinary = matches!(sources.usage, SourceUse::Read | SourceUse::Move { .. })
-                && timeout_of(&command, args, now_ms).is_none();
-            !is_ordinary && self.runs_across(command, args)
-        })
-    }
-
-    /// Runs a request that takes from keys of several groups, waits for them if it may, and writes
-    /// its reply.
-    pub(in crate::connection) async fn run_taking(&mut self, request: usize) -> Result<(), End> {
-        let proposal = self.proposal.as_ref().expect("nothing is under way");
-        let args = proposal.request.args(request);
-        // It was looked up before, so this cannot fail.
-        let Ok(command) = lookup(args) else {
-            return Ok(());
-        };
-        self.remember_fan_out(command, args);
+impl BlockedClient<'_> {
+    /// Runs a request that takes from keys of several groups, and waits for them if it may.
+    pub(super) async fn run_across(
+        &mut self,
+        command: CommandRef,
+        at: usize,
+    ) -> Result<BlockingEnd, End> {
+        let args = self.proposal.request.args(at);
+        self.cache.remember(self.caller, None, command, args);
         let timeout_ms = timeout_of(&command, args, clock::now_ms()).and_then(Result::ok);
-        let mut taking = Taking::new(&self.guard.worker, &self.session, command, args);
-        self.end_caching(command);
-        let end = match timeout_ms {
+        let mut taking = Taking::new(&self.caller.worker, &self.caller.session, command, args);
+        self.caller.session.end_caching(command);
+        match timeout_ms {
             Some(timeout_ms) => {
-                let deadline = WaitDeadline::after(&self.guard.worker.node, timeout_ms);
-                self.guard.client.set_taking(command.is_write());
+                let deadline = WaitDeadline::after(&self.caller.worker.node, timeout_ms);
+                self.caller.session.client.set_taking(command.is_write());
                 let end = self.wait_across(taking, deadline).await;
-                self.guard.client.set_taking(false);
-                self.guard.client.end_blocking();
-                end?
+                self.caller.session.client.set_taking(false);
+                self.caller.session.client.end_blocking();
+                end
             }
             None => {
                 let reply = taking.take(WaitLength::None).await;
-                self.end_taking(&taking, reply.unwrap_or_else(|| taking.null_reply()))
+                Ok(self.end_taking(&taking, reply.unwrap_or_else(|| taking.null_reply())))
             }
-        };
-        self.answer_blocking(command, request, &end);
-        Ok(())
+        }
     }
 
     /// Repeats the request until it is served or times out. It may have waited before, in the group
@@ -88,7 +80,10 @@ impl Connection {
         mut taking: Taking,
         deadline: Option<WaitDeadline>,
     ) -> Result<BlockingEnd, End> {
-        let (client, worker) = (self.guard.client.clone(), self.guard.worker.clone());
+        let (client, worker) = (
+            self.caller.session.client.clone(),
+            self.caller.worker.clone(),
+        );
         let has_waited = client.has(ClientFlag::Blocked);
         let length = match deadline {
             Some(deadline) if deadline.remaining() < BRIEF_WAIT => WaitLength::Brief,
@@ -154,14 +149,14 @@ impl Connection {
                 }
                 BlockedEvent::Event(_) => break taking.null_reply(),
                 BlockedEvent::Rights => {}
-                BlockedEvent::PushQueue => self.send_pushes().await?,
+                BlockedEvent::PushQueue => self.wire.send_pushes(self.caller).await?,
             }
         };
         Ok(self.end_taking(&taking, reply))
     }
 
     fn line_up(&self, taking: &Taking, id: WaiterId) -> LinePlaces {
-        let (worker, sources) = (&self.guard.worker, taking.sources());
+        let (worker, sources) = (&self.caller.worker, taking.sources());
         let names = (0..=sources.last())
             .map(|at| taking.line_of(&sources, at))
             .collect();
@@ -176,7 +171,7 @@ impl Connection {
     pub(super) async fn has_disconnected(&mut self) -> bool {
         tokio::select! {
             biased;
-            () = self.watch_client() => true,
+            () = self.wire.await_disconnect(&mut self.proposal.request.buffer) => true,
             () = ready(()) => false,
         }
     }
@@ -184,10 +179,10 @@ impl Connection {
     /// Notes where the request may have written.
     fn end_taking(&mut self, taking: &Taking, reply: Vec<u8>) -> BlockingEnd {
         let (command, args) = (taking.command, taking.args());
-        if let Some(routes) = self.guard.worker.node.core.routes() {
+        if let Some(routes) = self.caller.worker.node.core.routes() {
             let keys = command.keys.indexes(args);
             let groups: Vec<_> = keys.map(|at| routes.group_of(args.arg(at))).collect();
-            self.note_involved(&groups, command.is_write());
+            note_involved(self.caller, self.cache, &groups, command.is_write());
         }
         BlockingEnd {
             reply,

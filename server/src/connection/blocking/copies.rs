@@ -6,12 +6,13 @@ use std::time::Duration;
 use bailiwick_cluster::routing::blocked_request::WaitEvent;
 use bailiwick_frame::{Encoder, Protocol, RequestBuf};
 use bailiwick_replication::Feature;
-use bailiwick_state_machine::commands::{WantedCopies, lookup};
+use bailiwick_state_machine::commands::{CommandRef, WantedCopies};
 
-use super::{BlockedEvent, WaitDeadline};
+use super::deadline::WaitDeadline;
+use super::{BlockedClient, BlockedEvent};
 use crate::commands::copies::{Copies, KnownCopies, group_replica};
+use crate::connection::End;
 use crate::connection::routing::ask::{ask_on, prepared};
-use crate::connection::{Connection, End};
 use crate::node::Node;
 
 /// Interval between two looks at this node's group replicas; groups elsewhere are asked less often.
@@ -35,14 +36,15 @@ fn hurry(node: &Node, copies: &Copies, wanted: &WantedCopies) {
     }
 }
 
-impl Connection {
-    /// Waits until there are enough copies or time is up, and writes the reply.
+impl BlockedClient<'_> {
+    /// Waits until there are enough copies or time is up, and returns the reply.
     pub(crate) async fn wait_for_copies(
         &mut self,
         (mut wanted, mut copies): (WantedCopies, Copies),
-        request: usize,
-    ) -> Result<(), End> {
-        let worker = self.guard.worker.clone();
+        command: CommandRef,
+        at: usize,
+    ) -> Result<Vec<u8>, End> {
+        let worker = self.caller.worker.clone();
         let started = std::time::Instant::now();
         let deadline = WaitDeadline::after(&worker.node, wanted.timeout_ms);
         let mut unblocked = false;
@@ -52,9 +54,9 @@ impl Connection {
             .core
             .group_replicas
             .wakeups
-            .register(self.guard.client.author())
+            .register(self.caller.session.client.author())
         {
-            self.guard.client.begin_blocking();
+            self.caller.session.client.begin_blocking();
             while !copies.suffice(&wanted) {
                 let is_elsewhere =
                     |seen: &KnownCopies| group_replica(&worker.node, seen.target).is_none();
@@ -75,16 +77,16 @@ impl Connection {
                     }
                     BlockedEvent::Event(WaitEvent::TimeOut | WaitEvent::Shutdown) => break,
                     BlockedEvent::PushQueue => {
-                        self.send_pushes().await?;
+                        self.wire.send_pushes(self.caller).await?;
                         continue;
                     }
                     BlockedEvent::Gone => {
-                        self.guard.client.end_blocking();
+                        self.caller.session.client.end_blocking();
                         return Err(End::Closed);
                     }
                 }
                 if copies.is_early {
-                    copies = Copies::of(&worker.node, &self.session, &mut wanted);
+                    copies = Copies::of(&worker.node, &self.caller.session, &mut wanted);
                     hurry(&worker.node, &copies, &wanted);
                     continue;
                 }
@@ -98,28 +100,24 @@ impl Connection {
                     }
                 }
             }
-            self.guard.client.end_blocking();
+            self.caller.session.client.end_blocking();
         }
         let mut reply = Vec::new();
-        let mut out = Encoder::new(&mut reply, self.session.protocol);
+        let mut out = Encoder::new(&mut reply, self.caller.session.protocol);
         if unblocked {
             out.error("UNBLOCKED client unblocked via CLIENT UNBLOCK");
         } else {
-            copies.note_reported(&mut self.session.marks);
+            copies.note_reported(&mut self.caller.session.marks);
             wanted.reply(copies.local, copies.others(), &mut out);
         }
-        let proposal = self.proposal.as_ref().expect("nothing is under way");
-        let args = proposal.request.args(request);
-        if let Ok(command) = lookup(args) {
-            self.note_run(command, args, started);
-        }
-        self.reply_later(&reply);
-        Ok(())
+        self.caller
+            .note_run(command, self.proposal.request.args(at), started);
+        Ok(reply)
     }
 
     /// Asks a group of which this node has no group replica.
     async fn ask_for_copies(&self, seen: &mut KnownCopies, deadline: Option<WaitDeadline>) {
-        let worker = self.guard.worker.clone();
+        let worker = self.caller.worker.clone();
         // Older nodes do not know this command, and refuse everything sent along with it.
         let host = worker.node.core.host();
         if host.is_some_and(|host| host.lowest_level().lacks(Feature::REMOTE_WAIT)) {
@@ -131,7 +129,7 @@ impl Connection {
         let entry = seen.entry.map(|entry| entry.0.to_string());
         let words = [&b"_COPIES"[..]].into_iter();
         internal_request.push(words.chain(entry.iter().map(String::as_bytes)));
-        let database = self.session.database;
+        let database = self.caller.session.database;
         let (ticket, mut asking, _) =
             prepared(&worker, internal_request.get(0), database, Protocol::Resp2);
         asking.request.target = seen.target;

@@ -40,6 +40,7 @@ mod taking;
 mod timer;
 mod waiting;
 
+pub(super) use across::takes_across;
 pub(super) use standby::{await_summoned, summon, summon_in_other_groups};
 pub(super) use timer::WaitTimer;
 pub use waiting::run_abandoned_waiters;
@@ -52,25 +53,24 @@ use bailiwick_cluster::routing::blocked_request::{WaitEvent, WaitStep};
 use bailiwick_frame::{Args, ErrorCode};
 use bailiwick_group::attention::Condition;
 use bailiwick_group::group::wakeups::{WakeReason, Wakeup};
-use bailiwick_replication::GroupId;
+use bailiwick_group::proposal::Proposal;
 use bailiwick_settings::clock;
-use bailiwick_state_machine::commands::{CommandRef, lookup, timeout_of};
-use tokio::io::Interest;
+use bailiwick_state_machine::commands::{CommandRef, timeout_of};
 use tokio::time::Instant;
 
+use super::End;
+use super::caller::Caller;
+use super::measure::hot_keys::count_keys;
+use super::measure::timing::note_separate;
+use super::pipeline::reply_room::ReplyRoom;
+use super::pushes::track::CacheChecks;
 use super::routing::ask::{ask, nanos_of};
-use super::{Connection, End, READ_MAX_BYTES, stream_of};
+use super::wire::Wire;
+use super::wire::memory::check_evicted;
 use crate::clients::bump;
-use crate::worker::READ_BYTES;
 use deadline::WaitDeadline;
 use taking::Taking;
 use waiting::Waiting;
-
-/// Maximum read-ahead from a waiting client. Beyond it, the node only checks whether the client is
-/// still connected.
-const READ_AHEAD_BYTES: usize = READ_MAX_BYTES;
-/// Interval between these checks.
-const LOOK_AFTER: Duration = Duration::from_millis(100);
 
 /// Events for a connection whose request waits.
 pub(super) enum BlockedEvent {
@@ -93,22 +93,56 @@ struct BlockingEnd {
     is_refusal: bool,
 }
 
-impl Connection {
-    /// Runs the request at `request`, waiting for its keys if necessary, and writes its reply.
-    /// `has_looked` is true if a check has just found that it would wait.
-    pub(super) async fn run_blocking(
+/// A connection while its request may wait.
+pub(super) struct BlockedClient<'a> {
+    pub(super) caller: &'a mut Caller,
+    pub(super) wire: &'a mut Wire,
+    /// Has the request, and takes the bytes that arrive meanwhile.
+    pub(super) proposal: &'a mut Proposal,
+    pub(super) cache: &'a mut CacheChecks,
+    pub(super) reply_room: &'a ReplyRoom,
+    pub(super) timer: &'a mut WaitTimer,
+}
+
+impl BlockedClient<'_> {
+    /// Runs the request at `at`, waiting for its keys if necessary, and returns its reply. `has_looked` is
+    /// `None` if it [takes from several groups](takes_across).
+    pub(super) async fn run(
         &mut self,
-        request: usize,
-        has_looked: bool,
-    ) -> Result<(), End> {
-        let worker = self.guard.worker.clone();
-        let (database, protocol) = (self.session.database, self.session.protocol);
-        let proposal = self.proposal.as_ref().expect("nothing is under way");
-        let args = proposal.request.args(request);
-        // It was looked up before, so this cannot fail.
-        let Ok(command) = lookup(args) else {
-            return Ok(());
+        command: CommandRef,
+        at: usize,
+        has_looked: Option<bool>,
+    ) -> Result<Vec<u8>, End> {
+        let end = match has_looked {
+            Some(has_looked) => self.run_in_group(command, at, has_looked).await?,
+            None => Box::pin(self.run_across(command, at)).await?,
         };
+        let (worker, request) = (
+            &self.caller.worker,
+            (command, self.proposal.request.args(at)),
+        );
+        if end.is_refusal {
+            bump(&worker.stats.commands[command.id()].rejected, 1);
+            worker
+                .node
+                .note_error(&String::from_utf8_lossy(end.reply[1..].trim_ascii_end()));
+        } else {
+            count_keys(self.caller, request, end.nanos, end.reply.len(), None);
+            note_separate(self.caller, request, &end.reply, end.nanos, &[]);
+        }
+        Ok(end.reply)
+    }
+
+    /// `has_looked` is true if a check has just found that it would wait.
+    async fn run_in_group(
+        &mut self,
+        command: CommandRef,
+        at: usize,
+        has_looked: bool,
+    ) -> Result<BlockingEnd, End> {
+        let worker = self.caller.worker.clone();
+        let (database, protocol) = (self.caller.session.database, self.caller.session.protocol);
+        let args = self.proposal.request.args(at);
         let key = command.keys.indexes(args).next().map(|at| args.arg(at));
         let timeout_ms = timeout_of(&command, args, clock::now_ms());
         let wakeup = worker
@@ -116,78 +150,28 @@ impl Connection {
             .core
             .group_replicas
             .wakeups
-            .register(self.guard.client.author());
-        let end = match (timeout_ms, key, wakeup) {
+            .register(self.caller.session.client.author());
+        match (timeout_ms, key, wakeup) {
             (Some(Ok(timeout_ms)), Some(key), Some(wakeup)) => {
-                let session = (self.guard.client.id, database, protocol);
-                wakeup.set_recipient(self.guard.client.clone());
+                let session = (self.caller.session.client.id, database, protocol);
+                wakeup.set_recipient(self.caller.session.client.clone());
                 let wait = Waiting::new(&worker, wakeup, session, command, (args, key));
-                self.guard.client.set_taking(command.is_write());
+                self.caller.session.client.set_taking(command.is_write());
                 let done = self.wait_for_keys(wait, timeout_ms, has_looked).await;
-                self.guard.client.set_taking(false);
-                self.guard.client.end_blocking();
-                done?
+                self.caller.session.client.set_taking(false);
+                self.caller.session.client.end_blocking();
+                done
             }
             // The request cannot wait, and its reply will say why.
             _ => {
-                let mut answered = ask(&worker, args, database, protocol).await;
-                BlockingEnd {
-                    reply: std::mem::take(&mut answered.outcome.replies),
-                    nanos: nanos_of(&answered),
+                let answered = ask(&worker, args, database, protocol).await;
+                let (nanos, reply) = (nanos_of(&answered), answered.outcome.replies);
+                Ok(BlockingEnd {
+                    reply,
+                    nanos,
                     is_refusal: false,
-                }
+                })
             }
-        };
-        self.answer_blocking(command, request, &end);
-        Ok(())
-    }
-
-    /// Counts a request that has ended, and writes its reply.
-    fn answer_blocking(&mut self, command: CommandRef, request: usize, end: &BlockingEnd) {
-        let (worker, reply, nanos) = (self.guard.worker.clone(), &end.reply, end.nanos);
-        if end.is_refusal {
-            // It has not run.
-            bump(&worker.stats.commands[command.id()].rejected, 1);
-            let text = String::from_utf8_lossy(reply[1..].trim_ascii_end()).into_owned();
-            worker.node.note_error(&text);
-        } else {
-            let proposal = self.proposal.as_ref().expect("nothing is under way");
-            self.count_keys(
-                (command, proposal.request.args(request)),
-                nanos,
-                reply.len(),
-                None,
-            );
-            self.note_blocking(command, request, reply, nanos, &[]);
-        }
-        let mut replies = std::mem::take(&mut self.proposal().outcome.replies);
-        self.carry_pushes_before(replies.len(), &mut replies);
-        self.proposal().outcome.replies = replies;
-        self.reply_to(command, reply);
-    }
-
-    /// Records the statistics of a request that has been answered.
-    pub(super) fn note_blocking(
-        &mut self,
-        command: CommandRef,
-        request: usize,
-        reply: &[u8],
-        nanos: u64,
-        across: &[GroupId],
-    ) {
-        let worker = self.guard.worker.clone();
-        worker.stats.ran(command.id(), 1, nanos);
-        let proposal = self.proposal.as_ref().expect("nothing is under way");
-        let args = proposal.request.args(request);
-        let client = Some(&*self.guard.client);
-        worker
-            .node
-            .note_slow((command, args), nanos / 1000, client, across);
-        worker.node.note_run_time(command, nanos);
-        if let Some(text) = reply.strip_prefix(b"-") {
-            bump(&worker.stats.commands[command.id()].failed, 1);
-            let text = String::from_utf8_lossy(text.trim_ascii_end()).into_owned();
-            worker.node.note_error(&text);
         }
     }
 
@@ -198,23 +182,31 @@ impl Connection {
         timeout_ms: u64,
         has_looked: bool,
     ) -> Result<BlockingEnd, End> {
-        let deadline = WaitDeadline::after(&self.guard.worker.node, timeout_ms);
+        let deadline = WaitDeadline::after(&self.caller.worker.node, timeout_ms);
         // A wait without an end is logged only once anyway.
-        let is_idle = std::mem::take(&mut self.session.has_timed_out) && deadline.is_some();
+        let is_idle = std::mem::take(&mut self.caller.session.has_timed_out) && deadline.is_some();
         let (mut step, mut has_waited) = (wait.begin(has_looked, is_idle).await, false);
         loop {
             step = match step {
                 WaitStep::Ask { words, group } => {
                     if has_waited && group.is_none() {
                         let request = wait.blocked_request().request();
-                        Box::pin(self.await_room_again(wait.command, request)).await?;
+                        // It is not refused any more, because a group may still have it as a waiter.
+                        check_evicted(&self.caller.session.client)?;
+                        self.proposal.outcome.room.release();
+                        Box::pin(self.reply_room.wait(
+                            self.caller,
+                            self.proposal,
+                            Some((wait.command, request)),
+                        ))
+                        .await?;
                     }
                     wait.ask(&words, group).await
                 }
                 WaitStep::Await { look_after } => {
                     has_waited = true;
                     let event = self.next_event(&mut wait, deadline, look_after).await;
-                    self.session.has_timed_out = event == Some(WaitEvent::TimeOut);
+                    self.caller.session.has_timed_out = event == Some(WaitEvent::TimeOut);
                     wait.happened(event.ok_or(End::Closed)?)
                 }
                 WaitStep::AwaitLog => Box::pin(wait.await_log()).await,
@@ -222,10 +214,11 @@ impl Connection {
                     let (command, request) = (wait.command, wait.blocked_request());
                     let args = request.request();
                     if ErrorCode::of_reply(&reply) == Some(ErrorCode::CrossSlot)
-                        && self.takes_across(command, args)
+                        && takes_across(self.caller, command, args)
                     {
                         // A move has divided its keys, and it is a waiter nowhere.
-                        let taking = Taking::new(&self.guard.worker, &self.session, command, args);
+                        let taking =
+                            Taking::new(&self.caller.worker, &self.caller.session, command, args);
                         drop(wait);
                         return Box::pin(self.wait_across(taking, deadline)).await;
                     }
@@ -248,7 +241,7 @@ impl Connection {
         deadline: Option<WaitDeadline>,
         look_after: Duration,
     ) -> Option<WaitEvent> {
-        let client = self.guard.client.clone();
+        let client = self.caller.session.client.clone();
         client.begin_blocking();
         let mut now = Instant::now();
         let mut look_at = now + look_after;
@@ -282,7 +275,7 @@ impl Connection {
                 BlockedEvent::Event(event) => return Some(event),
                 BlockedEvent::Gone => return None,
                 BlockedEvent::Rights => {}
-                BlockedEvent::PushQueue => self.send_pushes().await.ok()?,
+                BlockedEvent::PushQueue => self.wire.send_pushes(self.caller).await.ok()?,
             }
             now = Instant::now();
         }
@@ -290,8 +283,8 @@ impl Connection {
 
     /// Returns the error that ends a request if its client may no longer make it.
     fn refusal_of(&self, command: CommandRef, request: Args<'_>) -> Option<String> {
-        let denied = self.session.user.denies(command, request)?;
-        Some(self.deny(denied, command, request).to_string())
+        let denied = self.caller.session.login.denies(command, request)?;
+        Some(self.caller.deny(denied, command, request).to_string())
     }
 
     pub(super) async fn listen(
@@ -300,10 +293,10 @@ impl Connection {
         deadline: Option<WaitDeadline>,
         look_after: Duration,
     ) -> BlockedEvent {
-        let client = self.guard.client.clone();
-        let worker = self.guard.worker.clone();
+        let client = self.caller.session.client.clone();
+        let worker = self.caller.worker.clone();
         // The element that room was made for has gone to another client.
-        self.proposal().outcome.room.release();
+        self.proposal.outcome.room.release();
         // These need no registration: whoever causes them wakes the client's task.
         let order = poll_fn(|_| {
             if client.take_rights_change() {
@@ -320,46 +313,12 @@ impl Connection {
             true => Poll::Ready(()),
             false => Poll::Pending,
         });
-        let mut timer = std::mem::take(&mut self.wait_timer);
-        let event = tokio::select! {
-            biased;
-            call = wakeup.woken() => BlockedEvent::Event(WaitEvent::Woken(call)),
-            event = order => event,
-            event = timer.next_event(deadline.as_ref(), look_after) => BlockedEvent::Event(event),
-            () = push_queue => BlockedEvent::PushQueue,
-            () = self.watch_client() => BlockedEvent::Gone,
-        };
-        self.wait_timer = timer;
-        event
-    }
-
-    /// Reads ahead until the client disconnects.
-    async fn watch_client(&mut self) {
-        let stream = stream_of(&mut self.socket);
-        loop {
-            let proposal = self.proposal.as_mut().expect("nothing is under way");
-            if proposal.request.buffer.len() >= READ_AHEAD_BYTES {
-                match stream.ready(Interest::READABLE).await {
-                    Ok(ready) if !ready.is_read_closed() => tokio::time::sleep(LOOK_AFTER).await,
-                    _ => return,
-                }
-                continue;
-            }
-            // Most clients send nothing while they wait, and so need no buffer.
-            let is_readable = poll_fn(|context| stream.poll_read_ready(context));
-            if is_readable.await.is_err() {
-                return;
-            }
-            proposal.request.buffer.reserve(READ_BYTES);
-            let buffer = &mut proposal.request.buffer;
-            match poll_fn(|context| stream.poll_receive(context, buffer)).await {
-                Ok(0) | Err(_) => return,
-                Ok(received) => {
-                    let received = received as u64;
-                    bump(&self.guard.worker.stats.received_bytes, received);
-                    bump(&self.guard.client.received_bytes, received);
-                }
-            }
-        }
+        tokio::select! {
+        biased;
+        call = wakeup.woken() => BlockedEvent::Event(WaitEvent::Woken(call)),
+        event = order => event,
+        event = self.timer.next_event(deadline.as_ref(), look_after) => BlockedEvent::Event(event),
+        () = push_queue => BlockedEvent::PushQueue,
+        () = self.wire.await_disconnect(&mut self.proposal.request.buffer) => BlockedEvent::Gone}
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bailiwick_cluster::routing::blocked_request::BlockedRequest;
-use bailiwick_frame::{Protocol, RequestBuf};
+use bailiwick_frame::{ErrorCode, Protocol, RequestBuf};
 use bailiwick_group::group::Group;
 use bailiwick_group::group::standby::{StandbyPlace, Summoned};
 use bailiwick_group::proposal::ProposalRequest;
@@ -76,7 +76,7 @@ pub(super) async fn catch_up(worker: &Rc<Worker>, group: &Group) -> Result<bool,
     proposal.request.target = group.id().into();
     let answered = ticket.submit(proposal).await;
     let reply = &answered.outcome.replies;
-    if reply.starts_with(b"-CLUSTERDOWN") {
+    if ErrorCode::of_reply(reply) == Some(ErrorCode::ClusterDown) {
         return Err(reply.clone());
     }
     Ok(answered.outcome.ran_here && !reply.starts_with(b"-"))

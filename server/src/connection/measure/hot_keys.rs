@@ -8,87 +8,79 @@ use bailiwick_state_machine::commands::CommandRef;
 use bailiwick_state_machine::state::as_sent;
 
 use super::meter::item_replies;
-use crate::connection::Connection;
+use crate::connection::caller::Caller;
 use crate::hotkeys::Usage;
 
-impl Connection {
-    /// Counts a command, if keys are counted. `read_in` is its group, if it ran here without the log.
-    #[inline]
-    pub(crate) fn count_keys(
-        &self,
-        (command, args): (CommandRef, Args<'_>),
-        nanos: u64,
-        reply_bytes: usize,
-        read_in: Option<GroupId>,
-    ) {
-        let hotkeys = &self.guard.worker.node.hotkeys;
-        if hotkeys.is_on()
-            && let Some((command, args)) = as_sent(command, args)
-            && self
-                .guard
-                .worker
-                .node
-                .rule_against(args.iter().skip(1))
-                .is_none()
-        {
-            hotkeys.count(command, args, Usage::of(args, nanos, reply_bytes), read_in);
-        }
+/// Counts a command, if keys are counted. `read_in` is its group, if it ran here without the log.
+#[inline]
+pub(crate) fn count_keys(
+    caller: &Caller,
+    (command, args): (CommandRef, Args<'_>),
+    nanos: u64,
+    reply_bytes: usize,
+    read_in: Option<GroupId>,
+) {
+    let hotkeys = &caller.worker.node.hotkeys;
+    if hotkeys.is_on()
+        && let Some((command, args)) = as_sent(command, args)
+        && caller
+            .worker
+            .node
+            .rule_against(args.iter().skip(1))
+            .is_none()
+    {
+        hotkeys.count(command, args, Usage::of(args, nanos, reply_bytes), read_in);
     }
+}
 
-    /// Counts the commands of an answered proposal that has timed each, and whose replies begin at
-    /// `start`.
-    #[cold]
-    pub(crate) fn count_item_keys(&self, proposal: &mut Proposal, start: usize) {
-        let (asked, outcome) = (&proposal.request, &proposal.outcome);
-        let mut timings = outcome.timings.iter().peekable();
-        let mut count = |(command, args): (CommandRef, Args<'_>), request, reply_bytes| {
-            let timing =
-                timings.next_if(|it| it.request == request && it.command.id() == command.id());
-            let read_in = asked
-                .target
-                .group()
-                .filter(|_| timing.is_some() && !command.is_write());
-            self.count_keys(
-                (command, args),
-                timing.map_or(0, |it| it.nanos),
-                reply_bytes,
-                read_in,
-            );
-        };
-        for (item, replies) in item_replies(proposal, start) {
-            match item {
-                Item::Command {
-                    request, command, ..
-                } => {
-                    count(
-                        (*command, asked.args(*request)),
-                        Some(*request),
-                        replies.len(),
-                    );
-                }
-                // Other replies say that the transaction has not run.
-                Item::Transaction(transaction) if matches!(replies, [b'*', b'0'..=b'9', ..]) => {
-                    let mut rest = replies
-                        .splitn(2, |byte| *byte == b'\n')
-                        .nth(1)
-                        .unwrap_or_default();
-                    for step in &transaction.steps {
-                        let bytes = reply::extent_at_any_depth(rest, asked.protocol).unwrap_or(0);
-                        rest = &rest[bytes..];
-                        if let TransactionStep::Command {
-                            request, command, ..
-                        } = step
-                        {
-                            count((*command, transaction.arguments.get(*request)), None, bytes);
-                        }
+/// Counts the commands of an answered proposal that has timed each, and whose replies begin at
+/// `start`.
+#[cold]
+pub(crate) fn count_item_keys(caller: &Caller, proposal: &mut Proposal, start: usize) {
+    let (asked, outcome) = (&proposal.request, &proposal.outcome);
+    let mut timings = outcome.timings.iter().peekable();
+    let mut count = |(command, args): (CommandRef, Args<'_>), request, reply_bytes| {
+        let timing = timings.next_if(|it| it.request == request && it.command.id() == command.id());
+        let read_in = asked
+            .target
+            .group()
+            .filter(|_| timing.is_some() && !command.is_write());
+        let nanos = timing.map_or(0, |it| it.nanos);
+        count_keys(caller, (command, args), nanos, reply_bytes, read_in);
+    };
+    for (item, replies) in item_replies(proposal, start) {
+        match item {
+            Item::Command {
+                request, command, ..
+            } => {
+                count(
+                    (*command, asked.args(*request)),
+                    Some(*request),
+                    replies.len(),
+                );
+            }
+            // Other replies say that the transaction has not run.
+            Item::Transaction(transaction) if matches!(replies, [b'*', b'0'..=b'9', ..]) => {
+                let mut rest = replies
+                    .splitn(2, |byte| *byte == b'\n')
+                    .nth(1)
+                    .unwrap_or_default();
+                for step in &transaction.steps {
+                    let bytes = reply::extent_at_any_depth(rest, asked.protocol).unwrap_or(0);
+                    rest = &rest[bytes..];
+                    if let TransactionStep::Command {
+                        request, command, ..
+                    } = step
+                    {
+                        count((*command, transaction.arguments.get(*request)), None, bytes);
                     }
                 }
-                Item::Transaction(_) | Item::Expire(_) => {}
             }
+            Item::Transaction(_) | Item::Expire(_) => {}
         }
-        if let Target::Open(_) = proposal.request.target {
-            // The statistics count its commands by their wait.
-            proposal.outcome.timings.clear();
-        }
+    }
+    if let Target::Open(_) = proposal.request.target {
+        // The statistics count its commands by their wait.
+        proposal.outcome.timings.clear();
     }
 }

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use bailiwick_cluster::routing::Routes;
 use bailiwick_frame::{Args, reply};
 use bailiwick_group::proposal::{Item, Proposal};
-use bailiwick_state_machine::commands::{CommandRef, lookup};
+use bailiwick_state_machine::commands::CommandRef;
 
-use crate::connection::Connection;
+use super::Observers;
 use crate::node::prefix_stats::PrefixTraffic;
 use crate::node::stats::WorkerStats;
 use crate::worker::Worker;
@@ -67,22 +67,11 @@ impl Meter {
         let routes = worker.node.core.routes();
         for (item, replies) in item_replies(proposal, start) {
             let mut bytes = replies.len();
-            match item {
-                Item::Command {
-                    request, command, ..
-                } => {
-                    let args = proposal.request.args(*request);
-                    self.count(routes.as_ref(), *command, args, bytes);
+            // The whole reply of a transaction counts for its first key.
+            for (command, args) in proposal.request.commands_of(item) {
+                if self.count(routes.as_ref(), command, args, bytes) {
+                    bytes = 0;
                 }
-                // The whole reply counts for the first key.
-                Item::Transaction(transaction) => {
-                    for (command, _, args) in transaction.commands() {
-                        if self.count(routes.as_ref(), command, args, bytes) {
-                            bytes = 0;
-                        }
-                    }
-                }
-                Item::Expire(_) => {}
             }
         }
         self.flush();
@@ -98,7 +87,7 @@ impl Meter {
 }
 
 /// Returns the items of an answered proposal, each with its reply. The replies begin at `start`.
-pub(in crate::connection) fn item_replies(
+pub(crate) fn item_replies(
     proposal: &Proposal,
     start: usize,
 ) -> impl Iterator<Item = (&Item, &[u8])> {
@@ -115,15 +104,17 @@ pub(in crate::connection) fn item_replies(
     })
 }
 
-impl Connection {
-    /// Counts a request that ran apart from its batch. Its reply is the only one not yet sent.
-    pub(crate) fn count_separate(&mut self, request: usize) {
-        let (Some(meter), Some(proposal)) = (&mut self.meter, &self.proposal) else {
-            return;
-        };
-        let args = proposal.request.args(request);
-        if let Ok(command) = lookup(args) {
-            let routes = self.guard.worker.node.core.routes();
+impl Observers {
+    /// Counts a request that ran apart from its pipeline. Its reply is the only one not yet sent.
+    pub(crate) fn count_separate(
+        &mut self,
+        worker: &Worker,
+        proposal: &Proposal,
+        command: CommandRef,
+        at: usize,
+    ) {
+        if let Some(meter) = &mut self.meter {
+            let (routes, args) = (worker.node.core.routes(), proposal.request.args(at));
             meter.count(
                 routes.as_ref(),
                 command,

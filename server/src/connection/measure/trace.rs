@@ -1,8 +1,8 @@
 //! Sampling, and the spans of a connection.
 //!
-//! The requests of a batch run, wait and are answered together, so they are sampled together and
+//! The requests of a pipeline run, wait and are answered together, so they are sampled together and
 //! share one span. It lasts from when they are parsed until their replies are sent. A new
-//! `traceparent` in the middle of a batch ends the span, and the rest is sampled anew.
+//! `traceparent` in the middle of a pipeline ends the span, and the rest is sampled anew.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,24 +13,25 @@ use bailiwick_group::proposal::Proposal;
 use bailiwick_group::trace::{Span, SpanContext, SpanKind, Tracer};
 use bailiwick_state_machine::commands::{CommandRef, Handler, NodeCommand, lookup};
 
-use crate::connection::Connection;
+use super::Observers;
+use crate::connection::caller::Caller;
 use crate::worker::current_span;
 
 /// Maximum length of an error's code in a span.
 const MAX_CODE_BYTES: usize = 32;
 
 /// The span of the running requests. It is recorded when dropped, so also if the client leaves.
-pub(crate) struct BatchTrace {
+pub(crate) struct PipelineTrace {
     tracer: Arc<Tracer>,
     /// `None` only during the drop.
     span: Option<Span>,
-    /// Positions of the requests in their batch.
+    /// Positions of the requests in their pipeline.
     requests: Range<usize>,
     /// Start of their replies among those that are not sent yet.
     replies_at: usize,
 }
 
-impl BatchTrace {
+impl PipelineTrace {
     /// Begins the span of sending these replies.
     #[cold]
     pub(crate) fn begin_reply(&mut self, replies: &[u8], protocol: Protocol) -> Option<Box<Span>> {
@@ -62,7 +63,7 @@ impl BatchTrace {
     }
 }
 
-impl Drop for BatchTrace {
+impl Drop for PipelineTrace {
     fn drop(&mut self) {
         current_span::set(None);
         let Some(mut span) = self.span.take().filter(|_| !self.requests.is_empty()) else {
@@ -76,34 +77,45 @@ impl Drop for BatchTrace {
     }
 }
 
-impl Connection {
+impl Observers {
     /// Decides whether the requests from `first` on are traced. The client's decision comes first.
     #[inline]
-    pub(crate) fn sample(&mut self, first: usize, ratio: f64) {
-        if self.guard.worker.is_tracing {
-            let parent = *self.guard.client.traceparent.lock();
+    pub(crate) fn sample(
+        &mut self,
+        caller: &Caller,
+        proposal: &Proposal,
+        first: usize,
+        ratio: f64,
+    ) {
+        if caller.worker.is_tracing {
+            let parent = *caller.session.client.traceparent.lock();
             if parent.map_or_else(|| fastrand::f64() < ratio, |parent| parent.is_sampled) {
-                self.begin_trace(first, parent.map(|parent| parent.context));
+                self.begin_trace(caller, proposal, first, parent.map(|parent| parent.context));
             }
         }
     }
 
     /// Ends the span before the request at `at`, which has set the `traceparent`.
-    pub(crate) fn resample(&mut self, at: usize) {
-        if let (Some(mut trace), Some(proposal)) = (self.trace.take(), &self.proposal) {
+    pub(crate) fn resample(&mut self, caller: &Caller, proposal: &Proposal, at: usize) {
+        if let Some(mut trace) = self.trace.take() {
             trace.requests.end = at;
-            trace.note_errors(&proposal.outcome.replies, self.session.protocol);
+            trace.note_errors(&proposal.outcome.replies, caller.session.protocol);
             if let Some(span) = &mut trace.span {
                 span.name = name_of(proposal, trace.requests.clone()).into();
             }
         }
-        let ratio = self.guard.worker.node.settings.load().trace_sample_ratio;
-        self.sample(at + 1, ratio.0);
+        let ratio = caller.worker.node.settings.load().trace_sample_ratio;
+        self.sample(caller, proposal, at + 1, ratio.0);
     }
 
     #[cold]
-    fn begin_trace(&mut self, first: usize, parent: Option<SpanContext>) {
-        let proposal = self.proposal.as_ref().expect("nothing is under way");
+    fn begin_trace(
+        &mut self,
+        caller: &Caller,
+        proposal: &Proposal,
+        first: usize,
+        parent: Option<SpanContext>,
+    ) {
         let requests = first..proposal.request.requests.len();
         if requests.is_empty() {
             return;
@@ -112,11 +124,11 @@ impl Connection {
         span.name = name_of(proposal, requests.clone()).into();
         span.kind = SpanKind::Server;
         span.add_text("db.system.name", "redis");
-        span.add_text("db.namespace", self.session.database.to_string());
-        span.add_text("bailiwick.client", self.guard.client.address.clone());
+        span.add_text("db.namespace", caller.session.database.to_string());
+        span.add_text("bailiwick.client", caller.session.client.address.clone());
         current_span::set(Some(span.context));
-        self.trace = Some(Box::new(BatchTrace {
-            tracer: self.guard.worker.node.core.tracer().clone(),
+        self.trace = Some(Box::new(PipelineTrace {
+            tracer: caller.worker.node.core.tracer().clone(),
             span: Some(span),
             requests,
             replies_at: proposal.outcome.replies.len(),

@@ -10,13 +10,14 @@ mod target;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use bailiwick_cluster::routing::internal_request::{self, Reply};
-use bailiwick_frame::{Args, Encoder, Protocol, ReplyRef, RequestBuf};
+use bailiwick_cluster::routing::internal_request;
+use bailiwick_cluster::routing::internal_request::Reply;
+use bailiwick_frame::{Args, Protocol, ReplyRef, RequestBuf};
 use bailiwick_keyspace::rdb::portable;
 use bailiwick_replication::Feature;
-use bailiwick_state_machine::commands::{CommandError, MigrateOptions, lookup};
+use bailiwick_state_machine::commands::{CommandError, CommandRef, MigrateOptions};
 
-use super::Connection;
+use super::caller::Caller;
 use super::routing::ask::ask;
 use super::routing::join;
 use crate::worker::Worker;
@@ -34,21 +35,10 @@ const KEEPS_CHANGING: CommandError = CommandError::text(
 const OLD_NODES: CommandError =
     CommandError::text("ERR MIGRATE is not supported until all nodes have been upgraded");
 
-impl Connection {
-    pub(super) async fn run_migrate(&mut self, request: usize) {
-        let worker = self.guard.worker.clone();
-        let proposal = self.proposal.as_ref().expect("nothing is under way");
-        let args = proposal.request.args(request);
-        let mut reply = Vec::new();
-        match migrate(&worker, args, self.session.database).await {
-            Ok(status) => Encoder::new(&mut reply, self.session.protocol).simple(status),
-            Err(error) => {
-                let command = lookup(args).expect("the request was looked up before");
-                self.note_failure(command, &error, &mut reply);
-            }
-        }
-        self.reply_later(&reply);
-    }
+/// Runs MIGRATE, and returns its reply.
+pub(super) async fn run(caller: &Caller, command: CommandRef, args: Args<'_>) -> Vec<u8> {
+    let status = migrate(&caller.worker, args, caller.session.database).await;
+    caller.reply_of(command, status.map(|it| format!("+{it}\r\n").into_bytes()))
 }
 
 async fn migrate(

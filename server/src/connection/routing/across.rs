@@ -10,17 +10,20 @@ use bailiwick_cluster::transaction::{
 use bailiwick_frame::Args;
 use bailiwick_group::proposal::{Item, Proposal, ProposalRequest};
 use bailiwick_group::trace::Span;
-use bailiwick_replication::{Feature, GroupId};
+use bailiwick_replication::Feature;
 use bailiwick_state_machine::commands::{
     CommandRef, FanOut, Keys, changes_stage, check_flush_options, needs_whole_groups,
 };
 
 use super::ask::prepared;
 use super::node_groups::NodeGroups;
-use super::{census, lane};
-use crate::connection::Connection;
-use crate::connection::execute::Reads;
+use super::{Routing, census, lane, note_involved};
+use crate::connection::blocking;
+use crate::connection::caller::Caller;
 use crate::connection::measure::across::{note_batched, note_transaction};
+use crate::connection::pushes::defer_own_messages;
+use crate::connection::pushes::track::CacheChecks;
+use crate::connection::reads::Reads;
 use crate::connection::scripts::listeners_of;
 use crate::node::lanes::{LaneResult, ReleaseWatch};
 use crate::worker::Worker;
@@ -239,49 +242,75 @@ fn changes_cached_keys(
             || keys().any(|key| tracking.would_invalidate(request.client, key)))
 }
 
-impl Connection {
-    /// Whether a command whose keys belong to several groups runs as a transaction.
-    pub(crate) fn runs_across(&self, command: CommandRef, args: Args<'_>) -> bool {
-        let keys = command.keys.indexes(args).map(|at| args.arg(at));
-        self.session.is_atomic && is_transactional(command) && can_span(&self.guard.worker, keys)
-            || changes_all_keys(command, args) && self.may_lock_whole_groups()
-            || is_stage_transaction(&self.guard.worker, command)
+/// Whether a command whose keys belong to several groups runs as a transaction.
+pub(crate) fn runs_across(caller: &Caller, command: CommandRef, args: Args<'_>) -> bool {
+    let keys = command.keys.indexes(args).map(|at| args.arg(at));
+    caller.session.is_atomic && is_transactional(command) && can_span(&caller.worker, keys)
+        || changes_all_keys(command, args) && may_lock_whole_groups(caller)
+        || is_stage_transaction(&caller.worker, command)
+}
+
+/// Whether a script is expected to end up as a transaction, wherever its declared keys are.
+pub(crate) fn will_scatter(caller: &Caller, command: CommandRef, args: Args<'_>) -> bool {
+    caller.worker.node.script_hints.scatters(&command, args) && runs_across(caller, command, args)
+}
+
+/// Whether requests about all keys run as transactions. On the cluster port they mean this node's
+/// share.
+pub(crate) fn may_lock_whole_groups(caller: &Caller) -> bool {
+    caller.session.is_atomic
+        && !caller.session.port.is_for_clusters()
+        && can_span_all(&caller.worker)
+}
+
+impl Routing {
+    /// Runs gathered items whose keys belong to several groups.
+    pub(crate) async fn propose_across(
+        &mut self,
+        caller: &mut Caller,
+        cache: &mut CacheChecks,
+        proposal: &mut Proposal,
+    ) {
+        let Some(fit) = self.batch_fit.as_deref_mut().map(std::mem::take) else {
+            return self.exec_across(caller, cache, proposal).await;
+        };
+        for summoned in blocking::summon_in_other_groups(&caller.worker, &proposal.request) {
+            blocking::await_summoned(summoned).await;
+        }
+        self.propose_batch(caller, cache, proposal, fit).await;
     }
 
-    /// Whether a script is expected to end up as a transaction, wherever its declared keys are.
-    pub(crate) fn will_scatter(&self, command: CommandRef, args: Args<'_>) -> bool {
-        self.guard.worker.node.script_hints.scatters(&command, args)
-            && self.runs_across(command, args)
-    }
-
-    /// Whether requests about all keys run as transactions. On the cluster port they mean this node's
-    /// share.
-    pub(crate) fn may_lock_whole_groups(&self) -> bool {
-        self.session.is_atomic
-            && !self.session.port.is_for_clusters()
-            && can_span_all(&self.guard.worker)
-    }
-
-    /// Runs such a command.
-    pub(super) async fn ask_across(&self, command: CommandRef, args: Args<'_>) -> Box<Proposal> {
-        let (worker, session) = (&self.guard.worker, &self.session);
+    /// Runs a command that [is a transaction](runs_across).
+    pub(super) async fn ask_across(
+        &self,
+        caller: &Caller,
+        cache: &mut CacheChecks,
+        command: CommandRef,
+        args: Args<'_>,
+    ) -> Box<Proposal> {
+        let (worker, session) = (&caller.worker, &caller.session);
         let (_, mut proposal, _) = prepared(worker, args, session.database, session.protocol);
         (proposal.request.author, proposal.request.client) =
             (session.client.author(), session.client.id);
         if command.runs_script() {
-            proposal.request.reader = self.reader();
-            self.hold_own_messages();
+            proposal.request.reader = caller.session.caching_client();
+            defer_own_messages(caller);
         }
         let effort = run(worker, &mut proposal, None, !self.resumption.had_return()).await;
-        self.note_script_reads(&mut proposal);
+        cache.note_script_reads(caller, &mut proposal);
         if effort.detours > 0 {
-            self.note_moved_keys();
+            cache.note_moved_keys(caller);
         }
         proposal
     }
 
     /// Runs a proposal of an EXEC whose keys belong to several groups.
-    pub(crate) async fn exec_across(&mut self, proposal: &mut Proposal) {
+    async fn exec_across(
+        &self,
+        caller: &mut Caller,
+        cache: &mut CacheChecks,
+        proposal: &mut Proposal,
+    ) {
         // A transaction that runs alone expects its steps to be confirmed already.
         proposal.request.items[0].confirm(&mut proposal.outcome.replies);
         let replace_multi =
@@ -291,7 +320,7 @@ impl Connection {
             };
         let multi = replace_multi(proposal, None);
         let effort = run(
-            &self.guard.worker,
+            &caller.worker,
             proposal,
             None,
             !self.resumption.had_return(),
@@ -299,14 +328,25 @@ impl Connection {
         .await;
         replace_multi(proposal, multi);
         if effort.detours > 0 {
-            self.note_moved_keys();
+            cache.note_moved_keys(caller);
         }
-        self.note_involved(&proposal.outcome.involved, !proposal.request.is_read_only());
+        note_involved(
+            caller,
+            cache,
+            &proposal.outcome.involved,
+            !proposal.request.is_read_only(),
+        );
     }
 
     /// Runs a proposal of several items in a batch, and hands back those that it leaves unanswered.
-    pub(crate) async fn propose_batch(&mut self, proposal: &mut Proposal, fit: BatchFit) {
-        let worker = self.guard.worker.clone();
+    async fn propose_batch(
+        &mut self,
+        caller: &mut Caller,
+        cache: &mut CacheChecks,
+        proposal: &mut Proposal,
+        fit: BatchFit,
+    ) {
+        let worker = caller.worker.clone();
         prepare(&worker, proposal);
         let LaneResult::Batched(report) = lane::join(&worker, proposal, fit, None).await else {
             unreachable!("several items make a batch");
@@ -317,22 +357,15 @@ impl Connection {
             return;
         }
         if report.detours > 0 {
-            self.note_moved_keys();
+            cache.note_moved_keys(caller);
         }
         note_batched(&worker, proposal);
-        self.note_involved(&proposal.outcome.involved, !proposal.request.is_read_only());
+        note_involved(
+            caller,
+            cache,
+            &proposal.outcome.involved,
+            !proposal.request.is_read_only(),
+        );
         conclude(&worker, proposal, &report.found, report.released.clone()).await;
-    }
-
-    /// Notes that the client may have written in these groups, or seen more than this node's copies have.
-    pub(crate) fn note_involved(&mut self, groups: &[GroupId], has_written: bool) {
-        self.note_detour();
-        for &group in groups {
-            self.session.marks.note_answer(group.into(), false);
-            if has_written {
-                self.session.marks.note_write(group.into());
-                self.note_written_groups([group]);
-            }
-        }
     }
 }

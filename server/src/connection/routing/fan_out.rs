@@ -10,17 +10,22 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bailiwick_authority::authority::NotServed;
-use bailiwick_cluster::routing::fan_out::{self, Part, PartReply};
+use bailiwick_cluster::routing::fan_out;
+use bailiwick_cluster::routing::fan_out::{Part, PartReply};
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_group::client_memory::Reservation;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Target};
 use bailiwick_replication::{Feature, GroupId};
-use bailiwick_state_machine::commands::{CommandError, CommandRef, FanOut, Keys, Outcome, lookup};
+use bailiwick_state_machine::commands::{CommandError, CommandRef, FanOut, Keys, Outcome};
 
+use super::across::runs_across;
 use super::join::all;
-use super::reroute;
-use crate::connection::Connection;
+use super::{Routing, note_involved, reroute};
+use crate::connection::caller::Caller;
+use crate::connection::measure::hot_keys::count_keys;
+use crate::connection::measure::timing::note_asked;
+use crate::connection::pushes::track::CacheChecks;
 use crate::session::Weights;
 use crate::worker::{Ticket, Worker};
 
@@ -28,83 +33,68 @@ const KEYLESS: CommandError = CommandError::text(
     "CROSSSLOT This command affects the keys of several groups and cannot run atomically",
 );
 
-impl Connection {
-    /// Runs a request that no single group can run, and writes its reply.
-    pub(crate) async fn run_fan_out(&mut self, request: usize) {
-        let started = Instant::now();
-        let mut reply = Vec::new();
-        let mut weights = std::mem::take(&mut self.session.weights);
-        let proposal = self.proposal.as_ref().expect("nothing is under way");
-        let args = proposal.request.args(request);
-        // It was looked up before it came here.
-        let command = lookup(args).ok();
-        if let Some(command) = command {
-            self.remember_fan_out(command, args);
-            let mut involved = Vec::new();
-            let outcome = if self.runs_across(command, args) {
-                let mut answered = Box::pin(self.ask_across(command, args)).await;
-                involved = std::mem::take(&mut answered.outcome.involved);
-                match answered.outcome.failures.pop() {
-                    Some((_, error)) => Err(error),
-                    None => {
-                        reply = std::mem::take(&mut answered.outcome.replies);
-                        Ok(())
-                    }
-                }
-            } else {
-                self.ask_several(command, args, &mut weights, &mut reply)
-                    .await
-            };
-            self.note_asked(command, args, started, &involved);
-            if let Err(error) = outcome {
-                self.note_failure(command, &error, &mut reply);
-            }
-            self.count_keys((command, args), 0, reply.len(), None);
-            if command.is_write() {
-                for target in FanOutRequest::new(self, command).targets_of(command, args) {
-                    self.session.marks.note_write(target);
-                }
-            }
-            self.note_involved(&involved, command.is_write());
-        }
-        if let Some(command) = command {
-            self.end_caching(command);
-        }
-        self.session.weights = weights;
-        match command {
-            Some(command) => self.reply_to(command, &reply),
-            None => self.reply_later(&reply),
-        }
-    }
-
-    /// Asks the groups that a request concerns, and writes the combined answer; writes nothing in
-    /// case of an error.
-    pub(super) async fn ask_several(
+impl Routing {
+    /// Runs a request that no single group can run, and returns its reply.
+    pub(crate) async fn run_fan_out(
         &self,
+        caller: &mut Caller,
+        cache: &mut CacheChecks,
         command: CommandRef,
         args: Args<'_>,
-        weights: &mut Weights,
-        reply: &mut Vec<u8>,
-    ) -> Outcome {
-        let mut asking = FanOutRequest::new(self, command);
-        if self.session.port.is_for_clusters() {
-            asking.limit_to_share(&self.guard.client, command, args)?;
+    ) -> Vec<u8> {
+        let (started, mut involved) = (Instant::now(), Vec::new());
+        cache.remember(caller, None, command, args);
+        let outcome = if runs_across(caller, command, args) {
+            let mut answered = Box::pin(self.ask_across(caller, cache, command, args))
+                .await
+                .outcome;
+            involved = answered.involved;
+            answered
+                .failures
+                .pop()
+                .map_or(Ok(answered.replies), |(_, error)| Err(error))
+        } else {
+            let mut weights = std::mem::take(&mut caller.session.weights);
+            let outcome = ask_several(caller, cache, command, args, &mut weights).await;
+            caller.session.weights = weights;
+            outcome
+        };
+        note_asked(caller, command, args, started, &involved);
+        let reply = caller.reply_of(command, outcome);
+        count_keys(caller, (command, args), 0, reply.len(), None);
+        if command.is_write() {
+            for target in FanOutRequest::new(caller, command).targets_of(command, args) {
+                caller.session.marks.note_write(target);
+            }
         }
-        let room = Reservation::new(self.guard.client.memory.clone());
-        let quota = room.quota(false);
-        let mut out = Encoder::limited(reply, self.session.protocol, &quota);
-        let mut outcome = asking.run(command, args, weights, &mut out).await;
-        if out.is_cut() {
-            outcome = Err(CommandError::REPLY_TOO_LONG);
-        }
-        if outcome.is_err() {
-            reply.clear();
-        }
-        if asking.was_not_served.get() {
-            self.note_moved_keys();
-        }
-        outcome
+        note_involved(caller, cache, &involved, command.is_write());
+        reply
     }
+}
+
+/// Asks the groups that a request concerns, and returns the combined answer.
+pub(super) async fn ask_several(
+    caller: &Caller,
+    cache: &mut CacheChecks,
+    command: CommandRef,
+    args: Args<'_>,
+    weights: &mut Weights,
+) -> Result<Vec<u8>, CommandError> {
+    let (session, mut asking) = (&caller.session, FanOutRequest::new(caller, command));
+    if session.port.is_for_clusters() {
+        asking.limit_to_share(&session.client, command, args)?;
+    }
+    let (room, mut reply) = (Reservation::new(session.client.memory.clone()), Vec::new());
+    let quota = room.quota(false);
+    let mut out = Encoder::limited(&mut reply, session.protocol, &quota);
+    let mut outcome = asking.run(command, args, weights, &mut out).await;
+    if out.is_cut() {
+        outcome = Err(CommandError::REPLY_TOO_LONG);
+    }
+    if asking.was_not_served.get() {
+        cache.note_moved_keys(caller);
+    }
+    outcome.map(|()| reply)
 }
 
 pub(super) fn targets(groups: BTreeSet<GroupId>) -> BTreeSet<Target> {
@@ -134,8 +124,8 @@ pub(crate) struct FanOutRequest {
 }
 
 impl FanOutRequest {
-    pub(crate) fn new(connection: &Connection, command: CommandRef) -> Self {
-        let (worker, session) = (&connection.guard.worker, &connection.session);
+    pub(crate) fn new(caller: &Caller, command: CommandRef) -> Self {
+        let (worker, session) = (&caller.worker, &caller.session);
         let timeout_ms = worker.node.settings.load().request_timeout_ms;
         Self {
             worker: worker.clone(),

@@ -26,11 +26,10 @@ use bailiwick_state_machine::commands::{
 use tokio::sync::{oneshot, watch};
 
 use super::ask::prepared;
-use super::lane;
-use super::rehearsals;
 use super::reroute::deadline;
+use super::{lane, rehearsals};
 use crate::clients::Client;
-use crate::connection::execute::Reads;
+use crate::connection::reads::Reads;
 use crate::connection::scripts::{confirm_libraries, supply_script};
 use crate::node::KeyTurn;
 use crate::node::lanes::ReleaseWatch;

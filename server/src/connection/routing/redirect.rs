@@ -1,6 +1,6 @@
 //! Redirects, for clients that use the cluster port or asked for them.
 //!
-//! *Invariant: behind a write that the cluster port redirects, it runs no request of the same batch
+//! *Invariant: behind a write that the cluster port redirects, it runs no request of the same pipeline
 //! and slot, except reads of a copy.* The client resends the write, and they would overtake it.
 
 use bailiwick_cluster::routing::Routes;
@@ -11,40 +11,59 @@ use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_settings::config::ClusterRedirects;
 use bailiwick_state_machine::commands::{
-    CommandError, CommandRef, Flag, Handler, Keys, NodeCommand,
+    CommandError, CommandRef, Flag, Handler, Keys, NodeCommand, Outcome,
 };
 
+use super::Routing;
 use crate::clients::ClientFlag;
-use crate::connection::Connection;
+use crate::connection::caller::Caller;
 use crate::node::Node;
 
-impl Connection {
-    /// Returns the redirect to the node where the request belongs. `None` if the request is
-    /// executed from here, as any request is for most clients.
-    pub(crate) fn redirect(&self, command: &CommandRef, args: Args<'_>) -> Option<CommandError> {
+impl Routing {
+    /// Fails with the redirect to the node where a request belongs, unless it is executed from here, as
+    /// any request is for most clients.
+    #[inline]
+    pub(crate) fn check_redirect(
+        &self,
+        caller: &Caller,
+        command: CommandRef,
+        args: Args<'_>,
+    ) -> Outcome {
+        match caller.session.redirects() {
+            true => self.redirect(caller, &command, args).map_or(Ok(()), Err),
+            false => Ok(()),
+        }
+    }
+
+    fn redirect(
+        &self,
+        caller: &Caller,
+        command: &CommandRef,
+        args: Args<'_>,
+    ) -> Option<CommandError> {
         if command.keys == Keys::None {
             return None;
         }
-        let node = &*self.guard.worker.node;
+        let node = &*caller.worker.node;
         let me = node.core.place()?.node;
         let context = LocalView {
             node,
             me,
             routes: node.core.routes(),
-            reads_copies: self.guard.client.has(ClientFlag::Readonly)
+            reads_copies: caller.session.client.has(ClientFlag::Readonly)
                 && command.has(Flag::Readonly),
         };
         let keys: Vec<&[u8]> = (command.keys.indexes(args))
             .map(|index| args.arg(index))
             .collect();
         let keys = keys.iter().copied();
-        let asks_for_all = self.session.redirects_all;
+        let asks_for_all = caller.session.redirects_all;
         let mut elsewhere =
             decide(asks_for_all, keys.clone(), &node.slots(), &context).filter(|_| {
                 asks_for_all || node.settings.load().cluster_redirects != ClusterRedirects::None
             });
         if let Handler::Node(NodeCommand::Ssubscribe | NodeCommand::Sunsubscribe) = command.handler
-            && self.session.port.is_for_clusters()
+            && caller.session.port.is_for_clusters()
         {
             elsewhere.take_if(|_| keys.clone().all(|channel| node.keeps_channel(channel)));
             if elsewhere.is_none()
@@ -62,8 +81,8 @@ impl Connection {
             redirected.extend(elsewhere.filter(|_| !command.has(Flag::Readonly)));
         }
         let (slot, leader) = elsewhere?;
-        let address = node.address_of(leader, self.session.port)?;
-        node.introduce_masters(&self.guard.client);
+        let address = node.address_of(leader, caller.session.port)?;
+        node.introduce_masters(&caller.session.client);
         let address = address.bare();
         Some(CommandError::composed(format!("MOVED {slot} {address}")))
     }

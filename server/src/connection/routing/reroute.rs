@@ -26,36 +26,41 @@ use bailiwick_frame::{Encoder, Protocol, RequestBuf};
 use bailiwick_group::proposal::{Item, Proposal, Unserved, WITHDRAWN};
 use bailiwick_state_machine::commands::CommandError;
 
-use super::across;
+use super::companions::companions;
+use super::fan_out::ask_several;
 use super::lock_wait::LockWait;
 use super::resolve::bypass_silent;
-use crate::connection::Connection;
+use super::{Routing, across, note_involved};
+use crate::connection::caller::Caller;
+use crate::connection::pushes::track::CacheChecks;
 use crate::connection::scripts::{confirm_rerouted, supply_proposal};
 use crate::connection::wire::memory::await_repayment;
 use crate::session::Weights;
 use crate::worker::{Ticket, Worker};
 
-impl Connection {
+impl Routing {
     /// Executes the unserved items where they belong. Those for which there is no time left keep
     /// the error that stands in their place.
-    pub(crate) async fn reroute_unserved(&mut self, proposal: &mut Proposal) {
-        let mut companions = self.companions(proposal);
+    pub(crate) async fn reroute_unserved(
+        &mut self,
+        caller: &mut Caller,
+        cache: &mut CacheChecks,
+        proposal: &mut Proposal,
+    ) {
+        let mut companions = companions(caller, proposal);
         let (target, awaited) = (proposal.request.target, self.resumption.hand_back(proposal));
-        self.note_detour();
+        caller.note_detour();
         proposal.outcome.refused.clear();
         let unserved = std::mem::take(&mut proposal.outcome.unserved);
         let replies = std::mem::take(&mut proposal.outcome.replies);
         let mut written = 0;
         let deadline = match self.resumption.is_stalled(target) {
             true => Instant::now(),
-            false => deadline(&self.guard.worker),
+            false => deadline(&caller.worker),
         };
         for lost in unserved {
             if is_too_late(&lost.not_served, deadline) && awaited != Some(lost.item) {
-                self.guard
-                    .worker
-                    .node
-                    .note_error(&lost.not_served.to_string());
+                caller.worker.node.note_error(&lost.not_served.to_string());
                 continue;
             }
             proposal
@@ -83,7 +88,7 @@ impl Connection {
                 Item::Transaction(transaction) => transaction.multi.take(),
                 _ => None,
             };
-            let mut internal_request = single(self.guard.worker.clone().ticket(), proposal, item);
+            let mut internal_request = single(caller.worker.clone().ticket(), proposal, item);
             if !matches!(
                 lost.not_served,
                 NotServed::Held { .. } | NotServed::Gone { .. }
@@ -92,7 +97,7 @@ impl Connection {
                 internal_request.1.request.given = proposal.request.given.clone();
             }
             let mut found = match pursue(
-                &self.guard.worker,
+                &caller.worker,
                 internal_request,
                 (lost.not_served, std::mem::take(&mut companions)),
                 deadline,
@@ -101,34 +106,40 @@ impl Connection {
             {
                 Ok(found) => found,
                 Err(fan_out) => {
-                    self.note_moved_keys();
-                    self.fan_out_unserved(fan_out).await
+                    cache.note_moved_keys(caller);
+                    fan_out_unserved(caller, cache, fan_out).await
                 }
             };
             // One reply replaces one placeholder.
             found.check_answered();
-            self.note_script_reads(&mut found);
+            cache.note_script_reads(caller, &mut found);
             let is_script = matches!(found.request.items[..], [Item::Command { command, .. }] if command.runs_script());
             if found.request.target != target || !found.outcome.involved.is_empty() && !is_script {
-                self.note_moved_keys();
+                cache.note_moved_keys(caller);
             }
             if found.outcome.replies.starts_with(b"-") && Instant::now() >= deadline {
                 self.resumption.note_stalled(target);
             }
-            proposal.outcome.denied.append(&mut found.outcome.denied);
+            let denied = found
+                .outcome
+                .denied
+                .drain(..)
+                .map(|(_, call)| (lost.item, call));
+            proposal.outcome.denied.extend(denied);
             if let Some(Item::Transaction(mut transaction)) = found.request.items.pop() {
                 transaction.multi = multi;
                 proposal.request.items[lost.item] = Item::Transaction(transaction);
             }
-            self.session
+            caller
+                .session
                 .marks
                 .note_answer(found.request.target, found.outcome.ran_here);
             let is_write = proposal.request.items[lost.item].is_write();
             if is_write {
-                self.session.marks.note_write(found.request.target);
-                self.note_written_groups(found.request.target.group());
+                caller.session.marks.note_write(found.request.target);
+                cache.note_written_groups(found.request.target.group());
             }
-            self.note_involved(&found.outcome.involved, is_write);
+            note_involved(caller, cache, &found.outcome.involved, is_write);
             if proposal.outcome.involved.is_empty() {
                 proposal.outcome.involved = std::mem::take(&mut found.outcome.involved);
             }
@@ -146,28 +157,30 @@ impl Connection {
             .replies
             .extend_from_slice(&replies[written..]);
     }
+}
 
-    /// Executes a proposal of one request that concerns several groups by now.
-    async fn fan_out_unserved(&self, mut proposal: Box<Proposal>) -> Box<Proposal> {
-        let Item::Command {
-            request, command, ..
-        } = proposal.request.items[0]
-        else {
-            proposal.fail(&CommandError::CROSSSLOT);
-            return proposal;
-        };
-        let args = proposal.request.args(request);
-        let (mut reply, mut weights) = (Vec::new(), Weights::new());
-        let asked = self.ask_several(command, args, &mut weights, &mut reply);
-        match asked.await {
-            Ok(()) => {
-                proposal.outcome.replies = reply;
-                proposal.outcome.answered = 1;
-            }
-            Err(error) => proposal.fail(&error),
+/// Executes a proposal of one request that concerns several groups by now.
+async fn fan_out_unserved(
+    caller: &Caller,
+    cache: &mut CacheChecks,
+    mut proposal: Box<Proposal>,
+) -> Box<Proposal> {
+    let Item::Command {
+        request, command, ..
+    } = proposal.request.items[0]
+    else {
+        proposal.fail(&CommandError::CROSSSLOT);
+        return proposal;
+    };
+    let args = proposal.request.args(request);
+    match ask_several(caller, cache, command, args, &mut Weights::new()).await {
+        Ok(reply) => {
+            proposal.outcome.replies = reply;
+            proposal.outcome.answered = 1;
         }
-        proposal
+        Err(error) => proposal.fail(&error),
     }
+    proposal
 }
 
 /// Carries out a search for the homes of children.

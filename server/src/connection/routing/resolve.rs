@@ -1,9 +1,9 @@
-//! Fetches the records that a batch depends on, on a node whose directory is partial or new.
+//! Fetches the records that a pipeline depends on, on a node whose directory is partial or new.
 //!
 //! Most requests need none: they go to the best known group, which names the right one. But a wrong
 //! guess would make this node refuse keys that belong together with `CROSSSLOT`, or describe
 //! prefixes wrongly, or send a value to a region where it does not belong. And a silent group
-//! names nobody. If the records do not come in time, the batch runs with what is known.
+//! names nobody. If the records do not come in time, the pipeline runs with what is known.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -14,114 +14,113 @@ use bailiwick_cluster::overlay::WantedRecords;
 use bailiwick_cluster::routing::partial::LOOKUP_TIMEOUT;
 use bailiwick_frame::Args;
 use bailiwick_group::attention::Condition;
+use bailiwick_group::proposal::ProposalRequest;
 use bailiwick_replication::GroupId;
 use bailiwick_runtime::Backoff;
 use bailiwick_state_machine::commands::{
     Command, FanOut, Handler, NodeCommand, lookup, scan_request,
 };
 
-use crate::connection::Connection;
+use crate::connection::caller::Caller;
 
 /// Time between two looks at a directory that is being filled.
 const POLL: Duration = Duration::from_millis(5);
 const LONGEST_POLL: Duration = Duration::from_millis(100);
 
-impl Connection {
-    pub(crate) async fn resolve_prefixes(&mut self) {
-        let node = self.guard.worker.node.clone();
-        let is_new = || node.core.may_lack_records() && node.core.partial_directory().is_none();
-        let until = Instant::now() + LOOKUP_TIMEOUT;
-        while is_new()
-            && !node.attention.has(Condition::Loading)
-            && self.writes_abroad()
-            && Instant::now() < until
+/// Waits for the records that these requests depend on.
+pub(crate) async fn resolve_prefixes(caller: &Caller, pipeline: &ProposalRequest) {
+    let node = &caller.worker.node;
+    let is_new = || node.core.may_lack_records() && node.core.partial_directory().is_none();
+    let until = Instant::now() + LOOKUP_TIMEOUT;
+    while is_new()
+        && !node.attention.has(Condition::Loading)
+        && writes_abroad(caller, pipeline)
+        && Instant::now() < until
+    {
+        tokio::time::sleep(POLL).await;
+    }
+    let wanted = wanted_records(caller, pipeline);
+    let overlay = caller.worker.node.core.partial_directory();
+    if let Some(overlay) = overlay.filter(|_| caller.session.login.is_authenticated) {
+        for records in wanted {
+            if let WantedRecords::Unanswered(keys) = &records {
+                let silent = || {
+                    keys.iter()
+                        .filter_map(|key| node.core.silent_guess(key))
+                        .collect()
+                };
+                look_up_while_silent(&node.core, keys.clone(), silent).await;
+            } else {
+                let _ = tokio::time::timeout(LOOKUP_TIMEOUT, overlay.fetch(records)).await;
+            }
+        }
+    }
+}
+
+/// Whether the pipeline has a write that would be sent to another region.
+fn writes_abroad(caller: &Caller, pipeline: &ProposalRequest) -> bool {
+    let node = &caller.worker.node;
+
+    (0..pipeline.requests.len()).any(|request| {
+        let args = pipeline.args(request);
+        lookup(args).is_ok_and(|command| goes_abroad(&node.core, &command, args))
+    })
+}
+
+fn wanted_records(caller: &Caller, pipeline: &ProposalRequest) -> Vec<WantedRecords> {
+    let node = &caller.worker.node;
+    use NodeCommand as C;
+    let mut wants_each = caller.session.queued.is_some() || caller.session.redirects();
+    let (mut keys, mut heads, mut unanswered) = (Vec::new(), Vec::new(), Vec::new());
+    let overlay = node.core.partial_directory();
+    let has_silent_groups = overlay.is_some_and(|it| !it.silent_groups().is_empty());
+    let is_unanswered = |key: &&[u8]| node.core.silent_guess(key).is_some();
+
+    for request in 0..pipeline.requests.len() {
+        let args = pipeline.args(request);
+        let Ok(command) = lookup(args) else { continue };
+        match command.handler {
+            Handler::Node(C::Multi | C::Watch) => wants_each = true,
+            Handler::Node(
+                C::RouteExplain
+                | C::PrefixOwner
+                | C::PrefixInfo
+                | C::PrefixCreate
+                | C::PrefixMove
+                | C::PrefixSet
+                | C::PrefixDrop,
+            ) => keys.extend(args.get(2)),
+            Handler::Node(C::PrefixReclaim) => heads.push(args.get(2).unwrap_or_default()),
+            _ => {}
+        }
+        let is_divisible = matches!(command.fan_out, FanOut::Sum | FanOut::Each);
+        if wants_each
+            || !is_divisible && command.keys.indexes(args).nth(1).is_some()
+            || goes_abroad(&node.core, &command, args)
         {
-            tokio::time::sleep(POLL).await;
-        }
-        let wanted = self.wanted_records();
-        let overlay = self.guard.worker.node.core.partial_directory();
-        if let Some(overlay) = overlay.filter(|_| self.session.is_authenticated) {
-            for records in wanted {
-                if let WantedRecords::Unanswered(keys) = &records {
-                    let silent = || {
-                        keys.iter()
-                            .filter_map(|key| node.core.silent_guess(key))
-                            .collect()
-                    };
-                    look_up_while_silent(&node.core, keys.clone(), silent).await;
-                } else {
-                    let _ = tokio::time::timeout(LOOKUP_TIMEOUT, overlay.fetch(records)).await;
-                }
-            }
+            keys.extend(command.keys.indexes(args).map(|index| args.arg(index)));
+        } else if has_silent_groups {
+            let named = command.keys.indexes(args).map(|index| args.arg(index));
+            unanswered.extend(
+                named
+                    .chain(listed_head(&command, args))
+                    .filter(is_unanswered),
+            );
         }
     }
-
-    /// Whether the batch has a write that would be sent to another region.
-    fn writes_abroad(&mut self) -> bool {
-        let node = self.guard.worker.node.clone();
-        let proposal = &*self.proposal();
-        (0..proposal.request.requests.len()).any(|request| {
-            let args = proposal.request.args(request);
-            lookup(args).is_ok_and(|command| goes_abroad(&node.core, &command, args))
-        })
+    if let Some(routes) = (!keys.is_empty()).then(|| node.core.routes()).flatten() {
+        // The ring may be waiting for a node that has nothing to do with these keys.
+        keys.retain(|key| !node.core.replica_serves(routes.group_of(key), key));
+        unanswered.extend(keys.iter().copied().filter(is_unanswered));
     }
-
-    fn wanted_records(&mut self) -> Vec<WantedRecords> {
-        let node = self.guard.worker.node.clone();
-        use NodeCommand as C;
-        let mut wants_each = self.session.queued.is_some() || self.session.redirects();
-        let (mut keys, mut heads, mut unanswered) = (Vec::new(), Vec::new(), Vec::new());
-        let overlay = node.core.partial_directory();
-        let has_silent_groups = overlay.is_some_and(|it| !it.silent_groups().is_empty());
-        let is_unanswered = |key: &&[u8]| node.core.silent_guess(key).is_some();
-        let proposal = &*self.proposal();
-        for request in 0..proposal.request.requests.len() {
-            let args = proposal.request.args(request);
-            let Ok(command) = lookup(args) else { continue };
-            match command.handler {
-                Handler::Node(C::Multi | C::Watch) => wants_each = true,
-                Handler::Node(
-                    C::RouteExplain
-                    | C::PrefixOwner
-                    | C::PrefixInfo
-                    | C::PrefixCreate
-                    | C::PrefixMove
-                    | C::PrefixSet
-                    | C::PrefixDrop,
-                ) => keys.extend(args.get(2)),
-                Handler::Node(C::PrefixReclaim) => heads.push(args.get(2).unwrap_or_default()),
-                _ => {}
-            }
-            let is_divisible = matches!(command.fan_out, FanOut::Sum | FanOut::Each);
-            if wants_each
-                || !is_divisible && command.keys.indexes(args).nth(1).is_some()
-                || goes_abroad(&node.core, &command, args)
-            {
-                keys.extend(command.keys.indexes(args).map(|index| args.arg(index)));
-            } else if has_silent_groups {
-                let named = command.keys.indexes(args).map(|index| args.arg(index));
-                unanswered.extend(
-                    named
-                        .chain(listed_head(&command, args))
-                        .filter(is_unanswered),
-                );
-            }
-        }
-        if let Some(routes) = (!keys.is_empty()).then(|| node.core.routes()).flatten() {
-            // The ring may be waiting for a node that has nothing to do with these keys.
-            keys.retain(|key| !node.core.replica_serves(routes.group_of(key), key));
-            unanswered.extend(keys.iter().copied().filter(is_unanswered));
-        }
-        let unanswered = (!unanswered.is_empty())
-            .then(|| WantedRecords::Unanswered(unanswered.into_iter().map(cut).collect()));
-        let under = heads
-            .into_iter()
-            .reduce(common_head)
-            .map(|head| WantedRecords::Under(cut(head)));
-        let keys =
-            (!keys.is_empty()).then(|| WantedRecords::Keys(keys.into_iter().map(cut).collect()));
-        under.into_iter().chain(unanswered).chain(keys).collect()
-    }
+    let unanswered = (!unanswered.is_empty())
+        .then(|| WantedRecords::Unanswered(unanswered.into_iter().map(cut).collect()));
+    let under = heads
+        .into_iter()
+        .reduce(common_head)
+        .map(|head| WantedRecords::Under(cut(head)));
+    let keys = (!keys.is_empty()).then(|| WantedRecords::Keys(keys.into_iter().map(cut).collect()));
+    under.into_iter().chain(unanswered).chain(keys).collect()
 }
 
 /// The group to ask for a key after another one has named `hinted`. If that is silent, the ring may

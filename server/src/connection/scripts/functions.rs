@@ -15,149 +15,133 @@ use bailiwick_group::proposal::{Item, ProposalRequest, Target, Transaction};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Outcome, lookup};
 
+use super::Scripting;
 use super::comparison::{Callee, confirm, is_doubtful, is_lost};
 use crate::clients::ClientFlag;
-use crate::connection::{Connection, End};
+use crate::connection::caller::Caller;
+use crate::connection::routing::Routing;
 use crate::node::Node;
 
-/// The groups in which functions or scripts may be called until the connection next waits.
-pub(in crate::connection) type ConfirmedGroups = BTreeSet<(GroupId, Callee)>;
-
-impl Connection {
+impl Scripting {
     /// Whether a request has to wait for a comparison of its group.
     #[inline(never)]
-    pub(in crate::connection) fn call_needs_comparison(
-        &self,
+    pub(crate) fn must_confirm_call(
+        &mut self,
+        caller: &Caller,
+        routing: &Routing,
         routes: Option<&Routes>,
-        confirmed: &mut ConfirmedGroups,
-        command: CommandRef,
-        args: Args<'_>,
+        (command, args): (CommandRef, Args<'_>),
     ) -> bool {
-        self.group_of_call(routes, command, args)
-            .is_some_and(|call| self.needs_comparison(confirmed, call, !command.is_write()))
+        group_of_call(caller, routing, routes, command, args)
+            .is_some_and(|call| self.must_confirm(caller, call, !command.is_write()))
     }
 
     /// The same for a transaction with this route.
     #[inline]
-    pub(in crate::connection) fn transaction_needs_comparison(
-        &self,
-        confirmed: &mut ConfirmedGroups,
+    pub(crate) fn must_confirm_transaction(
+        &mut self,
+        caller: &Caller,
         transaction: &Transaction,
         route: Route,
     ) -> bool {
-        let only_reads = || transaction.commands().all(|it| !it.0.is_write());
-        matches!(route, Route::To(Target::Group(group))
-            if callees(transaction).any(|it| self.needs_comparison(confirmed, (group, it), only_reads())))
+        let Route::To(Target::Group(group)) = route else {
+            return false;
+        };
+        let mut needed = callees(transaction).filter(|it| can_be_missed(&caller.worker.node, *it));
+        needed.any(|it| self.must_confirm(caller, (group, it), !transaction.has_write()))
     }
 
-    /// Waits for the comparison that the call at this index needs. Returns false if it has been refused.
-    pub(in crate::connection) async fn await_comparison(&mut self, at: usize) -> Result<bool, End> {
-        let Some((group, callee)) = self.group_of_request(at) else {
-            return Ok(true);
-        };
-        self.flush().await?;
-        let node = self.guard.worker.node.clone();
-        let wait = async |_: &mut Self| confirm(&node, group, callee).await;
-        let Err(error) = self.while_pushing(None, wait).await? else {
-            self.confirmed_groups.insert((group, callee));
-            return Ok(true);
-        };
-        // The keys have moved during the wait, or the directory has been filled.
-        if self.group_of_request(at) != Some((group, callee)) {
-            return Ok(true);
-        }
-        let mut proposal = self.proposal.take().expect("nothing is under way");
-        let args = proposal.request.args(at);
-        let first_key = lookup(args)
-            .ok()
-            .and_then(|it| it.keys.indexes(args).next());
-        let error = with_prefix(&node, group, first_key.map(|it| args.arg(it)), &error);
-        self.refuse(&error, args, &mut proposal.outcome.replies);
-        self.proposal = Some(proposal);
-        Ok(false)
-    }
-
-    /// Waits for the comparisons that the transactions of a proposal need.
-    pub(in crate::connection) async fn confirm_transactions(
-        &self,
-        request: &ProposalRequest,
+    /// Waits for the comparison that a call needs. The error is its reply.
+    pub(crate) async fn confirm_call(
+        &mut self,
+        caller: &Caller,
+        routing: &Routing,
+        args: Args<'_>,
     ) -> Outcome {
-        let Some(group) = request.target.group() else {
+        let (node, command) = (&caller.worker.node, lookup(args)?);
+        let call = || group_of_call(caller, routing, node.core.routes().as_ref(), command, args);
+        let Some((group, callee)) = call() else {
             return Ok(());
         };
-        let mut needed = BTreeSet::new();
-        for item in &request.items {
-            if let Item::Transaction(it) = item
-                && (item.is_write() || !self.accepts_old_functions(group))
-            {
-                needed.extend(callees(it));
+        match confirm(node, group, callee).await {
+            Ok(()) => self.confirmed.extend([(group, callee)]),
+            // The keys have moved during the wait, or the directory has been filled.
+            Err(_) if call() != Some((group, callee)) => {}
+            Err(error) => {
+                let first_key = command.keys.indexes(args).next().map(|it| args.arg(it));
+                return Err(with_prefix(node, group, first_key, &error));
             }
         }
-        confirm_target(&self.guard.worker.node, group, needed, request).await
+        Ok(())
     }
 
-    fn needs_comparison(
-        &self,
-        confirmed: &mut ConfirmedGroups,
+    fn must_confirm(
+        &mut self,
+        caller: &Caller,
         (group, callee): (GroupId, Callee),
         only_reads: bool,
     ) -> bool {
-        if confirmed.contains(&(group, callee)) || only_reads && self.accepts_old_functions(group) {
+        if self.confirmed.contains(&(group, callee))
+            || only_reads && accepts_old_functions(caller, group)
+        {
             return false;
         }
-        let is_doubtful = is_doubtful(&self.guard.worker.node.core, group, callee);
-        confirmed.extend((!is_doubtful).then_some((group, callee)));
+        let is_doubtful = is_doubtful(&caller.worker.node.core, group, callee);
+        self.confirmed
+            .extend((!is_doubtful).then_some((group, callee)));
         is_doubtful
-    }
-
-    /// Whether the client's reads accept old data, and may not need the group at all.
-    fn accepts_old_functions(&self, group: GroupId) -> bool {
-        let (core, client) = (&self.guard.worker.node.core, &self.session.client);
-        let is_member =
-            || (core.group_replicas.get(group)).is_some_and(|it| it.standing().takes_part());
-        client.has(ClientFlag::Readonly)
-            || client.reads.lock().max_age_ms.is_some() && is_lost(core, group) && !is_member()
-    }
-
-    fn group_of_request(&self, at: usize) -> Option<(GroupId, Callee)> {
-        let args = self.proposal.as_ref()?.request.args(at);
-        let routes = self.guard.worker.node.core.routes();
-        self.group_of_call(routes.as_ref(), lookup(args).ok()?, args)
-    }
-
-    /// `None` unless the request calls something by name, and this node sends it to one group.
-    fn group_of_call(
-        &self,
-        routes: Option<&Routes>,
-        command: CommandRef,
-        args: Args<'_>,
-    ) -> Option<(GroupId, Callee)> {
-        let (routes, callee) = (routes?, callee_of(command, args)?);
-        let Route::To(Target::Group(group)) = routes.of(&command, args) else {
-            return None;
-        };
-        let is_redirected = self.session.redirects() && self.redirect(&command, args).is_some();
-        (!is_redirected).then_some((group, callee))
     }
 }
 
-/// Waits for the comparisons that a proposal needs in the group to which it has been rerouted.
-pub(in crate::connection) async fn confirm_rerouted(
-    node: &Arc<Node>,
-    request: &ProposalRequest,
-) -> Outcome {
+/// Waits for the comparisons that the transactions of a proposal need.
+pub(crate) async fn confirm_transactions(caller: &Caller, request: &ProposalRequest) -> Outcome {
+    let Some(group) = request.target.group() else {
+        return Ok(());
+    };
     let mut needed = BTreeSet::new();
     for item in &request.items {
-        match item {
-            Item::Command {
-                request: at,
-                command,
-                ..
-            } => needed.extend(callee_of(*command, request.args(*at))),
-            Item::Transaction(it) => needed.extend(callees(it)),
-            Item::Expire(_) => {}
+        if let Item::Transaction(it) = item
+            && (item.is_write() || !accepts_old_functions(caller, group))
+        {
+            needed.extend(callees(it));
         }
     }
+    confirm_target(&caller.worker.node, group, needed, request).await
+}
+
+/// Whether the client's reads accept old data, and may not need the group at all.
+fn accepts_old_functions(caller: &Caller, group: GroupId) -> bool {
+    let (core, client) = (&caller.worker.node.core, &caller.session.client);
+    let is_member =
+        || (core.group_replicas.get(group)).is_some_and(|it| it.standing().takes_part());
+    client.has(ClientFlag::Readonly)
+        || client.reads.lock().max_age_ms.is_some() && is_lost(core, group) && !is_member()
+}
+
+/// `None` unless the request calls something by name, and this node sends it to one group.
+fn group_of_call(
+    caller: &Caller,
+    routing: &Routing,
+    routes: Option<&Routes>,
+    command: CommandRef,
+    args: Args<'_>,
+) -> Option<(GroupId, Callee)> {
+    let (routes, callee) = (routes?, callee_of(command, args)?);
+    let Route::To(Target::Group(group)) = routes.of(&command, args) else {
+        return None;
+    };
+    routing
+        .check_redirect(caller, command, args)
+        .is_ok()
+        .then_some((group, callee))
+}
+
+/// Waits for the comparisons that a proposal needs in the group to which it has been rerouted.
+pub(crate) async fn confirm_rerouted(node: &Arc<Node>, request: &ProposalRequest) -> Outcome {
+    let needed = request
+        .commands()
+        .filter_map(|(command, args)| callee_of(command, args))
+        .collect();
     match request.target.group() {
         Some(group) => confirm_target(node, group, needed, request).await,
         None => Ok(()),
@@ -170,16 +154,16 @@ async fn confirm_target(
     callees: BTreeSet<Callee>,
     request: &ProposalRequest,
 ) -> Outcome {
-    // While the root group has all keys, each flush goes through its log.
-    let is_divided = node.core.routes().is_some();
-    for callee in callees
-        .into_iter()
-        .filter(|it| is_divided || *it == Callee::Function)
-    {
+    for callee in callees.into_iter().filter(|it| can_be_missed(node, *it)) {
         let confirmed = confirm(node, group, callee).await;
         confirmed.map_err(|error| with_prefix(node, group, request.first_key(), &error))?;
     }
     Ok(())
+}
+
+/// While the root group has all keys, each flush of scripts goes through its log.
+fn can_be_missed(node: &Node, callee: Callee) -> bool {
+    callee == Callee::Function || node.core.routes().is_some()
 }
 
 #[inline]

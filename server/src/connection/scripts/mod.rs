@@ -1,9 +1,10 @@
-//! `SCRIPT` and `FUNCTION` in a cluster of several groups.
+//! A connection's part in scripts: the [`rights`] of their users, their [`questions`], and `SCRIPT` and
+//! `FUNCTION` in a cluster of several groups.
 //!
 //! **Invariant: a script that was loaded can be called on every key through any node, and loading
 //! waits for no group that is far or lost.** A script is named by its content, so groups need not
 //! agree on anything. `SCRIPT LOAD` goes to all of them, and is answered when the near ones have
-//! it. Before a batch with `EVALSHA` runs, a group that lacks the script gets it from any other.
+//! it. Before a pipeline with `EVALSHA` runs, a group that lacks the script gets it from any other.
 //! That covers groups that were slow, away, or not yet created. [`generations`] keep it from
 //! undoing a flush; as the one exception, they drop a script that only groups without that flush have.
 //!
@@ -14,11 +15,18 @@ mod comparison;
 mod functions;
 mod generations;
 mod libraries;
-mod limited;
+
 mod questions;
 mod repeats;
+mod rights;
 mod round;
 mod transaction;
+
+pub(super) use comparison::confirm_libraries;
+pub(super) use functions::confirm_rerouted;
+pub(super) use questions::{listeners_of, may_ask, run_alone};
+pub(super) use rights::{add_rights, conclude, needs_rights};
+pub(super) use transaction::{prepare_transactions, share_changes};
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -29,20 +37,17 @@ use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::routing::{Route, fan_out};
 use bailiwick_frame::{Args, Encoder, ErrorCode, ReplyRef};
 use bailiwick_group::group::ROOT_GROUP;
-use bailiwick_group::proposal::{Item, ProposalRequest, Target};
+use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Target};
 use bailiwick_replication::GroupId;
 use bailiwick_runtime::blocking;
 use bailiwick_state_machine::commands::{
     CommandError, CommandRef, FoundScripts, Outcome, check_script_flush, lookup,
 };
 
-pub(super) use comparison::confirm_libraries;
-pub(super) use functions::{ConfirmedGroups, confirm_rerouted};
-pub(super) use questions::listeners_of;
-
 use self::comparison::{Callee, confirm};
 use self::round::{Round, Search};
-use super::Connection;
+use super::caller::Caller;
+use super::pushes::defer_own_messages;
 use super::routing::fan_out::FanOutRequest;
 use super::routing::join::all;
 use crate::worker::Worker;
@@ -73,6 +78,46 @@ thread_local! {
     static PLACED: RefCell<BTreeSet<ScriptPlace>> = RefCell::default();
     /// The flushes that the node's first group had seen when [`PLACED`] was last used.
     static FLUSHES: Cell<u64> = const { Cell::new(0) };
+}
+
+/// What a connection keeps about the scripts that it gathers.
+#[derive(Default)]
+pub(super) struct Scripting {
+    /// The groups in which functions or scripts may be called until the pass ends.
+    confirmed: BTreeSet<(GroupId, Callee)>,
+    /// True if one of the gathered commands has to go with the rights of its user.
+    has_rights_to_add: bool,
+}
+
+impl Scripting {
+    /// Notes a command that is gathered, and whether it [needs rights](needs_rights).
+    #[inline]
+    pub(super) fn note_item(&mut self, needs_rights: bool) {
+        self.has_rights_to_add |= needs_rights;
+    }
+
+    pub(super) fn has_rights_to_add(&self) -> bool {
+        self.has_rights_to_add
+    }
+
+    #[inline]
+    pub(super) fn end_pass(&mut self) {
+        if !self.confirmed.is_empty() {
+            self.confirmed.clear();
+        }
+    }
+
+    /// Gives the scripts of a proposal what only this node knows.
+    pub(super) fn prepare(&mut self, caller: &Caller, proposal: &mut Proposal) {
+        proposal.request.client = caller.session.client.id;
+        proposal.request.given =
+            questions::listeners_for(caller, proposal).map(|told| (told, false));
+        defer_own_messages(caller);
+        proposal.request.itemizes_calls = !caller.session.login.user.is_free();
+        if std::mem::take(&mut self.has_rights_to_add) {
+            rights::substitute(caller, proposal);
+        }
+    }
 }
 
 impl FanOutRequest {
@@ -246,55 +291,52 @@ impl FanOutRequest {
     }
 }
 
-impl Connection {
-    /// Whether the batch may have an `EVALSHA` that runs in one of several groups.
-    #[inline]
-    pub(super) fn may_lack_scripts(&mut self) -> bool {
-        if self.guard.worker.node.core.host().is_none() {
-            return false;
-        }
-        let proposal = &*self.proposal();
-        (0..proposal.request.requests.len()).any(|request| {
-            let name = proposal.request.args(request).get(0);
-            matches!(name, Some([b'e' | b'E', b'v' | b'V', _, _, _, ..]))
-        }) && self.guard.worker.node.core.routes().is_some()
+/// Whether the pipeline may have an `EVALSHA` that runs in one of several groups.
+#[inline]
+pub(super) fn may_be_lacking(caller: &Caller, pipeline: &ProposalRequest) -> bool {
+    if caller.worker.node.core.host().is_none() {
+        return false;
     }
 
-    /// Whether these requests of the batch may have left a script in one group only.
-    pub(super) fn may_change_scripts(&mut self, requests: Range<usize>) -> bool {
-        let batch = &self.proposal().request;
-        let mut names = requests.filter_map(|request| batch.args(request).get(0));
-        names.any(|it| it.eq_ignore_ascii_case(b"eval"))
-    }
+    (0..pipeline.requests.len()).any(|request| {
+        let name = pipeline.args(request).get(0);
+        matches!(name, Some([b'e' | b'E', b'v' | b'V', _, _, _, ..]))
+    }) && caller.worker.node.core.routes().is_some()
+}
 
-    /// Gives groups the scripts that the batch calls from this request on, as far as they can be found.
-    pub(super) async fn supply_scripts_from(&self, first: usize) {
-        supply_all(&self.guard.worker, self.doubtful_scripts(first)).await;
-    }
+/// Whether these requests of the pipeline may have left a script in one group only.
+pub(super) fn may_have_loaded(pipeline: &ProposalRequest, requests: Range<usize>) -> bool {
+    let mut names = requests.filter_map(|request| pipeline.args(request).get(0));
+    names.any(|it| it.eq_ignore_ascii_case(b"eval"))
+}
 
-    fn doubtful_scripts(&self, first: usize) -> BTreeSet<ScriptPlace> {
-        let core = &self.guard.worker.node.core;
-        let routes = core.routes().filter(|_| self.session.is_authenticated);
-        let (Some(routes), Some(proposal)) = (routes, &self.proposal) else {
-            return BTreeSet::new();
+/// Gives groups the scripts that the pipeline calls from this request on, as far as they can be found.
+pub(super) async fn supply_from(caller: &Caller, pipeline: &ProposalRequest, first: usize) {
+    let core = &caller.worker.node.core;
+    let routes = core
+        .routes()
+        .filter(|_| caller.session.login.is_authenticated);
+    let Some(routes) = routes else {
+        return;
+    };
+    let place_of = |request| {
+        let args = pipeline.args(request);
+        let command = lookup(args)
+            .ok()
+            .filter(|it| it.name.starts_with("evalsha"))?;
+        let Route::To(Target::Group(group)) = routes.of(&command, args) else {
+            return None;
         };
-        let place_of = |request| {
-            let args = proposal.request.args(request);
-            let command = lookup(args)
-                .ok()
-                .filter(|it| it.name.starts_with("evalsha"))?;
-            let Route::To(Target::Group(group)) = routes.of(&command, args) else {
-                return None;
-            };
-            let place: ScriptPlace = (group, args.arg(1).try_into().ok()?);
-            let is_there = is_placed(core, &place);
-            let may_run = || self.session.user.denies(command, args).is_none();
-            (!is_there && may_run()).then_some(place)
-        };
-        (first..proposal.request.requests.len())
-            .filter_map(place_of)
-            .collect()
-    }
+        let place: ScriptPlace = (group, args.arg(1).try_into().ok()?);
+        let is_there = is_placed(core, &place);
+        let may_run = || caller.session.login.denies(command, args).is_none();
+        (!is_there && may_run()).then_some(place)
+    };
+    let places = (first..pipeline.requests.len())
+        .filter_map(place_of)
+        .collect();
+    drop(routes);
+    supply_all(&caller.worker, places).await;
 }
 
 /// A round that loads a script, except in groups that are beyond this generation.
@@ -346,29 +388,17 @@ pub(super) fn has_queued_scripts(request: &ProposalRequest) -> bool {
             .any(|it| matches!(it, Item::Transaction(_)))
 }
 
-/// Supplies the scripts of a proposal whose group may not be the one that its batch expected.
+/// Supplies the scripts of a proposal whose group may not be the one that its pipeline expected.
 pub(super) async fn supply_proposal(worker: &Worker, request: &ProposalRequest) {
     let core = &worker.node.core;
     let Some(group) = request.target.group().filter(|_| core.routes().is_some()) else {
         return;
     };
-    let mut names = Vec::new();
-    for item in &request.items {
-        match item {
-            Item::Command {
-                request: at,
-                command,
-                ..
-            } => names.extend(command.script_name(request.args(*at))),
-            Item::Transaction(transaction) => {
-                let steps = transaction.commands();
-                names.extend(steps.flat_map(|(command, _, args)| command.needed_scripts(args)));
-            }
-            Item::Expire(_) => {}
-        }
-    }
+    let names = request
+        .commands()
+        .flat_map(|(command, args)| command.needed_scripts(args));
     let place_of = |name: &[u8]| -> Option<ScriptPlace> { Some((group, name.try_into().ok()?)) };
-    let mut places = BTreeSet::from_iter(names.into_iter().filter_map(place_of));
+    let mut places = BTreeSet::from_iter(names.filter_map(place_of));
     places.retain(|place| !is_placed(core, place));
     supply_all(worker, places).await;
 }
@@ -376,7 +406,7 @@ pub(super) async fn supply_proposal(worker: &Worker, request: &ProposalRequest) 
 async fn supply_all(worker: &Worker, places: BTreeSet<ScriptPlace>) {
     for some in Vec::from_iter(places).chunks(SOUGHT_MAX) {
         let supplied = all(some.iter().map(|place| supply(worker, *place))).await;
-        // A batch of unknown names must not cost a search for each.
+        // A pipeline of unknown names must not cost a search for each.
         if supplied.iter().all(Option::is_none) {
             break;
         }

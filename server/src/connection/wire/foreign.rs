@@ -16,9 +16,10 @@
 use std::fmt;
 
 use bailiwick_frame::{Args, Requests};
+use bailiwick_group::proposal::{Proposal, ProposalRequest};
 use bailiwick_state_machine::commands;
 
-use crate::connection::{Connection, End};
+use crate::connection::caller::Caller;
 
 /// Another protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +38,7 @@ impl fmt::Display for Foreign {
 }
 
 /// Finds the first sign of another protocol among requests, and its position.
-pub(crate) fn find(requests: &Requests, buffer: &[u8]) -> Option<(usize, Foreign)> {
+fn find(requests: &Requests, buffer: &[u8]) -> Option<(usize, Foreign)> {
     (0..requests.len()).find_map(|at| {
         let args = requests.args(at, buffer);
         if begins_with_tls(args.arg(0)) {
@@ -51,7 +52,7 @@ pub(crate) fn find(requests: &Requests, buffer: &[u8]) -> Option<(usize, Foreign
 
 /// Whether bytes are the greeting of TLS. It need not contain the end of a line, so it is looked for
 /// also among bytes that are no request yet.
-pub(crate) fn begins_with_tls(bytes: &[u8]) -> bool {
+fn begins_with_tls(bytes: &[u8]) -> bool {
     bytes.starts_with(b"\x16\x03")
 }
 
@@ -71,43 +72,47 @@ fn is_request_line(args: Args<'_>) -> bool {
     args.len() == 3 && args.arg(1).starts_with(b"/") && args.arg(2).starts_with(b"HTTP/")
 }
 
-impl Connection {
-    /// Ends a connection whose request at `at` is in another protocol. Requests before it are
-    /// answered if they are errors in any case, such as `GET / HTTP/1.1`. Redis loses those replies
-    /// if the sign of HTTP comes in the same packet.
-    pub(crate) async fn hang_up(&mut self, (at, protocol): (usize, Foreign)) -> Result<(), End> {
-        let mut proposal = self.proposal.take().expect("nothing is under way");
-        let mut out = std::mem::take(&mut proposal.outcome.replies);
-        for before in 0..at {
-            let args = proposal.request.args(before);
-            match commands::lookup(args) {
-                Ok(_) => break,
-                Err(error) => self.refuse(&error, args, &mut out),
-            }
+/// Returns true if a parsed pipeline has a sign of another protocol. Requests before that are answered
+/// if they are errors in any case, such as `GET / HTTP/1.1`. Redis loses those replies if the sign of
+/// HTTP comes in the same packet.
+#[inline]
+pub(crate) fn turn_away(caller: &mut Caller, proposal: &mut Proposal) -> bool {
+    let ProposalRequest {
+        requests, buffer, ..
+    } = &proposal.request;
+    let found = match requests.is_empty() {
+        true => begins_with_tls(buffer).then_some((0, Foreign::Tls)),
+        false if requests.has_inline() => find(requests, buffer),
+        false => None,
+    };
+    let Some((at, protocol)) = found else {
+        return false;
+    };
+    for args in (0..at).map(|before| requests.args(before, buffer)) {
+        match commands::lookup(args) {
+            Ok(_) => break,
+            Err(error) => caller.refuse(&error, args, &mut proposal.outcome.replies),
         }
-        proposal.outcome.replies = out;
-        self.proposal = Some(proposal);
-        self.note_foreign(protocol);
-        self.flush().await?;
-        Err(End::Closed)
     }
+    note_foreign(caller, protocol);
+    true
+}
 
-    /// Warns the operator, who may not know that a browser on the machine does this.
-    pub(crate) fn note_foreign(&self, protocol: Foreign) {
-        let client = &self.guard.client.address;
-        if protocol == Foreign::Tls {
-            tracing::warn!(
-                client,
-                "a client that uses TLS is disconnected: it came to a port without TLS, see tls-port"
-            );
-            return;
-        }
+/// Warns the operator, who may not know that a browser on the machine does this.
+pub(crate) fn note_foreign(caller: &Caller, protocol: Foreign) {
+    let client = &caller.session.client.address;
+    if protocol == Foreign::Tls {
         tracing::warn!(
             client,
-            "a client that speaks {protocol} is disconnected, and what it sent is not run: this may \
-             be a web page that tries to send commands, or a health check on the wrong port"
+            "a client that uses TLS is disconnected: it came to a port without TLS, see tls-port"
         );
+        return;
     }
+    tracing::warn!(
+        client,
+        "a client that speaks {protocol} is disconnected, and what it sent is not run: this may \
+         be a web page that tries to send commands, or a health check on the wrong port"
+    );
 }
 
 #[cfg(test)]

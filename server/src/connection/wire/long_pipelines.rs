@@ -6,31 +6,37 @@
 use std::task::{Context, Poll, Waker};
 
 use bailiwick_frame::announces_large_argument;
+use bailiwick_group::proposal::Proposal;
 
-use crate::connection::{Connection, End, stream_of};
+use super::{Wire, stream_of};
+use crate::connection::End;
+use crate::session::Session;
 use crate::worker::READ_BYTES;
 
 /// Size up to which a pipeline is received before any of it runs.
 const PIPELINE_BYTES: usize = 256 * 1024;
 
-impl Connection {
+impl Wire {
     /// Appends what has arrived behind a read that filled the buffer, without waiting.
     #[inline]
-    pub(crate) fn receive_rest_of_pipeline(&mut self) -> Result<(), End> {
-        match (READ_BYTES..PIPELINE_BYTES).contains(&self.proposal().request.buffer.len()) {
-            true => self.receive_arrived(),
+    pub(crate) fn receive_rest_of_pipeline(
+        &mut self,
+        session: &Session,
+        proposal: &mut Proposal,
+    ) -> Result<(), End> {
+        match (READ_BYTES..PIPELINE_BYTES).contains(&proposal.request.buffer.len()) {
+            true => self.receive_arrived(session, proposal),
             false => Ok(()),
         }
     }
 
     #[inline(never)]
-    fn receive_arrived(&mut self) -> Result<(), End> {
-        let proposal = self.proposal.as_mut().expect("nothing is under way");
+    fn receive_arrived(&mut self, session: &Session, proposal: &mut Proposal) -> Result<(), End> {
         let buffer = &mut proposal.request.buffer;
         // Large arguments are better received into buffers of their own.
-        if self.guard.worker.node.core.routes().is_none()
-            || self.session.redirects()
-            || !self.session.is_authenticated
+        if self.worker.node.core.routes().is_none()
+            || session.redirects()
+            || !session.login.is_authenticated
             || self.parser.aside_bytes() > 0
             || announces_large_argument(buffer)
             || !self.input.grow_if_spare(PIPELINE_BYTES)

@@ -11,8 +11,11 @@ use bailiwick_group::client_memory::Reservation;
 use bailiwick_group::proposal::Proposal;
 use bailiwick_runtime::Backoff;
 
+use super::Wire;
+use crate::clients::Client;
 use crate::connection::routing::reroute;
-use crate::connection::{Connection, End, FLUSH_BYTES, READ_MAX_BYTES};
+use crate::connection::{End, FLUSH_BYTES, READ_MAX_BYTES};
+use crate::session::Session;
 use crate::worker::Worker;
 
 /// Shortest and longest time between two attempts to reserve memory.
@@ -38,35 +41,34 @@ pub(in crate::connection) async fn await_repayment(worker: &Worker, proposal: &P
     }
 }
 
-impl Connection {
-    /// Ends the connection if its client has been evicted.
-    #[inline]
-    pub(crate) fn check_evicted(&self) -> Result<(), End> {
-        match self.guard.client.memory.is_evicted() {
-            true => Err(End::Closed),
-            false => Ok(()),
-        }
+/// Ends the connection if its client has been evicted.
+#[inline]
+pub(crate) fn check_evicted(client: &Client) -> Result<(), End> {
+    match client.memory.is_evicted() {
+        true => Err(End::Closed),
+        false => Ok(()),
     }
+}
 
-    /// Counts the requests that are incomplete or queued, and the watched keys.
+impl Wire {
+    /// Counts the requests that are incomplete or queued, and the watched keys. Returns the size of
+    /// the incomplete ones.
     #[inline]
-    pub(crate) fn count_input(&mut self) -> Result<(), End> {
-        let buffer = &mut self
-            .proposal
-            .as_mut()
-            .expect("nothing is under way")
-            .request
-            .buffer;
+    pub(super) fn count_input(
+        &self,
+        session: &Session,
+        buffer: &mut Vec<u8>,
+    ) -> Result<usize, End> {
         if buffer.capacity() > 4 * buffer.len().max(READ_MAX_BYTES) {
             buffer.shrink_to(buffer.len() + READ_MAX_BYTES);
         }
-        let input_bytes = &self.guard.client.input_bytes;
+        let input_bytes = &self.client.input_bytes;
         let arrived = buffer.len() + self.parser.aside_bytes();
         input_bytes.store(arrived as u64, Ordering::Relaxed);
-        let held = buffer.len() + self.parser.held_bytes() + self.session.held_bytes();
+        let held = buffer.len() + self.parser.held_bytes() + session.held_bytes();
         let promised = self.parser.wanted().min(self.input.bytes());
         self.input.resize(held.max(promised));
-        self.check_evicted()
+        check_evicted(&self.client).map(|()| arrived)
     }
 
     /// Whether the request in progress is long, and its memory has not been reserved yet.
@@ -77,9 +79,9 @@ impl Connection {
 
     /// Reserves the memory of a long request before more of it is read. Many clients that send
     /// such requests at once then take turns, instead of evicting each other.
-    pub(crate) async fn wait_to_receive(&mut self) -> Result<(), End> {
-        let bytes = self.parser.wanted() + self.session.held_bytes();
-        let limits = self.guard.worker.node.clients.memory.limits();
+    pub(crate) async fn wait_to_receive(&self, session: &Session) -> Result<(), End> {
+        let bytes = self.parser.wanted() + session.held_bytes();
+        let limits = self.worker.node.clients.memory.limits();
         // One that can never fit is only counted as it arrives: it may be a mere announcement.
         if bytes > limits.total_bytes / 2 {
             return Ok(());
@@ -87,15 +89,16 @@ impl Connection {
         self.reserve(&self.input, bytes).await
     }
 
-    /// Sends the replies so far, and reserves the room that a read has missed.
-    pub(crate) async fn wait_to_reply(&mut self) -> Result<(), End> {
-        let bytes = self.proposal().outcome.room.missing.take() + SLACK_BYTES;
-        let memory = self.guard.client.memory.clone();
-        self.flush().await?;
+    /// Reserves the room that a read has missed. The replies before it have been sent.
+    pub(crate) async fn wait_to_reply(
+        &self,
+        proposal: &mut Proposal,
+        missing_bytes: usize,
+    ) -> Result<(), End> {
+        let (bytes, memory) = (missing_bytes + SLACK_BYTES, &self.client.memory);
         if memory.could_hold(bytes) {
-            let proposal = self.proposal.as_ref().expect("nothing is under way");
             self.reserve(&proposal.outcome.room, bytes).await?;
-            let replies = &mut self.proposal().outcome.replies;
+            let replies = &mut proposal.outcome.replies;
             *replies = Vec::new();
             if replies.try_reserve_exact(bytes).is_ok() {
                 return Ok(());
@@ -106,12 +109,12 @@ impl Connection {
     }
 
     async fn reserve(&self, reservation: &Reservation, bytes: usize) -> Result<(), End> {
-        let (deadline, mut backoff) = (reroute::deadline(&self.guard.worker), pauses());
+        let (deadline, mut backoff) = (reroute::deadline(&self.worker), pauses());
         while !reservation.try_resize(bytes) {
             if Instant::now() >= deadline {
-                self.guard.client.memory.give_up(0);
+                self.client.memory.give_up(0);
             }
-            self.check_evicted()?;
+            check_evicted(&self.client)?;
             tokio::time::sleep(backoff.next_delay()).await;
         }
         Ok(())

@@ -7,19 +7,22 @@ use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bailiwick_frame::{Limits, Parser, Requests};
+use bailiwick_frame::{Args, Limits, Parser, Requests};
 use bailiwick_group::attention::Condition;
-use bailiwick_runtime::blocking::{self, NoThread};
+use bailiwick_runtime::blocking;
+use bailiwick_runtime::blocking::NoThread;
 use bailiwick_services::backup::Snapshot;
-use bailiwick_state_machine::commands::lookup;
+use bailiwick_state_machine::commands::CommandError;
 use tokio::sync::mpsc;
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
+use super::{Wire, stream_of};
 use crate::clients::{ClientFlag, bump};
-use crate::connection::{Connection, End, stream_of};
+use crate::connection::End;
 use crate::random::random_id;
 use crate::replicas::{FeedReader, PieceSink, ReplicaProgress, SyncStart};
+use crate::session::Session;
 use crate::worker::READ_BYTES;
 
 /// Number of pieces of the snapshot that may wait for the client.
@@ -33,24 +36,27 @@ const KEEPALIVE: Duration = Duration::from_secs(1);
 /// Interval between two checks, during a shutdown, that the replicas have everything.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
-impl Connection {
-    /// Serves SYNC, or PSYNC with the offset `next`. The connection only goes on if it is refused.
+impl Wire {
+    /// Serves SYNC, or PSYNC with the offset `next`. It only returns a refusal; otherwise the
+    /// connection ends.
     pub(crate) async fn serve_replica(
         &mut self,
-        request: usize,
+        session: &Session,
+        args: Args<'_>,
         next: Option<i64>,
-    ) -> Result<(), End> {
-        let node = self.guard.worker.node.clone();
-        let options = *self.session.replica.clone().unwrap_or_default();
-        let progress = ReplicaProgress::new(&options, &self.guard.client.address, next.is_some());
-        let proposal = self.proposal.as_ref().expect("nothing is under way");
-        let args = proposal.request.args(request);
-        let command = lookup(args).map_err(|_| End::Closed)?;
+    ) -> Result<CommandError, End> {
+        let node = self.worker.node.clone();
+        let options = *session.replica.clone().unwrap_or_default();
+        let progress = ReplicaProgress::new(&options, &self.client.address, next.is_some());
+
         if let Some(next) = next.filter(|_| !options.snapshot_only)
             && let Some(reader) = node.replicas.resume(args.arg(1), next, progress.clone())
         {
             let link = ReplicaLink::new(self, Some(&reader));
-            return link.run("+CONTINUE\r\n", None, false).await;
+            return link
+                .run("+CONTINUE\r\n", None, false)
+                .await
+                .and(Err(End::Closed));
         }
         let (settings, takes_mark) = (node.settings.load_full(), options.takes_mark);
         let attach = move || (node.replicas).attach((&node.core, &settings), &options, &progress);
@@ -66,12 +72,7 @@ impl Connection {
         };
         let mut start = match attached {
             Ok(start) => start,
-            Err(error) => {
-                let mut reply = Vec::new();
-                self.note_failure(command, &error, &mut reply);
-                self.reply_later(&reply);
-                return Ok(());
-            }
+            Err(refusal) => return Ok(refusal),
         };
         let reader = start.reader.take();
         let reply = match (next, &reader) {
@@ -86,12 +87,13 @@ impl Connection {
         ReplicaLink::new(self, reader.as_ref())
             .run(&reply, Some(start), takes_mark)
             .await
+            .and(Err(End::Closed))
     }
 }
 
 /// Both directions of a replica's connection.
 struct ReplicaLink<'a> {
-    connection: &'a mut Connection,
+    wire: &'a mut Wire,
     /// `None` for a client that only wants the snapshot.
     reader: Option<&'a FeedReader>,
     input: Vec<u8>,
@@ -99,9 +101,9 @@ struct ReplicaLink<'a> {
 }
 
 impl<'a> ReplicaLink<'a> {
-    fn new(connection: &'a mut Connection, reader: Option<&'a FeedReader>) -> Self {
+    fn new(wire: &'a mut Wire, reader: Option<&'a FeedReader>) -> Self {
         Self {
-            connection,
+            wire,
             reader,
             input: Vec::new(),
             parser: Parser::default(),
@@ -114,10 +116,10 @@ impl<'a> ReplicaLink<'a> {
         start: Option<SyncStart>,
         takes_mark: bool,
     ) -> Result<(), End> {
-        let client = &self.connection.guard.client;
+        let client = &self.wire.client;
         client.set(ClientFlag::Blocked, false);
         client.set(ClientFlag::Replica, true);
-        let (reader, client) = (self.reader, &self.connection.guard.client.address);
+        let (reader, client) = (self.reader, &self.wire.client.address);
         tracing::info!(
             client,
             snapshot = start.is_some(),
@@ -159,7 +161,7 @@ impl<'a> ReplicaLink<'a> {
         };
         while !reader.is_online() {
             self.input.reserve(READ_BYTES);
-            let (stream, input) = (stream_of(&mut self.connection.socket), &mut self.input);
+            let (stream, input) = (stream_of(&mut self.wire.socket), &mut self.input);
             match poll_fn(|context| stream.poll_receive(context, input)).await? {
                 0 => return Err(End::Closed),
                 _ => self.take_requests()?,
@@ -236,7 +238,7 @@ impl<'a> ReplicaLink<'a> {
     }
 
     async fn send_changes(&mut self, reader: &FeedReader) -> Result<(), End> {
-        let node = self.connection.guard.worker.node.clone();
+        let node = self.wire.worker.node.clone();
         let (mut orders, mut out) = (node.shutdown_orders(), Vec::new());
         loop {
             let is_closing = node.attention.has(Condition::Closing);
@@ -248,7 +250,7 @@ impl<'a> ReplicaLink<'a> {
             }
             self.send(&out).await?;
             self.input.reserve(READ_BYTES);
-            let (stream, input) = (stream_of(&mut self.connection.socket), &mut self.input);
+            let (stream, input) = (stream_of(&mut self.wire.socket), &mut self.input);
             tokio::select! {
                 biased;
                 received = poll_fn(|context| stream.poll_receive(context, input)) => match received? {
@@ -266,7 +268,7 @@ impl<'a> ReplicaLink<'a> {
 
     /// Whether no client is left to write, and the replicas have confirmed all changes.
     fn is_drained(&self, reader: &FeedReader) -> bool {
-        let clients = self.connection.guard.worker.node.clients.all();
+        let clients = self.wire.worker.node.clients.all();
         if !clients.iter().all(|client| client.has(ClientFlag::Replica)) {
             return false;
         }
@@ -278,16 +280,16 @@ impl<'a> ReplicaLink<'a> {
     }
 
     async fn send(&mut self, bytes: &[u8]) -> Result<(), End> {
-        let (guard, before) = (&self.connection.guard, self.input.len());
-        let node = &guard.worker.node;
+        let before = self.input.len();
+        let node = &self.wire.worker.node;
         let patience = Duration::from_secs(node.settings.load().repl_timeout_s.into());
-        let stream = stream_of(&mut self.connection.socket);
+        let stream = stream_of(&mut self.wire.socket);
         let pieces = &mut [std::io::IoSlice::new(bytes)];
         let write = stream.write_and_read(pieces, (&mut self.input, MAX_INPUT_BYTES), |_| true);
         timeout(patience, write).await.map_err(|_| End::Closed)??;
         let sent = bytes.len() as u64;
         node.replicas.sent_bytes.fetch_add(sent, Ordering::Relaxed);
-        bump(&guard.client.sent_bytes, sent);
+        bump(&self.wire.client.sent_bytes, sent);
         if self.input.len() > before {
             self.take_requests()?;
         }

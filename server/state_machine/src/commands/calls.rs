@@ -173,6 +173,20 @@ impl Calls {
         }
     }
 
+    /// The number of calls that have been recorded for monitors.
+    #[must_use]
+    pub fn shown_count(&self) -> usize {
+        self.called.borrow().as_ref().map_or(0, |it| it.shown.len())
+    }
+
+    /// Removes and returns those behind the first so many.
+    #[must_use]
+    pub fn take_shown(&self, kept: usize) -> Vec<(usize, Vec<Box<[u8]>>)> {
+        let mut called = self.called.borrow_mut();
+        let shown = called.as_mut().map(|it| &mut it.shown);
+        shown.map_or_else(Vec::new, |it| it.split_off(kept.min(it.len())))
+    }
+
     /// Removes and returns the records; `None` if there are none.
     #[must_use]
     pub fn take(&self) -> Option<Box<ScriptCalls>> {

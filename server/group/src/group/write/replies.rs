@@ -18,7 +18,7 @@ use bailiwick_state_machine::state::{Ran, ReadView, ReplySink, TransactionRefusa
 use super::encode::is_logged;
 use super::refusal::Refusals;
 use crate::group::Shared;
-use crate::proposal::{Item, Proposal};
+use crate::proposal::{Item, ItemCall, Proposal};
 use writer::{CommandTimer, ReplyWriter};
 
 /// Answers proposals of which nothing is logged, on the current state, which the caller knows to be
@@ -68,6 +68,8 @@ pub(crate) struct ClientReplies<'a> {
     /// The keys of the reads before this item have been prefetched.
     prefetched: usize,
     timer: CommandTimer,
+    /// If calls are itemized: the running item, and the number of calls for monitors before it.
+    itemized: Option<(usize, usize)>,
 }
 
 impl<'a> ClientReplies<'a> {
@@ -89,6 +91,7 @@ impl<'a> ClientReplies<'a> {
             begun: (0, 0),
             prefetched: 0,
             timer: CommandTimer::default(),
+            itemized: None,
         };
         replies.enter();
         Some(replies)
@@ -117,7 +120,32 @@ impl<'a> ClientReplies<'a> {
         (outcome.ran_here, self.prefetched) = (true, 0);
     }
 
+    /// Moves the calls of the last item into the outcome, and begins the next item.
+    #[cold]
+    fn itemize_calls(&mut self) {
+        let (calls, outcome) = (&self.counters.calls, &mut self.current.outcome);
+        if let Some((item, shown_before)) = self.itemized {
+            outcome
+                .denied
+                .extend(calls.end().into_iter().map(|it| (item, it)));
+            calls.begin(self.current.request.reader);
+            let shown = calls.take_shown(shown_before).into_iter();
+            outcome
+                .calls
+                .extend(shown.map(|(database, words)| ItemCall {
+                    item,
+                    database,
+                    words,
+                }));
+        }
+        self.itemized = Some((outcome.answered, calls.shown_count()));
+    }
+
     fn leave(&mut self) {
+        if self.current.request.itemizes_calls {
+            self.itemize_calls();
+            self.itemized = None;
+        }
         let Proposal {
             request, outcome, ..
         } = &mut *self.current;
@@ -129,7 +157,9 @@ impl<'a> ClientReplies<'a> {
                     self.counters.calls.script_reads(),
                 );
             }
-            outcome.denied.append(&mut self.counters.calls.end());
+            outcome
+                .denied
+                .extend(self.counters.calls.end().into_iter().map(|it| (0, it)));
         }
         self.counters.key_changes.set_author_number(0);
     }
@@ -160,6 +190,9 @@ impl<'a> ClientReplies<'a> {
 
     /// Answers the next item, which is in no log. False if it has to be handed back.
     fn answer_unlogged(&mut self, view: &ReadView<'_>) -> bool {
+        if self.current.request.itemizes_calls {
+            self.itemize_calls();
+        }
         let Proposal {
             request: asked,
             outcome,
@@ -230,6 +263,9 @@ impl ReplySink for ClientReplies<'_> {
         if !is_logged(&self.current.request, at, self.refusals) {
             assert!(self.catch_up(view), "{DIFFERENT}");
         }
+        if self.current.request.itemizes_calls {
+            self.itemize_calls();
+        }
     }
 
     #[inline(always)]
@@ -237,7 +273,7 @@ impl ReplySink for ClientReplies<'_> {
         let Proposal {
             request, outcome, ..
         } = &*self.current;
-        if wanted == 1 || request.wants_ends || request.times_each {
+        if wanted == 1 || request.wants_ends || request.times_each || request.itemizes_calls {
             return 1;
         }
         (outcome.answered..outcome.answered + wanted)

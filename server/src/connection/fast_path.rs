@@ -1,0 +1,134 @@
+//! The rest of a pipeline, as long as the stages would decide the same for each request.
+//!
+//! Once a pass has locked a state for a read, or opened a proposal for a write, the loops here take
+//! the *simple* requests that follow at a fraction of the cost. They leave the first that differs in
+//! any way to the stages.
+//!
+//! *Invariant: they do with a request exactly what the stages would.* They ask the same questions as
+//! admission, and take a request only if there is nothing to look into.
+
+use bailiwick_cluster::routing::{Route, Routes};
+use bailiwick_frame::{Args, Encoder};
+use bailiwick_group::group::ROOT_GROUP;
+use bailiwick_group::proposal::{Item, ProposalOutcome, ProposalRequest, Target};
+use bailiwick_state_machine::commands::{CommandRef, lookup_simple};
+
+use super::caller::Caller;
+use super::measure::meter::Meter;
+use super::stages::Pass;
+use crate::session::ReplyMode;
+
+/// Runs or gathers the simple requests from the next one on.
+#[inline(never)]
+pub(super) fn run(
+    caller: &Caller,
+    pass: &mut Pass<'_>,
+    (request, outcome): (&mut ProposalRequest, &mut ProposalOutcome),
+    max_items: usize,
+    meter: Option<&mut Meter>,
+) {
+    let session = &caller.session;
+    if caller.needs_attention()
+        || session.redirects()
+        || session.tracking.is_some()
+        || session.unconfirmed.is_some()
+    {
+        return;
+    }
+    let last = match meter {
+        _ if !request.items.is_empty() => gather(caller, pass, request, max_items),
+        _ if session.reply_mode != ReplyMode::On => None,
+        // Two loops, so that nodes that do not count pay nothing for it.
+        None => read(caller, pass, (request, outcome), |_, _, _, _| {}),
+        Some(meter) => read(
+            caller,
+            pass,
+            (request, outcome),
+            |routes, command, args, bytes| {
+                meter.count(routes, command, args, bytes);
+            },
+        ),
+    };
+    if let Some(command) = last {
+        caller.note_command(command);
+    }
+}
+
+/// Continues a run of reads, and returns its last command. `count` gets each request and its reply's size.
+#[inline(always)]
+fn read(
+    caller: &Caller,
+    pass: &mut Pass<'_>,
+    (request, outcome): (&ProposalRequest, &mut ProposalOutcome),
+    mut count: impl FnMut(Option<&Routes>, CommandRef, Args<'_>, usize),
+) -> Option<CommandRef> {
+    let (routes, quota) = (pass.routes.as_ref(), outcome.room.patient_quota());
+    let (reached, last) = pass.reads.run_fast(
+        (
+            caller.session.database,
+            (&request.requests, &request.buffer),
+            pass.next,
+        ),
+        &mut Encoder::limited(&mut outcome.replies, caller.session.protocol, &quota),
+        |group, args| simple_command(caller, routes, group.into(), args),
+        |command, error, out| caller.note_failure(command, error, out),
+        |command, args, reply_bytes| count(routes, command, args, reply_bytes),
+    );
+    pass.next = reached;
+    last
+}
+
+/// Adds requests to the proposal, and returns the last command.
+#[inline]
+fn gather(
+    caller: &Caller,
+    pass: &mut Pass<'_>,
+    request: &mut ProposalRequest,
+    max_items: usize,
+) -> Option<CommandRef> {
+    let (database, mut next, mut last) = (caller.session.database, pass.next, None);
+    let room = max_items.saturating_sub(request.items.len());
+    let end = request.requests.len().min(next.saturating_add(room));
+    while next < end
+        && let args = request.requests.args(next, &request.buffer)
+        && let Some(command) = simple_command(caller, pass.routes.as_ref(), request.target, args)
+        && pass.tied.as_mut().is_none_or(|it| it.admit(command, args))
+    {
+        request.items.push(Item::Command {
+            request: next,
+            database,
+            command,
+        });
+        (next, last) = (next + 1, Some(command));
+    }
+    pass.next = next;
+    last
+}
+
+/// Returns the command of a request if it is simple, allowed, and for this group.
+#[inline(always)]
+fn simple_command(
+    caller: &Caller,
+    routes: Option<&Routes>,
+    target: Target,
+    args: Args<'_>,
+) -> Option<CommandRef> {
+    let (command, login) = (lookup_simple(args)?, &caller.session.login);
+    // Other threads may change the node's conditions and the user's rules at any time.
+    if caller.worker.node.attention.any()
+        || !login.user.is_free() && is_denied(caller, command, args)
+    {
+        return None;
+    }
+    let is_here = match routes {
+        None => target == ROOT_GROUP.into(),
+        Some(routes) => routes.of(&command, args) == Route::To(target),
+    };
+    is_here.then_some(command)
+}
+
+/// Out of line, so that the loops stay small.
+#[inline(never)]
+fn is_denied(caller: &Caller, command: CommandRef, args: Args<'_>) -> bool {
+    caller.session.login.denies(command, args).is_some()
+}

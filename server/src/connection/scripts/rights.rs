@@ -1,0 +1,113 @@
+//! Scripts of users who may not do everything.
+//!
+//! Each replica checks the calls of such a script, so it goes to its group behind `_AS` and the rights
+//! of its user. The steps of a transaction are copied anyway, and get them then. A single command is
+//! gathered as it is, and has a substitute only while its proposal is under way.
+//!
+//! *Invariant: a script that needs rights runs nowhere without them.*
+
+use bailiwick_frame::{Args, ReplyRef, RequestBuf};
+use bailiwick_group::proposal::{Item, Proposal, Substitutes};
+use bailiwick_services::acl::AclLogContext;
+use bailiwick_state_machine::commands::{CommandRef, Flag, Keys, find};
+
+use crate::connection::caller::Caller;
+use crate::connection::measure::meter::item_replies;
+
+/// Size of the substitutes beyond which a pipeline continues in another proposal.
+const MAX_SUBSTITUTED_BYTES: usize = 16 << 20;
+
+/// Whether the command runs a script that has to know what its client may not call.
+#[inline]
+pub(crate) fn needs_rights(caller: &Caller, command: CommandRef) -> bool {
+    let lacks_commands = || {
+        let settings = caller.worker.node.settings.load();
+        !settings.directives.renames.script_rules().is_empty()
+    };
+    command.runs_script()
+        && command.keys != Keys::None
+        && (!caller.session.login.user.is_free() || lacks_commands())
+}
+
+/// Appends a request to `wrapped` with the rights of its user, less the commands that this node has
+/// renamed. Returns the command and the index that it has there.
+pub(crate) fn add_rights(
+    caller: &Caller,
+    args: Args<'_>,
+    wrapped: &mut RequestBuf,
+) -> (CommandRef, usize) {
+    let settings = caller.worker.node.settings.load();
+    caller
+        .session
+        .login
+        .wrap_script(settings.directives.renames.script_rules(), args, wrapped)
+}
+
+/// Has the scripts among the items proposed with the rights of their user.
+pub(super) fn substitute(caller: &Caller, proposal: &mut Proposal) {
+    let (asked, mut substitutes) = (&mut proposal.request, Box::<Substitutes>::default());
+    let mut kept = 0;
+    for item in &mut asked.items {
+        if substitutes.requests.bytes_len() > MAX_SUBSTITUTED_BYTES {
+            break;
+        }
+        if let Item::Command {
+            request, command, ..
+        } = item
+            && command.runs_script()
+            && command.keys != Keys::None
+        {
+            let args = asked.requests.args(*request, &asked.buffer);
+            substitutes.replaced.push((*request, *command));
+            *command = add_rights(caller, args, &mut substitutes.requests).0;
+        }
+        kept += 1;
+    }
+    asked.substitutes = Some(substitutes);
+    asked.itemizes_calls = true;
+    // Different commands have the same wrapper, and must not be timed together.
+    asked.times_each |= asked.target.group().is_some();
+    proposal.hand_back(kept);
+}
+
+/// Gives the items of an answered proposal their own commands back, so that they are counted as the
+/// client has sent them, and records the calls that were denied. The replies begin at `start`.
+pub(crate) fn conclude(caller: &Caller, proposal: &mut Proposal, start: usize) {
+    if let Some(substitutes) = proposal.request.substitutes.take() {
+        restore(proposal, &substitutes, start);
+    }
+    proposal.request.given = None;
+    for (item, call) in proposal.outcome.denied.drain(..) {
+        let sent = match proposal.request.items.get(item) {
+            Some(Item::Command { command, .. }) => Some(*command),
+            Some(_) => find(b"exec"),
+            // It was handed back, and runs again.
+            None => None,
+        };
+        if let Some(command) = sent {
+            caller.note_denied(AclLogContext::Lua, call, command);
+        }
+    }
+}
+
+fn restore(proposal: &mut Proposal, substitutes: &Substitutes, start: usize) {
+    let sent = |request: Option<usize>| substitutes.replaced_command(request?);
+    let failed =
+        item_replies(proposal, start).filter(|(_, reply)| ReplyRef::error(reply).is_some());
+    let failed = Vec::from_iter(failed.filter_map(|(item, _)| sent(item.first_request())));
+    let failures = proposal.outcome.failures.iter_mut();
+    for (failure, command) in failures.filter(|it| it.0.has(Flag::Internal)).zip(failed) {
+        failure.0 = command;
+    }
+    for timing in &mut proposal.outcome.timings {
+        timing.command = sent(timing.request).unwrap_or(timing.command);
+    }
+    for item in &mut proposal.request.items {
+        if let Item::Command {
+            request, command, ..
+        } = item
+        {
+            *command = sent(Some(*request)).unwrap_or(*command);
+        }
+    }
+}
