@@ -87,7 +87,7 @@ long_planner() {
 
 long_spreading() {
     build
-    step "$target/debug/differential" --way spread --seeds 100
+    step "$BUILT/differential" --way spread --seeds 100
     step cargo_test --test system -- --ignored --nocapture spreading::
 }
 
@@ -125,7 +125,7 @@ long_injected() {
 # Arguments: an injected bug, a pattern for the expected failure, and the features.
 find_bug() {
     local output
-    output=$("$target/debug/chaos" --directory "${scratch:?}/chaos" --seconds 600 --inject "$1" --only "$3") || true
+    output=$("$BUILT/chaos" --directory "${scratch:?}/chaos" --seconds 600 --inject "$1" --only "$3") || true
     grep -E "^FAILED.*($2)" <<<"$output" || fail "chaos with $1 did not find '$2': $output"
 }
 
@@ -135,7 +135,7 @@ long_steady() {
 }
 
 chaos() {
-    "$target/debug/chaos" --directory "$target/chaos" "$@"
+    "$BUILT/chaos" --directory "$target/chaos" "$@"
 }
 
 long_seeds() {
@@ -170,7 +170,7 @@ long_parsers() {
 
 long_scripts() {
     build
-    step "$target/debug/fuzz_scripts" --seconds 180 --file "$target/tmp/fuzz_scripts.lua"
+    step "$BUILT/fuzz_scripts" --seconds 180 --file "$target/tmp/fuzz_scripts.lua"
 }
 
 long_pressure() {
@@ -179,7 +179,7 @@ long_pressure() {
         return
     fi
     build
-    step "$target/debug/pressure" --rounds 12
+    step "$BUILT/pressure" --rounds 12
 }
 
 long_kubernetes() {
@@ -191,7 +191,7 @@ long_kubernetes() {
     build
     [ -x "$s3/bin/python" ] || python3 -m venv "$s3"
     step "$s3/bin/python" -m pip install --quiet --requirement tests/clients/s3.txt
-    step tests/kubernetes/run "$target/debug/bailiwick" "$s3/bin/python"
+    step tests/kubernetes/run "$BUILT/bailiwick" "$s3/bin/python"
 }
 
 # What optimising in one piece or aborting on panics could break: Lua's long jumps, the allocator,
