@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The parts of `tests/run --long`, which reads this file. The first part that fails ends the run.
 
-PARTS=(change upgrade exchange planner spreading isolation narrow_lines chaos injected steady seeds valgrind_keyspace valgrind_scripts parsers scripts pressure tls_records kubernetes dist)
+PARTS=(change variants upgrade exchange planner spreading isolation narrow_lines chaos injected steady seeds valgrind_keyspace valgrind_scripts parsers scripts pressure tls_records kubernetes dist)
 
 # The releases to which an upgrade can be taken back.
 RELEASED_COMMITS=(226e82a ec6dd74 5b16809)
@@ -22,6 +22,15 @@ long_run() {
 
 long_change() {
     check_change
+}
+
+# The system tests that name this part in their reason for being ignored.
+long_variants() {
+    local names
+    names=$(grep -rhA1 -- '--long variants"]' tests/tests | sed -nE 's/^fn (\w+)\(.*/::\1/p')
+    build
+    # shellcheck disable=SC2086
+    step cargo_test --test system -- --ignored ${names:?}
 }
 
 # BAILIWICK_RELEASED_BIN names the released program, if it has been built already.
@@ -93,7 +102,7 @@ long_spreading() {
 
 long_isolation() {
     build
-    step cargo_test --test system -- --include-ignored isolation::outages::
+    step cargo_test --test system -- --ignored isolation::outages::
 }
 
 long_narrow_lines() {
@@ -142,7 +151,8 @@ long_seeds() {
     build
     export SIMULATION_SEEDS=many
     step cargo_test --lib --test simulation --test engine -- --skip fuzzed_
-    step cargo_test --test system -- random_commands_ delivery::generated backup::bank durability::damage durability::power_cuts
+    step cargo_test --test system -- --include-ignored random_commands_ schedules_of_blocking_ \
+        delivery::generated backup::bank durability::damage durability::power_cuts
     unset SIMULATION_SEEDS
 }
 

@@ -23,14 +23,20 @@ def use(cache):
     assert "made" in cache and cache.has_key("k1")
     cache.set("short", 1, timeout=60)
     assert cache.touch("short", 100) is True and cache.touch("none") is False
-    cache.set("gone", 1, timeout=1)
-    time.sleep(1.1)
-    assert cache.get("gone") is None and cache.get("short") == 1
     cache.set("short", 2, version=2)
     assert cache.get("short") == 1 and cache.get("short", version=2) == 2
     assert cache.incr_version("short", 5) == 6 and cache.get("short", version=6) == 1
     cache.delete_many(["k0", "k1"])
     assert cache.get("k0") is None and cache.delete("k2") is True and cache.delete("k2") is False
+
+
+def let_expire(caches):
+    for name, cache in caches.items():
+        cache.set(f"gone-{name}", 1, timeout=1)
+        cache.set(f"kept-{name}", 1, timeout=60)
+    time.sleep(1.1)
+    for name, cache in caches.items():
+        assert cache.get(f"gone-{name}") is None and cache.get(f"kept-{name}") == 1
 
 
 def use_more(cache):
@@ -77,6 +83,7 @@ def main():
     django.setup()
     from django.core.cache import caches as found
 
+    let_expire({name: found[name] for name in caches})
     for port in ports:
         use(found[f"own{port}"])
         use(found[f"other{port}"])

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use bailiwick_frame::Protocol;
 use bailiwick_harness::client::{Client, Value};
 use bailiwick_harness::cluster::field;
+use bailiwick_harness::seeds::seeds;
 use bailiwick_harness::server::{DEADLINE, Launch, POLL, Server, directory};
 use bailiwick_harness::wrong_clock::WrongClock;
 use bailiwick_workloads::blocking::{BlockingPair, begin_to_idle, briefly};
@@ -45,7 +46,7 @@ fn popped(key: &str, element: &str) -> Value {
 #[test]
 fn schedules_of_blocking_clients_go_as_on_redis_in_resp2() {
     let pair = BlockingPair::start().unwrap();
-    for seed in 1..41 {
+    for seed in seeds(15, 200) {
         pair.run(seed, STEPS, Protocol::Resp2).unwrap();
     }
 }
@@ -53,8 +54,8 @@ fn schedules_of_blocking_clients_go_as_on_redis_in_resp2() {
 #[test]
 fn schedules_of_blocking_clients_go_as_on_redis_in_resp3() {
     let pair = BlockingPair::start().unwrap();
-    for seed in 101..141 {
-        pair.run(seed, STEPS, Protocol::Resp3).unwrap();
+    for seed in seeds(15, 200) {
+        pair.run(1000 + seed, STEPS, Protocol::Resp3).unwrap();
     }
 }
 

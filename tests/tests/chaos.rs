@@ -24,6 +24,7 @@ fn run_only(seed: u64, features: &str) {
 }
 
 #[test]
+#[ignore = "part of tests/run --long variants"]
 fn registers_stay_linearizable_under_faults_of_nodes_and_links() {
     run_only(
         31,
@@ -39,8 +40,9 @@ fn transactions_stay_strictly_serializable_under_kills_cuts_and_moves() {
     );
 }
 
+/// Tests start in the order of their names. This is the longer one, so the other does not wait for it.
 #[test]
-fn features_compose_on_cold_values_and_children_with_delayed_steps() {
+fn workloads_compose_on_cold_values_and_children_with_delayed_steps() {
     run_only(
         2,
         "three-nodes,cold,children,rare-windows,feeds,json,functions,caching,queues,end-leader,\

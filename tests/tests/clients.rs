@@ -13,6 +13,12 @@ use bailiwick_workloads::libraries::{self, SCRIPTS, run};
 /// Directory in which libraries are installed.
 const INSTALLED: &str = env!("CARGO_TARGET_TMPDIR");
 
+/// This runs long before the tests of the frameworks, which would all wait for the installation.
+#[test]
+fn the_pinned_frameworks_can_be_installed() {
+    libraries::python_frameworks(Path::new(INSTALLED)).unwrap();
+}
+
 #[test]
 fn redis_py_works() {
     let python = libraries::python(Path::new(INSTALLED)).unwrap();

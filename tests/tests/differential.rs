@@ -9,15 +9,13 @@ use bailiwick_workloads::differential::{Pair, WAYS, Way, run_push_seed, run_seed
 const STEPS: usize = 300;
 
 #[test]
-fn random_commands_get_the_replies_that_redis_gives_in_resp2() {
+fn random_commands_get_the_replies_that_redis_gives() {
     let _core = bailiwick_harness::cores::take();
-    compare(1..121, Protocol::Resp2);
-}
-
-#[test]
-fn random_commands_get_the_replies_that_redis_gives_in_resp3() {
-    let _core = bailiwick_harness::cores::take();
-    compare(1001..1121, Protocol::Resp3);
+    let pair = Pair::start(Way::named("alone").unwrap()).unwrap();
+    for seed in seeds(60, 600) {
+        check(&pair, seed, Protocol::Resp2);
+        check(&pair, 1000 + seed, Protocol::Resp3);
+    }
 }
 
 #[test]
@@ -43,11 +41,6 @@ fn compare_pushes(pair: &Pair, offset: u64) {
             panic!("{text}");
         }
     }
-}
-
-fn compare(seeds: std::ops::Range<u64>, protocol: Protocol) {
-    let pair = Pair::start(Way::named("alone").unwrap()).unwrap();
-    seeds.for_each(|seed| check(&pair, seed, protocol));
 }
 
 fn check(pair: &Pair, seed: u64, protocol: Protocol) {

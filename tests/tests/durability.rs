@@ -424,7 +424,6 @@ fn a_full_disk_refuses_writes_until_there_is_room_and_reads_go_on() {
 
 #[test]
 fn a_disk_of_little_more_than_three_times_the_data_takes_endless_overwriting() {
-    let _core = bailiwick_harness::cores::take();
     let holder = directory().unwrap();
     let mount = holder.path().join("mount");
     fs::create_dir(&mount).unwrap();

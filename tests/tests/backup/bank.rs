@@ -141,6 +141,7 @@ fn audit(node: &Server) -> [i64; 3] {
 }
 
 #[test]
+#[ignore = "part of tests/run --long variants"]
 fn every_moment_has_the_right_sum_and_what_was_acknowledged_although_leaders_die() {
     let (s3, _core) = (start_s3(), cores::take());
     let (target, mut options, restores) = (

@@ -34,6 +34,7 @@ fn overlapping_entries(cluster: &Cluster) -> u64 {
 }
 
 #[test]
+#[ignore = "part of tests/run --long variants"]
 fn entries_overlap_and_each_write_counts_once_when_their_leader_dies() {
     let mut cluster = far_apart(&Options::relayed(3), 60);
     let (leader, others) = leader_and_others(&cluster);

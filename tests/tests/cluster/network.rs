@@ -59,6 +59,7 @@ fn a_leader_that_nothing_reaches_and_nothing_leaves_is_replaced_and_comes_back()
 }
 
 #[test]
+#[ignore = "part of tests/run --long variants"]
 fn a_leader_that_is_not_heard_is_replaced_and_comes_back() {
     without_the_leaders_network("mute", |relay, leader, others| {
         others
@@ -68,6 +69,7 @@ fn a_leader_that_is_not_heard_is_replaced_and_comes_back() {
 }
 
 #[test]
+#[ignore = "part of tests/run --long variants"]
 fn a_leader_that_does_not_hear_is_replaced_and_comes_back() {
     without_the_leaders_network("deaf", |relay, leader, others| {
         others

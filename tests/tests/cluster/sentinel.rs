@@ -121,6 +121,10 @@ fn sentinel_finds_the_leader_from_any_member() {
     let cluster = steady();
     let (_, others) = leader_and_others(&cluster);
     let sentinel = Sentinel::start(&cluster, others[0]);
+    // Sentinel believes that its master is a replica after two of these periods, by default of ten
+    // seconds each. Before Redis 7, it refuses the command.
+    let hurry = || sentinel.ask("SENTINEL DEBUG INFO-PERIOD 1000").is_some();
+    wait_until("Sentinel answers", hurry).unwrap();
     wait_until("Sentinel finds the members", || sentinel.knows_replicas(2)).unwrap();
     let agree = || sentinel.agrees_with(&cluster);
     wait_until("Sentinel names the leader", agree).unwrap();

@@ -39,27 +39,31 @@ fn any_node_takes_any_command_and_all_see_it_at_once() {
 fn a_pipeline_through_any_node_keeps_its_order() {
     const REQUESTS: i64 = 400;
     let cluster = Cluster::start(&Options::direct(3)).unwrap();
-    for node in cluster.nodes() {
-        let mut client = connect(&cluster, node);
-        let key = format!("key:{node}");
-        let mut count = 0;
-        for _ in 0..4 {
-            // Reads and commands of the node itself are mixed with writes.
-            let mut bytes = Vec::new();
-            for n in 0..REQUESTS {
-                bytes.extend(request(["INCR", &key]));
-                bytes.extend(request(["GET", &key]));
-                bytes.extend(request(["ECHO", &n.to_string()]));
-            }
-            client.send(&bytes).unwrap();
-            for n in 0..REQUESTS {
-                count += 1;
-                assert_eq!(client.read().unwrap(), Value::Integer(count));
-                assert_eq!(client.read().unwrap(), Value::bytes(count.to_string()));
-                assert_eq!(client.read().unwrap(), Value::bytes(n.to_string()));
-            }
+    thread::scope(|scope| {
+        for node in cluster.nodes() {
+            let mut client = connect(&cluster, node);
+            scope.spawn(move || {
+                let key = format!("key:{node}");
+                let mut count = 0;
+                for _ in 0..4 {
+                    // Reads and commands of the node itself are mixed with writes.
+                    let mut bytes = Vec::new();
+                    for n in 0..REQUESTS {
+                        bytes.extend(request(["INCR", &key]));
+                        bytes.extend(request(["GET", &key]));
+                        bytes.extend(request(["ECHO", &n.to_string()]));
+                    }
+                    client.send(&bytes).unwrap();
+                    for n in 0..REQUESTS {
+                        count += 1;
+                        assert_eq!(client.read().unwrap(), Value::Integer(count));
+                        assert_eq!(client.read().unwrap(), Value::bytes(count.to_string()));
+                        assert_eq!(client.read().unwrap(), Value::bytes(n.to_string()));
+                    }
+                }
+            });
         }
-    }
+    });
 }
 
 #[test]

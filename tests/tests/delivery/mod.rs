@@ -140,7 +140,6 @@ fn a_write_whose_reply_cannot_fit_is_refused_before_it_runs() {
 
 #[test]
 fn pops_from_disk_that_just_exceed_the_limit_are_refused() {
-    let _core = bailiwick_harness::cores::take();
     let flags = [
         "--maxmemory",
         "16mb",
@@ -165,7 +164,6 @@ fn pops_from_disk_that_just_exceed_the_limit_are_refused() {
 
 #[test]
 fn a_shutdown_waits_for_a_reply_until_the_timeout() {
-    let _core = bailiwick_harness::cores::take();
     let flags = ["--storage", "memory", "--request-timeout", "600000"];
     let mut node = server::start(&flags).unwrap();
     let [mut worker, mut stalled, mut admin] = [(); 3].map(|()| node.connect().unwrap());
@@ -202,7 +200,6 @@ fn a_stalled_reader_holds_up_nobody_and_keeps_its_reply() {
 
 #[test]
 fn readers_that_stall_are_evicted_after_the_timeout_or_at_once_under_a_limit_of_the_user() {
-    let _core = bailiwick_harness::cores::take();
     for setting in [
         ["--request-timeout", "500"],
         ["--maxmemory-clients", "80mb"],

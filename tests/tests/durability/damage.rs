@@ -168,7 +168,6 @@ fn the_only_node_of_a_cluster_serves_everything_or_refuses() {
 
 #[test]
 fn a_member_of_three_heals() {
-    let _core = bailiwick_harness::cores::take();
     let mut options = Options::direct(3);
     options.arguments.extend(SETTINGS.map(str::to_owned));
     let mut cluster = Cluster::start(&options).unwrap();

@@ -34,6 +34,7 @@ fn with_fsync_interval_only_whole_unsynced_transactions_are_lost() {
 }
 
 #[test]
+#[ignore = "part of tests/run --long variants"]
 fn with_fsync_never_only_whole_unsynced_transactions_are_lost() {
     check("never");
 }

@@ -115,6 +115,7 @@ fn retry(addresses: [SocketAddr; 3], prefixes: &[&str], stop: &mpsc::Receiver<()
 
 fn run(loss: Loss, fault: Fault) {
     let _core = cores::take();
+    println!("{loss:?}, {fault:?}");
     let scenario = loss.scenario();
     let mut options = Options::relayed(5)
         .with("--max-clients", &MAX_CLIENTS.to_string())
@@ -177,11 +178,20 @@ fn await_retries(cluster: &Cluster) {
     .unwrap();
 }
 
-/// Generates a test for each combination. Those that are not ignored cover every loss and fault.
+/// One test, since separate ones would each hold a thread while they wait for the core.
+#[test]
+fn a_region_works_with_each_loss_and_each_fault() {
+    run(Loss::FarGroup, Fault::Hung);
+    run(Loss::ParentGroup, Fault::Killed);
+    run(Loss::RootMajority, Fault::Hung);
+    run(Loss::OtherRegions, Fault::CutOff);
+}
+
+/// Generates a test of the long run for each combination.
 macro_rules! outages {
-    ($($(#[$attribute:meta])* $name:ident: $loss:ident, $fault:ident;)*) => {$(
+    ($($name:ident: $loss:ident, $fault:ident;)*) => {$(
         #[test]
-        $(#[$attribute])*
+        #[ignore = "part of tests/run --long isolation"]
         fn $name() {
             run(Loss::$loss, Fault::$fault);
         }
@@ -189,24 +199,16 @@ macro_rules! outages {
 }
 
 outages! {
-    #[ignore = "part of the long run"]
     a_region_works_with_a_far_group_killed: FarGroup, Killed;
     a_region_works_with_a_far_group_hung: FarGroup, Hung;
-    #[ignore = "part of the long run"]
     a_region_works_with_a_far_group_cut_off: FarGroup, CutOff;
     a_region_works_with_the_parent_group_killed: ParentGroup, Killed;
-    #[ignore = "part of the long run"]
     a_region_works_with_the_parent_group_hung: ParentGroup, Hung;
-    #[ignore = "part of the long run"]
     a_region_works_with_the_parent_group_cut_off: ParentGroup, CutOff;
-    #[ignore = "part of the long run"]
     a_region_works_with_the_root_majority_killed: RootMajority, Killed;
     a_region_works_with_the_root_majority_hung: RootMajority, Hung;
-    #[ignore = "part of the long run"]
     a_region_works_with_the_root_majority_cut_off: RootMajority, CutOff;
-    #[ignore = "part of the long run"]
     a_region_works_with_all_other_regions_killed: OtherRegions, Killed;
-    #[ignore = "part of the long run"]
     a_region_works_with_all_other_regions_hung: OtherRegions, Hung;
     a_region_works_with_all_other_regions_cut_off: OtherRegions, CutOff;
 }

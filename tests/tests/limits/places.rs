@@ -11,7 +11,7 @@ use crate::process::shards::groups;
 fn reads_through_a_follower_keep_keys_and_the_next_leader_keeps_the_limits() {
     let mut cluster =
         Cluster::start(&Options::direct(3).with("--fsync", "never").steady()).unwrap();
-    let leader = cluster.wait_for_lasting_leader().unwrap();
+    let leader = cluster.wait_for_leader().unwrap();
     let (client, of_leader) = (
         &mut cluster.lines(leader % 3 + 1),
         &mut cluster.lines(leader),
@@ -51,7 +51,7 @@ fn reads_through_a_follower_keep_keys_and_the_next_leader_keeps_the_limits() {
 #[test]
 fn a_deposed_leader_does_not_refuse_writes_for_which_there_is_room() {
     let mut cluster = Cluster::start(&Options::direct(3).with("--fsync", "never")).unwrap();
-    let leader = cluster.wait_for_lasting_leader().unwrap();
+    let leader = cluster.wait_for_leader().unwrap();
     let [of_leader, other] = &mut [leader, leader % 3 + 1].map(|it| cluster.lines(it));
     assert_eq!(of_leader.call("PREFIX SET t: MAXMEMORY 10kb"), "+OK");
     assert_eq!(fill(of_leader, "t:", 0..20), 11);

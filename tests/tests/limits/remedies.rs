@@ -159,7 +159,7 @@ fn a_prefix_with_a_feed_still_has_its_limit_and_recovers_after_removals() {
 #[test]
 fn all_members_trim_only_the_feed_of_the_full_child() {
     let cluster = Cluster::start(&Options::direct(3).with("--fsync", "never").steady()).unwrap();
-    let client = &mut cluster.lines(cluster.wait_for_lasting_leader().unwrap() % 3 + 1);
+    let client = &mut cluster.lines(cluster.wait_for_leader().unwrap() % 3 + 1);
     client.expect_texts(&[(
         "PREFIX SET t: EACH : MAXMEMORY 100kb FEED t:*:log VALUES",
         "+OK",

@@ -45,7 +45,7 @@ fn an_own_write_is_invalidated_with_its_reply_although_its_report_is_late() {
     let mut options = Options::relayed(4).steady();
     options.group = vec![1, 2, 3];
     let cluster = Cluster::start(&options).unwrap();
-    let leader = cluster.wait_for_lasting_leader().unwrap();
+    let leader = cluster.wait_for_leader().unwrap();
     let followers = Vec::from_iter(cluster.group().filter(|it| *it != leader));
     let (answering, reporting) = (followers[0], followers[1]);
     for member in [leader, answering] {

@@ -19,58 +19,65 @@ fn impatient() -> Layout {
 
 #[test]
 fn a_region_that_is_cut_off_serves_its_own_keys_and_names_what_it_misses() {
+    cut_a_region_off(Rule::HELD);
+}
+
+#[test]
+#[ignore = "part of tests/run --long variants"]
+fn a_region_whose_connections_are_closed_serves_its_own_keys_and_names_what_it_misses() {
+    cut_a_region_off(Rule::CUT);
+}
+
+fn cut_a_region_off(rule: Rule) {
     let world = World::start(&impatient()).unwrap();
     for region in ["eu", "us", "ap"] {
         let line = format!("SET {region}:before {region}");
         expect(&world, "ap", &line, &Value::ok());
     }
-    for (round, rule) in [Rule::HELD, Rule::CUT].into_iter().enumerate() {
-        let own = |region: &str| format!("{region}:round:{round}");
-        let at_home: Vec<_> = ["eu", "us", "ap"]
-            .map(|region| {
-                let nodes = world.nodes_of(region);
-                Counting::start(&world.cluster, &own(region), nodes, 1).unwrap()
-            })
-            .into();
-        at_home
-            .iter()
-            .for_each(|load| load.wait_for(A_FEW).unwrap());
-        world.set_around("us", rule);
-        // On both sides of the cut, clients in the region of their keys have received nothing but
-        // answers.
-        at_home
-            .iter()
-            .for_each(|load| load.wait_for(5 * A_FEW).unwrap());
-        for (region, foreign) in [("us", "eu:"), ("us", "ap:"), ("eu", "us:"), ("ap", "us:")] {
-            for line in [
-                format!("GET {foreign}before"),
-                format!("SET {foreign}new 1"),
-            ] {
-                let text = expect_error(&world, region, &line, "CLUSTERDOWN");
-                let named = format!("'{foreign}'");
-                assert!(text.contains(&named), "{line} in {region}: {text}");
-            }
+    let at_home: Vec<_> = ["eu", "us", "ap"]
+        .map(|region| {
+            let nodes = world.nodes_of(region);
+            Counting::start(&world.cluster, &format!("{region}:own"), nodes, 1).unwrap()
+        })
+        .into();
+    at_home
+        .iter()
+        .for_each(|load| load.wait_for(A_FEW).unwrap());
+    world.set_around("us", rule);
+    // On both sides of the cut, clients in the region of their keys have received nothing but
+    // answers.
+    at_home
+        .iter()
+        .for_each(|load| load.wait_for(5 * A_FEW).unwrap());
+    for (region, foreign) in [("us", "eu:"), ("us", "ap:"), ("eu", "us:"), ("ap", "us:")] {
+        for line in [
+            format!("GET {foreign}before"),
+            format!("SET {foreign}new 1"),
+        ] {
+            let text = expect_error(&world, region, &line, "CLUSTERDOWN");
+            let named = format!("'{foreign}'");
+            assert!(text.contains(&named), "{line} in {region}: {text}");
         }
-        expect(&world, "us", "GET us:before", &Value::bytes("us"));
-        // The other regions still reach each other.
-        expect(&world, "eu", "GET ap:before", &Value::bytes("ap"));
-        expect(
-            &world,
-            "ap",
-            "INCR root-has-a-majority-without-us",
-            &Value::Integer(round as i64 + 1),
-        );
-        world.cluster.relay().heal();
-        world.wait_until_serving().unwrap();
-        for load in at_home {
-            load.wait_for(A_FEW).unwrap();
-            load.stop().unwrap();
-        }
-        for region in ["eu", "us", "ap"] {
-            for home in ["eu", "us", "ap"] {
-                let line = format!("GET {home}:before");
-                expect(&world, region, &line, &Value::bytes(home));
-            }
+    }
+    expect(&world, "us", "GET us:before", &Value::bytes("us"));
+    // The other regions still reach each other.
+    expect(&world, "eu", "GET ap:before", &Value::bytes("ap"));
+    expect(
+        &world,
+        "ap",
+        "INCR root-has-a-majority-without-us",
+        &Value::Integer(1),
+    );
+    world.cluster.relay().heal();
+    world.wait_until_serving().unwrap();
+    for load in at_home {
+        load.wait_for(A_FEW).unwrap();
+        load.stop().unwrap();
+    }
+    for region in ["eu", "us", "ap"] {
+        for home in ["eu", "us", "ap"] {
+            let line = format!("GET {home}:before");
+            expect(&world, region, &line, &Value::bytes(home));
         }
     }
     // A refused write was not done.

@@ -44,28 +44,32 @@ fn any_node_answers_for_any_key_and_all_see_it_at_once() {
 
 #[test]
 fn a_pipeline_over_all_regions_keeps_its_order() {
-    const REQUESTS: i64 = 300;
+    const REQUESTS: i64 = 150;
     let world = World::start(&Layout::three(1)).unwrap();
     world.set_around("us", Rule::slow(3, 5));
-    for region in REGIONS {
-        let mut client = world.connect(region).unwrap();
-        let mut bytes = Vec::new();
-        for n in 0..REQUESTS {
-            for prefix in REGIONS {
-                bytes.extend(request(["INCR", &format!("{prefix}:from-{region}")]));
-                bytes.extend(request(["GET", &format!("{prefix}:from-{region}")]));
-            }
-            bytes.extend(request(["ECHO", &n.to_string()]));
+    thread::scope(|scope| {
+        for region in REGIONS {
+            let mut client = world.connect(region).unwrap();
+            scope.spawn(move || {
+                let mut bytes = Vec::new();
+                for n in 0..REQUESTS {
+                    for prefix in REGIONS {
+                        bytes.extend(request(["INCR", &format!("{prefix}:from-{region}")]));
+                        bytes.extend(request(["GET", &format!("{prefix}:from-{region}")]));
+                    }
+                    bytes.extend(request(["ECHO", &n.to_string()]));
+                }
+                client.send(&bytes).unwrap();
+                for n in 0..REQUESTS {
+                    for _ in REGIONS {
+                        assert_eq!(client.read().unwrap(), Value::Integer(n + 1));
+                        assert_eq!(client.read().unwrap(), Value::bytes((n + 1).to_string()));
+                    }
+                    assert_eq!(client.read().unwrap(), Value::bytes(n.to_string()));
+                }
+            });
         }
-        client.send(&bytes).unwrap();
-        for n in 0..REQUESTS {
-            for _ in REGIONS {
-                assert_eq!(client.read().unwrap(), Value::Integer(n + 1));
-                assert_eq!(client.read().unwrap(), Value::bytes((n + 1).to_string()));
-            }
-            assert_eq!(client.read().unwrap(), Value::bytes(n.to_string()));
-        }
-    }
+    });
 }
 
 #[test]

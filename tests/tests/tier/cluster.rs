@@ -17,10 +17,12 @@ pub(super) fn start(flag: &str, size: &str) -> Cluster {
 /// Returns when the other nodes have stopped keeping their logs for node 3, which is down.
 pub(super) fn trim_without_node_3(cluster: &Cluster) {
     let decided: u64 = cluster.group_info(1, "decided").unwrap();
+    // A longer log than this is trimmed at once, without waiting for a member that was just heard.
+    let small_log = "CONFIG SET checkpoint-log-size 1mb";
     for node in [1, 2] {
         accepts(
             &mut cluster.lines(node),
-            &["SET b 0", "SAVE", "SET b 1", "SAVE"],
+            &[small_log, "SET b 0", "SAVE", "SET b 1", "SAVE"],
         );
     }
     let has_trimmed = |node| cluster.group_info(node, "trimmed") >= Some(decided);

@@ -8,7 +8,6 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, ensure};
 use bailiwick_harness::child::die_with_this_thread;
@@ -121,9 +120,6 @@ pub fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// Held during an installation, as several tests need the same packages.
-static INSTALLING: Mutex<()> = Mutex::new(());
-
 /// Opens the file that is locked while packages are installed into a directory. It is not in that
 /// directory, as the installation may recreate it.
 fn lock_beside(directory: &Path) -> Result<File> {
@@ -141,9 +137,8 @@ fn install(directory: &Path, pins: &[&str], install: impl FnOnce() -> Result<()>
         .map(|pin| fs::read_to_string(format!("{SCRIPTS}/{pin}")));
     let pinned: String = pinned.collect::<Result<_, _>>()?;
     let mark = directory.join("installed");
-    // A test that failed while installing has reported it; the next one may try again.
-    let _only_one = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
-    // Test programs are separate processes, and may run in parallel.
+    // Several tests need the same packages. Each opens the file anew, so the lock also keeps the
+    // threads of one process apart.
     let lock = lock_beside(directory)?;
     lock.lock()
         .with_context(|| format!("cannot lock what is beside {}", directory.display()))?;
